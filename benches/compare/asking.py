@@ -19,7 +19,9 @@ class Nodes:
         return await asyncio.wait_for(self._ask(node, method, path, body, headers, timeout_s), timeout_s)
 
     async def _ask(self, node, method, path, body, headers, timeout_s):
-        reader, writer = self.idle[node].pop() if self.idle[node] else await asyncio.open_connection(*self.addresses[node])
+        reader, writer = (
+            self.idle[node].pop() if self.idle[node] else await asyncio.open_connection(*self.addresses[node])
+        )
         lines = [f"{method} {path} HTTP/1.1", "Host: quorate", f"Content-Length: {len(body)}"]
         lines += [f"Quorate-Timeout-Ms: {timeout_s * 1000:.0f}", *headers, "", ""]
         try:

@@ -89,4 +89,6 @@ async def trade(market, seconds, dice):
     """Runs all buyers for this number of seconds."""
     began = time.monotonic()
     homes = [home for home in range(len(market.nodes.addresses)) for _ in range(BUYERS_PER_NODE)]
-    await asyncio.gather(*(market.buy(home, f"buyer-{number}", began, began + seconds, dice) for number, home in enumerate(homes)))
+    await asyncio.gather(
+        *(market.buy(home, f"buyer-{number}", began, began + seconds, dice) for number, home in enumerate(homes))
+    )

@@ -71,7 +71,11 @@ class Run:
         """Returns the requests sent during the fault, either at the node with the fault or at the other nodes.
         Requests without a response at the end of the fault are left out.
         """
-        return [asked for asked in self.market.asked if self.hurt <= asked.began < self.healed - TIMEOUT_S and (asked.node == self.node) == hit]
+        return [
+            asked
+            for asked in self.market.asked
+            if self.hurt <= asked.began < self.healed - TIMEOUT_S and (asked.node == self.node) == hit
+        ]
 
 
 FAULTS = {"one node is killed": kill, "one node is cut off": cut, "one node is 50 ms away": slow}
@@ -80,7 +84,12 @@ FAULTS = {"one node is killed": kill, "one node is cut off": cut, "one node is 5
 
 def run(servers, relays, keyspace, fault, dice):
     """Runs the buyers, with a fault in the middle."""
-    market = Market(keyspace, keyspace != "leaderless", Nodes([servers.http_address(node) for node in range(servers.nodes)]), f"{dice.randrange(1 << 32):08x}")
+    market = Market(
+        keyspace,
+        keyspace != "leaderless",
+        Nodes([servers.http_address(node) for node in range(servers.nodes)]),
+        f"{dice.randrange(1 << 32):08x}",
+    )
     wait_until("a leader", lambda: leader_of(servers, "raft") is not None)
     node = leader_of(servers, "raft")
     times = []
@@ -119,12 +128,27 @@ def tables(runs):
         return f"| {what} | " + " | ".join(told(name) for name in names) + " |"
 
     lines = ["Share of requests that were served within 1 s, and their latency (median / 99th percentile):", "", *head]
-    lines.append(row("no fault", lambda name: cell([asked for fault in FAULTS for run in runs[fault, name] for asked in run.before()])))
+    lines.append(
+        row(
+            "no fault",
+            lambda name: cell([asked for fault in FAULTS for run in runs[fault, name] for asked in run.before()]),
+        )
+    )
     for fault in FAULTS:
         for hit, who in ((False, "clients of other nodes"), (True, "clients of that node")):
-            lines.append(row(f"{fault}: {who}", lambda name: cell([asked for run in runs[fault, name] for asked in run.during(hit)])))
+            lines.append(
+                row(
+                    f"{fault}: {who}",
+                    lambda name: cell([asked for run in runs[fault, name] for asked in run.during(hit)]),
+                )
+            )
     lines += ["", "Seats that were sold twice, and reads that showed a sold seat as free:", "", *head]
-    lines.append(row("no fault", lambda name: wrong([(run.market, 0.0, run.hurt) for fault in FAULTS for run in runs[fault, name]])))
+    lines.append(
+        row(
+            "no fault",
+            lambda name: wrong([(run.market, 0.0, run.hurt) for fault in FAULTS for run in runs[fault, name]]),
+        )
+    )
     for fault in FAULTS:
         lines.append(row(fault, lambda name: wrong([(run.market, run.hurt, run.healed) for run in runs[fault, name]])))
     return lines
@@ -132,9 +156,10 @@ def tables(runs):
 
 def wrong(times):
     """Counts the errors in the given periods of the markets."""
+
     def total(of):
         found = [of(market, since, until) for market, since, until in times]
-        return "{:,} of {:,}".format(*map(sum, zip(*found)))
+        return "{:,} of {:,}".format(*map(sum, zip(*found, strict=True)))
 
     return f"{total(Market.sold_twice)} seats, {total(Market.missed)} reads"
 
@@ -164,7 +189,14 @@ def compare(options, scratch, dice):
             file.write(before + "\n".join(["<!-- measured -->", *lines, end]) + after)
         rows = [[panel(runs[fault, keyspace][0], keyspace) for fault in FAULTS] for keyspace in CONTRACTS]
         plot = os.path.join(os.path.dirname(options.page), PLOT)
-        draw(plot, "Every request of the buyers: when it began, and how long it took", rows, (-BEFORE_S, FAULT_S + AFTER_S), ("fault", FAULT_S), list(FAULTS))
+        draw(
+            plot,
+            "Every request of the buyers: when it began, and how long it took",
+            rows,
+            (-BEFORE_S, FAULT_S + AFTER_S),
+            ("fault", FAULT_S),
+            list(FAULTS),
+        )
     asked = sum(len(run.market.asked) for each in runs.values() for run in each)
     return f"{asked} requests, {os.cpu_count()} processors, Linux {platform.release()}"
 

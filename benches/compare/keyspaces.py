@@ -11,8 +11,13 @@ CONTRACTS = {
 
 def leader_of(servers, keyspace):
     """Returns the leader of a raft keyspace, or None."""
-    said = [(group["term"], node) for node in range(servers.nodes) if (status := servers.ask_json(node, "/v1/status"))
-            for group in status["groups"] if group["keyspace"] == keyspace and group["role"] == "leader"]
+    said = [
+        (group["term"], node)
+        for node in range(servers.nodes)
+        if (status := servers.ask_json(node, "/v1/status"))
+        for group in status["groups"]
+        if group["keyspace"] == keyspace and group["role"] == "leader"
+    ]
     return max(said)[1] if said else None
 
 

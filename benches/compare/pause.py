@@ -35,7 +35,9 @@ async def write(nodes, keyspace, number):
     while True:
         path = f"/v1/keyspaces/{keyspace}/keys/{number % 100}"
         try:
-            status, _ = await nodes.ask(node % len(nodes.addresses), "PUT", path, str(number).encode(), timeout_s=TIMEOUT_S)
+            status, _ = await nodes.ask(
+                node % len(nodes.addresses), "PUT", path, str(number).encode(), timeout_s=TIMEOUT_S
+            )
             if status in (200, 201):
                 return (time.monotonic() - began) * 1000
             await asyncio.sleep(EVERY_S)
@@ -77,7 +79,9 @@ def pause(options, scratch, dice):
                 wait_until("a leader", lambda: leader_of(servers, "raft") is not None)
             # Writes that were active when the node was killed are included.
             longest = max(ms for second, ms in found if second * 1000 + ms > 0)
-            assert keyspace == "raft" or longest <= TIMEOUT_S * 1000, f"{keyspace}: a write took {longest:.0f} ms, more than its timeout"
+            assert keyspace == "raft" or longest <= TIMEOUT_S * 1000, (
+                f"{keyspace}: a write took {longest:.0f} ms, more than its timeout"
+            )
             who = "its leader is killed" if keyspace == "raft" else "each node is killed in turn"
             said.append(f"{keyspace} {longest:.0f} ms")
             rows.append([Panel(keyspace, f"{who}: the longest write took {longest:.0f} ms", found)])

@@ -72,7 +72,9 @@ def arguments():
     parser.add_argument("--fills", type=int, help="rounds in which memory is measured [default: all]")
     parser.add_argument("--aims", action="store_true", help="only what the table of aims needs; within 15 minutes")
     parser.add_argument("--quick", action="store_true", help="one short round: whether it works, not how fast")
-    parser.add_argument("--folder", help="where the data lives: the file system that is measured [default: a temporary one]")
+    parser.add_argument(
+        "--folder", help="where the data lives: the file system that is measured [default: a temporary one]"
+    )
     parser.add_argument("--out", help="write the table there too")
     parser.add_argument("--json", help="write all measurements there")
     options = parser.parse_args()
@@ -155,9 +157,26 @@ def start(name, options, folder):
 
 def bench(options, system, workloads, clients, seconds, *more):
     """Runs `quorate bench` once and returns its results."""
-    command = [options.driver, "bench", "--json", "--target", "etcd", "--endpoints", ",".join(system.endpoints()),
-               "--workload", ",".join(workloads), "--clients", ",".join(map(str, clients)), "--seconds", str(seconds),
-               "--server-pid", ",".join(map(str, system.server_pids())), "--timeout-ms", "30000", *more]
+    command = [
+        options.driver,
+        "bench",
+        "--json",
+        "--target",
+        "etcd",
+        "--endpoints",
+        ",".join(system.endpoints()),
+        "--workload",
+        ",".join(workloads),
+        "--clients",
+        ",".join(map(str, clients)),
+        "--seconds",
+        str(seconds),
+        "--server-pid",
+        ",".join(map(str, system.server_pids())),
+        "--timeout-ms",
+        "30000",
+        *more,
+    ]
     limit = len(workloads) * len(clients) * (seconds + 3) + PATIENCE_SECONDS + options.filled_keys / 500
     ran = subprocess.run(command, capture_output=True, text=True, timeout=limit)
     if ran.returncode != 0:
@@ -173,14 +192,35 @@ def failover(options, system):
     seconds = KILL_AFTER_SECONDS + OUTAGE_SECONDS
     found = []
     # `quorate bench` gets no pids, since it cannot measure a process that ends.
-    command = [options.driver, "bench", "--json", "--target", "etcd", "--endpoints", ",".join(system.endpoints()), "--workload", "outage",
-               "--clients", "3", "--warm-up", "0", "--keys", "1000", "--seconds", str(seconds), "--timeout-ms", "10000"]
+    command = [
+        options.driver,
+        "bench",
+        "--json",
+        "--target",
+        "etcd",
+        "--endpoints",
+        ",".join(system.endpoints()),
+        "--workload",
+        "outage",
+        "--clients",
+        "3",
+        "--warm-up",
+        "0",
+        "--keys",
+        "1000",
+        "--seconds",
+        str(seconds),
+        "--timeout-ms",
+        "10000",
+    ]
+
     def drive():
         ran = subprocess.run(command, capture_output=True, text=True, timeout=seconds + PATIENCE_SECONDS)
         if ran.returncode == 0:
             found.append(json.loads(ran.stdout)["results"][0]["gap_max_ms"])
         else:
             print(f"  {system.name}: outage: {ran.stderr.strip()}", flush=True)
+
     driving = threading.Thread(target=drive)
     driving.start()
     time.sleep(KILL_AFTER_SECONDS)
@@ -203,16 +243,22 @@ def measure(name, options, scratch, number, found):
     folder = os.path.join(scratch, f"{name}-{number}")
     with start(name, options, folder) as system:
         for workload in options.workloads:
-            for result in bench(options, system, [workload], options.clients, options.seconds, "--keys", str(options.keys)):
+            for result in bench(
+                options, system, [workload], options.clients, options.seconds, "--keys", str(options.keys)
+            ):
                 found.setdefault((name, workload, result["clients"]), []).append(result)
-        for result in bench(options, system, ["put"], [64], options.seconds, "--keys", str(options.keys), "--rate", str(PACE)):
+        for result in bench(
+            options, system, ["put"], [64], options.seconds, "--keys", str(options.keys), "--rate", str(PACE)
+        ):
             found.setdefault((name, "paced"), []).append(result)
         for _ in range(options.kills):
             found.setdefault((name, "failover"), []).extend({"ms": ms} for ms in failover(options, system))
     shutil.rmtree(folder, ignore_errors=True)
     if options.filled_keys and number < options.fills:
         with start(name, options, folder) as system:
-            filled = bench(options, system, ["fill"], [64], 1, "--keys", str(options.filled_keys), "--value-bytes", "256", "--keep")
+            filled = bench(
+                options, system, ["fill"], [64], 1, "--keys", str(options.filled_keys), "--value-bytes", "256", "--keep"
+            )
             if filled:
                 found.setdefault((name, "fill"), []).append({**filled[0], "rss_bytes": memory(system.server_pids())})
         shutil.rmtree(folder, ignore_errors=True)
@@ -250,7 +296,8 @@ def table(options, found, version):
     other = options.other
     lines = [
         f"{version} and Quorate, {NODES} nodes each, {os.cpu_count()} processors, {platform.release()}, "
-        f"{options.rounds} rounds of {options.seconds} s, {options.keys} keys of 256 bytes, 8 connections. Medians: {other} / Quorate, then Quorate divided by {other}.",
+        f"{options.rounds} rounds of {options.seconds} s, {options.keys} keys of 256 bytes, 8 connections. "
+        f"Medians: {other} / Quorate, then Quorate divided by {other}.",
         "",
         "| workload | clients | " + " | ".join(f"{name} | ratio" for name, _, _ in FIGURES) + " | errors |",
         "|---|---:|" + "---:|---:|" * len(FIGURES) + "---:|",
@@ -265,15 +312,23 @@ def table(options, found, version):
             errors = [sum(result["errors"] for result in rows) for rows in (theirs, ours)]
             lines.append(f"{row} {errors[0]} / {errors[1]} |")
     lines += ["", f"| | {other} | Quorate | ratio |", "|---|---:|---:|---:|"]
+
     def more(what, one, two, digits=0):
         lines.append(f"| {what} | {cell(one, digits)} | {cell(two, digits)} | {ratio(two, one)} |")
+
     mib = 1_048_576
+
     def of(name, *path, scale=1.0):
         value = median(found.get((name, "fill"), []), *path)
         return None if value is None else value / scale
+
     if options.filled_keys:
         keys = f"{options.filled_keys:,} keys of 256 bytes"
-        more(f"memory of all nodes after {keys}, MiB", of(other, "rss_bytes", scale=mib), of("quorate", "rss_bytes", scale=mib))
+        more(
+            f"memory of all nodes after {keys}, MiB",
+            of(other, "rss_bytes", scale=mib),
+            of("quorate", "rss_bytes", scale=mib),
+        )
         more("peak of them, MiB", *(of(name, "servers", "rss_peak_bytes", scale=mib) for name in (other, "quorate")))
         more("puts/s meanwhile, 64 clients", of(other, "per_second"), of("quorate", "per_second"))
     peaks = []
@@ -331,7 +386,9 @@ def main():
     if options.json:
         with open(options.json, "w", encoding="utf-8") as out:
             json.dump({" ".join(map(str, key)): value for key, value in found.items()}, out, indent=1)
-    missing = [name for name in (other, "quorate") if not any(key[0] == name and key[1] == "put" for key in found)]
+    missing = [
+        name for name in (options.other, "quorate") if not any(key[0] == name and key[1] == "put" for key in found)
+    ]
     if missing:
         sys.exit(f"no puts were measured of {', '.join(missing)}")
 

@@ -63,7 +63,17 @@ class Redis:
         with socket.socket() as free:
             free.bind(("127.0.0.1", 0))
             port = free.getsockname()[1]
-        command = [find("redis-server"), "--port", str(port), "--bind", "127.0.0.1", "--dir", os.path.join(folder, name), "--save", ""]
+        command = [
+            find("redis-server"),
+            "--port",
+            str(port),
+            "--bind",
+            "127.0.0.1",
+            "--dir",
+            os.path.join(folder, name),
+            "--save",
+            "",
+        ]
         command += ["--appendonly", "yes", "--appendfsync", self.fsync, "--daemonize", "no"]
         self.processes.append(subprocess.Popen(command, stdout=subprocess.DEVNULL))
         wait_until("redis-server answers", lambda: answers(port))
@@ -90,8 +100,19 @@ class Quorate:
 
     def start(self, folder):
         self.cluster = Cluster(self.binary, folder, more=("--redis-database", "1=bench")).start()
-        self.cluster.cli("keyspace", "create", "bench", "--replication", "leaderless", "--on-partition", "accept", "--read", "causal",
-                         "--ack", "leader")
+        self.cluster.cli(
+            "keyspace",
+            "create",
+            "bench",
+            "--replication",
+            "leaderless",
+            "--on-partition",
+            "accept",
+            "--read",
+            "causal",
+            "--ack",
+            "leader",
+        )
         return self
 
     def pids(self):
@@ -138,10 +159,12 @@ def set_and_wait(port, pipeline, clients, requests, database=0):
     """Like `benchmark`, with a `WAIT 1` after each client's pipeline, which redis-benchmark cannot send."""
     chooser, dice = selectors.DefaultSelector(), random.Random(1)
     value = b"x" * VALUE_BYTES
+
     def request():
         keys = (b"key:%012d" % dice.randrange(KEYS) for _ in range(pipeline))
         sets = b"".join(b"*3\r\n$3\r\nSET\r\n$16\r\n%s\r\n$%d\r\n%s\r\n" % (key, VALUE_BYTES, value) for key in keys)
         return sets + b"*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$4\r\n5000\r\n"
+
     # The requests are prepared before the measurement, which is about the server.
     pool, answer = [request() for _ in range(256)], re.compile(rb"(\+OK\r\n){%d}:[12]\r\n" % pipeline)
     length = pipeline * 5 + 4
@@ -206,9 +229,12 @@ def sync_ms(folder):
 def table(options, found, syncs):
     def median(name, pipeline, figure):
         return statistics.median(result[figure] for result in found[name, pipeline])
+
     lines = [
-        f"{redis_version()}, {os.cpu_count()} processors, {platform.release()}, {options.rounds} rounds of {options.seconds} s, {options.clients} clients, "
-        f"values of {VALUE_BYTES} bytes, {KEYS} keys; a sync of a page took {statistics.median(syncs):.2f} ms ({min(syncs):.2f} to {max(syncs):.2f}).",
+        f"{redis_version()}, {os.cpu_count()} processors, {platform.release()}, "
+        f"{options.rounds} rounds of {options.seconds} s, {options.clients} clients, "
+        f"values of {VALUE_BYTES} bytes, {KEYS} keys; "
+        f"a sync of a page took {statistics.median(syncs):.2f} ms ({min(syncs):.2f} to {max(syncs):.2f}).",
         "",
         "| | pipeline | writes/s | to Redis, `always` | p50 ms | p99 ms | servers' CPU s per million |",
         "|---|---:|---:|---:|---:|---:|---:|",
@@ -236,7 +262,9 @@ def main():
     parser.add_argument("--seconds", type=float, default=3, help="of each measurement")
     parser.add_argument("--clients", type=int, default=50)
     parser.add_argument("--quick", action="store_true", help="one short round: whether it works, not how fast")
-    parser.add_argument("--folder", help="where the data lives: the file system that is measured [default: a temporary one]")
+    parser.add_argument(
+        "--folder", help="where the data lives: the file system that is measured [default: a temporary one]"
+    )
     parser.add_argument("--out", help="write the table there too")
     parser.add_argument("--json", help="write all measurements there")
     options = parser.parse_args()
@@ -247,7 +275,7 @@ def main():
     try:
         for number in range(options.rounds):
             names = list(known)
-            names = names[number % len(names):] + names[:number % len(names)]
+            names = names[number % len(names) :] + names[: number % len(names)]
             syncs.append(sync_ms(scratch))
             for name in names:
                 system = known[name]()
@@ -258,7 +286,10 @@ def main():
                     for pipeline in PIPELINES:
                         result = measure(options, system, pipeline)
                         found.setdefault((name, pipeline), []).append(result)
-                        print(f"round {number + 1}: {name}, {pipeline} at a time: {result['per_second']:,.0f}/s", flush=True)
+                        print(
+                            f"round {number + 1}: {name}, {pipeline} at a time: {result['per_second']:,.0f}/s",
+                            flush=True,
+                        )
                 finally:
                     system.stop()
                 shutil.rmtree(folder, ignore_errors=True)

@@ -33,7 +33,9 @@ class Writer(threading.Thread):
         self.cluster, self.number, self.acknowledged, self.ends = cluster, number, 0, False
 
     def run(self):
-        connection = http.client.HTTPConnection("127.0.0.1", self.cluster.base + self.number % self.cluster.nodes, timeout=20)
+        connection = http.client.HTTPConnection(
+            "127.0.0.1", self.cluster.base + self.number % self.cluster.nodes, timeout=20
+        )
         count = 0
         while not self.ends:
             count += 1
@@ -81,8 +83,14 @@ def fill(cluster, dice):
     for name, contract in contracts.items():
         ask(cluster, "PUT", f"/v1/keyspaces/{name}", json.dumps(contract))
     for first in range(0, LARGE, AT_ONCE):
-        puts = [{"method": "PUT", "path": path("wide", f"{first + number:05}"),
-                 "text": dice.randbytes(4).hex() * (LARGE_BYTES // 8)} for number in range(AT_ONCE)]
+        puts = [
+            {
+                "method": "PUT",
+                "path": path("wide", f"{first + number:05}"),
+                "text": dice.randbytes(4).hex() * (LARGE_BYTES // 8),
+            }
+            for number in range(AT_ONCE)
+        ]
         answers = ask(cluster, "POST", "/v1/batch", json.dumps({"requests": puts}))["answers"]
         assert all(answer["status"] == 201 for answer in answers), answers[0]
     for number in range(20):
@@ -90,8 +98,11 @@ def fill(cluster, dice):
         ask(cluster, "PUT", path("texts", f"/{number}//x"), f"text {number}")
     ask(cluster, "DELETE", path("seats", "3A"))
     changes = [
-        ("sums", {"increment": {"by": 41}}), ("sums", {"increment": {"by": 1}}), ("feed", {"add": {"members": ["b", "a"]}}),
-        ("ranks", {"score": {"member": "ann", "score": 1.5}}), ("carts", {"set": {"value": "milk"}}),
+        ("sums", {"increment": {"by": 41}}),
+        ("sums", {"increment": {"by": 1}}),
+        ("feed", {"add": {"members": ["b", "a"]}}),
+        ("ranks", {"score": {"member": "ann", "score": 1.5}}),
+        ("carts", {"set": {"value": "milk"}}),
         ("carts", {"set": {"value": "bread"}}),
     ]
     for keyspace, change in changes:
@@ -159,7 +170,8 @@ def refused(cluster, file, *words):
 
 def damaged(cluster, whole, scratch, dice):
     """Restores incomplete and damaged backups. Each must be rejected, and nothing may change."""
-    bytes_of = open(whole, "rb").read()
+    with open(whole, "rb") as file:
+        bytes_of = file.read()
     file = os.path.join(scratch, "damaged")
 
     def write(content):
@@ -168,7 +180,7 @@ def damaged(cluster, whole, scratch, dice):
 
     for _ in range(6):
         at = dice.randrange(12, len(bytes_of))
-        write(bytes_of[:at] + bytes([bytes_of[at] ^ (1 << dice.randrange(8))]) + bytes_of[at + 1:])
+        write(bytes_of[:at] + bytes([bytes_of[at] ^ (1 << dice.randrange(8))]) + bytes_of[at + 1 :])
         refused(cluster, file, "cannot be restored", "at byte")
         write(bytes_of[:at])
         refused(cluster, file, "at byte")
@@ -188,7 +200,7 @@ def interrupted(cluster, file):
 
     def begun():
         status, _, said = cluster.http(0, "GET", "/v1/keyspaces/wide/keys?limit=1")
-        return process.poll() is not None or status == 200 and json.loads(said)["items"]
+        return process.poll() is not None or (status == 200 and json.loads(said)["items"])
 
     wait_until("the restore has begun", begun)
     process.send_signal(signal.SIGINT)
@@ -217,7 +229,7 @@ def backup(options, scratch, dice):
             writer.join(30)
         assert os.stat(file).st_mode & 0o777 == 0o600
         keyspaces = ("wide", "texts", "default")
-        before = {name: {key: value for key, value in held(cluster, name).items()} for name in keyspaces}
+        before = {name: dict(held(cluster, name).items()) for name in keyspaces}
         shown, seats = values(cluster)
         pairs = {key for key in before["default"] if key.startswith("cGFpci")}
         before["default"] = {key: value for key, value in before["default"].items() if key not in pairs}
@@ -243,7 +255,9 @@ def backup(options, scratch, dice):
     if options.keep:
         shutil.copy(file, options.keep)
     state = "interrupted once" if stopped else "too quick to be interrupted"
-    return f"{said.strip()}; {written} transactions in the {took:.1f} s that it took; restored into 1 and 3 nodes, {state}"
+    return (
+        f"{said.strip()}; {written} transactions in the {took:.1f} s that it took; restored into 1 and 3 nodes, {state}"
+    )
 
 
 def arguments(parser):

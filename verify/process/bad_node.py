@@ -27,21 +27,26 @@ STUMBLE_S, EVERY_S = 0.4, 2.0
 
 def load(options, servers, hurt, *flags):
     """Returns the results of a load while `hurt` runs."""
-    endpoints = ",".join("http://%s:%d" % servers.http_address(node) for node in range(servers.nodes))
-    process = subprocess.Popen([os.path.abspath(options.load), str(SECONDS), *flags], stdout=subprocess.PIPE, text=True,
-                               env={**os.environ, "QUORATE_ENDPOINTS": endpoints})
+    endpoints = ",".join("http://{}:{}".format(*servers.http_address(node)) for node in range(servers.nodes))
+    process = subprocess.Popen(
+        [os.path.abspath(options.load), str(SECONDS), *flags],
+        stdout=subprocess.PIPE,
+        text=True,
+        env={**os.environ, "QUORATE_ENDPOINTS": endpoints},
+    )
     hurting = threading.Thread(target=hurt)
     hurting.start()
     said, _ = process.communicate(timeout=SECONDS + 60)
     hurting.join()
     assert process.returncode == 0, "the load failed"
-    seen = json.loads(said)
-    return seen
+    return json.loads(said)
 
 
 def row(name, seen):
-    return (f"| {name} | {100 * seen['prompt'] / seen['calls']:.2f} % | {seen['p50_ms']:.1f} | {seen['p99_ms']:.1f} | "
-            f"{seen['p999_ms']:.1f} | {seen['requests'] / seen['calls']:.3f} |")
+    return (
+        f"| {name} | {100 * seen['prompt'] / seen['calls']:.2f} % | {seen['p50_ms']:.1f} | {seen['p99_ms']:.1f} | "
+        f"{seen['p999_ms']:.1f} | {seen['requests'] / seen['calls']:.3f} |"
+    )
 
 
 def bad_node(options, scratch, dice):

@@ -53,17 +53,20 @@ def memory_mib(pid, field):
 def lagging_node_gets_a_snapshot(options, scratch):
     """A follower that missed more than the leader's log in memory catches up with a snapshot."""
     data = os.path.join(scratch, "data")
-    with Cluster(options.binary, data, restart=False).start() as cluster:
+    with (
+        Cluster(options.binary, data, restart=False).start() as cluster,
+        open(os.path.join(scratch, "lagging.log"), "w+", encoding="utf-8") as log,
+    ):
         leader = cluster.leader_node()
         lagging = (leader + 1) % 3
         cluster.kill(lagging)
         write(cluster, leader, 320, 200_000)
-        log = open(os.path.join(scratch, "lagging.log"), "w+", encoding="utf-8")
         config = os.path.join(data, f"node-{lagging}.toml")
         child = subprocess.Popen(
             [options.binary, "server", "--config", config], stdout=log, stderr=log, stdin=subprocess.DEVNULL
         )
         try:
+
             def caught_up():
                 applied = {(cluster.status(node) or {}).get("applied_index") for node in range(3)}
                 return len(applied) == 1 and applied != {None}

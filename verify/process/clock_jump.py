@@ -43,8 +43,13 @@ class FakeClock:
         os.replace(self.path + ".new", self.path)
 
     def environment(self):
-        return {"LD_PRELOAD": self.library, "FAKETIME_TIMESTAMP_FILE": self.path, "FAKETIME_NO_CACHE": "1",
-                "FAKETIME_DONT_FAKE_MONOTONIC": "1", "NO_FAKE_STAT": "1"}
+        return {
+            "LD_PRELOAD": self.library,
+            "FAKETIME_TIMESTAMP_FILE": self.path,
+            "FAKETIME_NO_CACHE": "1",
+            "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+            "NO_FAKE_STAT": "1",
+        }
 
 
 def last_log_time(path):
@@ -185,8 +190,11 @@ def clock_jump(options, scratch, dice):
         said.append(f"leases of {LEASE_TTL_MS / 1000:.0f} s lived {min(lives):.2f} to {max(lives):.2f} s")
     else:
         said.append(f"leases not tried: {why_not[:80]!r}")
-    said.append(f"receipts' clock was {min(drifts):.1f} to {max(drifts):.1f} s off" if drifts
-                else "receipts carry no hybrid clock")
+    said.append(
+        f"receipts' clock was {min(drifts):.1f} to {max(drifts):.1f} s off"
+        if drifts
+        else "receipts carry no hybrid clock"
+    )
     return "; ".join(said)
 
 

@@ -14,7 +14,6 @@ import threading
 import time
 import urllib.parse
 
-
 # Base ports of tests are from 12000 to 32000, less the largest offset of a port.
 FIRST_PORT, PORTS = 12000, 20000
 

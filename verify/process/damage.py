@@ -33,7 +33,10 @@ def start_server(options, data, node, timeout=30):
     config = os.path.join(data, f"node-{node}.toml")
     ran = subprocess.run(
         [options.binary, "server", "--config", config],
-        capture_output=True, text=True, timeout=timeout, stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=timeout,
+        stdin=subprocess.DEVNULL,
     )
     return ran.returncode, ran.stdout + ran.stderr
 
@@ -114,7 +117,10 @@ def port_in_use(options, scratch):
         holder.listen()
         ran = subprocess.run(
             [options.binary, "dev", "--data-dir", os.path.join(scratch, "data"), "--http-port", str(base)],
-            capture_output=True, text=True, timeout=60, stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=60,
+            stdin=subprocess.DEVNULL,
         )
     said = ran.stdout + ran.stderr
     assert ran.returncode != 0 and str(base + 1) in said and "--http-port" in said, (ran.returncode, said)
@@ -138,7 +144,14 @@ def garbage_on_every_port(options, scratch):
         before = dict(cluster.pids)
         assert cluster.put(0, "kept", b"value")[0] == 201
         client_hello = bytes.fromhex("16030100c8010000c40303") + os.urandom(190)
-        junk = [os.urandom(4096), b"\x00" * 65536, b"\xff" * 65536, client_hello, b"GET / HTTP/9.9\r\n\r\n", b"QRTE" + b"\xff" * 64]
+        junk = [
+            os.urandom(4096),
+            b"\x00" * 65536,
+            b"\xff" * 65536,
+            client_hello,
+            b"GET / HTTP/9.9\r\n\r\n",
+            b"QRTE" + b"\xff" * 64,
+        ]
         for port in [*range(cluster.base, cluster.base + 3), *range(cluster.base + 100, cluster.base + 103)]:
             for piece in junk:
                 with socket.create_connection(("127.0.0.1", port), timeout=5) as sock:
@@ -163,8 +176,24 @@ def stranger_without_certificate(options, scratch):
     with Cluster(options.binary, os.path.join(scratch, "data")).start() as cluster:
         key, certificate = os.path.join(scratch, "k.pem"), os.path.join(scratch, "c.pem")
         subprocess.run(
-            ["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-keyout", key, "-out", certificate,
-             "-subj", "/CN=node-1", "-days", "1"], check=True, capture_output=True,
+            [
+                "openssl",
+                "req",
+                "-x509",
+                "-newkey",
+                "ed25519",
+                "-nodes",
+                "-keyout",
+                key,
+                "-out",
+                certificate,
+                "-subj",
+                "/CN=node-1",
+                "-days",
+                "1",
+            ],
+            check=True,
+            capture_output=True,
         )
         alerts = []
         for chain in (None, (certificate, key)):

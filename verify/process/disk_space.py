@@ -187,8 +187,10 @@ def longest_waits(servers: Servers, dice: Random) -> str:
     assert status == 200, body
     assert waits.failed is None, waits.failed
     longest = waits.longest_ms
-    return (f"meanwhile ({took_s:.1f} s) reads waited {longest['GET']:.0f} ms at most and puts {longest['PUT']:.0f} ms,"
-            f" before {usual['GET']:.0f} and {usual['PUT']:.0f} ms")
+    return (
+        f"meanwhile ({took_s:.1f} s) reads waited {longest['GET']:.0f} ms at most and puts {longest['PUT']:.0f} ms,"
+        f" before {usual['GET']:.0f} and {usual['PUT']:.0f} ms"
+    )
 
 
 def full_follower(servers: Servers, disks: Disks, dice: Random) -> str:
@@ -218,8 +220,10 @@ def full_follower(servers: Servers, disks: Disks, dice: Random) -> str:
         return groups[0]["state_hash"] == groups[1]["state_hash"]
 
     wait_until("the follower catches up", caught_up, 30)
-    return (f"a full follower was sent {rate / 1000:.0f} kB/s, and had caught up {time.monotonic() - began:.1f} s"
-            " after there was room")
+    return (
+        f"a full follower was sent {rate / 1000:.0f} kB/s, and had caught up {time.monotonic() - began:.1f} s"
+        " after there was room"
+    )
 
 
 if __name__ == "__main__":

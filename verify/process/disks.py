@@ -42,15 +42,20 @@ def read(servers, node, key, keyspace="default"):
 
 def replace(servers, node, at):
     """Runs the command. Returns (exit code, output)."""
-    endpoint = "http://%s:%d" % servers.http_address(at)
+    endpoint = "http://{}:{}".format(*servers.http_address(at))
     ran = subprocess.run(
         [servers.binary, "node", "replace", str(node), "--new-disk", "--endpoints", endpoint, "--timeout-ms", "20000"],
-        capture_output=True, text=True, timeout=60, stdin=subprocess.DEVNULL)
+        capture_output=True,
+        text=True,
+        timeout=60,
+        stdin=subprocess.DEVNULL,
+    )
     return ran.returncode, ran.stdout + ran.stderr
 
 
 def refusal(servers, node, words):
     """Waits until the node reports at /readyz that the others reject it, and the reason."""
+
     def said():
         try:
             status, _, body = servers.ask(node, "GET", "/readyz", timeout=2)
@@ -82,7 +87,9 @@ def repaired(servers, node, at, expected):
         rest = sorted({0, 1, 2} - {other})
         servers.wait_leader(rest)
         for (keyspace, key), value in expected.items():
-            wait_until(f"{key} in {keyspace} without node {other}", lambda: read(servers, node, key, keyspace) == value, 30)
+            wait_until(
+                f"{key} in {keyspace} without node {other}", lambda: read(servers, node, key, keyspace) == value, 30
+            )
         servers.start(other).wait_ready()
 
 

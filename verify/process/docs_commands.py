@@ -19,8 +19,16 @@ from cluster import Cluster
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 DEFAULT_PORT = 7400
 COMMAND_SECONDS = 60
-PAGES = ["reference/contracts.md", "reference/history-format.md", "reference/http-api.md", "concepts/contracts.md",
-         "concepts/leaderless.md", "concepts/paxos.md", "concepts/typed-values.md", "operating/plan.md"]
+PAGES = [
+    "reference/contracts.md",
+    "reference/history-format.md",
+    "reference/http-api.md",
+    "concepts/contracts.md",
+    "concepts/leaderless.md",
+    "concepts/paxos.md",
+    "concepts/typed-values.md",
+    "operating/plan.md",
+]
 
 
 def blocks(page):
@@ -63,8 +71,13 @@ def run(command, cluster, folder):
     endpoints = ",".join(f"http://127.0.0.1:{cluster.base + node}" for node in range(cluster.nodes))
     path = f"{os.path.dirname(cluster.binary)}:{os.environ['PATH']}"
     ran = subprocess.run(
-        ["bash", "-c", command], cwd=folder, timeout=COMMAND_SECONDS, stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+        ["bash", "-c", command],
+        cwd=folder,
+        timeout=COMMAND_SECONDS,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
         env={**os.environ, "QUORATE_ENDPOINTS": endpoints, "PATH": path, "NO_COLOR": "1"},
     )
     said = ran.stdout

@@ -17,7 +17,6 @@ import tempfile
 import etcd_servers
 import trial
 
-
 SUBJECTS = ("keys", "users", "queues", "members")
 
 
@@ -33,20 +32,31 @@ def arguments(parser):
 
 def run(options, scratch, _dice):
     binary = etcd_servers.find("etcd", options.etcd)
-    differ = etcd_servers.find("etcd-diff", options.differ or os.path.join(os.path.dirname(options.binary), "etcd-diff"))
+    differ = etcd_servers.find(
+        "etcd-diff", options.differ or os.path.join(os.path.dirname(options.binary), "etcd-diff")
+    )
     for subject in options.about:
         compare(options, scratch, subject, binary, differ)
-    return (f"etcd {etcd_servers.version(binary)} and Quorate ({options.nodes} nodes) agree on {options.seeds} x {options.operations} operations "
-            f"about {', '.join(options.about)}")
+    return (
+        f"etcd {etcd_servers.version(binary)} and Quorate ({options.nodes} nodes) agree on {options.seeds} x "
+        f"{options.operations} operations "
+        f"about {', '.join(options.about)}"
+    )
 
 
 def compare(options, scratch, subject, binary, differ):
     memory = tempfile.mkdtemp(prefix="quorate-etcd-diff-", dir="/dev/shm" if os.path.isdir("/dev/shm") else scratch)
     # etcd hashes the passwords with its lowest cost, since there are many.
-    etcds = etcd_servers.Etcd(binary, os.path.join(memory, "etcd"), options.nodes if subject == "members" else 1, ["--bcrypt-cost", "4"])
+    etcds = etcd_servers.Etcd(
+        binary, os.path.join(memory, "etcd"), options.nodes if subject == "members" else 1, ["--bcrypt-cost", "4"]
+    )
     try:
-        with etcds.start() as etcd, \
-                etcd_servers.Quorate(options.binary, os.path.join(memory, "quorate"), nodes=options.nodes).start() as quorate:
+        with (
+            etcds.start() as etcd,
+            etcd_servers.Quorate(
+                options.binary, os.path.join(memory, "quorate"), nodes=options.nodes
+            ).start() as quorate,
+        ):
             command = [differ, "--about", subject]
             command += [word for endpoint in etcd.endpoints() for word in ("--etcd", endpoint)]
             command += [word for endpoint in quorate.endpoints() for word in ("--other", endpoint)]

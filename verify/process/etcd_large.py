@@ -33,7 +33,18 @@ def arguments(parser):
 
 def fill(options, door, keys, value_bytes):
     """Puts this number of keys through the etcd API. The keys stay."""
-    command = [options.binary, "bench", "--target", "etcd", "--endpoints", door, "--workload", "fill", "--clients", "64"]
+    command = [
+        options.binary,
+        "bench",
+        "--target",
+        "etcd",
+        "--endpoints",
+        door,
+        "--workload",
+        "fill",
+        "--clients",
+        "64",
+    ]
     command += ["--keys", str(keys), "--value-bytes", str(value_bytes), "--keep", "--json"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -68,7 +79,9 @@ def read_all(etcdctl, environment, prefix):
 
 def bytes_held(etcdctl, environment):
     """Returns the number of bytes in the present keys and values."""
-    said = subprocess.run([*etcdctl, "endpoint", "status", "-w", "json"], check=True, capture_output=True, env=environment)
+    said = subprocess.run(
+        [*etcdctl, "endpoint", "status", "-w", "json"], check=True, capture_output=True, env=environment
+    )
     return json.loads(said.stdout)[0]["Status"]["dbSizeInUse"]
 
 
@@ -92,15 +105,22 @@ def large(options, scratch, _):
         with Watched(pid) as saved:
             subprocess.run([*etcdctl, "snapshot", "save", file], check=True, capture_output=True, env=environment)
         size = os.path.getsize(file)
-        status = subprocess.run([options.etcdctl, "snapshot", "status", file, "-w", "json"],
-                                check=True, capture_output=True, text=True, env=environment)
+        status = subprocess.run(
+            [options.etcdctl, "snapshot", "status", file, "-w", "json"],
+            check=True,
+            capture_output=True,
+            text=True,
+            env=environment,
+        )
         total = json.loads(status.stdout)["totalKey"]
         assert total >= options.keys, status.stdout
     for what, watched in (("range", ranged), ("snapshot", saved)):
         assert watched.added <= ADDED_MIB_MAX, f"a {what} took {watched.added} MiB, beyond {ADDED_MIB_MAX}"
-    return (f"{keys:,} keys in one answer: +{ranged.added} MiB over {ranged.before}; "
-            f"a snapshot of {size // MIB} MiB with {total:,} keys: +{saved.added} MiB over {saved.before} "
-            f"(the node had {filled} MiB after the puts)")
+    return (
+        f"{keys:,} keys in one answer: +{ranged.added} MiB over {ranged.before}; "
+        f"a snapshot of {size // MIB} MiB with {total:,} keys: +{saved.added} MiB over {saved.before} "
+        f"(the node had {filled} MiB after the puts)"
+    )
 
 
 if __name__ == "__main__":

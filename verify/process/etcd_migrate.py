@@ -34,21 +34,32 @@ class Access:
 
     def named(self, endpoints, names, user):
         flags = [endpoints, self.endpoints, *([user, self.user] if self.user else [])]
-        return flags + [word for pair in zip(names, self.files or ()) for word in pair]
+        return flags + [word for pair in zip(names, self.files or (), strict=False) for word in pair]
 
     def etcdctl(self):
         # The default time limit is for machines without other work.
-        return ["--dial-timeout=30s", "--command-timeout=60s", *self.named("--endpoints", ("--cacert", "--cert", "--key"), "--user")]
+        return [
+            "--dial-timeout=30s",
+            "--command-timeout=60s",
+            *self.named("--endpoints", ("--cacert", "--cert", "--key"), "--user"),
+        ]
 
     def source(self):
-        return self.named("--from-etcd", ("--from-etcd-cacert", "--from-etcd-cert", "--from-etcd-key"), "--from-etcd-user")
+        return self.named(
+            "--from-etcd", ("--from-etcd-cacert", "--from-etcd-cert", "--from-etcd-key"), "--from-etcd-user"
+        )
 
     def target(self):
         return self.named("--etcd-endpoints", ("--etcd-cacert", "--etcd-cert", "--etcd-key"), "--etcd-user")
 
     def know_users(self, program):
         """Enables authentication, so that only root has permissions."""
-        for words in (["user", "add", USER], ["role", "add", "root"], ["user", "grant-role", "root", "root"], ["auth", "enable"]):
+        for words in (
+            ["user", "add", USER],
+            ["role", "add", "root"],
+            ["user", "grant-role", "root", "root"],
+            ["auth", "enable"],
+        ):
             etcdctl(program, self, *words)
         self.user = USER
 
@@ -65,17 +76,41 @@ class Etcd:
         self.process = None
 
     def members(self):
-        return ["--name", "m", "--initial-cluster", f"m=http://{self.peer}"] + ["--initial-advertise-peer-urls", f"http://{self.peer}"]
+        return [
+            "--name",
+            "m",
+            "--initial-cluster",
+            f"m=http://{self.peer}",
+            "--initial-advertise-peer-urls",
+            f"http://{self.peer}",
+        ]
 
     def start(self):
         client = ("https://" if self.files else "http://") + self.access.endpoints
-        command = [self.etcd, "--data-dir", self.directory, *self.members(), "--listen-peer-urls", f"http://{self.peer}"]
+        command = [
+            self.etcd,
+            "--data-dir",
+            self.directory,
+            *self.members(),
+            "--listen-peer-urls",
+            f"http://{self.peer}",
+        ]
         command += ["--listen-client-urls", client, "--advertise-client-urls", client, "--bcrypt-cost", "4"]
         if self.files:
             authority, certificate, key = self.files
-            command += ["--client-cert-auth", "--trusted-ca-file", authority, "--cert-file", certificate, "--key-file", key]
+            command += [
+                "--client-cert-auth",
+                "--trusted-ca-file",
+                authority,
+                "--cert-file",
+                certificate,
+                "--key-file",
+                key,
+            ]
         self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        wait_until("etcd answers", lambda: run([self.etcdctl, *self.access.etcdctl(), "endpoint", "health"]).returncode == 0)
+        wait_until(
+            "etcd answers", lambda: run([self.etcdctl, *self.access.etcdctl(), "endpoint", "health"]).returncode == 0
+        )
         return self
 
     def restore(self, file):
@@ -113,7 +148,11 @@ client_authority = "{authority}"
     def start(self, program):
         command = [self.binary, "server", "--config", os.path.join(self.directory, "server.toml")]
         self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-        wait_until("the server answers", lambda: run([program, *self.access.etcdctl(), "endpoint", "health"]).returncode == 0, 60)
+        wait_until(
+            "the server answers",
+            lambda: run([program, *self.access.etcdctl(), "endpoint", "health"]).returncode == 0,
+            60,
+        )
         return self
 
     def stop(self):
@@ -123,17 +162,50 @@ client_authority = "{authority}"
 
 def make_certificates(folder):
     """Creates an authority's certificate, and a certificate with its key for both sides and all clients."""
+
     def openssl(*arguments):
         subprocess.run(["openssl", *arguments], cwd=folder, check=True, capture_output=True, timeout=60)
 
     new = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-noenc"]
-    openssl("req", "-x509", *new, "-keyout", "ca.key", "-out", "ca.pem", "-days", "2", "-subj", "/CN=authority",
-            "-addext", "basicConstraints=critical,CA:TRUE", "-addext", "keyUsage=critical,keyCertSign")
+    openssl(
+        "req",
+        "-x509",
+        *new,
+        "-keyout",
+        "ca.key",
+        "-out",
+        "ca.pem",
+        "-days",
+        "2",
+        "-subj",
+        "/CN=authority",
+        "-addext",
+        "basicConstraints=critical,CA:TRUE",
+        "-addext",
+        "keyUsage=critical,keyCertSign",
+    )
     openssl("req", *new, "-keyout", "shown.key", "-out", "shown.csr", "-subj", "/CN=somebody")
     with open(os.path.join(folder, "shown.ext"), "w", encoding="ascii") as extensions:
-        extensions.write("subjectAltName=IP:127.0.0.1\nextendedKeyUsage=serverAuth,clientAuth\nbasicConstraints=CA:FALSE\n")
-    openssl("x509", "-req", "-in", "shown.csr", "-CA", "ca.pem", "-CAkey", "ca.key", "-CAcreateserial", "-days", "2",
-            "-extfile", "shown.ext", "-out", "shown.pem")
+        extensions.write(
+            "subjectAltName=IP:127.0.0.1\nextendedKeyUsage=serverAuth,clientAuth\nbasicConstraints=CA:FALSE\n"
+        )
+    openssl(
+        "x509",
+        "-req",
+        "-in",
+        "shown.csr",
+        "-CA",
+        "ca.pem",
+        "-CAkey",
+        "ca.key",
+        "-CAcreateserial",
+        "-days",
+        "2",
+        "-extfile",
+        "shown.ext",
+        "-out",
+        "shown.pem",
+    )
     return [os.path.join(folder, name) for name in ("ca.pem", "shown.pem", "shown.key")]
 
 
@@ -155,7 +227,9 @@ def keys_of(program, access, revisions):
 
 
 def leases_of(program, access):
-    return sorted(line for line in etcdctl(program, access, "lease", "list").splitlines() if not line.startswith("found"))
+    return sorted(
+        line for line in etcdctl(program, access, "lease", "list").splitlines() if not line.startswith("found")
+    )
 
 
 def fill(etcd, dice):
@@ -181,7 +255,9 @@ class Writer(threading.Thread):
                 lines = {}
                 for _ in range(20):
                     key = f"key{self.dice.randrange(2 * KEYS):06}"
-                    lines[key] = f"put {key} {self.dice.randbytes(20).hex()}" if self.dice.random() < 0.7 else f"del {key}"
+                    lines[key] = (
+                        f"put {key} {self.dice.randbytes(20).hex()}" if self.dice.random() < 0.7 else f"del {key}"
+                    )
                 etcdctl(self.etcd.etcdctl, self.etcd.access, "txn", text="\n" + "\n".join(lines.values()) + "\n\n\n")
                 self.written += len(lines)
         except AssertionError as error:
@@ -255,9 +331,14 @@ def move(options, scratch, dice, folder, name, files):
         assert exported.returncode == 0, exported.stderr
         restored = Etcd(folder, os.path.join(scratch, f"{name}.restored"), free_base())
         restored.restore(file).start()
-        assert keys_of(etcd.etcdctl, restored.access, True) == keys_of(etcd.etcdctl, target, True), "the restored etcd differs"
+        assert keys_of(etcd.etcdctl, restored.access, True) == keys_of(etcd.etcdctl, target, True), (
+            "the restored etcd differs"
+        )
         assert leases_of(etcd.etcdctl, restored.access) == leases_of(etcd.etcdctl, target)
-        return f"{name}: {told['keys']} keys, {told['leases']} leases, {told['followed']} changes followed in {told['seconds']:.1f} s"
+        return (
+            f"{name}: {told['keys']} keys, {told['leases']} leases, "
+            f"{told['followed']} changes followed in {told['seconds']:.1f} s"
+        )
     finally:
         etcd.stop()
         if restored:
@@ -273,7 +354,9 @@ def etcd_migrate(options, scratch, dice):
         folders.append(("other etcd by TLS", options.etcd, make_certificates(scratch)))
     if not folders:
         raise trial.NotRun("there is no etcd here")
-    return "; ".join(move(options, scratch, dice, folder, name.replace(" ", "-"), files) for name, folder, files in folders)
+    return "; ".join(
+        move(options, scratch, dice, folder, name.replace(" ", "-"), files) for name, folder, files in folders
+    )
 
 
 def add_arguments(parser):

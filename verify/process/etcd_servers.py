@@ -30,8 +30,9 @@ def find(program, given=None):
 def version(program):
     """Returns the version of one of etcd's programs. etcd and etcdctl print it differently."""
     asked = ["version"] if os.path.basename(program).startswith("etcdctl") else ["--version"]
-    said = subprocess.run([program, *asked], capture_output=True, text=True, timeout=30,
-                          env={**os.environ, "ETCDCTL_API": "3"}).stdout
+    said = subprocess.run(
+        [program, *asked], capture_output=True, text=True, timeout=30, env={**os.environ, "ETCDCTL_API": "3"}
+    ).stdout
     return said.split("\n", 1)[0].rsplit(":", 1)[-1].strip()
 
 
@@ -83,11 +84,28 @@ class Etcd:
         os.makedirs(self.folder, exist_ok=True)
         with open(os.path.join(self.folder, f"n{node}.log"), "ab") as log:
             self.processes[node] = subprocess.Popen(
-                [self.binary, "--name", f"n{node}", "--data-dir", os.path.join(self.folder, f"n{node}"),
-                 "--listen-client-urls", client, "--advertise-client-urls", client,
-                 "--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
-                 "--initial-cluster", peers, *self.arguments],
-                stdout=log, stderr=log, stdin=subprocess.DEVNULL)
+                [
+                    self.binary,
+                    "--name",
+                    f"n{node}",
+                    "--data-dir",
+                    os.path.join(self.folder, f"n{node}"),
+                    "--listen-client-urls",
+                    client,
+                    "--advertise-client-urls",
+                    client,
+                    "--listen-peer-urls",
+                    peer,
+                    "--initial-advertise-peer-urls",
+                    peer,
+                    "--initial-cluster",
+                    peers,
+                    *self.arguments,
+                ],
+                stdout=log,
+                stderr=log,
+                stdin=subprocess.DEVNULL,
+            )
 
     def healthy(self):
         """Returns whether every node responds over HTTP that it has a leader."""
@@ -142,7 +160,9 @@ class Quorate(cluster.Cluster):
     def start(self, wait_ready=True):
         try:
             super().start(wait_ready)
-            wait_until("etcd's API is served", lambda: all(self._serves(node) for node in range(self.nodes)), START_SECONDS)
+            wait_until(
+                "etcd's API is served", lambda: all(self._serves(node) for node in range(self.nodes)), START_SECONDS
+            )
         except BaseException:
             self.stop()
             raise

@@ -42,11 +42,36 @@ class Holder:
     def __init__(self, cluster, scratch, name, lock):
         self.log, self.stop_file = os.path.join(scratch, f"{name}.log"), os.path.join(scratch, f"{name}.stop")
         endpoints = ",".join(f"http://127.0.0.1:{cluster.base + node}" for node in range(cluster.nodes))
-        environment = {**os.environ, "QUORATE_ENDPOINTS": endpoints, "QUORATE": cluster.binary, "NAME": name,
-                       "LOG": self.log, "STOP": self.stop_file}
-        command = [cluster.binary, "lock", lock, "--ttl-ms", str(TTL_MS), "--grace-ms", "60000", "--", "sh", "-c", HOLDER]
-        self.process = subprocess.Popen(command, env=environment, start_new_session=True, stdin=subprocess.DEVNULL,
-                                        stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+        environment = {
+            **os.environ,
+            "QUORATE_ENDPOINTS": endpoints,
+            "QUORATE": cluster.binary,
+            "NAME": name,
+            "LOG": self.log,
+            "STOP": self.stop_file,
+        }
+        command = [
+            cluster.binary,
+            "lock",
+            lock,
+            "--ttl-ms",
+            str(TTL_MS),
+            "--grace-ms",
+            "60000",
+            "--",
+            "sh",
+            "-c",
+            HOLDER,
+        ]
+        self.process = subprocess.Popen(
+            command,
+            env=environment,
+            start_new_session=True,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        )
 
     def said(self):
         try:
@@ -92,7 +117,10 @@ def fencing(options, scratch, _dice):
                     assert newer > token, f"token {newer} after {token}"
                     before = first.writes()
                     first.signal(signal.SIGCONT)
-                    fenced = lambda: [line for line in first.said() if line.startswith("no") and "FENCED" in line]
+
+                    def fenced():
+                        return [line for line in first.said() if line.startswith("no") and "FENCED" in line]
+
                     wait_until("the late write is refused", fenced)
                     code, errors = first.end()
                     assert code == 6 and "lock is lost" in errors, (code, errors)
@@ -113,7 +141,10 @@ def fencing(options, scratch, _dice):
                     first.signal(signal.SIGCONT)
                     first.signal(signal.SIGKILL)
                     first.process.communicate()
-    return f"{ROUNDS} holders stood still beyond their lease of {TTL_MS} ms; {refused} late writes, all refused with FENCED"
+    return (
+        f"{ROUNDS} holders stood still beyond their lease of {TTL_MS} ms; {refused} late writes, "
+        "all refused with FENCED"
+    )
 
 
 if __name__ == "__main__":

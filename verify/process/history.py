@@ -18,7 +18,7 @@ class History:
     """
 
     def __init__(self, path):
-        self.path, self.file = path, open(path, "w", encoding="utf-8")
+        self.path, self.file = path, open(path, "w", encoding="utf-8")  # noqa: SIM115 (open until the check)
         self.lock = threading.Lock()
         self.began = time.monotonic()
         self.counts = {"ok": 0, "fail": 0, "unknown": 0}
@@ -57,7 +57,8 @@ class Register:
         headers = {"Quorate-Timeout-Ms": str(self.timeout_ms)}
         try:
             status, headers, said = self.client.request(
-                method, key_path(op["key"]), body, headers, timeout=self.timeout_ms / 1000 + 3)
+                method, key_path(op["key"]), body, headers, timeout=self.timeout_ms / 1000 + 3
+            )
         except OSError as error:
             self.history.note(self.process, "unknown", op)
             return "unknown", str(error)

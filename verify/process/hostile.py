@@ -47,7 +47,10 @@ def kinds(dice):
         "sends a body of blanks": (body, b" ", True),
         "never ends its body": (body + b'{"key":"', b"a", True),
         "opens a stream of requests and never ends one": (
-            b"POST /v3/watch HTTP/1.1\r\nHost: quorate\r\nContent-Length: 1000000\r\n\r\n" + b'{"create_', b"r", True),
+            b"POST /v3/watch HTTP/1.1\r\nHost: quorate\r\nContent-Length: 1000000\r\n\r\n" + b'{"create_',
+            b"r",
+            True,
+        ),
         "sends garbage": (bytes(dice.randrange(256) for _ in range(2_000)), b"", True),
         "greets for TLS": (b"\x16\x03\x01\x02\0\x01\0\x01\xfc\x03\x03" + bytes(400), b"", True),
         "sends garbage as HTTP/2": (PREFACE + bytes(dice.randrange(256) for _ in range(2_000)), b"", True),
@@ -73,7 +76,7 @@ class Hostile:
     def send(self, now):
         if not self.left:
             self.left = self.more
-        self.left = self.left[self.sock.send(self.left):]
+        self.left = self.left[self.sock.send(self.left) :]
         self.sent_at = now
 
     def is_closed(self):
@@ -168,8 +171,11 @@ def besiege(pid, port, guest, sent_by_kind, each, may_stay=()):
     assert not left, f"still open after {CLOSED_SECONDS_MAX} s: {left}"
     most = (each * BODY_KIB_MAX + many * OTHER_KIB_MAX) // 1024
     assert peak - before <= most, f"{many} connections took {peak - before} MiB, beyond {most}"
-    return (f"{many} hostile connections ended within {max(longest.values()):.0f} s and took +{peak - before} MiB over {before}; "
-            f"meanwhile {guest.served} writes and reads, the slowest in {guest.slowest * 1000:.0f} ms")
+    return (
+        f"{many} hostile connections ended within {max(longest.values()):.0f} s and took +{peak - before} MiB "
+        f"over {before}; "
+        f"meanwhile {guest.served} writes and reads, the slowest in {guest.slowest * 1000:.0f} ms"
+    )
 
 
 def hostile(options, scratch, dice):

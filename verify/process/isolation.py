@@ -21,8 +21,20 @@ BUSY_CLIENTS = 256
 
 def command(binary, cluster, keyspace, clients, seconds, *more):
     endpoints = ",".join(f"http://127.0.0.1:{cluster.base + node}" for node in range(cluster.nodes))
-    return [binary, "bench", "--json", "--endpoints", endpoints, "--keyspace", keyspace, "--clients", str(clients),
-            "--seconds", str(seconds), *more]
+    return [
+        binary,
+        "bench",
+        "--json",
+        "--endpoints",
+        endpoints,
+        "--keyspace",
+        keyspace,
+        "--clients",
+        str(clients),
+        "--seconds",
+        str(seconds),
+        *more,
+    ]
 
 
 def p99(binary, cluster, seconds):

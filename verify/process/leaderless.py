@@ -49,8 +49,11 @@ class Clients:
             member = f"{node}-{self.number}"
             add = {"operations": [{"add": {"members": [member]}}]}
             increment = {"operations": [{"increment": {"by": self.number}}]}
-            requests = [("PUT", f"feed/keys/{member}", member), ("POST", "tags/values/all", json.dumps(add)),
-                        ("POST", "likes/values/all", json.dumps(increment))]
+            requests = [
+                ("PUT", f"feed/keys/{member}", member),
+                ("POST", "tags/values/all", json.dumps(add)),
+                ("POST", "likes/values/all", json.dumps(increment)),
+            ]
             for method, path, body in requests:
                 began = time.monotonic()
                 status, headers, said = self.ask(node, method, path, body)
@@ -90,8 +93,10 @@ class Clients:
         lost = self.superseded | (self.contested - {shown})
         if set(listed) != lost:
             return False
-        assert all(item["key"] == "contested" and str(item["node"]) == value[0] and item["rule"] == "later_wins"
-                   for value, item in listed.items()), page
+        assert all(
+            item["key"] == "contested" and str(item["node"]) == value[0] and item["rule"] == "later_wins"
+            for value, item in listed.items()
+        ), page
         self.superseded, self.contested = lost, {shown}
         return True
 
@@ -141,8 +146,10 @@ def refusals(clients, node):
     """
     requests = [
         ("GET", "feed/watch", None, {}),
-        ("GET", "feed/keys/a?read=strong", None, {}), ("GET", "feed/keys/a?revision=1", None, {}),
-        ("PUT", "feed/keys/a", "b", {"If-None-Match": "*"}), ("PUT", "feed/keys/a", "b", {"Idempotency-Key": "c"}),
+        ("GET", "feed/keys/a?read=strong", None, {}),
+        ("GET", "feed/keys/a?revision=1", None, {}),
+        ("PUT", "feed/keys/a", "b", {"If-None-Match": "*"}),
+        ("PUT", "feed/keys/a", "b", {"Idempotency-Key": "c"}),
         ("POST", "feed/txn", json.dumps({"then": [{"put": {"key": "a", "value": "b"}}]}), {}),
         ("POST", "feed/leases", json.dumps({"ttl_ms": 5000}), {}),
         ("POST", "feed/locks/a", json.dumps({"ttl_ms": 5000}), {}),
@@ -208,8 +215,12 @@ def sides(relays, clients, dice, sizes):
     for node in dice.sample(clients.nodes, len(clients.nodes)):
         clients.write(node)
     for number in range(len(sizes)):
-        wait_until("a side has the same hashes", lambda number=number: len(
-            {json.dumps(clients.hashes(node)) for node in clients.nodes if side[node] == number}) == 1)
+        wait_until(
+            "a side has the same hashes",
+            lambda number=number: (
+                len({json.dumps(clients.hashes(node)) for node in clients.nodes if side[node] == number}) == 1
+            ),
+        )
     different = {json.dumps(clients.hashes(node)) for node in clients.nodes}
     assert len(different) == len(sizes), "each side has what it wrote, and nothing of the others"
     for link in relays.links.values():
@@ -220,6 +231,7 @@ def sides(relays, clients, dice, sizes):
 
 def own_account(clients):
     """Returns the longest time to converge according to the nodes themselves, in milliseconds."""
+
     def took():
         views = [clients.servers.ask_json(node, "/v1/status") for node in clients.nodes]
         own = [replica for view in views if view for replica in view["leaderless"]]
@@ -236,8 +248,13 @@ def begin(servers):
         status, _, said = clients.ask(0, "PUT", name, json.dumps({**CONTRACT, "values": kind}))
         assert status == 201, said
     for node in clients.nodes:
-        wait_until("it can be used", lambda node=node: clients.ask(node, "GET", "tags/values/all")[0] == 404
-                   and b"KEY_NOT_FOUND" in clients.ask(node, "GET", "tags/values/all")[2])
+        wait_until(
+            "it can be used",
+            lambda node=node: (
+                clients.ask(node, "GET", "tags/values/all")[0] == 404
+                and b"KEY_NOT_FOUND" in clients.ask(node, "GET", "tags/values/all")[2]
+            ),
+        )
     return clients
 
 
@@ -248,8 +265,11 @@ def five(options, scratch, dice):
         clients = begin(servers)
         for sizes in CUTS * options.rounds:
             together.append(sides(relays, clients, dice, sizes))
-            print(f"  five nodes cut {'|'.join(map(str, sizes))}: equal hashes {together[-1]:.2f} s after the heal, "
-                  f"by their own account in {own_account(clients)} ms", flush=True)
+            print(
+                f"  five nodes cut {'|'.join(map(str, sizes))}: equal hashes {together[-1]:.2f} s after the heal, "
+                f"by their own account in {own_account(clients)} ms",
+                flush=True,
+            )
     return max(together)
 
 
@@ -262,10 +282,15 @@ def leaderless(options, scratch, dice):
         together = []
         for _ in range(options.rounds):
             together += [alone(servers, relays, clients, dice), one_left(servers, clients, dice)]
-            print(f"  the same everywhere {together[-2]:.2f} s after a partition, {together[-1]:.2f} s after a stop", flush=True)
-    return (f"{3 * clients.number} writes at nodes that were alone, the slowest in {clients.slowest_s * 1000:.0f} ms; "
-            f"the same everywhere within {max(together):.2f} s, {longest_s:.2f} s with five nodes; "
-            f"{len(clients.superseded)} superseded writes, all listed; {refused} refusals with their reason")
+            print(
+                f"  the same everywhere {together[-2]:.2f} s after a partition, {together[-1]:.2f} s after a stop",
+                flush=True,
+            )
+    return (
+        f"{3 * clients.number} writes at nodes that were alone, the slowest in {clients.slowest_s * 1000:.0f} ms; "
+        f"the same everywhere within {max(together):.2f} s, {longest_s:.2f} s with five nodes; "
+        f"{len(clients.superseded)} superseded writes, all listed; {refused} refusals with their reason"
+    )
 
 
 def add_arguments(parser):

@@ -104,6 +104,7 @@ def one_loss(servers, relays, number, kill, acknowledged, unanswered):
     writers = [Writer(servers, leader, f"r{number}-w{writer}") for writer in range(WRITERS)]
     for writer in writers:
         writer.start()
+
     def count():
         return sum(len(writer.acknowledged) for writer in writers)
 
@@ -112,8 +113,11 @@ def one_loss(servers, relays, number, kill, acknowledged, unanswered):
         link.silent = True
     cut_at = count()
     # The leader may step down first; then there are fewer.
-    wait_until("the leader acknowledges what nobody else has, or steps down",
-               lambda: count() >= cut_at + AFTER or leader_of(servers, [leader]) is None, 30)
+    wait_until(
+        "the leader acknowledges what nobody else has, or steps down",
+        lambda: count() >= cut_at + AFTER or leader_of(servers, [leader]) is None,
+        30,
+    )
     if kill:
         servers.kill(leader)
     for writer in writers:
@@ -135,8 +139,9 @@ def lost_writes(options, scratch, dice):
     relays = Relays()
     with Servers(options.binary, scratch, relays=relays).start().wait_ready() as servers:
         contract = json.dumps({"ack": "leader"}).encode()
-        status, _, said = servers.ask(0, "PUT", f"/v1/keyspaces/{KEYSPACE}", contract,
-                                      {"content-type": "application/json"})
+        status, _, said = servers.ask(
+            0, "PUT", f"/v1/keyspaces/{KEYSPACE}", contract, {"content-type": "application/json"}
+        )
         assert status in (200, 201), said
         servers.wait_ready()
         acknowledged, unanswered = set(), set()
@@ -147,18 +152,23 @@ def lost_writes(options, scratch, dice):
         there = keys(servers, 0)
         on_list = {item["key"] for item in items}
         lost = acknowledged - there
-        assert all(item["request_id"] == item["key"] and item["client"] == "lost_writes.py" for item in items), items[:3]
+        assert all(item["request_id"] == item["key"] and item["client"] == "lost_writes.py" for item in items), items[
+            :3
+        ]
         assert lost <= on_list, f"{len(lost - on_list)} lost writes are not listed: {sorted(lost - on_list)[:5]}"
         assert not on_list & there, f"listed, and there: {sorted(on_list & there)[:5]}"
         assert on_list <= lost | unanswered, f"nobody wrote these: {sorted(on_list - lost - unanswered)[:5]}"
         assert lost, "nothing was lost: the trial shows nothing"
         for start in range(0, len(items), 100):
-            ids = ",".join(item["id"] for item in items[start:start + 100])
+            ids = ",".join(item["id"] for item in items[start : start + 100])
             status, _, said = servers.ask(0, "DELETE", "/v1/lost-writes?ids=" + ids)
             assert status == 200, said
         assert listed(servers, 0) == [], "what was acknowledged is still listed"
-    return (f"{options.kills} failovers, {len(acknowledged)} writes acknowledged, {len(lost)} of them lost, all of them listed; "
-            f"{len(on_list - lost)} listed whose answer never came, of {len(unanswered)} such")
+    return (
+        f"{options.kills} failovers, {len(acknowledged)} writes acknowledged, {len(lost)} of them lost, "
+        "all of them listed; "
+        f"{len(on_list - lost)} listed whose answer never came, of {len(unanswered)} such"
+    )
 
 
 def add_arguments(parser):

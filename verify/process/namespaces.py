@@ -14,7 +14,7 @@ NOBODY = "02:de:ad:00:00:01"
 
 
 class NotPermitted(Exception):
-    """This machine does not permit namespaces."""
+    """The machine does not permit namespaces."""
 
 
 def run_ip(*arguments):
@@ -72,8 +72,19 @@ class Network:
         return f"02:00:00:00:00:{node + 1:02x}"
 
     def _route(self, sender, receiver, hardware):
-        run_ip("-n", self.name(sender), "neigh", "replace", self.address(receiver), "lladdr", hardware,
-               "dev", "eth0", "nud", "permanent")
+        run_ip(
+            "-n",
+            self.name(sender),
+            "neigh",
+            "replace",
+            self.address(receiver),
+            "lladdr",
+            hardware,
+            "dev",
+            "eth0",
+            "nud",
+            "permanent",
+        )
 
     def cut(self, sender, receiver):
         """Loses all packets from `sender` to `receiver` from now on."""

@@ -27,7 +27,9 @@ def refuses(crate):
     """Returns whether a release build of the crate with the feature fails with the expected error, and builds
     nothing.
     """
-    command = ["cargo", "build", "--release", "--locked", "-p", crate, "--features", f"{crate}/planted"]
+    command = ["cargo", "build", "--release", "--locked", "--lib", "-p", crate, "--features", f"{crate}/planted"]
+    # With the packages of CI's release build, dependencies keep their features and are not built again.
+    command += ["-p", "quorate-cli", "-p", "check", "-p", "etcd-diff"]
     ran = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     return ran.returncode != 0 and REFUSAL in ran.stderr
 

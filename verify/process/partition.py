@@ -81,8 +81,12 @@ def cut_links(network, case, victim):
 
 
 def first_ok(clients, moment):
-    ends = [end for client in clients for (_, end, name, kind, _) in client.after(moment)
-            if name == "write" and kind == "ok"]
+    ends = [
+        end
+        for client in clients
+        for (_, end, name, kind, _) in client.after(moment)
+        if name == "write" and kind == "ok"
+    ]
     return min(ends, default=None)
 
 
@@ -108,8 +112,11 @@ def one_cut(servers, network, patient, probes, case, victim, victim_led, measure
     if victim_led:
         measured["writes resumed without the leader"].append(resumed)
     time.sleep(max(0.0, cut_at + CUT_S - time.monotonic()))
-    refused = [(begin, end) for (begin, end, _, kind, said) in patient[victim].after(cut_at - 5)
-               if end > cut_at and said == "NO_QUORUM"]
+    refused = [
+        (begin, end)
+        for (begin, end, _, kind, said) in patient[victim].after(cut_at - 5)
+        if end > cut_at and said == "NO_QUORUM"
+    ]
     assert refused, f"node {victim} never said NO_QUORUM: {patient[victim].after(cut_at)[-5:]}"
     measured["first refusal"].append(refused[0][1] - cut_at)
     measured["later refusals"].append(max((end - begin for begin, end in refused[1:]), default=0.0))
@@ -162,7 +169,9 @@ def partition(options, scratch, dice):
                         client.round = cuts
                     one_cut(servers, network, patient, probes, case, victim, role == "leader", measured)
                     shown = [(name, values) for name, values in measured.items() if values]
-                    shown = [pair for pair in shown if role == "leader" or pair[0] != "writes resumed without the leader"]
+                    shown = [
+                        pair for pair in shown if role == "leader" or pair[0] != "writes resumed without the leader"
+                    ]
                     line = ", ".join(f"{name} {values[-1]:.2f} s" for name, values in shown)
                     print(f"  round {round_number} {role} {victim} {case}: {line}", flush=True)
             for client in [*probes, *patient]:
@@ -175,8 +184,9 @@ def partition(options, scratch, dice):
             verdict = history.judge(options)
     finally:
         network.remove()
-    figures = ", ".join(f"{name} {statistics.median(values):.2f} s (at most {max(values):.2f} s)"
-                      for name, values in measured.items())
+    figures = ", ".join(
+        f"{name} {statistics.median(values):.2f} s (at most {max(values):.2f} s)" for name, values in measured.items()
+    )
     return f"{cuts} cuts; {figures}; {history.said()}; linearizable: {verdict}"
 
 

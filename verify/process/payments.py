@@ -36,10 +36,16 @@ class Charge:
 
     def body(self):
         entry = f"ledger/{self.number}"
-        return json.dumps({"compares": [], "then": [
-            {"increment": {"key": self.account, "by": self.amount}},
-            {"increment": {"key": entry, "by": 1}},
-        ], "else": []}).encode()
+        return json.dumps(
+            {
+                "compares": [],
+                "then": [
+                    {"increment": {"key": self.account, "by": self.amount}},
+                    {"increment": {"key": entry, "by": 1}},
+                ],
+                "else": [],
+            }
+        ).encode()
 
     def send(self, client):
         """Returns whether the charge got an outcome, and stores the outcome."""
@@ -53,8 +59,9 @@ class Charge:
             assert answer["code"] not in ("INVALID_ARGUMENT", "IDEMPOTENCY_KEY_REUSED"), answer
             assert answer["retry_safe"], answer
             return False
-        self.outcomes.append((tuple(json.dumps(answer[field]) for field in OUTCOME_FIELDS),
-                              answer["receipt"]["deduplicated"]))
+        self.outcomes.append(
+            (tuple(json.dumps(answer[field]) for field in OUTCOME_FIELDS), answer["receipt"]["deduplicated"])
+        )
         return True
 
 
@@ -88,8 +95,7 @@ class Payer(threading.Thread):
 
 
 def pay(cluster, charges, dice, clients, disturb=None):
-    """Sends all charges with this number of threads, and calls `disturb` until they are done. Returns (sent, failed).
-    """
+    """Sends all charges on this number of threads, and calls `disturb` until they are done. Returns (sent, failed)."""
     until = time.monotonic() + DEADLINE_S
     payers = [Payer(cluster, charges[n::clients], dice.random(), until) for n in range(clients)]
     for payer in payers:
@@ -110,8 +116,11 @@ def read_numbers(cluster, prefix):
     numbers, cursor = {}, ""
     while cursor is not None:
         path = "/v1/keyspaces/default/txn"
-        operation = {"range": {"prefix": prefix}} if not cursor else {
-            "range": {"key_base64": cursor, "range_end": prefix[:-1] + chr(ord(prefix[-1]) + 1)}}
+        operation = (
+            {"range": {"prefix": prefix}}
+            if not cursor
+            else {"range": {"key_base64": cursor, "range_end": prefix[:-1] + chr(ord(prefix[-1]) + 1)}}
+        )
         status, _, said = cluster.http(0, "POST", path, json.dumps({"compares": [], "then": [operation], "else": []}))
         assert status == 200, said
         answer = json.loads(said)["responses"][0]["range"]
@@ -152,8 +161,10 @@ def payments(options, scratch, dice):
             owed[charge.account] += charge.amount
         held = read_numbers(cluster, "account/")
         assert held == owed, (held, owed)
-    return (f"{len(charges)} charges of {sum(owed.values())} in all, once each, after {kills} kills; {sent} sent, "
-            f"{failed} without an answer, {deduplicated} answered again with the same outcome")
+    return (
+        f"{len(charges)} charges of {sum(owed.values())} in all, once each, after {kills} kills; {sent} sent, "
+        f"{failed} without an answer, {deduplicated} answered again with the same outcome"
+    )
 
 
 def add_arguments(parser):

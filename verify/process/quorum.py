@@ -38,11 +38,12 @@ def two_of_three_lost(options, scratch):
                     assert said["applied"] == "not_applied", said
         returned = others[0]
         config = os.path.join(data, f"node-{returned}.toml")
-        log = open(os.path.join(scratch, "returned.log"), "w")
-        child = subprocess.Popen(
-            [options.binary, "server", "--config", config], stdout=log, stderr=log, stdin=subprocess.DEVNULL
-        )
+        with open(os.path.join(scratch, "returned.log"), "w") as log:
+            child = subprocess.Popen(
+                [options.binary, "server", "--config", config], stdout=log, stderr=log, stdin=subprocess.DEVNULL
+            )
         try:
+
             def served():
                 return cluster.put(survivor, "after", b"again", timeout_ms=1000)[0] in (200, 201)
 

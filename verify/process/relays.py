@@ -31,10 +31,13 @@ class Relay:
         self.connections.add(task)
         far = None
         try:
-            while self.silent:
+            while self.silent:  # noqa: ASYNC110 (another thread sets it)
                 await asyncio.sleep(0.01)
             far_reader, far = await asyncio.open_connection(*self.target)
-            pumps = [asyncio.ensure_future(self._pump(reader, far)), asyncio.ensure_future(self._pump(far_reader, writer))]
+            pumps = [
+                asyncio.ensure_future(self._pump(reader, far)),
+                asyncio.ensure_future(self._pump(far_reader, writer)),
+            ]
             try:
                 await asyncio.wait(pumps, return_when=asyncio.FIRST_COMPLETED)
             finally:
@@ -73,6 +76,7 @@ class Relay:
 
     def restore(self):
         """Forwards bytes again, over new connections."""
+
         def close():
             self.silent = False
             for task in list(self.connections):
@@ -93,6 +97,7 @@ class Relays:
         """Returns the addresses at which nodes reach each other. `servers_peer_address(node)` is the address of a
         node's own listener.
         """
+
         def address(sender, receiver):
             host, port = servers_peer_address(receiver).rsplit(":", 1)
             link = Relay(self, (host, int(port)))

@@ -80,11 +80,13 @@ def slowest_ms(servers, number=None):
 
 def ask(servers, node, path):
     """Sends a request repeatedly until the node listens on its port again."""
+
     def answered():
         try:
             return Client(servers.http_address(node)).request("GET", path)
         except OSError:
             return None
+
     status, headers, body = wait_until("an answer", answered)
     return status, headers.get("quorate-error"), body
 
@@ -121,7 +123,10 @@ def restart(options, scratch, dice):
             for number in (None, signal.SIGTERM, signal.SIGKILL)
         )
         starts_alone(servers, dice)
-    said = f"slowest write, median of {options.rounds}: usually {usual_ms:.0f} ms, {asked_ms:.0f} ms when the leader is asked to stop, {killed_ms:.0f} ms when it is killed"
+    said = (
+        f"slowest write, median of {options.rounds}: usually {usual_ms:.0f} ms, "
+        f"{asked_ms:.0f} ms when the leader is asked to stop, {killed_ms:.0f} ms when it is killed"
+    )
     assert asked_ms - usual_ms <= TRANSFER_MS_MAX, said
     return said
 

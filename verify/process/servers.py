@@ -19,20 +19,64 @@ from cluster import Timeout, free_base, wait_until
 
 def make_certificates(folder, cluster, nodes):
     """Creates an authority and one certificate for each node, as described in docs/operating/deploy.md."""
+
     def openssl(*arguments):
         subprocess.run(["openssl", *arguments], cwd=folder, check=True, capture_output=True, timeout=60)
 
-    openssl("req", "-x509", "-newkey", "ed25519", "-noenc", "-keyout", "ca.key", "-out", "ca.pem", "-days", "2",
-            "-subj", f"/CN=quorate {cluster}", "-addext", "basicConstraints=critical,CA:TRUE",
-            "-addext", "keyUsage=critical,keyCertSign")
+    openssl(
+        "req",
+        "-x509",
+        "-newkey",
+        "ed25519",
+        "-noenc",
+        "-keyout",
+        "ca.key",
+        "-out",
+        "ca.pem",
+        "-days",
+        "2",
+        "-subj",
+        f"/CN=quorate {cluster}",
+        "-addext",
+        "basicConstraints=critical,CA:TRUE",
+        "-addext",
+        "keyUsage=critical,keyCertSign",
+    )
     for node in range(nodes):
-        openssl("req", "-newkey", "ed25519", "-noenc", "-keyout", f"node-{node}.key", "-out", f"node-{node}.csr",
-                "-subj", f"/CN=quorate node {node}")
+        openssl(
+            "req",
+            "-newkey",
+            "ed25519",
+            "-noenc",
+            "-keyout",
+            f"node-{node}.key",
+            "-out",
+            f"node-{node}.csr",
+            "-subj",
+            f"/CN=quorate node {node}",
+        )
         with open(os.path.join(folder, f"node-{node}.ext"), "w", encoding="ascii") as extensions:
-            extensions.write(f"subjectAltName=DNS:node-{node}.{cluster}.quorate.internal\n"
-                             "extendedKeyUsage=serverAuth,clientAuth\nbasicConstraints=CA:FALSE\n")
-        openssl("x509", "-req", "-in", f"node-{node}.csr", "-CA", "ca.pem", "-CAkey", "ca.key", "-CAcreateserial",
-                "-days", "2", "-extfile", f"node-{node}.ext", "-out", f"node-{node}.pem")
+            extensions.write(
+                f"subjectAltName=DNS:node-{node}.{cluster}.quorate.internal\n"
+                "extendedKeyUsage=serverAuth,clientAuth\nbasicConstraints=CA:FALSE\n"
+            )
+        openssl(
+            "x509",
+            "-req",
+            "-in",
+            f"node-{node}.csr",
+            "-CA",
+            "ca.pem",
+            "-CAkey",
+            "ca.key",
+            "-CAcreateserial",
+            "-days",
+            "2",
+            "-extfile",
+            f"node-{node}.ext",
+            "-out",
+            f"node-{node}.pem",
+        )
 
 
 class Client:
@@ -91,11 +135,11 @@ class Servers:
 
     def _configure(self, node, cluster, peer, extra):
         lines = [f'cluster = "{cluster}"', f"node = {node}", f'data_dir = "{self.folder}/data-{node}"']
-        lines += ['http = "%s:%d"' % self.http_address(node), f'peer_listen = "{self.peer_address(node)}"']
+        lines += ['http = "{}:{}"'.format(*self.http_address(node)), f'peer_listen = "{self.peer_address(node)}"']
         for member in range(self.nodes):
             address = self.peer_address(node) if member == node else peer(node, member)
             lines += ["[[members]]", f"node = {member}", f'peer = "{address}"']
-            lines += ['http = "%s:%d"' % self.http_address(member)]
+            lines += ['http = "{}:{}"'.format(*self.http_address(member))]
         lines += ["[tls]", f'authority = "{self.folder}/ca.pem"', f'certificate = "{self.folder}/node-{node}.pem"']
         lines += [f'key = "{self.folder}/node-{node}.key"', extra]
         with open(os.path.join(self.folder, f"node-{node}.toml"), "w", encoding="utf-8") as file:
@@ -116,8 +160,12 @@ class Servers:
                 command = ["ip", "netns", "exec", self.network.name(node), *command]
             with open(self.log_path(node), "a", encoding="utf-8") as log:
                 self.processes[node] = subprocess.Popen(
-                    command, stdout=log, stderr=log, stdin=subprocess.DEVNULL,
-                    env={**os.environ, **self.environment(node)})
+                    command,
+                    stdout=log,
+                    stderr=log,
+                    stdin=subprocess.DEVNULL,
+                    env={**os.environ, **self.environment(node)},
+                )
         return self
 
     def signal(self, node, which):
@@ -188,6 +236,7 @@ class Servers:
 
     def wait_same_hash(self, keyspace="default", seconds=60):
         """Waits until all replicas have the same state hash at the same index, each verified against its own files."""
+
         def agreed():
             path = f"/v1/keyspaces/{keyspace}/hash?verify=true"
             answers = [self.ask_json(node, path, timeout=20) for node in range(self.nodes)]

@@ -11,7 +11,7 @@ import traceback
 
 
 class NotRun(Exception):
-    """This machine does not permit the test. The message says what is missing."""
+    """The machine does not permit the test. The message says what is missing."""
 
 
 def main(name, description, trial, add_arguments=None):

@@ -20,10 +20,10 @@ import traceback
 
 sys.path.insert(0, os.path.dirname(os.path.abspath(__file__)))
 
-import bulk  # noqa: E402
-import damage  # noqa: E402
-import quorum  # noqa: E402
-from cluster import Cluster, wait_until  # noqa: E402
+import bulk
+import damage
+import quorum
+from cluster import Cluster, wait_until
 
 
 def snapshot(tree):
@@ -57,12 +57,14 @@ def assert_same(left, right):
 def import_under_fire(options, scratch):
     """Imports a tree while the leader is killed repeatedly. The export must be identical."""
     dice = random.Random(options.seed)
-    with Cluster(options.binary, os.path.join(scratch, "data")).start() as cluster:
+    with (
+        Cluster(options.binary, os.path.join(scratch, "data")).start() as cluster,
+        open(os.path.join(scratch, "import.log"), "w+") as log,
+    ):
         endpoints = ",".join(f"http://127.0.0.1:{cluster.base + node}" for node in range(3))
         environment = {**os.environ, "QUORATE_ENDPOINTS": endpoints}
         # With few files at a time, a small tree lasts for all the kills.
         command = [options.binary, "import", options.tree, "--concurrency", "4"]
-        log = open(os.path.join(scratch, "import.log"), "w+")
         importing = subprocess.Popen(command, env=environment, stdout=log, stderr=log)
         kills, rounds = 0, 1
         while kills < options.kills or importing.poll() is None:

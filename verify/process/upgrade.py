@@ -106,8 +106,10 @@ def upgrade(options, scratch: str, dice: random.Random) -> str:
 
         back, asked = order[0], order[1]
         restart(servers, back, old)
-        wait_until("the others know of the old release",
-                   lambda: upgrade_of(servers, asked)["members"][back]["newest_version"] == 1)
+        wait_until(
+            "the others know of the old release",
+            lambda: upgrade_of(servers, asked)["members"][back]["newest_version"] == 1,
+        )
         status, said = finalize(servers, asked)
         assert status == 409 and f"node {back}" in said["detail"], said
         for node in order[1:]:
@@ -118,8 +120,10 @@ def upgrade(options, scratch: str, dice: random.Random) -> str:
 
         status, said = finalize(servers, back)
         assert status == 200 and said["cluster_version"] == 2, said
-        wait_until("every node goes by it",
-                   lambda: {upgrade_of(servers, node)["cluster_version"] for node in range(NODES)} == {2})
+        wait_until(
+            "every node goes by it",
+            lambda: {upgrade_of(servers, node)["cluster_version"] for node in range(NODES)} == {2},
+        )
         refuses_to_start(servers, back, old)
         servers.binary = new
         servers.start(back).wait_ready()
@@ -131,10 +135,16 @@ def upgrade(options, scratch: str, dice: random.Random) -> str:
             status, _, value = reader.request("GET", key_path(key))
             assert (status, value) == (200, key.encode()), (key, status, value)
         servers.wait_same_hash()
-        assert len(writer.acknowledged) > 20, f"hardly anything was written: {len(writer.acknowledged)}, {writer.failures}"
-        return f"{len(writer.acknowledged)} writes over 10 restarts are all there; the old release refuses to start afterwards"
+        assert len(writer.acknowledged) > 20, (
+            f"hardly anything was written: {len(writer.acknowledged)}, {writer.failures}"
+        )
+        return (
+            f"{len(writer.acknowledged)} writes over 10 restarts are all there; "
+            "the old release refuses to start afterwards"
+        )
 
 
 if __name__ == "__main__":
-    trial.main("upgrade", __doc__, upgrade,
-               lambda parser: parser.add_argument("--old", help="a binary of the first release"))
+    trial.main(
+        "upgrade", __doc__, upgrade, lambda parser: parser.add_argument("--old", help="a binary of the first release")
+    )

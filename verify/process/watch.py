@@ -64,7 +64,7 @@ class Watch:
             return False
         text = self.text + data
         self.started = self.started or b"event: started\n" in text
-        end = text.rfind(b"\n\n") + 2 if b"\n\n" in data or b"\n\n" in text[-len(data) - 1:] else 0
+        end = text.rfind(b"\n\n") + 2 if b"\n\n" in data or b"\n\n" in text[-len(data) - 1 :] else 0
         whole, self.text = text[:end], text[end:]
         assert b"event: error\n" not in whole, whole[-500:]
         self.ids.extend(int(found) for found in EVENT_ID.findall(whole))
@@ -161,8 +161,10 @@ def watch(options, scratch, dice):
         most = max(most, rss(pids[watched]) - rss(pids[other]))
         wait_until("the replica that is watched is ready", lambda: servers.ask(watched, "GET", "/readyz")[0] == 200)
         mib = 1024 * 1024
-        said = (f"{len(watches)} watches told {WRITES} revisions each in {took:.1f} s, none missed; "
-                f"{most / mib:.0f} MiB more memory than without, of {MEMORY_MAX / mib:.0f}; the one that did not read {how}")
+        said = (
+            f"{len(watches)} watches told {WRITES} revisions each in {took:.1f} s, none missed; "
+            f"{most / mib:.0f} MiB more memory than without, of {MEMORY_MAX / mib:.0f}; the one that did not read {how}"
+        )
         assert most <= MEMORY_MAX, said
     return said
 

@@ -15,8 +15,8 @@ import venv
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, ".."))
 
-import trial  # noqa: E402
-from cluster import Cluster  # noqa: E402
+import trial
+from cluster import Cluster
 
 RUN_SECONDS = 300
 

@@ -87,12 +87,14 @@ async def main():
         (few, [budget]),
         (["--read-only"], [only_reads]),
     ]:
-        async with stdio_client(server(binary, endpoints, *flags)) as (reads, writes):
-            async with ClientSession(reads, writes) as session:
-                await session.initialize()
-                for check in checks:
-                    await asyncio.wait_for(check(session), 60)
-                    print(f"ok {check.__name__}", flush=True)
+        async with (
+            stdio_client(server(binary, endpoints, *flags)) as (reads, writes),
+            ClientSession(reads, writes) as session,
+        ):
+            await session.initialize()
+            for check in checks:
+                await asyncio.wait_for(check(session), 60)
+                print(f"ok {check.__name__}", flush=True)
 
 
 asyncio.run(main())

@@ -58,8 +58,10 @@ def go(folder):
         raise trial.NotRun("Debian's golang-etcd-server-dev is not here")
     os.makedirs(folder)
     program = os.path.join(folder, "with_go")
-    prepare(["go", "build", "-o", program, os.path.join(HERE, "go", "with_go.go")],
-            env={**os.environ, "GO111MODULE": "off", "GOPATH": GO_PATH, "GOFLAGS": ""})
+    prepare(
+        ["go", "build", "-o", program, os.path.join(HERE, "go", "with_go.go")],
+        env={**os.environ, "GO111MODULE": "off", "GOPATH": GO_PATH, "GOFLAGS": ""},
+    )
     return [program]
 
 
@@ -75,7 +77,13 @@ def arguments(parser):
 
 def program(language, command, system):
     print(f"--- {language} at {system.name}", flush=True)
-    ran = subprocess.run([*command, system.endpoints()[0]], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=RUN_SECONDS)
+    ran = subprocess.run(
+        [*command, system.endpoints()[0]],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=RUN_SECONDS,
+    )
     print(ran.stdout, end="", flush=True)
     return ran.returncode == 0
 
@@ -98,7 +106,9 @@ def run(options, scratch, _dice):
                 raise AssertionError(f"the program in {language} is wrong: real etcd fails it")
         if options.only_etcd:
             continue
-        with etcd_servers.Quorate(options.binary, os.path.join(scratch, f"quorate-{language}"), nodes=1).start() as quorate:
+        with etcd_servers.Quorate(
+            options.binary, os.path.join(scratch, f"quorate-{language}"), nodes=1
+        ).start() as quorate:
             if not program(language, command, quorate):
                 failed.append(language)
     if failed:

@@ -36,7 +36,10 @@ MEANT = {
 
 MASKS = [
     (r"127\.0\.0\.1:\d+", "HOST:PORT"),
-    (r"\"(cluster_id|member_id|raft_term|ID|leader|raftTerm|raftIndex|raftAppliedIndex|dbSize|dbSizeInUse)\":\d+", r'"\1":N'),
+    (
+        r"\"(cluster_id|member_id|raft_term|ID|leader|raftTerm|raftIndex|raftAppliedIndex|dbSize|dbSizeInUse)\":\d+",
+        r'"\1":N',
+    ),
     (r'"(ClusterID|MemberID|RaftTerm)" : \d+', r'"\1" : N'),
     (r"took = [\d.]+[µnm]?s|took [\d.]+[µnm]?s", "took TIME"),
     (r"\b[0-9a-f]{15,16}\b", "ID"),
@@ -56,8 +59,16 @@ def arguments(parser):
     parser.add_argument("--etcd", help="path of etcd's binary")
     parser.add_argument("--etcdctl", action="append", help="path of an etcdctl; several, one after the other")
     parser.add_argument("--slow", action="store_true", help="the load tests of etcdctl too")
-    parser.add_argument("--only-etcd", action="store_true", help="run the script against etcd twice: what differs then is not masked yet")
-    parser.add_argument("--list", action="store_true", help="print every difference and fail at the end, instead of knowing those that are meant")
+    parser.add_argument(
+        "--only-etcd",
+        action="store_true",
+        help="run the script against etcd twice: what differs then is not masked yet",
+    )
+    parser.add_argument(
+        "--list",
+        action="store_true",
+        help="print every difference and fail at the end, instead of knowing those that are meant",
+    )
 
 
 def words(step):
@@ -75,9 +86,21 @@ def masked(text):
 def run_step(program, endpoint, step, kept):
     """Returns the output that a user sees: both streams, masked, and the exit status."""
     asked, options = words(step)
-    command = [program, "--endpoints", endpoint, *(word.format(**kept) if "{" in word and word[0] != "$" else word for word in asked)]
-    process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, errors="backslashreplace",
-                               env={**os.environ, "ETCDCTL_API": "3"})
+    command = [
+        program,
+        "--endpoints",
+        endpoint,
+        *(word.format(**kept) if "{" in word and word[0] != "$" else word for word in asked),
+    ]
+    process = subprocess.Popen(
+        command,
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+        errors="backslashreplace",
+        env={**os.environ, "ETCDCTL_API": "3"},
+    )
     try:
         out, err = process.communicate(options.get("stdin", ""), timeout=options.get("seconds", 120))
         ended = f"exit {process.returncode}"
@@ -104,7 +127,7 @@ def run_script(program, endpoint, scratch, slow):
 
 
 def compare(of_etcd, of_other):
-    return [(step, one, other) for (step, one), (_, other) in zip(of_etcd, of_other) if one != other]
+    return [(step, one, other) for (step, one), (_, other) in zip(of_etcd, of_other, strict=True) if one != other]
 
 
 def run(options, scratch, _dice):
@@ -120,7 +143,9 @@ def run(options, scratch, _dice):
         else:
             other = etcd_servers.Quorate(options.binary, os.path.join(folder, "quorate"), nodes=1)
         with other.start():
-            of_other = run_script(program, host_and_port(other), os.path.join(folder, "quorate-etcdctl-2"), options.slow)
+            of_other = run_script(
+                program, host_and_port(other), os.path.join(folder, "quorate-etcdctl-2"), options.slow
+            )
         differences = compare(of_etcd, of_other)
         unknown = [row for row in differences if options.only_etcd or options.list or row[0] not in MEANT]
         for step, one, two in unknown:

@@ -17,7 +17,9 @@ STEPS = [
     ["put", "a", "--ignore-value"],
     ["put", "nothing", "--ignore-value"],
     ["put", "", "empty"],
-    ["put", "a/1", "one"], ["put", "a/2", "two"], ["put", "a/3", "three"],
+    ["put", "a/1", "one"],
+    ["put", "a/2", "two"],
+    ["put", "a/3", "three"],
     ["get", "a"],
     ["get", "none"],
     ["get", "a/", "--prefix"],
@@ -45,8 +47,8 @@ STEPS = [
     (["txn"], {"stdin": 'value("a") = "2"\n\nput t 1\nget a\n\nget none\n\n'}),
     (["txn"], {"stdin": 'value("a") = "no"\n\nput t 2\n\nget t\ndel t\n\n'}),
     (["txn"], {"stdin": 'mod("a") > "0"\nversion("none") = "0"\ncreate("a") < "9999"\n\nput t 3\n\n\n'}),
-    (["txn"], {"stdin": '\nput twice 1\nput twice 2\n\n\n'}),
-    (["txn", "-w", "json"], {"stdin": '\nput t 4 --prev-kv\n\n\n'}),
+    (["txn"], {"stdin": "\nput twice 1\nput twice 2\n\n\n"}),
+    (["txn", "-w", "json"], {"stdin": "\nput t 4 --prev-kv\n\n\n"}),
     # History.
     ["compaction", "5"],
     ["compaction", "5"],
@@ -58,7 +60,10 @@ STEPS = [
     (["watch", "a", "--rev=2"], {"seconds": 2}),
     (["watch", "", "--prefix", "--rev=9", "--prev-kv"], {"seconds": 2}),
     (["watch", "a", "b", "--rev=9", "-w", "json"], {"seconds": 2}),
-    (["watch", "a", "--rev=10", "--", "sh", "-c", "echo $ETCD_WATCH_EVENT_TYPE $ETCD_WATCH_KEY $ETCD_WATCH_VALUE"], {"seconds": 2}),
+    (
+        ["watch", "a", "--rev=10", "--", "sh", "-c", "echo $ETCD_WATCH_EVENT_TYPE $ETCD_WATCH_KEY $ETCD_WATCH_VALUE"],
+        {"seconds": 2},
+    ),
     # Leases.
     (["lease", "grant", "300"], {"keep": ("lease", LEASE)}),
     ["put", "leased", "1", "--lease={lease}"],

@@ -48,11 +48,13 @@ async def transactions(client):
     done, answers = await client.transaction(
         compare=[t.value(b"py/txn") == b"x", t.version(b"py/txn") > 0],
         success=[t.put(b"py/txn", b"success"), t.get(b"py/txn")],
-        failure=[t.put(b"py/txn", b"failure")])
+        failure=[t.put(b"py/txn", b"failure")],
+    )
     check("a transaction that compares", done and len(answers) == 2)
     check("reads what it wrote", (await client.get(b"py/txn")).value == b"success")
     done, _ = await client.transaction(
-        compare=[t.value(b"py/txn") == b"x"], success=[t.delete(b"py/txn")], failure=[t.put(b"py/txn", b"failure")])
+        compare=[t.value(b"py/txn") == b"x"], success=[t.delete(b"py/txn")], failure=[t.put(b"py/txn", b"failure")]
+    )
     check("a transaction that does not", not done and (await client.get(b"py/txn")).value == b"failure")
 
 
@@ -68,8 +70,10 @@ async def watches(client):
             break
     await watch.cancel()
     check("a watch from a revision", seen == [(kind.PUT, b"1"), (kind.PUT, b"2"), (kind.DELETE, b"")])
+
     async def write():
         await client.put(b"py/prefix/1", b"x")
+
     writing = asyncio.ensure_future(asyncio.wait_for(client.watch_prefix_once(b"py/prefix/"), 20))
     await asyncio.sleep(0)
     while not writing.done():
@@ -113,8 +117,11 @@ async def maintenance(client):
 
 async def transport(client, address):
     """Tests features that every gRPC client has: compression, limits, and the health service."""
+
     def stub(compression=None):
-        return grpc.aio.insecure_channel(address, options=[("grpc.max_send_message_length", -1)], compression=compression)
+        return grpc.aio.insecure_channel(
+            address, options=[("grpc.max_send_message_length", -1)], compression=compression
+        )
 
     async with stub() as plain, stub(grpc.Compression.Gzip) as zipped, stub(grpc.Compression.Deflate) as deflated:
         try:
@@ -122,8 +129,11 @@ async def transport(client, address):
             refused = None
         except grpc.RpcError as error:
             refused = error.code(), error.details()
-        check("a message that is too large", refused == (
-            grpc.StatusCode.RESOURCE_EXHAUSTED, "grpc: received message larger than max (2200015 vs. 2097152)"))
+        check(
+            "a message that is too large",
+            refused
+            == (grpc.StatusCode.RESOURCE_EXHAUSTED, "grpc: received message larger than max (2200015 vs. 2097152)"),
+        )
         asked = plain.unary_unary("/grpc.health.v1.Health/Check")
         check("the health service", await asked(b"") == b"\x08\x01")
         # etcd 3.4 does not support compression.
@@ -137,8 +147,11 @@ async def transport(client, address):
             refused = None
         except grpc.RpcError as error:
             refused = error.code(), error.details()
-        check("and by nothing else", refused == (
-            grpc.StatusCode.UNIMPLEMENTED, 'grpc: Decompressor is not installed for grpc-encoding "deflate"'))
+        check(
+            "and by nothing else",
+            refused
+            == (grpc.StatusCode.UNIMPLEMENTED, 'grpc: Decompressor is not installed for grpc-encoding "deflate"'),
+        )
 
 
 async def main():

@@ -13,11 +13,10 @@ import sys
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, ".."))
 
-import hostile  # noqa: E402
-import trial  # noqa: E402
-from cluster import Cluster  # noqa: E402
-
-from resp import Connection  # noqa: E402
+import hostile
+import trial
+from cluster import Cluster
+from resp import Connection
 
 REDIS_PORT_OFFSET = 300
 SILENT = "says nothing"

@@ -15,10 +15,9 @@ import venv
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, ".."))
 
-import trial  # noqa: E402
-from cluster import Cluster  # noqa: E402
-
-from redis_server import RedisServer, find  # noqa: E402
+import trial
+from cluster import Cluster
+from redis_server import RedisServer, find
 
 REDIS_PORT_OFFSET = 300
 PREPARE_SECONDS = 600
@@ -65,7 +64,9 @@ def javascript(folder):
 
 
 def cli(port):
-    ran = subprocess.run([find("redis-cli"), "-p", str(port)], input=CLI, capture_output=True, text=True, timeout=RUN_SECONDS)
+    ran = subprocess.run(
+        [find("redis-cli"), "-p", str(port)], input=CLI, capture_output=True, text=True, timeout=RUN_SECONDS
+    )
     return ran.stdout + ran.stderr
 
 
@@ -79,7 +80,9 @@ def benchmark(port, *arguments):
 
 
 def run(options, scratch, _dice):
-    commands = {language.__name__: language(os.path.join(scratch, language.__name__)) for language in (python, javascript)}
+    commands = {
+        language.__name__: language(os.path.join(scratch, language.__name__)) for language in (python, javascript)
+    }
     with RedisServer(scratch) as redis, Cluster(options.binary, os.path.join(scratch, "quorate")).start() as cluster:
         ports = [cluster.base + REDIS_PORT_OFFSET + node for node in range(3)]
         wanted, printed = cli(redis), cli(ports[0])

@@ -14,8 +14,24 @@ TIMES = {"ttl", "pttl", "expiretime", "pexpiretime"}
 # Commands whose replies are in the order of a hash table.
 WITHOUT_ORDER = {"keys", "hkeys", "hvals", "hgetall", "smembers", "sinter", "sunion", "sdiff"}
 # Commands whose replies contain fractions.
-FRACTIONS = {"incrbyfloat", "hincrbyfloat", "zscore", "zmscore", "zincrby", "zadd", "zmpop", "zpopmin", "zpopmax", "zrange", "zrevrange",
-             "zrangebyscore", "zrevrangebyscore", "zunion", "zinter", "zdiff"}
+FRACTIONS = {
+    "incrbyfloat",
+    "hincrbyfloat",
+    "zscore",
+    "zmscore",
+    "zincrby",
+    "zadd",
+    "zmpop",
+    "zpopmin",
+    "zpopmax",
+    "zrange",
+    "zrevrange",
+    "zrangebyscore",
+    "zrevrangebyscore",
+    "zunion",
+    "zinter",
+    "zdiff",
+}
 
 
 def width(command):
@@ -36,7 +52,9 @@ def number(dice):
 
 
 def index(dice):
-    return dice.choice([0, 1, 2, 3, -1, -2, -5, 10, -10, "x"] if dice.random() < 0.1 else [0, 1, 2, 3, -1, -2, -5, 10, -10])
+    return dice.choice(
+        [0, 1, 2, 3, -1, -2, -5, 10, -10, "x"] if dice.random() < 0.1 else [0, 1, 2, 3, -1, -2, -5, 10, -10]
+    )
 
 
 def seconds(dice):
@@ -57,13 +75,13 @@ def set_options(dice):
 
 STRINGS = {
     "get": lambda d: [key(d)],
-    "set": lambda d: [key(d), value(d)] + set_options(d),
+    "set": lambda d: [key(d), value(d), *set_options(d)],
     "setnx": lambda d: [key(d), value(d)],
     "setex": lambda d: [key(d), seconds(d), value(d)],
     "psetex": lambda d: [key(d), f"{seconds(d)}000", value(d)],
     "getset": lambda d: [key(d), value(d)],
     "getdel": lambda d: [key(d)],
-    "getex": lambda d: [key(d)] + option(d, ["EX", seconds(d)], ["PERSIST"], ["PX", 1000000], ["EX"]),
+    "getex": lambda d: [key(d), *option(d, ["EX", seconds(d)], ["PERSIST"], ["PX", 1000000], ["EX"])],
     "mget": lambda d: [key(d) for _ in range(d.randrange(1, 5))],
     "mset": lambda d: [item for _ in range(d.randrange(1, 4)) for item in (key(d), value(d))] + option(d, ["odd"]),
     "msetnx": lambda d: [item for _ in range(d.randrange(1, 3)) for item in (key(d), value(d))],
@@ -87,7 +105,9 @@ GENERIC = {
     "type": lambda d: [key(d)],
     "keys": lambda d: [d.choice(["*", "key:*", "key:[1-3]", "*5", "key:?", "nothing", "key:[^2]"])],
     "dbsize": lambda _: [],
-    "expire": lambda d: [key(d), seconds(d)] + option(d, ["NX"], ["XX"], ["GT"], ["LT"], ["XX", "gt"], ["NX", "LT"], ["odd"]),
+    "expire": lambda d: (
+        [key(d), seconds(d), *option(d, ["NX"], ["XX"], ["GT"], ["LT"], ["XX", "gt"], ["NX", "LT"], ["odd"])]
+    ),
     "pexpire": lambda d: [key(d), f"{seconds(d)}000"],
     "expireat": lambda d: [key(d), d.choice([4102444800, 5102444800, 1, -1, "x"])],
     "pexpireat": lambda d: [key(d), d.choice([4102444800000, 5102444800000, 1])],
@@ -98,9 +118,8 @@ GENERIC = {
     "persist": lambda d: [key(d)],
     "rename": lambda d: [key(d), key(d)],
     "renamenx": lambda d: [key(d), key(d)],
-    "copy": lambda d: [key(d), key(d)] + option(d, ["REPLACE"], ["odd"]),
+    "copy": lambda d: [key(d), key(d), *option(d, ["REPLACE"], ["odd"])],
 }
-
 
 
 def member(dice):
@@ -117,7 +136,7 @@ def keys(dice):
 
 def counted(dice):
     some = keys(dice)
-    return [dice.choice([len(some)] * 20 + [0, 5, "x"])] + some
+    return [dice.choice([len(some)] * 20 + [0, 5, "x"]), *some]
 
 
 def fields(dice):
@@ -156,79 +175,87 @@ def zrange(dice):
     scores = option(dice, ["WITHSCORES"])
     kind = dice.randrange(3)
     if kind == 0:
-        return [key(dice), index(dice), index(dice)] + order + scores + option(dice, [], [], limit(dice))
+        return [key(dice), index(dice), index(dice), *order, *scores, *option(dice, [], [], limit(dice))]
     if kind == 1:
-        return [key(dice), score_bound(dice), score_bound(dice), "BYSCORE"] + order + scores + option(dice, limit(dice))
-    return names(dice) + ["BYLEX"] + order + option(dice, limit(dice), ["WITHSCORES"])
+        return [key(dice), score_bound(dice), score_bound(dice), "BYSCORE", *order, *scores, *option(dice, limit(dice))]
+    return [*names(dice), "BYLEX", *order, *option(dice, limit(dice), ["WITHSCORES"])]
 
 
 HASHES = {
-    "hset": lambda d: [key(d)] + fields(d) + option(d, [], [], ["odd"]),
-    "hmset": lambda d: [key(d)] + fields(d),
+    "hset": lambda d: [key(d), *fields(d), *option(d, [], [], ["odd"])],
+    "hmset": lambda d: [key(d), *fields(d)],
     "hsetnx": lambda d: [key(d), member(d), value(d)],
     "hget": lambda d: [key(d), member(d)],
-    "hmget": lambda d: [key(d)] + members(d),
+    "hmget": lambda d: [key(d), *members(d)],
     "hgetall": lambda d: [key(d)],
     "hkeys": lambda d: [key(d)],
     "hvals": lambda d: [key(d)],
     "hlen": lambda d: [key(d)],
     "hexists": lambda d: [key(d), member(d)],
     "hstrlen": lambda d: [key(d), member(d)],
-    "hdel": lambda d: [key(d)] + members(d),
+    "hdel": lambda d: [key(d), *members(d)],
     "hincrby": lambda d: [key(d), member(d), number(d)],
     "hincrbyfloat": lambda d: [key(d), d.choice(["f", "g"]), d.choice(["0.1", "3", "-1.25", "x"])],
 }
 
 SETS = {
-    "sadd": lambda d: [key(d)] + members(d),
-    "srem": lambda d: [key(d)] + members(d),
+    "sadd": lambda d: [key(d), *members(d)],
+    "srem": lambda d: [key(d), *members(d)],
     "smembers": lambda d: [key(d)],
     "scard": lambda d: [key(d)],
     "sismember": lambda d: [key(d), member(d)],
-    "smismember": lambda d: [key(d)] + members(d),
+    "smismember": lambda d: [key(d), *members(d)],
     "smove": lambda d: [key(d), key(d), member(d)],
     # Only counts with a certain result: otherwise the removed members are random.
     "spop": lambda d: [key(d), d.choice([0, -1, "x"])],
     "sinter": keys,
     "sunion": keys,
     "sdiff": keys,
-    "sinterstore": lambda d: [key(d)] + keys(d),
-    "sunionstore": lambda d: [key(d)] + keys(d),
-    "sdiffstore": lambda d: [key(d)] + keys(d),
+    "sinterstore": lambda d: [key(d), *keys(d)],
+    "sunionstore": lambda d: [key(d), *keys(d)],
+    "sdiffstore": lambda d: [key(d), *keys(d)],
     "sintercard": lambda d: counted(d) + option(d, ["LIMIT", 1], ["LIMIT", -1], ["odd"]),
 }
 
 SORTED_SETS = {
-    "zadd": lambda d: [d.choice(NAME_KEYS), 0, member(d), 0, member(d)] if d.random() < 0.3 else [key(d)] + option(d, ["NX"], ["XX"], ["GT"], ["LT"], ["XX", "GT", "CH"], ["INCR"], ["NX", "GT"], ["NX", "XX"])
-    + [item for _ in range(d.randrange(1, 4)) for item in (score(d), member(d))] + option(d, [], [], ["odd"]),
+    "zadd": lambda d: (
+        [d.choice(NAME_KEYS), 0, member(d), 0, member(d)]
+        if d.random() < 0.3
+        else [key(d)]
+        + option(d, ["NX"], ["XX"], ["GT"], ["LT"], ["XX", "GT", "CH"], ["INCR"], ["NX", "GT"], ["NX", "XX"])
+        + [item for _ in range(d.randrange(1, 4)) for item in (score(d), member(d))]
+        + option(d, [], [], ["odd"])
+    ),
     "zincrby": lambda d: [key(d), score(d), member(d)],
     "zscore": lambda d: [key(d), member(d)],
-    "zmscore": lambda d: [key(d)] + members(d),
-    "zrem": lambda d: [key(d)] + members(d),
+    "zmscore": lambda d: [key(d), *members(d)],
+    "zrem": lambda d: [key(d), *members(d)],
     "zcard": lambda d: [key(d)],
     "zcount": lambda d: [key(d), score_bound(d), score_bound(d)],
     "zlexcount": names,
     "zrank": lambda d: [key(d), member(d)],
     "zrevrank": lambda d: [key(d), member(d)],
-    "zmpop": lambda d: [d.choice([1, 1, 1, 0, "x"]), key(d), d.choice(["min", "MAX"])] + option(d, ["count", 2], ["count", 0]),
-    "zpopmin": lambda d: [key(d)] + option(d, [1], [2], [0], [-1], ["x"]),
-    "zpopmax": lambda d: [key(d)] + option(d, [1], [2]),
+    "zmpop": lambda d: (
+        [d.choice([1, 1, 1, 0, "x"]), key(d), d.choice(["min", "MAX"]), *option(d, ["count", 2], ["count", 0])]
+    ),
+    "zpopmin": lambda d: [key(d), *option(d, [1], [2], [0], [-1], ["x"])],
+    "zpopmax": lambda d: [key(d), *option(d, [1], [2])],
     "zrange": zrange,
-    "zrevrange": lambda d: [key(d), index(d), index(d)] + option(d, ["WITHSCORES"]),
-    "zrangebyscore": lambda d: [key(d), score_bound(d), score_bound(d)] + option(d, ["WITHSCORES"], limit(d)),
-    "zrevrangebyscore": lambda d: [key(d), score_bound(d), score_bound(d)] + option(d, limit(d)),
+    "zrevrange": lambda d: [key(d), index(d), index(d), *option(d, ["WITHSCORES"])],
+    "zrangebyscore": lambda d: [key(d), score_bound(d), score_bound(d), *option(d, ["WITHSCORES"], limit(d))],
+    "zrevrangebyscore": lambda d: [key(d), score_bound(d), score_bound(d), *option(d, limit(d))],
     "zrangebylex": lambda d: names(d) + option(d, limit(d)),
     "zrevrangebylex": lambda d: names(d) + option(d, limit(d)),
-    "zrangestore": lambda d: [key(d)] + zrange(d),
+    "zrangestore": lambda d: [key(d), *zrange(d)],
     "zremrangebyrank": lambda d: [key(d), index(d), index(d)],
     "zremrangebyscore": lambda d: [key(d), score_bound(d), score_bound(d)],
     "zremrangebylex": names,
     "zunion": lambda d: counted(d) + combined(d) + option(d, ["WITHSCORES"]),
     "zinter": lambda d: counted(d) + combined(d) + option(d, ["WITHSCORES"]),
     "zdiff": lambda d: counted(d) + option(d, ["WITHSCORES"], ["odd"]),
-    "zunionstore": lambda d: [key(d)] + counted(d) + combined(d),
-    "zinterstore": lambda d: [key(d)] + counted(d) + combined(d),
-    "zdiffstore": lambda d: [key(d)] + counted(d),
+    "zunionstore": lambda d: [key(d), *counted(d), *combined(d)],
+    "zinterstore": lambda d: [key(d), *counted(d), *combined(d)],
+    "zdiffstore": lambda d: [key(d), *counted(d)],
     "zintercard": lambda d: counted(d) + option(d, ["LIMIT", 1], ["odd"]),
 }
 
@@ -293,12 +320,12 @@ def draw(dice):
     arguments = group[name](dice)
     if dice.random() < 0.01:
         arguments = arguments[:-1]
-    return [dice.choice([name, name.upper()])] + arguments
+    return [dice.choice([name, name.upper()]), *arguments]
 
 
 def transaction(dice):
     """Returns commands that are executed together, or not at all if a watched key has changed."""
-    asked = [["WATCH"] + keys(dice)] if dice.random() < 0.5 else []
+    asked = [["WATCH", *keys(dice)]] if dice.random() < 0.5 else []
     if dice.random() < 0.5:
         asked.append(["SET", key(dice), "changed"])
     asked.append(["MULTI"])
@@ -307,4 +334,4 @@ def transaction(dice):
         # A command that does not only use the keys it names cannot be in a transaction.
         if command[0].lower() not in CONNECTION and command[0].lower() not in ("keys", "dbsize"):
             asked.append(command)
-    return asked + [["EXEC"] if dice.random() < 0.8 else ["DISCARD"]]
+    return [*asked, ["EXEC"] if dice.random() < 0.8 else ["DISCARD"]]

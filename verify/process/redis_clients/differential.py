@@ -15,12 +15,11 @@ import tempfile
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 
-import trial  # noqa: E402
-from cluster import Cluster  # noqa: E402
-
-import commands  # noqa: E402
-from redis_server import RedisServer  # noqa: E402
-from resp import Connection, Error  # noqa: E402
+import commands
+import trial
+from cluster import Cluster
+from redis_server import RedisServer
+from resp import Connection, Error
 
 REDIS_PORT_OFFSET = 300
 
@@ -47,7 +46,7 @@ def same(command, one, other):
 
 
 def grouped(items, width):
-    return sorted(tuple(items[at:at + width]) for at in range(0, len(items), width))
+    return sorted(tuple(items[at : at + width]) for at in range(0, len(items), width))
 
 
 def numbers(reply):
@@ -66,7 +65,9 @@ def compare_edges(redis, door):
         # A second may end between the two replies.
         near = command[0] == "TTL" and abs(one - other) <= 1
         if one != other and not near:
-            raise AssertionError(f"{str(command)[:100]}\n  redis-server: {str(one)[:200]}\n  the door:     {str(other)[:200]}")
+            raise AssertionError(
+                f"{str(command)[:100]}\n  redis-server: {str(one)[:200]}\n  the door:     {str(other)[:200]}"
+            )
     return len(commands.EDGES)
 
 
@@ -81,16 +82,20 @@ def compare(redis, door, seed, operations):
         else:
             together = [commands.draw(dice) for _ in range(dice.choice((1, 1, 2, 5, 12)))]
         history += together
-        for command, one, other in zip(together, redis.all(*together), door.all(*together)):
+        for command, one, other in zip(together, redis.all(*together), door.all(*together), strict=True):
             done += 1
-            queued = queued + [command] if one == "QUEUED" else queued
+            queued = [*queued, command] if one == "QUEUED" else queued
             if command == ["EXEC"] and isinstance(one, list) and isinstance(other, list):
                 agree = len(one) == len(other) and all(map(same, queued, one, other))
             else:
                 agree = same(command, one, other)
             queued = [] if command in (["MULTI"], ["EXEC"]) else queued
             if not agree:
-                keys = {argument for argument in command if argument in commands.KEYS + commands.NAME_KEYS + commands.FRACTION_KEYS}
+                keys = {
+                    argument
+                    for argument in command
+                    if argument in commands.KEYS + commands.NAME_KEYS + commands.FRACTION_KEYS
+                }
                 told = [line for line in history if not keys or keys & set(line)][-20:]
                 lines = "\n".join("  " + " ".join(map(str, line)) for line in told)
                 raise AssertionError(

@@ -8,8 +8,8 @@ import sys
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 
-import trial  # noqa: E402
-from cluster import wait_until  # noqa: E402
+import trial
+from cluster import wait_until
 
 
 def find(program):

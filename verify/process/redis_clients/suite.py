@@ -18,12 +18,24 @@ import tempfile
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, ".."))
 
-import trial  # noqa: E402
-from cluster import Cluster  # noqa: E402
+import trial
+from cluster import Cluster
 
 REDIS_PORT_OFFSET = 300
 UNIT_SECONDS = 900
-UNITS = ["type/string", "type/incr", "type/hash", "type/set", "type/zset", "keyspace", "scan", "expire", "multi", "protocol", "quit"]
+UNITS = [
+    "type/string",
+    "type/incr",
+    "type/hash",
+    "type/set",
+    "type/zset",
+    "keyspace",
+    "scan",
+    "expire",
+    "multi",
+    "protocol",
+    "quit",
+]
 # Tags of tests that need features of Redis itself: its files, its replicas or its internals.
 TAGS = "-needs:debug -needs:repl -needs:save -needs:config-maxmemory -needs:config-resetstat -needs:pfdebug"
 DIFFERENCES = os.path.join(HERE, "suite_differences.txt")
@@ -80,7 +92,11 @@ def run(options, scratch, _dice):
                 print(f"{unit}: {len(passed)} pass, {len(failed)} differ, {len(left_out)} are not run", flush=True)
                 total += len(passed)
                 surprises += [f"{unit} | {name} | {said}" for name, said in failed.items() if name not in here]
-                surprises += [f"{unit} | {name} | passes" for name in passed if not here.get(name, "sometimes:").startswith("sometimes:")]
+                surprises += [
+                    f"{unit} | {name} | passes"
+                    for name in passed
+                    if not here.get(name, "sometimes:").startswith("sometimes:")
+                ]
     finally:
         shutil.rmtree(memory, ignore_errors=True)
     if surprises:

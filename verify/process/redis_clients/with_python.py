@@ -27,16 +27,23 @@ def strings(client):
     check("set and get", client.set("py:a", "1") and client.get("py:a") == "1")
     check("set if absent", client.set("py:a", "2", nx=True) is None and client.set("py:new", "2", nx=True))
     check("set and the value before", client.set("py:a", "3", get=True) == "1")
-    check("counters", client.incr("py:n", 5) == 5 and client.decr("py:n") == 4 and client.incrbyfloat("py:f", 0.1) == 0.1)
+    check(
+        "counters", client.incr("py:n", 5) == 5 and client.decr("py:n") == 4 and client.incrbyfloat("py:f", 0.1) == 0.1
+    )
     check("many", client.mset({"py:x": 1, "py:y": 2}) and client.mget("py:x", "py:none", "py:y") == ["1", None, "2"])
     check("a type per key", client.type("py:a") == "string" and client.type("py:none") == "none")
 
 
 def collections(client):
-    check("a hash", client.hset("py:h", mapping={"a": 1, "b": 2}) == 2 and client.hgetall("py:h") == {"a": "1", "b": "2"})
+    check(
+        "a hash", client.hset("py:h", mapping={"a": 1, "b": 2}) == 2 and client.hgetall("py:h") == {"a": "1", "b": "2"}
+    )
     check("a set", client.sadd("py:s", "a", "b", "a") == 2 and client.smembers("py:s") == {"a", "b"})
     check("a sorted set", client.zadd("py:z", {"a": 1.5, "b": 1}) == 2)
-    check("its order", client.zrange("py:z", 0, -1, withscores=True) in ([("b", 1.0), ("a", 1.5)], [["b", 1.0], ["a", 1.5]]))
+    check(
+        "its order",
+        client.zrange("py:z", 0, -1, withscores=True) in ([("b", 1.0), ("a", 1.5)], [["b", 1.0], ["a", 1.5]]),
+    )
     try:
         client.incr("py:h")
         check("a hash is no number", False)
@@ -50,7 +57,10 @@ def channels(client):
         listener.psubscribe("py:n*")
         answers = [listener.get_message(timeout=5) for _ in range(2)]
         check("listening", [answer["type"] for answer in answers] == ["subscribe", "psubscribe"])
-        check("a message reaches both who name the channel and who name a pattern", client.publish("py:news", "hello") == 2)
+        check(
+            "a message reaches both who name the channel and who name a pattern",
+            client.publish("py:news", "hello") == 2,
+        )
         messages = [listener.get_message(timeout=5) for _ in range(2)]
         check("as they asked for it", [message["type"] for message in messages] == ["message", "pmessage"])
         check("whole", {message["data"] for message in messages} == {"hello"})
@@ -61,11 +71,17 @@ def pipelines(client):
         for number in range(300):
             pipe.set(f"py:many:{number}", number)
         check("300 commands at once", all(pipe.execute()))
-    check("a scan finds each once", sorted(client.scan_iter("py:many:*", count=17)) == sorted(f"py:many:{n}" for n in range(300)))
+    check(
+        "a scan finds each once",
+        sorted(client.scan_iter("py:many:*", count=17)) == sorted(f"py:many:{n}" for n in range(300)),
+    )
 
     with client.pipeline() as pipe:
         # This is how Celery stores a result.
-        check("stored and published", pipe.setex("py:result", 100, "done").publish("py:result", "done").execute() == [True, 0])
+        check(
+            "stored and published",
+            pipe.setex("py:result", 100, "done").publish("py:result", "done").execute() == [True, 0],
+        )
     many = {f"py:more:{number}": str(number) for number in range(1200)}
     check("1200 keys in one command", client.mset(many) and client.mget(*many) == list(many.values()))
     check("and gone with one", client.delete(*many) == 1200)
@@ -95,7 +111,10 @@ def expiry(client):
     began = time.monotonic()
     client.set("py:short", "x", px=EXPIRY_MS)
     client.set("py:long", "x", ex=1000)
-    check("a time to live", 998 <= client.ttl("py:long") <= 1000 and client.ttl("py:a") == -1 and client.ttl("py:none") == -2)
+    check(
+        "a time to live",
+        998 <= client.ttl("py:long") <= 1000 and client.ttl("py:a") == -1 and client.ttl("py:none") == -2,
+    )
     while client.exists("py:short") and time.monotonic() - began < 10:
         time.sleep(0.01)
     took_ms = (time.monotonic() - began) * 1000
@@ -113,7 +132,10 @@ def others(client):
         check("scripts are refused, with the reason", "scripts are not supported" in str(error))
     check("wait", client.wait(0, 100) >= 0)
     told = client.info()
-    check("info counts", told["arch_bits"] == 64 and told["connected_clients"] >= 1 and told["total_commands_processed"] > 100)
+    check(
+        "info counts",
+        told["arch_bits"] == 64 and told["connected_clients"] >= 1 and told["total_commands_processed"] > 100,
+    )
     try:
         client.set("py:large", b"x" * 5_000_000)
         check("a value that is too large is refused", False)
