@@ -1,6 +1,7 @@
 //! Each log line names the request that it belongs to. This test has a process of its own, since a process has one
 //! log.
 
+#[path = "server/support/mod.rs"]
 mod support;
 
 use std::{

@@ -43,7 +43,7 @@ mod words;
 #[cfg(test)]
 extern crate self as check;
 #[cfg(test)]
-#[path = "../tests/runs/mod.rs"]
+#[path = "../tests/check/runs/mod.rs"]
 mod runs;
 
 pub use causal::{Agreement, CausalVerdict, CausalViolation, check_causal};

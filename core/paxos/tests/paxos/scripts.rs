@@ -6,7 +6,7 @@
 //! drops all messages from and to node 0. `hold 0 1 accept` holds the accept requests from node 0 to node 1 until
 //! `release`.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use keyspace::{Command, Expect, Outcome};
@@ -18,27 +18,10 @@ const PATIENCE_MS: u64 = 5_000;
 
 #[test]
 fn scripts() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
-    let mut paths: Vec<_> = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
-    paths.sort();
-    assert!(!paths.is_empty());
-    for path in paths {
+    scripts::check(concat!(env!("CARGO_MANIFEST_DIR"), "/testdata"), |text| {
         let mut script = Script::new(3);
-        let mut actual = String::new();
-        for line in fs::read_to_string(&path).unwrap().lines() {
-            let command = line.split(" -> ").next().unwrap();
-            actual += command;
-            if !command.is_empty() && !command.starts_with('#') {
-                let answer = script.step(&command.split_whitespace().collect::<Vec<_>>());
-                actual += &answer.map_or(String::new(), |answer| format!(" -> {answer}"));
-            }
-            actual += "\n";
-        }
-        if std::env::var_os("UPDATE").is_some() {
-            fs::write(&path, &actual).unwrap();
-        }
-        assert_eq!(actual, fs::read_to_string(&path).unwrap(), "{}; UPDATE=1 accepts", path.display());
-    }
+        scripts::beside(text, |command| script.step(&command.split_whitespace().collect::<Vec<_>>()))
+    });
 }
 
 struct Script {

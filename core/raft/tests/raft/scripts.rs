@@ -2,7 +2,6 @@
 //! output; review the diff as a change of behaviour.
 
 use std::fmt::Write as _;
-use std::path::Path;
 
 use crate::cluster::{Cluster, Envelope, Setup, show};
 use raft_group::LeasedRead;
@@ -11,20 +10,9 @@ use wire::message::{RaftKind, RaftMessage, WireEntry};
 
 #[test]
 fn scripts_print_what_they_say() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
-    let update = std::env::var_os("UPDATE").is_some();
-    let mut paths: Vec<_> = std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect();
-    paths.sort();
-    assert!(paths.len() >= 20);
-    for path in paths {
-        let text = std::fs::read_to_string(&path).unwrap();
-        let actual = run(&text, Setup::default());
-        if update {
-            std::fs::write(&path, &actual).unwrap();
-        } else {
-            assert_eq!(actual, text, "{}", path.display());
-        }
-    }
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata");
+    assert!(std::fs::read_dir(folder).unwrap().count() >= 20);
+    scripts::check(folder, |text| run(text, Setup::default()));
 }
 
 /// Output of a script, up to the first broken invariant.

@@ -1,7 +1,7 @@
 //! Drawing of a counterexample: a lane for each process, a bar for each operation from its invocation to its end,
 //! in the order of events, and arrows between the lanes for the required order. The scale is events, not time, so
 //! that nothing is too small to see; the bars have the times as text. Texts neither overlap nor leave the drawing
-//! (`tests/drawings.rs`). The same counterexample always gives the same SVG.
+//! (`tests/check/drawings.rs`). The same counterexample always gives the same SVG.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

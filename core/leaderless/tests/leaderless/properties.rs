@@ -1,0 +1,409 @@
+//! Random schedules of clients and faults, against an account of what was answered. A failure prints its seed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use leaderless::{Change, Limits, Refused, Reply, Request};
+use proptest::prelude::*;
+use types::clock::VersionVector;
+use values::{Answer, Body, Kind, Operation, Value};
+
+use crate::world::{Faults, Random, World};
+
+const KEYS: u64 = 6;
+
+/// So small that every bound is met.
+const SMALL: Limits = Limits {
+    outbox_bytes_max: 2_000,
+    window_bytes: 600,
+    waiting_bytes_max: 1_500,
+    answer_bytes: 400,
+    requests_max: 1_000,
+};
+
+/// A client that remembers what it has seen, and goes from replica to replica.
+#[derive(Clone, Debug, Default)]
+struct Client {
+    context: VersionVector,
+    /// Marks that it must find, by key.
+    known: BTreeSet<Mark>,
+    waits_for: Option<(u64, Asked)>,
+}
+
+#[derive(Clone, Debug)]
+enum Asked {
+    Mark {
+        key: u64,
+        mark: u64,
+        copies: u32,
+        at: usize,
+    },
+    Unmark {
+        key: u64,
+        mark: u64,
+    },
+    Delete,
+    /// With the marks that a read of so many copies must find.
+    Read {
+        key: u64,
+        due: BTreeSet<u64>,
+        is_causal: bool,
+        asked_ms: u64,
+    },
+}
+
+/// A key, and a mark in its value.
+type Mark = (u64, u64);
+
+/// What happened, as clients know it.
+#[derive(Clone, Debug, Default)]
+struct Account {
+    /// What a mark adds to its key's counter, and what its writer knew.
+    marks: BTreeMap<Mark, (i64, BTreeSet<Mark>)>,
+    /// Those whose change is on as many disks as this, of which one is that replica's.
+    acknowledged: BTreeMap<Mark, (u32, usize)>,
+    /// When their answer was seen.
+    known_ms: BTreeMap<Mark, u64>,
+    /// Somebody asked for their removal.
+    maybe_removed: BTreeSet<Mark>,
+    /// It was there, and was removed.
+    removed: BTreeSet<Mark>,
+    /// Deletions that may yet happen, by request, with their keys: they take away what is there when they do.
+    deleting: BTreeMap<u64, u64>,
+}
+
+fn name(key: u64) -> Vec<u8> {
+    format!("key {key}").into_bytes()
+}
+
+fn field_of(mark: u64) -> Vec<u8> {
+    [&b"mark "[..], &mark.to_be_bytes()].concat()
+}
+
+fn within(field: &str, operation: Operation) -> Operation {
+    Operation::Within { field: field.into(), operation: Box::new(operation) }
+}
+
+/// The marks in a value, and its counter. Those that are fields of their own have longer names than the others.
+fn read(value: Option<&Value>) -> (BTreeSet<u64>, i128) {
+    let Some(value) = value else { return (BTreeSet::new(), 0) };
+    let Body::Map(map) = value.body() else { panic!("values are maps") };
+    let marks = map.field(b"marks").and_then(|field| field.set.as_ref());
+    let marks = marks.iter().flat_map(|set| set.members_from(b""));
+    let own = map.fields().filter_map(|(name, _)| name.strip_prefix(b"mark "));
+    let marks = marks.chain(own).map(|mark| u64::from_be_bytes(mark.try_into().unwrap())).collect();
+    let sum = map.field(b"sum").and_then(|field| field.counter.as_ref());
+    (marks, sum.map_or(0, |counter| counter.get()))
+}
+
+fn weather(random: &mut Random) -> Faults {
+    Faults {
+        loss: random.below(40),
+        repeat: random.below(30),
+        delay_ms: random.below(300),
+        sync_ms: random.below(200),
+    }
+}
+
+struct Run {
+    world: World,
+    clients: Vec<Client>,
+    account: Account,
+    next_mark: u64,
+    /// Whether marks are removed and keys deleted.
+    removals: bool,
+    /// Whether marks are fields, of which values have many, and replicas come to keep them in parts.
+    fields: bool,
+}
+
+impl Run {
+    fn new(machines: usize, removals: bool, seed: u64) -> Run {
+        let mut world = World::new(Kind::Map, machines, SMALL, seed);
+        world.faults = weather(&mut world.random);
+        Run {
+            world,
+            clients: vec![Client::default(); 4],
+            account: Account::default(),
+            next_mark: 1,
+            removals,
+            fields: seed % 4 < 2,
+        }
+    }
+
+    fn ask(&mut self, number: usize) {
+        let random = &mut self.world.random;
+        let (at, key) = (random.below(self.world.machines.len() as u64) as usize, random.below(KEYS));
+        let (copies, what, by) = (1 + random.below(3) as u32, random.below(10), random.below(9) as i64 - 4);
+        if self.world.machines[at].replica.is_none() {
+            return;
+        }
+        let after = self.clients[number].context.clone();
+        let known: Vec<u64> =
+            self.clients[number].known.iter().filter(|(of, _)| *of == key).map(|(_, mark)| *mark).collect();
+        let (change, asked) = match what {
+            0..5 => {
+                let mark = self.next_mark;
+                self.next_mark += 1;
+                self.account.marks.insert((key, mark), (by, self.clients[number].known.clone()));
+                if self.account.deleting.values().any(|of| *of == key) {
+                    self.account.maybe_removed.insert((key, mark));
+                }
+                let operations = vec![within("sum", Operation::Add { by }), self.mark(mark)];
+                (Change::Operate(operations), Asked::Mark { key, mark, copies, at })
+            }
+            5 if self.removals && !known.is_empty() => {
+                let mark = known[random.below(known.len() as u64) as usize];
+                self.account.maybe_removed.insert((key, mark));
+                let members = vec![mark.to_be_bytes().to_vec()];
+                let operations = vec![match self.fields {
+                    true => Operation::RemoveField { field: field_of(mark) },
+                    false => within("marks", Operation::Remove { members }),
+                }];
+                (Change::Operate(operations), Asked::Unmark { key, mark })
+            }
+            6 if self.removals && random.percent(30) => {
+                // Everything in the key may be gone: also what its client does not know of.
+                let all = self.account.marks.keys().filter(|(of, _)| *of == key).copied();
+                self.account.maybe_removed.extend(all.collect::<Vec<_>>());
+                (Change::Delete, Asked::Delete)
+            }
+            _ => {
+                // Half of them ask for nothing but copies.
+                let is_causal = what < 8;
+                let after = if is_causal { after } else { VersionVector::default() };
+                let (due, asked_ms) = (self.due(key, copies), self.world.now_ms);
+                let age_ms_max = (by > 0 && !is_causal).then(|| 100 * by.unsigned_abs());
+                let request = Request::Read { key: name(key), copies, age_ms_max, after };
+                let id = self.world.request(at, request, 3_000);
+                self.clients[number].waits_for = Some((id, Asked::Read { key, due, is_causal, asked_ms }));
+                return;
+            }
+        };
+        let request = Request::Change { key: name(key), change, copies, after };
+        let id = self.world.request(at, request, 3_000);
+        if matches!(asked, Asked::Delete) {
+            self.account.deleting.insert(id, key);
+        }
+        self.clients[number].waits_for = Some((id, asked));
+    }
+
+    fn mark(&self, mark: u64) -> Operation {
+        match self.fields {
+            true => Operation::Put { field: field_of(mark), value: Vec::new() },
+            false => within("marks", Operation::Insert { members: vec![mark.to_be_bytes().to_vec()] }),
+        }
+    }
+
+    /// Marks that were answered as on so many disks that a read of these copies meets one of them.
+    fn due(&self, key: u64, copies: u32) -> BTreeSet<u64> {
+        let meets = |got: u32| !self.world.lost_disk && got + copies > self.world.machines.len() as u32;
+        let acknowledged =
+            self.account.acknowledged.iter().filter(|((of, _), (got, _))| *of == key && meets(*got));
+        acknowledged.map(|((_, mark), _)| *mark).collect()
+    }
+
+    fn answered(&mut self, number: usize) {
+        let Some((id, asked)) = self.clients[number].waits_for.clone() else { return self.ask(number) };
+        let Some(reply) = self.world.replies.get(&id).cloned() else {
+            // Its replica crashed: nobody will know.
+            if self.world.random.percent(2) {
+                self.clients[number].waits_for = None;
+            }
+            return;
+        };
+        if !matches!(reply, Err(Refused::LogSlow)) {
+            self.account.deleting.remove(&id);
+        }
+        let client = &mut self.clients[number];
+        client.waits_for = None;
+        match (asked, reply) {
+            (Asked::Read { .. }, Err(Refused::FewAnswers { .. } | Refused::Old { .. })) => {}
+            (
+                Asked::Read { key, mut due, is_causal, asked_ms },
+                Ok(Reply::Value { value, age_ms, context, .. }),
+            ) => {
+                // It was answered at that time at the earliest.
+                let lost_disk = self.world.lost_disk;
+                let old = |at_ms: &u64| !lost_disk && age_ms.is_some_and(|age_ms| at_ms + age_ms < asked_ms);
+                let known = self.account.known_ms.iter().filter(|((of, _), at_ms)| *of == key && old(at_ms));
+                due.extend(known.map(|((_, mark), _)| *mark));
+                let (marks, _) = read(value.as_ref());
+                let stays = |mark: &u64| !self.account.maybe_removed.contains(&(key, *mark));
+                if let Some(missed) = due.iter().find(|mark| stays(mark) && !marks.contains(mark)) {
+                    panic!("{missed} of {key} was on enough disks, or is old enough, and a read misses it");
+                }
+                let must = client.known.iter().filter(|(of, _)| is_causal && *of == key);
+                for known in must.filter(|known| !self.account.maybe_removed.contains(*known)) {
+                    assert!(
+                        marks.contains(&known.1),
+                        "a causal read misses {known:?}, an effect without its cause"
+                    );
+                }
+                for mark in marks {
+                    client.known.insert((key, mark));
+                    client.known.extend(&self.account.marks[&(key, mark)].1);
+                }
+                client.context.join(&context).unwrap();
+            }
+            (asked, Ok(Reply::Changed { answers, context, copies: got, .. })) => {
+                client.context.join(&context).unwrap();
+                match asked {
+                    Asked::Mark { key, mark, copies, at, .. } => {
+                        assert!(got >= copies);
+                        client.known.insert((key, mark));
+                        self.account.acknowledged.insert((key, mark), (got, at));
+                        self.account.known_ms.insert((key, mark), self.world.now_ms);
+                    }
+                    Asked::Unmark { key, mark } if answers == [Answer::Removed { members: 1 }] => {
+                        self.account.removed.insert((key, mark));
+                    }
+                    _ => {}
+                }
+            }
+            (Asked::Mark { key, mark, at, .. }, Err(Refused::FewCopies { copies, .. })) => {
+                self.account.acknowledged.insert((key, mark), (copies, at));
+            }
+            (_, Err(Refused::Behind { .. } | Refused::LogSlow | Refused::FewCopies { .. })) => {
+                // A session that no replica can serve for long is begun anew.
+                if self.world.random.percent(5) {
+                    *client = Client::default();
+                }
+            }
+            (asked, reply) => panic!("{asked:?} was answered {reply:?}"),
+        }
+    }
+
+    /// Some seconds of everything.
+    fn suffer(&mut self, steps: u64) {
+        for _ in 0..steps {
+            (0..self.clients.len()).for_each(|number| self.answered(number));
+            let random = &mut self.world.random;
+            let (chance, machine) =
+                (random.below(400), random.below(self.world.machines.len() as u64) as usize);
+            match chance {
+                0 => self.world.faults = weather(random),
+                1 => (0..self.world.sides.len())
+                    .for_each(|at| self.world.sides[at] = self.world.random.below(2) as usize),
+                2 => self.world.sides.fill(0),
+                3..6 if self.world.machines[machine].replica.is_some() => self.world.crash(machine),
+                3..9 if self.world.machines[machine].replica.is_none() => self.world.start(machine),
+                9..12 => self.world.checkpoint(machine),
+                12 => self.world.machines[machine].wall_ms = 1_000_000 + random.below(50_000),
+                13..18 if self.fields => self.world.keep_parts(machine),
+                _ => {}
+            }
+            self.world.step();
+        }
+    }
+
+    /// All come together, and nothing that was acknowledged is missing but for what was on lost disks alone.
+    fn judge(&mut self, wiped: Option<usize>) {
+        if self.fields {
+            (0..self.world.machines.len()).for_each(|at| self.world.keep_parts(at));
+        }
+        self.world.heal();
+        for key in 0..KEYS {
+            let request = Request::Read {
+                key: name(key),
+                copies: 1,
+                age_ms_max: None,
+                after: VersionVector::default(),
+            };
+            let id = self.world.request(0, request, 1_000);
+            let Ok(Reply::Value { value, .. }) = &self.world.replies[&id] else { panic!("it is there") };
+            let (marks, sum) = read(value.as_ref());
+            let survives = |(copies, at): &(u32, usize)| *copies > 1 || Some(*at) != wiped;
+            let account = &self.account;
+            for ((of, mark), kept) in account.acknowledged.iter().filter(|((of, _), _)| *of == key) {
+                let gone = account.maybe_removed.contains(&(*of, *mark));
+                assert!(
+                    marks.contains(mark) || gone || !survives(kept),
+                    "acknowledged and lost: {mark} of {key}"
+                );
+            }
+            for mark in &marks {
+                assert!(
+                    wiped.is_some() || !account.removed.contains(&(key, *mark)),
+                    "{mark} of {key} came back"
+                );
+            }
+            if !self.removals {
+                let added: i128 = marks.iter().map(|mark| i128::from(account.marks[&(key, *mark)].0)).sum();
+                assert_eq!(sum, added, "a counter is the sum of what was added to it");
+            }
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(ProptestConfig::default().cases / 10))]
+
+    #[test]
+    fn replicas_come_together_and_lose_nothing(seed in any::<u64>(), machines in 2..6_usize, removals in any::<bool>()) {
+        let mut run = Run::new(machines, removals, seed);
+        run.suffer(1_000);
+        run.judge(None);
+    }
+
+    #[test]
+    fn a_lost_disk_loses_what_was_on_it_alone(seed in any::<u64>(), machines in 2..5_usize) {
+        let mut run = Run::new(machines, false, seed);
+        run.suffer(500);
+        let wiped = seed as usize % machines;
+        run.world.wipe(wiped);
+        run.suffer(500);
+        run.judge(Some(wiped));
+    }
+
+    /// Frames have checksums; but whatever a peer says is taken or refused, and stops nobody.
+    #[test]
+    fn no_message_stops_a_replica(seed in any::<u64>()) {
+        let mut run = Run::new(3, true, seed);
+        run.suffer(300);
+        let world = run.world;
+        let mut random = world.random.clone();
+        for (from, to, bytes) in &world.messages {
+            world.try_message(*from, *to, bytes);
+            let mut damaged = bytes.clone();
+            for _ in 0..1 + random.below(3) {
+                let at = random.below(bytes.len() as u64) as usize;
+                damaged[at] = [0, 1, 0x7f, 0xff, random.next() as u8][random.below(5) as usize];
+            }
+            world.try_message(*from, *to, &damaged);
+            world.try_message(*from, *to, &bytes[..random.below(bytes.len() as u64) as usize]);
+        }
+    }
+}
+
+/// Each bug is noticed within so many schedules, and the same schedule is fine without it.
+#[cfg(feature = "planted")]
+#[test]
+fn planted_bugs_are_noticed() {
+    use leaderless::Planted;
+    use std::panic::{AssertUnwindSafe, catch_unwind};
+
+    let fails = |seed: u64, bug: Option<Planted>| {
+        let run = || {
+            let mut run = Run::new(3, seed.is_multiple_of(2), seed);
+            bug.into_iter().for_each(|bug| run.world.plant(bug));
+            run.suffer(1_000);
+            run.judge(None);
+        };
+        catch_unwind(AssertUnwindSafe(run)).err().map(|why| {
+            let why = why.downcast::<String>().map_or_else(|_| "a panic".to_owned(), |why| *why);
+            why.lines().next().unwrap_or_default().to_owned()
+        })
+    };
+    // Values here are maps of counters and sets. What else there is has files of its own, and so has how old copies are.
+    let elsewhere = [
+        Planted::SupersededInSilence,
+        Planted::ContextIgnored,
+        Planted::ExpiredInSilence,
+        Planted::AgeByArrival,
+    ];
+    for bug in Planted::ALL.iter().filter(|bug| !elsewhere.contains(bug)) {
+        let noticed = (0..100).find_map(|seed| Some((seed, fails(seed, Some(*bug))?)));
+        let (seed, why) = noticed.unwrap_or_else(|| panic!("{bug:?} is not noticed"));
+        println!("{bug:?}: seed {seed}: {why}");
+        assert_eq!(fails(seed, None), None, "without {bug:?}");
+    }
+}

@@ -1,0 +1,95 @@
+//! Tests TLS between the client and a real node in this process.
+
+use std::time::Duration;
+
+use quorate::{AccessError, Applied, Client, Code, Settings, Tls, Transport};
+use server::config::ClientCertificates;
+
+use crate::{
+    authority::{Authority, Issued, NOW, door},
+    support::{self, config, launch, start},
+};
+
+fn trusting(authority: &Authority) -> Tls {
+    Tls::new(authority.certificate.pem().as_bytes()).unwrap()
+}
+
+fn showing(tls: &Tls, shown: &Issued) -> Tls {
+    let (certificate, key) = (shown.certificate.pem(), shown.key.serialize_pem());
+    tls.clone().showing(certificate.as_bytes(), key.as_bytes()).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_and_clients_know_each_other_by_their_certificates() {
+    let directory = tempfile::tempdir().unwrap();
+    let (authority, clients) = (Authority::new(), Authority::new());
+    let mut config = config(&directory.path().join("node"));
+    config.http_tls =
+        Some(door(directory.path(), &authority, Some((&clients, ClientCertificates::Required))));
+    let node = launch(config).await.unwrap();
+    let url = format!("https://{}", node.http());
+    let trusting_it = trusting(&authority);
+
+    let alice = showing(&trusting_it, &clients.issue("alice", NOW));
+    let client = Client::over(Transport::with_tls(alice), [&url], Settings::default()).unwrap();
+    let shop = client.keyspace("default");
+    let written = shop.put("price/EURUSD", "1.0842").await.unwrap();
+    let mut watch = shop.watch("price/EURUSD").from_revision(written.revision.unwrap()).await.unwrap();
+    assert_eq!(watch.next().await.unwrap().unwrap().events[0].text(), Some("1.0842"));
+
+    // A client is rejected if it has no certificate or one of another authority, or if it trusts another authority.
+    let mut hasty = Settings::default();
+    hasty.deadline = Duration::from_secs(1);
+    let stranger = showing(&trusting_it, &authority.issue("alice", NOW));
+    let elsewhere = showing(&trusting(&clients), &clients.issue("alice", NOW));
+    for tls in [trusting_it.clone(), stranger, elsewhere] {
+        let client = Client::over(Transport::with_tls(tls), [&url], hasty).unwrap();
+        let refused = client.keyspace("default").get("price/EURUSD").await;
+        assert_eq!(refused.unwrap_err().code(), Code::Unavailable);
+    }
+
+    // The same client uses no TLS for an `http://` address.
+    let clear = start(support::config(&directory.path().join("clear"))).await.unwrap();
+    let both = Client::over(Transport::with_tls(trusting_it.clone()), [clear.url("")], hasty).unwrap();
+    assert!(both.keyspace("default").get("price/EURUSD").await.unwrap().value.is_none());
+    clear.stop().await;
+
+    // Invalid credentials are reported before anything is sent.
+    let clear = Client::new([&url]).unwrap().keyspace("default").put("price/EURUSD", "0").await.unwrap_err();
+    assert_eq!((clear.code(), clear.applied()), (Code::InvalidArgument, Applied::NotApplied));
+    assert_eq!(Tls::new(b"nonsense").unwrap_err(), AccessError::NotPem("a certificate"));
+    let (one, other) = (clients.issue("alice", NOW), clients.issue("alice", NOW));
+    let mixed = trusting_it.showing(one.certificate.pem().as_bytes(), other.key.serialize_pem().as_bytes());
+    assert!(matches!(mixed, Err(AccessError::Unusable(_))), "{mixed:?}");
+    drop((watch, client));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_that_have_tokens_want_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let tokens = directory.path().join("tokens");
+    std::fs::write(&tokens, "the-old-one\n\nthe-new-one\n").unwrap();
+    let mut config = config(&directory.path().join("node"));
+    config.http_tokens_file = Some(tokens.clone());
+    // Starting waits until the node is ready, a check that needs no token.
+    let node = start(config).await.unwrap();
+    let showing = |transport: Transport| {
+        Client::over(transport, [node.url("")], Settings::default()).unwrap().keyspace("default")
+    };
+    for token in ["the-old-one", "the-new-one"] {
+        showing(Transport::new().bearing(token).unwrap()).put("a", token).await.unwrap();
+    }
+    // The first line of a file, as the command line reads it.
+    let shop = showing(Transport::from_files(None, None, Some(&tokens)).unwrap());
+    assert_eq!(shop.get("a").await.unwrap().text(), Some("the-new-one"));
+    assert!(shop.watch("a").await.is_ok());
+    for transport in [Transport::new(), Transport::new().bearing("another").unwrap()] {
+        let refused = showing(transport).put("a", "none").await.unwrap_err();
+        let said = (refused.code(), refused.applied(), refused.attempts());
+        assert_eq!(said, (Code::Unauthenticated, Applied::NotApplied, 1), "{refused}");
+    }
+    assert_eq!(Transport::new().bearing("no token").unwrap_err(), AccessError::NoToken);
+    drop(shop);
+    node.stop().await;
+}

@@ -1,0 +1,201 @@
+//! The Redis API, tested byte by byte: order of replies, invalid requests, authentication.
+
+use std::net::SocketAddr;
+
+use server::config::RedisDoor;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+};
+
+use crate::support::{Running, config, start};
+
+struct Door {
+    node: Running,
+    address: SocketAddr,
+    _directory: tempfile::TempDir,
+}
+
+impl Door {
+    async fn open(password: Option<&str>) -> Door {
+        let directory = tempfile::tempdir().unwrap();
+        let mut config = config(&directory.path().join("data"));
+        let mut redis = RedisDoor::new("127.0.0.1:0".to_owned());
+        if let Some(password) = password {
+            let path = directory.path().join("password");
+            std::fs::write(&path, format!("{password}\n")).unwrap();
+            redis.password_file = Some(path);
+        }
+        config.redis = Some(redis);
+        let node = start(config).await.unwrap();
+        let address = node.ready.redis.expect("the door is open");
+        Door { node, address, _directory: directory }
+    }
+
+    /// All replies to this data on a separate connection, which the server or `QUIT` closes.
+    async fn said(&self, pieces: &[&[u8]]) -> String {
+        let mut stream = TcpStream::connect(self.address).await.unwrap();
+        for piece in pieces {
+            stream.write_all(piece).await.unwrap();
+            stream.flush().await.unwrap();
+        }
+        let mut replies = Vec::new();
+        stream.read_to_end(&mut replies).await.unwrap();
+        String::from_utf8(replies).unwrap().replace("\r\n", "|")
+    }
+}
+
+#[tokio::test]
+async fn replies_are_in_order_whatever_comes_together() {
+    let door = Door::open(None).await;
+    let together = b"SET a 1\r\nINCR a\r\nPING\r\n*2\r\n$3\r\nGET\r\n$1\r\na\r\nNONSENSE\r\nINCR a\r\nHSET a b c\r\nQUIT\r\n";
+    let wrong = "-ERR unknown command 'NONSENSE'|:3|\
+                 -WRONGTYPE Operation against a key holding the wrong kind of value|+OK|";
+    assert_eq!(door.said(&[together]).await, format!("+OK|:2|+PONG|$1|2|{wrong}"));
+    let pieces: Vec<&[u8]> = together.chunks(1).collect();
+    assert_eq!(door.said(&pieces).await, format!("+OK|:2|+PONG|$1|2|{wrong}"));
+    door.node.stop().await;
+}
+
+#[tokio::test]
+async fn what_is_no_request_ends_the_connection() {
+    let door = Door::open(None).await;
+    let garbage = door.said(&[b"SET a 1\r\n*1\r\n!\r\nGET a\r\n"]).await;
+    assert_eq!(garbage, "+OK|-ERR Protocol error: expected '$', got '!'|");
+    let long = door.said(&[b"*2\r\n$3\r\nGET\r\n$999999999999\r\n"]).await;
+    assert_eq!(long, "-ERR Protocol error: invalid bulk length|");
+    assert_eq!(door.said(&[b"EVAL x 0\r\nQUIT\r\n"]).await.split(':').next(), Some("-ERR quorate"));
+    door.node.stop().await;
+}
+
+#[tokio::test]
+async fn a_password_is_asked_for() {
+    let door = Door::open(Some("secret")).await;
+    let said = door.said(&[b"GET a\r\nAUTH wrong\r\nGET a\r\nAUTH secret\r\nGET a\r\nQUIT\r\n"]).await;
+    let wrong = "-WRONGPASS invalid username-password pair or user is disabled.|";
+    let first = "-NOAUTH Authentication required.|";
+    assert_eq!(said, format!("{first}{wrong}{first}+OK|$-1|+OK|"));
+    door.node.stop().await;
+}
+
+#[tokio::test]
+async fn who_changes_one_key_with_others_hears_of_its_own_change() {
+    let door = std::sync::Arc::new(Door::open(None).await);
+    let clients: Vec<_> = (0..32)
+        .map(|client| {
+            let door = door.clone();
+            tokio::spawn(async move {
+                let wrong = format!("INCR n\r\nHGET n {client}\r\nQUIT\r\n");
+                door.said(&[wrong.as_bytes()]).await
+            })
+        })
+        .collect();
+    let mut counted = Vec::new();
+    for client in clients {
+        let said = client.await.unwrap();
+        let (number, rest) = said.split_once('|').unwrap();
+        assert!(rest.starts_with("-WRONGTYPE") && rest.ends_with("|+OK|"), "{said}");
+        counted.push(number[1..].parse::<u32>().unwrap());
+    }
+    counted.sort_unstable();
+    assert_eq!(counted, (1..=32).collect::<Vec<u32>>());
+    std::sync::Arc::into_inner(door).unwrap().node.stop().await;
+}
+
+#[tokio::test]
+async fn what_was_told_comes_before_the_answer_that_ends_it() {
+    let door = Door::open(None).await;
+    let said =
+        door.said(&[b"HELLO 3\r\nSUBSCRIBE a\r\nPUBLISH a x\r\nUNSUBSCRIBE a\r\nPING\r\nQUIT\r\n"]).await;
+    let told = ">3|$9|subscribe|$1|a|:1|:1|>3|$7|message|$1|a|$1|x|>3|$11|unsubscribe|$1|a|:0|+PONG|+OK|";
+    assert!(said.ends_with(told), "{said}");
+    door.node.stop().await;
+}
+
+#[tokio::test]
+async fn a_command_that_is_too_large_is_refused_by_itself() {
+    let door = Door::open(None).await;
+    let large =
+        [b"*3\r\n$3\r\nSET\r\n$1\r\na\r\n$5000000\r\n".to_vec(), vec![b'x'; 5_000_000], b"\r\n".to_vec()]
+            .concat();
+    let said = door.said(&[&large, b"PING\r\nMULTI\r\n", &large, b"EXEC\r\nGET a\r\nQUIT\r\n"]).await;
+    let why = "-ERR quorate: not carried out: the command has 5000004 bytes of arguments; the limits are 2097152 for one, and 4194304 for all|";
+    let aborted = "-EXECABORT Transaction discarded because of previous errors.|";
+    assert_eq!(said, format!("{why}+PONG|+OK|{why}{aborted}$-1|+OK|"));
+    door.node.stop().await;
+}
+
+#[tokio::test]
+async fn who_speaks_http_is_cut_off() {
+    let door = Door::open(None).await;
+    let page = b"POST / HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 9\r\n\r\nSET a 1\r\n";
+    assert_eq!(door.said(&[page]).await, "");
+    let said = door.said(&[b"SET a 2\r\nHost: 127.0.0.1\r\nSET a 3\r\n"]).await;
+    assert_eq!(said, "");
+    assert_eq!(door.said(&[b"GET a\r\nQUIT\r\n"]).await, "$-1|+OK|");
+    door.node.stop().await;
+}
+
+#[tokio::test]
+async fn one_command_names_any_number_of_keys() {
+    let door = Door::open(None).await;
+    let command = |name: &str, count: usize, with_values: bool| {
+        let key = |number: usize| format!("key:{number}{}", if with_values { " v" } else { "" });
+        let line = format!("{name} {}\r\n", (0..count).map(key).collect::<Vec<_>>().join(" "));
+        // A line has at most 64 KiB.
+        let words: Vec<&str> = line.trim_end().split(' ').collect();
+        let parts = words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len()));
+        format!("*{}\r\n{}", words.len(), parts.collect::<String>()).into_bytes()
+    };
+    let (mset, mget) = (command("MSET", 20_000, true), command("MGET", 20_000, false));
+    let (exists, del) = (command("EXISTS", 20_000, false), command("DEL", 20_000, false));
+    let said = door.said(&[&mset, &mget, &exists, &del, b"DBSIZE\r\nQUIT\r\n"]).await;
+    assert_eq!(said, format!("+OK|*20000|{}:20000|:20000|:0|+OK|", "$1|v|".repeat(20_000)));
+    door.node.stop().await;
+}
+
+#[tokio::test]
+async fn what_a_transaction_publishes_comes_once_it_is_carried_out() {
+    let door = Door::open(None).await;
+    let mut listener = TcpStream::connect(door.address).await.unwrap();
+    listener.write_all(b"SUBSCRIBE done\r\n").await.unwrap();
+    let mut told = vec![0; "*3\r\n$9\r\nsubscribe\r\n$4\r\ndone\r\n:1\r\n".len()];
+    listener.read_exact(&mut told).await.unwrap();
+    let said = door
+        .said(&[
+            b"MULTI\r\nSETEX r 100 x\r\nPUBLISH done r\r\nEXEC\r\n",
+            b"MULTI\r\nPUBLISH done never\r\nDISCARD\r\n",
+            b"WATCH r\r\nSET r y\r\nMULTI\r\nPUBLISH done neither\r\nEXEC\r\nPUBLISH done last\r\nQUIT\r\n",
+        ])
+        .await;
+    let first = "+OK|+QUEUED|+QUEUED|*2|+OK|:1|";
+    assert_eq!(said, format!("{first}+OK|+QUEUED|+OK|+OK|+OK|+OK|+QUEUED|*-1|:1|+OK|"));
+    let message = |text: &str| format!("*3\r\n$7\r\nmessage\r\n$4\r\ndone\r\n${}\r\n{text}\r\n", text.len());
+    let mut told = vec![0; (message("r") + &message("last")).len()];
+    listener.read_exact(&mut told).await.unwrap();
+    assert_eq!(String::from_utf8(told).unwrap(), message("r") + &message("last"));
+    door.node.stop().await;
+}
+
+#[tokio::test]
+async fn leases_end_with_their_keys_whatever_deletes_them() {
+    let door = Door::open(None).await;
+    let leases = || async {
+        let answer = reqwest::get(door.node.url("/v1/keyspaces/default/leases")).await.unwrap();
+        let answer: serde_json::Value = answer.json().await.unwrap();
+        answer["leases"].as_array().unwrap().len()
+    };
+    let key = door.node.url("/v1/keyspaces/default/keys/a");
+    let fill = b"SET a 1 EX 10000\r\nSETEX b 10000 1\r\nSET c 1 PX 10000000\r\nEXPIRE c 9000\r\n";
+    for end in ["DEL a b c", "FLUSHDB", "MSET a 1 b 2 c 3", "SET a 1\r\nPERSIST b\r\nRENAME a c", ""] {
+        door.said(&[fill, b"QUIT\r\n"]).await;
+        assert_eq!(leases().await, 3);
+        if end.is_empty() {
+            reqwest::Client::new().delete(&key).send().await.unwrap().error_for_status().unwrap();
+            assert_eq!(leases().await, 2);
+        }
+        door.said(&[end.as_bytes(), b"\r\nQUIT\r\n"]).await;
+        assert_eq!(leases().await, if end.is_empty() { 2 } else { 0 }, "after {end}");
+    }
+    door.node.stop().await;
+}
