@@ -64,7 +64,8 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
         }
         let dot = Dot { actor: at as u64, counter: done[at] + 1 };
         // A rejected operation, for instance on a field of another kind, leaves the value unchanged.
-        let applied = copies[at].apply(&[operation_on(&copies[at], name, how)], Stamp { at: Hlc::at_ms(at_ms), dot });
+        let applied =
+            copies[at].apply(&[operation_on(&copies[at], name, how)], Stamp { at: Hlc::at_ms(at_ms), dot });
         done[at] += u64::from(applied.is_ok());
     }
     let [a, b, c] = &copies;
