@@ -1,0 +1,11 @@
+//! Tests of leaderless replicas on a simulated network: scripts and properties.
+
+mod ages;
+mod anti_entropy;
+mod expiry;
+mod lists;
+mod properties;
+mod registers;
+mod scripts;
+mod siblings;
+mod world;

@@ -1,0 +1,5 @@
+//! Tests of typed values: scripts and properties.
+
+mod properties;
+mod replicas;
+mod scripts;

@@ -1,0 +1,19 @@
+//! Tests of the client: its policies alone, and its calls to real servers.
+
+#[path = "../../../server/tests/server/certificates/authority.rs"]
+mod authority;
+mod call;
+mod cluster;
+mod nodes;
+mod overload;
+mod policies;
+#[path = "../../../server/tests/server/ports/mod.rs"]
+mod ports;
+#[path = "../../../server/tests/server/support/mod.rs"]
+mod support;
+mod tls;
+mod watch;
+mod watched;
+mod way;
+#[path = "../../examples/overload/world.rs"]
+mod world;
