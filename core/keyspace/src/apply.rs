@@ -11,11 +11,12 @@ use types::{GroupId, LogPosition, contract::Values, limits::is_reserved_key};
 
 use crate::codec::DecodeError;
 use crate::command::{Command, Expect, Outcome};
-use crate::entry::{LogCommand, decode_entry};
+use crate::entry::{LogCommand, Once, decode_entry};
 use crate::frontier;
 use crate::history::{self, Recorder};
 use crate::lease::{self, Fence};
 use crate::operate;
+use crate::provisional;
 use crate::remembered::Remembered;
 use crate::restore;
 use crate::term_table;
@@ -92,15 +93,19 @@ pub fn apply(
             fence: terms.fence.as_ref(),
             shards: terms.shards.unwrap_or(1),
             values: terms.values.unwrap_or(Values::Register),
+            at_least: terms.at_least,
+            once: terms.once.as_ref(),
             position,
         };
         // The cluster's own group cannot be watched, and restored rows were recorded before.
         let recorded = group != GroupId::META && !matches!(command, Command::Restore { .. });
-        let carry_out = |rows: &mut dyn WriteRows, state: &mut GroupState| match terms.once {
+        // A provisional write uses its idempotency key only if reconciliation lets it run.
+        let once = bounds.once.filter(|_| !matches!(&command, Command::Provisional(own) if own.decides()));
+        let carry_out = |rows: &mut dyn WriteRows, state: &mut GroupState| match once {
             None => run(rows, group, state, command, bounds)
                 .map(|outcome| Effect::Done { outcome, deduplicated: false })
                 .map_err(ApplyError::from),
-            Some(once) => Remembered::of(rows, group, position.index, state).run_once(&once, command, bounds),
+            Some(once) => Remembered::of(rows, group, position.index, state).run_once(once, command, bounds),
         };
         let effect = if !recorded {
             carry_out(rows, &mut state)?
@@ -135,6 +140,10 @@ pub(crate) struct Bounds<'a> {
     pub shards: u32,
     /// See [`crate::Terms::values`].
     pub values: Values,
+    /// See [`crate::Terms::at_least`].
+    pub at_least: Option<u64>,
+    /// See [`crate::Terms::once`].
+    pub once: Option<&'a Once>,
     /// Position of the entry.
     pub position: LogPosition,
 }
@@ -222,6 +231,7 @@ pub(crate) fn run(
         Command::Compact { revision, .. } => history::compact(rows, group, state, revision),
         Command::Reclaim { events_max } => history::reclaim(rows, group, state, events_max),
         Command::Lease(command) => lease::run(rows, group, state, command, bounds),
+        Command::Provisional(command) => provisional::run(rows, group, state, command, bounds),
         Command::Restore { restore, .. } => restore::run(rows, group, state, restore, bounds.position.index),
     }
 }

@@ -22,6 +22,7 @@ use crate::messages::{
     RangeBody, RowBody, expect_from_wire, expect_to_wire,
 };
 use crate::operate;
+use crate::provisional;
 use crate::restore;
 use crate::txn;
 
@@ -56,6 +57,8 @@ pub mod kind {
     pub const LOCK_STOP_WAITING: u8 = 52;
     /// [`crate::LeaseCommand::GrantToKeys`]. From cluster version 2 on.
     pub const LEASE_GRANT_TO_KEYS: u8 = 53;
+    /// [`crate::Command::Provisional`]. From cluster version 3 on.
+    pub const PROVISIONAL: u8 = 57;
     /// [`crate::Command::Operate`].
     pub const OPERATE: u8 = 60;
     /// [`crate::Query::Get`].
@@ -112,6 +115,8 @@ pub mod kind {
     pub const OUTCOME_OPERATE_REFUSED: u8 = 165;
     /// [`crate::Outcome::Restored`].
     pub const OUTCOME_RESTORED: u8 = 168;
+    /// [`crate::Outcome::Provisional`].
+    pub const OUTCOME_PROVISIONAL: u8 = 170;
     /// [`crate::QueryAnswer::Get`].
     pub const ANSWER_GET: u8 = 192;
     /// [`crate::QueryAnswer::Range`].
@@ -198,6 +203,7 @@ pub fn encode_command(command: &Command) -> Vec<u8> {
         &Command::Compact { revision, shard } => encode(kind::COMPACT, &CompactBody { revision, shard }),
         &Command::Reclaim { events_max } => encode(kind::RECLAIM, &ReclaimBody { events_max }),
         Command::Lease(command) => lease::encode_command(command),
+        Command::Provisional(command) => provisional::encode_command(command),
         Command::Restore { shard, restore } => {
             encode_parts(kind::RESTORE, |data| restore::codec::encode(*shard, restore, data))
         }
@@ -229,6 +235,7 @@ pub fn decode_command(data: &[u8]) -> Result<Command, DecodeError> {
             let ReclaimBody { events_max } = strict(COMMAND, body)?;
             Ok(Command::Reclaim { events_max })
         }
+        kind::PROVISIONAL => provisional::decode_command(body).map(Command::Provisional),
         kind::RESTORE => {
             let (shard, restore) = restore::codec::decode(COMMAND, body)?;
             Ok(Command::Restore { shard, restore })
@@ -331,6 +338,7 @@ pub fn encode_outcome(outcome: &Outcome) -> Vec<u8> {
         &Outcome::Fenced { revision, current } => {
             encode(kind::OUTCOME_FENCED, &FencedOutcomeBody { revision, current })
         }
+        Outcome::Provisional { revision, outcome } => provisional::encode_outcome(*revision, outcome),
         &Outcome::Restored { revision } => {
             encode(kind::OUTCOME_RESTORED, &DeletedOutcomeBody { revision, existed: false })
         }
@@ -372,6 +380,7 @@ pub fn decode_outcome(data: &[u8]) -> Result<Outcome, DecodeError> {
             let FencedOutcomeBody { revision, current } = lenient(OUTCOME, body)?;
             Ok(Outcome::Fenced { revision, current })
         }
+        kind::OUTCOME_PROVISIONAL => provisional::decode_outcome(body),
         kind::OUTCOME_RESTORED => {
             let DeletedOutcomeBody { revision, .. } = lenient(OUTCOME, body)?;
             Ok(Outcome::Restored { revision })

@@ -7,6 +7,7 @@ use values::{Answer, Operation, Part, Refusal};
 use crate::history::NotReadable;
 use crate::lease::{LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery};
 use crate::operate::ValueRow;
+use crate::provisional::{ProvisionalCommand, ProvisionalOutcome};
 use crate::restore::Restore;
 use crate::txn::{Txn, TxnOutcome};
 
@@ -77,6 +78,8 @@ pub enum Command {
         /// The step of the restore.
         restore: Restore,
     },
+    /// Reconciles a provisional write, or changes differences or reservations.
+    Provisional(ProvisionalCommand),
 }
 
 /// Outcome of an applied command.
@@ -168,6 +171,13 @@ pub enum Outcome {
         /// The keyspace's revision after the step.
         revision: u64,
     },
+    /// Outcome of [`Command::Provisional`].
+    Provisional {
+        /// The keyspace's revision after the command.
+        revision: u64,
+        /// The result.
+        outcome: ProvisionalOutcome,
+    },
 }
 
 impl Outcome {
@@ -182,6 +192,7 @@ impl Outcome {
             | Outcome::Reclaimed { revision, .. }
             | Outcome::Fenced { revision, .. }
             | Outcome::Restored { revision }
+            | Outcome::Provisional { revision, .. }
             | Outcome::Operated { revision, .. }
             | Outcome::OperateRefused { revision, .. }
             | Outcome::Txn(TxnOutcome::Done { revision, .. } | TxnOutcome::Refused { revision, .. }) => {

@@ -90,6 +90,8 @@ pub struct Terms {
     pub shards: Option<u32>,
     /// Kind of the keyspace's values, for [`Command::Operate`]; `None` means registers.
     pub values: Option<Values>,
+    /// Minimum of the keyspace's counters. Written from cluster version 3 on.
+    pub at_least: Option<u64>,
 }
 
 impl From<Once> for Terms {
@@ -113,7 +115,7 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
     if *terms == Terms::default() {
         return command;
     }
-    let Terms { once, seen, quota_bytes, early, fence, shards, values } = terms;
+    let Terms { once, seen, quota_bytes, early, fence, shards, values, at_least } = terms;
     let once = once.as_ref().map(|once| OnceBody {
         key: once.key.0.clone(),
         elapsed_ms: once.elapsed_ms,
@@ -130,7 +132,10 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
     let fence = fence.as_ref().map(|fence| FenceBody { name: fence.name.clone(), token: fence.token });
     let (quota_bytes, shards) = (*quota_bytes, *shards);
     let values = values.map(|values| kind_number(values).into());
-    encode(kind::ENTRY, &EntryBody { command, once, seen, quota_bytes, early, fence, shards, values })
+    encode(
+        kind::ENTRY,
+        &EntryBody { command, once, seen, quota_bytes, early, fence, shards, values, at_least: *at_least },
+    )
 }
 
 /// Decodes an entry that [`encode_entry`] wrote. It is as strict as [`decode_command`].
@@ -153,10 +158,18 @@ pub fn decode_entry(data: &[u8]) -> Result<LogCommand, DecodeError> {
     let fence = body.fence.map(|fence| Fence { name: fence.name, token: fence.token });
     let values = body.values.map(decode_kind).transpose()?;
     let (seen, shards) = (decode_seen(&body.seen)?, body.shards);
-    let terms = Terms { once, seen, quota_bytes: body.quota_bytes, early, fence, shards, values };
-    if terms == Terms::default() {
-        return Err(malformed("it has no terms"));
-    }
+    let terms = Terms {
+        once,
+        seen,
+        quota_bytes: body.quota_bytes,
+        early,
+        fence,
+        shards,
+        values,
+        at_least: body.at_least,
+    };
+    // The terms may be empty: releases of cluster versions 1 and 2 wrote such an entry for a session that had seen
+    // only leaderless groups.
     Ok(LogCommand { terms, command: decode_command(&body.command)? })
 }
 

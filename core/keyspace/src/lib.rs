@@ -15,6 +15,7 @@ mod operate;
 mod pages;
 mod placement;
 pub mod prefix;
+pub mod provisional;
 pub mod query;
 mod records;
 mod remembered;

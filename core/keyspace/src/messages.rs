@@ -61,6 +61,8 @@ pub struct EntryBody {
     pub shards: Option<u32>,
     #[prost(uint32, optional, tag = "12")]
     pub values: Option<u32>,
+    #[prost(uint64, optional, tag = "13")]
+    pub at_least: Option<u64>,
 }
 
 /// A session's position in one group.

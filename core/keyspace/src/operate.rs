@@ -11,7 +11,7 @@
 use prost::Message;
 use storage::{GroupState, ReadRows, Row, RowMeta, StoreError, WriteRows};
 use types::GroupId;
-use values::{Answer, Kind, Operation, Part, Refusal, Shown, Stamp, Value, codec, number};
+use values::{Answer, Body, Kind, Operation, Part, Refusal, Shown, Stamp, Value, codec, number};
 
 use crate::apply::{Bounds, add, conflict, holds, subtract};
 use crate::codec::{DecodeError, encode, encode_outcome, kind, lenient, strict};
@@ -47,10 +47,8 @@ pub(crate) fn run(
     }
     let revision = state.revision + 1;
     let stamp = Stamp::of_revision(group.0, revision);
-    let applied = match bounds.values {
-        Kind::Register => on_bytes(old.as_ref().map(|row| row.value.as_slice()), operations),
-        kind => on_value(old.as_ref().map(|row| row.value.as_slice()), kind, operations, stamp),
-    };
+    let old_value = old.as_ref().map(|row| row.value.as_slice());
+    let applied = on_value(old_value, (bounds.values, bounds.at_least), operations, stamp);
     let (answers, value) = match applied {
         Ok(applied) => applied,
         Err(refusal) => return Ok(Outcome::OperateRefused { revision: state.revision, refusal }),
@@ -82,20 +80,31 @@ pub(crate) fn run(
     Ok(outcome)
 }
 
-fn on_value(
+/// Applies operations to a stored value of this kind and minimum. Returns their results and the value to store.
+pub(crate) fn on_value(
     old: Option<&[u8]>,
-    kind: Kind,
+    (kind, at_least): (Kind, Option<u64>),
     operations: &[Operation],
     stamp: Stamp,
 ) -> Result<(Vec<Answer>, Vec<u8>), Refusal> {
     let mut value = match old {
+        _ if kind == Kind::Register => return on_bytes(old, operations),
         None => Value::new(kind),
         Some(bytes) => {
             let value = codec::decode_value(bytes).map_err(|_| Refusal::NotAValue { kind })?;
             if value.kind() == kind { value } else { return Err(Refusal::NotAValue { kind }) }
         }
     };
-    value.apply(operations, stamp)
+    let count = |value: &Value| if let Body::Counter(counter) = value.body() { counter.get() } else { 0 };
+    let before = count(&value);
+    let applied = value.apply(operations, stamp)?;
+    match at_least {
+        // A counter that is below its minimum may still grow.
+        Some(at_least) if count(&value) < before.min(at_least.into()) => {
+            Err(Refusal::BelowMinimum { at_least })
+        }
+        _ => Ok(applied),
+    }
 }
 
 /// Applies operations to a register, whose bytes are stored as a plain put stores them.

@@ -37,6 +37,7 @@ impl Command {
             // A transaction without keys changes nothing, in any shard.
             Command::Txn(txn) => Ok(txn.shard(shards)?.unwrap_or(0)),
             &Command::Compact { shard, .. } => checked_shard(shard, shards),
+            Command::Provisional(command) => command.shard(shards),
             Command::Reclaim { .. } => Ok(0),
             &Command::Restore { shard, .. } => checked_shard(Some(shard), shards),
         }

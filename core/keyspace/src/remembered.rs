@@ -27,6 +27,7 @@ use crate::apply::{ApplyError, Bounds, Effect, run};
 use crate::codec::{decode_outcome, encode_command, encode_outcome};
 use crate::command::{Command, Outcome};
 use crate::entry::Once;
+use crate::provisional;
 use crate::records::{self, record_key};
 use crate::restore::RestoredOnce;
 
@@ -84,10 +85,9 @@ impl<'a> Remembered<'a> {
         let mut clock = self.clock()?;
         let clock_before = clock;
         clock.now_ms = clock.now_ms.saturating_add(once.elapsed_ms);
-        let fingerprint = xxh3_128(&encode_command(&command)).to_le_bytes();
-        let own_key = record_key(RECORD, &[once.key.as_bytes()]);
-        let effect = match self.rows.get(self.group, &own_key)? {
-            Some(record) => self.replay(once.key.as_bytes(), &record.value, fingerprint)?,
+        let fingerprint = fingerprint(&command);
+        let effect = match replay(self.rows, self.group, once.key.as_bytes(), fingerprint)? {
+            Some(effect) => effect,
             None => {
                 let outcome = run(self.rows, self.group, self.state, command, bounds)?;
                 if matches!(outcome, Outcome::OverQuota { .. } | Outcome::Fenced { .. }) {
@@ -96,12 +96,7 @@ impl<'a> Remembered<'a> {
                     // the lock.
                     return Ok(Effect::Done { outcome, deduplicated: false });
                 }
-                self.remember(once.key.as_bytes(), fingerprint, &encode_outcome(&outcome), clock.now_ms)?;
-                if clock.keys == 0 {
-                    (clock.oldest_index, clock.oldest_ms) = (self.index, clock.now_ms);
-                }
-                clock.keys = clock.keys.saturating_add(1);
-                self.forget(&mut clock, once)?;
+                self.add(&mut clock, once, fingerprint, &outcome)?;
                 Effect::Done { outcome, deduplicated: false }
             }
         };
@@ -109,6 +104,39 @@ impl<'a> Remembered<'a> {
             self.put(&record_key(CLOCK, &[]), clock.encode())?;
         }
         Ok(effect)
+    }
+
+    /// Remembers the outcome of a command that ran under a key which is not remembered yet.
+    pub(crate) fn record(
+        &mut self,
+        once: &Once,
+        command: &Command,
+        outcome: &Outcome,
+    ) -> Result<(), ApplyError> {
+        let mut clock = self.clock()?;
+        clock.now_ms = clock.now_ms.saturating_add(once.elapsed_ms);
+        self.add(&mut clock, once, fingerprint(command), outcome)?;
+        Ok(self.put(&record_key(CLOCK, &[]), clock.encode())?)
+    }
+
+    /// Upper bound for the indexes of all entries whose keys were forgotten.
+    pub(crate) fn oldest_index(&self) -> Result<u64, ApplyError> {
+        Ok(self.clock()?.oldest_index)
+    }
+
+    fn add(
+        &mut self,
+        clock: &mut Clock,
+        once: &Once,
+        fingerprint: [u8; FINGERPRINT_BYTES],
+        outcome: &Outcome,
+    ) -> Result<(), ApplyError> {
+        self.remember(once.key.as_bytes(), fingerprint, &encode_outcome(outcome), clock.now_ms)?;
+        if clock.keys == 0 {
+            (clock.oldest_index, clock.oldest_ms) = (self.index, clock.now_ms);
+        }
+        clock.keys = clock.keys.saturating_add(1);
+        self.forget(clock, once)
     }
 
     /// Restores idempotency keys and outcomes from a backup. Each is kept for its remaining time, or longer if the
@@ -150,28 +178,6 @@ impl<'a> Remembered<'a> {
         self.put(&order_key, used_ms.to_le_bytes().to_vec())
     }
 
-    fn replay(
-        &self,
-        key: &[u8],
-        record: &[u8],
-        fingerprint: [u8; FINGERPRINT_BYTES],
-    ) -> Result<Effect, ApplyError> {
-        let Some((recorded, outcome)) = record.split_first_chunk::<FINGERPRINT_BYTES>() else {
-            return Err(self.bad("it has no fingerprint"));
-        };
-        if *recorded != fingerprint {
-            return Ok(Effect::KeyReused);
-        }
-        let mut outcome = outcome.to_vec();
-        self.rows.scan(self.group, &chunk_key(key, 0), Some(&chunk_key(key, u16::MAX)), &mut |_, row| {
-            outcome.extend(row.value);
-            true
-        })?;
-        let outcome: Outcome = decode_outcome(&outcome).map_err(|error| self.bad(error.to_string()))?;
-        types::mark!("dedup_hit");
-        Ok(Effect::Done { outcome, deduplicated: true })
-    }
-
     /// Forgets the oldest keys beyond the entry's limits of time and number.
     fn forget(&mut self, clock: &mut Clock, once: &Once) -> Result<(), ApplyError> {
         let expired = |used_ms: u64, now_ms: u64| now_ms.saturating_sub(used_ms) > once.ttl_ms;
@@ -197,6 +203,7 @@ impl<'a> Remembered<'a> {
                 break;
             }
             types::mark!("key_forgotten");
+            provisional::note_forgotten(self.rows, self.group, self.state, clock.oldest_index)?;
             self.delete(&record_key(RECORD, &[key]))?;
             let mut chunks = Vec::new();
             let (first, last) = (chunk_key(key, 0), chunk_key(key, u16::MAX));
@@ -231,6 +238,36 @@ impl<'a> Remembered<'a> {
     fn bad(&self, reason: impl Into<String>) -> ApplyError {
         ApplyError::BadRecord { group: self.group, reason: reason.into() }
     }
+}
+
+/// The digest by which a repeated command is recognized.
+pub(crate) fn fingerprint(command: &Command) -> [u8; FINGERPRINT_BYTES] {
+    xxh3_128(&encode_command(command)).to_le_bytes()
+}
+
+/// The effect of a command whose idempotency key is remembered; `None` if the key is not.
+pub(crate) fn replay(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    key: &[u8],
+    fingerprint: [u8; FINGERPRINT_BYTES],
+) -> Result<Option<Effect>, ApplyError> {
+    let bad = |reason: String| ApplyError::BadRecord { group, reason };
+    let Some(record) = rows.get(group, &record_key(RECORD, &[key]))? else { return Ok(None) };
+    let Some((recorded, outcome)) = record.value.split_first_chunk::<FINGERPRINT_BYTES>() else {
+        return Err(bad("it has no fingerprint".into()));
+    };
+    if *recorded != fingerprint {
+        return Ok(Some(Effect::KeyReused));
+    }
+    let mut outcome = outcome.to_vec();
+    rows.scan(group, &chunk_key(key, 0), Some(&chunk_key(key, u16::MAX)), &mut |_, row| {
+        outcome.extend(row.value);
+        true
+    })?;
+    let outcome = decode_outcome(&outcome).map_err(|error| bad(error.to_string()))?;
+    types::mark!("dedup_hit");
+    Ok(Some(Effect::Done { outcome, deduplicated: true }))
 }
 
 /// Receives a remembered key. Returns whether to continue.

@@ -51,6 +51,7 @@ impl Command {
                 ));
             }
             Command::Lease(command) => return command.validate(),
+            Command::Provisional(command) => return command.validate(),
             Command::Restore { restore, .. } => return restore.validate(),
         };
         if *expect == Expect::Revision(0) {
@@ -71,6 +72,7 @@ impl Command {
             Command::Txn(txn) => txn.has_many_parts(),
             Command::Operate { operations, .. } => Operation::are_new(operations),
             Command::Lease(LeaseCommand::GrantToKeys { .. }) => true,
+            Command::Provisional(_) => return versions::THIRD,
             _ => false,
         };
         if is_new { versions::SECOND } else { versions::FIRST }

@@ -308,6 +308,7 @@ fn show_outcome(outcome: Outcome) -> String {
             format!("reclaimed revision={revision} events={events} done={done}")
         }
         Outcome::Lease(outcome) => leases::show_outcome(&outcome),
+        Outcome::Provisional { revision, outcome } => format!("{outcome:?} revision={revision}"),
         Outcome::Restored { revision } => format!("restored revision={revision}"),
         Outcome::Fenced { revision, current } => {
             format!(

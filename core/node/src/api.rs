@@ -2,19 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use keyspace::{Command, Fence, IdempotencyKey, Outcome, Query, QueryAnswer, Txn};
+use keyspace::{
+    Command, Fence, IdempotencyKey, Outcome, Query, QueryAnswer, Txn,
+    provisional::{Decision, ProvisionalId},
+};
 use storage::{
     CheckpointDone, CheckpointJob, InstallDone, InstallJob, ReclaimDone, ReclaimJob, ShrinkDone, ShrinkJob,
     Shrunk,
 };
 use types::{
-    ClusterId, ErrorCode, GroupId, Limits, NodeId, Now, Problem, Receipt, Role, SessionToken, Timing,
-    WriteBatch, WriteSeq,
-    contract::{Ack, Copies, Read},
+    ClusterId, Degraded, ErrorCode, GroupId, Limits, NodeId, Now, Problem, Receipt, Role, SessionToken,
+    Timing, WriteBatch, WriteSeq,
+    contract::{Ack, Copies, Read, Reconcile},
 };
 use wire::PeerMessage;
 
 use crate::catalog::{CatalogAnswer, CatalogOp};
+use crate::degrade::{Accepted, Lookup, LookupAnswer};
 use crate::disk::space::Room;
 use crate::leaderless::SupersededPage;
 use crate::members::roster::Standing;
@@ -71,6 +75,11 @@ impl NodeConfig {
     /// Nodes of the cluster.
     pub(crate) fn nodes(&self) -> u32 {
         self.members.len() as u32
+    }
+
+    /// The other members.
+    pub(crate) fn peers(&self) -> impl Iterator<Item = NodeId> {
+        self.members.iter().copied().filter(|node| *node != self.node)
     }
 
     /// Nodes that make a majority.
@@ -209,6 +218,11 @@ pub struct Options {
     pub request_id: String,
     /// Carry out a write only while this is the fence of a lock's holder.
     pub fence: Option<Fence>,
+    /// Whether the client's API can deliver a degraded response. Without it, the request counts as naming the guarantee
+    /// of the contract.
+    pub may_degrade: bool,
+    /// The rule for this write if it becomes provisional: `refuse` or `hold`.
+    pub reconcile: Option<Reconcile>,
 }
 
 /// Longest name of a client or a request, in bytes: it is in the entry of every write that is acknowledged early.
@@ -222,6 +236,15 @@ impl Options {
     pub fn validate(&self) -> Result<(), Problem> {
         self.session.validate()?;
         self.read.map_or(Ok(()), Read::validate)?;
+        if let Some(rule @ (Reconcile::Apply | Reconcile::Merge)) = self.reconcile {
+            let message =
+                format!("a request cannot name reconcile = {rule}: only the contract allows overwriting");
+            return Err(Problem::not_applied(
+                ErrorCode::InvalidArgument,
+                message,
+                "use refuse or hold, or omit reconcile",
+            ));
+        }
         if self.client.len().max(self.request_id.len()) <= CLIENT_BYTES_MAX {
             return Ok(());
         }
@@ -260,6 +283,20 @@ pub enum Op {
     /// Wait, in a leaderless keyspace, until all that the session has seen is on the disks of so many nodes. Answered
     /// then, or by the deadline.
     Copies(u32),
+    /// Read about the provisional writes of a Raft keyspace, from this node's replica.
+    Provisional(Lookup),
+}
+
+impl Op {
+    /// Whether the operation needs this node's provisional log also while there is a majority.
+    pub(crate) fn is_for_fallback(&self) -> bool {
+        match self {
+            Op::Command(Command::Provisional(command)) | Op::Once(_, Command::Provisional(command)) => {
+                command.counter().is_some()
+            }
+            op => matches!(op, Op::Provisional(_)),
+        }
+    }
 }
 
 impl From<Txn> for Op {
@@ -299,6 +336,10 @@ pub enum ReplyBody {
     Each(Vec<Result<ReplyBody, Problem>>),
     /// To [`Op::Copies`].
     Copies(u32),
+    /// To a command that became a provisional write.
+    Provisional(Box<Accepted>),
+    /// To [`Op::Provisional`].
+    Lookup(Box<LookupAnswer>),
 }
 
 /// Something the driver must do. Carry them out in the order given.
@@ -378,6 +419,33 @@ pub enum NodeEvent {
         group: GroupId,
         /// Name of the deleted keyspace.
         keyspace: String,
+    },
+    /// This node's replica of a shard began or ceased to serve without a majority.
+    Degraded {
+        /// The group.
+        group: GroupId,
+        /// Name of the keyspace.
+        keyspace: String,
+        /// Time and reason; `None` if the degradation has ended.
+        degraded: Option<Degraded>,
+    },
+    /// This node's replica applied the decision about a provisional write. A restart may repeat the event.
+    Reconciled {
+        /// The group.
+        group: GroupId,
+        /// Name of the keyspace.
+        keyspace: String,
+        /// The decision.
+        decision: Decision,
+    },
+    /// A keyspace was deleted while this node held provisional writes to it.
+    ProvisionalDropped {
+        /// The group.
+        group: GroupId,
+        /// Name of the deleted keyspace.
+        keyspace: String,
+        /// The writes, which are deleted with the keyspace.
+        writes: Vec<ProvisionalId>,
     },
     /// Nothing of a deleted keyspace's group is in the state store any more.
     GroupReclaimed {

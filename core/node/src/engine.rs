@@ -14,7 +14,7 @@
 //! Engines share nothing but what [`Host`] lends them for one call, and never call each other. Groups can therefore be
 //! divided among several threads, each with its own engines, store and log, behind one router.
 
-use types::{Acks, GroupId, Guarantee, NodeId, Now, Problem, ReadLease, Role, SessionToken};
+use types::{Acks, Degraded, GroupId, Guarantee, NodeId, Now, Problem, ReadLease, Role, SessionToken};
 use wire::{PeerBody, PeerMessage};
 
 use crate::{
@@ -92,6 +92,7 @@ pub(crate) struct ReceiptFacts {
     pub deduplicated: bool,
     pub siblings: Option<u32>,
     pub read_lease: Option<ReadLease>,
+    pub degraded: Option<Degraded>,
     /// State that the client has seen with this answer.
     pub seen: SessionToken,
 }
@@ -112,6 +113,7 @@ impl ReceiptFacts {
             deduplicated: false,
             siblings: None,
             read_lease: None,
+            degraded: None,
             seen: SessionToken::default(),
         }
     }

@@ -28,6 +28,7 @@
 //! | `router` | the keyspaces, requests that wait, forwarding, and receipts |
 //! | `engine` | what the three engines below have in common: `take`, `step`, `written`, `poll` |
 //! | `raft`, [`paxos`], [`leaderless`] | an engine for each kind of replication; a write's way is described at the head of each |
+//! | [`degrade`] | the fallback of a Raft shard without a majority: old reads and provisional writes |
 //! | `disk` | batches for the log, checkpoints, space |
 //! | [`catalog`] | the meta group: keyspaces and their contracts, the cluster's version |
 //! | `members` | disks of the other members, and whether they can be reached |
@@ -40,6 +41,7 @@ pub mod api;
 pub mod backup;
 pub mod catalog;
 mod clock;
+pub mod degrade;
 mod disk;
 mod engine;
 pub mod leaderless;
@@ -63,7 +65,10 @@ pub use catalog::{
     cluster_version::{MemberRelease, UpgradeOp, UpgradeStatus},
     facts::{Fact, FactOp},
 };
-pub use disk::space::{DiskStatus, Room};
+pub use disk::{
+    own_log,
+    space::{DiskStatus, Room},
+};
 pub use members::{
     roster::{self, Mismatch, Roster, Standing},
     suspicion,

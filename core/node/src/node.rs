@@ -1,5 +1,7 @@
 //! The node itself: recovery, and the two calls that its driver makes.
 
+use std::collections::BTreeMap;
+
 use keyspace::{Query, Txn};
 use leaderless::Replica;
 use raft_group::RaftGroup;
@@ -13,6 +15,7 @@ use crate::{
     api::{Fatal, Input, NodeConfig, Op, Output, Request},
     catalog::Catalog,
     clock::NodeClock,
+    degrade::{self, Fallback},
     disk::Disk,
     engine::{Effect, Host},
     leaderless::LeaderlessGroups,
@@ -58,6 +61,8 @@ pub struct Node {
     pub(crate) raft: RaftGroups,
     pub(crate) paxos: PaxosGroups,
     pub(crate) leaderless: LeaderlessGroups,
+    /// The fallbacks of Raft shards that have one.
+    pub(crate) fallbacks: BTreeMap<GroupId, Fallback>,
     pub(crate) disk: Disk,
     pub(crate) catalog: Catalog,
     pub(crate) peers: Peers,
@@ -84,6 +89,7 @@ impl Node {
             raft: RaftGroups::new(now, differing),
             paxos: PaxosGroups::new(config.node, boot),
             leaderless: LeaderlessGroups::default(),
+            fallbacks: BTreeMap::new(),
             disk: Disk::new(store, log.groups, batch_bytes_max),
             catalog: Catalog::default(),
             peers: Peers::new(&config.timing),
@@ -139,7 +145,11 @@ impl Node {
                     if self.raft.written(group, ready) {
                         continue;
                     }
-                    if self.leaderless.replica(group).is_some() {
+                    if let Some(fallback) =
+                        group.provisional_log_of().and_then(|shard| self.fallbacks.get_mut(&shard))
+                    {
+                        fallback.written(ready);
+                    } else if self.leaderless.replica(group).is_some() {
                         self.with_leaderless(now, |engine, host| engine.written(host, group, ready))?;
                     } else {
                         self.paxos.written(group, ready);
@@ -174,6 +184,7 @@ impl Node {
         self.route(now)?;
         self.router.more_to_do = false;
         self.poll_raft(now)?;
+        self.poll_fallbacks(now)?;
         if self.router.more_to_do {
             self.route(now)?;
             self.poll_raft(now)?;
@@ -218,6 +229,7 @@ impl Node {
             engine.hand_over_when_slow(host, log_sync_us);
             engine.decide_lost(host)?;
             engine.bound_lost(host);
+            engine.keep_ages_known(host);
             Ok::<(), Fatal>(())
         })?;
         self.tick_upgrade(now);
@@ -244,6 +256,20 @@ impl Node {
     pub(crate) fn start_raft(&mut self, now: Now, name: String, id: GroupId) -> Result<(), Fatal> {
         let log = self.disk.unclaimed.remove(&id);
         self.with_raft(now, |engine, host| engine.start(host, name, id, log))
+    }
+
+    /// Starts the fallback of a group, if the group is a Raft shard on this node and has none.
+    pub(crate) fn start_fallback(&mut self, now: Now, group: GroupId) -> Result<(), Fatal> {
+        let name = self.raft.get(group).map(Group::name).filter(|_| !self.fallbacks.contains_key(&group));
+        let Some((name, keyspace)) = name.and_then(|name| Some((name, self.router.directory.get(name)?)))
+        else {
+            return Ok(());
+        };
+        let shard = (name.to_owned(), (group.0 - keyspace.group.0) as u32, group);
+        let (log, mut effects) = (self.disk.unclaimed.remove(&group.provisional_log()), Vec::new());
+        self.fallbacks.insert(group, Fallback::start(&mut host!(self, now, effects), shard, log)?);
+        self.carry_out(now, effects);
+        Ok(())
     }
 
     /// All members, this node included.
@@ -377,6 +403,28 @@ impl Node {
     ) -> T {
         let mut effects = Vec::new();
         let result = call(&mut self.leaderless, &mut host!(self, now, effects));
+        self.carry_out(now, effects);
+        result
+    }
+
+    /// As [`Node::with_raft`], for the fallback of a shard that has one.
+    pub(crate) fn with_fallback<T>(
+        &mut self,
+        now: Now,
+        group: GroupId,
+        call: impl FnOnce(&mut Fallback, &mut Host<'_>, &degrade::Replica) -> Result<T, Fatal>,
+    ) -> Result<T, Fatal> {
+        let raft = self.raft.get(group).expect("a fallback runs beside its Raft group");
+        let replica = degrade::Replica {
+            leader: raft.raft().leader(),
+            is_sound: self.standing == Standing::Member && raft.differs().is_none(),
+            is_behind: raft.known_index() > self.disk.store.state(group).applied_index,
+            facts: self.raft.watch_facts(&self.disk.store, &self.config, now, group),
+        };
+        let fallback = self.fallbacks.get_mut(&group).expect("the caller started it");
+        let mut effects = Vec::new();
+        let host = &mut host!(self, now, effects);
+        let result = fallback.follow(host, &replica).and_then(|()| call(fallback, host, &replica));
         self.carry_out(now, effects);
         result
     }

@@ -120,6 +120,14 @@ pub(crate) fn deadline_unknown() -> Problem {
     )
 }
 
+pub(crate) fn provisional_unknown() -> Problem {
+    Problem::unknown(
+        ErrorCode::DeadlineExceeded,
+        "the write was accepted provisionally, but did not reach this node's disk before the deadline",
+        "it may be applied once a majority is back: `quorate provisional list` shows the pending writes",
+    )
+}
+
 pub(crate) fn deadline_not_applied() -> Problem {
     Problem::not_applied(
         ErrorCode::DeadlineExceeded,

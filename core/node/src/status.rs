@@ -9,6 +9,7 @@ use types::{GroupId, Hlc, NodeId, Now, Problem, Role, Timing, contract::Replicat
 use crate::{
     api::Fatal,
     catalog::cluster_version::UpgradeStatus,
+    degrade::ProvisionalStatus,
     disk::space::{DiskStatus, Room},
     leaderless::SupersededPage,
     members::suspicion::PeerStatus,
@@ -96,6 +97,9 @@ pub struct GroupStatus {
     pub differs_at_index: Option<u64>,
     /// Whether a snapshot is to replace the state of this node's replica.
     pub rebuilding: bool,
+    /// Degradation and provisional writes; `None` for a shard that has no use for them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub provisional: Option<ProvisionalStatus>,
     /// Progress of each replica; empty unless this node leads.
     pub replicas: Vec<ReplicaStatus>,
 }
@@ -243,6 +247,7 @@ impl Node {
             compared: self.compared(now, id),
             differs_at_index: group.differs(),
             rebuilding: group.is_replaced(),
+            provisional: self.fallbacks.get(&id).map(|fallback| fallback.status(now)),
             replicas: raft.progress.iter().map(replica).collect(),
         }
     }

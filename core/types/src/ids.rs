@@ -22,6 +22,9 @@ impl fmt::Display for NodeId {
 #[serde(transparent)]
 pub struct GroupId(pub u64);
 
+/// Bit that distinguishes the provisional log of a shard from the shard. Part of the format on disk.
+const PROVISIONAL_BIT: u64 = 1 << 62;
+
 impl GroupId {
     /// The group with the cluster's own records: the keyspaces and their contracts.
     pub const META: GroupId = GroupId(1);
@@ -35,7 +38,17 @@ impl GroupId {
 
     /// The revision of the meta group that created the keyspace of this group.
     pub fn create_revision(self) -> u64 {
-        self.0 / u64::from(SHARDS_MAX)
+        (self.0 & !PROVISIONAL_BIT) / u64::from(SHARDS_MAX)
+    }
+
+    /// The group under which each node stores the provisional writes of this shard.
+    pub fn provisional_log(self) -> GroupId {
+        GroupId(self.0 | PROVISIONAL_BIT)
+    }
+
+    /// The shard whose provisional log this group is; `None` for any other group.
+    pub fn provisional_log_of(self) -> Option<GroupId> {
+        (self.0 & PROVISIONAL_BIT != 0).then_some(GroupId(self.0 & !PROVISIONAL_BIT))
     }
 
     /// The group of a keyspace's shard. `self` is the group of the first shard.

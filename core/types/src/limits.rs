@@ -91,6 +91,22 @@ pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
 /// Longest encoded outcome that is kept for an idempotency key, in bytes. It is stored in rows of some tens of
 /// bytes each.
 pub const OUTCOME_BYTES_MAX: usize = 4 * 1024;
+/// Most provisional writes of a shard that are pending on one node or held. Further ones are rejected with
+/// `OVERLOADED`.
+pub const PROVISIONAL_WRITES_MAX: u64 = 10_000;
+/// Most bytes of such writes. Each node keeps its pending writes in memory.
+pub const PROVISIONAL_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// Longest key of a provisional write or a reservation, in bytes, since records repeat it after a prefix.
+pub const PROVISIONAL_KEY_BYTES_MAX: usize = 4_000;
+/// Largest value, or encoded operations, of a provisional write, in bytes.
+pub const PROVISIONAL_VALUE_BYTES_MAX: usize = 1024 * 1024;
+/// Most starts of nodes whose provisional writes are pending on one node. Each takes an entry in version vectors.
+pub const PROVISIONAL_WRITERS_MAX: usize = 100;
+/// Most unacknowledged differences of a shard. At the limit nodes accept no provisional writes, and no difference is
+/// dropped.
+pub const DIFFERENCES_MAX: u64 = 100_000;
+/// Most bytes of such differences.
+pub const DIFFERENCES_BYTES_MAX: u64 = 256 * 1024 * 1024;
 /// Prefix of the keys of a group's own records. They sort after all clients' keys, and no UTF-8 text contains the
 /// byte `0xff`.
 pub const RESERVED_KEY_PREFIX: [u8; 8] = [0xff; 8];

@@ -20,12 +20,19 @@ pub enum Guarantee {
     Bounded,
     /// The response is from some earlier state.
     Eventual,
+    /// The response is a provisional write, or includes one: no majority has decided about that write yet.
+    Provisional,
 }
 
 impl Guarantee {
     /// Every guarantee, the strongest first.
-    pub const ALL: [Guarantee; 4] =
-        [Guarantee::Linearizable, Guarantee::Causal, Guarantee::Bounded, Guarantee::Eventual];
+    pub const ALL: [Guarantee; 5] = [
+        Guarantee::Linearizable,
+        Guarantee::Causal,
+        Guarantee::Bounded,
+        Guarantee::Eventual,
+        Guarantee::Provisional,
+    ];
 
     /// The lower-case name, as in JSON.
     pub fn name(self) -> &'static str {
@@ -34,6 +41,7 @@ impl Guarantee {
             Guarantee::Causal => "causal",
             Guarantee::Bounded => "bounded",
             Guarantee::Eventual => "eventual",
+            Guarantee::Provisional => "provisional",
         }
     }
 }
@@ -145,6 +153,10 @@ pub struct Receipt {
     /// No other replica was involved. Without it, a majority confirmed a linearizable read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub read_lease: Option<ReadLease>,
+    /// Number of provisional writes that the session has made or may have read, and that have no outcome in the state
+    /// behind this response. The response does not include them. Set only if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending: Option<u64>,
     /// Advice for a client that repeats requests. It does not concern this response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
@@ -166,6 +178,7 @@ impl Receipt {
             attempts: one.attempts.max(other.attempts),
             hlc: one.hlc.max(other.hlc),
             degraded: one.degraded.or(other.degraded),
+            pending: one.pending.into_iter().chain(other.pending).reduce(u64::saturating_add),
             delivered: one.delivered.max(other.delivered),
             read_lease: match (one.read_lease, other.read_lease) {
                 (Some(one), Some(other)) if other.left_ms < one.left_ms => Some(other),

@@ -39,6 +39,11 @@ impl SessionToken {
         self.vectors.get(&group).cloned().unwrap_or_default()
     }
 
+    /// Leaderless groups and provisional logs with their seen changes, in ascending order.
+    pub fn vectors(&self) -> impl Iterator<Item = (GroupId, &VersionVector)> {
+        self.vectors.iter().map(|(group, seen)| (*group, seen))
+    }
+
     /// Adds seen changes of a leaderless group.
     pub fn see_vector(&mut self, group: GroupId, seen: &VersionVector) {
         let known = self.vectors.entry(group).or_default();
@@ -58,11 +63,6 @@ impl SessionToken {
     /// Adds the timestamp of a response.
     pub fn see_hlc(&mut self, hlc: Hlc) {
         self.hlc = self.hlc.max(hlc);
-    }
-
-    /// The token without its timestamp.
-    pub fn without_hlc(self) -> SessionToken {
-        SessionToken { hlc: Hlc::ZERO, ..self }
     }
 
     /// Adds a seen index. Returns whether the token changed.
@@ -268,6 +268,5 @@ mod tests {
         one.join(&"@1000.00007".parse().unwrap());
         one.join(&"3:1@1000.00006".parse().unwrap());
         assert_eq!(one.clone().without(GroupId(2)).to_string(), "1:5,3:8@1000.00007");
-        assert_eq!(one.without_hlc().to_string(), "1:5,2:9,3:8");
     }
 }

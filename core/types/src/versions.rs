@@ -11,11 +11,14 @@
 /// Log entries, rows and records of commit b7708da. A cluster that has recorded no version is at this one.
 pub const FIRST: u32 = 1;
 
-/// Everything that was added since then. Releases of version 1 reject it.
+/// Restores of backups, leases that end with their keys, and further operations on typed values.
 pub const SECOND: u32 = 2;
 
+/// Contracts with `on_partition = degrade` or `at_least`, and their log entries and rows.
+pub const THIRD: u32 = 3;
+
 /// The newest version that this release knows. New clusters begin with it.
-pub const NEWEST: u32 = SECOND;
+pub const NEWEST: u32 = THIRD;
 
 /// Time for which all members must run a newer version until the upgrade is finalized automatically, in seconds.
 pub const FINALIZE_AFTER_S: u64 = 24 * 60 * 60;

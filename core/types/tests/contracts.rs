@@ -105,6 +105,7 @@ fn all_contracts() -> Vec<Contract> {
                                         history_ttl_s: idempotency_ttl_s,
                                         degrade_after_ms: reconcile.map(|_| 0),
                                         reconcile,
+                                        at_least: (replicas == Some(2)).then_some(0),
                                     });
                                 }
                             }

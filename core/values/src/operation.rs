@@ -374,6 +374,12 @@ pub enum Refusal {
     /// The result is too long to be kept for an idempotency key.
     #[error("the response is too long to be stored with an idempotency key")]
     AnswerTooLong,
+    /// The counter would fall below its minimum.
+    #[error("the counter would fall below its minimum of {at_least}")]
+    BelowMinimum {
+        /// The minimum.
+        at_least: u64,
+    },
 }
 
 impl Refusal {
@@ -393,6 +399,7 @@ impl Refusal {
                 "read the siblings, then replace them by a write with the context of that read"
             }
             Refusal::AnswerTooLong => "send fewer operations at once",
+            Refusal::BelowMinimum { .. } => "subtract less, or increment the counter first",
         }
     }
 }

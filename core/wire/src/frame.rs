@@ -216,7 +216,8 @@ fn message_items(message: &PeerMessage) -> usize {
             | PeerBody::MergeTold(_)
             | PeerBody::Published(_)
             | PeerBody::Members(_)
-            | PeerBody::Compare(_),
+            | PeerBody::Compare(_)
+            | PeerBody::Provisional(_),
         )
         | None => 0,
     }

@@ -8,7 +8,7 @@ pub struct PeerMessage {
     #[prost(uint64, tag = "1")]
     pub group: u64,
     /// The content. It is missing if a newer peer sends an unknown kind; such a message is ignored and counted.
-    #[prost(oneof = "PeerBody", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 20")]
+    #[prost(oneof = "PeerBody", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 20")]
     pub body: Option<PeerBody>,
     /// The sender's hybrid logical clock ([`types::Hlc`]) at the time of sending; 0 if it sends none. The message
     /// is valid with any value.
@@ -62,6 +62,30 @@ pub enum PeerBody {
     /// Comparison of the states of a group's replicas.
     #[prost(message, tag = "14")]
     Compare(Compare),
+    /// Provisional writes of a shard, and whether the sender knows a leader of it.
+    #[prost(message, tag = "15")]
+    Provisional(ProvisionalSync),
+}
+
+/// State of the sender's provisional log, with writes that the receiver lacks. Vectors are in the encoding of
+/// [`types::clock::VersionVector::to_bytes`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct ProvisionalSync {
+    /// Whether the receiver is to respond with its own state.
+    #[prost(bool, tag = "1")]
+    pub asks: bool,
+    /// Whether the sender knows a leader of the shard.
+    #[prost(bool, tag = "2")]
+    pub has_leader: bool,
+    /// Writes that are on the sender's disk, or reconciled in its replica.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub durable: bytes::Bytes,
+    /// Writes that the receiver must have before it accepts `writes`.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub after: bytes::Bytes,
+    /// Encoded writes (`keyspace::provisional`), causes first, each behind its length (4 bytes, little-endian).
+    #[prost(bytes = "bytes", tag = "5")]
+    pub writes: bytes::Bytes,
 }
 
 /// One step of a comparison. The leader sends an index without hashes, a replica responds with its own hash, and

@@ -12,7 +12,7 @@ use super::{
     facts, records,
     refusals::{configured, not_a_change},
 };
-use crate::{node::Node, problems, raft::lost_writes};
+use crate::{node::Node, problems, raft::lost_writes, router::refuse_version};
 
 impl Node {
     /// The refusal of a change to the meta group. Except for the cluster's version, only the leader refuses. An entry of its log
@@ -70,8 +70,8 @@ impl Node {
     }
 }
 
-/// Why a keyspace cannot be created under this name and contract, whatever the cluster holds.
-pub(super) fn refuse_contract(name: &str, contract: &Contract, nodes: u32) -> Option<Problem> {
+/// Why a keyspace cannot be created under this name and contract, in a cluster of this size and version.
+pub(super) fn refuse_contract(name: &str, contract: &Contract, nodes: u32, version: u32) -> Option<Problem> {
     if let Err(problem) = check_name(name) {
         return Some(problem);
     }
@@ -81,6 +81,9 @@ pub(super) fn refuse_contract(name: &str, contract: &Contract, nodes: u32) -> Op
     if let Err(refusal) = contract.check(nodes) {
         let next_step = format!("change it, for example {}", refusal.changes.join(", "));
         return invalid(refusal.reason, next_step);
+    }
+    if let Err(problem) = refuse_version("contract", contract.cluster_version(), version) {
+        return Some(problem);
     }
     let unsupported = contract.unsupported(nodes)?;
     invalid(unsupported.to_string(), format!("create it with {} = {}", unsupported.field, unsupported.works))

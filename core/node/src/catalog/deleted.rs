@@ -1,4 +1,4 @@
-//! Keyspaces that are no more: stopping their groups, and giving back what they took on disk.
+//! Deleted keyspaces: stopping their groups, and freeing their space on disk.
 //!
 //! A group is gone if the meta group's state is at or after the revision that created its keyspace, and no
 //! keyspace in it has the group. Numbers are never used twice, so this needs no list of the deleted, and holds for a
@@ -15,6 +15,7 @@ use types::{Applied, ErrorCode, GroupId, Now, Problem, contract::Replication};
 use crate::{
     api::{Fatal, NodeEvent, Output},
     catalog::KeyspaceInfo,
+    degrade::Fallback,
     engine::Host,
     node::Node,
     router::{
@@ -92,6 +93,7 @@ impl Node {
             }
             self.router.directory.insert(name, keyspace);
         }
+        self.start_fallbacks(now)?;
         self.find_deleted();
         Ok(())
     }
@@ -109,6 +111,7 @@ impl Node {
             self.answer(id, Err(problem));
         }
         for id in groups {
+            self.outbox.extend(self.fallbacks.remove(&id).and_then(Fallback::stop).map(Output::Event));
             if !self.raft.stop(&self.disk.store, id)? && !self.paxos.stop(id) && !self.leaderless.stop(id) {
                 continue;
             }
@@ -122,7 +125,9 @@ impl Node {
     fn what_became(&self, id: u64, waiting: &Waiting) -> Applied {
         let effect = match waiting.place {
             Place::Raft(_) => self.raft.effect_of(id),
-            Place::Forwarded(..) | Place::Proposing(_) | Place::Leaderless(_) if !waiting.is_query() => {
+            Place::Forwarded(..) | Place::Proposing(_) | Place::Leaderless(_) | Place::Provisional(_)
+                if !waiting.is_query() =>
+            {
                 Applied::Unknown
             }
             _ => Applied::NotApplied,
@@ -135,7 +140,8 @@ impl Node {
     /// Notes every group on disk or in memory that is gone.
     pub(crate) fn find_deleted(&mut self) {
         let revision = self.disk.store.state(GroupId::META).revision;
-        let living: BTreeSet<GroupId> = self.router.directory.values().flat_map(Keyspace::groups).collect();
+        let shards = self.router.directory.values().flat_map(Keyspace::groups);
+        let living: BTreeSet<GroupId> = shards.flat_map(|group| [group, group.provisional_log()]).collect();
         let mut known: BTreeSet<GroupId> = self.disk.store.groups().into_iter().collect();
         known.extend(self.disk.unclaimed.keys());
         known.remove(&GroupId::META);

@@ -63,10 +63,12 @@ impl Node {
     pub(crate) fn take_catalog(&mut self, token: u64, name: String, op: CatalogOp, deadline_ms: u64) {
         let nodes = self.config.nodes();
         let op = match op {
-            CatalogOp::Create(contract) => match refuse_contract(&name, &contract, nodes) {
-                Some(problem) => return self.reply_catalog(token, Err(problem)),
-                None => CatalogOp::Create(contract.resolved(nodes)),
-            },
+            CatalogOp::Create(contract) => {
+                match refuse_contract(&name, &contract, nodes, self.cluster_version()) {
+                    Some(problem) => return self.reply_catalog(token, Err(problem)),
+                    None => CatalogOp::Create(contract.resolved(nodes)),
+                }
+            }
             CatalogOp::Show | CatalogOp::Alter { .. } | CatalogOp::Delete { .. }
                 if name == records::VERSION_NAME =>
             {
@@ -253,7 +255,7 @@ impl Node {
         if let Some((field, reason)) = found.contract.refuses_change(&wanted.resolved(nodes)) {
             return Err(fixed(&found, field, reason));
         }
-        if let Some(problem) = refuse_contract(&task.name, &wanted, nodes) {
+        if let Some(problem) = refuse_contract(&task.name, &wanted, nodes, self.cluster_version()) {
             return Err(problem);
         }
         let wanted = wanted.resolved(nodes);

@@ -7,6 +7,7 @@ use types::Now;
 
 use crate::{
     api::{Fatal, NodeEvent, Output},
+    degrade::Fallback,
     node::Node,
 };
 
@@ -20,7 +21,10 @@ impl Node {
     /// Begins a checkpoint when memory, the log or a lagging follower asks for one.
     pub(crate) fn begin_checkpoint(&mut self, now: Now) {
         let limits = &self.config.limits;
-        let logged: u64 = self.raft.bytes() + self.paxos.bytes() + self.leaderless.bytes();
+        let logged: u64 = self.raft.bytes()
+            + self.paxos.bytes()
+            + self.leaderless.bytes()
+            + self.fallbacks.values().map(Fallback::bytes).sum::<u64>();
         let wanted = self.disk.store.overlay_bytes() >= limits.overlay_bytes
             || logged >= limits.log_bytes_per_checkpoint
             || self.raft.wants_checkpoint()
@@ -32,6 +36,7 @@ impl Node {
         self.raft.checkpoint_begins();
         self.paxos.checkpoint_begins();
         self.leaderless.checkpoint_begins();
+        self.fallbacks.values_mut().for_each(Fallback::checkpoint_begins);
         match self.disk.store.begin_checkpoint() {
             Some(job) => self.outbox.push(Output::Checkpoint(job)),
             // The last one holds everything already.
@@ -70,7 +75,8 @@ impl Node {
                 needed.insert(id, index + 1);
             }
         }
-        for group in self.paxos.groups().into_iter().chain(self.leaderless.groups()) {
+        let provisional_logs = self.fallbacks.keys().map(|group| group.provisional_log());
+        for group in self.paxos.groups().into_iter().chain(self.leaderless.groups()).chain(provisional_logs) {
             let index = self.disk.store.checkpointed(group).applied_index;
             needed.insert(group, index + 1);
             applied.insert(group, index);

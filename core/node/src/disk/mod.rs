@@ -6,6 +6,7 @@
 
 pub mod checkpoints;
 pub mod log_writes;
+pub mod own_log;
 pub mod shrink;
 pub mod space;
 

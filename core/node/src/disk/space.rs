@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use keyspace::{Command, LeaseCommand, Txn, TxnOp, entry::decode_entry};
+use keyspace::{Command, LeaseCommand, Txn, TxnOp, entry::decode_entry, provisional::ProvisionalCommand};
 use raft_group::RaftGroup;
 use serde::Serialize;
 use storage::Store;
@@ -160,6 +160,7 @@ fn frees(group: GroupId, command: &Command) -> bool {
                 false
             }
         },
+        Command::Provisional(command) => matches!(command, ProvisionalCommand::Acknowledge { .. }),
         Command::Put { .. } | Command::Operate { .. } | Command::Restore { .. } => false,
     }
 }

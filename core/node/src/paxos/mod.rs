@@ -2,7 +2,7 @@
 //! forwarded.
 //!
 //! Each key has an acceptor on every node (`acceptors`) and, while requests for it are under way here, a proposer (crate
-//! `paxos`). Promises and accepted registers are entries of the group's own log ([`log`]), and an acceptor's reply waits
+//! `paxos`). Promises and accepted registers are entries of the group's own log ([`crate::own_log`]), and an acceptor's reply waits
 //! until they are on disk.
 //!
 //! Guarantee G-PAXOS, for the node's part: no reply of an acceptor leaves before what it says is durable, and a client
@@ -12,7 +12,6 @@ mod acceptors;
 mod answers;
 mod decide_anew;
 mod deletions;
-pub mod log;
 mod messages;
 mod requests;
 
@@ -31,12 +30,12 @@ use wire::{
     message::{PaxosAsk, PaxosReply},
 };
 
+use crate::disk::own_log::{OwnLog, OwnLogs};
 use crate::{
     api::{Fatal, Request},
     engine::Host,
     problems,
 };
-use log::{AcceptorLog, AcceptorLogError, AcceptorLogs};
 pub(crate) use requests::cannot;
 
 /// Proposers kept per group, with the promise for their next ballot. Beyond, idle ones are dropped together: the next change
@@ -49,7 +48,7 @@ const PATIENCE_MS: u64 = 2 * REPEAT_MS + 100;
 /// All Paxos groups of a node: acceptors, and proposers for this node's clients.
 #[derive(Debug)]
 pub(crate) struct PaxosGroups {
-    logs: AcceptorLogs,
+    logs: OwnLogs,
     keys: BTreeMap<GroupId, Keys>,
     ballots: Ballots,
     /// Number of the last round.
@@ -114,7 +113,7 @@ impl From<StoreError> for AcceptorError {
 impl PaxosGroups {
     pub fn new(node: NodeId, boot: u64) -> PaxosGroups {
         PaxosGroups {
-            logs: AcceptorLogs::default(),
+            logs: OwnLogs::default(),
             keys: BTreeMap::new(),
             ballots: Ballots::new(node, boot),
             rounds: 0,
@@ -132,10 +131,7 @@ impl PaxosGroups {
         log: Option<RecoveredGroup>,
         revisions_from: u64,
     ) -> Result<(), Fatal> {
-        self.logs.start(host.store, group, log).map_err(|error| match error {
-            AcceptorLogError::Store(error) => Fatal::Store(error),
-            error => Fatal::Recover { group, reason: error.to_string() },
-        })?;
+        self.logs.start(host.store, group, log).map_err(|error| error.fatal(group))?;
         self.begin_revisions(host, group, revisions_from)
     }
 
@@ -156,7 +152,7 @@ impl PaxosGroups {
     }
 
     /// A group's log of promises, if the group runs here.
-    pub fn log(&self, group: GroupId) -> Option<&AcceptorLog> {
+    pub fn log(&self, group: GroupId) -> Option<&OwnLog> {
         self.logs.get(group)
     }
 

@@ -1,13 +1,13 @@
 //! Committed entries on their way into the state, and answers to the requests that proposed them.
 
-use keyspace::{Effect, Outcome};
+use keyspace::{Effect, Outcome, provisional::ProvisionalOutcome};
 use types::{Acks, Entry, GroupId, Guarantee, LogPosition, ReadLease, Role};
 
 #[cfg(feature = "planted")]
 use super::planted;
 use super::{RaftGroups, group::Group, leases::time_restored, pending_acks::PendingAck};
 use crate::{
-    api::{Fatal, ReplyBody},
+    api::{Fatal, NodeEvent, ReplyBody},
     engine::{Host, ReceiptFacts},
     problems,
 };
@@ -59,6 +59,11 @@ impl RaftGroups {
             }
             if let Some(Effect::Done { outcome: Outcome::Restored { .. }, .. }) = &effect {
                 time_restored(host, group, keyspace::restore::times(&entry.data))?;
+            }
+            if let Some(Effect::Done { outcome: Outcome::Provisional { outcome, .. }, .. }) = &effect
+                && let ProvisionalOutcome::Decided(decision) = *outcome
+            {
+                host.event(NodeEvent::Reconciled { group: group.id, keyspace: group.name.clone(), decision });
             }
             let mut own = None;
             let claims = (entry.index, 0)..=(entry.index, u64::MAX);
@@ -124,6 +129,8 @@ fn revision_of(body: &ReplyBody) -> u64 {
         | ReplyBody::Accepted
         | ReplyBody::Superseded(_)
         | ReplyBody::Each(_)
+        | ReplyBody::Provisional(_)
+        | ReplyBody::Lookup(_)
         | ReplyBody::Copies(_) => unreachable!("no group gives such an answer"),
     }
 }

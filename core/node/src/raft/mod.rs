@@ -442,7 +442,7 @@ impl RaftGroups {
         }
     }
 
-    /// Facts for the receipt of a watch, which sees a group's state as it is here.
+    /// Facts for the receipt of a watch or a degraded read, which see a group's state as it is here.
     pub fn watch_facts(&self, rows: &Store, config: &NodeConfig, now: Now, id: GroupId) -> ReceiptFacts {
         let (group, state) = (&self.groups[&id], rows.state(id));
         let staleness_ms = group.staleness.staleness_ms(state.applied_index, now.mono_ms);

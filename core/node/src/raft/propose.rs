@@ -11,7 +11,7 @@ use super::{
     group::Group,
     requests::{Stage, Taken},
 };
-use crate::{api::Op, engine::Host, problems, router::value_kinds::values_of};
+use crate::{api::Op, engine::Host, problems, router::value_kinds::typed_contract};
 
 /// Command bytes proposed per group and poll: bounds a batch, and so the time until the next poll.
 const PROPOSE_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -47,14 +47,19 @@ impl RaftGroups {
                 Op::Once(key, command) => (command, Some(key)),
                 _ => unreachable!("only commands are proposed"),
             };
+            let own_key = if let Command::Provisional(own) = command { own.idempotency_key() } else { None };
+            let key = key.or(own_key.as_ref());
+            let typed = typed_contract(host.directory, &group.name, command);
+            let is_other = |(seen, _): &(GroupId, u64)| ![group.id, GroupId::META].contains(seen);
             let terms = Terms {
                 once: key.map(|key| once(host, group, key, stamped)),
-                seen: request.options.session.clone().without(group.id).without(GroupId::META).without_hlc(),
+                seen: request.options.session.iter().filter(is_other).collect(),
                 quota_bytes: quota_of(host, group),
                 early: early_acks::early(host, request),
                 fence: request.options.fence.clone(),
                 shards: shards_of(host, group, command),
-                values: values_of(host.directory, &group.name, command),
+                values: typed.map(|contract| contract.values),
+                at_least: typed.and_then(|contract| contract.at_least),
             };
             let early = terms.early.is_some();
             stamped |= key.is_some();

@@ -8,11 +8,14 @@
 //! where the contract says so: see [`crate::raft::read_leases`].
 
 use storage::{ReadRows, Store};
-use types::{Acks, GroupId, Guarantee, Role, SessionToken, contract::Read};
+use types::{
+    Acks, GroupId, Guarantee, Role, SessionToken,
+    contract::{OnPartition, Read},
+};
 
 #[cfg(feature = "planted")]
 use super::planted;
-use super::{Asked, RaftGroups, group::Group};
+use super::{Asked, RaftGroups, group::Group, staleness::PROOF_EVERY_MS};
 use crate::{
     api::{Fatal, Op, ReplyBody, Request},
     engine::{Effect, Host, ReceiptFacts},
@@ -85,19 +88,28 @@ impl RaftGroups {
             ..ReceiptFacts::new(host.directory.requested(request), delivered, acks)
         };
         host.answer(id, ReplyBody::Answer(answer), facts);
-        self.ask_for_proof(host, group_id);
+        self.ask_for_proof(host, group_id, PROOF_EVERY_MS);
         Ok(())
     }
 
+    /// Keeps a recent proof for each replica that may degrade, so that it can state its age once it is cut off.
+    pub fn keep_ages_known(&mut self, host: &mut Host<'_>) {
+        let degrading =
+            host.directory.values().filter(|keyspace| keyspace.contract.on_partition == OnPartition::Degrade);
+        for group in degrading.flat_map(|keyspace| keyspace.groups()) {
+            self.ask_for_proof(host, group, STANDBY_PROOF_EVERY_MS);
+        }
+    }
+
     /// Asks the leader for nothing but the proof of this replica's age, if none is recent.
-    fn ask_for_proof(&mut self, host: &mut Host<'_>, id: GroupId) {
-        let group = self.groups.get_mut(&id).expect("it was just read");
+    fn ask_for_proof(&mut self, host: &mut Host<'_>, id: GroupId, every_ms: u64) {
+        let Some(group) = self.groups.get_mut(&id) else { return };
         let led = group.raft.leader().is_some() && group.raft.role() != Role::Candidate;
         // The read that was just answered still counts as pending.
         if !led || host.pending_requests > host.config.limits.pending_requests_max {
             return;
         }
-        if !group.staleness.should_ask(host.now.mono_ms) {
+        if !group.staleness.should_ask(host.now.mono_ms, every_ms) {
             return;
         }
         host.effects.push(Effect::ProbeLeader {
@@ -124,3 +136,5 @@ impl RaftGroups {
 
 /// Timeout of a request for a proof, in milliseconds.
 const PROOF_TIMEOUT_MS: u64 = 1_000;
+/// Interval of proofs for a replica that may degrade, in milliseconds.
+const STANDBY_PROOF_EVERY_MS: u64 = 1_000;

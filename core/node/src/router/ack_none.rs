@@ -5,6 +5,7 @@ use types::{Acks, Role, contract::Ack};
 use super::waiting::Origin;
 use crate::{
     api::{Op, Reply, ReplyBody, Request},
+    degrade::may_degrade,
     node::Node,
     raft::early_acks::{ack_of, receipt_facts},
 };
@@ -22,6 +23,9 @@ impl Node {
         }
         // One of several shards at most; which, was checked as the request was validated.
         let Ok(shard) = command.shard(keyspace.contract.shards) else { return false };
+        if may_degrade(request) && self.degraded(keyspace.group.shard(shard)).is_some() {
+            return false;
+        }
         let group = self.raft.get(keyspace.group.shard(shard));
         let (role, term) =
             group.map_or((Role::Follower, 0), |group| (group.raft().role(), group.raft().term()));

@@ -32,7 +32,7 @@ impl Node {
                 command.validate().and_then(|()| refuse_newer(command, self.cluster_version()))
             }
             Op::Query(query) => query.validate(),
-            Op::Superseded { .. } => Ok(()),
+            Op::Superseded { .. } | Op::Provisional(_) => Ok(()),
             Op::Each(ops) => leaderless::validate(ops),
             Op::Copies(_) => Ok(()),
             Op::Lost(op) => {
@@ -72,13 +72,17 @@ impl Node {
 
 /// Refuses a command that nodes of an earlier release could not read from a log, given the cluster's version.
 pub(crate) fn refuse_newer(command: &Command, version: u32) -> Result<(), Problem> {
-    let needed = command.cluster_version();
+    refuse_version("command", command.cluster_version(), version)
+}
+
+/// Refuses a command or a contract that needs a newer cluster version.
+pub(crate) fn refuse_version(what: &str, needed: u32, version: u32) -> Result<(), Problem> {
     if needed <= version {
         return Ok(());
     }
     Err(Problem::not_applied(
         ErrorCode::UnsupportedVersion,
-        format!("the command needs cluster version {needed}, and the cluster is at {version}"),
+        format!("the {what} needs cluster version {needed}, and the cluster is at {version}"),
         "once all nodes run this release, finalize the upgrade: quorate upgrade finalize",
     ))
 }

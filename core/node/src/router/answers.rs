@@ -21,6 +21,11 @@ impl Node {
                 Place::Raft(_) => self.raft.forget(id),
                 Place::Proposing(group) => self.paxos.forget(group, id),
                 Place::Leaderless(_) => self.leaderless.forget(id),
+                Place::Provisional(group) => {
+                    if let Some(fallback) = self.fallbacks.get_mut(&group) {
+                        fallback.forget(id);
+                    }
+                }
                 _ => {}
             }
             let under_key = waiting.is_once();
@@ -42,6 +47,11 @@ impl Node {
             // It has taught what it could.
             Origin::Probe { .. } | Origin::Nobody => {}
             Origin::ReadIndex { group, number } => self.raft.on_read_index_answer(group, number, result),
+            Origin::Reconcile { group } => {
+                if let Some(fallback) = self.fallbacks.get_mut(&group) {
+                    fallback.on_proposal_ended();
+                }
+            }
             Origin::Upgrade => self.on_upgrade_changed(),
             Origin::LostTask { token } => self.on_lost_task(token, result),
             Origin::LostReport { group } => self.raft.on_lost_report(group, result.is_ok()),

@@ -123,6 +123,8 @@ struct WireReceipt {
     hlc: u64,
     #[prost(message, optional, tag = "70")]
     read_lease: Option<WireReadLease>,
+    #[prost(uint64, optional, tag = "71")]
+    pending: Option<u64>,
 }
 
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -159,7 +161,7 @@ pub fn encode_request(request: &Request) -> Vec<u8> {
             WireOp::Once(WireOnce { key: key.as_bytes().to_vec(), command: encode_command(command) })
         }
         Op::Query(query) => WireOp::Query(encode_query(query)),
-        Op::Catalog(_) | Op::Lost(_) | Op::Acquire(_) | Op::Superseded { .. } => {
+        Op::Catalog(_) | Op::Lost(_) | Op::Acquire(_) | Op::Superseded { .. } | Op::Provisional(_) => {
             unreachable!("the node asked answers it, or turns it into requests to the meta group")
         }
         Op::Each(_) | Op::Copies(_) => unreachable!("replicas without a leader answer themselves"),
@@ -188,11 +190,12 @@ pub fn decode_request(bytes: &[u8]) -> Result<Request, DecodeError> {
 }
 
 fn encode_options(options: &Options) -> Option<WireOptions> {
-    if *options == Options::default() {
+    if *options == (Options { may_degrade: options.may_degrade, ..Options::default() }) {
         return None;
     }
-    // A keyspace whose reads merge copies has no leader to send them to.
-    let Options { ack, read, session, client, request_id, fence, copies: _ } = options;
+    // A keyspace whose reads merge copies has no leader to send them to, and a leader is never degraded.
+    let Options { ack, read, session, client, request_id, fence, copies: _, may_degrade: _, reconcile: _ } =
+        options;
     let (ack, read) = (ack.map(|ack| ack.to_string()), read.map(|read| read.to_string()));
     let (client, request_id) = (client.clone(), request_id.clone());
     let fence = fence.as_ref().map(|fence| WireFence { name: fence.name.clone(), token: fence.token });
@@ -208,7 +211,7 @@ fn decode_options(wire: WireOptions) -> Result<Options, DecodeError> {
         .map_err(|error: types::session::SessionTokenError| malformed(error.to_string()))?;
     let fence = wire.fence.map(|fence| Fence { name: fence.name, token: fence.token });
     let (client, request_id) = (wire.client, wire.request_id);
-    Ok(Options { ack, read, copies: None, session, client, request_id, fence })
+    Ok(Options { ack, read, session, client, request_id, fence, ..Options::default() })
 }
 
 /// Encodes an answer for [`wire::message::ForwardReply`].
@@ -225,6 +228,8 @@ pub fn encode_reply(result: &Result<Reply, Problem>) -> Vec<u8> {
                 | ReplyBody::Acquired(_)
                 | ReplyBody::Superseded(_)
                 | ReplyBody::Each(_)
+                | ReplyBody::Provisional(_)
+                | ReplyBody::Lookup(_)
                 | ReplyBody::Copies(_) => {
                     unreachable!("only the node asked gives such an answer")
                 }
@@ -281,6 +286,7 @@ fn encode_receipt(receipt: &Receipt) -> WireReceipt {
         deduplicated: receipt.deduplicated,
         session: receipt.session.to_string(),
         hlc: receipt.hlc.0,
+        pending: receipt.pending,
         read_lease: receipt.read_lease.map(|lease| WireReadLease {
             left_ms: lease.left_ms,
             clock_drift_percent_max: lease.clock_drift_percent_max,
@@ -317,6 +323,7 @@ fn decode_receipt(wire: WireReceipt) -> Result<Receipt, DecodeError> {
             clock_drift_percent_max: lease.clock_drift_percent_max,
         }),
         siblings: None,
+        pending: wire.pending,
         hint: None,
     })
 }

@@ -76,6 +76,7 @@ impl Node {
                 }
             }
             Place::Raft(group) => self.raft.why_late(&self.config, group, id),
+            Place::Provisional(_) => problems::provisional_unknown(),
             Place::Proposing(group) => self.paxos.why_late(group, id),
             Place::Leaderless(_) if self.router.requests.get(id).is_some_and(Waiting::is_query) => {
                 problems::deadline_not_applied()

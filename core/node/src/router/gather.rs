@@ -46,6 +46,7 @@ impl Node {
                 Placement::Any => 0,
                 Placement::All => unreachable!("it was taken apart when it came"),
             }),
+            Op::Provisional(lookup) => lookup.shard(shards),
             Op::Superseded { .. } => Ok(0),
             Op::Copies(_) if shards > 1 => Err(cannot(
                 "count copies in several shards",

@@ -11,6 +11,7 @@ mod answers;
 pub mod codec;
 mod deadlines;
 pub mod directory;
+mod fallback;
 mod forwarding;
 pub mod forwards_seen;
 pub mod gather;
@@ -23,7 +24,7 @@ pub mod waiting;
 
 use std::collections::BTreeSet;
 
-pub(crate) use admission::refuse_newer;
+pub(crate) use admission::{refuse_newer, refuse_version};
 pub(crate) use forwarding::FORWARD_TIMEOUT_MS_MAX;
 
 /// The keyspaces, and the requests that wait.

@@ -33,6 +33,7 @@ impl Node {
             PeerBody::MergeTold(told) => {
                 self.step_leaderless(now, from, group, leaderless::Message::Reply(told))?;
             }
+            PeerBody::Provisional(sync) => self.step_fallback(now, from, group, &sync)?,
             PeerBody::Forward(forward) => self.on_forward(now, from, group, &forward),
             PeerBody::ForwardReply(reply) => self.on_forward_reply(now, from, &reply),
             PeerBody::Pulse(pulse) => {

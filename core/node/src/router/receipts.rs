@@ -41,6 +41,8 @@ impl Node {
         facts: ReceiptFacts,
     ) -> Receipt {
         let hlc = self.answer_hlc();
+        // A degraded replica shows the session's provisional writes.
+        let pending = self.pending_of(keyspace, session, &facts.seen).filter(|_| facts.degraded.is_none());
         let mut session = session.clone();
         session.join(&facts.seen);
         session.see_hlc(hlc);
@@ -50,7 +52,8 @@ impl Node {
             delivered: facts.delivered,
             session,
             hlc,
-            degraded: None,
+            degraded: facts.degraded,
+            pending,
             revision: facts.revision,
             staleness_ms: facts.staleness_ms,
             acks: facts.acks,

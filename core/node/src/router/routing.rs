@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     api::{Fatal, Op},
+    degrade,
     node::{META_NAME, Node},
     problems,
     raft::{Asked, Next, RaftGroups},
@@ -69,8 +70,13 @@ impl Node {
             self.answer(id, Err(problems::only_without_leader()));
             return Ok(());
         }
+        if self.route_to_fallback(now, id, group)? { self.route_to_raft(now, id, group) } else { Ok(()) }
+    }
+
+    fn route_to_raft(&mut self, now: Now, id: u64, group: GroupId) -> Result<(), Fatal> {
+        let Some(waiting) = self.router.requests.get(id) else { return Ok(()) };
         let asked = Asked {
-            request,
+            request: waiting.request.clone(),
             deadline_ms: waiting.deadline_ms,
             from_peer: matches!(waiting.origin, Origin::Peer { .. }),
             may_read_here: !matches!(
@@ -99,6 +105,7 @@ impl Node {
         let refused = self
             .refuse_other_kind(request)
             .or_else(|| value_kinds::refuse_copies(&contract, request))
+            .or_else(|| degrade::refuse_by_contract(&contract, request))
             .or_else(|| self.refuse_restore(request));
         refused.or_else(|| match &request.op {
             Op::Command(command) if group == GroupId::META => self.refuse_change(now, command),

@@ -13,10 +13,10 @@ use crate::{
     router::directory::Directory,
 };
 
-/// Kind of the keyspace's values, for a command whose entry has to state it.
-pub(crate) fn values_of(directory: &Directory, keyspace: &str, command: &Command) -> Option<Values> {
-    let Command::Operate { .. } = command else { return None };
-    directory.get(keyspace).map(|keyspace| keyspace.contract.values)
+/// The keyspace's contract, for a command whose entry has to state the kind and the minimum of values.
+pub(crate) fn typed_contract(directory: &Directory, keyspace: &str, command: &Command) -> Option<Contract> {
+    let (Command::Operate { .. } | Command::Provisional(_)) = command else { return None };
+    directory.get(keyspace).map(|keyspace| keyspace.contract)
 }
 
 impl Node {
@@ -75,6 +75,7 @@ pub(crate) fn refuse_op(kind: Values, op: &Op) -> Option<Problem> {
         | Op::Acquire(_)
         | Op::Superseded { .. }
         | Op::Each(_)
+        | Op::Provisional(_)
         | Op::Copies(_) => None,
     }
 }

@@ -50,6 +50,11 @@ pub(crate) enum Origin {
     },
     /// This node, to raise the cluster's version or to note how far the upgrade is.
     Upgrade,
+    /// This node, to reconcile a provisional write.
+    Reconcile {
+        /// The group.
+        group: GroupId,
+    },
     /// Nobody: the client was answered before, or the node needs no answer.
     Nobody,
     /// A client of this node, about the list of lost writes.
@@ -95,6 +100,8 @@ pub(crate) enum Place {
     Proposing(GroupId),
     /// At the engine of leaderless groups.
     Leaderless(GroupId),
+    /// In the provisional log of a shard, and waiting for disks.
+    Provisional(GroupId),
     /// Sent to the leader; it may have done anything.
     Forwarded(GroupId, NodeId),
 }
@@ -203,6 +210,13 @@ impl Requests {
         if let Some(waiting) = self.waiting.get_mut(&id) {
             waiting.place = place;
             self.unrouted.remove(&id);
+        }
+    }
+
+    /// Replaces a request by its completed form.
+    pub(crate) fn replace(&mut self, id: u64, request: Request) {
+        if let Some(waiting) = self.waiting.get_mut(&id) {
+            waiting.request = Arc::new(request);
         }
     }
 

@@ -8,17 +8,16 @@ use serde::{
     de::{Error, MapAccess, Visitor},
 };
 
-use super::{Contract, parse::Given};
+use super::{Contract, OnPartition, parse::Given};
 
-/// Fields that cannot change after the keyspace was created, each with the reason.
-const FIXED: [(&str, &str); 7] = [
+/// Fields that cannot change after the keyspace was created, each with the reason. `on_partition` can change
+/// between `reject` and `degrade`.
+const FIXED: [(&str, &str); 5] = [
     ("replication", "each replication protocol stores and orders writes in its own way"),
     ("on_partition", "a node that is partitioned away would continue with the old setting"),
     ("replicas", "the members of a group are fixed when it is created"),
     ("values", "stored values cannot be converted to another type"),
     ("shards", "keys would have to move between shards, and each shard has revisions of its own"),
-    ("degrade_after_ms", "it requires on_partition = degrade, which is not supported yet"),
-    ("reconcile", "it requires on_partition = degrade, which is not supported yet"),
 ];
 
 /// New values for some fields of a contract. In JSON and TOML it is a table of them; `null` unsets a field.
@@ -31,11 +30,16 @@ impl Changes {
         self.0.is_empty()
     }
 
-    /// The contract with these fields changed.
+    /// The contract with these fields changed. A contract that stops degrading loses the settings of `degrade`.
     pub fn apply(&self, contract: Contract) -> Contract {
         let mut changed = contract;
         for (field, value) in &self.0 {
             changed.set(field, value.clone().into()).expect("it was checked when it was parsed");
+        }
+        if changed.on_partition != OnPartition::Degrade {
+            let is_named = |name: &str| self.0.iter().any(|(field, _)| field == name);
+            changed.degrade_after_ms = changed.degrade_after_ms.filter(|_| is_named("degrade_after_ms"));
+            changed.reconcile = changed.reconcile.filter(|_| is_named("reconcile"));
         }
         changed
     }
@@ -74,6 +78,8 @@ impl Contract {
     /// The first field that prevents a change from this contract to the other, with the reason; `None` if the
     /// change is allowed.
     pub fn refuses_change(&self, other: &Contract) -> Option<(&'static str, &'static str)> {
+        let accepts = [self, other].iter().any(|contract| contract.on_partition == OnPartition::Accept);
+        let other = if accepts { *other } else { Contract { on_partition: self.on_partition, ..*other } };
         let pairs = self.fields().into_iter().zip(other.fields());
         let mut changed = pairs.filter(|(ours, theirs)| ours != theirs).map(|((field, _), _)| field);
         changed.find_map(|field| FIXED.into_iter().find(|(fixed, _)| *fixed == field))

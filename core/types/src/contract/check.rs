@@ -8,7 +8,7 @@ use std::fmt;
 
 use crate::{ErrorCode, Problem, limits::SHARDS_MAX};
 
-use super::{Ack, Contract, OnPartition, Read, Replication, Values};
+use super::{Ack, Contract, OnPartition, Read, Reconcile, Replication, Values};
 
 /// Longest bound of a bounded read, in milliseconds: an hour. Beyond that, `eventual` is the better choice.
 const BOUND_MS_MAX: u64 = 3_600_000;
@@ -16,6 +16,9 @@ const BOUND_MS_MAX: u64 = 3_600_000;
 const IDEMPOTENCY_TTL_S_MAX: u64 = 30 * 24 * 60 * 60;
 /// Longest time that history is kept, in seconds: 30 days.
 const HISTORY_TTL_S_MAX: u64 = 30 * 24 * 60 * 60;
+/// Shortest time before a keyspace degrades, in milliseconds. An election takes up to 2,400 ms, and a failover must
+/// not count as a partition.
+const DEGRADE_AFTER_MS_MIN: u64 = 3_000;
 /// Longest time before a keyspace degrades, in milliseconds: an hour.
 const DEGRADE_AFTER_MS_MAX: u64 = 3_600_000;
 
@@ -93,8 +96,12 @@ impl Contract {
                 "read = {} is not within 1 ms to 1 hour; for a bound of 0, use strong",
                 self.read
             )),
-            Contract { degrade_after_ms: Some(ms), .. } if !(1..=DEGRADE_AFTER_MS_MAX).contains(&ms) => {
-                Some(format!("degrade_after_ms = {ms} is not within 1 to {DEGRADE_AFTER_MS_MAX} (1 hour)"))
+            Contract { degrade_after_ms: Some(ms), .. }
+                if !(DEGRADE_AFTER_MS_MIN..=DEGRADE_AFTER_MS_MAX).contains(&ms) =>
+            {
+                Some(format!(
+                    "degrade_after_ms = {ms} is not within {DEGRADE_AFTER_MS_MIN} to {DEGRADE_AFTER_MS_MAX} (1 hour)"
+                ))
             }
             _ => None,
         }
@@ -131,6 +138,9 @@ impl Contract {
                 "on_partition = degrade is impossible with replication = {replication}: provisional writes can only \
                  be applied later if all writes are in one order, as with raft"
             )),
+            OnPartition::Degrade if self.reconcile == Some(Reconcile::Merge) && self.values == Values::Register => Some(
+                "reconcile = merge is impossible with values = register: no rule says how two plain values merge".into(),
+            ),
             _ => None,
         }
     }
@@ -156,8 +166,15 @@ impl Contract {
             Replication::Paxos if values != Values::Register => Some(format!(
                 "values = {values} is impossible with replication = paxos: it supports only register"
             )),
+            _ if self.at_least.is_some() && !self.has_ordered_counters() => Some(
+                "at_least requires values = counter and replication = raft: only one order of all writes keeps a minimum".into(),
+            ),
             _ => None,
         }
+    }
+
+    fn has_ordered_counters(&self) -> bool {
+        (self.replication, self.values) == (Replication::Raft, Values::Counter)
     }
 
     fn nearest(&self, nodes: u32) -> Contract {
@@ -204,8 +221,12 @@ impl Contract {
             degrade_after_ms: self
                 .degrade_after_ms
                 .filter(|_| degrades)
-                .map(|ms| ms.clamp(1, DEGRADE_AFTER_MS_MAX)),
-            reconcile: self.reconcile.filter(|_| degrades),
+                .map(|ms| ms.clamp(DEGRADE_AFTER_MS_MIN, DEGRADE_AFTER_MS_MAX)),
+            reconcile: self.reconcile.filter(|_| degrades).map(|rule| match (rule, self.values) {
+                (Reconcile::Merge, Values::Register) => Reconcile::Hold,
+                _ => rule,
+            }),
+            at_least: self.at_least.filter(|_| self.has_ordered_counters()),
             lease_reads: self.lease_reads && self.replication == Replication::Raft,
             ..self
         }
@@ -221,6 +242,7 @@ impl Contract {
             (self.lease_reads != other.lease_reads, 1),
             (self.degrade_after_ms != other.degrade_after_ms, 1),
             (self.reconcile != other.reconcile, 1),
+            (self.at_least != other.at_least, 1),
         ];
         weighed.into_iter().map(|(differs, weight)| u32::from(differs) * weight).sum()
     }

@@ -15,7 +15,7 @@ pub use support::Unsupported;
 
 use std::fmt;
 
-use crate::{ErrorCode, Guarantee, Problem, limits::KEYSPACE_NAME_BYTES_MAX};
+use crate::{ErrorCode, Guarantee, Problem, limits::KEYSPACE_NAME_BYTES_MAX, versions};
 
 /// Defines an enum of settings, each with its name in contracts.
 macro_rules! words {
@@ -123,6 +123,8 @@ words! {
         Apply = "apply",
         /// They are rejected if the majority wrote the same key.
         Refuse = "refuse",
+        /// If the majority wrote the same key, they wait for the decision of a client or an operator.
+        Hold = "hold",
     }
 }
 
@@ -197,6 +199,9 @@ pub struct Contract {
     pub degrade_after_ms: Option<u64>,
     /// Treatment of provisional writes. Only with [`OnPartition::Degrade`].
     pub reconcile: Option<Reconcile>,
+    /// Minimum of every counter: operations that lower a counter below it are rejected. Only with
+    /// [`Values::Counter`] and [`Replication::Raft`].
+    pub at_least: Option<u64>,
 }
 
 impl Default for Contract {
@@ -216,6 +221,7 @@ impl Default for Contract {
             history_ttl_s: 60 * 60,
             degrade_after_ms: None,
             reconcile: None,
+            at_least: None,
         }
     }
 }
@@ -240,8 +246,14 @@ impl Contract {
         }
     }
 
+    /// The first cluster version whose releases can all keep the contract.
+    pub fn cluster_version(&self) -> u32 {
+        let is_new = self.on_partition == OnPartition::Degrade || self.at_least.is_some();
+        if is_new { versions::THIRD } else { versions::FIRST }
+    }
+
     /// All fields with their values as text, in the order of the documentation. `None`: the field is not set.
-    pub fn fields(&self) -> [(&'static str, Option<String>); 14] {
+    pub fn fields(&self) -> [(&'static str, Option<String>); 15] {
         self.given().map(|(field, value)| (field, value.text()))
     }
 

@@ -116,7 +116,7 @@ pub(super) enum Plain {
 
 impl Contract {
     /// All fields with their values, in the order of the documentation.
-    pub(super) fn given(&self) -> [(&'static str, Given); 14] {
+    pub(super) fn given(&self) -> [(&'static str, Given); 15] {
         // Naming every field lets the compiler find a forgotten one.
         let Contract {
             replication,
@@ -133,6 +133,7 @@ impl Contract {
             history_ttl_s,
             degrade_after_ms,
             reconcile,
+            at_least,
         } = *self;
         let word = |name: &str| Given::Text(name.to_owned());
         let number = |number: Option<u64>| number.map_or(Given::Nothing, Given::Number);
@@ -151,6 +152,7 @@ impl Contract {
             ("history_ttl_s", number(Some(history_ttl_s))),
             ("degrade_after_ms", number(degrade_after_ms)),
             ("reconcile", reconcile.map_or(Given::Nothing, |rule| word(rule.name()))),
+            ("at_least", number(at_least)),
         ]
     }
 
@@ -174,6 +176,7 @@ impl Contract {
                 let rule = |value| word(field, value, Reconcile::ALL, Reconcile::name);
                 self.reconcile = optional(value, rule)?;
             }
+            "at_least" => self.at_least = optional(value, |value| number(field, value))?,
             _ => {
                 let known = Contract::default().fields().map(|(name, _)| name);
                 let (guess, known) = (nearest(field, &known), known.join(", "));
@@ -239,6 +242,15 @@ impl FromStr for Copies {
     /// Parses the name in requests.
     fn from_str(text: &str) -> Result<Copies, String> {
         word("copies", Plain::Text(text.into()), Copies::ALL, Copies::name)
+    }
+}
+
+impl FromStr for Reconcile {
+    type Err = String;
+
+    /// Parses the name in contracts.
+    fn from_str(text: &str) -> Result<Reconcile, String> {
+        word("reconcile", Plain::Text(text.into()), Reconcile::ALL, Reconcile::name)
     }
 }
 

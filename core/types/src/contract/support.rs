@@ -24,12 +24,6 @@ impl Contract {
         let leaderless = |works: &str| format!("{works} with replication = leaderless");
         let kept = [
             (
-                "on_partition",
-                self.on_partition == OnPartition::Reject || merged,
-                self.on_partition.to_string(),
-                "reject".into(),
-            ),
-            (
                 "ack",
                 !paxos || self.ack != Ack::All,
                 self.ack.to_string(),

@@ -235,6 +235,10 @@ pub fn encode_refusal(refusal: &Refusal) -> Vec<u8> {
         Refusal::TooManyActors => to.byte(9),
         Refusal::AnswerTooLong => to.byte(10),
         Refusal::TooManySiblings => to.byte(11),
+        Refusal::BelowMinimum { at_least } => {
+            to.byte(12);
+            to.number(*at_least);
+        }
     }
     to.0
 }
@@ -260,6 +264,7 @@ pub fn decode_refusal(data: &[u8]) -> Result<Refusal, CodecError> {
         9 => Refusal::TooManyActors,
         10 => Refusal::AnswerTooLong,
         11 => Refusal::TooManySiblings,
+        12 => Refusal::BelowMinimum { at_least: from.number()? },
         _ => return Err(malformed("a refusal")),
     };
     from.end()?;

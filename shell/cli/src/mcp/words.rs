@@ -27,6 +27,7 @@ pub fn receipt(receipt: &Value) -> Result<String, String> {
         shards,
         siblings,
         read_lease,
+        pending: _,
         hint,
     } = serde_json::from_value(receipt.clone()).map_err(|error| format!("this is not a receipt: {error}"))?;
     let mut said = vec![match delivered {
@@ -37,6 +38,7 @@ pub fn receipt(receipt: &Value) -> Result<String, String> {
             "It shows at least all that its session had seen; newer writes may be missing.".to_owned()
         }
         Guarantee::Bounded => "It is no older than the requested bound.".to_owned(),
+        Guarantee::Provisional => "It is provisional: no majority has decided about it yet.".to_owned(),
         Guarantee::Eventual => "It may be old: it shows the local data of a replica.".to_owned(),
     }];
     match staleness_ms {

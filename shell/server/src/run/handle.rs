@@ -48,7 +48,7 @@ fn turns(op: &Op) -> u64 {
         Op::Command(Command::Restore { .. }) => 0,
         Op::Command(_) | Op::Once(..) | Op::Query(_) => 1,
         Op::Each(ops) => ops.len() as u64,
-        Op::Catalog(_) | Op::Lost(_) | Op::Superseded { .. } | Op::Copies(_) => 0,
+        Op::Catalog(_) | Op::Lost(_) | Op::Superseded { .. } | Op::Copies(_) | Op::Provisional(_) => 0,
     }
 }
 

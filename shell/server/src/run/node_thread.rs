@@ -319,6 +319,17 @@ fn log_event(event: &NodeEvent) {
         NodeEvent::GroupStopped { group, keyspace } => {
             tracing::info!(%group, keyspace, "group stopped: its keyspace was deleted");
         }
+        NodeEvent::Degraded { group, keyspace, degraded: Some(degraded) } => {
+            tracing::warn!(group = group.0, keyspace, reason = degraded.reason, "the replica is degraded");
+        }
+        NodeEvent::Degraded { group, keyspace, degraded: None } => {
+            tracing::info!(group = group.0, keyspace, "the replica is no longer degraded");
+        }
+        NodeEvent::Reconciled { .. } => {}
+        NodeEvent::ProvisionalDropped { group, keyspace, writes } => {
+            let (group, writes) = (group.0, writes.len());
+            tracing::warn!(group, keyspace, writes, "provisional writes were deleted with their keyspace");
+        }
         NodeEvent::GroupReclaimed { group } => {
             tracing::info!(%group, "removed the data of a deleted keyspace")
         }

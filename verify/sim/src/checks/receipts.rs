@@ -138,6 +138,7 @@ mod tests {
             shards: None,
             siblings: None,
             read_lease: None,
+            pending: None,
             hint: None,
         }
     }
@@ -164,6 +165,7 @@ mod tests {
             shards: Some(2),
             siblings: Some(3),
             read_lease: Some(ReadLease { left_ms: 700, clock_drift_percent_max: 10 }),
+            pending: None,
             hint: Some("watch it".into()),
         };
         let text = serde_json::to_string(&full).expect("a receipt is plain data");

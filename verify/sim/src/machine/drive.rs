@@ -262,7 +262,10 @@ impl World {
                             self.on_elected(node);
                         }
                     }
-                    NodeEvent::GroupStarted { .. } => {}
+                    NodeEvent::GroupStarted { .. }
+                    | NodeEvent::Degraded { .. }
+                    | NodeEvent::Reconciled { .. }
+                    | NodeEvent::ProvisionalDropped { .. } => {}
                     NodeEvent::Room { .. } => self.counts.add("room_changed", 1),
                     NodeEvent::Shrunk { shrunk, .. } => {
                         self.counts

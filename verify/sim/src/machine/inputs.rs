@@ -36,6 +36,9 @@ impl std::fmt::Display for Brief<'_> {
                         write!(f, "round {} accepted {accepted:?} refused {:?}", reply.round, reply.refused)
                     }
                     Some(wire::PeerBody::Merge(bytes)) => write!(f, "{} bytes between replicas", bytes.len()),
+                    Some(wire::PeerBody::Provisional(sync)) => {
+                        write!(f, "{} bytes of provisional writes", sync.writes.len())
+                    }
                     Some(wire::PeerBody::Pulse(_)) => f.write_str("pulse"),
                     Some(wire::PeerBody::Compare(compare)) => {
                         write!(f, "states at index {}: {} bytes", compare.index, compare.hashes.len())

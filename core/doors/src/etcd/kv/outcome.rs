@@ -15,6 +15,7 @@ pub fn refusal(outcome: &Outcome) -> Option<Refused> {
         | Outcome::Operated { .. }
         | Outcome::Reclaimed { .. }
         | Outcome::Restored { .. }
+        | Outcome::Provisional { .. }
         | Outcome::Compacted { ahead: false, already: false, .. }
         | Outcome::Txn(TxnOutcome::Done { .. }) => None,
         Outcome::Compacted { ahead: true, .. } => Some(FUTURE_REVISION),

@@ -29,6 +29,7 @@ pub(super) fn of(receipt: &Receipt) -> (Bytes, Range<usize>) {
         shards,
         siblings,
         read_lease,
+        pending,
         hint,
     } = receipt;
     let mut text = Text(String::with_capacity(BYTES));
@@ -73,6 +74,9 @@ pub(super) fn of(receipt: &Receipt) -> (Bytes, Range<usize>) {
         text.number(",\"read_lease\":{\"left_ms\":", Some(lease.left_ms));
         text.number(",\"clock_drift_percent_max\":", Some(lease.clock_drift_percent_max.into()));
         text.0.push('}');
+    }
+    if pending.is_some() {
+        text.number(",\"pending\":", *pending);
     }
     if let Some(hint) = hint {
         text.0.push_str(",\"hint\":");
@@ -127,7 +131,7 @@ pub(super) mod tests {
     prop_compose! {
         fn receipt()(
             keyspace in "[a-z0-9_-]{1,20}|.{0,9}",
-            (requested, delivered) in (0..4_usize, 0..4_usize),
+            (requested, delivered) in (0..Guarantee::ALL.len(), 0..Guarantee::ALL.len()),
             groups in prop::collection::vec((1..u64::MAX, 1..u64::MAX), 0..5),
             (hlc, session_hlc) in (any::<u64>(), any::<u64>()),
             degraded in option::of((any::<u64>(), ".{0,40}")),
@@ -160,6 +164,7 @@ pub(super) mod tests {
                 siblings,
                 read_lease: read_lease
                     .map(|(left_ms, clock_drift_percent_max)| ReadLease { left_ms, clock_drift_percent_max }),
+                pending: revision,
                 hint,
             }
         }
@@ -185,6 +190,7 @@ pub(super) mod tests {
             shards: None,
             siblings: None,
             read_lease: None,
+            pending: None,
             hint: None,
         }
     }

@@ -1,19 +1,19 @@
-//! Logs of a node's acceptors, one for each group: they make promises and accepted registers durable.
+//! Logs that a node keeps for itself: of the promises and registers of Paxos acceptors, and of provisional writes.
 //!
 //! A Raft group has one log, which a leader orders. Without a leader, each replica logs for itself what it must not
 //! forget. The entries are in the write-ahead log that all groups share, so that one sync serves them all, and in the
 //! same checkpoints.
 //!
-//! Once [`AcceptorLog::durable_index`] has reached the index of an entry, its changes survive any crash. A crash keeps
+//! Once [`OwnLog::durable_index`] has reached the index of an entry, its changes survive any crash. A crash keeps
 //! or loses an entry as a whole. An entry that was not durable may survive too: nobody can tell, since nothing that
 //! depends on it left the node before.
 //!
 //! An entry contains the new rows, not how they were decided. Replay therefore needs no state machine, and gives the
 //! same rows in every version.
 //!
-//! A state machine reads rows from the store, decides, and calls [`AcceptorLogs::append`] with its changes. These
+//! A state machine reads rows from the store, decides, and calls [`OwnLogs::append`] with its changes. These
 //! change the rows at once. It hands the write on to the log, and keeps back every message and answer that depends on
-//! the write until [`AcceptorLog::durable_index`] has reached the returned index. A message that depends on a row read
+//! the write until [`OwnLog::durable_index`] has reached the returned index. A message that depends on a row read
 //! earlier waits for the row's `mod_revision`, the index of the entry that last changed it.
 
 mod entry;
@@ -29,6 +29,7 @@ use types::{
     limits::{RESERVED_KEY_PREFIX, is_reserved_key},
 };
 
+use crate::api::Fatal;
 pub use entry::{EntryError, RowChange};
 
 /// The term of every entry and position: nobody campaigns.
@@ -36,7 +37,7 @@ const TERM: u64 = 1;
 
 /// Why a group's own log cannot be used. Nothing on disk was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AcceptorLogError {
+pub enum OwnLogError {
     /// The state store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -58,11 +59,20 @@ pub enum AcceptorLogError {
     },
 }
 
+impl OwnLogError {
+    pub(crate) fn fatal(self, group: GroupId) -> Fatal {
+        match self {
+            OwnLogError::Store(error) => Fatal::Store(error),
+            error => Fatal::Recover { group, reason: error.to_string() },
+        }
+    }
+}
+
 /// One group's own log.
 ///
 /// Invariant: the rows in the store are as of `last_index`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AcceptorLog {
+pub struct OwnLog {
     last_index: u64,
     durable_index: u64,
     /// Position after which the log on disk has to begin anew: the checkpoint has entries that the log never got.
@@ -99,7 +109,62 @@ impl Content {
     }
 }
 
-impl AcceptorLog {
+impl OwnLog {
+    /// Opens a group's log, and applies the entries that the checkpoint lacks.
+    pub(crate) fn open(
+        store: &mut Store,
+        group: GroupId,
+        log: Option<RecoveredGroup>,
+    ) -> Result<OwnLog, OwnLogError> {
+        let RecoveredGroup { start, entries, .. } = log.unwrap_or_default();
+        let checkpointed = store.checkpointed(group).applied_index;
+        if start.index > checkpointed {
+            return Err(OwnLogError::Gap { log_start: start.index, checkpointed });
+        }
+        let log_end = start.index + entries.len() as u64;
+        let mut content = Content::of(store, group)?;
+        for Entry { index, data, .. } in entries.into_iter().filter(|entry| entry.index > checkpointed) {
+            let changes = entry::decode(&data).map_err(|source| OwnLogError::Entry { index, source })?;
+            apply(store, group, index, changes, &mut content)?;
+        }
+        let last_index = log_end.max(checkpointed);
+        let reset = (log_end < checkpointed).then_some(LogPosition { index: checkpointed, term: TERM });
+        Ok(OwnLog { last_index, durable_index: last_index, reset, bytes: 0, content })
+    }
+
+    /// Changes rows, and returns the entry that makes the change durable.
+    pub(crate) fn append(
+        &mut self,
+        store: &mut Store,
+        group: GroupId,
+        changes: Vec<RowChange>,
+    ) -> Result<GroupReady, StoreError> {
+        assert!(!changes.is_empty(), "an entry changes something");
+        let index = self.last_index + 1;
+        let data = entry::encode(&changes);
+        self.bytes += data.len() as u64;
+        self.last_index = index;
+        let reset = self.reset.take();
+        apply(store, group, index, changes, &mut self.content)?;
+        let entries = vec![Entry { index, term: TERM, data: data.into() }];
+        Ok(GroupReady { ready: index, write: GroupWrite { group, reset, entries, hard_state: None } })
+    }
+
+    /// The write-ahead log has the entries up to this index on disk.
+    pub(crate) fn written(&mut self, index: u64) {
+        assert!(index <= self.last_index, "an entry is durable that was never appended");
+        self.durable_index = self.durable_index.max(index);
+    }
+
+    /// Entry bytes since the last checkpoint began.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(crate) fn checkpoint_begins(&mut self) {
+        self.bytes = 0;
+    }
+
     /// Index of the last entry, which the rows reflect.
     pub fn last_index(&self) -> u64 {
         self.last_index
@@ -118,11 +183,11 @@ impl AcceptorLog {
 
 /// The own logs of all groups of a node that have one.
 #[derive(Debug, Default)]
-pub struct AcceptorLogs {
-    logs: BTreeMap<GroupId, AcceptorLog>,
+pub struct OwnLogs {
+    logs: BTreeMap<GroupId, OwnLog>,
 }
 
-impl AcceptorLogs {
+impl OwnLogs {
     /// Starts a group with what the log on disk holds of it, if it is not new: applies the entries that the
     /// checkpoint lacks.
     ///
@@ -133,37 +198,23 @@ impl AcceptorLogs {
         store: &mut Store,
         group: GroupId,
         log: Option<RecoveredGroup>,
-    ) -> Result<(), AcceptorLogError> {
-        let RecoveredGroup { start, entries, .. } = log.unwrap_or_default();
-        let checkpointed = store.checkpointed(group).applied_index;
-        if start.index > checkpointed {
-            return Err(AcceptorLogError::Gap { log_start: start.index, checkpointed });
-        }
-        let log_end = start.index + entries.len() as u64;
-        let mut content = Content::of(store, group)?;
-        for Entry { index, data, .. } in entries.into_iter().filter(|entry| entry.index > checkpointed) {
-            let changes = entry::decode(&data).map_err(|source| AcceptorLogError::Entry { index, source })?;
-            apply(store, group, index, changes, &mut content)?;
-        }
-        let last_index = log_end.max(checkpointed);
-        let reset = (log_end < checkpointed).then_some(LogPosition { index: checkpointed, term: TERM });
-        self.logs
-            .insert(group, AcceptorLog { last_index, durable_index: last_index, reset, bytes: 0, content });
+    ) -> Result<(), OwnLogError> {
+        self.logs.insert(group, OwnLog::open(store, group, log)?);
         Ok(())
     }
 
-    /// The group is no more. Answers whether it ran.
+    /// Stops the group of a deleted keyspace. Returns whether it ran.
     pub fn stop(&mut self, group: GroupId) -> bool {
         self.logs.remove(&group).is_some()
     }
 
     /// A group's own log, if it runs here.
-    pub fn get(&self, group: GroupId) -> Option<&AcceptorLog> {
+    pub fn get(&self, group: GroupId) -> Option<&OwnLog> {
         self.logs.get(&group)
     }
 
     /// Every group with its log.
-    pub fn iter(&self) -> impl Iterator<Item = (GroupId, &AcceptorLog)> {
+    pub fn iter(&self) -> impl Iterator<Item = (GroupId, &OwnLog)> {
         self.logs.iter().map(|(group, log)| (*group, log))
     }
 
@@ -181,16 +232,7 @@ impl AcceptorLogs {
         group: GroupId,
         changes: Vec<RowChange>,
     ) -> Result<GroupReady, StoreError> {
-        assert!(!changes.is_empty(), "an entry changes something");
-        let log = self.logs.get_mut(&group).expect("only a group that runs appends");
-        let index = log.last_index + 1;
-        let data = entry::encode(&changes);
-        log.bytes += data.len() as u64;
-        log.last_index = index;
-        let reset = log.reset.take();
-        apply(store, group, index, changes, &mut log.content)?;
-        let entries = vec![Entry { index, term: TERM, data: data.into() }];
-        Ok(GroupReady { ready: index, write: GroupWrite { group, reset, entries, hard_state: None } })
+        self.logs.get_mut(&group).expect("only a group that runs appends").append(store, group, changes)
     }
 
     /// The write-ahead log has the entries up to this index on disk. Does nothing for a group that does not run here.
@@ -199,19 +241,18 @@ impl AcceptorLogs {
     /// When there is no such entry yet.
     pub fn written(&mut self, group: GroupId, index: u64) {
         if let Some(log) = self.logs.get_mut(&group) {
-            assert!(index <= log.last_index, "group {group}: an entry is durable that was never appended");
-            log.durable_index = log.durable_index.max(index);
+            log.written(index);
         }
     }
 
     /// Entry bytes of all groups since the last checkpoint began.
     pub(crate) fn bytes(&self) -> u64 {
-        self.logs.values().map(|log| log.bytes).sum()
+        self.logs.values().map(OwnLog::bytes).sum()
     }
 
     /// A checkpoint begins.
     pub(crate) fn checkpoint_begins(&mut self) {
-        self.logs.values_mut().for_each(|log| log.bytes = 0);
+        self.logs.values_mut().for_each(OwnLog::checkpoint_begins);
     }
 }
 

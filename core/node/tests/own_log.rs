@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use node::paxos::log::{AcceptorLogs, RowChange};
+use node::own_log::{OwnLogs, RowChange};
 use storage::{Files, Identity, MemFiles, ReadRows, Store, StoreOptions, Wal, WalOptions};
 use types::{ClusterId, GroupId, NodeId, WriteBatch, WriteSeq, limits::RESERVED_KEY_PREFIX};
 
@@ -26,7 +26,7 @@ impl Dice {
 struct Machine {
     wal: Wal,
     store: Store,
-    logs: AcceptorLogs,
+    logs: OwnLogs,
 }
 
 /// Opens everything on these disks, as a node does when it starts.
@@ -42,7 +42,7 @@ fn open(files: &MemFiles, boot: u64) -> Machine {
     };
     let (wal, mut recovered) = Wal::open(disk.clone(), &identity, options).expect("the log opens");
     let mut store = Store::open(disk, StoreOptions { cache_bytes: 1 << 20 }).expect("the store opens");
-    let mut logs = AcceptorLogs::default();
+    let mut logs = OwnLogs::default();
     for group in GROUPS {
         logs.start(&mut store, group, recovered.groups.remove(&group)).expect("log and checkpoint fit");
     }
@@ -156,7 +156,7 @@ fn a_log_that_begins_after_the_checkpoint_is_refused() {
         start: types::LogPosition { index: 3, term: 1 },
         ..storage::RecoveredGroup::default()
     };
-    let refused = AcceptorLogs::default().start(&mut store, GROUPS[0], Some(log)).unwrap_err();
+    let refused = OwnLogs::default().start(&mut store, GROUPS[0], Some(log)).unwrap_err();
     assert_eq!(refused.to_string(), "the log begins after entry 3, and the checkpoint ends with 0");
 }
 
@@ -167,7 +167,7 @@ fn an_entry_of_another_format_is_refused() {
     // Field 1, the format, is 2.
     let entry = types::Entry { index: 1, term: 1, data: Arc::from([0x08, 0x02].as_slice()) };
     let log = storage::RecoveredGroup { entries: vec![entry], ..storage::RecoveredGroup::default() };
-    let refused = AcceptorLogs::default().start(&mut store, GROUPS[0], Some(log)).unwrap_err();
+    let refused = OwnLogs::default().start(&mut store, GROUPS[0], Some(log)).unwrap_err();
     assert_eq!(
         refused.to_string(),
         "entry 1 cannot be replayed: it is of format 2, and this build reads format 1"

@@ -1,0 +1,214 @@
+//! Reconciliation: the decision about a provisional write, from the shard's state and the log entry alone.
+//!
+//! Guarantee G-RECONCILE: each provisional write has one outcome, the same on every node, and takes effect at most
+//! once. It replaces a value that its writer had not seen only by the rules `apply` and `merge` or by an explicit
+//! decision, and is then listed as a difference. No clock decides between a provisional and a committed write.
+
+use storage::{Row, StoreError};
+use types::{clock::Dot, contract::Reconcile, limits::OUTCOME_BYTES_MAX};
+use values::{Operation, Refusal, Sight, codec::decode_value};
+
+use super::{
+    Decision, ProvisionalId, ProvisionalOutcome, Reason, Verdict, Write,
+    codec::encode_numbers,
+    records::{Shard, Table},
+};
+use crate::{Command, Effect, Expect, Outcome, apply::Bounds};
+
+/// The action that a rule takes on a write.
+enum Plan {
+    /// Run this command, and give this verdict if it succeeds.
+    Run(Command, Verdict),
+    /// Leave the key as it is.
+    Skip(Verdict),
+    /// An earlier request with the same idempotency key had this outcome.
+    Repeat(Outcome),
+}
+
+impl Shard<'_> {
+    /// Decides a write, unless it is decided already or a write that it depends on is not.
+    pub fn reconcile(&mut self, write: &Write, rule: Reconcile) -> Result<Outcome, StoreError> {
+        if !self.is_next(write)? {
+            types::mark!("provisional_not_next");
+            return Ok(self.outcome(ProvisionalOutcome::Unchanged));
+        }
+        self.put(&Table::Writers.key([write.id.dot.actor]), encode_numbers([write.id.dot.counter]))?;
+        let found = self.records().row(write.key())?;
+        let (conflict, has_unseen) = self.compare(write, found.as_ref())?;
+        let plan = match (self.by_idempotency_key(write)?, write.rule.unwrap_or(rule), conflict) {
+            (Some(plan), ..) => plan,
+            _ if write.draw.is_some() => Plan::Run(write.command.clone(), Verdict::Applied),
+            (None, Reconcile::Merge, _) if has_unseen => self.merge(write, found.as_ref(), conflict)?,
+            (None, _, None) => Plan::Run(write.command.clone(), Verdict::Applied),
+            (None, Reconcile::Apply, Some(_)) => Plan::Run(write.command.clone(), Verdict::AppliedOver),
+            (None, Reconcile::Hold, Some(_)) => Plan::Skip(Verdict::Held),
+            (None, _, Some(reason)) => Plan::Skip(Verdict::Refused(reason)),
+        };
+        self.carry_out(write, found, plan, has_unseen)
+    }
+
+    /// Gives a held write its final verdict.
+    pub fn decide(&mut self, id: ProvisionalId, apply: bool) -> Result<Outcome, StoreError> {
+        let held = match self.records().decision(id.dot)?.filter(|decision| decision.id == id) {
+            Some(decision) if decision.verdict == Verdict::Held => decision,
+            Some(decision) => return Ok(self.outcome(ProvisionalOutcome::Stays(decision))),
+            None => return Ok(self.outcome(ProvisionalOutcome::Unchanged)),
+        };
+        let write = self.records().load(held)?.write;
+        self.unlist(&held)?;
+        let plan = match self.by_idempotency_key(&write)? {
+            Some(plan @ Plan::Repeat(_)) => plan,
+            _ if !apply => Plan::Skip(Verdict::Refused(Reason::Declined)),
+            Some(plan) => plan,
+            None => Plan::Run(write.command.clone(), Verdict::AppliedOver),
+        };
+        let found = self.records().row(write.key())?;
+        self.carry_out(&write, found, plan, true)
+    }
+
+    fn is_next(&self, write: &Write) -> Result<bool, StoreError> {
+        for cause in write.base.pending.dots() {
+            if self.records().reconciled(cause.actor)? < cause.counter {
+                return Ok(false);
+            }
+        }
+        Ok(self.records().reconciled(write.id.dot.actor)? + 1 == write.id.dot.counter)
+    }
+
+    /// The reason why the key is not as the writer expected, and whether its value may include changes that the writer
+    /// had not seen. A merged predecessor leaves the key as expected, but with such changes.
+    fn compare(&self, write: &Write, found: Option<&Row>) -> Result<(Option<Reason>, bool), StoreError> {
+        let previous = write.base.follows.map(|dot| self.records().decision(dot)).transpose()?;
+        let (expected, had_unseen) = match previous {
+            None => (write.base.key_revision, false),
+            Some(Some(Decision { verdict: Verdict::Held | Verdict::Refused(_), .. })) => {
+                return Ok((Some(Reason::AfterRefused), true));
+            }
+            Some(Some(previous)) => (previous.key_revision, previous.has_unseen),
+            // The predecessor's decision is no longer kept.
+            Some(None) => return Ok((Some(Reason::Changed), true)),
+        };
+        let is_changed = found.map_or(0, |row| row.mod_revision) != expected;
+        Ok((is_changed.then_some(Reason::Changed), is_changed || had_unseen))
+    }
+
+    /// The plan for a write whose idempotency key was used before, or may have been.
+    fn by_idempotency_key(&self, write: &Write) -> Result<Option<Plan>, StoreError> {
+        let Some(key) = &write.idempotency_key else { return Ok(None) };
+        let reason = match self.records().repetition(key, &write.command)? {
+            Some(Effect::Done { outcome, .. }) => return Ok(Some(Plan::Repeat(outcome))),
+            // The client of a spend got a final response.
+            _ if write.draw.is_some() => return Ok(None),
+            Some(Effect::KeyReused) => Reason::KeyReused,
+            None if self.records().forgotten_index()? > Some(write.base.index) => Reason::KeyForgotten,
+            None => return Ok(None),
+        };
+        Ok(Some(Plan::Skip(Verdict::Refused(reason))))
+    }
+
+    /// The plan of the rule `merge` for a value with changes that the writer had not seen.
+    fn merge(
+        &self,
+        write: &Write,
+        found: Option<&Row>,
+        conflict: Option<Reason>,
+    ) -> Result<Plan, StoreError> {
+        let command = match (&write.command, found) {
+            (Command::Operate { key, operations, .. }, Some(row)) => {
+                let operations = self.rebase(write, operations, row)?;
+                Command::Operate { key: key.clone(), operations, expect: Expect::Anything }
+            }
+            (command, None) => command.clone(),
+            // A deletion would remove the unseen changes.
+            (_, Some(_)) => return Ok(Plan::Skip(Verdict::Refused(conflict.unwrap_or(Reason::Changed)))),
+        };
+        let is_plain = conflict.is_none() && command == write.command;
+        Ok(Plan::Run(command, if is_plain { Verdict::Applied } else { Verdict::Merged }))
+    }
+
+    fn rebase(
+        &self,
+        write: &Write,
+        operations: &[Operation],
+        row: &Row,
+    ) -> Result<Vec<Operation>, StoreError> {
+        let Ok(value) = decode_value(&row.value) else { return Ok(operations.to_vec()) };
+        let (records, mut failed) = (self.records(), None);
+        let operations = value.rebase(operations, &mut |Dot { actor, counter: revision }| {
+            // Dots of another group were restored from a backup.
+            if actor != records.group.0 || revision <= write.base.revision {
+                return Sight::Seen;
+            }
+            match records.author(revision).map_err(|error| failed = Some(error)) {
+                Ok(Some(author)) if write.base.pending.contains(author) => Sight::Rebased,
+                _ => Sight::Unseen,
+            }
+        });
+        failed.map_or(Ok(operations), Err)
+    }
+
+    /// Carries out a plan, and records the decision and its difference. `found` is the key's row before.
+    fn carry_out(
+        &mut self,
+        write: &Write,
+        found: Option<Row>,
+        plan: Plan,
+        has_unseen: bool,
+    ) -> Result<Outcome, StoreError> {
+        let found_at = self.revision();
+        let (verdict, earlier) = match plan {
+            Plan::Run(command, verdict) => {
+                (self.run_write(write, command)?.map_or(verdict, Verdict::Refused), None)
+            }
+            Plan::Skip(verdict) => (verdict, None),
+            Plan::Repeat(outcome) => match refusal_of(&outcome) {
+                Some(reason) => (Verdict::Refused(reason), None),
+                None => (Verdict::Repeated, Some(outcome)),
+            },
+        };
+        let (revision, key_revision) = match &earlier {
+            Some(Outcome::Deleted { revision, .. }) => (*revision, 0),
+            Some(outcome) => (outcome.revision(), outcome.revision()),
+            None => (self.revision(), self.key_revision(write.key())?),
+        };
+        let (id, number, has_unseen) = (write.id, self.totals.decisions + 1, has_unseen && key_revision > 0);
+        let decision = Decision { id, number, verdict, revision, key_revision, has_unseen };
+        self.record(&decision)?;
+        if verdict.has_effect() && matches!(write.command, Command::Operate { .. }) {
+            self.put(&Table::Revisions.key([revision]), encode_numbers([id.dot.actor, id.dot.counter]))?;
+        }
+        if verdict.is_difference() {
+            self.list(&decision, write, found, found_at)?;
+        }
+        Ok(self.outcome(ProvisionalOutcome::Decided(decision)))
+    }
+
+    /// Runs a write as this command. Returns the reason if it fails, and then leaves its idempotency key unused.
+    fn run_write(&mut self, write: &Write, command: Command) -> Result<Option<Reason>, StoreError> {
+        let outcome_bytes_max = write.idempotency_key.as_ref().map(|_| OUTCOME_BYTES_MAX);
+        let outcome = match write.draw {
+            Some(draw) => self.draw(write, draw)?,
+            None => self.run(command, Bounds { outcome_bytes_max, ..self.bounds })?,
+        };
+        let refusal = refusal_of(&outcome);
+        if let (None, Some(key)) = (refusal, &write.idempotency_key)
+            && (write.draw.is_none() || self.records().repetition(key, &write.command)?.is_none())
+        {
+            self.remember(key, &write.command, &outcome)?;
+        }
+        Ok(refusal)
+    }
+}
+
+/// The reason why a command had no effect; `None` if it succeeded.
+pub(super) fn refusal_of(outcome: &Outcome) -> Option<Reason> {
+    match outcome {
+        Outcome::Put { .. }
+        | Outcome::Deleted { .. }
+        | Outcome::Operated { .. }
+        | Outcome::Provisional { outcome: ProvisionalOutcome::Drawn { .. }, .. } => None,
+        Outcome::OverQuota { .. } => Some(Reason::OverQuota),
+        Outcome::OperateRefused { refusal: Refusal::BelowMinimum { .. }, .. } => Some(Reason::BelowMinimum),
+        _ => Some(Reason::InvalidOperation),
+    }
+}

@@ -1,0 +1,297 @@
+//! A shard's records about provisional writes: rows with reserved keys under the letter `x`.
+//!
+//! The constants here decide the effect of log entries, and so never change.
+
+use storage::{GroupState, ReadRows, StoreError, WriteRows};
+use types::{GroupId, clock::Dot};
+
+use super::{
+    Decision, ProvisionalOutcome,
+    codec::{decode_numbers, encode_numbers},
+};
+use crate::{
+    ApplyError, Command, Effect, IdempotencyKey, Once, Outcome,
+    apply::{self, Bounds},
+    records::{self, record_key},
+    remembered::{self, Remembered},
+};
+
+/// Number of the newest decisions that a shard keeps, besides those of listed differences.
+pub const OUTCOMES_MAX: u64 = 100_000;
+
+/// Kinds of records, by the byte after `x`.
+#[derive(Clone, Copy)]
+#[repr(u8)]
+pub(super) enum Table {
+    /// Number of a decision, number of a piece, and the piece: the content of a difference.
+    Pieces = b'b',
+    /// Number of a decision: the decision, while it is a listed difference.
+    Differences = b'd',
+    /// Number of a decision: the decision.
+    Decisions = b'e',
+    /// Writer and number of a write: the number of its decision.
+    Writes = b'f',
+    /// Length of a counter's key, the key, node and disk: the remaining amount.
+    Reservations = b'g',
+    /// One row: an upper bound for the indexes of entries whose idempotency keys were forgotten.
+    Forgotten = b'i',
+    /// Revision: writer and number of the write that made it.
+    Revisions = b'r',
+    /// One row: the [`Totals`].
+    Totals = b't',
+    /// Writer: the number of its last reconciled write.
+    Writers = b'w',
+}
+
+impl Table {
+    pub fn key<const N: usize>(self, numbers: [u64; N]) -> Vec<u8> {
+        record_key(b'x', &[&[self as u8], &encode_numbers(numbers)])
+    }
+}
+
+/// Sums over a shard's records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Totals {
+    /// Number of the last decision.
+    pub decisions: u64,
+    /// Listed differences, held writes included.
+    pub differences: u64,
+    /// Size of these differences in bytes.
+    pub difference_bytes: u64,
+    /// Held writes.
+    pub held: u64,
+    /// Size of the held writes' differences in bytes.
+    pub held_bytes: u64,
+    /// Reservations with a remaining amount.
+    pub reservations: u64,
+}
+
+/// Read access to a shard's records. Every method fails if the store cannot be read or a record is damaged.
+#[derive(Clone, Copy)]
+pub struct Records<'a> {
+    pub(super) rows: &'a dyn ReadRows,
+    pub(super) group: GroupId,
+}
+
+impl<'a> Records<'a> {
+    /// The records of a group.
+    pub fn of(rows: &'a dyn ReadRows, group: GroupId) -> Records<'a> {
+        Records { rows, group }
+    }
+
+    /// Whether the shard has applied any [`super::ProvisionalCommand`].
+    pub fn is_open(self) -> Result<bool, StoreError> {
+        Ok(self.forgotten_index()?.is_some())
+    }
+
+    /// Sums over the records.
+    pub fn totals(self) -> Result<Totals, StoreError> {
+        let [decisions, differences, difference_bytes, held, held_bytes, reservations] =
+            self.numbers(&Table::Totals.key([]))?.unwrap_or_default();
+        Ok(Totals { decisions, differences, difference_bytes, held, held_bytes, reservations })
+    }
+
+    /// Number of a writer's writes that are reconciled. They are reconciled in order.
+    pub fn reconciled(self, writer: u64) -> Result<u64, StoreError> {
+        Ok(self.numbers(&Table::Writers.key([writer]))?.map_or(0, |[number]| number))
+    }
+
+    /// The decision about a write; `None` if there is none yet, or it is no longer kept.
+    pub fn decision(self, write: Dot) -> Result<Option<Decision>, StoreError> {
+        let Some([number]) = self.numbers(&Table::Writes.key([write.actor, write.counter]))? else {
+            return Ok(None);
+        };
+        match self.numbered(Table::Decisions, number)? {
+            None => self.numbered(Table::Differences, number),
+            decision => Ok(decision),
+        }
+    }
+
+    /// The next `limit` decisions after a number, among the newest [`OUTCOMES_MAX`].
+    pub fn decisions(self, after: u64, limit: usize) -> Result<Vec<Decision>, StoreError> {
+        self.scan(Table::Decisions, (after.saturating_add(1), u64::MAX), limit, |_| true)
+    }
+
+    /// The effect of a command whose idempotency key the shard remembers; `None` if the key is not remembered.
+    pub fn repetition(self, key: &IdempotencyKey, command: &Command) -> Result<Option<Effect>, StoreError> {
+        let effect =
+            remembered::replay(self.rows, self.group, key.as_bytes(), remembered::fingerprint(command));
+        effect.map_err(|error| self.failed(error))
+    }
+
+    pub(super) fn forgotten_index(self) -> Result<Option<u64>, StoreError> {
+        Ok(self.numbers(&Table::Forgotten.key([]))?.map(|[index]| index))
+    }
+
+    /// The provisional write that made a revision.
+    pub(super) fn author(self, revision: u64) -> Result<Option<Dot>, StoreError> {
+        Ok(self.numbers(&Table::Revisions.key([revision]))?.map(|[actor, counter]| Dot { actor, counter }))
+    }
+
+    pub(super) fn numbered(self, table: Table, number: u64) -> Result<Option<Decision>, StoreError> {
+        self.decoded(&table.key([number]), Decision::decode)
+    }
+
+    /// The first `limit` wanted decisions with numbers from `first` to `last`.
+    pub(super) fn scan(
+        self,
+        table: Table,
+        (first, last): (u64, u64),
+        limit: usize,
+        is_wanted: impl Fn(&Decision) -> bool,
+    ) -> Result<Vec<Decision>, StoreError> {
+        let mut found = Vec::new();
+        if first <= last {
+            self.rows.scan(self.group, &table.key([first]), Some(&table.key([last, 0])), &mut |_, row| {
+                let decision = Decision::decode(&row.value);
+                if decision.as_ref().is_none_or(&is_wanted) {
+                    found.push(decision);
+                }
+                found.len() < limit
+            })?;
+        }
+        found.into_iter().collect::<Option<_>>().ok_or_else(|| self.damaged())
+    }
+
+    pub(super) fn numbers<const N: usize>(self, key: &[u8]) -> Result<Option<[u64; N]>, StoreError> {
+        self.decoded(key, decode_numbers)
+    }
+
+    fn decoded<T>(self, key: &[u8], decode: fn(&[u8]) -> Option<T>) -> Result<Option<T>, StoreError> {
+        let row = self.rows.get(self.group, key)?;
+        row.map(|row| decode(&row.value).ok_or_else(|| self.damaged())).transpose()
+    }
+
+    pub(super) fn damaged(self) -> StoreError {
+        self.corrupt("a record about provisional writes cannot be decoded".into())
+    }
+
+    fn failed(self, error: ApplyError) -> StoreError {
+        match error {
+            ApplyError::Store(error) => error,
+            other => self.corrupt(other.to_string()),
+        }
+    }
+
+    fn corrupt(self, reason: String) -> StoreError {
+        StoreError::Corrupt { file: format!("the state of group {}", self.group), reason }
+    }
+}
+
+/// A shard while one [`super::ProvisionalCommand`] is applied to it.
+pub(super) struct Shard<'a> {
+    rows: &'a mut dyn WriteRows,
+    group: GroupId,
+    state: &'a mut GroupState,
+    pub bounds: Bounds<'a>,
+    /// Stored by [`Shard::close`].
+    pub totals: Totals,
+}
+
+impl<'a> Shard<'a> {
+    /// Begins a command. The first command starts the record of forgotten idempotency keys.
+    pub fn open(
+        rows: &'a mut dyn WriteRows,
+        group: GroupId,
+        state: &'a mut GroupState,
+        bounds: Bounds<'a>,
+    ) -> Result<Shard<'a>, StoreError> {
+        let totals = Records::of(rows, group).totals()?;
+        let mut shard = Shard { rows, group, state, bounds, totals };
+        if !shard.records().is_open()? {
+            let index = shard.remembered().oldest_index().map_err(|error| shard.records().failed(error))?;
+            shard.put(&Table::Forgotten.key([]), encode_numbers([index]))?;
+        }
+        Ok(shard)
+    }
+
+    pub fn close(mut self) -> Result<(), StoreError> {
+        let Totals { decisions, differences, difference_bytes, held, held_bytes, reservations } = self.totals;
+        let totals = [decisions, differences, difference_bytes, held, held_bytes, reservations];
+        self.put(&Table::Totals.key([]), encode_numbers(totals))
+    }
+
+    pub fn records(&self) -> Records<'_> {
+        Records::of(self.rows, self.group)
+    }
+
+    pub fn revision(&self) -> u64 {
+        self.state.revision
+    }
+
+    /// A key's modification revision; 0 if the key does not exist.
+    pub fn key_revision(&self, key: &[u8]) -> Result<u64, StoreError> {
+        Ok(self.rows.meta(self.group, key)?.map_or(0, |row| row.mod_revision))
+    }
+
+    pub fn outcome(&self, outcome: ProvisionalOutcome) -> Outcome {
+        Outcome::Provisional { revision: self.revision(), outcome }
+    }
+
+    /// Runs a client's command. An entry has one revision, so at most one command may take effect.
+    pub fn run(&mut self, command: Command, bounds: Bounds<'_>) -> Result<Outcome, StoreError> {
+        apply::run(self.rows, self.group, self.state, command, bounds)
+    }
+
+    /// Remembers an outcome under an idempotency key, with the time and limits of the entry.
+    pub fn remember(
+        &mut self,
+        key: &IdempotencyKey,
+        command: &Command,
+        outcome: &Outcome,
+    ) -> Result<(), StoreError> {
+        let Some(once) = self.bounds.once else { return Ok(()) };
+        let once = Once { key: key.clone(), ..*once };
+        self.remembered().record(&once, command, outcome).map_err(|error| self.records().failed(error))
+    }
+
+    /// Records the next decision, and drops the oldest one beyond [`OUTCOMES_MAX`].
+    pub fn record(&mut self, decision: &Decision) -> Result<(), StoreError> {
+        let Dot { actor, counter } = decision.id.dot;
+        self.totals.decisions = decision.number;
+        self.put(&Table::Decisions.key([decision.number]), decision.encode())?;
+        self.put(&Table::Writes.key([actor, counter]), encode_numbers([decision.number]))?;
+        let oldest = decision.number.saturating_sub(OUTCOMES_MAX);
+        let Some(oldest) = self.records().numbered(Table::Decisions, oldest)? else { return Ok(()) };
+        self.delete(&Table::Decisions.key([oldest.number]))?;
+        self.drop_if_unused(&oldest)
+    }
+
+    /// Removes the rows that lead to a decision, once neither list has the decision.
+    pub fn drop_if_unused(&mut self, decision: &Decision) -> Result<(), StoreError> {
+        let dot = decision.id.dot;
+        if self.records().decision(dot)?.is_some() {
+            return Ok(());
+        }
+        if self.records().author(decision.revision)? == Some(dot) {
+            self.delete(&Table::Revisions.key([decision.revision]))?;
+        }
+        self.delete(&Table::Writes.key([dot.actor, dot.counter]))
+    }
+
+    pub fn put(&mut self, key: &[u8], value: Vec<u8>) -> Result<(), StoreError> {
+        records::put(self.rows, self.group, self.state, key, value)
+    }
+
+    pub fn delete(&mut self, key: &[u8]) -> Result<(), StoreError> {
+        records::delete(self.rows, self.group, self.state, key).map(drop)
+    }
+
+    fn remembered(&mut self) -> Remembered<'_> {
+        Remembered::of(self.rows, self.group, self.bounds.position.index, self.state)
+    }
+}
+
+/// Notes that the idempotency key of the entry at `index` is forgotten. It does nothing in a shard that never applied a
+/// [`super::ProvisionalCommand`], so logs of earlier releases keep their effect.
+pub(crate) fn note_forgotten(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    state: &mut GroupState,
+    index: u64,
+) -> Result<(), StoreError> {
+    if Records::of(rows, group).forgotten_index()?.is_some_and(|known| known < index) {
+        records::put(rows, group, state, &Table::Forgotten.key([]), encode_numbers([index]))?;
+    }
+    Ok(())
+}

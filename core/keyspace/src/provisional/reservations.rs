@@ -1,0 +1,125 @@
+//! Reservations: parts of a counter that are subtracted in advance, for one node to spend (escrow, O'Neil 1986).
+//!
+//! Only the holder's own provisional writes lower a reservation, with or without a partition. The holder therefore
+//! knows a lower bound of the remaining amount without asking anybody, and its spends are final.
+
+use storage::StoreError;
+use types::NodeId;
+use values::{Operation, Refusal};
+
+use super::{
+    ProvisionalCommand, ProvisionalOutcome, Records, Write,
+    codec::{decode_numbers, encode_numbers},
+    reconcile::refusal_of,
+    records::{Shard, Table},
+};
+use crate::{Command, Expect, Outcome, apply::Bounds, prefix_range};
+
+/// Most reservations of a shard. It decides the effect of log entries, and so never changes.
+pub const RESERVATIONS_MAX: u64 = 1_000_000;
+
+/// The owner of a reservation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Holder {
+    /// The node.
+    pub node: NodeId,
+    /// Random number that the node stores with its provisional log. A new disk does not know what the old one spent, so
+    /// it does not inherit the reservation.
+    pub disk: u64,
+}
+
+/// The part of a reservation that a provisional write takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Draw {
+    /// [`Holder::disk`] of the write's node.
+    pub disk: u64,
+    /// The amount.
+    pub amount: u64,
+}
+
+/// A holder's part of a counter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reservation {
+    /// The owner.
+    pub holder: Holder,
+    /// The amount that no reconciled write has taken.
+    pub remaining: u64,
+}
+
+fn counter_key(key: &[u8]) -> Vec<u8> {
+    [&Table::Reservations.key([key.len() as u64]), key].concat()
+}
+
+fn holder_key(key: &[u8], holder: Holder) -> Vec<u8> {
+    [counter_key(key), encode_numbers([holder.node.0, holder.disk])].concat()
+}
+
+impl Records<'_> {
+    /// The remaining amount of a holder's reservation; 0 if it has none.
+    pub fn reserved(self, key: &[u8], holder: Holder) -> Result<u64, StoreError> {
+        Ok(self.numbers(&holder_key(key, holder))?.map_or(0, |[remaining]| remaining))
+    }
+
+    /// All reservations of a counter, in the order of nodes.
+    pub fn reservations(self, key: &[u8]) -> Result<Vec<Reservation>, StoreError> {
+        let (range, mut found) = (prefix_range(&counter_key(key)), Vec::new());
+        self.rows.scan(self.group, &range.start, range.end.as_deref(), &mut |key, row| {
+            found.push(decode_numbers(&key[range.start.len()..]).zip(decode_numbers(&row.value)));
+            true
+        })?;
+        let reservation = |([node, disk], [remaining]): ([u64; 2], [u64; 1])| Reservation {
+            holder: Holder { node: NodeId(node), disk },
+            remaining,
+        };
+        found.into_iter().map(|found| found.map(reservation).ok_or_else(|| self.damaged())).collect()
+    }
+}
+
+impl Shard<'_> {
+    /// Moves an amount from a counter to a reservation. A counter without a minimum may not fall below 0.
+    pub fn reserve(&mut self, key: Vec<u8>, amount: u64, holder: Holder) -> Result<Outcome, StoreError> {
+        let before = self.records().reserved(&key, holder)?;
+        if before == 0 && self.totals.reservations >= RESERVATIONS_MAX {
+            return Ok(self.outcome(ProvisionalOutcome::TooManyReservations));
+        }
+        let Some(remaining) = before.checked_add(amount).filter(|sum| i64::try_from(*sum).is_ok()) else {
+            return Ok(Outcome::OperateRefused { revision: self.revision(), refusal: Refusal::Overflow });
+        };
+        let bounds = Bounds { at_least: self.bounds.at_least.or(Some(0)), ..self.bounds };
+        let outcome = self.run(add(&key, -(amount as i64)), bounds)?;
+        if refusal_of(&outcome).is_some() {
+            return Ok(outcome);
+        }
+        self.set_reserved(&holder_key(&key, holder), before, remaining)?;
+        Ok(self.outcome(ProvisionalOutcome::Reserved { remaining }))
+    }
+
+    /// Carries out a spend or a release.
+    pub fn draw(&mut self, write: &Write, Draw { disk, amount }: Draw) -> Result<Outcome, StoreError> {
+        let (key, holder) = (write.key(), Holder { node: write.id.node, disk });
+        let before = self.records().reserved(key, holder)?;
+        let Some(remaining) = before.checked_sub(amount) else {
+            // Only a node on an old copy of its disk can have forgotten its spends.
+            let refusal = Refusal::BelowMinimum { at_least: 0 };
+            return Ok(Outcome::OperateRefused { revision: self.revision(), refusal });
+        };
+        if amount > 0 && matches!(write.command, Command::Provisional(ProvisionalCommand::Release { .. })) {
+            let outcome = self.run(add(key, amount as i64), self.bounds)?;
+            if refusal_of(&outcome).is_some() {
+                return Ok(outcome);
+            }
+        }
+        self.set_reserved(&holder_key(key, holder), before, remaining)?;
+        Ok(self.outcome(ProvisionalOutcome::Drawn { id: write.id, amount }))
+    }
+
+    fn set_reserved(&mut self, row_key: &[u8], before: u64, remaining: u64) -> Result<(), StoreError> {
+        self.totals.reservations =
+            self.totals.reservations + u64::from(remaining > 0) - u64::from(before > 0);
+        if remaining == 0 { self.delete(row_key) } else { self.put(row_key, encode_numbers([remaining])) }
+    }
+}
+
+fn add(key: &[u8], by: i64) -> Command {
+    Command::Operate { key: key.to_vec(), operations: vec![Operation::Add { by }], expect: Expect::Anything }
+}

@@ -1,0 +1,333 @@
+//! The provisional log: the writes of a shard that this node holds, and that its replica has not reconciled.
+//!
+//! Each write is a row of the group [`GroupId::provisional_log`], made durable by an [`OwnLog`]. All pending writes are
+//! also in memory. The row of a reconciled write stays until a checkpoint has the decision, because a restart may take
+//! the replica back to that checkpoint.
+//!
+//! Invariant: every cause of a write in the log is in the log too, or has a committed decision.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    ops::Bound,
+};
+
+use keyspace::{
+    IdempotencyKey,
+    provisional::{Holder, Records, Write},
+};
+use rand_chacha::ChaCha8Rng;
+use rand_core::{RngCore, SeedableRng};
+use storage::{ReadRows, StoreError, wal::RecoveredGroup};
+use types::{
+    GroupId, Hlc, Now,
+    clock::{Dot, VersionVector},
+};
+
+use crate::{
+    api::Fatal,
+    disk::{
+        own_log::{OwnLog, RowChange},
+        space::Room,
+    },
+    engine::Host,
+};
+
+/// Key of the row with [`Holder::disk`], 8 bytes big-endian. Part of the format on disk.
+const DISK_KEY: &[u8] = b"d";
+/// First byte of the key of a write's row, before writer and number (8 bytes each, big-endian). Part of the format on
+/// disk.
+const WRITE_PREFIX: u8 = b'w';
+/// Most rows that one poll removes.
+const SWEPT_MAX: usize = 128;
+
+/// Place of a write in the order of all provisional writes, in which causes come first.
+pub(super) type Order = (Hlc, Dot);
+
+pub(super) fn order_of(write: &Write) -> Order {
+    (write.time, write.id.dot)
+}
+
+#[derive(Debug)]
+struct Pending {
+    write: Write,
+    /// Length of the encoded write.
+    bytes: u64,
+    /// Index of the own log's entry that stores the write.
+    index: u64,
+}
+
+/// The pending writes of one shard.
+#[derive(Debug)]
+pub(super) struct PendingLog {
+    group: GroupId,
+    own: OwnLog,
+    /// The last write that this start of the node has accepted.
+    last_own: Dot,
+    last_time: Hlc,
+    /// [`Holder::disk`], with the index of the entry that stores it.
+    disk: Option<(u64, u64)>,
+    /// The writes of each writer, by number. No writer has none.
+    writers: BTreeMap<u64, BTreeMap<u64, Pending>>,
+    bytes: u64,
+    /// The writes that change each key.
+    by_key: BTreeMap<Vec<u8>, BTreeSet<Order>>,
+    by_idempotency_key: BTreeMap<IdempotencyKey, BTreeSet<Order>>,
+    /// Sum of the pending draws on this disk's reservation of each counter.
+    drawn: BTreeMap<Vec<u8>, u64>,
+    /// Reconciled writes whose rows remain, each with an applied index that includes its decision.
+    reconciled: VecDeque<(u64, Dot)>,
+}
+
+impl PendingLog {
+    /// Loads the provisional log of a shard's group.
+    pub fn open(
+        host: &mut Host<'_>,
+        group: GroupId,
+        log: Option<RecoveredGroup>,
+    ) -> Result<PendingLog, Fatal> {
+        let stored = group.provisional_log();
+        let own = OwnLog::open(host.store, stored, log).map_err(|error| error.fatal(stored))?;
+        let damaged = |reason: String| Fatal::Recover { group: stored, reason };
+        let disk = host.store.get(stored, DISK_KEY)?.map(|row| row.value.try_into().map(u64::from_be_bytes));
+        let disk =
+            disk.transpose().map_err(|_| damaged("the number of the disk has another length".into()))?;
+        // 48 bits, which keep IDs and session tokens short.
+        let writer = ChaCha8Rng::seed_from_u64(host.boot ^ stored.0).next_u64() >> 16;
+        let mut log = PendingLog {
+            group,
+            own,
+            last_own: Dot { actor: writer, counter: 0 },
+            last_time: Hlc::ZERO,
+            disk: disk.map(|disk| (disk, 0)),
+            writers: BTreeMap::new(),
+            bytes: 0,
+            by_key: BTreeMap::new(),
+            by_idempotency_key: BTreeMap::new(),
+            drawn: BTreeMap::new(),
+            reconciled: VecDeque::new(),
+        };
+        let mut loaded = Ok(());
+        host.store.scan(stored, &[WRITE_PREFIX], Some(&[WRITE_PREFIX + 1]), &mut |_, row| {
+            let bytes = row.value.len() as u64;
+            loaded = Write::decode(&row.value).map(|write| log.insert(Pending { write, bytes, index: 0 }));
+            loaded.is_ok()
+        })?;
+        loaded.map(|()| log).map_err(|error| damaged(error.to_string()))
+    }
+
+    /// Place of the next write that this node accepts.
+    pub fn next_own(&self, now: Now) -> Order {
+        let time = Hlc::at_ms(now.wall_ms).max(Hlc(self.last_time.0.saturating_add(1)));
+        (time, Dot { counter: self.last_own.counter + 1, ..self.last_own })
+    }
+
+    /// Adds a write with its encoding, and hands it to the write-ahead log.
+    pub fn append(&mut self, host: &mut Host<'_>, write: Write, encoded: Vec<u8>) -> Result<(), StoreError> {
+        let (dot, bytes) = (write.id.dot, encoded.len() as u64);
+        let index = self.store(host, vec![RowChange { key: row_key(dot), value: Some(encoded) }])?;
+        if dot.actor == self.last_own.actor {
+            self.last_own = self.last_own.max(dot);
+        }
+        self.insert(Pending { write, bytes, index });
+        Ok(())
+    }
+
+    /// This node as the owner of reservations, once the number of its disk is durable.
+    pub fn holder(&self, host: &Host<'_>) -> Option<Holder> {
+        let (disk, _) = self.disk.filter(|(_, index)| *index <= self.own.durable_index())?;
+        Some(Holder { node: host.config.node, disk })
+    }
+
+    /// Stores a number for the disk, unless it has one.
+    pub fn number_disk(&mut self, host: &mut Host<'_>) -> Result<(), StoreError> {
+        if self.disk.is_none() {
+            let disk = self.last_own.actor;
+            let change = RowChange { key: DISK_KEY.to_vec(), value: Some(disk.to_be_bytes().to_vec()) };
+            self.disk = Some((disk, self.store(host, vec![change])?));
+        }
+        Ok(())
+    }
+
+    /// Drops the writes that the replica has reconciled from memory. Returns whether there were any.
+    pub fn drop_reconciled(&mut self, host: &Host<'_>) -> Result<bool, StoreError> {
+        let mut dropped = Vec::new();
+        for (writer, writes) in &mut self.writers {
+            let reconciled = Records::of(host.store, self.group).reconciled(*writer)?;
+            dropped.extend(writes.extract_if(..=reconciled, |_, _| true).map(|(_, pending)| pending));
+        }
+        self.writers.retain(|_, writes| !writes.is_empty());
+        let applied_index = host.store.state(self.group).applied_index;
+        for pending in &dropped {
+            self.unindex(pending);
+            self.reconciled.push_back((applied_index, pending.write.id.dot));
+        }
+        Ok(!dropped.is_empty())
+    }
+
+    /// Removes some rows of writes whose decisions are in the checkpoint.
+    pub fn sweep(&mut self, host: &mut Host<'_>) -> Result<(), StoreError> {
+        let checkpointed = host.store.checkpointed(self.group).applied_index;
+        let due =
+            self.reconciled.iter().take(SWEPT_MAX).take_while(|(index, _)| *index <= checkpointed).count();
+        if due > 0 && host.room() >= Room::Freeing && !host.is_memory_full() {
+            let removals = self
+                .reconciled
+                .drain(..due)
+                .map(|(_, dot)| RowChange { key: row_key(dot), value: None })
+                .collect();
+            self.store(host, removals)?;
+        }
+        Ok(())
+    }
+
+    pub fn len(&self) -> u64 {
+        self.writers.values().map(|writes| writes.len() as u64).sum()
+    }
+
+    /// Size of the pending writes in bytes.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    pub fn get(&self, dot: Dot) -> Option<&Write> {
+        self.writers.get(&dot.actor)?.get(&dot.counter).map(|pending| &pending.write)
+    }
+
+    /// Whether a write is in the log, or has a committed decision.
+    pub fn knows(&self, host: &Host<'_>, dot: Dot) -> Result<bool, StoreError> {
+        let last = self.writers.get(&dot.actor).and_then(|writes| writes.keys().next_back());
+        Ok(last >= Some(&dot.counter)
+            || Records::of(host.store, self.group).reconciled(dot.actor)? >= dot.counter)
+    }
+
+    pub fn knows_all(&self, host: &Host<'_>, writes: &VersionVector) -> Result<bool, StoreError> {
+        writes.dots().try_fold(true, |knows, dot| Ok(knows && self.knows(host, dot)?))
+    }
+
+    /// The last pending write of each writer.
+    pub fn all(&self) -> VersionVector {
+        self.up_to(u64::MAX)
+    }
+
+    /// The last pending write of each writer that is on disk.
+    pub fn durable(&self) -> VersionVector {
+        self.up_to(self.own.durable_index())
+    }
+
+    /// The first `limit` durable writes that `known` lacks, causes first, each with its size in bytes.
+    pub fn beyond(&self, known: &VersionVector, limit: usize) -> Vec<(&Write, u64)> {
+        let of_writers = self.writers.iter().flat_map(|(writer, writes)| {
+            let lacking = writes.range((Bound::Excluded(known.get(*writer)), Bound::Unbounded)).take(limit);
+            lacking.take_while(|(_, pending)| pending.index <= self.own.durable_index())
+        });
+        let mut writes: Vec<_> = of_writers.map(|(_, pending)| (&pending.write, pending.bytes)).collect();
+        writes.sort_by_key(|(write, _)| order_of(write));
+        writes.truncate(limit);
+        writes
+    }
+
+    /// The writes after this one, by writer and number.
+    pub fn after(&self, dot: Option<Dot>) -> impl Iterator<Item = &Write> {
+        let writes = self.writers.values().flat_map(BTreeMap::values).map(|pending| &pending.write);
+        writes.skip_while(move |write| Some(write.id.dot) <= dot)
+    }
+
+    /// The writes that change each key.
+    pub fn by_key(&self) -> &BTreeMap<Vec<u8>, BTreeSet<Order>> {
+        &self.by_key
+    }
+
+    /// The first write with this idempotency key.
+    pub fn first_with(&self, key: &IdempotencyKey) -> Option<&Write> {
+        self.by_idempotency_key.get(key)?.first().and_then(|(_, dot)| self.get(*dot))
+    }
+
+    /// The amount of a counter that this node can spend now.
+    pub fn available(&self, host: &Host<'_>, key: &[u8]) -> Result<u64, StoreError> {
+        let Some(holder) = self.holder(host) else { return Ok(0) };
+        let drawn = self.drawn.get(key).copied().unwrap_or(0);
+        Ok(Records::of(host.store, self.group).reserved(key, holder)?.saturating_sub(drawn))
+    }
+
+    pub fn written(&mut self, index: u64) {
+        self.own.written(index);
+    }
+
+    pub fn logged_bytes(&self) -> u64 {
+        self.own.bytes()
+    }
+
+    pub fn checkpoint_begins(&mut self) {
+        self.own.checkpoint_begins();
+    }
+
+    fn store(&mut self, host: &mut Host<'_>, changes: Vec<RowChange>) -> Result<u64, StoreError> {
+        host.log.push(self.own.append(host.store, self.group.provisional_log(), changes)?);
+        Ok(self.own.last_index())
+    }
+
+    fn up_to(&self, index: u64) -> VersionVector {
+        let last = self
+            .writers
+            .values()
+            .filter_map(|writes| writes.values().rfind(|pending| pending.index <= index));
+        vector_of(last.map(|pending| pending.write.id.dot))
+    }
+
+    /// The amount that a write draws from this disk's reservation.
+    fn own_draw(&self, write: &Write) -> Option<u64> {
+        let (draw, (disk, _)) = write.draw.zip(self.disk)?;
+        (draw.disk == disk).then_some(draw.amount)
+    }
+
+    fn insert(&mut self, pending: Pending) {
+        let write = &pending.write;
+        self.bytes += pending.bytes;
+        self.last_time = self.last_time.max(write.time);
+        if write.draw.is_none() {
+            self.by_key.entry(write.key().to_vec()).or_default().insert(order_of(write));
+        }
+        if let Some(key) = &write.idempotency_key {
+            self.by_idempotency_key.entry(key.clone()).or_default().insert(order_of(write));
+        }
+        if let Some(amount) = self.own_draw(write) {
+            // Rows of reconciled writes count for a moment after a start, and their sum has no bound.
+            let drawn = self.drawn.entry(write.key().to_vec()).or_default();
+            *drawn = drawn.wrapping_add(amount);
+        }
+        let Dot { actor, counter } = write.id.dot;
+        self.writers.entry(actor).or_default().insert(counter, pending);
+    }
+
+    fn unindex(&mut self, Pending { write, bytes, .. }: &Pending) {
+        self.bytes -= bytes;
+        let key = write.key().to_vec();
+        remove(&mut self.by_key, &key, order_of(write));
+        if let Some(key) = &write.idempotency_key {
+            remove(&mut self.by_idempotency_key, key, order_of(write));
+        }
+        if let Some(amount) = self.own_draw(write) {
+            let drawn = self.drawn.remove(&key).unwrap_or(0).wrapping_sub(amount);
+            self.drawn.extend((drawn > 0).then_some((key, drawn)));
+        }
+    }
+}
+
+/// The vector of these writes. Writers beyond its capacity are left out, so it never claims too much.
+pub(super) fn vector_of(dots: impl Iterator<Item = Dot>) -> VersionVector {
+    let mut vector = VersionVector::default();
+    for dot in dots.filter(|dot| dot.counter > 0) {
+        _ = vector.add(dot);
+    }
+    vector
+}
+
+fn remove<K: Ord>(index: &mut BTreeMap<K, BTreeSet<Order>>, key: &K, order: Order) {
+    if index.get_mut(key).is_some_and(|orders| orders.remove(&order) && orders.is_empty()) {
+        index.remove(key);
+    }
+}
+
+fn row_key(dot: Dot) -> Vec<u8> {
+    [&[WRITE_PREFIX][..], &dot.actor.to_be_bytes(), &dot.counter.to_be_bytes()].concat()
+}

@@ -1,0 +1,195 @@
+//! Raft keyspaces with `on_partition = degrade`: the fallback of a replica that has no majority.
+//!
+//! Guarantee G-DEGRADE: a request that names a guarantee gets it or is rejected. Only a request that names none is
+//! served by a degraded replica, and its receipt says so. Such a replica grants no revision, lease or lock, and no other
+//! response includes a provisional write.
+//!
+//! | module | step |
+//! |---|---|
+//! | `isolation` | decides when a replica is degraded |
+//! | `requests`, `writes` | serve reads from the `view`, and accept writes |
+//! | `log` | keeps the accepted writes on this node's disk |
+//! | `exchange` | copies them to the other replicas of the side, and later to the leader |
+//! | `reconcile` | proposes them at the leader; [`keyspace::provisional`] decides each |
+//! | `lookup` | reads outcomes, differences and reservations |
+
+mod api;
+mod exchange;
+mod isolation;
+mod log;
+mod lookup;
+mod reconcile;
+mod refusals;
+mod requests;
+mod view;
+mod writes;
+
+use std::collections::BTreeMap;
+
+use keyspace::provisional::{Records, Totals};
+use storage::{ReadRows, wal::RecoveredGroup};
+use types::{Contract, Degraded, GroupId, NodeId, Now, Role};
+use wire::message::ProvisionalSync;
+
+pub use api::{Absent, Accepted, Lookup, LookupAnswer, ProvisionalStatus, WriteState};
+pub(crate) use refusals::refuse_by_contract;
+pub(crate) use requests::{Step, may_degrade};
+
+use crate::{
+    api::{Fatal, NodeEvent},
+    engine::{Host, ReceiptFacts},
+};
+
+/// State of this node's Raft replica of a shard, for one call.
+#[derive(Debug)]
+pub(crate) struct Replica {
+    pub leader: Option<NodeId>,
+    /// Whether the node is a full member, and its replica is not known to differ.
+    pub is_sound: bool,
+    /// Whether the replica lacks entries whose responses this node has passed on.
+    pub is_behind: bool,
+    /// Facts for the receipt of a read from the replica.
+    pub facts: ReceiptFacts,
+}
+
+/// The fallback of one shard on this node.
+#[derive(Debug)]
+pub(crate) struct Fallback {
+    group: GroupId,
+    keyspace: String,
+    shard: u32,
+    isolation: isolation::Isolation,
+    log: log::PendingLog,
+    view: view::Cache,
+    exchange: exchange::Exchange,
+    reconciler: reconcile::Reconciler,
+    /// Accepted writes that wait for disks, by the number of their request.
+    unanswered: BTreeMap<u64, writes::Unanswered>,
+    /// Requests that wait for this replica to catch up, with the end of each wait.
+    waits: BTreeMap<u64, u64>,
+    /// The replica's applied index, as of which `log`, `view` and `totals` are.
+    applied_index: u64,
+    totals: Totals,
+    /// Time since which writes have been pending with a known leader, and none was reconciled.
+    stalled_since_ms: Option<u64>,
+}
+
+impl Fallback {
+    /// Starts with the shard's provisional writes on disk.
+    pub fn start(
+        host: &mut Host<'_>,
+        (keyspace, shard, group): (String, u32, GroupId),
+        log: Option<RecoveredGroup>,
+    ) -> Result<Fallback, Fatal> {
+        Ok(Fallback {
+            group,
+            keyspace,
+            shard,
+            isolation: isolation::Isolation::new(host.now),
+            log: log::PendingLog::open(host, group, log)?,
+            view: view::Cache::default(),
+            exchange: exchange::Exchange::default(),
+            reconciler: reconcile::Reconciler::default(),
+            unanswered: BTreeMap::new(),
+            waits: BTreeMap::new(),
+            applied_index: 0,
+            totals: Totals::default(),
+            stalled_since_ms: None,
+        })
+    }
+
+    /// Catches up with the Raft replica. It precedes every other call with a [`Host`].
+    pub fn follow(&mut self, host: &mut Host<'_>, replica: &Replica) -> Result<(), Fatal> {
+        let applied_index = host.store.state(self.group).applied_index;
+        if applied_index != self.applied_index {
+            self.applied_index = applied_index;
+            self.totals = self.records(host).totals()?;
+            self.view.clear();
+            if self.log.drop_reconciled(host)? {
+                self.stalled_since_ms = None;
+            }
+        }
+        let is_due = replica.leader.is_some() && self.log.len() > 0;
+        self.stalled_since_ms = is_due.then(|| self.stalled_since_ms.unwrap_or(host.now.mono_ms));
+        let may_degrade = replica.leader.is_none() && replica.is_sound;
+        let after_ms = self.contract(host).degrade_after_ms.filter(|_| may_degrade);
+        if self.isolation.follow(host, after_ms) {
+            let (group, keyspace, degraded) = (self.group, self.keyspace.clone(), self.degraded().cloned());
+            host.event(NodeEvent::Degraded { group, keyspace, degraded });
+        }
+        Ok(())
+    }
+
+    /// Takes a peer's message.
+    pub fn step(
+        &mut self,
+        host: &mut Host<'_>,
+        replica: &Replica,
+        from: NodeId,
+        sync: &ProvisionalSync,
+    ) -> Result<(), Fatal> {
+        self.isolation.on_message(host.now, from, sync);
+        self.on_sync(host, replica, from, sync)
+    }
+
+    /// The write-ahead log has the provisional log's entries up to this one on disk.
+    pub fn written(&mut self, index: u64) {
+        self.log.written(index);
+    }
+
+    /// Does all work that has become possible. Returns whether it gave requests to the router.
+    pub fn poll(&mut self, host: &mut Host<'_>, replica: &Replica) -> Result<bool, Fatal> {
+        self.waits.retain(|_, until_ms| host.now.mono_ms < *until_ms + requests::WAIT_MS);
+        self.log.sweep(host)?;
+        self.send_syncs(host, replica)?;
+        self.answer_accepted(host, replica);
+        Ok(replica.facts.role == Role::Leader && self.reconcile(host)?)
+    }
+
+    /// A request was answered.
+    pub fn forget(&mut self, id: u64) {
+        self.unanswered.remove(&id);
+    }
+
+    /// Time and reason of the degradation, while it lasts.
+    pub fn degraded(&self) -> Option<&Degraded> {
+        self.isolation.degraded()
+    }
+
+    /// Entry bytes since the last checkpoint began.
+    pub fn bytes(&self) -> u64 {
+        self.log.logged_bytes()
+    }
+
+    /// A checkpoint begins.
+    pub fn checkpoint_begins(&mut self) {
+        self.log.checkpoint_begins();
+    }
+
+    /// Stops the fallback of a deleted keyspace. Returns the event that names the writes which are lost with it.
+    pub fn stop(self) -> Option<NodeEvent> {
+        let writes: Vec<_> = self.log.after(None).map(|write| write.id).collect();
+        let Fallback { group, keyspace, .. } = self;
+        (!writes.is_empty()).then_some(NodeEvent::ProvisionalDropped { group, keyspace, writes })
+    }
+
+    pub fn status(&self, now: Now) -> ProvisionalStatus {
+        ProvisionalStatus {
+            degraded: self.degraded().cloned(),
+            pending: self.log.len(),
+            pending_bytes: self.log.bytes(),
+            stalled_ms: self.stalled_since_ms.map_or(0, |since_ms| now.mono_ms.saturating_sub(since_ms)),
+            held: self.totals.held,
+            differences: self.totals.differences,
+            decisions: self.totals.decisions,
+        }
+    }
+
+    fn contract(&self, host: &Host<'_>) -> Contract {
+        host.directory.get(&self.keyspace).map(|keyspace| keyspace.contract).unwrap_or_default()
+    }
+
+    fn records<'a>(&self, host: &'a Host<'_>) -> Records<'a> {
+        Records::of(host.store, self.group)
+    }
+}

@@ -1,0 +1,152 @@
+//! Limits of provisional writes, and the errors of the fallback.
+
+use keyspace::{
+    Command,
+    provisional::{ProvisionalCommand, Write},
+};
+use types::{
+    Contract, ErrorCode, NodeId, Problem,
+    contract::{OnPartition, Replication, Values},
+    limits::{
+        DIFFERENCES_BYTES_MAX, DIFFERENCES_MAX, PROVISIONAL_BYTES_MAX, PROVISIONAL_KEY_BYTES_MAX,
+        PROVISIONAL_VALUE_BYTES_MAX, PROVISIONAL_WRITERS_MAX, PROVISIONAL_WRITES_MAX,
+    },
+};
+use values::codec::encode_operations;
+
+use super::Fallback;
+use crate::{
+    api::{Op, Request},
+    disk::space::Room,
+    engine::Host,
+    problems,
+};
+
+const WITH_A_MAJORITY: &str = "send it again once a majority is back, or to a node on the majority's side";
+
+impl Fallback {
+    /// The error for a new write of this size that exceeds a limit.
+    pub(super) fn refuse_for_limits(&self, host: &Host<'_>, write: &Write, bytes: u64) -> Option<Problem> {
+        let value_bytes = match &write.command {
+            Command::Put { value, .. } => value.len(),
+            Command::Operate { operations, .. } => encode_operations(operations).len(),
+            _ => 0,
+        };
+        let sizes = [
+            ("key", write.key().len(), PROVISIONAL_KEY_BYTES_MAX),
+            ("value", value_bytes, PROVISIONAL_VALUE_BYTES_MAX),
+        ];
+        if let Some((what, bytes, limit)) = sizes.into_iter().find(|(_, bytes, limit)| bytes > limit) {
+            let message = format!(
+                "no majority can be reached, and the {what} has {bytes} bytes: the limit for a provisional write is {limit}"
+            );
+            return Some(Problem::not_applied(ErrorCode::NoQuorum, message, WITH_A_MAJORITY));
+        }
+        let (totals, pending) = (self.totals, &write.base.pending);
+        let writers = pending.len() + usize::from(pending.get(write.id.dot.actor) == 0);
+        let sums = [
+            ("pending and held writes", self.log.len() + totals.held + 1, PROVISIONAL_WRITES_MAX),
+            (
+                "bytes of pending and held writes",
+                self.log.bytes() + totals.held_bytes + bytes,
+                PROVISIONAL_BYTES_MAX,
+            ),
+            ("starts of nodes with pending writes", writers as u64, PROVISIONAL_WRITERS_MAX as u64),
+            ("unacknowledged differences", totals.differences + 1, DIFFERENCES_MAX),
+            ("bytes of unacknowledged differences", totals.difference_bytes + bytes, DIFFERENCES_BYTES_MAX),
+        ];
+        if let Some((what, _, limit)) = sums.into_iter().find(|(_, sum, limit)| sum > limit) {
+            types::mark!("provisional_log_full");
+            let message = format!(
+                "the provisional log of keyspace {:?} is full: the limit is {limit} {what}",
+                self.keyspace
+            );
+            let next_step =
+                format!("{WITH_A_MAJORITY}; `quorate differences` lists the writes that wait for you");
+            return Some(Problem::not_applied(ErrorCode::Overloaded, message, next_step));
+        }
+        if host.room() < Room::Everything {
+            return Some(problems::no_space(&[host.config.node]));
+        }
+        host.is_memory_full()
+            .then(|| problems::overloaded("applied writes in memory", 2 * host.config.limits.overlay_bytes))
+    }
+}
+
+/// The error for a request about provisional writes or reservations that its keyspace cannot have.
+pub(crate) fn refuse_by_contract(contract: &Contract, request: &Request) -> Option<Problem> {
+    let command = match &request.op {
+        Op::Command(Command::Provisional(command)) | Op::Once(_, Command::Provisional(command)) => {
+            Some(command)
+        }
+        Op::Provisional(_) => None,
+        _ => return None,
+    };
+    let Contract { replication, values, on_partition, .. } = *contract;
+    let (message, next_step) = match command {
+        _ if replication != Replication::Raft => (
+            format!(
+                "a keyspace with replication = {replication} has no provisional writes, differences or reservations"
+            ),
+            "use a keyspace with replication = raft and on_partition = degrade",
+        ),
+        Some(command) if command.counter().is_some() && values != Values::Counter => (
+            format!("only counters have reservations, and the keyspace has values = {values}"),
+            "use a keyspace with values = counter and on_partition = degrade",
+        ),
+        Some(ProvisionalCommand::Reserve { .. }) if on_partition != OnPartition::Degrade => (
+            format!("reservations require on_partition = degrade, and the keyspace has {on_partition}"),
+            "change the contract with `quorate keyspace alter`",
+        ),
+        Some(ProvisionalCommand::Spend { .. } | ProvisionalCommand::Release { .. })
+            if request.options.ack.is_some() || request.options.fence.is_some() =>
+        {
+            (
+                "a spend or a release needs no majority, and so supports neither ack nor a fence".into(),
+                "omit them",
+            )
+        }
+        _ => return None,
+    };
+    Some(Problem::not_applied(ErrorCode::InvalidArgument, message, next_step))
+}
+
+pub(super) fn leased() -> Problem {
+    let message =
+        "no majority can be reached, and a key that is bound to a lease cannot be written provisionally";
+    Problem::not_applied(ErrorCode::NoQuorum, message, WITH_A_MAJORITY)
+}
+
+pub(super) fn not_reserved(node: NodeId, available: u64, amount: u64) -> Problem {
+    let message = match available {
+        0 => format!("node {node} has nothing reserved of this counter"),
+        _ => {
+            format!("node {node} has {available} reserved of this counter, less than the amount of {amount}")
+        }
+    };
+    Problem::not_applied(
+        ErrorCode::Conflict,
+        message,
+        "use a node with a reservation, or reserve more with `quorate value reserve`, which needs a majority",
+    )
+}
+
+pub(super) fn other_side(keyspace: &str) -> Problem {
+    Problem::not_applied(
+        ErrorCode::TooStale,
+        format!(
+            "the session has seen provisional writes to keyspace {keyspace:?} that this node has not received"
+        ),
+        "use a node on the side of the partition where the session was, or start a new session",
+    )
+}
+
+pub(super) fn unsound(keyspace: &str) -> Problem {
+    Problem::not_applied(
+        ErrorCode::Unavailable,
+        format!(
+            "this node's replica of keyspace {keyspace:?} is not in service: the node is joining, or the replica differs from the others"
+        ),
+        "ask another node; `quorate status` shows the state of this one",
+    )
+}

@@ -1,0 +1,177 @@
+//! The choice between the fallback and the Raft group for a client's request, and degraded reads.
+
+use keyspace::{
+    Command, Query,
+    provisional::{ProvisionalCommand, key_of},
+};
+use types::Guarantee;
+
+use super::{Fallback, Replica, refusals};
+use crate::{
+    api::{Fatal, Op, ReplyBody, Request},
+    disk::space::Room,
+    engine::{Host, ReceiptFacts},
+    problems,
+};
+
+/// Longest time that a request waits for this replica to catch up, in milliseconds.
+pub(super) const WAIT_MS: u64 = 1_000;
+
+/// The router's next step with a request.
+#[derive(Debug)]
+pub(crate) enum Step {
+    /// Give the request to the Raft group.
+    Raft,
+    /// Give this request to the Raft group instead.
+    RaftWith(Box<Request>),
+    /// Nothing: the request is answered, or is routed again in the next poll.
+    Done,
+    /// The write is in the provisional log, and its response waits for disks.
+    Accepted,
+}
+
+/// Whether a request names no guarantee, and needs none.
+pub(crate) fn may_degrade(request: &Request) -> bool {
+    let options = &request.options;
+    options.may_degrade
+        && match &request.op {
+            Op::Query(
+                Query::Get { .. } | Query::Value { .. } | Query::Range { .. } | Query::Count { .. },
+            ) => options.read.is_none(),
+            Op::Command(command) | Op::Once(_, command) => {
+                options.ack.is_none() && options.fence.is_none() && key_of(command).is_some()
+            }
+            _ => false,
+        }
+}
+
+impl Fallback {
+    /// Takes a request of one of this node's clients.
+    pub fn take(
+        &mut self,
+        host: &mut Host<'_>,
+        replica: &Replica,
+        (id, deadline_ms): (u64, u64),
+        request: &Request,
+    ) -> Result<Step, Fatal> {
+        match &request.op {
+            Op::Command(Command::Provisional(ProvisionalCommand::Reserve { .. }))
+            | Op::Once(_, Command::Provisional(ProvisionalCommand::Reserve { .. })) => {
+                self.name_holder(host, id, request)
+            }
+            op if op.is_for_fallback() => self.take_local(host, replica, (id, deadline_ms), request),
+            _ if !may_degrade(request) => Ok(Step::Raft),
+            _ if self.degraded().is_some() => self.take_degraded(host, replica, (id, deadline_ms), request),
+            // The partition has just ended. A short wait spares the client an error, or overtaking its own write.
+            op if self.isolation.is_returning(host)
+                && (replica.leader.is_none()
+                    || self.has_pending(op) && self.may_wait(host, id, deadline_ms)) =>
+            {
+                Ok(Step::Done)
+            }
+            _ => Ok(Step::Raft),
+        }
+    }
+
+    /// Completes a request for a reservation with this node as its holder.
+    fn name_holder(&mut self, host: &mut Host<'_>, id: u64, request: &Request) -> Result<Step, Fatal> {
+        if host.room() < Room::Everything {
+            host.refuse(id, problems::no_space(&[host.config.node]));
+            return Ok(Step::Done);
+        }
+        self.log.number_disk(host)?;
+        let Some(own) = self.log.holder(host) else { return Ok(Step::Done) };
+        let mut request = Box::new(request.clone());
+        if let Op::Command(command) | Op::Once(_, command) = &mut request.op
+            && let Command::Provisional(ProvisionalCommand::Reserve { holder, .. }) = command
+        {
+            *holder = Some(own);
+        }
+        Ok(Step::RaftWith(request))
+    }
+
+    /// Takes a lookup, a spend or a release. This replica serves them whether or not it is degraded.
+    fn take_local(
+        &mut self,
+        host: &mut Host<'_>,
+        replica: &Replica,
+        (id, deadline_ms): (u64, u64),
+        request: &Request,
+    ) -> Result<Step, Fatal> {
+        let is_behind = replica.is_behind || request.options.session.seen(self.group) > self.applied_index;
+        if !replica.is_sound {
+            host.refuse(id, refusals::unsound(&self.keyspace));
+        } else if is_behind && replica.leader.is_some() && self.may_wait(host, id, deadline_ms) {
+            // The entries are on their way.
+        } else if let Op::Provisional(lookup) = &request.op {
+            let answer = self.look_up(host, lookup)?;
+            host.answer(
+                id,
+                ReplyBody::Lookup(Box::new(answer)),
+                self.facts(replica, Guarantee::Eventual, false),
+            );
+        } else {
+            return self.accept(host, replica, (id, deadline_ms), request);
+        }
+        Ok(Step::Done)
+    }
+
+    fn take_degraded(
+        &mut self,
+        host: &mut Host<'_>,
+        replica: &Replica,
+        (id, deadline_ms): (u64, u64),
+        request: &Request,
+    ) -> Result<Step, Fatal> {
+        if !self.log.knows_all(host, &request.options.session.vector(self.group.provisional_log()))? {
+            types::mark!("provisional_waits_for_session");
+            if !self.may_wait(host, id, deadline_ms) {
+                host.refuse(id, refusals::other_side(&self.keyspace));
+            }
+            return Ok(Step::Done);
+        }
+        let Op::Query(query) = &request.op else {
+            return self.accept(host, replica, (id, deadline_ms), request);
+        };
+        let group = self.group;
+        let view = self.view(host);
+        let (answer, is_provisional) = (keyspace::answer(&view, group, query)?, view.is_provisional());
+        let facts = self.facts(replica, host.directory.requested(request), is_provisional);
+        host.answer(id, ReplyBody::Answer(answer), facts);
+        Ok(Step::Done)
+    }
+
+    /// Facts for a response from this replica, which may be or include a provisional write.
+    pub(super) fn facts(
+        &self,
+        replica: &Replica,
+        requested: Guarantee,
+        is_provisional: bool,
+    ) -> ReceiptFacts {
+        let mut facts =
+            ReceiptFacts { requested, degraded: self.degraded().cloned(), ..replica.facts.clone() };
+        if is_provisional {
+            (facts.delivered, facts.revision) = (Guarantee::Provisional, None);
+            // A write that is not durable may vanish, and the session would wait for it forever.
+            facts.seen.see_vector(self.group.provisional_log(), &self.log.durable());
+        }
+        facts
+    }
+
+    /// Whether a pending write may change the keys of an operation.
+    fn has_pending(&self, op: &Op) -> bool {
+        let key = match op {
+            Op::Query(Query::Get { key } | Query::Value { key, .. }) => Some(key.as_slice()),
+            Op::Command(command) | Op::Once(_, command) => key_of(command),
+            _ => None,
+        };
+        key.map_or(!self.log.by_key().is_empty(), |key| self.log.by_key().contains_key(key))
+    }
+
+    /// Whether a request may wait longer: for [`WAIT_MS`] in all, and for half of its time at most.
+    fn may_wait(&mut self, host: &Host<'_>, id: u64, deadline_ms: u64) -> bool {
+        let now_ms = host.now.mono_ms;
+        let wait_ms = WAIT_MS.min(deadline_ms.saturating_sub(host.late_ms()) / 2);
+        now_ms < *self.waits.entry(id).or_insert(now_ms + wait_ms)
+    }
+}

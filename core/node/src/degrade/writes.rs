@@ -1,0 +1,210 @@
+//! Provisional writes from a client's request to its response.
+//!
+//! A write is answered once it is on this node's disk, and either on the disks of all replicas within reach or
+//! [`COPIES_WAIT_MS`] old. A node that knows a leader waits as long for the write's reconciliation instead.
+
+use keyspace::{
+    Command, Effect, IdempotencyKey, Outcome,
+    provisional::{Base, Draw, ProvisionalCommand, ProvisionalId, ProvisionalOutcome, Write, key_of},
+};
+use storage::{ReadRows, StoreError};
+use types::{Acks, GroupId, Guarantee, NodeId, Problem};
+
+use super::{Accepted, Fallback, Replica, Step, refusals};
+use crate::{
+    api::{Fatal, Op, ReplyBody, Request},
+    engine::{Host, ReceiptFacts},
+    problems,
+};
+
+/// Longest time that a durable write waits for copies on other disks, in milliseconds.
+const COPIES_WAIT_MS: u64 = 200;
+
+/// An accepted write whose response waits for disks.
+#[derive(Debug)]
+pub(super) struct Unanswered {
+    response: Accepted,
+    /// Facts at the time of acceptance, without the disks.
+    facts: ReceiptFacts,
+    /// End of the wait for other disks.
+    until_ms: u64,
+}
+
+/// Result of admitting a write.
+enum Admission {
+    /// The write is in the provisional log.
+    Accepted(Accepted),
+    /// No write was added: the request has this outcome in the replica.
+    Answered(Outcome),
+    Refused(Problem),
+}
+
+impl Fallback {
+    /// Accepts a command for which [`key_of`] returns a key, or answers it at once.
+    pub(super) fn accept(
+        &mut self,
+        host: &mut Host<'_>,
+        replica: &Replica,
+        (id, deadline_ms): (u64, u64),
+        request: &Request,
+    ) -> Result<Step, Fatal> {
+        let (command, idempotency_key) = match &request.op {
+            Op::Command(command) => (command, None),
+            Op::Once(key, command) => (command, Some(key)),
+            _ => unreachable!("only commands are writes"),
+        };
+        let repeated = idempotency_key.map(|key| self.repetition(host, key, command)).transpose()?.flatten();
+        let deduplicated = repeated.is_some();
+        let admission = match repeated {
+            Some(admission) => admission,
+            None => self.admit(host, request, command, idempotency_key)?,
+        };
+        let requested =
+            if request.op.is_for_fallback() { Guarantee::Provisional } else { Guarantee::Linearizable };
+        let is_provisional = !deduplicated || matches!(admission, Admission::Accepted(_));
+        let facts = ReceiptFacts { deduplicated, ..self.facts(replica, requested, is_provisional) };
+        match admission {
+            Admission::Accepted(response) => {
+                let wait_ms = COPIES_WAIT_MS.min(deadline_ms.saturating_sub(host.late_ms()) / 2);
+                let facts = ReceiptFacts { staleness_ms: None, ..facts };
+                self.unanswered
+                    .insert(id, Unanswered { response, facts, until_ms: host.now.mono_ms + wait_ms });
+                return Ok(Step::Accepted);
+            }
+            Admission::Answered(outcome) => host.answer(id, ReplyBody::Outcome(outcome), facts),
+            Admission::Refused(problem) => host.refuse(id, problem),
+        }
+        Ok(Step::Done)
+    }
+
+    /// The response to a request whose idempotency key this node knows; `None` if the key is new here.
+    fn repetition(
+        &self,
+        host: &Host<'_>,
+        key: &IdempotencyKey,
+        command: &Command,
+    ) -> Result<Option<Admission>, StoreError> {
+        let (id, amount) = match (self.records(host).repetition(key, command)?, self.log.first_with(key)) {
+            (None, None) => return Ok(None),
+            (None, Some(write)) if write.command == *command => {
+                (write.id, write.draw.map(|draw| draw.amount))
+            }
+            (Some(Effect::Done { outcome, .. }), _) => match outcome {
+                Outcome::Provisional { outcome: ProvisionalOutcome::Drawn { id, amount }, .. } => {
+                    (id, Some(amount))
+                }
+                outcome => return Ok(Some(Admission::Answered(outcome))),
+            },
+            _ => return Ok(Some(Admission::Refused(problems::idempotency_key_reused()))),
+        };
+        types::mark!("provisional_repeated");
+        let available = self.log.available(host, key_of(command).unwrap_or_default())?;
+        let drawn = amount.map(|amount| (amount, available));
+        Ok(Some(Admission::Accepted(Accepted {
+            id,
+            disks: Vec::new(),
+            existed: false,
+            answers: Vec::new(),
+            drawn,
+        })))
+    }
+
+    /// Checks a new write against this side's data and the limits, and adds it to the log.
+    fn admit(
+        &mut self,
+        host: &mut Host<'_>,
+        request: &Request,
+        command: &Command,
+        idempotency_key: Option<&IdempotencyKey>,
+    ) -> Result<Admission, StoreError> {
+        let (group, key) = (self.group, key_of(command).unwrap_or_default());
+        let (committed, revision) = (host.store.meta(group, key)?, host.store.state(group).revision);
+        let (time, dot) = self.log.next_own(host.now);
+        let id = ProvisionalId { node: host.config.node, shard: self.shard, dot };
+        let mut response =
+            Accepted { id, disks: Vec::new(), existed: false, answers: Vec::new(), drawn: None };
+        let (mut draw, mut follows) = (None, None);
+        if let Command::Provisional(own) = command {
+            let available = self.log.available(host, key)?;
+            let amount = if let ProvisionalCommand::Spend { amount, .. } = own { *amount } else { available };
+            let Some(holder) = self.log.holder(host).filter(|_| (1..=available).contains(&amount)) else {
+                return Ok(Admission::Refused(refusals::not_reserved(id.node, available, amount)));
+            };
+            (draw, response.drawn) =
+                (Some(Draw { disk: holder.disk, amount }), Some((amount, available - amount)));
+        } else if committed.is_some_and(|row| row.lease.is_some()) {
+            return Ok(Admission::Refused(refusals::leased()));
+        } else {
+            let view = self.view(host);
+            let old = view.get(group, key)?.map(|row| row.value);
+            match view.preview(old.as_deref(), command) {
+                Ok(preview) => (response.existed, response.answers) = (old.is_some(), preview.answers),
+                Err(refusal) => {
+                    return Ok(Admission::Answered(Outcome::OperateRefused { revision, refusal }));
+                }
+            }
+            follows = self.log.by_key().get(key).and_then(|writes| writes.last()).map(|(_, dot)| *dot);
+        }
+        let key_revision = committed.map_or(0, |row| row.mod_revision);
+        let options = &request.options;
+        let write = Write {
+            id,
+            time,
+            command: command.clone(),
+            base: Base {
+                index: self.applied_index,
+                revision,
+                key_revision,
+                pending: self.log.all(),
+                follows,
+            },
+            idempotency_key: idempotency_key.cloned(),
+            rule: options.reconcile,
+            draw,
+            seen: options.session.iter().filter(|(seen, _)| ![group, GroupId::META].contains(seen)).collect(),
+            client: options.client.clone(),
+            request_id: options.request_id.clone(),
+        };
+        let encoded = write.encode();
+        if let Some(problem) = self.refuse_for_limits(host, &write, encoded.len() as u64) {
+            return Ok(Admission::Refused(problem));
+        }
+        self.log.append(host, write, encoded)?;
+        Ok(Admission::Accepted(response))
+    }
+
+    /// Answers the writes that are on enough disks by now.
+    pub(super) fn answer_accepted(&mut self, host: &mut Host<'_>, replica: &Replica) {
+        if self.unanswered.is_empty() {
+            return;
+        }
+        let (durable, config, now) = (self.log.durable(), host.config, host.now);
+        let in_reach =
+            |peer: &NodeId| self.isolation.reaches(now, *peer) && host.peers.seems_there(now, *peer);
+        let in_reach: Vec<NodeId> = config.peers().filter(in_reach).collect();
+        let is_ready = |_: &u64, write: &mut Unanswered| {
+            let dot = write.response.id.dot;
+            let is_shared =
+                replica.leader.is_none() && in_reach.iter().all(|peer| self.exchange.has(*peer, dot));
+            self.log.get(dot).is_none()
+                || durable.contains(dot) && (is_shared || now.mono_ms >= write.until_ms)
+        };
+        for (id, Unanswered { mut response, mut facts, .. }) in self.unanswered.extract_if(.., is_ready) {
+            let dot = response.id.dot;
+            let members = config.members.iter().copied();
+            response.disks =
+                members.filter(|node| *node == config.node || self.exchange.has(*node, dot)).collect();
+            // A reconciled write is in the Raft log of a majority.
+            let committed = if self.log.get(dot).is_none() { config.quorum() } else { 0 };
+            let got = committed.max(response.disks.len() as u32);
+            facts.acks = Acks { required: 1, got, of: config.nodes(), durable: got };
+            if response.drawn.is_none() {
+                facts.seen.see_vector(self.group.provisional_log(), &durable);
+            } else {
+                // Reads do not show spends, so a session has no reason to wait for them.
+                facts.seen = replica.facts.seen.clone();
+            }
+            host.answer(id, ReplyBody::Provisional(Box::new(response)), facts);
+        }
+    }
+}
