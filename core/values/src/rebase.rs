@@ -27,6 +27,20 @@ impl Value {
     }
 }
 
+impl Operation {
+    /// Whether the operation neither removes nor replaces any content.
+    pub fn only_adds(&self) -> bool {
+        match self {
+            Operation::Add { .. }
+            | Operation::AddToField { .. }
+            | Operation::AddScore { .. }
+            | Operation::Insert { .. } => true,
+            Operation::Within { operation, .. } => operation.only_adds(),
+            _ => false,
+        }
+    }
+}
+
 fn rebase(body: &Body, operation: &Operation, sight: &mut Sights<'_>) -> Option<Operation> {
     match (body, operation) {
         (Body::Counter(counter), _) => on_counter(counter, operation, sight),

@@ -76,7 +76,8 @@ impl Shard<'_> {
     }
 
     /// The reason why the key is not as the writer expected, and whether its value may include changes that the writer
-    /// had not seen. A merged predecessor leaves the key as expected, but with such changes.
+    /// had not seen. A merged predecessor leaves the key at the expected revision, but with such changes: only
+    /// additions are then no conflict.
     fn compare(&self, write: &Write, found: Option<&Row>) -> Result<(Option<Reason>, bool), StoreError> {
         let previous = write.base.follows.map(|dot| self.records().decision(dot)).transpose()?;
         let (expected, had_unseen) = match previous {
@@ -89,7 +90,8 @@ impl Shard<'_> {
             Some(None) => return Ok((Some(Reason::Changed), true)),
         };
         let is_changed = found.map_or(0, |row| row.mod_revision) != expected;
-        Ok((is_changed.then_some(Reason::Changed), is_changed || had_unseen))
+        let is_conflict = is_changed || had_unseen && !only_adds(&write.command);
+        Ok((is_conflict.then_some(Reason::Changed), is_changed || had_unseen))
     }
 
     /// The plan for a write whose idempotency key was used before, or may have been.
@@ -171,7 +173,10 @@ impl Shard<'_> {
             Some(outcome) => (outcome.revision(), outcome.revision()),
             None => (self.revision(), self.key_revision(write.key())?),
         };
-        let (id, number, has_unseen) = (write.id, self.totals.decisions + 1, has_unseen && key_revision > 0);
+        let is_replaced =
+            matches!(write.command, Command::Put { .. }) && (verdict.has_effect() || earlier.is_some());
+        let has_unseen = has_unseen && key_revision > 0 && !is_replaced;
+        let (id, number) = (write.id, self.totals.decisions + 1);
         let decision = Decision { id, number, verdict, revision, key_revision, has_unseen };
         self.record(&decision)?;
         if verdict.has_effect() && matches!(write.command, Command::Operate { .. }) {
@@ -198,6 +203,10 @@ impl Shard<'_> {
         }
         Ok(refusal)
     }
+}
+
+fn only_adds(command: &Command) -> bool {
+    matches!(command, Command::Operate { operations, .. } if operations.iter().all(Operation::only_adds))
 }
 
 /// The reason why a command had no effect; `None` if it succeeded.

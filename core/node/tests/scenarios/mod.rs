@@ -6,6 +6,7 @@ mod by_majority;
 mod catalog;
 mod compare;
 mod copies;
+mod degrade;
 mod disks;
 mod elsewhere;
 mod facts;

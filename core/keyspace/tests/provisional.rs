@@ -1,0 +1,165 @@
+//! Stored entries about provisional writes: their bytes and effects stay as they are, and outcomes are kept as long as
+//! documented. The rules of reconciliation have their scripts in the crate `node`.
+
+mod memory;
+
+use keyspace::{
+    Command, Effect, Expect, IdempotencyKey, Once, Terms, apply,
+    codec::{decode_outcome, encode_outcome},
+    entry::{decode_entry, encode_entry},
+    provisional::{Base, Draw, Holder, OUTCOMES_MAX, ProvisionalCommand, ProvisionalId, Records, Write},
+};
+use memory::MemoryRows;
+use storage::ReadRows;
+use types::{
+    GroupId, Hlc, LogPosition, NodeId,
+    clock::Dot,
+    contract::{Reconcile, Values},
+};
+use values::Operation;
+use xxhash_rust::xxh3::xxh3_64;
+
+const GROUP: GroupId = GroupId(64);
+
+fn id(counter: u64) -> ProvisionalId {
+    ProvisionalId { node: NodeId(2), shard: 0, dot: Dot { actor: 7, counter } }
+}
+
+fn add(by: i64) -> Command {
+    Command::Operate {
+        key: b"stock".to_vec(),
+        operations: vec![Operation::Add { by }],
+        expect: Expect::Anything,
+    }
+}
+
+fn write(number: u64, command: Command) -> Write {
+    Write {
+        id: id(number),
+        time: Hlc(number),
+        command,
+        base: Base::default(),
+        idempotency_key: None,
+        rule: None,
+        draw: None,
+        seen: Default::default(),
+        client: "desk".into(),
+        request_id: "17".into(),
+    }
+}
+
+fn reconcile(write: Write, rule: Reconcile) -> ProvisionalCommand {
+    ProvisionalCommand::Reconcile { write: Box::new(write), rule }
+}
+
+fn entry(command: ProvisionalCommand) -> Vec<u8> {
+    let once = command.idempotency_key().map(|key| Once { key, elapsed_ms: 5, ttl_ms: 1_000, keys_max: 10 });
+    let terms = Terms { once, values: Some(Values::Counter), at_least: Some(0), ..Terms::default() };
+    encode_entry(&terms, &Command::Provisional(command))
+}
+
+fn run(rows: &mut MemoryRows, entry: &[u8]) -> Option<Effect> {
+    let position = LogPosition { index: rows.state(GROUP).applied_index + 1, term: 1 };
+    apply(rows, GROUP, position, entry).unwrap()
+}
+
+/// A log with every command, rule and field.
+fn log() -> Vec<Vec<u8>> {
+    let key = || b"stock".to_vec();
+    let base = Base {
+        index: 1,
+        revision: 1,
+        key_revision: 1,
+        pending: "7:1".parse().unwrap(),
+        follows: Some(id(1).dot),
+    };
+    let (idempotency_key, seen) = (IdempotencyKey::new(b"k".to_vec()).ok(), "128:3".parse().unwrap());
+    let draw = |number, command| Write {
+        draw: Some(Draw { disk: 9, amount: 2 }),
+        ..write(number, Command::Provisional(command))
+    };
+    let commands = [
+        ProvisionalCommand::Open { shard: 0 },
+        reconcile(write(1, add(20)), Reconcile::Refuse),
+        reconcile(write(2, add(1)), Reconcile::Merge),
+        reconcile(
+            Write { base, idempotency_key, seen, rule: Some(Reconcile::Hold), ..write(3, add(1)) },
+            Reconcile::Apply,
+        ),
+        reconcile(write(4, add(1)), Reconcile::Hold),
+        ProvisionalCommand::Decide { id: id(3), apply: true },
+        ProvisionalCommand::Decide { id: id(4), apply: false },
+        ProvisionalCommand::Undo { id: id(3) },
+        ProvisionalCommand::Acknowledge { shard: 0, first: 1, last: 2 },
+        ProvisionalCommand::Reserve {
+            key: key(),
+            amount: 5,
+            holder: Some(Holder { node: NodeId(2), disk: 9 }),
+        },
+        reconcile(draw(5, ProvisionalCommand::Spend { key: key(), amount: 2 }), Reconcile::Refuse),
+        reconcile(draw(6, ProvisionalCommand::Release { key: key() }), Reconcile::Refuse),
+    ];
+    commands.map(entry).into()
+}
+
+/// These digests never change: a changed effect needs a new kind of entry.
+#[test]
+fn entries_keep_their_bytes_and_their_effects() {
+    let mut rows = MemoryRows::default();
+    for entry in log() {
+        let Some(Effect::Done { outcome, .. }) = run(&mut rows, &entry) else { panic!("no outcome") };
+        assert_eq!(decode_outcome(&encode_outcome(&outcome)), Ok(outcome));
+    }
+    let state = rows.state(GROUP);
+    assert_eq!(rows.recount(GROUP), (state.state_hash, state.keys, state.bytes));
+    assert_eq!(
+        format!("{:x} {:x} {}", xxh3_64(&log().concat()), state.state_hash, state.revision),
+        "353e3ebf384fc9a4 b511e1013fad73ff02a1c2f3af1df9cb 6"
+    );
+}
+
+#[test]
+fn an_entry_with_a_flipped_bit_is_rejected_or_leaves_a_consistent_state() {
+    let mut rows = MemoryRows::default();
+    for entry in log() {
+        for bit in 0..8 * entry.len() {
+            let (mut damaged, mut rows) = (entry.clone(), rows.clone());
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            if decode_entry(&damaged).is_ok() {
+                run(&mut rows, &damaged);
+                assert_eq!(rows.recount(GROUP).0, rows.state(GROUP).state_hash);
+            }
+        }
+        run(&mut rows, &entry);
+    }
+}
+
+#[test]
+fn an_expired_outcome_allows_no_second_effect_and_a_listed_one_does_not_expire() {
+    let mut rows = MemoryRows::default();
+    let first = entry(reconcile(write(1, add(1)), Reconcile::Apply));
+    run(&mut rows, &first);
+    run(&mut rows, &entry(reconcile(write(2, add(1)), Reconcile::Refuse)));
+    for number in 3..3 + OUTCOMES_MAX {
+        let delete = Command::Delete { key: b"other".to_vec(), expect: Expect::Anything };
+        run(&mut rows, &entry(reconcile(write(number, delete), Reconcile::Refuse)));
+    }
+    let kept = |rows: &MemoryRows| {
+        [1, 2, 3].map(|number| Records::of(rows, GROUP).decision(id(number).dot).unwrap().is_some())
+    };
+    assert_eq!(kept(&rows), [false, true, true]);
+    run(&mut rows, &first);
+    assert_eq!(rows.state(GROUP).revision, 1);
+    run(&mut rows, &entry(ProvisionalCommand::Acknowledge { shard: 0, first: 0, last: u64::MAX }));
+    assert_eq!(kept(&rows), [false, false, true]);
+}
+
+#[test]
+fn an_id_has_one_text() {
+    assert_eq!("p-2-0-000000000007-17".parse(), Ok(id(17)));
+    for text in
+        ["", "p-", "p-2-0-7-17", "p-2-0-000000000007-0", "p-2-0-000000000007-17-1", "p-+2-0-000000000007-17"]
+    {
+        assert!(text.parse::<ProvisionalId>().is_err(), "{text}");
+    }
+}
