@@ -23,7 +23,7 @@ const FAMILIES: &[Family] = &[
     ("transactions", &["read-committed", "snapshot-isolation", "serializable", "strict-serializable"]),
     ("sessions", &["session", "causal", "causal-convergent"]),
     ("staleness", &["bounded"]),
-    ("receipts", &["receipts"]),
+    ("receipts", &["receipts", "provisional"]),
     ("convergence", &["converged", CONVERGENCE]),
     ("locks", &["locks", "fencing"]),
     ("effects", &["effects"]),

@@ -1,6 +1,6 @@
 //! All checkers by name, with a common interface.
 
-use std::fmt;
+use std::{borrow::Cow, fmt};
 
 use crate::converged::{ConvergedVerdict, check_converged};
 use crate::delivery::check_delivery;
@@ -9,6 +9,7 @@ use crate::history::{Action, History, OpId};
 use crate::linearizable::{Verdict, check_linearizable, check_linearizable_map};
 use crate::locks::{check_fencing, check_locks};
 use crate::on_terms::{self, CLOCK_SLACK_MS};
+use crate::provisional::{check_provisional, is_provisional, undecided};
 use crate::recorded::Recorded;
 use crate::revisions::{RevisionViolation, check_revisions};
 use crate::timeline::Arrow;
@@ -33,6 +34,8 @@ pub enum Checker {
     Bounded,
     /// The claims in receipts are true.
     Receipts,
+    /// Provisional responses are marked and grant nothing, and their writes take effect at most once.
+    Provisional,
     /// No transaction saw writes that were aborted or not finished.
     ReadCommitted,
     /// Each transaction reads at one moment and writes at another.
@@ -55,7 +58,7 @@ pub enum Checker {
 
 impl Checker {
     /// All checkers.
-    pub const ALL: [Checker; 17] = [
+    pub const ALL: [Checker; 18] = [
         Checker::Linearizable,
         Checker::LinearizableMap,
         Checker::Revisions,
@@ -65,6 +68,7 @@ impl Checker {
         Checker::CausalConvergent,
         Checker::Bounded,
         Checker::Receipts,
+        Checker::Provisional,
         Checker::ReadCommitted,
         Checker::SnapshotIsolation,
         Checker::Serializable,
@@ -86,6 +90,7 @@ impl Checker {
             Checker::CausalConvergent => "causal-convergent",
             Checker::Bounded => "bounded",
             Checker::Receipts => "receipts",
+            Checker::Provisional => "provisional",
             Checker::ReadCommitted => "read-committed",
             Checker::SnapshotIsolation => "snapshot-isolation",
             Checker::Converged => "converged",
@@ -109,7 +114,8 @@ impl Checker {
             | Checker::Causal
             | Checker::CausalConvergent
             | Checker::Bounded
-            | Checker::Receipts => "single operations",
+            | Checker::Receipts
+            | Checker::Provisional => "single operations",
             Checker::ReadCommitted
             | Checker::SnapshotIsolation
             | Checker::Serializable
@@ -138,6 +144,7 @@ impl Checker {
             Checker::CausalConvergent => "the same, and all agree on one order of the changes of each key",
             Checker::Bounded => "no read is older than requested, or than its receipt states",
             Checker::Receipts => "no receipt contradicts the rest of the history",
+            Checker::Provisional => "provisional responses grant nothing, and take effect at most once",
             Checker::ReadCommitted => "transactions saw only committed data: no G0, G1a, G1b, G1c",
             Checker::SnapshotIsolation => "and each read at one moment: no lost update, G-single, long fork",
             Checker::Serializable => "transactions have one order: also no write skew (G2-item)",
@@ -156,15 +163,18 @@ impl Checker {
 
     /// Returns the checkers that judge a history by default.
     pub fn of(recorded: &Recorded) -> &'static [Checker] {
+        const ON_TERMS: &[Checker] = &[
+            Checker::Linearizable,
+            Checker::Revisions,
+            Checker::Sessions,
+            Checker::Causal,
+            Checker::Bounded,
+            Checker::Receipts,
+            Checker::Provisional,
+        ];
         match recorded {
-            Recorded::Operations(history) if on_terms::are_in(history) => &[
-                Checker::Linearizable,
-                Checker::Revisions,
-                Checker::Sessions,
-                Checker::Causal,
-                Checker::Bounded,
-                Checker::Receipts,
-            ],
+            Recorded::Operations(history) if history.ops().iter().any(is_provisional) => ON_TERMS,
+            Recorded::Operations(history) if on_terms::are_in(history) => &ON_TERMS[..ON_TERMS.len() - 1],
             Recorded::Operations(history) if has_finals(history) => {
                 &[Checker::Linearizable, Checker::Revisions, Checker::Converged]
             }
@@ -221,7 +231,14 @@ pub fn judge(recorded: &Recorded, checker: Checker, budget: u64) -> Judgement {
 
 /// Like [`judge`], but responses may be `clock_slack_ms` older than allowed, since clocks differ.
 pub fn judge_with(recorded: &Recorded, checker: Checker, budget: u64, clock_slack_ms: u64) -> Judgement {
+    if let Recorded::Operations(history) = recorded
+        && checker != Checker::Provisional
+        && let Cow::Owned(history) = undecided(history)
+    {
+        return judge_with(&Recorded::Operations(history), checker, budget, clock_slack_ms);
+    }
     match (recorded, checker) {
+        (Recorded::Operations(history), Checker::Provisional) => check_provisional(history),
         (Recorded::Operations(history), Checker::Linearizable) => {
             linearizable(check_linearizable(history, budget))
         }

@@ -23,6 +23,7 @@ pub mod locks;
 mod on_terms;
 mod prepare;
 mod problem;
+mod provisional;
 pub mod receipt;
 pub mod receipts;
 mod recorded;

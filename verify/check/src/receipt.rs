@@ -147,6 +147,9 @@ pub struct Receipt {
     /// Present if the read was answered with a lease.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub read_lease: Option<ReadLease>,
+    /// Number of the session's provisional writes that have no outcome yet. It is not judged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending: Option<u64>,
     /// Advice on how the client could send fewer requests. It is not judged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,

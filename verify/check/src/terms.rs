@@ -21,6 +21,8 @@ pub enum Level {
     Bounded,
     /// The read shows any past state.
     Eventual,
+    /// The response is or includes a write about which no majority has decided. Only receipts have this level.
+    Provisional,
 }
 
 impl Level {
@@ -31,6 +33,7 @@ impl Level {
             Level::Causal => "causal",
             Level::Bounded => "bounded",
             Level::Eventual => "eventual",
+            Level::Provisional => "provisional",
         }
     }
 }
@@ -58,6 +61,9 @@ pub struct Terms {
 pub(crate) fn check(terms: &Terms, is_read: bool) -> Result<(), &'static str> {
     if !is_read && terms.level.is_some() {
         return Err("only a read has a `level`");
+    }
+    if terms.level == Some(Level::Provisional) {
+        return Err("`provisional` is a level of receipts, and no read can request it");
     }
     if is_read && terms.idempotency_key.is_some() {
         return Err("a read has no `idempotency_key`");

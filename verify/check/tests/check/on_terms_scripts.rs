@@ -9,7 +9,7 @@ use check::{Recorded, Terms, judge, timeline};
 
 use crate::drawn;
 
-const CHECKERS: [Checker; 7] = [
+const CHECKERS: [Checker; 8] = [
     Checker::Linearizable,
     Checker::Revisions,
     Checker::Sessions,
@@ -17,6 +17,7 @@ const CHECKERS: [Checker; 7] = [
     Checker::CausalConvergent,
     Checker::Bounded,
     Checker::Receipts,
+    Checker::Provisional,
 ];
 
 #[test]

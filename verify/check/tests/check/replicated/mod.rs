@@ -281,7 +281,7 @@ impl Store {
             Level::Strong => false,
             Level::Causal => applied >= asked.session.token[group] || self.setup.bug == Bug::IgnoresTokens,
             Level::Bounded => age_us <= asked.bound_ms * 1000 || self.setup.bug == Bug::IgnoresBounds,
-            Level::Eventual => true,
+            Level::Eventual | Level::Provisional => true,
         };
         let index = if here { applied } else { end };
         let (value, version) = self.at(asked.key, index);
