@@ -8,7 +8,7 @@
 
 use keyspace::{Command, Outcome, Query, QueryAnswer};
 use storage::{ReadRows, Row};
-use types::{Applied, GroupId, Now, Problem, Receipt, limits::RANGE_ITEMS_MAX};
+use types::{Applied, GroupId, Now, Problem, Receipt, contract::Read, limits::RANGE_ITEMS_MAX};
 
 use super::{
     Altered, Catalog, CatalogAnswer, CatalogOp, KeyspaceInfo,
@@ -20,7 +20,7 @@ use super::{
     },
 };
 use crate::{
-    api::{Op, Output, Reply, ReplyBody, Request},
+    api::{Op, Options, Output, Reply, ReplyBody, Request},
     node::{META_NAME, Node},
     problems,
     router::waiting::Origin,
@@ -32,6 +32,8 @@ pub(super) struct Task {
     token: u64,
     name: String,
     op: CatalogOp,
+    /// Set if this node's replica may answer, with or without a majority.
+    read: Option<Read>,
     deadline_ms: u64,
     /// The record that a change is about to replace, and what changes.
     found: Option<(KeyspaceInfo, Vec<String>)>,
@@ -60,7 +62,14 @@ impl Catalog {
 
 impl Node {
     /// Takes in a client's request, or refuses it at once.
-    pub(crate) fn take_catalog(&mut self, token: u64, name: String, op: CatalogOp, deadline_ms: u64) {
+    pub(crate) fn take_catalog(
+        &mut self,
+        token: u64,
+        name: String,
+        op: CatalogOp,
+        read: Option<Read>,
+        deadline_ms: u64,
+    ) {
         let nodes = self.config.nodes();
         let op = match op {
             CatalogOp::Create(contract) => {
@@ -98,13 +107,18 @@ impl Node {
             CatalogOp::Fact(op) => facts::asked(&name, op),
             CatalogOp::Upgrade(op) => Op::Query(Query::Get { key: cluster_version::key_of(*op) }),
         };
-        self.ask_meta(Task { token, name, op, deadline_ms, found: None, noted: false, done: None }, asked);
+        let read =
+            read.filter(|read| *read == Read::Eventual && matches!(op, CatalogOp::Show | CatalogOp::List));
+        self.ask_meta(
+            Task { token, name, op, read, deadline_ms, found: None, noted: false, done: None },
+            asked,
+        );
     }
 
     fn ask_meta(&mut self, task: Task, op: Op) {
-        let deadline_ms = task.deadline_ms;
+        let (deadline_ms, options) = (task.deadline_ms, Options { read: task.read, ..Options::default() });
         let id = self.catalog.insert(task);
-        let request = Request::new(META_NAME, op);
+        let request = Request { options, ..Request::new(META_NAME, op) };
         self.take_request(Origin::Catalog { id }, request, None, deadline_ms, 1);
     }
 
@@ -219,6 +233,11 @@ impl Node {
             }
             (CatalogOp::Show, ReplyBody::Answer(QueryAnswer::Get { row, .. })) => match row {
                 Some(row) => self.info_of(&task.name, &row).map(CatalogAnswer::Shown),
+                // Only a majority can tell that a keyspace does not exist.
+                None if task.read.is_some() => {
+                    let key = records::keyspace_key(&task.name);
+                    return self.ask_meta(Task { read: None, ..task }, Op::Query(Query::Get { key }));
+                }
                 None => Err(problems::keyspace_not_found(&task.name)),
             },
             (CatalogOp::List, ReplyBody::Answer(QueryAnswer::Range { items, .. })) => {

@@ -41,7 +41,13 @@ impl Node {
             }
             Op::Catalog(op) => {
                 let Origin::Client { token } = origin else { unreachable!("only clients ask for it") };
-                return self.take_catalog(token, request.keyspace, op.clone(), deadline_ms);
+                return self.take_catalog(
+                    token,
+                    request.keyspace,
+                    op.clone(),
+                    request.options.read,
+                    deadline_ms,
+                );
             }
             Op::Acquire(acquire) => {
                 let Origin::Client { token } = origin else { unreachable!("only clients ask for it") };

@@ -82,7 +82,6 @@ impl Node {
             may_read_here: !matches!(
                 waiting.origin,
                 Origin::Peer { .. }
-                    | Origin::Catalog { .. }
                     | Origin::KeyspaceList { .. }
                     | Origin::Probe { .. }
                     | Origin::ReadIndex { .. }

@@ -153,6 +153,7 @@ impl Shop {
                 to: Altered::But(serde_json::from_str(json).unwrap()),
                 version: None,
             }),
+            ["contract"] => Op::Catalog(CatalogOp::Show),
             ["drop"] => Op::Catalog(CatalogOp::Delete { version: None }),
             ["get", key] => get(key),
             ["list", limit] => Op::Query(Query::Range {
