@@ -25,7 +25,8 @@ from servers import Client, Servers, key_path, wait_until
 
 NODES = 3
 # Message of the old release when it stops. The text comes from the row that records the cluster's version.
-REFUSAL = "this cluster was upgraded: start a release that supports cluster version 2"
+NEWEST = 3
+REFUSAL = f"this cluster was upgraded: start a release that supports cluster version {NEWEST}"
 
 
 class Writer(threading.Thread):
@@ -101,7 +102,7 @@ def upgrade(options, scratch: str, dice: random.Random) -> str:
         order = dice.sample(range(NODES), NODES)
         for node in order:
             restart(servers, node, new)
-        wait_until("all nodes know the new release of all", lambda: all_know(servers, 2))
+        wait_until("all nodes know the new release of all", lambda: all_know(servers, NEWEST))
         assert {upgrade_of(servers, node)["cluster_version"] for node in range(NODES)} == {1}
 
         back, asked = order[0], order[1]
@@ -116,13 +117,13 @@ def upgrade(options, scratch: str, dice: random.Random) -> str:
             restart(servers, node, old)
         for node in order:
             restart(servers, node, new)
-        wait_until("all nodes know the new release of all", lambda: all_know(servers, 2))
+        wait_until("all nodes know the new release of all", lambda: all_know(servers, NEWEST))
 
         status, said = finalize(servers, back)
-        assert status == 200 and said["cluster_version"] == 2, said
+        assert status == 200 and said["cluster_version"] == NEWEST, said
         wait_until(
             "every node goes by it",
-            lambda: {upgrade_of(servers, node)["cluster_version"] for node in range(NODES)} == {2},
+            lambda: {upgrade_of(servers, node)["cluster_version"] for node in range(NODES)} == {NEWEST},
         )
         refuses_to_start(servers, back, old)
         servers.binary = new
