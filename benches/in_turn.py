@@ -1,0 +1,218 @@
+#!/usr/bin/env python3
+"""Compares two builds of Quorate on all three APIs, and prints the ratios of their throughput and CPU time.
+
+in_turn.py BEFORE AFTER [--workloads http-put,etcd-range,...] [--clients 256] [--rounds 3] [--seconds 3]
+
+Each build has a cluster of three nodes, and only one cluster is under load at a time. The order changes from round to
+round. A ratio is the median of the rounds' ratios, so slow changes of the machine cancel out. The load comes from
+`wrk`, from `quorate bench` of BEFORE, and from `redis-benchmark`. Ends only processes that it started, by pid.
+"""
+
+import argparse
+import contextlib
+import functools
+import json
+import os
+import re
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "verify", "process"))
+
+from etcd_servers import Quorate
+
+KEYS, VALUE_BYTES = 10_000, 256
+# The load of benches/vs-redis.
+REDIS_KEYS, REDIS_VALUE_BYTES, REDIS_CLIENTS = 100_000, 64, 50
+REDIS_PORT_OFFSET = 300
+# The requests are encoded before the measurement. Arguments: method, keys, value, seed.
+WRK_SCRIPT = """
+local requests = {}
+function init(args)
+  math.randomseed(tonumber(args[4]))
+  for key = 1, tonumber(args[2]) do
+    local path = "/v1/keyspaces/default/keys/http/" .. key
+    requests[key] = wrk.format(args[1], path, {}, args[1] == "PUT" and args[3] or nil)
+  end
+end
+function request() return requests[math.random(#requests)] end
+"""
+
+
+def output(*command):
+    return subprocess.run(list(map(str, command)), stdout=subprocess.PIPE, text=True, check=True).stdout
+
+
+def cpu_seconds(cluster):
+    ticks = 0
+    for pid in cluster.pids.values():
+        with open(f"/proc/{pid}/stat", encoding="ascii") as stat:
+            ticks += sum(map(int, stat.read().rsplit(")", 1)[1].split()[11:13]))
+    return ticks / os.sysconf("SC_CLK_TCK")
+
+
+def measured(cluster, load):
+    """Runs `load`, which returns its number of operations. Returns operations per second, and CPU µs of each."""
+    cpu, begun = cpu_seconds(cluster), time.monotonic()
+    operations = load()
+    return operations / (time.monotonic() - begun), (cpu_seconds(cluster) - cpu) / operations * 1e6
+
+
+@functools.cache
+def fill(cluster):
+    """Writes the keys of the HTTP workloads, once for each cluster."""
+    puts = [
+        {"method": "PUT", "path": cluster.path(f"http/{key + 1}"), "text": "x" * VALUE_BYTES} for key in range(KEYS)
+    ]
+    for first in range(0, KEYS, 100):
+        status, _, body = cluster.http(0, "POST", "/v1/batch", json.dumps({"requests": puts[first : first + 100]}))
+        assert status == 200, body
+
+
+def http(method, options, cluster):
+    def load():
+        nodes = min(cluster.nodes, options.clients)
+        drivers = [
+            subprocess.Popen(
+                [
+                    "wrk",
+                    "-t1",
+                    f"-c{options.clients // nodes}",
+                    f"-d{options.seconds}",
+                    "-s",
+                    script.name,
+                    f"http://127.0.0.1:{cluster.base + node}",
+                    method,
+                    str(KEYS),
+                    "x" * VALUE_BYTES,
+                    str(node),
+                ],
+                stdout=subprocess.PIPE,
+                text=True,
+            )
+            for node in range(nodes)
+        ]
+        reports = "".join(driver.communicate()[0] for driver in drivers)
+        answered, failed = re.findall(r"(\d+) requests in", reports), re.findall(r"3xx responses: (\d+)", reports)
+        return sum(map(int, answered)) - sum(map(int, failed))
+
+    fill(cluster)
+    with tempfile.NamedTemporaryFile("w", suffix=".lua") as script:
+        script.write(WRK_SCRIPT)
+        script.flush()
+        return measured(cluster, load)
+
+
+def etcd(workload, options, cluster):
+    report = output(
+        options.before,
+        "bench",
+        "--json",
+        "--target",
+        "etcd",
+        "--endpoints",
+        ",".join(cluster.endpoints()),
+        "--workload",
+        workload,
+        "--clients",
+        options.clients,
+        "--seconds",
+        options.seconds,
+        "--warm-up",
+        0,
+        "--keys",
+        KEYS,
+        "--server-pid",
+        ",".join(map(str, cluster.pids.values())),
+    )
+    [result] = json.loads(report)["results"]
+    return result["per_second"], result["servers"]["cpu_seconds_per_million"]
+
+
+def redis(command, pipeline, options, cluster):
+    def load():
+        requests, done, until = REDIS_CLIENTS * (100 + 20 * pipeline), 0, time.monotonic() + options.seconds
+        while time.monotonic() < until:
+            output(
+                "redis-benchmark",
+                "-p",
+                port,
+                "-q",
+                "-t",
+                command,
+                "-r",
+                REDIS_KEYS,
+                "-d",
+                REDIS_VALUE_BYTES,
+                "-c",
+                REDIS_CLIENTS,
+                "-P",
+                pipeline,
+                "-n",
+                requests,
+            )
+            done += requests
+        return done
+
+    port = cluster.base + REDIS_PORT_OFFSET + cluster.leader_node()
+    return measured(cluster, load)
+
+
+WORKLOADS = {
+    **{f"http-{method.lower()}": functools.partial(http, method) for method in ("GET", "PUT")},
+    **{
+        f"etcd-{name}": functools.partial(etcd, name)
+        for name in ("range", "serializable-range", "put", "txn", "watch", "lease-keep-alive")
+    },
+    **{
+        f"redis-{command}-{pipeline}": functools.partial(redis, command, pipeline)
+        for command in ("set", "incr")
+        for pipeline in (1, 16)
+    },
+}
+
+
+def compare(options, workload, clusters):
+    """Returns a row of the table."""
+    runs = ([], [])
+    for number in range(options.rounds):
+        for side in (0, 1) if number % 2 == 0 else (1, 0):
+            runs[side].append(WORKLOADS[workload](options, clusters[side]))
+    cells = [workload]
+    for figure, digits in ((0, 0), (1, 1)):
+        before, after = ([run[figure] for run in side] for side in runs)
+        ratios = [new / old for old, new in zip(before, after, strict=True)]
+        cells += [f"{statistics.median(side):,.{digits}f}" for side in (before, after)]
+        cells.append(f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
+    return f"| {' | '.join(cells)} |"
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("before", type=os.path.abspath)
+    parser.add_argument("after", type=os.path.abspath)
+    parser.add_argument("--workloads", default=",".join(WORKLOADS), help="some of: " + ", ".join(WORKLOADS))
+    parser.add_argument("--clients", type=int, default=256, help="of the HTTP API and the etcd API")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--seconds", type=int, default=3, help="of each measurement")
+    options = parser.parse_args()
+    workloads = options.workloads.split(",")
+    if unknown := set(workloads) - set(WORKLOADS):
+        parser.error(f"unknown workloads: {', '.join(sorted(unknown))}; --help lists them")
+    with contextlib.ExitStack() as stack:
+        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="quorate-in-turn-"))
+        clusters = [
+            stack.enter_context(Quorate(binary, os.path.join(folder, name)).start())
+            for name, binary in (("before", options.before), ("after", options.after))
+        ]
+        print("| workload | operations/s before | after | ratio | CPU µs of all servers before | after | ratio |")
+        print("|---|" + "---:|" * 6)
+        for workload in workloads:
+            print(compare(options, workload, clusters), flush=True)
+
+
+if __name__ == "__main__":
+    main()
