@@ -49,6 +49,8 @@ pub(super) async fn serve(
         door,
         requests: Requests::default(),
         together: Vec::new(),
+        together_keys: 0,
+        together_bytes: 0,
         replies: Vec::new(),
         room: None,
         begun: None,
@@ -99,6 +101,9 @@ struct Connection {
     requests: Requests,
     /// Commands that will run together.
     together: Vec<Asked>,
+    /// Number of keys that these commands name, and size of their arguments.
+    together_keys: usize,
+    together_bytes: usize,
     replies: Vec<u8>,
     /// Memory reservation of an incomplete request. All connections and the HTTP API share the limit.
     room: Option<OwnedSemaphorePermit>,
@@ -284,17 +289,15 @@ impl Connection {
 
     /// Collects a command until no other follows, or until no more can run together.
     async fn gather(&mut self, asked: Asked) {
-        let size = |asked: &Asked| {
-            let bytes: usize = asked.arguments.iter().map(Bytes::len).sum();
-            (asked.command.keys_of(&asked.arguments).count(), bytes)
-        };
-        let (mut keys, mut bytes) = size(&asked);
-        for (more_keys, more_bytes) in self.together.iter().map(size) {
-            (keys, bytes) = (keys + more_keys, bytes + more_bytes);
-        }
-        if self.together.len() == TOGETHER_MAX || keys > TOGETHER_KEYS_MAX || bytes > TOGETHER_BYTES_MAX {
+        let (keys, bytes) = (asked.command.keys_of(&asked.arguments).count(), asked.bytes());
+        if self.together.len() == TOGETHER_MAX
+            || self.together_keys + keys > TOGETHER_KEYS_MAX
+            || self.together_bytes + bytes > TOGETHER_BYTES_MAX
+        {
             self.run_together().await;
         }
+        self.together_keys += keys;
+        self.together_bytes += bytes;
         self.together.push(asked);
     }
 
@@ -303,6 +306,7 @@ impl Connection {
             return;
         }
         let asked = mem::take(&mut self.together);
+        (self.together_keys, self.together_bytes) = (0, 0);
         let done = self.door.run(self.session.keyspace(), &asked, self.session.seen()).await;
         self.session.keep(done.receipt);
         for reply in &done.replies {

@@ -75,7 +75,7 @@ impl Door {
             clients: AtomicU64::new(0),
             counts: Counts::default(),
             http_logged: LogLimit::default(),
-            places: Places::new(),
+            places: Places::default(),
             cursors,
             expiries: Expiries::new(),
             channels,

@@ -167,11 +167,11 @@ impl Door {
         }
         let writes = asked.iter().any(|asked| asked.command.writes);
         self.check_count(keys.len(), writes)?;
-        let _turns = if writes && turns == Turns::Wanted {
+        let _turns = if writes && turns == Turns::Wanted && !keys.is_empty() {
             let entering = self.places().enter(keyspace, keys.keys().copied());
-            timeout_at(deadline, entering).await.map_err(|_| contended())?
+            Some(timeout_at(deadline, entering).await.map_err(|_| contended())?)
         } else {
-            Vec::new()
+            None
         };
         let keys: Vec<Wanted> =
             keys.into_iter().map(|(key, value)| Wanted { key: key.clone(), value }).collect();
@@ -225,7 +225,7 @@ impl Door {
         seen: &SessionToken,
         deadline: Instant,
     ) -> Result<(View, Option<Read>), Problem> {
-        let seed = getrandom::u64().unwrap_or_default();
+        let seed = fastrand::u64(..);
         loop {
             let now_ms = now_ms();
             let mut view = View::new(now_ms, seed);

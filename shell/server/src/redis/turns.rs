@@ -4,9 +4,9 @@
 //! a key that few change. Other nodes are not involved; their changes are noticed at the commit.
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     sync::{
-        Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -25,22 +25,41 @@ use super::{
     run::{Asked, Done, Turns, contended, failed},
 };
 
-/// Number of places. Keys that share a place wait for each other unnecessarily, which only costs time.
-const PLACES: u64 = 4_096;
-/// Most commands of one turn, and their size: within the limits of a transaction.
-const TURN_COMMANDS_MAX: usize = 64;
+/// Most commands of one turn, and their size. They all name one key, so they are within the limits of a transaction.
+const TURN_COMMANDS_MAX: usize = 256;
 const TURN_BYTES_MAX: usize = 512 * 1024;
 
-/// The places at which keys have their turns.
-#[derive(Debug)]
+/// The places at which keys have their turns, by the hash of keyspace and key. A place exists while it is visited.
+#[derive(Debug, Default)]
 pub(super) struct Places {
-    places: Vec<Place>,
+    places: Mutex<BTreeMap<u64, Arc<Place>>>,
     tickets: AtomicU64,
+}
+
+/// A task's use of places, with the turns that it has there. Dropping it passes the turns on.
+#[derive(Debug)]
+pub(super) struct Visit<'a> {
+    all: &'a Places,
+    places: Vec<(u64, Arc<Place>)>,
+    turns: Vec<sync::OwnedMutexGuard<()>>,
+}
+
+impl Drop for Visit<'_> {
+    fn drop(&mut self) {
+        self.turns.clear();
+        let mut all = self.all.lock();
+        for (hash, place) in self.places.drain(..) {
+            // The table has the other reference. References are made and dropped only under its lock.
+            if Arc::strong_count(&place) == 2 {
+                all.remove(&hash);
+            }
+        }
+    }
 }
 
 #[derive(Debug, Default)]
 struct Place {
-    turn: sync::Mutex<()>,
+    turn: Arc<sync::Mutex<()>>,
     waiting: Mutex<VecDeque<Waiting>>,
 }
 
@@ -81,52 +100,50 @@ impl Place {
 }
 
 impl Places {
-    pub(super) fn new() -> Places {
-        Places { places: (0..PLACES).map(|_| Place::default()).collect(), tickets: AtomicU64::new(0) }
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Place>>> {
+        self.places.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The places of keys, without duplicates. The order is the same for all tasks, which prevents deadlocks.
-    fn of<'a>(keyspace: &str, keys: impl Iterator<Item = &'a Bytes>) -> Vec<usize> {
+    fn visit<'a>(&self, keyspace: &str, keys: impl Iterator<Item = &'a Bytes>) -> Visit<'_> {
         let of_keyspace = xxh3_64_with_seed(keyspace.as_bytes(), 0);
-        let mut places: Vec<usize> =
-            keys.map(|key| (xxh3_64_with_seed(key, of_keyspace) % PLACES) as usize).collect();
-        places.sort_unstable();
-        places.dedup();
-        places
-    }
-
-    /// A place, and the number of a new task in its queue.
-    fn ticket(&self, place: usize) -> (&Place, u64) {
-        (&self.places[place], self.tickets.fetch_add(1, Ordering::Relaxed))
+        let mut hashes: Vec<u64> = keys.map(|key| xxh3_64_with_seed(key, of_keyspace)).collect();
+        hashes.sort_unstable();
+        hashes.dedup();
+        let mut all = self.lock();
+        let places = hashes.into_iter().map(|hash| (hash, all.entry(hash).or_default().clone())).collect();
+        Visit { all: self, places, turns: Vec::new() }
     }
 
     /// Waits for the turns of all these keys.
-    pub(super) async fn enter<'a>(
-        &self,
-        keyspace: &str,
-        keys: impl Iterator<Item = &'a Bytes>,
-    ) -> Vec<sync::MutexGuard<'_, ()>> {
-        let mut held = Vec::new();
-        for place in Places::of(keyspace, keys) {
-            held.push(self.places[place].turn.lock().await);
+    pub(super) async fn enter<'a>(&self, keyspace: &str, keys: impl Iterator<Item = &'a Bytes>) -> Visit<'_> {
+        let mut visit = self.visit(keyspace, keys);
+        for (_, place) in &visit.places {
+            visit.turns.push(place.turn.clone().lock_owned().await);
         }
-        held
+        visit
     }
 }
 
+/// The key of commands that all name the same one.
+fn only_key(asked: &[Asked]) -> Option<&Bytes> {
+    let mut keys = asked.iter().flat_map(|asked| asked.command.keys_of(&asked.arguments));
+    keys.next().filter(|first| keys.all(|key| key == *first))
+}
+
 impl Door {
-    /// Runs commands that change keys of one place in that place's turn, together with other waiting commands.
+    /// Runs commands that change one key in that key's turn, together with other waiting commands.
     ///
-    /// `None`: the keys belong to several places, or to none.
+    /// `None`: the commands name several keys, or none.
     pub(super) async fn run_in_turn(
         &self,
         keyspace: &str,
         asked: &[Asked],
         seen: &SessionToken,
     ) -> Option<Done> {
-        let keys = asked.iter().flat_map(|asked| asked.command.keys_of(&asked.arguments));
-        let [place] = Places::of(keyspace, keys)[..] else { return None };
-        let (place, ticket) = self.places().ticket(place);
+        let key = only_key(asked)?;
+        let visit = self.places().visit(keyspace, [key].into_iter());
+        let (place, ticket) = (&visit.places[0].1, self.places().tickets.fetch_add(1, Ordering::Relaxed));
         let (done, mut told) = oneshot::channel();
         let (own, own_seen) = (asked.to_vec(), seen.clone());
         place.waiting().push_back(Waiting {
@@ -172,5 +189,27 @@ impl Door {
             // A client that no longer waits needs no reply.
             let _ = one.done.send(Done { replies: own, receipt: receipt.clone() });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn only_commands_on_the_same_key_wait_and_no_place_is_left_behind() {
+        let places = Places::default();
+        let keys: Vec<Bytes> = (0..10_000).map(|key| key.to_string().into()).collect();
+        let enter = |keyspace, keys: &[Bytes]| places.enter(keyspace, keys.iter()).now_or_never();
+        let first = enter("a", &keys[..5_000]).unwrap();
+        assert!(enter("a", &keys[4_999..]).is_none());
+        assert!(enter("a", &keys[4_999..]).is_none(), "a task that gave up does not end another's turn");
+        assert!(enter("a", &keys[5_000..]).is_some());
+        assert!(enter("b", &keys).is_some());
+        drop(first);
+        assert!(enter("a", &keys).is_some());
+        assert!(places.lock().is_empty());
     }
 }
