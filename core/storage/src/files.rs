@@ -29,6 +29,10 @@ pub trait File: Send + Sync + fmt::Debug {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError>;
     /// Writes all of `bytes` at `offset`, extending the file if needed.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
+    /// Like [`File::write_at`], for a part of the file that many small writes will overwrite.
+    fn prefill_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+        self.write_at(offset, bytes)
+    }
     /// Truncates, or extends with zeros.
     fn set_len(&self, len: u64) -> Result<(), DiskError>;
     /// Makes all earlier writes survive a crash (fdatasync). A failure is final: the file's state is then unknown,

@@ -99,7 +99,7 @@ impl Spares {
         let mut filled = 0;
         while filled < self.segment_bytes {
             let bytes = (self.segment_bytes - filled).min(zeros.len() as u64);
-            file.write_at(filled, &zeros[..bytes as usize])?;
+            file.prefill_at(filled, &zeros[..bytes as usize])?;
             filled += bytes;
         }
         file.sync()

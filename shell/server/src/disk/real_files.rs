@@ -18,6 +18,8 @@ use super::lock::LOCK_FILE;
 /// Suffix of replacements that a crash left unfinished. They are not listed, and are removed when the directory is
 /// opened.
 const UNFINISHED: &str = ".unfinished";
+/// The smallest unit of the page cache.
+const PAGE_BYTES: usize = 4096;
 
 /// A directory of files.
 #[derive(Debug)]
@@ -151,6 +153,13 @@ impl File for RealFile {
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         self.done(self.file.write_all_at(bytes, offset))
+    }
+
+    /// Writes page by page. Linux caches a long write as one large folio, all of which each later write makes dirty.
+    /// Dropping the file from the cache instead would make those writes read the disk.
+    fn prefill_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+        let mut pages = (offset..).step_by(PAGE_BYTES).zip(bytes.chunks(PAGE_BYTES));
+        pages.try_for_each(|(offset, page)| self.write_at(offset, page))
     }
 
     fn set_len(&self, len: u64) -> Result<(), DiskError> {
