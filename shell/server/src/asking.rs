@@ -22,8 +22,8 @@ pub(crate) struct Asking {
 
 impl Asking {
     /// Runs `work` in this context.
-    pub(crate) async fn run<T>(self, work: impl Future<Output = T>) -> T {
-        ASKING.scope(self, work).await
+    pub(crate) fn run<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+        ASKING.scope(self, work)
     }
 
     /// The context of the current task, if there is one.

@@ -20,6 +20,7 @@ mod log_limit;
 mod members;
 mod metrics;
 pub mod peer;
+mod receipt_json;
 mod redis;
 mod replica;
 mod run;

@@ -42,6 +42,16 @@ impl Flight {
         bytes: usize,
         time_limit: Duration,
     ) -> Result<SemaphorePermit<'_>, Problem> {
+        if bytes <= SMALL_BYTES
+            && let Ok(room) = self.small.try_acquire_many(bytes as u32)
+        {
+            return Ok(room);
+        }
+        // Boxed, so that the future of a request that does not wait stays small.
+        Box::pin(self.wait(bytes, time_limit)).await
+    }
+
+    async fn wait(&self, bytes: usize, time_limit: Duration) -> Result<SemaphorePermit<'_>, Problem> {
         let permits = bytes.min(BYTES_MAX - SMALL_BYTES_MAX) as u32;
         let enter = async {
             tokio::select! {

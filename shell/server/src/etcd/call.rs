@@ -74,7 +74,8 @@ impl Call {
 }
 
 fn text<'a>(metadata: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Status> {
-    let mut values = metadata.get_all(name).iter();
+    // Calls have few headers, so comparing their names costs less than parsing and hashing this one.
+    let mut values = metadata.iter().filter(|(other, _)| other.as_str() == name).map(|(_, value)| value);
     match (values.next(), values.next()) {
         (None, _) => Ok(None),
         (Some(value), None) => value.to_str().map(Some).map_err(|_| invalid(name, &"it is not text")),
@@ -86,7 +87,7 @@ fn text<'a>(metadata: &'a HeaderMap, name: &str) -> Result<Option<&'a str>, Stat
 ///
 /// # Errors
 /// If it is invalid.
-pub(super) fn word<T>(metadata: &HeaderMap, name: &str) -> Result<Option<T>, Status>
+fn word<T>(metadata: &HeaderMap, name: &str) -> Result<Option<T>, Status>
 where
     T: FromStr,
     T::Err: Display,

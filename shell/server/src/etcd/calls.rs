@@ -19,26 +19,11 @@ use tower::Service;
 use super::{door::Door, messages};
 use crate::metrics::{GrpcCall, GrpcMetrics};
 
-/// Header with the status of a call.
-const STATUS: &str = "grpc-status";
-
-/// Layer around all services.
-#[derive(Clone, Debug)]
-pub(super) struct Layer(pub Door);
-
-impl<S> tower::Layer<S> for Layer {
-    type Service = Calls<S>;
-
-    fn layer(&self, inner: S) -> Calls<S> {
-        Calls { inner, door: self.0.clone() }
-    }
-}
-
-/// A service behind [`Layer`].
+/// The outermost layer around all services.
 #[derive(Clone, Debug)]
 pub(super) struct Calls<S> {
-    inner: S,
-    door: Door,
+    pub inner: S,
+    pub door: Door,
 }
 
 impl<S> Service<Request<Body>> for Calls<S>
@@ -88,7 +73,7 @@ fn unknown(metrics: &GrpcMetrics, path: &str) -> Status {
 }
 
 fn status(headers: &HeaderMap) -> Option<Code> {
-    headers.get(STATUS).map(|code| Code::from_bytes(code.as_bytes()))
+    headers.get(Status::GRPC_STATUS).map(|code| Code::from_bytes(code.as_bytes()))
 }
 
 /// A response that is being sent. The call ends when it has been sent, or when the client disconnects.

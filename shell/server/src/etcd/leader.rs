@@ -10,7 +10,7 @@ use std::{
 
 use axum::{
     body::{Body, HttpBody},
-    http::{HeaderMap, Request, Response},
+    http::{HeaderMap, HeaderName, Request, Response},
 };
 use bytes::Bytes;
 use doors::etcd::error::NO_LEADER;
@@ -20,27 +20,15 @@ use tower::Service;
 
 use super::door::{Door, refused};
 
-const HAS_LEADER: &str = "hasleader";
+const HAS_LEADER: HeaderName = HeaderName::from_static("hasleader");
 
 type Answering<E> = Pin<Box<dyn Future<Output = Result<Response<Body>, E>> + Send>>;
 
 /// Layer that applies the metadata `hasleader`.
 #[derive(Clone, Debug)]
-pub(super) struct Layer(pub Door);
-
-impl<S> tower::Layer<S> for Layer {
-    type Service = Led<S>;
-
-    fn layer(&self, inner: S) -> Led<S> {
-        Led { inner, door: self.0.clone() }
-    }
-}
-
-/// A service behind [`Layer`].
-#[derive(Clone, Debug)]
 pub(super) struct Led<S> {
-    inner: S,
-    door: Door,
+    pub inner: S,
+    pub door: Door,
 }
 
 impl<S> Service<Request<Body>> for Led<S>

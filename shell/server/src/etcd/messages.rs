@@ -24,7 +24,7 @@ use types::limits::ETCD_REQUEST_BYTES_MAX;
 pub(super) const PREFIX_BYTES: usize = 5;
 const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 /// Header with the compression that the services support.
-const ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
+pub(super) const ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 
 /// The request with decompressed messages. `received` counts the bytes of its body.
 ///
@@ -125,6 +125,11 @@ impl Ends {
 fn length(bytes: &[u8]) -> Option<usize> {
     let length = bytes.get(1..PREFIX_BYTES)?;
     Some(u32::from_be_bytes(length.try_into().expect("four bytes")) as usize)
+}
+
+/// The message in these bytes, if they are exactly one uncompressed message.
+pub(super) fn single(bytes: &Bytes) -> Option<Bytes> {
+    (length(bytes)? == bytes.len() - PREFIX_BYTES && bytes[0] == 0).then(|| bytes.slice(PREFIX_BYTES..))
 }
 
 fn fitting(length: usize, state: &str) -> Result<usize, Status> {

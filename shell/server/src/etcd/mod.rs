@@ -8,6 +8,7 @@ mod call;
 mod calls;
 mod cluster;
 mod cork;
+mod dispatch;
 mod door;
 mod election;
 mod gateway;
@@ -25,7 +26,9 @@ mod server;
 mod streams;
 mod watch;
 
-use axum::Router;
+use std::sync::Arc;
+
+use axum::Extension;
 use etcd_rpc::{
     etcdserverpb::{
         auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer,
@@ -38,34 +41,39 @@ use tonic::{codec::CompressionEncoding, service::Routes};
 use tonic_health::pb::health_server::HealthServer;
 use types::limits::ETCD_REQUEST_BYTES_MAX;
 
+use crate::connections::Stopped;
+use dispatch::Dispatch;
 pub(crate) use door::{Door, member_id};
 use gateway::App;
 pub(crate) use server::serve;
 
-/// Router with all services.
-fn router(door: &Door) -> Router {
+/// All services behind their layers. The layers are outside the router, which would box and clone each for every call.
+type Services = calls::Calls<leader::Led<receipt::Receipts<auth::Guarded<Dispatch>>>>;
+
+fn services(door: &Door, stopped: Stopped) -> Services {
     /// Creates a service whose responses may have any length, and are compressed if the request was.
     macro_rules! service {
         ($server:ident, $service:expr) => {
-            $server::new($service)
+            $server::from_arc($service)
                 .max_decoding_message_size(ETCD_REQUEST_BYTES_MAX)
                 .max_encoding_message_size(usize::MAX)
                 .send_compressed(CompressionEncoding::Gzip)
         };
     }
     let keeper = auth::Keeper::new(door.clone());
-    Routes::new(service!(KvServer, kv::Kv::new(door.clone())))
-        .add_service(service!(AuthServer, auth::Auth::new(keeper.clone())))
-        .add_service(service!(ClusterServer, cluster::Cluster::new(door.clone())))
-        .add_service(service!(MaintenanceServer, maintenance::Maintenance::new(door.clone())))
-        .add_service(service!(WatchServer, watch::Watch::new(door.clone())))
-        .add_service(service!(LeaseServer, lease::Lease::new(door.clone())))
-        .add_service(service!(LockServer, lock::Lock::new(door.clone())))
-        .add_service(service!(ElectionServer, election::Election::new(door.clone())))
-        .add_service(service!(HealthServer, health::Health(door.clone())))
+    let kv = Arc::new(kv::Kv::new(door.clone()));
+    let router = Routes::new(service!(KvServer, kv.clone()))
+        .add_service(service!(AuthServer, Arc::new(auth::Auth::new(keeper.clone()))))
+        .add_service(service!(ClusterServer, Arc::new(cluster::Cluster::new(door.clone()))))
+        .add_service(service!(MaintenanceServer, Arc::new(maintenance::Maintenance::new(door.clone()))))
+        .add_service(service!(WatchServer, Arc::new(watch::Watch::new(door.clone()))))
+        .add_service(service!(LeaseServer, Arc::new(lease::Lease::new(door.clone()))))
+        .add_service(service!(LockServer, Arc::new(lock::Lock::new(door.clone()))))
+        .add_service(service!(ElectionServer, Arc::new(election::Election::new(door.clone()))))
+        .add_service(service!(HealthServer, Arc::new(health::Health(door.clone()))))
         .into_axum_router()
-        .layer(auth::Layer(keeper))
-        .layer(receipt::Layer)
-        .layer(leader::Layer(door.clone()))
-        .layer(calls::Layer(door.clone()))
+        .layer(Extension(stopped));
+    let inner = auth::Guarded { inner: Dispatch { kv, router }, keeper };
+    let inner = leader::Led { inner: receipt::Receipts { inner }, door: door.clone() };
+    calls::Calls { inner, door: door.clone() }
 }

@@ -4,13 +4,9 @@
 //! tonic sends a service's metadata before the response, so the trailers are added here. So is the body of a
 //! response that is too long to be one message in memory.
 
-mod json;
-
 use std::{
     fmt,
-    future::{Ready, ready},
     pin::Pin,
-    str::FromStr,
     sync::Arc,
     task::{self, Context, Poll},
 };
@@ -20,12 +16,12 @@ use axum::{
     http::{HeaderMap, HeaderName, HeaderValue, Request, Response},
 };
 use bytes::Bytes;
-use futures_util::future::Either;
 use hyper::body::Frame;
 use tower::Service;
 use types::Receipt;
 
-use super::{call, kv::LongBody};
+use super::kv::LongBody;
+use crate::receipt_json;
 
 const RECEIPT: HeaderName = HeaderName::from_static("quorate-receipt");
 const SESSION: HeaderName = HeaderName::from_static("quorate-session");
@@ -57,45 +53,30 @@ struct Trailing(Box<Receipt>);
 struct Holding(Arc<dyn fmt::Debug + Send + Sync>);
 
 /// The trailers that a client requests, with the metadata `quorate-receipt`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Wanted {
     /// The receipt and the session token.
-    #[default]
     Full,
     /// The session token.
     Session,
     None,
 }
 
-impl FromStr for Wanted {
-    type Err = &'static str;
-
-    fn from_str(text: &str) -> Result<Wanted, &'static str> {
-        match text {
-            "full" => Ok(Wanted::Full),
-            "session" => Ok(Wanted::Session),
-            "none" => Ok(Wanted::None),
-            _ => Err("it is none of full, session, none"),
+impl Wanted {
+    /// Other values are ignored: a proxy may pass on the receipt of an earlier response under the same name.
+    fn of(metadata: &HeaderMap) -> Wanted {
+        match metadata.get(RECEIPT).map(HeaderValue::as_bytes) {
+            Some(b"session") => Wanted::Session,
+            Some(b"none") => Wanted::None,
+            _ => Wanted::Full,
         }
     }
 }
 
 /// Layer that adds receipts to trailers.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Layer;
-
-impl<S> tower::Layer<S> for Layer {
-    type Service = Receipts<S>;
-
-    fn layer(&self, inner: S) -> Receipts<S> {
-        Receipts { inner }
-    }
-}
-
-/// A service behind [`Layer`].
 #[derive(Clone, Debug)]
 pub(super) struct Receipts<S> {
-    inner: S,
+    pub inner: S,
 }
 
 type Answering<E> = Pin<Box<dyn Future<Output = Result<Response<Body>, E>> + Send>>;
@@ -107,19 +88,16 @@ where
 {
     type Response = Response<Body>;
     type Error = S::Error;
-    type Future = Either<Ready<Result<Response<Body>, S::Error>>, Answering<S::Error>>;
+    type Future = Answering<S::Error>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.inner.poll_ready(context)
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let wanted = match call::word(request.headers(), RECEIPT.as_str()) {
-            Ok(wanted) => wanted.unwrap_or_default(),
-            Err(status) => return Either::Left(ready(Ok(status.into_http()))),
-        };
+        let wanted = Wanted::of(request.headers());
         let response = self.inner.call(request);
-        Either::Right(Box::pin(async move {
+        Box::pin(async move {
             let mut response = response.await?;
             let Some(Trailing(receipt)) = response.extensions_mut().remove::<Trailing>() else {
                 return Ok(response);
@@ -128,7 +106,7 @@ where
             let long = response.extensions_mut().remove::<LongBody>().and_then(|long| long.take());
             let response = response.map(|body| long.unwrap_or(body));
             Ok(response.map(|body| Body::new(WithReceipt { body, wanted, receipt, _holding: holding })))
-        }))
+        })
     }
 }
 
@@ -164,7 +142,7 @@ impl HttpBody for WithReceipt {
 fn insert(trailers: &mut HeaderMap, wanted: Wanted, receipt: &Receipt) {
     let session = match wanted {
         Wanted::Full => {
-            let (json, session) = json::of(receipt);
+            let (json, session) = receipt_json::of(receipt);
             let session = json.slice(session);
             add(trailers, RECEIPT, json);
             session
@@ -189,15 +167,20 @@ mod tests {
 
     #[test]
     fn a_client_chooses_the_trailers() {
-        let receipt = json::tests::example();
-        for (wanted, names) in [("full", &[RECEIPT, SESSION][..]), ("session", &[SESSION]), ("none", &[])] {
+        let receipt = receipt_json::tests::example();
+        for (wanted, names) in [
+            ("full", &[RECEIPT, SESSION][..]),
+            ("session", &[SESSION]),
+            ("none", &[]),
+            ("unknown", &[RECEIPT, SESSION]),
+        ] {
             let mut trailers = HeaderMap::new();
-            insert(&mut trailers, wanted.parse().unwrap(), &receipt);
+            let metadata = HeaderMap::from_iter([(RECEIPT, HeaderValue::from_static(wanted))]);
+            insert(&mut trailers, Wanted::of(&metadata), &receipt);
             assert_eq!(trailers.keys().collect::<Vec<_>>(), names.iter().collect::<Vec<_>>(), "{wanted}");
             if let Some(session) = trailers.get(SESSION) {
                 assert_eq!(session, &receipt.session.to_string());
             }
         }
-        assert!("compact".parse::<Wanted>().is_err());
     }
 }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use axum::Extension;
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
     server::conn::auto,
@@ -18,7 +17,7 @@ use super::{
     App, Door,
     cork::corked,
     opening::Opened,
-    router,
+    services,
     streams::{Begun, WithCalls},
 };
 use crate::{
@@ -53,9 +52,7 @@ pub(crate) fn serve(
     tls: Option<DoorTls>,
     connections_max: usize,
 ) -> Server {
-    Server::start(listener, tls, connections_max, |stopped| {
-        App::new(router(door).layer(Extension(stopped)), door)
-    })
+    Server::start(listener, tls, connections_max, |stopped| App::new(services(door, stopped), door))
 }
 
 impl Protocol for App {

@@ -31,12 +31,11 @@ impl Chain {
 fn names(answer: &[u8], key: &[u8]) -> bool {
     let last = key.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
     let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || *byte >= 0x80;
-    !last.is_empty()
-        && answer.len() >= last.len()
-        && answer.windows(last.len()).enumerate().any(|(at, found)| {
-            let before = at.checked_sub(1).and_then(|before| answer.get(before));
-            found == last && !before.is_some_and(is_word) && !answer.get(at + last.len()).is_some_and(is_word)
-        })
+    let Some(first) = last.first() else { return false };
+    memchr::memchr_iter(*first, answer).any(|at| {
+        !answer[..at].last().is_some_and(is_word)
+            && answer[at..].strip_prefix(last).is_some_and(|after| !after.first().is_some_and(is_word))
+    })
 }
 
 #[cfg(test)]

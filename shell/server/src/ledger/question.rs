@@ -2,7 +2,7 @@
 
 use keyspace::{Query, QueryAnswer};
 use node::{Op, ReplyBody, Request};
-use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+use xxhash_rust::xxh3::{Xxh3, xxh3_64, xxh3_64_with_seed};
 
 use super::{Read, Row};
 
@@ -22,12 +22,10 @@ impl Question {
             Op::Query(Query::Range { range, .. }) => ("list ", &range.start, range.end.as_ref()),
             _ => return None,
         };
-        let name = format!("{kind}{}/{}", request.keyspace, String::from_utf8_lossy(start));
-        let mut number = Xxh3::new();
-        for part in [name.as_bytes(), start, end.map_or(b"\0", |end| &end[..])] {
-            number.update(part);
-        }
-        Some(Question { name, key: end.is_none().then(|| start.clone()), number: number.digest() })
+        let name = [kind, &request.keyspace, "/", &String::from_utf8_lossy(start)].concat();
+        let parts = [name.as_bytes(), start, end.map_or(b"\0", |end| &end[..])];
+        let number = parts.into_iter().fold(0, |seed, part| xxh3_64_with_seed(part, seed));
+        Some(Question { name, key: end.is_none().then(|| start.clone()), number })
     }
 
     /// The read with its response. If it was of one key, the key and its value are returned too.

@@ -53,6 +53,9 @@ struct MethodMetrics {
     started: Counter,
     seconds: Histogram,
     handled: Family<Ended, Counter>,
+    /// The series of `handled` for calls that succeed. It exists from the beginning, so that the first call shows as a
+    /// change.
+    succeeded: Counter,
     sent_bytes: Counter,
 }
 
@@ -87,10 +90,9 @@ impl GrpcMetrics {
                 started: started.get_or_create(&method).clone(),
                 seconds: seconds.get_or_create(&method).clone(),
                 handled: handled.clone(),
+                succeeded: handled.get_or_create(&method.ended(Code::Ok)).clone(),
                 sent_bytes: sent_bytes.clone(),
             };
-            // Every series exists from the beginning, so that the first call shows as a change.
-            metrics.count(Code::Ok, 0);
             (path, Arc::new(metrics))
         });
         GrpcMetrics { by_path: by_path.collect(), received_bytes }
@@ -109,11 +111,10 @@ impl GrpcMetrics {
     }
 }
 
-impl MethodMetrics {
-    fn count(&self, code: Code, calls: u64) {
-        let Method { grpc_type, grpc_service, grpc_method } = self.method;
-        let ended = Ended { grpc_type, grpc_service, grpc_method, grpc_code: CODES[code as usize] };
-        self.handled.get_or_create(&ended).inc_by(calls);
+impl Method {
+    fn ended(self, code: Code) -> Ended {
+        let Method { grpc_type, grpc_service, grpc_method } = self;
+        Ended { grpc_type, grpc_service, grpc_method, grpc_code: CODES[code as usize] }
     }
 }
 
@@ -139,7 +140,10 @@ impl GrpcCall {
 
 impl Drop for GrpcCall {
     fn drop(&mut self) {
-        self.metrics.count(self.code.unwrap_or(Code::Cancelled), 1);
+        match self.code.unwrap_or(Code::Cancelled) {
+            Code::Ok => self.metrics.succeeded.inc(),
+            code => self.metrics.handled.get_or_create(&self.metrics.method.ended(code)).inc(),
+        };
         self.metrics.seconds.observe(self.begun.elapsed().as_secs_f64());
     }
 }

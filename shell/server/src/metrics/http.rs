@@ -64,8 +64,9 @@ impl HttpMetrics {
     /// Records a response. `route` is the route's pattern, or `other`.
     pub(crate) fn answered(&self, method: &Method, route: String, status: StatusCode, time: Duration) {
         let method = method_name(method);
-        self.seconds.get_or_create(&Routed { method, route: route.clone() }).observe(time.as_secs_f64());
-        self.requests.get_or_create(&Answered { method, route, status: status.as_u16() }).inc();
+        let routed = Routed { method, route };
+        self.seconds.get_or_create(&routed).observe(time.as_secs_f64());
+        self.requests.get_or_create(&Answered { method, route: routed.route, status: status.as_u16() }).inc();
     }
 
     /// Records calls that a batch or a pipeline saved.

@@ -11,46 +11,40 @@ use axum::{
     body::Body,
     http::{Request, Response},
 };
-use bytes::Bytes;
 use doors::etcd::auth::Needs;
 use http_body_util::{BodyExt, Limited};
 use tonic::Status;
 use tower::Service;
 use types::limits::ETCD_REQUEST_BYTES_MAX;
 
-use super::{super::messages::PREFIX_BYTES, Keeper, refusals};
+use super::{
+    super::messages::{self, PREFIX_BYTES},
+    Keeper, refusals,
+};
 
 const WATCH: &str = "/etcdserverpb.Watch/Watch";
 /// Calls whose body lasts as long as the call, and which need no permission.
 const OPEN_STREAMS: [&str; 1] = ["/etcdserverpb.Lease/LeaseKeepAlive"];
 
-/// Checks permissions before a service is called.
-#[derive(Clone, Debug)]
-pub(in crate::etcd) struct Layer(pub Keeper);
+type Answering = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
-impl<S> tower::Layer<S> for Layer {
-    type Service = Guarded<S>;
-
-    fn layer(&self, inner: S) -> Guarded<S> {
-        Guarded { inner, keeper: self.0.clone() }
-    }
-}
-
-/// A service behind [`Layer`].
+/// Layer that checks permissions before a service is called.
 #[derive(Clone, Debug)]
 pub(in crate::etcd) struct Guarded<S> {
-    inner: S,
-    keeper: Keeper,
+    pub inner: S,
+    pub keeper: Keeper,
 }
 
 impl<S> Service<Request<Body>> for Guarded<S>
 where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible> + Clone + Send + 'static,
-    S::Future: Send + 'static,
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible, Future = Answering>
+        + Clone
+        + Send
+        + 'static,
 {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
+    type Future = Answering;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         self.inner.poll_ready(context)
@@ -59,7 +53,7 @@ where
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let watches = request.uri().path() == WATCH;
         match self.keeper.known() {
-            Ok(store) if !store.is_enabled() && !watches => return Box::pin(self.inner.call(request)),
+            Ok(store) if !store.is_enabled() && !watches => return self.inner.call(request),
             Ok(_) => {}
             Err(status) => return Box::pin(std::future::ready(Ok(status.into_http()))),
         }
@@ -89,20 +83,12 @@ async fn checked(keeper: &Keeper, request: Request<Body>) -> Result<Request<Body
     let (parts, body) = request.into_parts();
     let limited = Limited::new(body, ETCD_REQUEST_BYTES_MAX + PREFIX_BYTES).collect().await;
     let bytes = limited.map_err(Status::from_error)?.to_bytes();
-    let message = message(&bytes).ok_or_else(not_understood)?;
+    let message = messages::single(&bytes).ok_or_else(not_understood)?;
     let needs = Needs::of(parts.uri.path(), message).map_err(|_| not_understood())?;
     if needs != Needs::Nothing {
         keeper.admit(&needs, &parts.headers, &parts.extensions).await?;
     }
     Ok(Request::from_parts(parts, Body::from(bytes)))
-}
-
-/// The single message of a body.
-fn message(bytes: &Bytes) -> Option<Bytes> {
-    let prefix: [u8; PREFIX_BYTES] = bytes.get(..PREFIX_BYTES)?.try_into().ok()?;
-    let [0, a, b, c, d] = prefix else { return None };
-    let message = bytes.slice(PREFIX_BYTES..);
-    (u32::from_be_bytes([a, b, c, d]) as usize == message.len()).then_some(message)
 }
 
 fn not_understood() -> Status {

@@ -21,7 +21,7 @@ use doors::etcd::{
 use etcd_rpc::etcdserverpb::auth_server;
 use tonic::{Request, Response, Status};
 
-pub(super) use self::{keeper::Keeper, layer::Layer};
+pub(super) use self::{keeper::Keeper, layer::Guarded};
 use super::door::refused;
 
 /// The service `Auth`.

@@ -19,7 +19,7 @@ use std::task::{Context, Poll};
 
 use axum::{
     BoxError, Json, Router,
-    body::HttpBody,
+    body::{Body, HttpBody},
     extract::{Request, State},
     http::{StatusCode, header},
     middleware::{self, Next},
@@ -28,26 +28,27 @@ use axum::{
 };
 use bytes::Bytes;
 use doors::etcd::pb::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
+use futures_util::{FutureExt, future::BoxFuture};
 use prost::Message;
 use serde::{Serialize, de::DeserializeOwned};
 use tonic::Status;
 use tower::Service;
 
-use super::Door;
+use super::{Door, Services};
 use crate::{http, tls::CommonName};
 
 /// The API's services over HTTP. gRPC calls pass unchanged; other requests go through the gateway.
 #[derive(Clone, Debug)]
 pub(super) struct App {
-    grpc: Router,
+    grpc: Services,
     web: Router,
     client: Option<CommonName>,
 }
 
 impl App {
     /// An application with these services.
-    pub(super) fn new(grpc: Router, door: &Door) -> App {
-        let gateway = Gateway { grpc: grpc.clone(), door: door.clone() };
+    pub(super) fn new(grpc: Services, door: &Door) -> App {
+        let gateway = Gateway { grpc: Router::new().fallback_service(grpc.clone()), door: door.clone() };
         let metrics = get(http::metrics).with_state(door.state().clone());
         let web = Router::new()
             .nest("/v3", routes())
@@ -77,7 +78,7 @@ where
 {
     type Response = <Router as Service<Request<B>>>::Response;
     type Error = <Router as Service<Request<B>>>::Error;
-    type Future = <Router as Service<Request<B>>>::Future;
+    type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
         Poll::Ready(Ok(()))
@@ -87,12 +88,12 @@ where
         let kind = request.headers().get(header::CONTENT_TYPE);
         let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
         if !is_grpc {
-            return self.web.call(request);
+            return self.web.call(request).boxed();
         }
         if let Some(client) = &self.client {
             request.extensions_mut().insert(client.clone());
         }
-        self.grpc.call(request)
+        self.grpc.call(request.map(Body::new))
     }
 }
 

@@ -79,11 +79,12 @@ impl kv_server::Kv for Kv {
         let mut filling = Filling::new(range);
         fill(&mut filling, &mut reading, &mut room)?;
         while !reading.is_at_end() {
-            reading.turn_page().await?;
+            // Boxed, so that the future of a call with one page stays small.
+            Box::pin(reading.turn_page()).await?;
             fill(&mut filling, &mut reading, &mut room)?;
             if in_key_order && filling.bytes() > KEPT_BYTES && !reading.is_at_end() {
                 let receipt = reading.receipt().clone();
-                let body = long::body(reading, filling, self.door.header(&receipt), room).await?;
+                let body = Box::pin(long::body(reading, filling, self.door.header(&receipt), room)).await?;
                 let mut response = answer(pb::RangeResponse::default(), receipt);
                 response.extensions_mut().insert(body);
                 return Ok(response);

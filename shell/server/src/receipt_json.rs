@@ -10,7 +10,7 @@ use types::Receipt;
 const BYTES: usize = 768;
 
 /// The receipt, and the place of its session token in it.
-pub(super) fn of(receipt: &Receipt) -> (Bytes, Range<usize>) {
+pub(crate) fn of(receipt: &Receipt) -> (Bytes, Range<usize>) {
     let Receipt {
         keyspace,
         requested,
@@ -122,7 +122,7 @@ impl Text {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use proptest::{option, prelude::*};
     use types::{Acks, Degraded, GroupId, Guarantee, Hlc, NodeId, ReadLease, Role, SessionToken};
 
@@ -171,7 +171,7 @@ pub(super) mod tests {
     }
 
     /// A receipt without optional parts.
-    pub(in super::super) fn example() -> Receipt {
+    pub(crate) fn example() -> Receipt {
         Receipt {
             keyspace: "default".to_owned(),
             requested: Guarantee::Linearizable,
