@@ -8,6 +8,7 @@ mod http;
 mod leaderless;
 mod peers;
 mod process;
+mod provisional;
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, atomic::AtomicU64};
 
@@ -33,6 +34,7 @@ use crate::{
     peer::PeerMetrics,
 };
 use etcd::Leaders;
+use provisional::ProvisionalMetrics;
 
 /// All metrics of a process.
 #[derive(Debug)]
@@ -46,6 +48,7 @@ pub struct Metrics {
     pub(crate) admission: AdmissionMetrics,
     pub(crate) http: HttpMetrics,
     pub(crate) groups: GroupMetrics,
+    pub(crate) provisional: ProvisionalMetrics,
     pub(crate) log_syncs: Counter<u64, AtomicU64>,
     pub(crate) log_batches: Counter<u64, AtomicU64>,
     pub(crate) log_bytes: Counter<u64, AtomicU64>,
@@ -71,6 +74,7 @@ impl Metrics {
             admission: AdmissionMetrics::register(of),
             http: HttpMetrics::register(of),
             groups: GroupMetrics::register(of),
+            provisional: ProvisionalMetrics::register(of),
             log_syncs: counter(
                 of,
                 "log_syncs",
@@ -138,6 +142,7 @@ impl Metrics {
     pub(crate) fn text(&self, status: Option<&NodeStatus>) -> String {
         if let Some(status) = status {
             self.groups.update(status);
+            self.provisional.update(status);
         }
         if let Some(etcd) = self.etcd.get() {
             etcd.update(status, &self.leaders, self.disk_free_bytes.get() as u64);

@@ -14,7 +14,7 @@ use types::{ErrorCode, NodeId, Problem};
 
 use super::{
     AppState, HttpProblem, openapi, params, path,
-    status::{not_ready, warnings},
+    status::{not_ready, not_serving, warnings},
 };
 use crate::{explain, replica::ReplicaView};
 
@@ -56,14 +56,20 @@ pub(super) async fn healthz() -> Json<Health> {
     Json(Health { alive: true })
 }
 
-/// `GET /readyz`: all keyspaces can be served.
-pub(super) async fn readyz(State(state): State<AppState>) -> Response {
+/// `GET /readyz`: all keyspaces have a leader, or the named keyspace can be served. Other parameters are ignored,
+/// since some probes add their own.
+pub(super) async fn readyz(State(state): State<AppState>, uri: Uri) -> Response {
+    let keyspace = params::Query::of(&uri).ok().and_then(|mut query| query.bytes("keyspace"));
     let status = match state.node() {
         Ok(node) => node.status().await,
         Err(starting) => Err(starting),
     };
     let warnings = warnings(&state, status.as_ref().ok());
-    let mut reasons = status.map_or_else(|problem| vec![problem.message], |status| not_ready(&status));
+    let mut reasons = match (status, keyspace) {
+        (Err(problem), _) => vec![problem.message],
+        (Ok(status), None) => not_ready(&status),
+        (Ok(status), Some(keyspace)) => not_serving(&status, &String::from_utf8_lossy(&keyspace)),
+    };
     reasons.extend(state.known_members().and_then(|members| members.refusal()));
     let ready = reasons.is_empty();
     let code = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };

@@ -21,7 +21,7 @@ use types::{ErrorCode, Problem, SessionToken};
 use super::{
     AppState, HttpProblem, body,
     options::{self, Origin},
-    params, receipt,
+    params, path, receipt,
     txn::{Object, given},
 };
 
@@ -39,6 +39,10 @@ const INHERITED: [HeaderName; 3] = [options::SESSION, options::CLIENT, options::
 /// The routes that a batch may use.
 #[derive(Clone)]
 pub(super) struct Parts(pub(super) Router);
+
+/// The batch's deadline, for requests that may wait beyond their own time limit.
+#[derive(Clone, Copy)]
+pub(super) struct Deadline(pub(super) Instant);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -208,11 +212,12 @@ fn request(part: Part, from: &HeaderMap, deadline: Instant) -> Result<Request<Bo
         _ => return Err(invalid("the body is one of `json`, `text` and `base64`".to_owned())),
     };
     let uri: Uri = part.path.parse().map_err(|error| invalid(format!("path: {error}")))?;
-    if uri.path().ends_with("/watch") || uri.path() == "/v1/batch" {
+    if matches!(path::rest(&uri, ""), Some("watch" | "outcomes")) || uri.path() == "/v1/batch" {
         return Err(invalid("a batch cannot contain watches or batches".to_owned()));
     }
     let mut request = Request::new(Body::from(body));
     (*request.uri_mut(), *request.method_mut()) = (uri, part.method.into());
+    request.extensions_mut().insert(Deadline(deadline));
     let headers = request.headers_mut();
     for name in INHERITED {
         if let Some(value) = from.get(&name) {

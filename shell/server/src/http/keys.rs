@@ -11,11 +11,13 @@ use axum::{
 use keyspace::{Command, IdempotencyKey, Outcome, Query, QueryAnswer, lease::refusal};
 use node::{Op, Options, Reply, ReplyBody, Request, is_unconditional};
 use serde::Serialize;
+use serde_json::json;
 use tokio::time::Instant;
 use types::{ErrorCode, Problem, Receipt, contract::Ack, limits::VALUE_BYTES_MAX};
 
 use super::{
-    AppState, HttpProblem, body, conditions, idempotency, leases, options, params, past, path, receipt,
+    AppState, HttpProblem, body, conditions, idempotency, leases, options, params, past, path, provisional,
+    receipt,
 };
 use crate::run::NodeHandle;
 
@@ -104,8 +106,8 @@ pub(super) async fn put(
     let idempotency_key = idempotency::key(&headers)?;
     let mut query = params::Query::of(&uri)?;
     let lease = leases::parsed(&mut query, "lease")?;
-    let options = options::of_write(&mut query, &headers)?;
-    query.end("ack, lease; a '?' that belongs to the key is %3F")?;
+    let options = options::of_write_of_key(&mut query, &headers)?;
+    query.end("ack, lease, reconcile; a '?' that belongs to the key is %3F")?;
     let expect = conditions::of_put(&headers)?;
     let node = state.node()?;
     let mut value = body::read(&state, &headers, body, deadline, VALUE_BYTES_MAX).await?;
@@ -122,6 +124,7 @@ pub(super) async fn put(
             receipt::insert_etag(response.headers_mut(), revision);
             Ok(response)
         }
+        ReplyBody::Provisional(write) => Ok(provisional::accepted(&write, json!({}), &receipt)),
         ReplyBody::Accepted => Ok(accepted(receipt)),
         body => Err(refused(body, receipt)),
     }
@@ -135,7 +138,7 @@ pub(super) async fn delete(
 ) -> Result<Response, HttpProblem> {
     let (keyspace, key) = path::key(&uri)?;
     let idempotency_key = idempotency::key(&headers)?;
-    let options = write_options(&uri, &headers)?;
+    let options = key_write_options(&uri, &headers)?;
     let expect = conditions::of_delete(&headers)?;
     let time_limit = params::time_limit(&headers)?;
     let command = Command::Delete { key, expect };
@@ -145,6 +148,9 @@ pub(super) async fn delete(
         ReplyBody::Outcome(Outcome::Deleted { revision, existed }) => {
             let answer = DeleteAnswer { revision, existed, receipt: receipt.clone() };
             Ok(receipt::json(StatusCode::OK, answer, &receipt))
+        }
+        ReplyBody::Provisional(write) => {
+            Ok(provisional::accepted(&write, json!({"existed": write.existed}), &receipt))
         }
         ReplyBody::Accepted => Ok(accepted(receipt)),
         body => Err(refused(body, receipt)),
@@ -162,6 +168,9 @@ pub(super) fn refused(body: ReplyBody, receipt: Receipt) -> HttpProblem {
     match outcome {
         Outcome::Conflict { current, .. } => conflict(current, receipt),
         Outcome::OverQuota { bytes, quota_bytes, .. } => over_quota(bytes, quota_bytes, receipt),
+        Outcome::OperateRefused { refusal, .. } => {
+            HttpProblem::invalid(refusal.to_string(), refusal.next_step()).with_receipt(receipt)
+        }
         _ => unexpected().into(),
     }
 }
@@ -201,6 +210,14 @@ pub(super) fn write_options(uri: &Uri, headers: &HeaderMap) -> Result<Options, H
     let mut query = params::Query::of(uri)?;
     let options = options::of_write(&mut query, headers)?;
     query.end("ack; a '?' that belongs to the key is %3F")?;
+    Ok(options)
+}
+
+/// Like [`write_options`], for a write that may become provisional.
+pub(super) fn key_write_options(uri: &Uri, headers: &HeaderMap) -> Result<Options, HttpProblem> {
+    let mut query = params::Query::of(uri)?;
+    let options = options::of_write_of_key(&mut query, headers)?;
+    query.end("ack, reconcile; a '?' that belongs to the key is %3F")?;
     Ok(options)
 }
 

@@ -11,7 +11,9 @@ use serde::Serialize;
 use tokio::time::Instant;
 use types::{Contract, ErrorCode, Receipt, contract::Explanation};
 
-use super::{AppState, HttpProblem, body, conditions, idempotency, keys::unexpected, params, path, receipt};
+use super::{
+    AppState, HttpProblem, body, conditions, idempotency, keys::unexpected, options, params, path, receipt,
+};
 
 #[derive(Serialize)]
 struct Keyspace {
@@ -71,9 +73,7 @@ pub(super) async fn list(
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, HttpProblem> {
-    params::Query::of(&uri)?.end("none")?;
-    let (answer, receipt) =
-        ask(&state, String::new(), CatalogOp::List, params::time_limit(&headers)?).await?;
+    let (answer, receipt) = read(&state, String::new(), CatalogOp::List, &uri, &headers).await?;
     let CatalogAnswer::Listed(found) = answer else { return Err(unexpected().into()) };
     let keyspaces = found.into_iter().map(Keyspace::from).collect();
     let body = Listed { keyspaces, receipt: receipt.clone() };
@@ -86,9 +86,8 @@ pub(super) async fn show(
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, HttpProblem> {
-    params::Query::of(&uri)?.end("none")?;
-    let name = path::keyspace_alone(&uri)?;
-    let (answer, receipt) = ask(&state, name, CatalogOp::Show, params::time_limit(&headers)?).await?;
+    let (answer, receipt) =
+        read(&state, path::keyspace_alone(&uri)?, CatalogOp::Show, &uri, &headers).await?;
     let CatalogAnswer::Shown(found) = answer else { return Err(unexpected().into()) };
     let explanation = found.contract.explain(receipt.acks.of);
     let body = Shown { keyspace: found.into(), explanation, receipt: receipt.clone() };
@@ -184,21 +183,37 @@ fn parse(bytes: &[u8]) -> Result<Contract, HttpProblem> {
     })
 }
 
+/// Reads the catalog, at the level that the request names.
+async fn read(
+    state: &AppState,
+    keyspace: String,
+    op: CatalogOp,
+    uri: &Uri,
+    headers: &HeaderMap,
+) -> Result<(CatalogAnswer, Receipt), HttpProblem> {
+    let mut query = params::Query::of(uri)?;
+    let options = options::of_read(&mut query, headers)?;
+    query.end("read")?;
+    let (request, time_limit) =
+        (Request { keyspace, op: node::Op::Catalog(op), options }, params::time_limit(headers)?);
+    catalog_answer(state.node()?.request(request, time_limit).await?)
+}
+
+/// Changes the catalog.
 async fn ask(
     state: &AppState,
     keyspace: String,
     op: CatalogOp,
     time_limit: std::time::Duration,
 ) -> Result<(CatalogAnswer, Receipt), HttpProblem> {
-    let changes = !matches!(op, CatalogOp::Show | CatalogOp::List);
     let conditional =
         matches!(op, CatalogOp::Alter { version: Some(_), .. } | CatalogOp::Delete { version: Some(_) });
     let request = Request::new(keyspace, node::Op::Catalog(op));
-    let Reply { body, receipt } = state.node()?.request(request, time_limit).await.map_err(|problem| {
+    let reply = state.node()?.request(request, time_limit).await.map_err(|problem| {
         // The request is well formed, but the contract is impossible, or contradicts the existing one.
         let status = match problem.code {
-            ErrorCode::Conflict if changes && !conditional => Some(StatusCode::CONFLICT),
-            ErrorCode::InvalidArgument if changes => Some(StatusCode::UNPROCESSABLE_ENTITY),
+            ErrorCode::Conflict if !conditional => Some(StatusCode::CONFLICT),
+            ErrorCode::InvalidArgument => Some(StatusCode::UNPROCESSABLE_ENTITY),
             _ => None,
         };
         let problem = HttpProblem::from(problem);
@@ -207,6 +222,10 @@ async fn ask(
             None => problem,
         }
     })?;
+    catalog_answer(reply)
+}
+
+fn catalog_answer(Reply { body, receipt }: Reply) -> Result<(CatalogAnswer, Receipt), HttpProblem> {
     match body {
         ReplyBody::Catalog(answer) => Ok((answer, receipt)),
         _ => Err(unexpected().into()),

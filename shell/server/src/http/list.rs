@@ -50,7 +50,7 @@ pub(super) async fn list(
     let limit = query.number("limit", RANGE_ITEMS_MAX)?;
     let values = query.flag("values")?;
     let range = range(&mut query)?;
-    let options = options::of_read(&mut query, &headers)?;
+    let options = options::of_plain_read(&mut query, &headers)?;
     let revision = query.revision("revision")?;
     query.end(PARAMETERS)?;
     let op = past::op(revision, Query::Range { range, limit, keys_only: !values });

@@ -9,6 +9,7 @@ mod body;
 mod conditions;
 mod conflicts;
 mod disk_space;
+mod events;
 mod fence;
 mod idempotency;
 mod keys;
@@ -26,6 +27,7 @@ mod past;
 mod path;
 mod pipeline;
 mod problem;
+mod provisional;
 mod receipt;
 mod server;
 mod state;
@@ -66,6 +68,7 @@ fn router(state: AppState) -> Router {
     let whole = parts
         .clone()
         .route("/v1/keyspaces/{keyspace}/watch", get(watch::watch))
+        .route("/v1/keyspaces/{keyspace}/outcomes", get(provisional::watch_outcomes))
         .route("/v1/keyspaces/{keyspace}/backup", get(backup::read))
         .route("/v1/keyspaces/{keyspace}/restore", post(backup::restore))
         .route("/v1/batch", post(batch::post))
@@ -102,6 +105,7 @@ fn parts() -> Router<AppState> {
         .route("/v1/keyspaces/{keyspace}/hash", get(admin::hash))
         .route("/v1/keyspaces/{keyspace}/rebuild", post(admin::rebuild))
         .route("/v1/keyspaces/{keyspace}/conflicts", get(conflicts::list))
+        .merge(provisional::routes())
         .route("/v1/lost-writes", get(lost::list).delete(lost::acknowledge))
         .route("/v1/status", get(status::status))
         .route("/v1/upgrade", get(upgrade::show))

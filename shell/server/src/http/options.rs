@@ -51,9 +51,14 @@ pub(super) fn of_read(query: &mut Query, headers: &HeaderMap) -> Result<Options,
     Ok(Options { read, session: session(headers)?, ..Options::default() })
 }
 
+/// Options of a read of keys or values, which a degraded node serves unless they name a level.
+pub(super) fn of_plain_read(query: &mut Query, headers: &HeaderMap) -> Result<Options, HttpProblem> {
+    Ok(Options { may_degrade: true, ..of_read(query, headers)? })
+}
+
 /// Options of a read of one key, which may merge several replicas.
 pub(super) fn of_read_of_key(query: &mut Query, headers: &HeaderMap) -> Result<Options, HttpProblem> {
-    Ok(Options { copies: word(query, "copies")?, ..of_read(query, headers)? })
+    Ok(Options { copies: word(query, "copies")?, ..of_plain_read(query, headers)? })
 }
 
 /// Options of a write.
@@ -68,6 +73,11 @@ pub(super) fn of_write(query: &mut Query, headers: &HeaderMap) -> Result<Options
         fence: fence::of(headers)?,
         ..Options::default()
     })
+}
+
+/// Options of a write of one key, which may become provisional.
+pub(super) fn of_write_of_key(query: &mut Query, headers: &HeaderMap) -> Result<Options, HttpProblem> {
+    Ok(Options { may_degrade: true, reconcile: word(query, "reconcile")?, ..of_write(query, headers)? })
 }
 
 /// A short name from a header; empty if the header is missing.

@@ -92,6 +92,20 @@ impl Query {
         }
     }
 
+    /// A time such as `500ms` or `5s`, up to the longest time limit of a request.
+    pub(super) fn duration(&mut self, name: &str) -> Result<Option<Duration>, HttpProblem> {
+        let Some(value) = self.0.remove(name) else { return Ok(None) };
+        let text = String::from_utf8_lossy(&value);
+        let in_unit = |unit, unit_ms| number::<u64>(text.strip_suffix(unit)?)?.checked_mul(unit_ms);
+        match in_unit("ms", 1).or_else(|| in_unit("s", 1_000)) {
+            Some(time_ms @ ..=TIMEOUT_MS_MAX) => Ok(Some(Duration::from_millis(time_ms))),
+            _ => Err(malformed(
+                name,
+                &format!("a time such as 500ms or 5s, at most {}s", TIMEOUT_MS_MAX / 1_000),
+            )),
+        }
+    }
+
     /// A shard's number, if there is one.
     pub(super) fn shard_named(&mut self) -> Result<Option<u32>, HttpProblem> {
         if self.0.contains_key("shard") { self.shard().map(Some) } else { Ok(None) }

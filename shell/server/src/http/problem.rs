@@ -5,6 +5,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use serde::Serialize;
+use serde_json::Value;
 use types::{Applied, ErrorCode, Problem, Receipt};
 
 use super::receipt;
@@ -18,8 +19,17 @@ const RETRY_AFTER_MS: HeaderName = HeaderName::from_static("quorate-retry-after-
 pub(super) struct HttpProblem {
     status: StatusCode,
     problem: Problem,
-    receipt: Option<Box<Receipt>>,
+    basis: Option<Box<Basis>>,
     under_key: bool,
+}
+
+/// The response that an error is based on.
+#[derive(Debug, Serialize)]
+struct Basis {
+    receipt: Receipt,
+    /// An object with further fields of the error, or null.
+    #[serde(flatten)]
+    fields: Value,
 }
 
 #[derive(Serialize)]
@@ -38,8 +48,8 @@ struct Body<'a> {
     oldest_revision: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     retry_after_ms: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    receipt: Option<&'a Receipt>,
+    #[serde(flatten)]
+    basis: Option<&'a Basis>,
 }
 
 impl HttpProblem {
@@ -55,7 +65,12 @@ impl HttpProblem {
 
     /// The error with the receipt of the response that it is based on.
     pub(super) fn with_receipt(self, receipt: Receipt) -> HttpProblem {
-        HttpProblem { receipt: Some(Box::new(receipt)), ..self }
+        self.with_receipt_and(receipt, Value::Null)
+    }
+
+    /// Like [`HttpProblem::with_receipt`], with the fields of an object besides.
+    pub(super) fn with_receipt_and(self, receipt: Receipt, fields: Value) -> HttpProblem {
+        HttpProblem { basis: Some(Box::new(Basis { receipt, fields })), ..self }
     }
 
     /// The error of a write with an idempotency key: it is always safe to send the same request again.
@@ -66,7 +81,7 @@ impl HttpProblem {
 
 impl From<Problem> for HttpProblem {
     fn from(problem: Problem) -> HttpProblem {
-        HttpProblem { status: status(problem.code), problem, receipt: None, under_key: false }
+        HttpProblem { status: status(problem.code), problem, basis: None, under_key: false }
     }
 }
 
@@ -91,7 +106,7 @@ impl HttpProblem {
             current_revision: problem.current_revision,
             oldest_revision: problem.oldest_revision,
             retry_after_ms: problem.retry_after_ms,
-            receipt: self.receipt.as_deref(),
+            basis: self.basis.as_deref(),
         };
         serde_json::to_vec(&body).expect("a problem is plain data")
     }
@@ -116,8 +131,8 @@ impl IntoResponse for HttpProblem {
         if let Some(revision @ 1..) = problem.current_revision {
             headers.insert(header::ETAG, receipt::etag(revision));
         }
-        if let Some(receipt) = &self.receipt {
-            receipt::insert(headers, receipt);
+        if let Some(basis) = &self.basis {
+            receipt::insert(headers, &basis.receipt);
         }
         response
     }

@@ -130,12 +130,32 @@ fn differs(group: &GroupStatus) -> Option<String> {
     ))
 }
 
+fn no_leader(group: &GroupStatus) -> Option<String> {
+    group
+        .leader
+        .is_none()
+        .then(|| format!("no leader is known for {} (group {})", group.keyspace, group.group))
+}
+
+/// Reasons why the node cannot serve one keyspace now, not even in a degraded way; empty if it can.
+pub(super) fn not_serving(status: &NodeStatus, keyspace: &str) -> Vec<String> {
+    let groups = || status.groups.iter().filter(|group| group.keyspace == keyspace);
+    let needs_leader =
+        |group: &&GroupStatus| group.provisional.as_ref().is_none_or(|of| of.degraded.is_none());
+    let mut reasons: Vec<String> = groups().filter(needs_leader).filter_map(no_leader).collect();
+    reasons.extend(groups().filter_map(differs));
+    let is_served = groups().next().is_some()
+        || status.leaderless.iter().any(|of| of.keyspace == keyspace)
+        || status.paxos.iter().any(|of| of.keyspace == keyspace && of.majority);
+    if !is_served {
+        reasons.push(format!("keyspace {keyspace:?} has no replica in service on this node"));
+    }
+    reasons
+}
+
 /// Reasons why the node cannot serve every keyspace now; empty if it can.
 pub(super) fn not_ready(status: &NodeStatus) -> Vec<String> {
-    let leaderless = status.groups.iter().filter(|group| group.leader.is_none());
-    let mut reasons: Vec<String> = leaderless
-        .map(|group| format!("no leader is known for {} (group {})", group.keyspace, group.group))
-        .collect();
+    let mut reasons: Vec<String> = status.groups.iter().filter_map(no_leader).collect();
     reasons.extend(status.groups.iter().filter_map(differs));
     let started = status.groups.len() - 1 + status.leaderless.len() + status.paxos.len();
     if started == 0 && reasons.is_empty() {

@@ -4,13 +4,12 @@
 //! The bytes on their way to a client are bounded: the node sends a watch no more than its credit, which is renewed
 //! only when the connection takes the next bytes.
 
-use std::{convert::Infallible, pin::Pin, time::Duration};
+use std::time::Duration;
 
 use axum::{
-    body::{Body, Bytes},
     extract::{Extension, State},
-    http::{HeaderMap, HeaderName, HeaderValue, Uri, header},
-    response::{IntoResponse, Response},
+    http::{HeaderMap, Uri},
+    response::Response,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use futures_util::stream;
@@ -20,16 +19,16 @@ use keyspace::{
 };
 use node::{WatchEvent, WatchRequest};
 use serde::Serialize;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
-use types::{ErrorCode, Problem, Receipt, limits::WATCH_BUFFER_BYTES_MAX};
+use tokio::time::timeout;
+use types::{Receipt, limits::WATCH_BUFFER_BYTES_MAX};
 
-use super::{AppState, HttpProblem, list, options, params, path, receipt};
-use crate::{connections::Stopped, run::Watching};
+use super::{
+    AppState, HttpProblem,
+    events::{self, EventStream, Frames, LAST_EVENT_ID, frame, stopping},
+    list, options, params, path,
+};
+use crate::connections::Stopped;
 
-/// Header with the id of the last event that the client received.
-const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
-/// Longest silence on a connection. A comment is sent then, so that a dead connection is noticed.
-const HEARTBEAT: Duration = Duration::from_secs(5);
 /// Time for which the response's headers wait for the watch to begin, so that a rejected watch gets an error
 /// status.
 const BEGIN_TIMEOUT: Duration = Duration::from_millis(500);
@@ -84,9 +83,7 @@ pub(super) async fn watch(
     let keys = keys(&mut query)?;
     let from = query.revision("from_revision")?;
     let (prev, shard) = (query.flag("prev")?, query.shard_named()?);
-    let until = query
-        .revision("for_ms")?
-        .map(|for_ms| Instant::now() + Duration::from_millis(for_ms.min(FOR_MS_MAX)));
+    let duration = events::duration(&mut query)?;
     let session = options::of_read(&mut query, &headers)?.session;
     query.end(PARAMETERS)?;
     let from = match last_event(&headers)? {
@@ -97,14 +94,9 @@ pub(super) async fn watch(
     let request = WatchRequest { keyspace, keys, shard, from, prev, session, buffer_bytes };
     request.validate()?;
     let node = state.node()?;
-    if node.is_leaderless(&request.keyspace) {
-        return Err(no_leader(&request.keyspace).into());
-    }
-    let leader =
-        Leader { keyspace: request.keyspace.clone(), lost: Box::pin(node.leader_lost(&request.keyspace)) };
+    let stream = EventStream::open(node, &request.keyspace, stopped, duration)?;
     let mut watching = node.watch(request)?;
     let first = match timeout(BEGIN_TIMEOUT, watching.next()).await {
-        Ok(Some(WatchEvent::Ended(problem))) => return Err(problem.into()),
         Ok(Some(event)) => Some(event),
         Ok(None) => return Err(stopping().into()),
         // The replica has to catch up first.
@@ -114,21 +106,18 @@ pub(super) async fn watch(
         Some(WatchEvent::Started { receipt, .. }) => Some(receipt.clone()),
         _ => None,
     };
-    let told = Telling { watching, leader, stopped, until, first, untaken: 0, over: false };
-    let body = Body::from_stream(stream::unfold(told, Telling::next));
-    let mut response = body.into_response();
-    let headers = response.headers_mut();
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
-    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    if let Some(receipt) = receipt {
-        receipt::insert(headers, &receipt);
-    }
-    Ok(response)
+    let untaken = first.as_ref().map_or(0, WatchEvent::bytes);
+    let changes = stream::unfold((watching, untaken), async |(mut watching, untaken)| {
+        // The connection asks for more, so it has taken the previous event.
+        if untaken > 0 {
+            watching.taken(untaken);
+        }
+        let event = watching.next().await.unwrap_or_else(|| WatchEvent::Ended(stopping()));
+        let untaken = event.bytes();
+        Some((framed(event), (watching, untaken)))
+    });
+    Ok(stream.respond(first.map(framed).transpose()?, changes, receipt.as_deref()))
 }
-
-/// Largest value of `for_ms`: a year.
-const FOR_MS_MAX: u64 = 365 * 24 * 60 * 60 * 1_000;
 
 fn keys(query: &mut params::Query) -> Result<Keys, HttpProblem> {
     let Some(key) = query.bytes("key") else { return Ok(Keys::Range(list::range(query)?)) };
@@ -154,82 +143,21 @@ fn last_event(headers: &HeaderMap) -> Result<Option<u64>, HttpProblem> {
     }
 }
 
-/// The leader of the watched keyspace.
-struct Leader {
-    keyspace: String,
-    /// Completes once this node has known no leader for a while.
-    lost: Pin<Box<dyn Future<Output = ()> + Send>>,
-}
-
-/// A watch whose events are being sent.
-struct Telling {
-    watching: Watching,
-    leader: Leader,
-    stopped: Stopped,
-    until: Option<Instant>,
-    first: Option<WatchEvent>,
-    /// Bytes of the last event. They count as taken when the connection asks for more.
-    untaken: u64,
-    over: bool,
-}
-
-impl Telling {
-    /// The next bytes. It is called when the connection has taken the previous ones.
-    async fn next(mut self) -> Option<(Result<Bytes, Infallible>, Telling)> {
-        if self.over {
-            return None;
+fn framed(event: WatchEvent) -> Frames {
+    let id = |revision: u64| Some(revision.to_string());
+    Ok(match event {
+        WatchEvent::Started { from, receipt } => {
+            frame("started", id(from.saturating_sub(1)), &Started { from_revision: from, receipt: &receipt })
         }
-        if self.untaken > 0 {
-            self.watching.taken(std::mem::take(&mut self.untaken));
+        WatchEvent::Changed(Revision { revision, events, .. }) => {
+            let events = events.into_iter().map(change).collect();
+            frame("changes", id(revision), &Changes { revision, events })
         }
-        let until = self.until;
-        let text = match self.first.take() {
-            Some(event) => self.tell(event),
-            None => tokio::select! {
-                event = self.watching.next() => match event {
-                    Some(event) => self.tell(event),
-                    None => self.end(stopping()),
-                },
-                () = sleep(HEARTBEAT) => ":\n\n".to_owned(),
-                () = sleep_until(until.unwrap_or_else(Instant::now)), if until.is_some() => return None,
-                () = &mut self.leader.lost => self.end(no_leader(&self.leader.keyspace)),
-                () = self.stopped.wait() => self.end(stopping()),
-            },
-        };
-        Some((Ok(text.into()), self))
-    }
-
-    fn tell(&mut self, event: WatchEvent) -> String {
-        self.untaken = event.bytes();
-        match event {
-            WatchEvent::Started { from, receipt } => frame(
-                "started",
-                Some(from.saturating_sub(1)),
-                &Started { from_revision: from, receipt: &receipt },
-            ),
-            WatchEvent::Changed(Revision { revision, events, .. }) => {
-                let events = events.into_iter().map(change).collect();
-                frame("changes", Some(revision), &Changes { revision, events })
-            }
-            WatchEvent::Progress(revision) | WatchEvent::Reached(revision) => {
-                frame("progress", Some(revision), &Progress { revision })
-            }
-            WatchEvent::Ended(problem) => self.end(problem),
+        WatchEvent::Progress(revision) | WatchEvent::Reached(revision) => {
+            frame("progress", id(revision), &Progress { revision })
         }
-    }
-
-    fn end(&mut self, problem: Problem) -> String {
-        self.over = true;
-        let json = HttpProblem::from(problem).json();
-        format!("event: error\ndata: {}\n\n", String::from_utf8_lossy(&json))
-    }
-}
-
-fn frame(event: &str, id: Option<u64>, data: &impl Serialize) -> String {
-    // The JSON contains no line breaks.
-    let json = serde_json::to_string(data).expect("an event is plain data");
-    let id = id.map_or_else(String::new, |id| format!("id: {id}\n"));
-    format!("event: {event}\n{id}data: {json}\n\n")
+        WatchEvent::Ended(problem) => return Err(problem),
+    })
 }
 
 fn change(event: KeyEvent) -> Change {
@@ -246,22 +174,4 @@ fn change(event: KeyEvent) -> Change {
 fn shown(version: Version) -> Shown {
     let Version { create_revision, mod_revision, version, value, .. } = version;
     Shown { create_revision, mod_revision, version, value_base64: STANDARD.encode(value) }
-}
-
-/// Error for a watch at a node without a leader, which learns of no changes. Released clients continue at another
-/// node after this error.
-fn no_leader(keyspace: &str) -> Problem {
-    Problem::not_applied(
-        ErrorCode::NoQuorum,
-        format!("this node receives no changes: it has no leader for keyspace {keyspace:?}"),
-        "watch on another node, from the revision after the last event; to read this node's data, use read=eventual",
-    )
-}
-
-fn stopping() -> Problem {
-    Problem::not_applied(
-        ErrorCode::Unavailable,
-        "the node is stopping",
-        "watch on another node, from the revision after the last event",
-    )
 }

@@ -20,6 +20,7 @@ use types::{Contract, ErrorCode, NodeId, Problem, SessionToken};
 
 use super::{
     clock::Clock,
+    degradation::Degradation,
     inbox::{ClientRequest, Inbox, NodeMessage, Refused, Scrub, ToldTogether},
     node_thread::{Contracts, Facts, Leaderless},
     verifying,
@@ -61,6 +62,7 @@ pub(crate) struct NodeHandle {
     facts: watch::Receiver<Facts>,
     contracts: watch::Receiver<Contracts>,
     leaderless: watch::Receiver<Leaderless>,
+    degradation: Degradation,
     ledger: Arc<Mutex<Ledger>>,
     paces: Arc<Mutex<Paces>>,
     flight: Arc<Flight>,
@@ -78,7 +80,7 @@ impl NodeHandle {
         metrics: Arc<Metrics>,
         memory: Memory,
     ) -> NodeHandle {
-        let (watches, ledger, paces) = Default::default();
+        let (watches, degradation, ledger, paces) = Default::default();
         let flight = Arc::new(Flight::new());
         NodeHandle {
             inbox,
@@ -87,6 +89,7 @@ impl NodeHandle {
             facts,
             contracts,
             leaderless,
+            degradation,
             ledger,
             paces,
             flight,
@@ -125,6 +128,11 @@ impl NodeHandle {
                 std::future::pending::<()>().await;
             }
         }
+    }
+
+    /// The degraded replicas of this node.
+    pub(crate) fn degradation(&self) -> &Degradation {
+        &self.degradation
     }
 
     /// Transfers everything that this node leads to other nodes. Returns once they lead it, or after `time_limit`.

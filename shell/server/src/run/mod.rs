@@ -9,6 +9,7 @@
 //! data, the log, the store, the node, its peers. HTTP responds with `UNAVAILABLE` until the node runs.
 
 mod clock;
+mod degradation;
 mod descriptors;
 mod handle;
 mod inbox;
@@ -48,6 +49,7 @@ use crate::{
 use clock::Clock;
 use inbox::Inbox;
 
+pub(crate) use degradation::Decisions;
 pub(crate) use handle::{ManyWatching, NodeHandle, Watching};
 pub(crate) use inbox::Scrub;
 pub use stop::{EXIT_BROKEN_INVARIANT, EXIT_DISK};
@@ -192,6 +194,16 @@ pub async fn run(
     let contracts = node_thread::contracts_of(&recovered.node).unwrap_or_default();
     let (contracts, known_contracts) = watch::channel(contracts);
     let (leaderless, known_leaderless) = watch::channel(Default::default());
+    let memory = Memory::watch(config.limits.memory_reserve_bytes());
+    let node = NodeHandle::new(
+        inbox.clone(),
+        clock,
+        known_facts,
+        known_contracts,
+        known_leaderless,
+        metrics.clone(),
+        memory,
+    );
     let node_thread = node_thread::start(node_thread::NodeThread {
         node: recovered.node,
         clock,
@@ -202,19 +214,10 @@ pub async fn run(
         peers: transport.as_ref().map(PeerTransport::handle),
         facts,
         contracts,
-        metrics: metrics.clone(),
-        leaderless,
-    });
-    let memory = Memory::watch(config.limits.memory_reserve_bytes());
-    let node = NodeHandle::new(
-        inbox.clone(),
-        clock,
-        known_facts,
-        known_contracts,
-        known_leaderless,
         metrics,
-        memory,
-    );
+        leaderless,
+        degradation: node.degradation().clone(),
+    });
     members.connect(node.clone(), transport.as_ref().map(PeerTransport::handle));
     state.set_node(node.clone());
     ready(Ready {

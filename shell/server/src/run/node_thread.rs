@@ -16,6 +16,7 @@ use wire::PeerMessage;
 
 use super::{
     clock::Clock,
+    degradation::Degradation,
     inbox::{ClientRequest, Inbox, NodeMessage, ToldTogether},
     log_thread::LogJob,
     stop::{EXIT_BROKEN_INVARIANT, guard, stop_process, store_exit_code},
@@ -63,6 +64,8 @@ pub(crate) struct NodeThread {
     pub(crate) metrics: Arc<Metrics>,
     /// Publishes the keyspaces without a leader.
     pub(crate) leaderless: watch::Sender<Leaderless>,
+    /// Publishes the degraded replicas.
+    pub(crate) degradation: Degradation,
 }
 
 struct Work {
@@ -269,6 +272,8 @@ impl Work {
                 }
                 Output::Event(event) => {
                     self.parts.metrics.leaders.note(&event);
+                    self.parts.metrics.provisional.note(&event);
+                    self.parts.degradation.note(&event);
                     log_event(&event);
                     if let NodeEvent::Shrunk { asked: true, shrunk } = event {
                         for reply in self.shrinks.drain(..) {
@@ -320,15 +325,20 @@ fn log_event(event: &NodeEvent) {
             tracing::info!(%group, keyspace, "group stopped: its keyspace was deleted");
         }
         NodeEvent::Degraded { group, keyspace, degraded: Some(degraded) } => {
-            tracing::warn!(group = group.0, keyspace, reason = degraded.reason, "the replica is degraded");
+            tracing::warn!(%group, keyspace, reason = degraded.reason, "the replica is degraded: reads may be old, and writes are provisional");
         }
         NodeEvent::Degraded { group, keyspace, degraded: None } => {
-            tracing::info!(group = group.0, keyspace, "the replica is no longer degraded");
+            tracing::info!(%group, keyspace, "the replica is no longer degraded");
         }
-        NodeEvent::Reconciled { .. } => {}
+        NodeEvent::Reconciled { group, keyspace, decision } => {
+            tracing::debug!(%group, keyspace, id = %decision.id, verdict = ?decision.verdict, "reconciled a provisional write");
+        }
         NodeEvent::ProvisionalDropped { group, keyspace, writes } => {
-            let (group, writes) = (group.0, writes.len());
-            tracing::warn!(group, keyspace, writes, "provisional writes were deleted with their keyspace");
+            // A writer's pending writes have consecutive numbers.
+            for run in writes.chunk_by(|one, next| one.dot.actor == next.dot.actor) {
+                let (writes, first, last) = (run.len(), run[0], run[run.len() - 1]);
+                tracing::warn!(%group, keyspace, writes, %first, %last, "provisional writes were deleted with their keyspace");
+            }
         }
         NodeEvent::GroupReclaimed { group } => {
             tracing::info!(%group, "removed the data of a deleted keyspace")

@@ -68,7 +68,7 @@ pub(super) async fn post(
 ) -> Result<Response, HttpProblem> {
     let keyspace = path::keyspace(&uri)?;
     let mut query = params::Query::of(&uri)?;
-    let mut options = options::of_read(&mut query, &headers)?;
+    let mut options = options::of_plain_read(&mut query, &headers)?;
     query.end("read")?;
     let deadline = Instant::now() + params::time_limit(&headers)?;
     let node = state.node()?;

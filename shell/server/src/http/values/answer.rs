@@ -1,11 +1,11 @@
-//! Results of operations and reads of typed values, as JSON. Bytes are a string if they are valid UTF-8, otherwise
+//! Operations, their results and reads of typed values, as JSON. Bytes are a string if they are valid UTF-8, otherwise
 //! `{"base64": "..."}`.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use keyspace::ValueRow;
 use serde_json::{Value as Json, json};
 use types::Receipt;
-use values::{Answer, Body, Context, Counter, Field, Shown, Stamp, Value};
+use values::{Answer, Body, Context, Counter, Field, Kind, Operation, Shown, Stamp, Value, codec};
 
 /// The response to operations.
 pub(super) fn operated(numbers: [u64; 3], answers: &[Answer], receipt: &Receipt) -> Json {
@@ -18,6 +18,46 @@ pub(super) fn operated(numbers: [u64; 3], answers: &[Answer], receipt: &Receipt)
         "answers": answers,
         "receipt": receipt,
     })
+}
+
+/// The results of provisional operations on this side's value.
+pub(super) fn previewed(answers: &[Answer]) -> Json {
+    json!({"answers": answers.iter().map(answer).collect::<Json>()})
+}
+
+/// An operation in the form in which clients send it.
+pub(in crate::http) fn operation(step: &Operation) -> Json {
+    let fields = match step {
+        Operation::Assign { value } => json!({"value": text(value)}),
+        Operation::Add { by } => json!({"by": by}),
+        Operation::Reset | Operation::Persist => json!({}),
+        Operation::Insert { members } | Operation::Remove { members } => {
+            json!({"members": members.iter().map(|member| text(member)).collect::<Json>()})
+        }
+        Operation::Put { field, value } | Operation::SetField { field, value } => {
+            json!({"field": text(field), "value": text(value)})
+        }
+        Operation::RemoveField { field } => json!({"field": text(field)}),
+        Operation::AddToField { field, by } => json!({"field": text(field), "by": by}),
+        Operation::Within { field, operation: inner } => {
+            json!({"field": text(field), "operation": operation(inner)})
+        }
+        Operation::Score { member, score } => scored(member, score.get()),
+        Operation::AddScore { member, by } => json!({"member": text(member), "by": by.get()}),
+        Operation::Replace { read, value: Some(value) } => {
+            return json!({"set": {"value": text(value), "context": read.to_string()}});
+        }
+        Operation::Replace { read, value: None } => json!({"context": read.to_string()}),
+        Operation::Expire { ttl_ms } => json!({"ttl_ms": ttl_ms}),
+        Operation::ExpireAt { at_ms } => json!({"at_ms": at_ms}),
+    };
+    json!({step.name(): fields})
+}
+
+/// A stored value of a keyspace with this kind of values. A register is stored as its bytes.
+pub(in crate::http) fn stored(bytes: &[u8], kind: Kind) -> Json {
+    let typed = (kind != Kind::Register).then(|| codec::decode_value(bytes).ok()).flatten();
+    typed.map_or_else(|| text(bytes), |value| whole(&value))
 }
 
 fn answer(answer: &Answer) -> Json {
@@ -101,7 +141,7 @@ fn scored(member: &[u8], score: f64) -> Json {
     json!({"member": text(member), "score": score})
 }
 
-fn text(bytes: &[u8]) -> Json {
+pub(in crate::http) fn text(bytes: &[u8]) -> Json {
     match std::str::from_utf8(bytes) {
         Ok(text) => text.into(),
         Err(_) => json!({"base64": STANDARD.encode(bytes)}),

@@ -4,6 +4,7 @@ mod answer;
 mod part;
 mod request;
 
+pub(super) use answer::{operation, stored, text};
 pub(super) use request::Text;
 
 use axum::{
@@ -18,7 +19,9 @@ use tokio::time::Instant;
 use types::{ErrorCode, Problem, limits::VALUE_BYTES_MAX};
 use values::Operation;
 
-use super::{AppState, HttpProblem, body, conditions, idempotency, keys, options, params, path, receipt};
+use super::{
+    AppState, HttpProblem, body, conditions, idempotency, keys, options, params, path, provisional, receipt,
+};
 
 /// Largest document, in bytes: the members that operations may have, in base64, with space for the JSON around
 /// them.
@@ -34,7 +37,7 @@ pub(super) async fn post(
     let (keyspace, key) = path::value_key(&uri)?;
     let deadline = Instant::now() + params::time_limit(&headers)?;
     let idempotency_key = idempotency::key(&headers)?;
-    let options = keys::write_options(&uri, &headers)?;
+    let options = keys::key_write_options(&uri, &headers)?;
     let node = state.node()?;
     let document = body::read(&state, &headers, body, deadline, DOCUMENT_BYTES_MAX).await?;
     let operations = request::parse(&document.bytes)?;
@@ -54,10 +57,8 @@ pub(super) async fn post(
             receipt::insert_etag(response.headers_mut(), revision);
             Ok(response)
         }
-        ReplyBody::Outcome(Outcome::OperateRefused { refusal, .. }) => {
-            let (message, next_step) = (refusal.to_string(), refusal.next_step());
-            let problem = Problem::not_applied(ErrorCode::InvalidArgument, message, next_step);
-            Err(HttpProblem::from(problem).with_receipt(receipt))
+        ReplyBody::Provisional(write) => {
+            Ok(provisional::accepted(&write, answer::previewed(&write.answers), &receipt))
         }
         body => Err(keys::refused(body, receipt)),
     }
