@@ -100,7 +100,8 @@ pub fn apply(
         // The cluster's own group cannot be watched, and restored rows were recorded before.
         let recorded = group != GroupId::META && !matches!(command, Command::Restore { .. });
         // A provisional write uses its idempotency key only if reconciliation lets it run.
-        let once = bounds.once.filter(|_| !matches!(&command, Command::Provisional(own) if own.decides()));
+        let own_key = if let Command::Provisional(own) = &command { own.idempotency_key() } else { None };
+        let once = bounds.once.filter(|once| Some(&once.key) != own_key.as_ref());
         let carry_out = |rows: &mut dyn WriteRows, state: &mut GroupState| match once {
             None => run(rows, group, state, command, bounds)
                 .map(|outcome| Effect::Done { outcome, deduplicated: false })

@@ -89,7 +89,15 @@ impl<'a> Remembered<'a> {
         let effect = match replay(self.rows, self.group, once.key.as_bytes(), fingerprint)? {
             Some(effect) => effect,
             None => {
+                let may_record = matches!(command, Command::Provisional(_));
                 let outcome = run(self.rows, self.group, self.state, command, bounds)?;
+                if may_record {
+                    // The command may have remembered the key of a provisional write, even this very key.
+                    clock = Clock { now_ms: clock.now_ms, ..self.clock()? };
+                    if replay(self.rows, self.group, once.key.as_bytes(), fingerprint)?.is_some() {
+                        return Ok(Effect::Done { outcome, deduplicated: false });
+                    }
+                }
                 if matches!(outcome, Outcome::OverQuota { .. } | Outcome::Fenced { .. }) {
                     types::mark!("key_not_used_up");
                     // The key is not used up: the client may repeat the request once there is space, or once it has

@@ -16,7 +16,7 @@ use types::{
     clock::Dot,
     contract::{Reconcile, Values},
 };
-use values::Operation;
+use values::{Answer, Operation};
 use xxhash_rust::xxh3::xxh3_64;
 
 const GROUP: GroupId = GroupId(64);
@@ -42,6 +42,8 @@ fn write(number: u64, command: Command) -> Write {
         idempotency_key: None,
         rule: None,
         draw: None,
+        existed: true,
+        answers: vec![Answer::Count { value: 1 }],
         seen: Default::default(),
         client: "desk".into(),
         request_id: "17".into(),
@@ -114,7 +116,7 @@ fn entries_keep_their_bytes_and_their_effects() {
     assert_eq!(rows.recount(GROUP), (state.state_hash, state.keys, state.bytes));
     assert_eq!(
         format!("{:x} {:x} {}", xxh3_64(&log().concat()), state.state_hash, state.revision),
-        "353e3ebf384fc9a4 b511e1013fad73ff02a1c2f3af1df9cb 6"
+        "7e0051de533e685e 32107c359e9f718bccd8576bf48f82f 6"
     );
 }
 

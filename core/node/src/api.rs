@@ -344,6 +344,7 @@ pub enum ReplyBody {
 
 /// Something the driver must do. Carry them out in the order given.
 #[derive(Debug)]
+#[allow(clippy::large_enum_variant, reason = "replies are frequent, and a box would cost each an allocation")]
 pub enum Output {
     /// Send, best effort: may be lost, repeated or reordered.
     Send {

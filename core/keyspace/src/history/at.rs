@@ -36,6 +36,22 @@ pub(crate) fn not_readable(
     Ok((!readable).then_some(NotReadable { asked, revision, floor }))
 }
 
+/// Whether the history proves that no replaced or deleted version of a key was written after a revision.
+pub(crate) fn has_no_version_after(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    key: &[u8],
+    revision: u64,
+) -> Result<bool, StoreError> {
+    let mut has_none = floor(rows, group)?.revision <= revision;
+    let (start, end) = (version_key(key, revision.saturating_add(1)), version_key(key, u64::MAX));
+    rows.scan_meta(group, &start, Some(&end), &mut |_, _| {
+        has_none = false;
+        false
+    })?;
+    Ok(has_none)
+}
+
 /// Answers a query at `revision`.
 ///
 /// # Errors

@@ -6,6 +6,7 @@ use types::{
     clock::{Dot, VersionVector},
     contract::Reconcile,
 };
+use values::codec::{decode_answers, encode_answers};
 
 use super::{
     Base, Decision, Draw, Holder, ProvisionalCommand, ProvisionalId, ProvisionalOutcome, Verdict, Write,
@@ -68,6 +69,10 @@ struct WriteBody {
     client: String,
     #[prost(string, tag = "14")]
     request_id: String,
+    #[prost(bool, tag = "15")]
+    existed: bool,
+    #[prost(bytes = "vec", tag = "16")]
+    answers: Vec<u8>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -194,6 +199,8 @@ impl Write {
             seen: self.seen.to_string(),
             client: self.client.clone(),
             request_id: self.request_id.clone(),
+            existed: self.existed,
+            answers: encode_answers(&self.answers),
         };
         body.encode_to_vec()
     }
@@ -233,6 +240,8 @@ impl Write {
             seen: body.seen.parse().map_err(malformed)?,
             client: body.client,
             request_id: body.request_id,
+            existed: body.existed,
+            answers: decode_answers(&body.answers).map_err(malformed)?,
         })
     }
 }
@@ -247,10 +256,11 @@ impl Decision {
             revision,
             key_revision,
             has_unseen,
+            is_undisturbed,
         } = *self;
         let verdict =
             Verdict::ALL.iter().position(|known| *known == verdict).expect("every verdict is listed");
-        let flags = (verdict as u64) << 1 | u64::from(has_unseen);
+        let flags = (verdict as u64) << 2 | u64::from(is_undisturbed) << 1 | u64::from(has_unseen);
         encode_numbers([node.0, shard.into(), dot.actor, dot.counter, number, revision, key_revision, flags])
     }
 
@@ -258,8 +268,16 @@ impl Decision {
         let [node, shard, actor, counter, number, revision, key_revision, flags] = decode_numbers(bytes)?;
         let id =
             ProvisionalId { node: NodeId(node), shard: shard.try_into().ok()?, dot: Dot { actor, counter } };
-        let verdict = *Verdict::ALL.get(usize::try_from(flags >> 1).ok()?)?;
-        Some(Decision { id, number, verdict, revision, key_revision, has_unseen: flags & 1 == 1 })
+        let verdict = *Verdict::ALL.get(usize::try_from(flags >> 2).ok()?)?;
+        Some(Decision {
+            id,
+            number,
+            verdict,
+            revision,
+            key_revision,
+            has_unseen: flags & 1 != 0,
+            is_undisturbed: flags & 2 != 0,
+        })
     }
 }
 

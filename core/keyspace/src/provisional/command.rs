@@ -103,17 +103,14 @@ pub enum ProvisionalOutcome {
 }
 
 impl ProvisionalCommand {
-    /// Whether the command decides a provisional write.
-    pub(crate) fn decides(&self) -> bool {
-        matches!(self, ProvisionalCommand::Reconcile { .. } | ProvisionalCommand::Decide { .. })
-    }
-
     /// The key for the entry's [`crate::Once`], if the command may remember a write's idempotency key and therefore
-    /// needs the leader's time and limits.
+    /// needs the leader's time and limits. The command's own outcome is not remembered under this key.
     pub fn idempotency_key(&self) -> Option<IdempotencyKey> {
         match self {
             ProvisionalCommand::Reconcile { write, .. } => write.idempotency_key.clone(),
-            ProvisionalCommand::Decide { id, .. } => IdempotencyKey::new(id.to_string().into_bytes()).ok(),
+            ProvisionalCommand::Decide { id, .. } | ProvisionalCommand::Undo { id } => {
+                IdempotencyKey::new(id.to_string().into_bytes()).ok()
+            }
             _ => None,
         }
     }

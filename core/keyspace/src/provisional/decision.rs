@@ -46,7 +46,7 @@ pub enum Verdict {
     Applied,
     /// The write was applied over a value that its writer had not seen.
     AppliedOver,
-    /// The operations ran on a value that their writer had not seen, and removed nothing unseen.
+    /// The operations ran on a value that their writer had not seen, without their removals of unseen elements.
     Merged,
     /// A request with the same idempotency key had the effect already.
     Repeated,
@@ -112,4 +112,6 @@ pub struct Decision {
     pub key_revision: u64,
     /// Whether the key's value may include changes that the writer had not seen.
     pub has_unseen: bool,
+    /// Whether it is proved that only this write and its predecessors have changed the key since their base.
+    pub is_undisturbed: bool,
 }

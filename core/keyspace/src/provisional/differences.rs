@@ -217,14 +217,13 @@ impl Shard<'_> {
         if current != decision.key_revision {
             return Ok(Outcome::Conflict { revision: self.revision(), current });
         }
-        let outcome = match (write.draw, found) {
-            (Some(draw), _) => self.draw(&write, draw)?,
-            _ if !decision.verdict.has_effect() => self.run(write.command, self.bounds)?,
-            (None, None) => self.run(Command::Delete { key, expect }, self.bounds)?,
-            (None, Some(Found { value: Some(value), lease, .. })) => {
+        let outcome = match found {
+            _ if !decision.verdict.has_effect() => self.run_write(&write, write.command.clone())?,
+            None => self.run(Command::Delete { key, expect }, self.bounds)?,
+            Some(Found { value: Some(value), lease, .. }) => {
                 self.run(Command::Put { key, value, expect, lease }, self.bounds)?
             }
-            (None, Some(_)) => self.outcome(ProvisionalOutcome::ValueCompacted),
+            Some(_) => self.outcome(ProvisionalOutcome::ValueCompacted),
         };
         if refusal_of(&outcome).is_none() {
             self.unlist(&decision)?;

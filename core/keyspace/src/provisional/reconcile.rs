@@ -9,11 +9,11 @@ use types::{clock::Dot, contract::Reconcile, limits::OUTCOME_BYTES_MAX};
 use values::{Operation, Refusal, Sight, codec::decode_value};
 
 use super::{
-    Decision, ProvisionalId, ProvisionalOutcome, Reason, Verdict, Write,
+    Decision, ProvisionalId, ProvisionalOutcome, Reason, Records, Verdict, Write,
     codec::encode_numbers,
     records::{Shard, Table},
 };
-use crate::{Command, Effect, Expect, Outcome, apply::Bounds};
+use crate::{Command, Effect, Expect, Outcome, apply::Bounds, history};
 
 /// The action that a rule takes on a write.
 enum Plan {
@@ -35,16 +35,18 @@ impl Shard<'_> {
         self.put(&Table::Writers.key([write.id.dot.actor]), encode_numbers([write.id.dot.counter]))?;
         let found = self.records().row(write.key())?;
         let (conflict, has_unseen) = self.compare(write, found.as_ref())?;
-        let plan = match (self.by_idempotency_key(write)?, write.rule.unwrap_or(rule), conflict) {
-            (Some(plan), ..) => plan,
-            _ if write.draw.is_some() => Plan::Run(write.command.clone(), Verdict::Applied),
-            (None, Reconcile::Merge, _) if has_unseen => self.merge(write, found.as_ref(), conflict)?,
-            (None, _, None) => Plan::Run(write.command.clone(), Verdict::Applied),
-            (None, Reconcile::Apply, Some(_)) => Plan::Run(write.command.clone(), Verdict::AppliedOver),
-            (None, Reconcile::Hold, Some(_)) => Plan::Skip(Verdict::Held),
-            (None, _, Some(reason)) => Plan::Skip(Verdict::Refused(reason)),
-        };
-        self.carry_out(write, found, plan, has_unseen)
+        let is_undisturbed = self.is_undisturbed(write)?;
+        let plan =
+            match (self.by_idempotency_key(write, is_undisturbed)?, write.rule.unwrap_or(rule), conflict) {
+                (Some(plan), ..) => plan,
+                _ if write.draw.is_some() => Plan::Run(write.command.clone(), Verdict::Applied),
+                (None, Reconcile::Merge, _) if has_unseen => self.merge(write, found.as_ref(), conflict)?,
+                (None, _, None) => Plan::Run(write.command.clone(), Verdict::Applied),
+                (None, Reconcile::Apply, Some(_)) => Plan::Run(write.command.clone(), Verdict::AppliedOver),
+                (None, Reconcile::Hold, Some(_)) => Plan::Skip(Verdict::Held),
+                (None, _, Some(reason)) => Plan::Skip(Verdict::Refused(reason)),
+            };
+        self.carry_out(write, found, plan, (has_unseen, is_undisturbed))
     }
 
     /// Gives a held write its final verdict.
@@ -56,14 +58,15 @@ impl Shard<'_> {
         };
         let write = self.records().load(held)?.write;
         self.unlist(&held)?;
-        let plan = match self.by_idempotency_key(&write)? {
+        let is_unchanged = self.is_unchanged(write.key(), held.revision, held.key_revision)?;
+        let plan = match self.by_idempotency_key(&write, is_unchanged)? {
             Some(plan @ Plan::Repeat(_)) => plan,
             _ if !apply => Plan::Skip(Verdict::Refused(Reason::Declined)),
             Some(plan) => plan,
             None => Plan::Run(write.command.clone(), Verdict::AppliedOver),
         };
         let found = self.records().row(write.key())?;
-        self.carry_out(&write, found, plan, true)
+        self.carry_out(&write, found, plan, (true, false))
     }
 
     fn is_next(&self, write: &Write) -> Result<bool, StoreError> {
@@ -94,14 +97,35 @@ impl Shard<'_> {
         Ok((is_conflict.then_some(Reason::Changed), is_changed || had_unseen))
     }
 
-    /// The plan for a write whose idempotency key was used before, or may have been.
-    fn by_idempotency_key(&self, write: &Write) -> Result<Option<Plan>, StoreError> {
+    /// See [`Decision::is_undisturbed`].
+    fn is_undisturbed(&self, write: &Write) -> Result<bool, StoreError> {
+        match write.base.follows.map(|dot| self.records().decision(dot)).transpose()? {
+            None => self.is_unchanged(write.key(), write.base.revision, write.base.key_revision),
+            Some(Some(previous)) if previous.is_undisturbed => {
+                self.is_unchanged(write.key(), previous.revision, previous.key_revision)
+            }
+            Some(_) => Ok(false),
+        }
+    }
+
+    /// Whether it is proved that a key has not changed since the shard's `revision`, when it was at `key_revision`. A
+    /// missing key may have been created and deleted, which only the history shows.
+    fn is_unchanged(&self, key: &[u8], revision: u64, key_revision: u64) -> Result<bool, StoreError> {
+        let Records { rows, group } = self.records();
+        Ok(self.key_revision(key)? == key_revision
+            && (key_revision > 0 || history::has_no_version_after(rows, group, key, revision)?))
+    }
+
+    /// The plan for a write whose idempotency key was used before, or may have been. A repetition would have changed the
+    /// key, so forgotten idempotency keys do not matter while the key `is_unchanged`.
+    fn by_idempotency_key(&self, write: &Write, is_unchanged: bool) -> Result<Option<Plan>, StoreError> {
         let Some(key) = &write.idempotency_key else { return Ok(None) };
         let reason = match self.records().repetition(key, &write.command)? {
             Some(Effect::Done { outcome, .. }) => return Ok(Some(Plan::Repeat(outcome))),
             // The client of a spend got a final response.
             _ if write.draw.is_some() => return Ok(None),
             Some(Effect::KeyReused) => Reason::KeyReused,
+            None if is_unchanged => return Ok(None),
             None if self.records().forgotten_index()? > Some(write.base.index) => Reason::KeyForgotten,
             None => return Ok(None),
         };
@@ -155,12 +179,12 @@ impl Shard<'_> {
         write: &Write,
         found: Option<Row>,
         plan: Plan,
-        has_unseen: bool,
+        (has_unseen, is_undisturbed): (bool, bool),
     ) -> Result<Outcome, StoreError> {
         let found_at = self.revision();
         let (verdict, earlier) = match plan {
             Plan::Run(command, verdict) => {
-                (self.run_write(write, command)?.map_or(verdict, Verdict::Refused), None)
+                (refusal_of(&self.run_write(write, command)?).map_or(verdict, Verdict::Refused), None)
             }
             Plan::Skip(verdict) => (verdict, None),
             Plan::Repeat(outcome) => match refusal_of(&outcome) {
@@ -177,7 +201,7 @@ impl Shard<'_> {
             matches!(write.command, Command::Put { .. }) && (verdict.has_effect() || earlier.is_some());
         let has_unseen = has_unseen && key_revision > 0 && !is_replaced;
         let (id, number) = (write.id, self.totals.decisions + 1);
-        let decision = Decision { id, number, verdict, revision, key_revision, has_unseen };
+        let decision = Decision { id, number, verdict, revision, key_revision, has_unseen, is_undisturbed };
         self.record(&decision)?;
         if verdict.has_effect() && matches!(write.command, Command::Operate { .. }) {
             self.put(&Table::Revisions.key([revision]), encode_numbers([id.dot.actor, id.dot.counter]))?;
@@ -188,20 +212,19 @@ impl Shard<'_> {
         Ok(self.outcome(ProvisionalOutcome::Decided(decision)))
     }
 
-    /// Runs a write as this command. Returns the reason if it fails, and then leaves its idempotency key unused.
-    fn run_write(&mut self, write: &Write, command: Command) -> Result<Option<Reason>, StoreError> {
+    /// Runs a write as this command. A write that fails leaves its idempotency key unused.
+    pub fn run_write(&mut self, write: &Write, command: Command) -> Result<Outcome, StoreError> {
         let outcome_bytes_max = write.idempotency_key.as_ref().map(|_| OUTCOME_BYTES_MAX);
         let outcome = match write.draw {
             Some(draw) => self.draw(write, draw)?,
             None => self.run(command, Bounds { outcome_bytes_max, ..self.bounds })?,
         };
-        let refusal = refusal_of(&outcome);
-        if let (None, Some(key)) = (refusal, &write.idempotency_key)
-            && (write.draw.is_none() || self.records().repetition(key, &write.command)?.is_none())
+        if let (None, Some(key)) = (refusal_of(&outcome), &write.idempotency_key)
+            && self.records().repetition(key, &write.command)?.is_none()
         {
             self.remember(key, &write.command, &outcome)?;
         }
-        Ok(refusal)
+        Ok(outcome)
     }
 }
 

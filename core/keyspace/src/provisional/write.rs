@@ -84,6 +84,10 @@ pub struct Write {
     pub rule: Option<Reconcile>,
     /// The part of a reservation that a spend or a release takes.
     pub draw: Option<Draw>,
+    /// Whether the key existed on the writer's side. A retry on that side gets the same response.
+    pub existed: bool,
+    /// Results of the operations on that side's value.
+    pub answers: Vec<Answer>,
     /// Positions in other groups that the client's session had seen.
     pub seen: SessionToken,
     /// The client's name for itself; empty if it gave none.

@@ -15,10 +15,9 @@ pub struct Accepted {
     pub id: ProvisionalId,
     /// Nodes that are known to have the write on disk.
     pub disks: Vec<NodeId>,
-    /// Whether the key existed on this side before the write. False in the response to a repetition.
+    /// Whether the key existed on this side before the write.
     pub existed: bool,
-    /// Results of the operations on this side's value. Reconciliation may have others. Empty in the response to a
-    /// repetition.
+    /// Results of the operations on this side's value. Reconciliation may have others.
     pub answers: Vec<Answer>,
     /// For a spend or a release: the amount that left the node's reservation, and the amount that remains.
     pub drawn: Option<(u64, u64)>,

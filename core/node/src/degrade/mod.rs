@@ -69,6 +69,8 @@ pub(crate) struct Fallback {
     waits: BTreeMap<u64, u64>,
     /// The replica's applied index, as of which `log`, `view` and `totals` are.
     applied_index: u64,
+    /// The greatest applied index so far. A replica is back at its last checkpoint while it installs a snapshot.
+    highest_index: u64,
     totals: Totals,
     /// Time since which writes have been pending with a known leader, and none was reconciled.
     stalled_since_ms: Option<u64>,
@@ -93,6 +95,7 @@ impl Fallback {
             unanswered: BTreeMap::new(),
             waits: BTreeMap::new(),
             applied_index: 0,
+            highest_index: 0,
             totals: Totals::default(),
             stalled_since_ms: None,
         })
@@ -103,6 +106,7 @@ impl Fallback {
         let applied_index = host.store.state(self.group).applied_index;
         if applied_index != self.applied_index {
             self.applied_index = applied_index;
+            self.highest_index = self.highest_index.max(applied_index);
             self.totals = self.records(host).totals()?;
             self.view.clear();
             if self.log.drop_reconciled(host)? {

@@ -2,7 +2,7 @@
 
 use keyspace::{
     Command,
-    provisional::{ProvisionalCommand, Write},
+    provisional::{ProvisionalCommand, Totals, Write},
 };
 use types::{
     Contract, ErrorCode, NodeId, Problem,
@@ -42,14 +42,16 @@ impl Fallback {
             );
             return Some(Problem::not_applied(ErrorCode::NoQuorum, message, WITH_A_MAJORITY));
         }
-        let (totals, pending) = (self.totals, &write.base.pending);
+        // Spends are promised, so other writes must not use up their room.
+        let (totals, factor) = if write.draw.is_some() { (Totals::default(), 2) } else { (self.totals, 1) };
+        let pending = &write.base.pending;
         let writers = pending.len() + usize::from(pending.get(write.id.dot.actor) == 0);
         let sums = [
-            ("pending and held writes", self.log.len() + totals.held + 1, PROVISIONAL_WRITES_MAX),
+            ("pending and held writes", self.log.len() + totals.held + 1, factor * PROVISIONAL_WRITES_MAX),
             (
                 "bytes of pending and held writes",
                 self.log.bytes() + totals.held_bytes + bytes,
-                PROVISIONAL_BYTES_MAX,
+                factor * PROVISIONAL_BYTES_MAX,
             ),
             ("starts of nodes with pending writes", writers as u64, PROVISIONAL_WRITERS_MAX as u64),
             ("unacknowledged differences", totals.differences + 1, DIFFERENCES_MAX),

@@ -59,6 +59,12 @@ impl Fallback {
             | Op::Once(_, Command::Provisional(ProvisionalCommand::Reserve { .. })) => {
                 self.name_holder(host, id, request)
             }
+            // Writes that were reconciled since the checkpoint are in neither the log nor the replica now.
+            op if self.applied_index < self.highest_index
+                && (op.is_for_fallback() || self.degraded().is_some() && may_degrade(request)) =>
+            {
+                Ok(Step::Done)
+            }
             op if op.is_for_fallback() => self.take_local(host, replica, (id, deadline_ms), request),
             _ if !may_degrade(request) => Ok(Step::Raft),
             _ if self.degraded().is_some() => self.take_degraded(host, replica, (id, deadline_ms), request),

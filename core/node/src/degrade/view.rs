@@ -9,7 +9,7 @@ use std::{
 };
 
 use keyspace::{
-    Command,
+    Command, Expect,
     provisional::{Preview, Write, preview},
 };
 use storage::{GroupState, ReadRows, Row, RowMeta, Store, StoreError};
@@ -106,6 +106,24 @@ impl View<'_> {
         preview(old, command, &self.contract, stamp)
     }
 
+    /// A value after the commands that succeed on it: two nodes may accept operations that exclude each other. Commands
+    /// run together where they can, since each run decodes and encodes the whole value.
+    fn replay(&self, value: Stored, commands: &[&Command]) -> Stored {
+        if let [command] = commands {
+            return self.preview(value.as_deref(), command).map_or(value, |preview| preview.value);
+        }
+        // A minimum has to hold after each command.
+        let together = joined(commands).filter(|_| self.contract.at_least.is_none());
+        match together.and_then(|command| self.preview(value.as_deref(), &command).ok()) {
+            _ if commands.is_empty() => value,
+            Some(preview) => preview.value,
+            None => {
+                let (first, second) = commands.split_at(commands.len() / 2);
+                self.replay(self.replay(value, first), second)
+            }
+        }
+    }
+
     /// The row of a key that has pending writes.
     fn pending_row(&self, key: &[u8]) -> Result<Option<Row>, StoreError> {
         self.is_provisional.set(true);
@@ -116,22 +134,29 @@ impl View<'_> {
             None => (Bound::Unbounded, self.store.get(self.group, key)?.map(|row| row.value)),
         };
         let later = self.log.by_key()[key].range((from, Bound::Unbounded));
-        let mut last = None;
-        for write in later.filter_map(|(_, dot)| self.log.get(*dot)) {
-            let first = write.idempotency_key.as_ref().and_then(|key| self.log.first_with(key));
-            // Two nodes may accept one request, or operations that exclude each other, at the same time.
-            if first.is_none_or(|first| first.id == write.id)
-                && let Ok(preview) = self.preview(value.as_deref(), &write.command)
-            {
-                value = preview.value;
-            }
-            last = Some(order_of(write));
-        }
-        if let Some(order) = last {
-            cache.insert(key, order, value.clone());
+        let later: Vec<&Write> = later.filter_map(|(_, dot)| self.log.get(*dot)).collect();
+        if let Some(last) = later.last() {
+            // Two nodes may accept one request at the same time.
+            let is_first = |write: &&&Write| {
+                let first = write.idempotency_key.as_ref().and_then(|key| self.log.first_with(key));
+                first.is_none_or(|first| first.id == write.id)
+            };
+            let commands: Vec<&Command> = later.iter().filter(is_first).map(|write| &write.command).collect();
+            value = self.replay(value, &commands);
+            cache.insert(key, order_of(last), value.clone());
         }
         Ok(value.map(|value| Row { create_revision: 0, mod_revision: 0, version: 0, lease: None, value }))
     }
+}
+
+/// One command with the operations of all; `None` if any is a put or a delete.
+fn joined(commands: &[&Command]) -> Option<Command> {
+    let mut all = Vec::new();
+    for command in commands {
+        let Command::Operate { operations, .. } = command else { return None };
+        all.extend_from_slice(operations);
+    }
+    Some(Command::Operate { key: Vec::new(), operations: all, expect: Expect::Anything })
 }
 
 impl ReadRows for View<'_> {

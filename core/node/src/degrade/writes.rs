@@ -8,7 +8,7 @@ use keyspace::{
     provisional::{Base, Draw, ProvisionalCommand, ProvisionalId, ProvisionalOutcome, Write, key_of},
 };
 use storage::{ReadRows, StoreError};
-use types::{Acks, GroupId, Guarantee, NodeId, Problem};
+use types::{Acks, GroupId, Guarantee, NodeId, Problem, clock::Dot};
 
 use super::{Accepted, Fallback, Replica, Step, refusals};
 use crate::{
@@ -100,13 +100,9 @@ impl Fallback {
         types::mark!("provisional_repeated");
         let available = self.log.available(host, key_of(command).unwrap_or_default())?;
         let drawn = amount.map(|amount| (amount, available));
-        Ok(Some(Admission::Accepted(Accepted {
-            id,
-            disks: Vec::new(),
-            existed: false,
-            answers: Vec::new(),
-            drawn,
-        })))
+        let (existed, answers) =
+            self.log.get(id.dot).map(|write| (write.existed, write.answers.clone())).unwrap_or_default();
+        Ok(Some(Admission::Accepted(Accepted { id, disks: Vec::new(), existed, answers, drawn })))
     }
 
     /// Checks a new write against this side's data and the limits, and adds it to the log.
@@ -119,6 +115,7 @@ impl Fallback {
     ) -> Result<Admission, StoreError> {
         let (group, key) = (self.group, key_of(command).unwrap_or_default());
         let (committed, revision) = (host.store.meta(group, key)?, host.store.state(group).revision);
+        let key_revision = committed.map_or(0, |row| row.mod_revision);
         let (time, dot) = self.log.next_own(host.now);
         let id = ProvisionalId { node: host.config.node, shard: self.shard, dot };
         let mut response =
@@ -143,9 +140,8 @@ impl Fallback {
                     return Ok(Admission::Answered(Outcome::OperateRefused { revision, refusal }));
                 }
             }
-            follows = self.log.by_key().get(key).and_then(|writes| writes.last()).map(|(_, dot)| *dot);
+            follows = self.predecessor(key, key_revision);
         }
-        let key_revision = committed.map_or(0, |row| row.mod_revision);
         let options = &request.options;
         let write = Write {
             id,
@@ -161,6 +157,8 @@ impl Fallback {
             idempotency_key: idempotency_key.cloned(),
             rule: options.reconcile,
             draw,
+            existed: response.existed,
+            answers: response.answers.clone(),
             seen: options.session.iter().filter(|(seen, _)| ![group, GroupId::META].contains(seen)).collect(),
             client: options.client.clone(),
             request_id: options.request_id.clone(),
@@ -171,6 +169,15 @@ impl Fallback {
         }
         self.log.append(host, write, encoded)?;
         Ok(Admission::Accepted(response))
+    }
+
+    /// The last pending write to a key, if this replica shows the same result of it as its writer saw. A replica that
+    /// lacks a committed change of the key does not, and its write has to conflict with that change.
+    fn predecessor(&self, key: &[u8], key_revision: u64) -> Option<Dot> {
+        let (_, dot) = self.log.by_key().get(key)?.last()?;
+        let Write { command, base, .. } = self.log.get(*dot)?;
+        let is_ahead = base.index > self.applied_index && base.key_revision != key_revision;
+        (!is_ahead || !matches!(command, Command::Operate { .. })).then_some(*dot)
     }
 
     /// Answers the writes that are on enough disks by now.

@@ -60,7 +60,8 @@ impl RaftGroups {
             if let Some(Effect::Done { outcome: Outcome::Restored { .. }, .. }) = &effect {
                 time_restored(host, group, keyspace::restore::times(&entry.data))?;
             }
-            if let Some(Effect::Done { outcome: Outcome::Provisional { outcome, .. }, .. }) = &effect
+            if let Some(Effect::Done { outcome: Outcome::Provisional { outcome, .. }, deduplicated: false }) =
+                &effect
                 && let ProvisionalOutcome::Decided(decision) = *outcome
             {
                 host.event(NodeEvent::Reconciled { group: group.id, keyspace: group.name.clone(), decision });
