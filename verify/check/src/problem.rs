@@ -107,15 +107,19 @@ impl Problem {
     }
 
     /// Returns the classes of ghosts that can help one of the `waiting` operations, directly or through other
-    /// ghosts, in ascending order. Time is not considered. An operation that is possible now needs no help.
+    /// ghosts, in ascending order. Time is not considered. An operation that is possible now needs no help,
+    /// except for a conflict that would determine an unknown revision: that revision may belong to a further ghost,
+    /// whose value is read only later.
     pub fn helpful<'a>(&self, waiting: impl Iterator<Item = &'a Certain>, states: &[State]) -> Vec<usize> {
         if self.ghosts.is_empty() {
             return Vec::new();
         }
         let mut helps = vec![false; self.ghosts.len()];
         let parts = waiting.flat_map(Certain::parts);
-        let lacking =
-            parts.filter(|(key, step)| !step.is_blind() && self.apply(states, *key, *step).is_none());
+        let lacking = parts.filter(|&(key, step)| match step {
+            Step::Conflict { .. } => self.apply(states, key, step) != Some(states[key]),
+            _ => !step.is_blind() && self.apply(states, key, step).is_none(),
+        });
         let mut wanted: Vec<(KeyIndex, Step)> = lacking.collect();
         while let Some((key, step)) = wanted.pop() {
             let any = || (0..self.ghosts.len()).filter(|&class| self.ghosts[class].key == key).collect();
