@@ -13,12 +13,12 @@ mod metrics;
 #[cfg(test)]
 mod tests;
 
-/// A tracked text file.
+/// A tracked file.
 #[derive(Clone, Debug)]
 pub struct SourceFile {
     /// Path from the repository's root, with `/`.
     pub path: String,
-    /// Text of the file.
+    /// Text of the file; empty for a binary file, such as a picture that a page links to.
     pub text: String,
 }
 
@@ -58,8 +58,9 @@ fn tracked(root: &Path) -> Result<Vec<SourceFile>, String> {
     let listed = output(root, "git", &["ls-files", "--cached", "--others", "--exclude-standard"])?;
     let mut files = Vec::new();
     for path in listed.lines() {
-        // Binary fixtures are not text, and a deleted file that is not yet committed is missing.
-        if let Ok(text) = std::fs::read_to_string(root.join(path)) {
+        // A deleted file that is not yet committed is missing.
+        if let Ok(bytes) = std::fs::read(root.join(path)) {
+            let text = String::from_utf8(bytes).unwrap_or_default();
             files.push(SourceFile { path: path.to_string(), text });
         }
     }
