@@ -1,8 +1,8 @@
 //! Writes an immutable memtable into the database, in one transaction, outside the node's loop.
 
-use std::{collections::BTreeSet, fmt, sync::Arc};
+use std::{collections::BTreeSet, fmt, ops::Bound, sync::Arc};
 
-use redb::ReadableTable;
+use redb::{CursorError, Key, ReadableTable, Table};
 use types::GroupId;
 
 use crate::{
@@ -10,14 +10,17 @@ use crate::{
     store::{
         engine::{Engine, GROUPS, ROWS, Rows, VALUES, Values, engine_error, guarded},
         format::{
-            Head, Place, ValueKey, corrupt_row, decode_row, decode_stored_state, encode_row,
-            encode_stored_state, is_inline, row_key,
+            Head, Place, corrupt_row, decode_row, decode_stored_state, encode_row, encode_stored_state,
+            is_inline, row_key,
         },
         overlay::{Change, GroupOverlay, Overlay, StoredRow, Value},
         shrink::Slot,
         view::View,
     },
 };
+
+/// Number of consecutive new keys after which a cursor is tried. For a few keys it costs more than single inserts.
+const CURSOR_AFTER_KEYS: usize = 32;
 
 /// Job that writes an immutable memtable to disk. Jobs of one store run one at a time, in the order in which they
 /// were begun.
@@ -90,55 +93,83 @@ fn write_group(
     overlay: &GroupOverlay,
 ) -> Result<(), StoreError> {
     let moved: BTreeSet<_> =
-        overlay.changes.values().filter_map(|change| place_of_moved(group, change)).collect();
+        overlay.changes.entries().filter_map(|(_, change)| place_of_moved(change)).collect();
     let mut replaced = Vec::new();
     let mut placed = Vec::new();
-    for (number, (key, change)) in (0..).zip(&overlay.changes) {
+    let changes = (0..).zip(overlay.changes.range(&[], None)).map(|(number, (key, change))| {
         let row_key = row_key(group, key);
-        let old = match change {
-            Change::Put(row) => {
-                let (place, value) = match &row.value {
-                    Value::Placed(place) => (Some(*place), &[][..]),
-                    Value::Held(value) if is_inline(row.meta.value_bytes) => (None, &value[..]),
-                    Value::Held(value) => {
-                        let revision = row.meta.mod_revision.max(before + 1);
-                        let place = Place { revision, number };
-                        placed.push((place.key(group), value));
-                        (Some(place), &value[..])
-                    }
-                };
-                let bytes = encode_row(&row_key, &Head { meta: row.meta, place }, value);
-                let old = rows.insert(row_key.as_slice(), bytes.as_slice()).map_err(engine_error)?;
-                old.map(|old| decode_row(&row_key, old.value()).map(|(head, _)| head)).transpose()?
-            }
-            Change::Delete => {
-                let old = rows.remove(row_key.as_slice()).map_err(engine_error)?;
-                old.map(|old| decode_row(&row_key, old.value()).map(|(head, _)| head)).transpose()?
+        let Change::Put(row) = change else { return (row_key, None) };
+        let (place, value) = match &row.value {
+            Value::Placed(place) => (Some(*place), &[][..]),
+            Value::Held(value) if is_inline(row.meta.value_bytes) => (None, &value[..]),
+            Value::Held(value) => {
+                let place = Place { revision: row.meta.mod_revision.max(before + 1), number };
+                placed.push((place, &value[..]));
+                (Some(place), &value[..])
             }
         };
-        let place = old.and_then(|head| head.place).map(|place| place.key(group));
-        if let Some(place) = place.filter(|place| !moved.contains(place)) {
-            replaced.push((place, key));
+        let bytes = encode_row(&row_key, &Head { meta: row.meta, place }, value);
+        (row_key, Some(bytes))
+    });
+    write_sorted(rows, changes, |row_key, old| {
+        if let Some(place) = decode_row(&row_key, old)?.0.place.filter(|place| !moved.contains(place)) {
+            replaced.push((place, row_key));
         }
-    }
+        Ok(())
+    })?;
     replaced.sort_unstable();
-    for (place, key) in replaced {
-        if values.remove(&place).map_err(engine_error)?.is_none() {
-            return Err(corrupt_row(&row_key(group, key), "its value is missing"));
+    for (place, row_key) in replaced {
+        if values.remove(&place.key(group)).map_err(engine_error)?.is_none() {
+            return Err(corrupt_row(&row_key, "its value is missing"));
         }
     }
     placed.sort_unstable_by_key(|(place, _)| *place);
-    for (place, value) in placed {
-        let taken = values.insert(&place, value.as_ref()).map_err(engine_error)?;
-        assert!(taken.is_none(), "two values of group {group} in one place");
+    let placed = placed.into_iter().map(|(place, value)| (place.key(group), Some(value)));
+    write_sorted(values, placed, |_, _| panic!("two values of group {group} in one place"))
+}
+
+/// Writes changes whose keys ascend; a change without a value removes its key. `replaced` gets each previous value.
+///
+/// Many new keys fall between the same two old ones: events of the history, values, imported keys. A cursor builds
+/// their pages once, where single inserts would each search the tree and rewrite a page.
+fn write_sorted<K: Key + 'static, B: AsRef<[u8]>>(
+    table: &mut Table<'_, K, &'static [u8]>,
+    changes: impl Iterator<Item = (B, Option<impl AsRef<[u8]>>)>,
+    mut replaced: impl FnMut(B, &[u8]) -> Result<(), StoreError>,
+) -> Result<(), StoreError> {
+    let (mut changes, mut new_keys) = (changes.peekable(), 0);
+    while let Some((key, value)) = changes.next() {
+        let old = match value {
+            Some(value) => table.insert(K::from_bytes(key.as_ref()), value.as_ref()),
+            None => table.remove(K::from_bytes(key.as_ref())),
+        };
+        if let Some(old) = old.map_err(engine_error)? {
+            replaced(key, old.value())?;
+            new_keys = 0;
+            continue;
+        }
+        new_keys += 1;
+        if new_keys == CURSOR_AFTER_KEYS {
+            new_keys = 0;
+            let mut gap =
+                table.lower_bound_mut(Bound::Excluded(K::from_bytes(key.as_ref()))).map_err(engine_error)?;
+            while let Some((key, Some(value))) = changes.peek() {
+                match gap.insert_before(K::from_bytes(key.as_ref()), value.as_ref()) {
+                    Err(CursorError::UnorderedKey) => break,
+                    inserted => inserted.map_err(engine_error)?,
+                }
+                changes.next();
+            }
+            gap.close().map_err(engine_error)?;
+        }
     }
     Ok(())
 }
 
 /// Returns the place of a value whose row was moved to another key.
-fn place_of_moved(group: GroupId, change: &Change) -> Option<ValueKey> {
+fn place_of_moved(change: &Change) -> Option<Place> {
     match change {
-        Change::Put(StoredRow { value: Value::Placed(place), .. }) => Some(place.key(group)),
+        Change::Put(StoredRow { value: Value::Placed(place), .. }) => Some(*place),
         _ => None,
     }
 }

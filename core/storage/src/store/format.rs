@@ -25,7 +25,7 @@ pub(super) type ValueKey = [u8; 24];
 
 /// Place of a value that is not inline. Places of new values only grow, so that they are inserted at the end of
 /// their group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
     /// Revision that wrote the value, or that of the snapshot that contained it.
     pub revision: u64,

@@ -20,6 +20,7 @@ mod install;
 mod overlay;
 mod reclaim;
 mod shrink;
+mod table;
 pub(crate) mod view;
 
 use std::{
@@ -419,8 +420,8 @@ impl Store {
         let mut range = self.view().range(group, start, end)?;
         let mut stored = range.next()?;
         loop {
-            let newest = active.peek().map(|(key, _)| &key[..]);
-            let newer = frozen.peek().map(|(key, _)| &key[..]);
+            let newest = active.peek().map(|(key, _)| *key);
+            let newer = frozen.peek().map(|(key, _)| *key);
             let oldest = stored.as_ref().map(|row| row.key());
             let Some(key) = [newest, newer, oldest].into_iter().flatten().min() else {
                 return Ok(());

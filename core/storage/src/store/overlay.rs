@@ -1,14 +1,14 @@
 //! The memtable: applied writes that are not in a checkpoint yet, as an ordered table in memory.
 
-use std::{
-    collections::{BTreeMap, btree_map},
-    ops::Bound,
-};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use types::GroupId;
 
-use crate::{GroupState, Row, RowMeta, store::format::Place};
+use crate::{
+    GroupState, Row, RowMeta,
+    store::{format::Place, table::Table},
+};
 
 /// Memory overhead of each change besides its key and value: nodes of the table, and their unused space.
 const CHANGE_BYTES: u64 = 176;
@@ -42,7 +42,7 @@ pub(super) enum Value {
 pub(super) struct GroupOverlay {
     /// State after the last entry; `None` before the first entry ended.
     pub state: Option<GroupState>,
-    pub changes: BTreeMap<Bytes, Change>,
+    pub changes: Table<Change>,
     bytes: u64,
 }
 
@@ -90,9 +90,8 @@ impl Overlay {
         group: GroupId,
         start: &[u8],
         end: Option<&[u8]>,
-    ) -> Option<btree_map::Range<'a, Bytes, Change>> {
-        let end = end.map_or(Bound::Unbounded, Bound::Excluded);
-        Some(self.groups.get(&group)?.changes.range::<[u8], _>((Bound::Included(start), end)))
+    ) -> Option<impl Iterator<Item = (&'a [u8], &'a Change)> + use<'a>> {
+        Some(self.groups.get(&group)?.changes.range(start, end))
     }
 
     pub fn put(&mut self, group: GroupId, key: &[u8], row: Row) {
@@ -101,11 +100,11 @@ impl Overlay {
     }
 
     pub fn put_stored(&mut self, group: GroupId, key: &[u8], row: StoredRow) {
-        self.set(group, Bytes::copy_from_slice(key), Change::Put(row));
+        self.set(group, key, Change::Put(row));
     }
 
     pub fn delete(&mut self, group: GroupId, key: &[u8]) {
-        self.set(group, Bytes::copy_from_slice(key), Change::Delete);
+        self.set(group, key, Change::Delete);
     }
 
     pub fn set_state(&mut self, group: GroupId, state: GroupState) {
@@ -123,13 +122,13 @@ impl Overlay {
         for (id, newer) in newer.groups {
             let group = self.groups.entry(id).or_default();
             group.state = newer.state.or(group.state);
-            for (key, change) in newer.changes {
-                self.set(id, key, change);
+            for (key, change) in newer.changes.entries() {
+                self.set(id, key, change.clone());
             }
         }
     }
 
-    fn set(&mut self, group: GroupId, key: Bytes, change: Change) {
+    fn set(&mut self, group: GroupId, key: &[u8], change: Change) {
         let group = self.groups.entry(group).or_default();
         let key_bytes = key.len();
         let added = counted_bytes(key_bytes, &change);

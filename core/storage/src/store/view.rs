@@ -3,7 +3,12 @@
 //! While a view exists, the pages that it can read are not reused. The store replaces its own view with every
 //! checkpoint. A view that is kept longer, as by a snapshot, makes the file grow meanwhile.
 
-use std::{collections::BTreeMap, fmt, ops::Bound, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    ops::Bound,
+    sync::{Arc, Mutex, PoisonError},
+};
 
 use bytes::Bytes;
 use redb::{AccessGuard, Range, ReadOnlyTable, ReadableDatabase, ReadableTable};
@@ -27,8 +32,17 @@ pub(crate) struct View {
     states: BTreeMap<GroupId, GroupState>,
     /// Length of the file when the view was opened.
     file_bytes: u64,
+    /// The last lookup. A write looks its key up three times in a row.
+    last_found: Mutex<Found>,
     /// Keeps the file open.
     _engine: Arc<Engine>,
+}
+
+/// Result of a lookup: the head of the row and its inline value.
+#[derive(Default)]
+struct Found {
+    row_key: Vec<u8>,
+    row: Option<(Head, Vec<u8>)>,
 }
 
 impl View {
@@ -47,7 +61,7 @@ impl View {
         let rows = read.open_table(ROWS).map_err(engine_error)?;
         let values = read.open_table(VALUES).map_err(engine_error)?;
         let file_bytes = engine.file_bytes()?;
-        Ok(View { rows, values, states, file_bytes, _engine: engine })
+        Ok(View { rows, values, states, file_bytes, last_found: Mutex::default(), _engine: engine })
     }
 
     pub(super) fn file_bytes(&self) -> u64 {
@@ -63,13 +77,7 @@ impl View {
     }
 
     pub(super) fn meta(&self, group: GroupId, key: &[u8]) -> Result<Option<RowMeta>, StoreError> {
-        let row_key = row_key(group, key);
-        guarded(|| {
-            let Some(row) = self.rows.get(row_key.as_slice()).map_err(engine_error)? else {
-                return Ok(None);
-            };
-            Ok(Some(decode_row(&row_key, row.value())?.0.meta))
-        })
+        self.find(group, key, |head, _| head.meta)
     }
 
     pub(super) fn get(&self, group: GroupId, key: &[u8]) -> Result<Option<Row>, StoreError> {
@@ -85,15 +93,30 @@ impl View {
 
     /// Returns a key's row for the overlay. A value that is not inline stays in the file.
     pub(super) fn stored(&self, group: GroupId, key: &[u8]) -> Result<Option<StoredRow>, StoreError> {
-        let row_key = row_key(group, key);
-        guarded(|| {
-            let Some(row) = self.rows.get(row_key.as_slice()).map_err(engine_error)? else {
-                return Ok(None);
-            };
-            let (Head { meta, place }, inline) = decode_row(&row_key, row.value())?;
+        self.find(group, key, |Head { meta, place }, inline| {
             let value = place.map_or_else(|| Value::Held(Bytes::copy_from_slice(inline)), Value::Placed);
-            Ok(Some(StoredRow { meta, value }))
+            StoredRow { meta, value }
         })
+    }
+
+    /// Passes the head of a key's row and its inline value to `take`.
+    fn find<T>(
+        &self,
+        group: GroupId,
+        key: &[u8],
+        take: impl FnOnce(Head, &[u8]) -> T,
+    ) -> Result<Option<T>, StoreError> {
+        let mut last = self.last_found.lock().unwrap_or_else(PoisonError::into_inner);
+        if last.row_key.strip_prefix(&group.0.to_be_bytes()) != Some(key) {
+            let row_key = row_key(group, key);
+            let row = guarded(|| {
+                let row = self.rows.get(row_key.as_slice()).map_err(engine_error)?;
+                row.map(|row| decode_row(&row_key, row.value()).map(|(head, inline)| (head, inline.to_vec())))
+                    .transpose()
+            })?;
+            *last = Found { row_key, row };
+        }
+        Ok(last.row.as_ref().map(|(head, inline)| take(*head, inline)))
     }
 
     /// Returns the row of a key in the overlay, with its value.

@@ -309,3 +309,22 @@ fn a_value_that_moves_to_the_history_is_not_written_again() {
     assert_eq!(store.scrub(GROUP).unwrap(), model.state.state_hash);
     assert!(files.used_bytes() < before + (1 << 20));
 }
+
+/// Long runs of new keys end at an old key, at a changed or deleted key, and at the rows of the next group.
+#[test]
+fn many_new_keys_between_old_ones_are_all_stored() {
+    const GROUP: GroupId = GroupId(1);
+    let files = MemFiles::new();
+    let (mut store, mut model) = (open(&files).unwrap(), GroupModel::default());
+    fill(&mut store, GroupId(2), 10, 0);
+    for (step, untouched) in [(100, 1), (1, 200), (1, 500)] {
+        for number in (0..700_u64).step_by(step).filter(|number| *number != untouched) {
+            let value = (number % 250 != 150).then(|| value(number as usize % 3 * 60, number));
+            change(&mut store, &mut model, GROUP, &number.to_be_bytes(), value, true);
+        }
+        checkpoint(&mut store).unwrap();
+        assert_eq!(read(&store, GROUP).unwrap(), model);
+        assert_eq!(store.scrub(GROUP).unwrap(), model.state.state_hash);
+        store.scrub(GroupId(2)).unwrap();
+    }
+}
