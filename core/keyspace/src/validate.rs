@@ -111,7 +111,13 @@ impl Query {
                 "send it as a write",
             )),
             Query::Txn(txn) => txn.validate_any(),
-            Query::At { query, .. } => query.validate(),
+            Query::At { query, .. } => match **query {
+                Query::Get { .. } | Query::Range { .. } | Query::Count { .. } => query.validate(),
+                _ => Err(invalid(
+                    "only a key or a range can be read at a revision".to_owned(),
+                    "omit the revision",
+                )),
+            },
             Query::Lease(query) => query.validate(),
         }
     }
