@@ -206,6 +206,35 @@ catalogue! {
     /// The commit index is written to disk only with entries. So a node that restarts alone lacks the last writes
     /// and keyspaces.
     CommitWrittenLate,
+    /// A node that rejoins drops its pending provisional writes. This bug and all that follow are in the node's
+    /// module `degrade`.
+    ProvisionalLogDropped,
+    /// A strong read includes the node's pending provisional writes.
+    StrongShowsProvisional,
+    /// A provisional write runs each time that a leader proposes it.
+    ReconciledTwice,
+    /// A degraded node accepts a put that requires an absent key, with which clients take locks.
+    LockOnBothSides,
+    /// A provisional write replaces a committed write if its side's logical clock is further.
+    LaterClockWins,
+    /// Values that reconciliation replaced are missing in the list of differences.
+    OverwrittenInSilence,
+    /// A node starts without the provisional writes that it had accepted.
+    ProvisionalLogInMemory,
+    /// Provisional writes are reconciled writer by writer, also before their causes.
+    OrderLost,
+    /// A provisional delete is applied under every rule.
+    DeletionAlwaysWins,
+    /// A provisional write is applied although the write that it follows was refused.
+    SuccessorOfRefusedApplied,
+    /// A replica without a leader degrades although it reaches a replica that has one.
+    DegradesBesideAMajority,
+    /// A node with more than a few provisional writes cannot rejoin.
+    TooMuchToReturn,
+    /// A provisional write is applied although the record of its idempotency key may be forgotten.
+    ForgottenKeyApplied,
+    /// A node does not subtract its pending spends from its reservation.
+    ReservationSpentTwice,
 }
 
 impl RaftGroup {

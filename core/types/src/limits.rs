@@ -164,6 +164,8 @@ pub struct Limits {
     /// Size of its own changes that a leaderless replica keeps for nodes that are unreachable, in bytes. A node
     /// that needs older ones compares its data with other replicas.
     pub handoff_bytes_max: usize,
+    /// Most pending and held provisional writes of a shard; see [`PROVISIONAL_WRITES_MAX`].
+    pub provisional_writes_max: u64,
 }
 
 impl Default for Limits {
@@ -184,6 +186,7 @@ impl Default for Limits {
             leases_per_poll: 8_192,
             snapshot_chunk_bytes: SNAPSHOT_CHUNK_BYTES,
             handoff_bytes_max: 16 * MIB as usize,
+            provisional_writes_max: PROVISIONAL_WRITES_MAX,
         }
     }
 }

@@ -105,11 +105,13 @@ pub enum Kind {
     Paxos,
     /// Sets in keyspaces where each copy accepts changes, and copies merge.
     Leaderless,
+    /// Reads and provisional writes on all sides of a partition, in a keyspace with `on_partition = degrade`.
+    Degrade,
 }
 
 impl Kind {
     /// All kinds of operation.
-    pub const ALL: [Kind; 10] = [
+    pub const ALL: [Kind; 11] = [
         Kind::Registers,
         Kind::Transactions,
         Kind::Sessions,
@@ -120,6 +122,7 @@ impl Kind {
         Kind::EarlyAcks,
         Kind::Paxos,
         Kind::Leaderless,
+        Kind::Degrade,
     ];
 
     /// Returns the kind's name in scenario files.
@@ -135,6 +138,7 @@ impl Kind {
             Kind::EarlyAcks => "early_acks",
             Kind::Paxos => "paxos",
             Kind::Leaderless => "leaderless",
+            Kind::Degrade => "degrade",
         }
     }
 }
@@ -196,6 +200,10 @@ pub struct Disk {
     pub history_revisions: Option<Vec<u64>>,
     /// Size of the rows in one chunk of a snapshot.
     pub snapshot_chunk_kib: Option<Vec<u64>>,
+    /// Largest number of idempotency keys that a shard remembers.
+    pub idempotency_keys: Option<Vec<u64>>,
+    /// Largest number of pending and held provisional writes of a shard.
+    pub provisional_writes: Option<Vec<u64>>,
 }
 
 /// Length of the run.

@@ -114,6 +114,19 @@ pub fn search(bug: Planted) -> Search {
         Planted::StopsAsLeader | Planted::CommitWrittenLate => {
             Directed("core/node/tests/scenarios/without_leader.rs")
         }
+        Planted::ProvisionalLogDropped
+        | Planted::StrongShowsProvisional
+        | Planted::LockOnBothSides
+        | Planted::LaterClockWins
+        | Planted::OverwrittenInSilence
+        | Planted::DeletionAlwaysWins
+        | Planted::SuccessorOfRefusedApplied
+        | Planted::ReservationSpentTwice => Worlds("degrade_sides"),
+        Planted::ReconciledTwice | Planted::ProvisionalLogInMemory => Worlds("degrade_and_restarts"),
+        Planted::OrderLost => Worlds("degrade_three_sides"),
+        Planted::DegradesBesideAMajority => Worlds("degrade_partial"),
+        Planted::ForgottenKeyApplied => Worlds("degrade_keys"),
+        Planted::TooMuchToReturn => Breach(Promise::Liveness, "degrade_sides"),
         Planted::MembersNotCompared => Outcomes("edited_lists"),
         Planted::OtherDiskAccepted | Planted::OldCopyAccepted | Planted::EmptyVotesAtOnce => {
             Directed("core/node/tests/scenarios/disks.rs")
@@ -160,8 +173,10 @@ pub struct Found {
 /// If the scenario cannot be read.
 pub fn options(like: Planted, bug: Option<Planted>, left_out: LeftOut) -> Result<Options, String> {
     let looks = search(like);
-    let file =
-        |name| Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios/fast").join(format!("{name}.toml"));
+    let file = |name: &str| {
+        let folder = if name.starts_with("degrade_") { "degrade" } else { "fast" };
+        Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("scenarios/{folder}/{name}.toml"))
+    };
     let scenarios = looks.scenario().map(|name| Constraints::load(&file(name)).map(Arc::new)).transpose()?;
     let outcomes_only = !matches!(looks, Search::Worlds(_) | Search::Experiments);
     let scenarios = scenarios.into_iter().collect();

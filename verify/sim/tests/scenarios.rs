@@ -29,6 +29,11 @@ fn fast_scenarios_run() {
 }
 
 #[test]
+fn degrade_scenarios_run() {
+    run_each("degrade", 7_000);
+}
+
+#[test]
 fn slow_scenarios_run() {
     assert!(folder("slow").len() >= 6);
     run_each("slow", 1_000);
@@ -58,6 +63,7 @@ fn what_cannot_be_simulated_is_refused() {
         ),
         ("[workload]\nvalue_bytes = [30000]", "disk.segment_kib has to be 235 or more"),
         ("[workload]\nkeyspaces = { from = 1, to = 99 }", "names for 12"),
+        ("[disk]\nidempotency_keys = [3]", "requires workload.kinds"),
         ("[cluster]\nclock_drift_ppm = [50000]", "list workload.kinds without \"locks\""),
         ("[cluster]\nclock_drift_ppm = [90000]", "50000 at most"),
     ];

@@ -50,6 +50,7 @@ impl Isolation {
         let now = host.now;
         let passed_ms = now.mono_ms - std::mem::replace(&mut self.followed_ms, now.mono_ms);
         let reached = self.responded_ms.keys().filter(|peer| self.reaches(now, **peer)).count() as u32;
+        types::planted!(let reached = super::planted::reached(host, reached));
         if after_ms.is_none() || self.no_leader_since_ms.is_none() || reached + 1 >= host.config.quorum() {
             self.isolated_ms = 0;
         } else {

@@ -106,6 +106,9 @@ impl PendingLog {
             drawn: BTreeMap::new(),
             reconciled: VecDeque::new(),
         };
+        types::planted!(if host.has_bug(raft_group::Planted::ProvisionalLogInMemory) {
+            return Ok(log);
+        });
         let mut loaded = Ok(());
         host.store.scan(stored, &[WRITE_PREFIX], Some(&[WRITE_PREFIX + 1]), &mut |_, row| {
             let bytes = row.value.len() as u64;
@@ -153,6 +156,7 @@ impl PendingLog {
         let mut dropped = Vec::new();
         for (writer, writes) in &mut self.writers {
             let reconciled = Records::of(host.store, self.group).reconciled(*writer)?;
+            types::planted!(let reconciled = super::planted::reconciled(host, reconciled));
             dropped.extend(writes.extract_if(..=reconciled, |_, _| true).map(|(_, pending)| pending));
         }
         self.writers.retain(|_, writes| !writes.is_empty());
@@ -246,6 +250,7 @@ impl PendingLog {
     pub fn available(&self, host: &Host<'_>, key: &[u8]) -> Result<u64, StoreError> {
         let Some(holder) = self.holder(host) else { return Ok(0) };
         let drawn = self.drawn.get(key).copied().unwrap_or(0);
+        types::planted!(let drawn = super::planted::drawn(host, drawn));
         Ok(Records::of(host.store, self.group).reserved(key, holder)?.saturating_sub(drawn))
     }
 

@@ -32,6 +32,7 @@ impl Fallback {
             },
             Lookup::Differences { after, .. } => {
                 let (differences, more) = records.differences(*after, PAGE_MAX)?;
+                types::planted!(let differences = super::planted::listed(host, differences));
                 LookupAnswer::Differences {
                     differences,
                     more,

@@ -18,6 +18,8 @@ mod exchange;
 mod isolation;
 mod log;
 mod lookup;
+#[cfg(feature = "planted")]
+pub(crate) mod planted;
 mod reconcile;
 mod refusals;
 mod requests;
@@ -132,6 +134,7 @@ impl Fallback {
         from: NodeId,
         sync: &ProvisionalSync,
     ) -> Result<(), Fatal> {
+        types::planted!(let sync = &planted::sync(host, sync));
         self.isolation.on_message(host.now, from, sync);
         self.on_sync(host, replica, from, sync)
     }

@@ -78,7 +78,9 @@ impl Fallback {
         let rule = contract.reconcile.unwrap_or(Reconcile::Refuse);
         let writes_max = (limits.pending_requests_max / 4).clamp(1, BATCH_WRITES_MAX);
         let mut batch_bytes = 0;
-        for (write, bytes) in self.log.beyond(&VersionVector::default(), writes_max) {
+        let writes = self.log.beyond(&VersionVector::default(), writes_max);
+        types::planted!(let writes = super::planted::order(host, writes));
+        for (write, bytes) in writes {
             commands.push((
                 ProvisionalCommand::Reconcile { write: Box::new(write.clone()), rule },
                 write.seen.clone(),

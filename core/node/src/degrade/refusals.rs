@@ -9,7 +9,7 @@ use types::{
     contract::{OnPartition, Replication, Values},
     limits::{
         DIFFERENCES_BYTES_MAX, DIFFERENCES_MAX, PROVISIONAL_BYTES_MAX, PROVISIONAL_KEY_BYTES_MAX,
-        PROVISIONAL_VALUE_BYTES_MAX, PROVISIONAL_WRITERS_MAX, PROVISIONAL_WRITES_MAX,
+        PROVISIONAL_VALUE_BYTES_MAX, PROVISIONAL_WRITERS_MAX,
     },
 };
 use values::codec::encode_operations;
@@ -47,7 +47,11 @@ impl Fallback {
         let pending = &write.base.pending;
         let writers = pending.len() + usize::from(pending.get(write.id.dot.actor) == 0);
         let sums = [
-            ("pending and held writes", self.log.len() + totals.held + 1, factor * PROVISIONAL_WRITES_MAX),
+            (
+                "pending and held writes",
+                self.log.len() + totals.held + 1,
+                factor * host.config.limits.provisional_writes_max,
+            ),
             (
                 "bytes of pending and held writes",
                 self.log.bytes() + totals.held_bytes + bytes,

@@ -54,6 +54,7 @@ impl Fallback {
         (id, deadline_ms): (u64, u64),
         request: &Request,
     ) -> Result<Step, Fatal> {
+        types::planted!(let request = &self.planted_request(host, request)?);
         match &request.op {
             Op::Command(Command::Provisional(ProvisionalCommand::Reserve { .. }))
             | Op::Once(_, Command::Provisional(ProvisionalCommand::Reserve { .. })) => {
@@ -66,6 +67,7 @@ impl Fallback {
                 Ok(Step::Done)
             }
             op if op.is_for_fallback() => self.take_local(host, replica, (id, deadline_ms), request),
+            _ if types::has_bug!(self.planted_dirty_read(host, replica, id, request)?) => Ok(Step::Done),
             _ if !may_degrade(request) => Ok(Step::Raft),
             _ if self.degraded().is_some() => self.take_degraded(host, replica, (id, deadline_ms), request),
             // The partition has just ended. A short wait spares the client an error, or overtaking its own write.

@@ -31,6 +31,7 @@ impl RaftGroups {
         for entry in entries {
             let position = LogPosition { index: entry.index, term: entry.term };
             types::planted!(let entry = &planted::damage(host.config.planted, group, entry));
+            types::planted!(let entry = &crate::degrade::planted::entry(host, group.id, entry)?);
             let effect = keyspace::apply(host.store, group.id, position, &entry.data)
                 .map_err(|error| fatal(group.id, entry.index, error))?;
             group.applied_bytes += entry.data.len() as u64;

@@ -14,6 +14,7 @@ impl Node {
         let group = GroupId(message.group);
         let Some(body) = message.body else { return Ok(()) };
         match body {
+            PeerBody::Raft(_) if types::has_bug!(self.planted_cannot_return(group)) => {}
             PeerBody::Raft(message) => self.step_raft(now, from, group, raft::Message::Raft(message))?,
             PeerBody::SnapshotChunk(chunk) => {
                 self.step_raft(now, from, group, raft::Message::Chunk(chunk))?;

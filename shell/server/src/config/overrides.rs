@@ -66,6 +66,7 @@ impl LimitsConfig {
             leases_per_poll: default.leases_per_poll,
             snapshot_chunk_bytes: default.snapshot_chunk_bytes,
             handoff_bytes_max: default.handoff_bytes_max,
+            provisional_writes_max: default.provisional_writes_max,
         }
     }
 

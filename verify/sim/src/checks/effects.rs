@@ -22,6 +22,8 @@ use crate::{
 #[derive(Debug, Default)]
 pub struct Effects {
     groups: BTreeMap<GroupId, Model>,
+    /// Groups that [`crate::checks::degrade`] replays instead.
+    ignored: BTreeSet<GroupId>,
     /// Number of entries replayed.
     pub checked: u64,
     /// Expired leases that the caller has not taken yet.
@@ -48,12 +50,20 @@ struct Model {
 }
 
 impl Effects {
+    /// Leaves a group to another replay.
+    pub fn ignore(&mut self, group: GroupId) {
+        self.ignored.insert(group);
+    }
+
     /// Replays a committed entry of a group whose first revision comes after `from`. Ignores entries that were
     /// replayed before or come after a gap.
     ///
     /// # Errors
     /// If a request takes effect for the second time.
     pub fn on_commit(&mut self, group: GroupId, from: u64, entry: &Entry) -> Result<(), Broken> {
+        if self.ignored.contains(&group) {
+            return Ok(());
+        }
         let Entry { index, term, data } = entry;
         let (index, term) = (*index, *term);
         let model = self.groups.entry(group).or_insert_with(|| Model { from, ..Model::default() });

@@ -50,7 +50,7 @@ impl World {
         let left: Vec<NodeId> = self.hosts.iter().filter(|host| !host.gone).map(|host| host.id).collect();
         self.deciders.begin_last(&left);
         self.mergers.begin_last(&left);
-        for node in left {
+        for node in left.into_iter().filter(|_| self.plan.has_usual_keyspaces()) {
             for keyspace in CONFIGURED..KEYSPACES.len() {
                 let (key, errand) = (String::new(), Errand::Create);
                 self.clients.tasks.push_front(Task { node, keyspace, key, errand });
@@ -72,6 +72,8 @@ impl World {
             || self.clients.tallies.any_open()
             || self.deciders.are_busy()
             || self.mergers.are_busy()
+            || self.degraders.are_busy(self.now_us)
+            || self.awaits_outcomes()
             || !self.copies_agree();
         let (by_us, missing) = match self.stage {
             Stage::Probing { by_us } if busy => (by_us, self.open_tasks()),
@@ -90,6 +92,7 @@ impl World {
             }
             Stage::Settling { by_us } => match self.all_settled() {
                 Ok(()) => {
+                    self.check_outcomes()?;
                     self.begin_reading(by_us);
                     (by_us, String::new())
                 }
@@ -120,7 +123,8 @@ impl World {
     fn begin_reading(&mut self, by_us: u64) {
         self.stage = Stage::Reading { by_us };
         self.clients.tallies.begin_last_reads();
-        for keyspace in 0..PLAIN {
+        self.degraders.begin_last_reads(&self.hosts);
+        for keyspace in (0..PLAIN).filter(|_| self.plan.has_usual_keyspaces()) {
             let probes = (0..self.plan.nodes).map(|node| format!("probe{node}"));
             let single = |key: &String| keyspace != SHARDED || key != TOGETHER;
             for key in self.clients.keys().into_iter().filter(single).chain(probes) {
@@ -194,7 +198,8 @@ impl World {
                 return Err(format!("node {} lists {item:?} of a deleted keyspace", host.id));
             }
             let briefs = self.oracle.briefs.settled(host, &process.node)?;
-            if states.len() != KEYSPACES.len() + SHARDS as usize + briefs {
+            let usual = if self.plan.has_usual_keyspaces() { KEYSPACES.len() + SHARDS as usize } else { 1 };
+            if states.len() != usual + briefs + self.degraders.groups() {
                 return Err(format!("node {} runs {states:?}", host.id));
             }
             match &first {

@@ -64,6 +64,27 @@ pub const FAMILIES: &[Family] = &[
         &["watches_miss_nothing", "the_past_is_as_it_was", "history_lives_its_time", "watched_history"],
     ),
     (
+        "degradation",
+        &[
+            "named_levels_hold",
+            "degraded_only_without_a_leader",
+            "provisional_stays_apart",
+            "provisional_reads_see_their_side",
+            "nothing_granted",
+        ],
+    ),
+    (
+        "reconciliation",
+        &[
+            "provisional_writes_are_as_accepted",
+            "one_outcome",
+            "outcomes_follow_the_rule",
+            "differences_are_complete",
+            "undone_is_as_before",
+            "reservations_are_kept",
+        ],
+    ),
+    (
         "consensus",
         &[
             "one_leader_per_term",
@@ -126,6 +147,7 @@ pub const FAMILIES: &[Family] = &[
             "healed_cluster_comes_together",
             "no_watch_waits_in_silence",
             "what_frees_space_gets_through",
+            "cut_off_replicas_degrade",
         ],
     ),
     (

@@ -1,5 +1,6 @@
 //! What must hold: invariants of the cluster, checked after every step, and checks of the clients' histories at the end.
 
+pub(crate) mod degrade;
 pub(crate) mod effects;
 pub(crate) mod healed;
 pub(crate) mod histories;

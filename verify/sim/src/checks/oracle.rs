@@ -114,7 +114,7 @@ impl Oracle {
     /// their predecessors (log matching, Raft paper, figure 3).
     pub fn on_durable(&mut self, log: &DurableLog, batches: &[WriteBatch]) -> Result<(), Broken> {
         for write in batches.iter().flat_map(|batch| &batch.groups) {
-            if self.own_logs.contains(&write.group) {
+            if self.own_logs.contains(&write.group) || write.group.provisional_log_of().is_some() {
                 continue;
             }
             for entry in &write.entries {

@@ -205,7 +205,7 @@ fn list(arguments: &Arguments) -> Result<(), String> {
     let folders = match (&arguments.scenario, &arguments.scenarios) {
         (Some(file), _) => return Constraints::load(file).map(|scenario| report::scenario(&scenario)),
         (None, Some(folder)) => vec![folder.clone()],
-        (None, None) => vec![ours.join("fast"), ours.join("slow")],
+        (None, None) => vec![ours.join("fast"), ours.join("degrade"), ours.join("slow")],
     };
     for folder in folders {
         println!("{}", folder.display());

@@ -294,7 +294,8 @@ impl Briefs {
         if let Some(group) = living.intersection(&self.deleted).next() {
             return Err(format!("node {} has group {group}, which was deleted", host.id));
         }
-        let mut runs: BTreeSet<GroupId> = state.groups().into_iter().collect();
+        let mut runs: BTreeSet<GroupId> =
+            state.groups().into_iter().flat_map(|group| [group, group.provisional_log()]).collect();
         runs.extend(state.paxos_groups());
         runs.extend(state.leaderless_groups());
         if let Some(group) = state.stored_groups().into_iter().find(|group| !runs.contains(group)) {

@@ -1,6 +1,7 @@
 //! Clients: each runs one operation at a time, at any node, with a deadline. Their responses are recorded as a
 //! history.
 
+pub(crate) mod degrade;
 pub(crate) mod early_acks;
 pub(crate) mod idempotency;
 pub(crate) mod keyspaces;

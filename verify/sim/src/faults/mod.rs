@@ -9,6 +9,7 @@ pub(crate) mod foreign;
 pub(crate) mod forget;
 pub(crate) mod kinds;
 pub(crate) mod load;
+mod long_cuts;
 mod network;
 mod process;
 pub(crate) mod rot;
@@ -43,6 +44,8 @@ pub(crate) struct Injector {
     under_way: Vec<(FaultKind, u64)>,
     /// Time at which the last effect of the present fault ends.
     passes_us: u64,
+    /// Time at which the last long cut ends.
+    next_cut_us: u64,
     /// All faults that happened, in order.
     pub(crate) happened: Vec<Injected>,
 }
@@ -50,7 +53,14 @@ pub(crate) struct Injector {
 impl Injector {
     /// Creates an injector without active faults.
     pub(crate) fn new(dice: Dice) -> Injector {
-        Injector { dice, events: 0, under_way: Vec::new(), passes_us: 0, happened: Vec::new() }
+        Injector {
+            dice,
+            events: 0,
+            under_way: Vec::new(),
+            passes_us: 0,
+            next_cut_us: 0,
+            happened: Vec::new(),
+        }
     }
 
     /// Records that an effect of the present fault ends at this time.
@@ -100,6 +110,7 @@ impl World {
         let node = NodeId(self.dice.below(self.plan.nodes));
         self.note(format_args!("fault {number}: {kind} at node {node}"));
         match kind.family() {
+            _ if !self.may_hit(kind, node) => false,
             Family::Network => self.harm_network(kind, node),
             Family::Process => self.harm_process(kind, node),
             Family::Clock => self.harm_clock(kind, node),

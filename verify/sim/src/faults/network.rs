@@ -157,6 +157,9 @@ impl World {
     }
 
     fn block_for(&mut self, mean_us: u64, cut: impl Fn(NodeId, NodeId) -> bool) -> bool {
+        if !self.may_cut() {
+            return false;
+        }
         let links = self.links(cut);
         let noticed = self.dice.chance(500);
         for (from, to) in &links {
@@ -167,7 +170,10 @@ impl World {
             }
         }
         let any = !links.is_empty();
-        self.later(mean_us, Recovery::Unblock(links));
+        match self.plan.degraders {
+            0 => self.later(mean_us, Recovery::Unblock(links)),
+            _ => self.end_long_cut(mean_us, links),
+        }
         any
     }
 

@@ -185,6 +185,7 @@ impl World {
             self.clients.all_waiting().filter(|(_, w)| asked(w)).map(|(token, _)| token).collect();
         lost.extend(self.deciders.waiting_at(node, boot));
         lost.extend(self.mergers.waiting_at(node, boot));
+        lost.extend(self.degraders.waiting_at(node, boot));
         for token in lost {
             self.lose(token, Applied::Unknown);
         }

@@ -320,6 +320,7 @@ fn quiet(nodes: u64) -> Plan {
         mergers: 0,
         copies: None,
         by_majority: false,
+        degraders: 0,
         keys: 1,
         think_us: 0,
         transactions: true,

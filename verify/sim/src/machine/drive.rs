@@ -17,6 +17,7 @@ use crate::{
     },
     clients::{
         Wish,
+        degrade::DegradeClients,
         keyspaces::{self, Ask},
         leaderless::LeaderlessClients,
         paxos::PaxosClients,
@@ -97,6 +98,9 @@ impl World {
         if LeaderlessClients::owns(token) {
             return self.on_merger_request(node, token);
         }
+        if DegradeClients::owns(token) {
+            return self.on_degrader_request(node, token);
+        }
         let now = self.now(node);
         let host = &self.hosts[node.0 as usize];
         let running = host.process.is_some();
@@ -113,7 +117,8 @@ impl World {
         }
         waiting.delivered = Some(host.boot);
         self.times.on_request(token);
-        let (request, timeout_ms) = (waiting.request.clone(), waiting.timeout_ms);
+        let (request, timeout_ms) =
+            (self.degraders.with_named_level(waiting.request.clone()), waiting.timeout_ms);
         self.queue.push(self.overdue_us(node, timeout_ms), Event::Overdue { node, token });
         let deadline_ms = now.mono_ms + timeout_ms;
         self.input_or_stop(node, Input::Client { token, request, deadline_ms })
@@ -155,7 +160,8 @@ impl World {
         // The checks must know the entries applied and committed in this poll before they see its responses.
         let troubles = self.hosts[node.0 as usize].troubles.clone();
         troubles.look(true);
-        let seen = self.oracle.after_poll(self.now_us, &self.hosts, node.0 as usize);
+        let seen = self.check_degradable(node, &outputs);
+        let seen = seen.and_then(|()| self.oracle.after_poll(self.now_us, &self.hosts, node.0 as usize));
         troubles.look(false);
         seen.unless_left_out().map_err(Stop::Broken)?;
         self.check_version(node).unless_left_out().map_err(Stop::Broken)?;
@@ -264,8 +270,10 @@ impl World {
                     }
                     NodeEvent::GroupStarted { .. }
                     | NodeEvent::Degraded { .. }
-                    | NodeEvent::Reconciled { .. }
-                    | NodeEvent::ProvisionalDropped { .. } => {}
+                    | NodeEvent::Reconciled { .. } => {}
+                    NodeEvent::ProvisionalDropped { writes, .. } => {
+                        self.counts.add("provisional_writes_deleted", writes.len() as u64)
+                    }
                     NodeEvent::Room { .. } => self.counts.add("room_changed", 1),
                     NodeEvent::Shrunk { shrunk, .. } => {
                         self.counts
@@ -369,6 +377,9 @@ impl World {
         }
         if LeaderlessClients::owns(token) {
             return self.on_merger_reply(token, &result);
+        }
+        if DegradeClients::owns(token) {
+            return self.on_degrader_reply(token, &result);
         }
         if Watchers::owns(token) {
             return self.on_watcher_reply(token, &result);

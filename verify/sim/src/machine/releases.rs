@@ -148,7 +148,7 @@ fn is_of_first_version(data: &[u8]) -> bool {
 
 /// Splits a Protocol Buffers message into its fields, with the bytes of fields that have a length. `None` if the
 /// message is malformed.
-fn fields(mut body: &[u8]) -> Option<Vec<(u32, &[u8])>> {
+pub(crate) fn fields(mut body: &[u8]) -> Option<Vec<(u32, &[u8])>> {
     let mut found = Vec::new();
     while !body.is_empty() {
         let key = varint(&mut body)?;

@@ -155,6 +155,8 @@ impl Constraints {
         pick(dice, &disk.overlay_kib, KIB, &mut plan.limits.overlay_bytes);
         pick(dice, &disk.segment_kib, KIB, &mut plan.limits.segment_bytes);
         pick(dice, &disk.history_revisions, 1, &mut plan.limits.history_revisions_max);
+        pick(dice, &disk.idempotency_keys, 1, &mut plan.limits.idempotency_keys_max);
+        pick(dice, &disk.provisional_writes, 1, &mut plan.limits.provisional_writes_max);
 
         within(dice, duration.chaos_s, SECOND, &mut plan.chaos_us);
         plan.progress_us = duration.progress_within_s.map_or(plan.progress_us, |within| within * SECOND);
@@ -176,6 +178,7 @@ impl Constraints {
         plan.talliers = if wanted(Kind::Counters) { talliers } else { 0 };
         plan.deciders = if wanted(Kind::Paxos) { dice.between(2, 4) } else { 0 };
         plan.mergers = if wanted(Kind::Leaderless) { dice.between(2, 4) } else { 0 };
+        plan.degraders = if wanted(Kind::Degrade) { dice.between(3, 4) } else { 0 };
         if plan.mergers > 0 {
             // With so little space for missed changes, nodes that were away for a second must compare their data.
             plan.limits.handoff_bytes_max = dice.pick(&[1, 8, 1_024]) as usize * 1_024;
@@ -207,6 +210,9 @@ impl Cut {
         if plan.idle.contains(&Kind::Leaderless) {
             plan.mergers = 0;
         }
+        if plan.idle.contains(&Kind::Degrade) {
+            plan.degraders = 0;
+        }
     }
 }
 
@@ -236,6 +242,12 @@ fn fits(scenario: &Scenario) -> Result<(), String> {
         return Err(format!(
             "clocks that are wrong by {drift_ppm} ppm are more than clients with locks allow for ({CLOCK_DRIFT_PPM}): list workload.kinds without \"locks\""
         ));
+    }
+    if disk.idempotency_keys.is_some() && workload.kinds.as_deref() != Some(&[Kind::Degrade]) {
+        return Err(
+            "disk.idempotency_keys requires workload.kinds = [\"degrade\"]: other clients rely on their keys"
+                .into(),
+        );
     }
     let most = keyspaces::NAMES.len();
     if workload.keyspaces.is_some_and(|keyspaces| keyspaces.to > most as u64) {

@@ -55,6 +55,8 @@ pub enum Event {
     DeciderTurn(usize),
     /// The next turn is due of this client of a keyspace whose copies merge.
     MergerTurn(usize),
+    /// The next turn is due of this client of a keyspace that degrades.
+    DegraderTurn(usize),
     /// The time limit of a request has passed.
     Overdue {
         /// The node asked.

@@ -19,6 +19,7 @@ use types::{Applied, ClusterId, NodeId, versions};
 
 use crate::{
     checks::{
+        degrade,
         healed::Stage,
         invariants::{Judged, LeftOut},
         judge,
@@ -26,8 +27,8 @@ use crate::{
         times::Times,
     },
     clients::{
-        Clients, early_acks::EarlyWrites, leaderless::LeaderlessClients, paxos::PaxosClients,
-        silence::Silence, watches::Watchers,
+        Clients, degrade::DegradeClients, early_acks::EarlyWrites, leaderless::LeaderlessClients,
+        paxos::PaxosClients, silence::Silence, watches::Watchers,
     },
     faults::{Injector, load::Load},
     lab::Book,
@@ -156,6 +157,9 @@ pub struct World {
     pub(crate) oracle: Oracle,
     pub(crate) deciders: PaxosClients,
     pub(crate) mergers: LeaderlessClients,
+    pub(crate) degraders: DegradeClients,
+    /// The shards of the keyspace that degrades, once a node runs them.
+    pub(crate) degradable: Vec<degrade::Shard>,
     pub(crate) early: EarlyWrites,
     pub(crate) silence: Silence,
     pub(crate) times: Times,
@@ -249,6 +253,8 @@ impl World {
             clients: Clients::new(dice.fork(), &plan),
             deciders: PaxosClients::new(Dice::new(seed ^ 0xdec1de), &plan),
             mergers: LeaderlessClients::new(Dice::new(seed ^ 0x3e26e), &plan),
+            degraders: DegradeClients::new(Dice::new(seed ^ 0xde62ade), &plan),
+            degradable: Vec::new(),
             early: EarlyWrites::default(),
             silence: Silence::default(),
             times: Times::default(),
@@ -286,13 +292,14 @@ impl World {
         for client in 0..self.mergers.count() {
             self.wake_merger(client, SECOND);
         }
+        self.start_degraders();
         for watcher in 0..self.watchers.count() {
             self.wake_watcher(watcher);
         }
         if !self.plan.faults.is_empty() {
             self.queue.push(SECOND, Event::Fault);
         }
-        self.queue.push(SECOND + self.plan.chaos_us, Event::Recover(Recovery::Heal));
+        self.queue.push(self.plan.healed_us(), Event::Recover(Recovery::Heal));
         while self.stage != Stage::Done {
             let (at_us, event) = self.queue.pop().expect("ticks and looks never end");
             let stop = match &self.options.until {
@@ -351,6 +358,10 @@ impl World {
             }
             Event::MergerTurn(client) => {
                 self.on_merger_turn(client);
+                Ok(())
+            }
+            Event::DegraderTurn(client) => {
+                self.on_degrader_turn(client);
                 Ok(())
             }
             Event::Overdue { node, token } => self.on_overdue(node, token),
@@ -422,6 +433,7 @@ impl World {
         let asked = match PaxosClients::owns(token) {
             true => self.decider_overdue(node, token),
             false if LeaderlessClients::owns(token) => self.merger_overdue(node, token),
+            false if DegradeClients::owns(token) => self.degraders.overdue(token),
             false => {
                 self.clients.waiting(token).and_then(|waiting| Some((waiting.delivered?, waiting.timeout_ms)))
             }
@@ -475,6 +487,9 @@ impl World {
         if LeaderlessClients::owns(token) {
             return self.lose_merger(token);
         }
+        if DegradeClients::owns(token) {
+            return self.lose_degrader(token, applied);
+        }
         if let Some(ended) = self.clients.lose(self.now_us, token, applied) {
             self.note(format_args!("client {} loses request {token}: {applied:?}", ended.client));
             self.wake(ended.client, self.plan.think_us + 10 * MS);
@@ -495,11 +510,12 @@ impl World {
             self.start_later(node, 100 * MS);
             return Ok(());
         };
+        let configured = if self.plan.has_usual_keyspaces() { CONFIGURED } else { 0 };
         let config = NodeConfig {
             cluster: self.cluster,
             node,
             members,
-            keyspaces: KEYSPACES[..CONFIGURED].iter().map(|name| name.to_string()).collect(),
+            keyspaces: KEYSPACES[..configured].iter().map(|name| name.to_string()).collect(),
             timing: self.plan.timing,
             limits: self.plan.limits,
             newest_version: self.hosts[number].release.newest,

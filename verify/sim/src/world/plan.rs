@@ -131,6 +131,8 @@ pub struct Plan {
     pub copies: Option<u32>,
     /// Whether the contracts of these keyspaces demand a majority for every write and read.
     pub by_majority: bool,
+    /// Number of further clients, which use a keyspace that degrades. 0 without a scenario that demands them.
+    pub degraders: u64,
     /// Number of keys in a keyspace.
     pub keys: u64,
     /// Mean pause of a client between two operations, in microseconds.
@@ -171,6 +173,16 @@ impl Plan {
         plan
     }
 
+    /// Whether the world has the [`KEYSPACES`]. It saves their cost if its only clients use the keyspace that degrades.
+    pub fn has_usual_keyspaces(&self) -> bool {
+        self.degraders == 0 || self.idle.len() + 1 < Kind::ALL.len()
+    }
+
+    /// Returns the virtual time at which all faults end, in microseconds.
+    pub fn healed_us(&self) -> u64 {
+        SECOND + self.chaos_us
+    }
+
     /// Draws the parameters that were added after the first seeds were recorded, with their own generator. The
     /// other parameters of a seed thus stay the same.
     fn draw_later(&mut self, mut dice: Dice) {
@@ -204,7 +216,7 @@ impl Plan {
             watchers_max: dice.pick(&[4, 100]) as usize,
             leases_per_poll: dice.pick(&[1, 3, 100]) as usize,
             snapshot_chunk_bytes: SNAPSHOT_CHUNK_BYTES,
-            handoff_bytes_max: Limits::default().handoff_bytes_max,
+            ..Limits::default()
         };
         let clock_drift_ppm = dice.pick(&[CLOCK_DRIFT_PPM, CLOCK_DRIFT_PPM, WIDE_CLOCK_DRIFT_PPM]);
         let wide = clock_drift_ppm > CLOCK_DRIFT_PPM;
@@ -234,6 +246,7 @@ impl Plan {
             mergers: 0,
             copies: None,
             by_majority: false,
+            degraders: 0,
             keys: dice.between(1, 6),
             think_us: dice.between(5, 40) * MS,
             clock_drift_ppm,
