@@ -1,5 +1,7 @@
 """Loaded by schemathesis; see api_contract.py."""
 
+import re
+
 import schemathesis
 
 WAITING = {"acquireLock", "campaign", "observeElection"}
@@ -10,9 +12,11 @@ ENOUGH_MS = 300
 
 @schemathesis.hook
 def before_call(context, case, kwargs):
-    """A request for a lock waits as long as it says. A valid waiting time is shortened, and any other is sent
-    unchanged.
+    """A request for a lock or an outcome waits as long as it says. A valid waiting time is shortened, and any other
+    is sent unchanged.
     """
+    if isinstance(case.query, dict) and re.fullmatch("[0-9]+m?s", str(case.query.get("wait"))):
+        case.query["wait"] = "10ms"
     if case.operation.definition.raw.get("operationId") not in WAITING:
         return
     asked = str(case.headers.get(HEADER, LONGEST_MS))

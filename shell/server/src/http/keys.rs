@@ -14,6 +14,7 @@ use serde::Serialize;
 use serde_json::json;
 use tokio::time::Instant;
 use types::{ErrorCode, Problem, Receipt, contract::Ack, limits::VALUE_BYTES_MAX};
+use values::Refusal;
 
 use super::{
     AppState, HttpProblem, body, conditions, idempotency, leases, options, params, past, path, provisional,
@@ -168,6 +169,11 @@ pub(super) fn refused(body: ReplyBody, receipt: Receipt) -> HttpProblem {
     match outcome {
         Outcome::Conflict { current, .. } => conflict(current, receipt),
         Outcome::OverQuota { bytes, quota_bytes, .. } => over_quota(bytes, quota_bytes, receipt),
+        // The request is valid, and may succeed once the counter has grown.
+        Outcome::OperateRefused { refusal: refusal @ Refusal::BelowMinimum { .. }, .. } => {
+            let problem = Problem::not_applied(ErrorCode::Conflict, refusal.to_string(), refusal.next_step());
+            HttpProblem::from(problem).with_status(StatusCode::CONFLICT).with_receipt(receipt)
+        }
         Outcome::OperateRefused { refusal, .. } => {
             HttpProblem::invalid(refusal.to_string(), refusal.next_step()).with_receipt(receipt)
         }

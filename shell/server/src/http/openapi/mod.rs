@@ -6,6 +6,7 @@ mod leases;
 mod meanings;
 mod nodes;
 mod parameters;
+mod provisional;
 #[cfg(test)]
 mod reference;
 mod replicas;
@@ -31,8 +32,12 @@ use responses::{answer, json_object, problems, text};
 /// The whole document.
 pub(super) fn document() -> Value {
     let mut document = most();
-    for (path, item) in
-        leases::paths().into_iter().chain(upgrade::paths()).chain(nodes::paths()).chain(backup::paths())
+    for (path, item) in leases::paths()
+        .into_iter()
+        .chain(upgrade::paths())
+        .chain(nodes::paths())
+        .chain(backup::paths())
+        .chain(provisional::paths())
     {
         document["paths"][path] = item;
     }
@@ -41,7 +46,7 @@ pub(super) fn document() -> Value {
     document["components"]["schemas"]["Defragmented"] = schemas::defragmented();
     let schemas = leases::schemas().into_iter().chain(conflicts::schemas()).chain(upgrade::schemas());
     let schemas = schemas.chain(replicas::schemas()).chain(nodes::schemas()).chain(backup::schemas());
-    for (name, schema) in schemas.chain(together::schemas()) {
+    for (name, schema) in schemas.chain(together::schemas()).chain(provisional::schemas()) {
         document["components"]["schemas"][name] = schema;
     }
     meanings::describe(&mut document["components"]["schemas"]);
@@ -109,6 +114,7 @@ fn most() -> Value {
             "/readyz": {"get": {
                 "operationId": "getReadiness",
                 "summary": "Check that this node can serve every keyspace",
+                "parameters": [parameters::READY_FOR.get()],
                 "responses": with(json!({
                     "200": answer("The node is ready.", "Readiness"),
                     "503": answer("The node is not ready; the body has the reasons.", "Readiness"),
@@ -159,7 +165,7 @@ fn key_path() -> Value {
             "summary": "Write a key",
             "parameters": [
                 ACK_OF_KEY.get(), OF_KEY.get(), SESSION.get(), FENCE.get(), IF_MATCH.get(), IF_NONE_MATCH_CREATE.get(), IDEMPOTENCY_KEY.get(),
-                CLIENT.get(), REQUEST_ID.get(), DEADLINE.get(),
+                CLIENT.get(), REQUEST_ID.get(), provisional::RECONCILE.get(), DEADLINE.get(),
             ],
             "requestBody": {
                 "required": false,
@@ -169,7 +175,7 @@ fn key_path() -> Value {
             "responses": with(json!({
                 "200": answer("The key was changed.", "PutAnswer"),
                 "201": answer("The key was created.", "PutAnswer"),
-                "202": answer("The write was accepted, and is not committed yet.", "AcceptedAnswer"),
+                "202": answer("The write was acknowledged early, or is provisional.", "AcceptedAnswer"),
             }), &[&write[..], &["408", "413"]].concat()),
         },
         "delete": {
@@ -177,11 +183,11 @@ fn key_path() -> Value {
             "summary": "Delete a key; deleting a key that does not exist is not an error",
             "parameters": [
                 ACK_OF_KEY.get(), SESSION.get(), FENCE.get(), IF_MATCH.get(), IDEMPOTENCY_KEY.get(), CLIENT.get(), REQUEST_ID.get(),
-                DEADLINE.get(),
+                provisional::RECONCILE.get(), DEADLINE.get(),
             ],
             "responses": with(json!({
                 "200": answer("The key does not exist any more.", "DeleteAnswer"),
-                "202": answer("The write was accepted, and is not committed yet.", "AcceptedAnswer"),
+                "202": answer("The write was acknowledged early, or is provisional.", "AcceptedAnswer"),
             }), &write),
         },
     })
@@ -208,8 +214,8 @@ fn keys_path() -> Value {
 fn keyspaces_path() -> Value {
     json!({"get": {
         "operationId": "listKeyspaces",
-        "summary": "List all keyspaces with their contracts; linearizable",
-        "parameters": [DEADLINE.get()],
+        "summary": "List all keyspaces with their contracts; linearizable by default",
+        "parameters": [parameters::READ_OF_CATALOG.get(), SESSION.get(), DEADLINE.get()],
         "responses": with(
             json!({"200": answer("All keyspaces, by name.", "Keyspaces")}),
             &["400", "405", "429", "500", "503", "504"],
@@ -223,7 +229,7 @@ fn keyspace_path() -> Value {
         "get": {
             "operationId": "getKeyspace",
             "summary": "Show a keyspace's contract, and what it means when something fails",
-            "parameters": [DEADLINE.get()],
+            "parameters": [parameters::READ_OF_CATALOG.get(), SESSION.get(), DEADLINE.get()],
             "responses": with(
                 json!({"200": answer("The keyspace.", "KeyspaceShown")}),
                 &["400", "404", "405", "429", "500", "503", "504"],

@@ -10,6 +10,7 @@ use types::{
 use crate::http::params::{TIMEOUT_MS_DEFAULT, TIMEOUT_MS_MAX};
 
 /// One parameter.
+#[derive(Clone, Copy)]
 pub(super) struct Parameter {
     pub(super) name: &'static str,
     pub(super) place: &'static str,
@@ -49,6 +50,16 @@ pub(super) const READ: Parameter = Parameter {
     place: "query",
     description: "Consistency of the read; default: the contract's `read`.",
     schema: || json!({"type": "string", "pattern": READ_PATTERN, "example": "bounded(5s)"}),
+};
+
+pub(super) const READ_OF_CATALOG: Parameter =
+    Parameter { description: "With `eventual`, this node answers without a majority.", ..READ };
+
+pub(super) const READY_FOR: Parameter = Parameter {
+    name: "keyspace",
+    place: "query",
+    description: "Check only this keyspace, and count it as ready while it is degraded.",
+    schema: || json!({"type": "string", "example": "default"}),
 };
 
 pub(super) const COPIES: Parameter = Parameter {

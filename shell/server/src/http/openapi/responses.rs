@@ -71,7 +71,7 @@ fn problem(status: &str) -> Value {
         "400" => ("INVALID_ARGUMENT, UNSUPPORTED_VERSION", "The request is invalid, or exceeds a limit."),
         "404" => (
             "KEY_NOT_FOUND, KEYSPACE_NOT_FOUND, LEASE_NOT_FOUND, INVALID_ARGUMENT",
-            "The key, keyspace, lease or path does not exist.",
+            "The key, keyspace, lease, difference or path does not exist.",
         ),
         "405" => (
             "INVALID_ARGUMENT",
@@ -80,7 +80,7 @@ fn problem(status: &str) -> Value {
         "408" => ("DEADLINE_EXCEEDED", "The body did not arrive by the deadline. Nothing was applied."),
         "409" => (
             "CONFLICT, UNSUPPORTED_VERSION",
-            "The keyspace exists with another contract, the lease's ID is in use, another client made a change at the same time, or a member's release does not support the version. Nothing was applied.",
+            "The keyspace exists with another contract, the lease's ID is in use, another client made a change at the same time, a counter or reservation is too small, a provisional write is pending or held, or a member's release does not support the version. Nothing was applied.",
         ),
         "410" => ("COMPACTED", "The revision is compacted."),
         "412" => (
@@ -128,7 +128,7 @@ fn header(name: &str) -> Value {
     json!({"$ref": format!("#/components/headers/{name}")})
 }
 
-fn receipt_headers() -> Value {
+pub(super) fn receipt_headers() -> Value {
     json!({
         "Quorate-Receipt": header("Receipt"),
         "Quorate-Revision": header("ReadRevision"),
@@ -154,7 +154,7 @@ pub(super) fn headers() -> Value {
         "ReadRevision": {"description": "Revision that the response reflects, if there is one.", "required": false, "schema": number},
         "Revision": {"description": "A revision, or a number of changes.", "required": true, "schema": number},
         "Session": {"description": "What the session has seen; send it with the next request.", "required": true, "schema": text},
-        "EntityTag": {"description": "Modification revision of the key, in quotes.", "required": true, "schema": text},
+        "EntityTag": {"description": "Modification revision of the key, in quotes, if it has one.", "required": false, "schema": text},
         "Error": {"description": "Error code.", "required": true, "schema": text},
         "Allow": {"description": "Methods that the path supports.", "required": true, "schema": text},
         "RetryAfter": {"description": "Seconds to wait.", "required": true, "schema": number},

@@ -6,7 +6,7 @@ use types::{
     contract::{Ack, OnPartition, Reconcile, Replication, Values},
 };
 
-use super::{replicas, txn, values, watch};
+use super::{provisional::or_null, replicas, txn, values, watch};
 
 /// All named schemas.
 pub(super) fn all() -> Value {
@@ -19,7 +19,6 @@ pub(super) fn all() -> Value {
             ("version", number()),
             ("receipt", reference("Receipt")),
         ]),
-        "AcceptedAnswer": object(&[("revision", json!({"type": "null"})), ("receipt", reference("Receipt"))]),
         "LostWrites": object(&[
             ("items", list(json!({"type": "object", "required": ["kind", "id", "keyspace", "group"]}))),
             ("next", nullable("string")),
@@ -160,6 +159,7 @@ fn contract() -> Value {
         ("history_ttl_s", most(EXACT_MAX, false)),
         ("degrade_after_ms", most(EXACT_MAX, true)),
         ("reconcile", words(Reconcile::ALL, Reconcile::name)),
+        ("at_least", most(EXACT_MAX, true)),
     ];
     optional(object(&[]), &fields)
 }
@@ -181,6 +181,8 @@ fn problem() -> Value {
             ("current_revision", number()),
             ("oldest_revision", number()),
             ("retry_after_ms", number()),
+            ("difference", reference("Difference")),
+            ("current", or_null("KeyVersion")),
             ("receipt", reference("Receipt")),
         ],
     )
@@ -194,7 +196,7 @@ fn receipt() -> Value {
         ("delivered", guarantee),
         ("session", text()),
         ("hlc", json!({"type": "string", "pattern": "^[0-9]+\\.[0-9]{5}$"})),
-        ("degraded", json!({"type": "null"})),
+        ("degraded", or_null("Degraded")),
         ("revision", nullable("integer")),
         ("staleness_ms", nullable("integer")),
         (
@@ -210,7 +212,13 @@ fn receipt() -> Value {
     let read_lease = object(&[("left_ms", number()), ("clock_drift_percent_max", number())]);
     optional(
         required,
-        &[("shards", number()), ("siblings", number()), ("read_lease", read_lease), ("hint", text())],
+        &[
+            ("shards", number()),
+            ("siblings", number()),
+            ("read_lease", read_lease),
+            ("pending", number()),
+            ("hint", text()),
+        ],
     )
 }
 
@@ -269,7 +277,7 @@ fn timing() -> Value {
 }
 
 fn group() -> Value {
-    object(&[
+    let required = object(&[
         ("group", number()),
         ("keyspace", text()),
         ("shard", number()),
@@ -290,7 +298,8 @@ fn group() -> Value {
         ("differs_at_index", nullable("integer")),
         ("rebuilding", boolean()),
         ("replicas", list(reference("Replica"))),
-    ])
+    ]);
+    optional(required, &[("provisional", reference("ProvisionalStatus"))])
 }
 
 /// An object with exactly these fields, all required.

@@ -6,9 +6,10 @@ use values::Kind;
 use values::OPERATIONS_MAX;
 
 use super::parameters::{
-    ACK_OF_KEY, COPIES, DEADLINE, FENCE, IDEMPOTENCY_KEY, IF_MATCH, IF_NONE_MATCH_CREATE, KEY, KEYSPACE,
-    READ, SESSION,
+    ACK_OF_KEY, CLIENT, COPIES, DEADLINE, FENCE, IDEMPOTENCY_KEY, IF_MATCH, IF_NONE_MATCH_CREATE, KEY,
+    KEYSPACE, READ, REQUEST_ID, SESSION,
 };
+use super::provisional::RECONCILE;
 use super::responses;
 use super::schemas::{boolean, list, nullable, number, object, optional, reference, text};
 use super::with;
@@ -43,7 +44,7 @@ pub(super) fn path() -> Value {
             "summary": "Apply operations to a typed value, in order and at one revision: all or none",
             "parameters": [
                 ACK_OF_KEY.get(), SESSION.get(), FENCE.get(), IF_MATCH.get(), IF_NONE_MATCH_CREATE.get(), IDEMPOTENCY_KEY.get(),
-                DEADLINE.get(),
+                CLIENT.get(), REQUEST_ID.get(), RECONCILE.get(), DEADLINE.get(),
             ],
             "requestBody": {
                 "required": true,
@@ -52,14 +53,16 @@ pub(super) fn path() -> Value {
             "responses": with(json!({
                 "200": responses::answer("The value was changed.", "OperatedAnswer"),
                 "201": responses::answer("The value was created.", "OperatedAnswer"),
-            }), &["400", "404", "405", "408", "412", "413", "422", "429", "500", "503", "504", "507"]),
+                "202": responses::answer("The write is provisional.", "AcceptedAnswer"),
+            }), &["400", "404", "405", "408", "409", "412", "413", "422", "429", "500", "503", "504", "507"]),
         },
     })
 }
 
 /// The two forms of bytes: text, or base64 in an object.
 pub(super) fn bytes() -> Value {
-    let base64 = json!({"type": "string", "contentEncoding": "base64", "pattern": "^([A-Za-z0-9+/]{4})*$"});
+    let pattern = "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$";
+    let base64 = json!({"type": "string", "contentEncoding": "base64", "pattern": pattern});
     json!({"oneOf": [text(), object(&[("base64", base64)])]})
 }
 
@@ -81,7 +84,7 @@ fn nested() -> Vec<(&'static str, Value)> {
     ]
 }
 
-fn one_of(operations: Vec<(&'static str, Value)>) -> Value {
+pub(super) fn one_of(operations: Vec<(&'static str, Value)>) -> Value {
     let all: Vec<Value> = operations.into_iter().map(|(name, schema)| object(&[(name, schema)])).collect();
     json!({"oneOf": all})
 }
@@ -113,7 +116,8 @@ pub(super) fn operation() -> Value {
     one_of(operations)
 }
 
-pub(super) fn operated() -> Value {
+/// The results of operations.
+pub(super) fn answers() -> Value {
     let answer = optional(
         object(&[]),
         &[
@@ -126,11 +130,15 @@ pub(super) fn operated() -> Value {
             ("context", nullable("string")),
         ],
     );
+    list(answer)
+}
+
+pub(super) fn operated() -> Value {
     object(&[
         ("revision", number()),
         ("create_revision", number()),
         ("version", number()),
-        ("answers", list(answer)),
+        ("answers", answers()),
         ("receipt", reference("Receipt")),
     ])
 }

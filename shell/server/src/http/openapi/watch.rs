@@ -43,7 +43,7 @@ const SHARD: Parameter = Parameter {
     schema: || json!({"type": "integer", "minimum": 0, "maximum": SHARDS_MAX - 1}),
 };
 
-const FOR: Parameter = Parameter {
+pub(super) const FOR: Parameter = Parameter {
     name: "for_ms",
     place: "query",
     description: "End the stream after this time, in milliseconds; default: never.",
@@ -68,7 +68,8 @@ pub(super) fn path() -> Value {
             "operationId": "watchKeys",
             "summary": "Stream every change of the keys in order, as server-sent events whose IDs are revisions",
             "description": "Events: `started`, then `changes` (all changes of one revision) and `progress` (everything up to a \
-                revision was sent), and at the end `error` with a problem. Comments keep a quiet connection open.",
+                revision was sent), `degraded` and `restored` (the node serves without a majority, or no longer does), \
+                and at the end `error` with a problem. Comments keep a quiet connection open.",
             "parameters": [
                 KEY.get(), PREFIX.get(), START.get(), END.get(), FROM.get(), PREV.get(), SHARD.get(), FOR.get(),
                 SESSION.get(), LAST_EVENT_ID.get(),
