@@ -18,6 +18,10 @@ pub struct RedisDoor {
     /// File with the password of clients. Without it, only clients with a certificate and clients on this machine
     /// are accepted.
     pub password_file: Option<PathBuf>,
+    /// Whether a degraded node serves old reads, and accepts `SET` and `DEL` provisionally. The replies look like
+    /// ordinary ones.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub provisional: bool,
     /// TLS of the Redis API. Without it, connections are not encrypted.
     pub tls: Option<DoorCertificates>,
 }
@@ -29,7 +33,13 @@ fn databases_default() -> BTreeMap<String, String> {
 impl RedisDoor {
     /// A Redis API on this address with one database: the keyspace of a new cluster.
     pub fn new(listen: String) -> RedisDoor {
-        RedisDoor { listen, databases: databases_default(), password_file: None, tls: None }
+        RedisDoor {
+            listen,
+            databases: databases_default(),
+            password_file: None,
+            provisional: false,
+            tls: None,
+        }
     }
 
     /// Keyspaces by the numbers of their databases.

@@ -103,6 +103,7 @@ fn defaults(name: &str) -> BTreeMap<String, Value> {
         "RedisDoor" => {
             let mut table = table(&RedisDoor::new(String::new()));
             table.remove("listen");
+            table.insert("provisional".to_owned(), false.into());
             table
         }
         "DoorCertificates" => {

@@ -32,7 +32,7 @@ const SERVER: &[&str] = &[
 const MEMBER: &[&str] = &["node", "peer", "http", "etcd", "zone"];
 const TLS: &[&str] = &["authority", "certificate", "key"];
 const DOOR_TLS: &[&str] = &["certificate", "key", "client_authority", "client_certificates"];
-const REDIS: &[&str] = &["listen", "databases", "password_file", "tls"];
+const REDIS: &[&str] = &["listen", "databases", "password_file", "provisional", "tls"];
 const LIMITS: &[&str] = &[
     "log_cache_bytes_max",
     "unapplied_bytes_max",

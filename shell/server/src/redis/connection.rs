@@ -307,7 +307,12 @@ impl Connection {
         }
         let asked = mem::take(&mut self.together);
         (self.together_keys, self.together_bytes) = (0, 0);
-        let done = self.door.run(self.session.keyspace(), &asked, self.session.seen()).await;
+        let (keyspace, seen) = (self.session.keyspace(), self.session.seen());
+        let done = if self.door.is_degraded(keyspace, self.session.last_receipt()) {
+            Box::pin(self.door.run_degraded(keyspace, &asked, seen)).await
+        } else {
+            self.door.run(keyspace, &asked, seen).await
+        };
         self.session.keep(done.receipt);
         for reply in &done.replies {
             self.reply(reply);

@@ -29,6 +29,7 @@ struct Inner {
     state: AppState,
     databases: BTreeMap<u32, String>,
     password: Option<Secrets>,
+    may_degrade: bool,
     clients: AtomicU64,
     counts: Counts,
     http_logged: LogLimit,
@@ -65,6 +66,7 @@ impl Door {
         state: AppState,
         databases: BTreeMap<u32, String>,
         password: Option<Secrets>,
+        may_degrade: bool,
         channels: Arc<Channels>,
     ) -> Door {
         let cursors = Cursors::new(state.node_id());
@@ -72,6 +74,7 @@ impl Door {
             state,
             databases,
             password,
+            may_degrade,
             clients: AtomicU64::new(0),
             counts: Counts::default(),
             http_logged: LogLimit::default(),
@@ -131,6 +134,11 @@ impl Door {
     /// Whether the cluster's version is at least 2, so that all nodes support the formats of that version.
     pub(super) fn is_new(&self) -> bool {
         self.state().node().is_ok_and(|node| node.cluster_version() >= versions::SECOND)
+    }
+
+    /// Whether the configuration allows degraded replies.
+    pub(super) fn may_degrade(&self) -> bool {
+        self.0.may_degrade
     }
 
     pub(super) fn has_password(&self) -> bool {

@@ -6,6 +6,7 @@
 mod channels;
 mod connection;
 mod cursors;
+mod degraded;
 mod door;
 mod expiry;
 mod info;

@@ -84,7 +84,7 @@ pub(super) struct Read {
 }
 
 impl Door {
-    fn check_count(&self, keys: usize, writes: bool) -> Result<(), Problem> {
+    pub(super) fn check_count(&self, keys: usize, writes: bool) -> Result<(), Problem> {
         let is_new = self.is_new();
         let (most, next_step) = match (is_new, writes) {
             (true, _) => (KEYS_MAX, "split the keys over several commands"),
@@ -275,13 +275,7 @@ impl Door {
             }
             let found = read_rows(answer)?;
             bytes += found.iter().flatten().map(|row| row.value.len()).sum::<usize>();
-            if bytes > READ_BYTES_MAX {
-                return Err(Problem::not_applied(
-                    ErrorCode::InvalidArgument,
-                    format!("the values that the command reads have more than {READ_BYTES_MAX} bytes"),
-                    "split the keys over several commands",
-                ));
-            }
+            check_bytes(bytes)?;
             rows.extend(found);
             (parts, last) = (parts + 1, Some(reply.receipt));
         }
@@ -331,6 +325,18 @@ impl Door {
             _ => Err(unexpected()),
         }
     }
+}
+
+/// Checks the size of the values that a command has read.
+pub(super) fn check_bytes(bytes: usize) -> Result<(), Problem> {
+    if bytes > READ_BYTES_MAX {
+        return Err(Problem::not_applied(
+            ErrorCode::InvalidArgument,
+            format!("the values that the command reads have more than {READ_BYTES_MAX} bytes"),
+            "split the keys over several commands",
+        ));
+    }
+    Ok(())
 }
 
 /// Whether an error may be caused by a single command, or by the number of commands. Commands with a retry time are

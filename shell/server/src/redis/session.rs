@@ -74,6 +74,11 @@ impl Session {
         &self.seen
     }
 
+    /// Receipt of the last command on keys.
+    pub(super) fn last_receipt(&self) -> Option<&Receipt> {
+        self.receipt.as_ref()
+    }
+
     /// Stores the receipt of committed commands.
     pub(super) fn keep(&mut self, receipt: Option<Receipt>) {
         if let Some(receipt) = receipt {

@@ -158,14 +158,22 @@ impl Door {
     /// `FLUSHDB`: deletes in steps, each of which is atomic.
     pub(super) async fn flush(&self, seen: Seen<'_>) -> Answer {
         loop {
-            let page = self.page(seen, &KeyRange::default(), RANGE_ITEMS_MAX, true, None).await?;
+            // This read never degrades: an old replica without keys does not prove that the keyspace is empty.
+            let query = Query::Range { range: KeyRange::default(), limit: RANGE_ITEMS_MAX, keys_only: true };
+            let listed =
+                self.ask(seen.keyspace, Op::Query(query), seen.session, Instant::now() + TIME_LIMIT).await;
+            let ReplyBody::Answer(QueryAnswer::Range { items, .. }) =
+                listed.map_err(|problem| Failure::from(&problem))?.body
+            else {
+                return Err(Failure::from(&unexpected()));
+            };
             let mut bytes = 0;
             let fits = |item: &&Item| {
                 bytes += item.value_bytes;
                 bytes <= FLUSH_BYTES_MAX
             };
-            let some = page.items.iter().take_while(fits).count().max(1);
-            let Some(last) = page.items.get(some - 1) else { return Ok(Reply::OK) };
+            let some = items.iter().take_while(fits).count().max(1);
+            let Some(last) = items.get(some - 1) else { return Ok(Reply::OK) };
             let end = [last.key.as_slice(), &[0]].concat();
             let delete = TxnOp::delete(Keys::Range(KeyRange { start: Vec::new(), end: Some(end) }));
             let txn = Txn { then: vec![delete], ..Txn::default() };
@@ -206,8 +214,17 @@ impl Door {
             None => query,
         };
         let deadline = Instant::now() + TIME_LIMIT;
-        let answered = self.ask(seen.keyspace, Op::Query(query), seen.session, deadline).await;
-        match answered.map_err(|problem| Failure::from(&problem))?.body {
+        let answered = self.ask_degradable(seen.keyspace, Op::Query(query), seen.session, deadline).await;
+        let node::Reply { mut body, receipt } = answered.map_err(|problem| Failure::from(&problem))?;
+        // A read at a revision needs a majority, so the next page must not name one.
+        if receipt.degraded.is_some()
+            && let ReplyBody::Answer(
+                QueryAnswer::Range { revision, .. } | QueryAnswer::Count { revision, .. },
+            ) = &mut body
+        {
+            *revision = 0;
+        }
+        match body {
             ReplyBody::Answer(QueryAnswer::NotReadable(_)) => Err(Failure::from(&Problem::not_applied(
                 ErrorCode::Compacted,
                 "the keyspace changed too much while it was read",

@@ -154,7 +154,8 @@ pub async fn run(
     let redis_address = redis_door.as_ref().and_then(|(listener, ..)| listener.local_addr().ok());
     let channels = Arc::new(redis::Channels::default());
     let redis = redis_door.map(|(listener, databases)| {
-        let door = redis::Door::new(state.clone(), databases, redis_password, channels.clone());
+        let may_degrade = config.redis.as_ref().is_some_and(|redis| redis.provisional);
+        let door = redis::Door::new(state.clone(), databases, redis_password, may_degrade, channels.clone());
         redis::serve(listener, door, redis_tls, connections_max)
     });
 
