@@ -110,3 +110,15 @@ class Relays:
     def of(self, node):
         """Returns every link from or to a node. Connections are used in both directions, whichever node made them."""
         return [link for pair, link in self.links.items() if node in pair]
+
+    def split(self, side):
+        """Silences every link between the nodes of `side` and the other nodes."""
+        for (one, other), link in self.links.items():
+            if (one in side) != (other in side):
+                link.silent = True
+
+    def heal(self):
+        """Restores every silent link."""
+        for link in self.links.values():
+            if link.silent:
+                link.restore()

@@ -45,9 +45,9 @@ def test_events_come_whole_however_they_are_cut() -> None:
             stream = EventStream()
             pieces = [text[:cut], *(text[at : at + length] for at in range(cut, len(text), length))]
             events = [event for piece in pieces for event in stream.feed(piece)]
-            assert [(event.kind, event.revision, event.data) for event in events] == [
-                ("started", 3, {}),
-                ("changes", 4, key),
+            assert [(event.kind, event.id, event.data) for event in events] == [
+                ("started", "3", {}),
+                ("changes", "4", key),
             ]
 
 

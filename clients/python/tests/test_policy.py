@@ -1,6 +1,7 @@
 """Tests of the retry policies without a network or a clock, with seeded random numbers."""
 
 import random
+from dataclasses import replace
 
 import pytest
 
@@ -124,3 +125,14 @@ def test_a_lease_is_counted_from_before_it_was_asked_for() -> None:
     assert clock.left_s(113.0) == 0
     clock.on_lost()
     assert clock.left_s(104.0) == 0
+
+
+def test_a_refusal_by_a_degraded_node_does_not_settle_an_earlier_attempt() -> None:
+    one = call()
+    one.attempt(0.0)
+    one.on_failure(problem("DEADLINE_EXCEEDED", "unknown"), 1.0)
+    one.attempt(2.0)
+    degraded = replace(RECEIPT, delivered="provisional", degraded={"since_ms": 1, "reason": "no leader"})
+    with pytest.raises(ConflictError) as raised:
+        one.on_failure(problem("CONFLICT", receipt=degraded), 2.0)
+    assert raised.value.applied == "unknown"

@@ -10,7 +10,8 @@ from . import ops, txn
 from ._async.client import AsyncClient
 from ._async.keyspace import AsyncKeyspace
 from ._async.leases import AsyncLease, AsyncLock
-from ._async.watch import AsyncWatch
+from ._async.provisional import AsyncDifferences, AsyncProvisionalWrites, AsyncReservation
+from ._async.watch import AsyncOutcomeWatch, AsyncWatch
 from ._errors import (
     Applied,
     CompactedError,
@@ -32,6 +33,18 @@ from ._errors import (
     UnavailableError,
 )
 from ._policy import RetryPolicy
+from ._provisional import (
+    Absent,
+    Difference,
+    DifferencePage,
+    Drawn,
+    Found,
+    LoggedWrite,
+    Outcome,
+    Provisional,
+    ProvisionalError,
+    Reserved,
+)
 from ._receipt import Acks, Receipt
 from ._results import (
     Change,
@@ -51,16 +64,22 @@ from ._session import Session
 from ._sync.client import Client
 from ._sync.keyspace import Keyspace
 from ._sync.leases import Lease, Lock
-from ._sync.watch import Watch
+from ._sync.provisional import Differences, ProvisionalWrites, Reservation
+from ._sync.watch import OutcomeWatch, Watch
 from ._together import Follow, Followed
 
 __all__ = [
+    "Absent",
     "Acks",
     "Applied",
     "AsyncClient",
+    "AsyncDifferences",
     "AsyncKeyspace",
     "AsyncLease",
     "AsyncLock",
+    "AsyncOutcomeWatch",
+    "AsyncProvisionalWrites",
+    "AsyncReservation",
     "AsyncWatch",
     "Change",
     "Client",
@@ -69,12 +88,17 @@ __all__ = [
     "CorruptError",
     "DeadlineExceededError",
     "Deleted",
+    "Difference",
+    "DifferencePage",
+    "Differences",
     "Done",
+    "Drawn",
     "Entry",
     "Event",
     "FencedError",
     "Follow",
     "Followed",
+    "Found",
     "IdempotencyKeyReusedError",
     "InvalidArgumentError",
     "Item",
@@ -83,14 +107,22 @@ __all__ = [
     "Lease",
     "LeaseLostError",
     "Lock",
+    "LoggedWrite",
     "NoQuorumError",
     "NotFoundError",
     "NotLeaderError",
+    "Outcome",
+    "OutcomeWatch",
     "OverloadedError",
     "Page",
+    "Provisional",
+    "ProvisionalError",
+    "ProvisionalWrites",
     "QuorateError",
     "QuotaExceededError",
     "Receipt",
+    "Reservation",
+    "Reserved",
     "Result",
     "RetryPolicy",
     "Session",

@@ -9,10 +9,10 @@ from typing import Any
 
 @dataclass(frozen=True, slots=True)
 class ServerEvent:
-    """One event. `revision` is its ID."""
+    """One event. `id` is the position of its stream, or empty if the event has none."""
 
     kind: str
-    revision: int
+    id: str
     data: Any
 
 
@@ -44,4 +44,4 @@ def _event(block: bytes) -> ServerEvent | None:
         fields[name] = value.removeprefix(b" ")
     if b"data" not in fields:
         return None
-    return ServerEvent(fields.get(b"event", b"").decode(), int(fields.get(b"id", b"0")), json.loads(fields[b"data"]))
+    return ServerEvent(fields.get(b"event", b"").decode(), fields.get(b"id", b"").decode(), json.loads(fields[b"data"]))

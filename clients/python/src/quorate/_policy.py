@@ -166,7 +166,9 @@ class Call:
         if not self.changes:
             return
         # An error with a receipt was decided in the keyspace's order, after all earlier attempts with the same key.
-        decided = problem.receipt is not None or problem.code == "IDEMPOTENCY_KEY_REUSED"
+        # A degraded node does not know whether the majority has applied such an attempt.
+        ordered = problem.receipt is not None and problem.receipt.degraded is None
+        decided = ordered or problem.code == "IDEMPOTENCY_KEY_REUSED"
         if decided and problem.applied == "not_applied":
             self.outcome = "not_applied"
         elif problem.applied == "applied" or self.outcome == "not_applied":

@@ -58,12 +58,15 @@ class Receipt:
     changed nothing.
     """
     degraded: Mapping[str, Any] | None = None
+    """`since_ms` and `reason`, if the node responded without a majority (`on_partition = degrade`)."""
     read_lease: ReadLease | None = None
     shards: int | None = None
     siblings: int | None = None
     """Number of concurrent values of the key, in a keyspace with `values = siblings`."""
     hint: str | None = None
     """Advice on how to send fewer requests, if this client repeats itself."""
+    pending: int | None = None
+    """Number of the session's provisional writes that have no outcome yet, and that the response does not include."""
 
     @classmethod
     def parse(cls, said: Mapping[str, Any]) -> Receipt:
@@ -88,4 +91,5 @@ class Receipt:
             shards=said.get("shards"),
             siblings=said.get("siblings"),
             hint=said.get("hint"),
+            pending=said.get("pending"),
         )

@@ -28,6 +28,8 @@ class Answer:
     headers: Mapping[str, str]
     """Headers by their names in lower case."""
     body: bytes
+    idempotency_key: str | None = None
+    """Idempotency key of the request."""
 
     @property
     def json(self) -> Any:
@@ -76,6 +78,8 @@ class Request(Generic[T]):
     """Longest wait for one node, if it differs from that of the client's policy."""
     absent_is_answer: bool = False
     """Whether a missing key is a normal result instead of an error."""
+    endpoint: str | None = None
+    """The only node that may receive the request."""
 
     def url(self) -> str:
         """Returns path and query."""

@@ -22,7 +22,7 @@ class Version:
     """The value; None if only keys were requested, or if the key does not exist."""
     create_revision: int
     mod_revision: int
-    """Revision of the last change. `if_revision` compares this revision."""
+    """Revision of the last change. `if_revision` compares this revision. It is 0 for a provisional value."""
     version: int
     """Number of changes since the key was created."""
 
@@ -62,7 +62,7 @@ class Entry(Item):
     @property
     def exists(self) -> bool:
         """Whether the key exists."""
-        return self.version > 0
+        return self.value is not None
 
 
 def version(said: Mapping[str, Any]) -> Version:
@@ -89,7 +89,7 @@ class Result(Generic[T]):
 
     value: T
     revision: int
-    """The value's revision; 0 if the key does not exist."""
+    """The value's revision; 0 if the key does not exist, or if the value is provisional."""
     receipt: Receipt
 
 

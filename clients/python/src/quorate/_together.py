@@ -58,7 +58,7 @@ def entry(said: Mapping[str, Any]) -> Entry:
     )
 
 
-def part(said: Mapping[str, Any]) -> Answer:
+def part(said: Mapping[str, Any], idempotency_key: str | None) -> Answer:
     """Parses one response of a batch, as if its request had been sent alone."""
     headers = dict(said["headers"])
     if "receipt" in said:
@@ -67,4 +67,4 @@ def part(said: Mapping[str, Any]) -> Answer:
         body = json.dumps(said["json"]).encode()
     else:
         body = said["text"].encode() if "text" in said else base64.b64decode(said["base64"])
-    return Answer(said["status"], headers, body)
+    return Answer(said["status"], headers, body, idempotency_key)

@@ -8,12 +8,14 @@ from typing import TYPE_CHECKING, Any
 
 from .._bytes import Bytes, member, to_bytes, to_text
 from .._errors import QuorateError, error
+from .._provisional import Reconcile, final_json, provisional_error
 from .._request import Ack, Answer, Request, Resend, as_json, quoted_key, segment
 from .._results import Deleted, Done, Entry, Item, Page, Transacted, Written, item
 from .._together import Follow, Followed, entry, part
 from .._together import document as pipeline
 from ..txn import Compare, Operation, document
 from .leases import AsyncLease, AsyncLock
+from .provisional import AsyncDifferences, AsyncProvisionalWrites
 from .values import AsyncCounter, AsyncMap, AsyncSet, AsyncSortedSet
 from .watch import AsyncWatch
 
@@ -32,11 +34,24 @@ class AsyncKeyspace:
     Leaderless keyspaces do not store idempotency keys. For them `resend` is `"never"`, so the client does not repeat
     a write that may have been applied, or `"always"`, so the client repeats it unchanged. Use `"always"` only where a
     repeated or late write does no harm, for instance in sets that only grow.
+
+    With `on_partition = degrade`, a write that names neither `ack` nor a condition may raise `ProvisionalError`.
+    `reconcile` requests a more cautious rule for such a write than the contract has.
     """
 
     def __init__(self, client: AsyncClient, name: str, fence: str | None = None, resend: Resend = "keyed") -> None:
         self.client, self.name, self.fence, self.resend = client, name, fence, resend
         self.path = f"/v1/keyspaces/{segment(name)}"
+
+    @property
+    def provisional(self) -> AsyncProvisionalWrites:
+        """The keyspace's provisional writes and their outcomes."""
+        return AsyncProvisionalWrites(self)
+
+    @property
+    def differences(self) -> AsyncDifferences:
+        """The provisional writes that were not simply applied."""
+        return AsyncDifferences(self)
 
     def fenced(self, fence: str) -> AsyncKeyspace:
         """Returns the keyspace for a lock holder: every write is rejected once the lock has another holder."""
@@ -95,20 +110,20 @@ class AsyncKeyspace:
         `transact` sets all keys or none.
         """
         fence = {name: value for name, value in self.write_headers().items() if value is not None}
-        keyed = self.resend == "keyed"
+        once_keys = [str(uuid.uuid4()) if self.resend == "keyed" else None for _ in values]
         puts = [
             {
                 "method": "PUT",
                 "path": self._key(key),
-                "headers": {**fence, **({"idempotency-key": quoted_key(str(uuid.uuid4()))} if keyed else {})},
+                "headers": {**fence, **({"idempotency-key": quoted_key(once)} if once else {})},
                 "base64": member(value)["base64"],
             }
-            for key, value in values.items()
+            for (key, value), once in zip(values.items(), once_keys, strict=True)
         ]
         request = Request(
             "POST",
             "/v1/batch",
-            lambda answer: tuple(map(_written_or_not, answer.json["answers"])),
+            lambda answer: tuple(map(_written_or_not, answer.json["answers"], once_keys)),
             body=as_json({"requests": puts}),
             changes=True,
             repeatable=self.resend != "never",
@@ -123,6 +138,7 @@ class AsyncKeyspace:
         if_revision: int | None = None,
         lease: AsyncLease | str | None = None,
         ack: Ack | None = None,
+        reconcile: Reconcile | None = None,
         idempotency_key: str | None = None,
         deadline_s: float | None = None,
     ) -> Written:
@@ -133,7 +149,7 @@ class AsyncKeyspace:
             "PUT",
             self._key(key),
             _written,
-            params={"ack": ack, "lease": lease.id if isinstance(lease, AsyncLease) else lease},
+            params={"ack": ack, "reconcile": reconcile, "lease": lease.id if isinstance(lease, AsyncLease) else lease},
             headers={**self.write_headers(), **_condition(if_revision)},
             body=to_bytes(value),
             changes=True,
@@ -149,6 +165,7 @@ class AsyncKeyspace:
         *,
         if_revision: int | None = None,
         ack: Ack | None = None,
+        reconcile: Reconcile | None = None,
         idempotency_key: str | None = None,
         deadline_s: float | None = None,
     ) -> Deleted:
@@ -156,8 +173,8 @@ class AsyncKeyspace:
         request = Request(
             "DELETE",
             self._key(key),
-            lambda answer: Deleted(answer.json["revision"], answer.json.get("existed"), answer.receipt),
-            params={"ack": ack},
+            _deleted,
+            params={"ack": ack, "reconcile": reconcile},
             headers={**self.write_headers(), **_condition(if_revision)},
             changes=True,
             keyed=self.resend == "keyed" and ack not in ("none", "leader"),
@@ -293,13 +310,20 @@ def _entry(key: Bytes, answer: Answer) -> Entry:
 
 
 def _written(answer: Answer) -> Written:
-    said = answer.json
+    said = final_json(answer)
     return Written(said["revision"], said.get("create_revision"), said.get("version"), answer.receipt)
 
 
-def _written_or_not(said: Mapping[str, Any]) -> Written | QuorateError:
-    answer = part(said)
-    return _written(answer) if answer.status < 300 else error(answer.problem())
+def _deleted(answer: Answer) -> Deleted:
+    said = final_json(answer)
+    return Deleted(said["revision"], said.get("existed"), answer.receipt)
+
+
+def _written_or_not(said: Mapping[str, Any], idempotency_key: str | None) -> Written | QuorateError:
+    answer = part(said, idempotency_key)
+    if answer.status >= 300:
+        return error(answer.problem())
+    return provisional_error(answer) or _written(answer)
 
 
 def _transacted(answer: Answer) -> Transacted:

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from .. import ops
 from .._bytes import Bytes, member_text
+from .._provisional import Reconcile, final_json
 from .._request import Answer, Request, as_json, segment
 from .._results import Result
+from .provisional import AsyncReservation
 
 if TYPE_CHECKING:
     from .keyspace import AsyncKeyspace
@@ -26,13 +28,18 @@ class AsyncValue:
         self._path = f"{keyspace.path}/values/{segment(key)}"
 
     async def apply(
-        self, *operations: ops.ValueOperation, idempotency_key: str | None = None
+        self,
+        *operations: ops.ValueOperation,
+        ack: Literal["quorum", "all"] | None = None,
+        reconcile: Reconcile | None = None,
+        idempotency_key: str | None = None,
     ) -> Result[tuple[dict[str, Any], ...]]:
         """Applies all of these operations or none, at one revision. Returns the result of each. See `quorate.ops`."""
         request = Request(
             "POST",
             self._path,
-            lambda answer: Result(tuple(answer.json["answers"]), answer.json["revision"], answer.receipt),
+            _operated,
+            params={"ack": ack, "reconcile": reconcile},
             headers=self.keyspace.write_headers(),
             body=as_json({"operations": operations}),
             changes=True,
@@ -73,6 +80,10 @@ class AsyncCounter(AsyncValue):
     async def get(self, *, read: str | None = None) -> Result[int]:
         """Returns the counter's value; 0 if the key does not exist."""
         return await self._read(read, lambda said: int(said["value"]), 0)
+
+    def reservation(self, endpoint: str) -> AsyncReservation:
+        """Returns the part of the counter that the node at this endpoint can spend without a majority."""
+        return AsyncReservation(self.keyspace, self.key, endpoint)
 
 
 class AsyncSet(AsyncValue):
@@ -144,6 +155,11 @@ class AsyncSortedSet(AsyncValue):
         """Returns members with their scores, in ascending or descending order."""
         order = "true" if descending else None
         return await self._read(read, _scores, (), part="scores", skip=skip, limit=limit, descending=order)
+
+
+def _operated(answer: Answer) -> Result[tuple[dict[str, Any], ...]]:
+    said = final_json(answer)
+    return Result(tuple(said["answers"]), said["revision"], answer.receipt)
 
 
 def _scores(said: Any) -> tuple[tuple[str, float], ...]:

@@ -1,17 +1,18 @@
-"""Watches: every change of some keys, once and in order, even if nodes fail."""
+"""Watches: every change of some keys, or every outcome, once and in order, even if nodes fail."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import AsyncIterator, Mapping
-from typing import TYPE_CHECKING
+from collections.abc import AsyncIterator, Callable, Mapping
+from typing import TYPE_CHECKING, Any
 
 import httpx
 
 from .._bytes import Bytes
 from .._errors import Problem, error
-from .._events import EventStream
+from .._events import EventStream, ServerEvent
 from .._policy import REST_S, TEMPORARY
+from .._provisional import Outcome
 from .._receipt import Receipt
 from .._request import Answer, problem, query
 from .._results import Change
@@ -19,6 +20,7 @@ from .._runtime import async_pause
 from .._transport import lost
 
 if TYPE_CHECKING:
+    from .client import AsyncClient
     from .keyspace import AsyncKeyspace
 
 SILENCE_S_MAX = 15.0
@@ -45,49 +47,83 @@ class AsyncWatch:
         """Where it goes on: everything before was told. Keep it to go on in another process."""
         self.receipt: Receipt | None = None
         """Who serves it, and what was known of that node's age as it began."""
+        self.degraded: Mapping[str, Any] | None = None
+        """`since_ms` and `reason` while the watch's node is degraded, and so receives no changes."""
         self._keys, self._patience_s = keys, patience_s
 
     def __aiter__(self) -> AsyncIterator[Change]:
         return self._changes()
 
     async def _changes(self) -> AsyncIterator[Change]:
-        client = self.keyspace.client
-        failures, heard_at = 0, time.monotonic()
-        while True:
-            node = client.pick_node()
-            stream, ended = (
-                EventStream(),
-                Problem("UNAVAILABLE", "not_applied", f"{client.endpoints[node]} ended the watch", "watch again", True),
-            )
-            try:
-                async with client.stream(node, self._url(), TIMEOUTS) as answer:
-                    if answer.status_code != 200:
-                        refused = Answer(answer.status_code, answer.headers, await answer.aread())
-                        ended = refused.problem()
-                    else:
-                        async for piece in answer.aiter_bytes():
-                            failures, heard_at = 0, time.monotonic()
-                            for event in stream.feed(piece):
-                                if event.kind == "error":
-                                    ended = problem(event.data)
-                                    continue
-                                if event.kind == "started":
-                                    self.receipt = Receipt.parse(event.data["receipt"])
-                                self.next_revision = event.revision + 1
-                                if event.kind == "changes":
-                                    yield Change.parse(event.data)
-            except httpx.TransportError as failure:
-                ended = lost(failure, client.endpoints[node], changes=False)
-            failures += 1
-            await self._go_on(node, ended, failures, heard_at)
-
-    async def _go_on(self, node: int, ended: Problem, failures: int, heard_at: float) -> None:
-        """Pauses before the next node is asked, or raises the error that ends the watch."""
-        client, now = self.keyspace.client, time.monotonic()
-        if ended.code not in TEMPORARY or now - heard_at > self._patience_s:
-            raise error(ended)
-        client.rest_node(node, now + REST_S)
-        await async_pause(client.pause_s(failures))
+        async for event in _events(self.keyspace.client, self._url, self._patience_s):
+            if event.id:
+                self.next_revision = int(event.id) + 1
+            if event.kind == "started":
+                self.receipt = Receipt.parse(event.data["receipt"])
+                self.degraded = self.receipt.degraded
+            elif event.kind == "degraded":
+                self.degraded = event.data
+            elif event.kind == "restored":
+                self.degraded = None
+            elif event.kind == "changes":
+                yield Change.parse(event.data)
 
     def _url(self) -> str:
         return f"{self.keyspace.path}/watch{query({**self._keys, 'from_revision': self.next_revision})}"
+
+
+class AsyncOutcomeWatch:
+    """An iterator over the outcomes of provisional writes, which continues at another node like a watch of keys.
+
+    A held write appears twice: as `held`, and with its final outcome.
+    """
+
+    def __init__(self, keyspace: AsyncKeyspace, after: str | None, patience_s: float) -> None:
+        self.keyspace, self._patience_s = keyspace, patience_s
+        self.cursor = after
+        """Position after the last outcome. Pass it as `after` to continue in another process."""
+
+    async def __aiter__(self) -> AsyncIterator[Outcome]:
+        async for event in _events(self.keyspace.client, self._url, self._patience_s):
+            self.cursor = event.id or self.cursor
+            if event.kind == "outcome":
+                yield Outcome.parse(event.data)
+
+    def _url(self) -> str:
+        return f"{self.keyspace.path}/outcomes{query({'after': self.cursor})}"
+
+
+async def _events(client: AsyncClient, url: Callable[[], str], patience_s: float) -> AsyncIterator[ServerEvent]:
+    """Yields the events of one node after another. `url` returns the address that continues the stream.
+
+    The stream leaves each degraded node once, since another node may have a majority. It stays on the second visit.
+    """
+    failures, heard_at, left = 0, time.monotonic(), set[int]()
+    while True:
+        node, stream, degraded = client.pick_node(), EventStream(), False
+        ended = Problem("UNAVAILABLE", "not_applied", f"{client.endpoints[node]} ended the watch", "watch again", True)
+        try:
+            async with client.stream(node, url(), TIMEOUTS) as answer:
+                if answer.status_code != 200:
+                    ended = Answer(answer.status_code, answer.headers, await answer.aread()).problem()
+                else:
+                    async for piece in answer.aiter_bytes():
+                        for event in stream.feed(piece):
+                            if event.kind == "error":
+                                ended = problem(event.data)
+                                continue
+                            if event.kind in ("changes", "restored"):
+                                left.clear()
+                            degraded = event.kind == "degraded" or (degraded and event.kind != "restored")
+                            yield event
+                        failures, heard_at = 0, time.monotonic()
+                        if degraded and node not in left and len(client.endpoints) > 1:
+                            left.add(node)
+                            break
+        except httpx.TransportError as failure:
+            ended = lost(failure, client.endpoints[node], changes=False)
+        failures, now = failures + 1, time.monotonic()
+        if ended.code not in TEMPORARY or now - heard_at > patience_s:
+            raise error(ended)
+        client.rest_node(node, now + REST_S)
+        await async_pause(client.pause_s(failures))

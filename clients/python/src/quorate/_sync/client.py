@@ -8,6 +8,7 @@ import time
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from types import TracebackType
 from typing import Any, TypeVar
 
@@ -97,7 +98,7 @@ class Client:
                 repeatable=not request.changes or request.repeatable or key is not None,
                 idempotency_key=key,
                 attempt_s_max=request.attempt_s_max,
-                nodes=self._nodes,
+                nodes=self._nodes if request.endpoint is None else Nodes(1),
                 budget=self._budget,
                 policy=self._retry,
                 dice=self._dice,
@@ -109,17 +110,18 @@ class Client:
             if isinstance(answer, Answer):
                 with self._lock:
                     call.on_answer()
-                return understood(request, answer)
+                return understood(request, replace(answer, idempotency_key=key))
             with self._lock:
                 pause_s = call.on_failure(answer, time.monotonic())
             pause(pause_s)
 
     def _send(self, request: Request[T], headers: Mapping[str, str], attempt: Attempt) -> Answer | Problem:
         """Sends one attempt."""
+        endpoint = request.endpoint or self.endpoints[attempt.node]
         deadline = Deadline(attempt.timeout_s)
         sent = self._http.build_request(
             request.method,
-            self.endpoints[attempt.node] + request.url(),
+            endpoint + request.url(),
             content=request.body,
             headers={**headers, **self.session.header(), "quorate-timeout-ms": str(deadline.header_ms)},
             extensions={"timeout": deadline},
@@ -134,7 +136,7 @@ class Client:
             finally:
                 answered.close()
         except httpx.TransportError as failure:
-            return lost(failure, self.endpoints[attempt.node], request.changes)
+            return lost(failure, endpoint, request.changes)
         answer = Answer(answered.status_code, answered.headers, bytes(body))
         self.session.join(answer.headers.get("quorate-session", ""))
         if answer.status < 300:
