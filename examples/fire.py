@@ -71,15 +71,25 @@ def _kill(cluster: Cluster, dice: random.Random, ended: threading.Event, kills: 
 
 
 @contextlib.contextmanager
+def _relayed(given: argparse.Namespace) -> Iterator[tuple[list[str], Servers, Relays]]:
+    """Starts a cluster whose links can be cut."""
+    relays = Relays()
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        Servers(given.under_fire, folder, given.nodes, relays=relays) as servers,
+    ):
+        servers.start().wait_ready()
+        yield ["http://{}:{}".format(*servers.http_address(node)) for node in range(servers.nodes)], servers, relays
+
+
+@contextlib.contextmanager
 def cut_off(given: argparse.Namespace) -> Iterator[tuple[list[str], Callable[[], None]]]:
     """The nodes to work on, and what ends the fire: it cuts them apart, and kills some while they are."""
     if not given.under_fire:
         yield given.endpoints.split(","), lambda: None
         return
-    binary = str(pathlib.Path(given.under_fire).resolve())
-    relays, ended, hurt = Relays(), threading.Event(), {"cuts": 0, "kills": 0}
-    with tempfile.TemporaryDirectory() as folder, Servers(binary, folder, given.nodes, relays=relays) as servers:
-        servers.start().wait_ready()
+    ended, hurt = threading.Event(), {"cuts": 0, "kills": 0}
+    with _relayed(given) as (endpoints, servers, relays):
         tearer = threading.Thread(target=_tear, args=(servers, relays, random.Random(given.seed), ended, hurt))
 
         def heal() -> None:
@@ -88,7 +98,7 @@ def cut_off(given: argparse.Namespace) -> Iterator[tuple[list[str], Callable[[],
 
         tearer.start()
         try:
-            yield ["http://{}:{}".format(*servers.http_address(node)) for node in range(servers.nodes)], heal
+            yield endpoints, heal
         finally:
             heal()
         print(f"the network was cut {hurt['cuts']} times, nodes killed: {hurt['kills']}")
@@ -98,9 +108,7 @@ def _tear(servers: Servers, relays: Relays, dice: random.Random, ended: threadin
     """Each node goes to one of two sides; what is between these falls silent for a while."""
     while not ended.wait(dice.uniform(0.1, 0.5)):
         sides = dice.sample([True, *(dice.random() < 0.5 for _ in range(servers.nodes - 2)), False], servers.nodes)
-        cut = [link for (one, other), link in relays.links.items() if sides[one] != sides[other]]
-        for link in cut:
-            link.silent = True
+        relays.split([node for node, side in enumerate(sides) if side])
         hurt["cuts"] += 1
         ended.wait(dice.uniform(0.3, 1.0))
         if dice.random() < 0.5:
@@ -109,9 +117,44 @@ def _tear(servers: Servers, relays: Relays, dice: random.Random, ended: threadin
             servers.start(node)
             hurt["kills"] += 1
         ended.wait(dice.uniform(0.3, 1.0))
-        for link in cut:
-            link.restore()
+        relays.heal()
         servers.wait_ready()
+
+
+class Sites:
+    """The endpoints of a cluster at two sites. Faults have an effect only on a cluster that the load has started."""
+
+    def __init__(self, endpoints: list[str], servers: Servers | None = None, relays: Relays | None = None) -> None:
+        self._endpoints, self._servers, self._relays = endpoints, servers, relays
+        quorum = len(endpoints) // 2 + 1
+        self.majority, self.minority = endpoints[:quorum], endpoints[quorum:] or endpoints
+
+    @contextlib.contextmanager
+    def cut(self) -> Iterator[None]:
+        """Cuts the links between the sites for the time of a `with` block."""
+        if self._relays:
+            self._relays.split(range(len(self.majority)))
+        yield
+        if self._relays and self._servers:
+            self._relays.heal()
+            self._servers.wait_ready()
+
+    def crash(self, endpoint: str) -> None:
+        """Kills a node, and starts it again."""
+        if self._servers:
+            node = self._endpoints.index(endpoint)
+            self._servers.kill(node)
+            self._servers.start(node)
+
+
+@contextlib.contextmanager
+def two_sites(given: argparse.Namespace) -> Iterator[Sites]:
+    """The nodes to work on, for a load that times its own faults."""
+    if not given.under_fire:
+        yield Sites(given.endpoints.split(","))
+        return
+    with _relayed(given) as cluster:
+        yield Sites(*cluster)
 
 
 def create(nodes: list[str], name: str, contract: Mapping[str, object]) -> None:
