@@ -7,14 +7,13 @@ tool. `remove` removes everything that this module created, and nothing else.
 
 import ctypes
 import os
+import shutil
 import subprocess
+
+from trial import NotRun
 
 CLONE_NEWNET = 0x40000000
 NOBODY = "02:de:ad:00:00:01"
-
-
-class NotPermitted(Exception):
-    """The machine does not permit namespaces."""
 
 
 def run_ip(*arguments):
@@ -31,9 +30,11 @@ def enter(name):
 
 
 class Network:
-    """`nodes` namespaces. Node `i` has the address 10.77.0.(i + 1)."""
+    """`nodes` namespaces. Node `i` has the address 10.77.0.(i + 1). Raises `NotRun` if they are not permitted."""
 
     def __init__(self, nodes):
+        if os.geteuid() != 0 or not shutil.which("ip"):
+            raise NotRun("network namespaces need root and the tool `ip` (iproute2)")
         self.nodes = nodes
         self.switch = f"qrt{os.getpid()}s"
         self.made = []
@@ -41,7 +42,7 @@ class Network:
             self._make()
         except (OSError, subprocess.TimeoutExpired) as error:
             self.remove()
-            raise NotPermitted(str(error)) from error
+            raise NotRun(f"this machine does not permit network namespaces: {error}") from error
 
     def _make(self):
         for name in [self.switch, *map(self.name, range(self.nodes))]:
@@ -89,6 +90,13 @@ class Network:
     def cut(self, sender, receiver):
         """Loses all packets from `sender` to `receiver` from now on."""
         self._route(sender, receiver, NOBODY)
+
+    def split(self, side):
+        """Cuts every link between the nodes of `side` and the other nodes, in both directions."""
+        for one in side:
+            for other in set(range(self.nodes)) - set(side):
+                self.cut(one, other)
+                self.cut(other, one)
 
     def heal(self):
         """Heals all links."""

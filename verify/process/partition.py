@@ -10,7 +10,6 @@ Needs root and `ip`; prints `not run` without them.
 """
 
 import os
-import shutil
 import statistics
 import threading
 import time
@@ -141,12 +140,7 @@ def one_cut(servers, network, patient, probes, case, victim, victim_led, measure
 
 
 def partition(options, scratch, dice):
-    if os.geteuid() != 0 or not shutil.which("ip"):
-        raise trial.NotRun("network namespaces need root and the tool `ip` (iproute2)")
-    try:
-        network = namespaces.Network(3)
-    except namespaces.NotPermitted as error:
-        raise trial.NotRun(f"this machine does not permit network namespaces: {error}") from error
+    network = namespaces.Network(3)
     try:
         with Servers(options.binary, scratch, network=network).start().wait_ready() as servers:
             history = History(os.path.join(scratch, "history.jsonl"))
