@@ -31,7 +31,7 @@ use crate::{
 /// A generous limit, since elections are slow on a loaded machine.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(30);
 
-fn configs(directory: &Path) -> Vec<ServerConfig> {
+pub fn configs(directory: &Path) -> Vec<ServerConfig> {
     let authority = CertificateAuthority::open_or_create(&directory.join("ca")).unwrap();
     let members: Vec<Member> = ports::free::<3>()
         .into_iter()
