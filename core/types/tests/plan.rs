@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use types::{
     Contract, NodeId, Timing,
     contract::{Ack, Read},
-    plan::{Asked, Case, Faults, Outcome, Plan},
+    plan::{Answer, Asked, Case, Faults, Outcome, Plan},
 };
 
 #[test]
@@ -54,8 +54,7 @@ fn shown(what: &str, plan: &Plan) -> String {
     if what != "says" {
         let mut told: Vec<(Vec<u64>, Vec<String>)> = Vec::new();
         for node in &plan.nodes {
-            let answers: Vec<String> =
-                node.answers.iter().map(|answer| format!("  {}: {}", answer.asked, answer.outcome)).collect();
+            let answers: Vec<String> = node.answers.iter().map(answer_line).collect();
             match told.iter_mut().find(|(_, known)| *known == answers) {
                 Some((nodes, _)) => nodes.push(node.node.0),
                 None => told.push((vec![node.node.0], answers)),
@@ -69,6 +68,11 @@ fn shown(what: &str, plan: &Plan) -> String {
         lines.extend(losses.map(|loss| format!("lost, ack={}: {} ({})", loss.ack, loss.possible, loss.what)));
     }
     lines.join("\n")
+}
+
+fn answer_line(answer: &Answer) -> String {
+    let later = answer.degraded.map(|fallback| format!("; degraded: {fallback}")).unwrap_or_default();
+    format!("  {}: {}{later}", answer.asked, answer.outcome)
 }
 
 fn all(nodes: u64) -> BTreeSet<NodeId> {

@@ -12,6 +12,7 @@
 //! Today the replica set is always all nodes, but the functions take any set.
 
 mod asked;
+mod degrade;
 mod faults;
 mod losses;
 mod outcome;
@@ -24,6 +25,7 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 
 pub use asked::Asked;
+pub use degrade::{Degradation, Fallback};
 pub use faults::{FaultError, Faults, SLOW_MS_MAX};
 pub use losses::Loss;
 pub(crate) use losses::of as loss;
@@ -81,6 +83,9 @@ pub struct NodePlan {
     pub node: NodeId,
     /// Response to each operation.
     pub answers: Vec<Answer>,
+    /// Set if the node can degrade under these faults.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub degrades: Option<Degradation>,
 }
 
 /// Predicted response to one operation.
@@ -94,6 +99,9 @@ pub struct Answer {
     /// The outcome.
     #[serde(flatten)]
     pub outcome: Outcome,
+    /// The response instead of `outcome` once the node is degraded, to a request that names no guarantee.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub degraded: Option<Fallback>,
 }
 
 /// Number of further nodes that may fail, in the worst case. `None`: the state is already reached without another
@@ -137,7 +145,7 @@ impl Case<'_> {
         }
         let leaders = if self.is_led() { reach.leaders() } else { Leaders::default() };
         let election_within_ms = Some(self.wait_ms()).filter(|ms| self.is_led() && *ms > 0);
-        let nodes = self.replicas.iter().map(|node| NodePlan { node: *node, answers: self.answers(*node) });
+        let nodes = self.replicas.iter().map(|node| self.node_plan(*node));
         let mut plan = Plan {
             replicas: self.replicas.len() as u32,
             majority: reach.majority() as u32,
@@ -159,14 +167,15 @@ impl Case<'_> {
         self.operations().contains(&Asked::Write(ack))
     }
 
-    fn answers(&self, node: NodeId) -> Vec<Answer> {
-        let all = self.operations().into_iter();
-        all.map(|asked| Answer {
+    fn node_plan(&self, node: NodeId) -> NodePlan {
+        let degrades = self.degradation(node);
+        let answers = self.operations().into_iter().map(|asked| Answer {
             asked,
             by_contract: asked.is_by_contract(&self.contract),
             outcome: self.outcome(node, asked),
-        })
-        .collect()
+            degraded: degrades.and(self.fallback(asked)),
+        });
+        NodePlan { node, answers: answers.collect(), degrades }
     }
 
     /// Longest time that an operation may wait for a new leader at first. If it exceeds

@@ -82,6 +82,7 @@ pub(super) fn of(case: &Case<'_>, plan: &Plan) -> Vec<String> {
             capital(&named(&without))
         ));
     }
+    said.extend(case.degrade_words(&without));
     said.extend(budget(&plan.budget, case));
     said
 }
