@@ -68,10 +68,10 @@ def main() -> int:
     print(f"seed {given.seed}")
     dice, total, provisional, wrong = random.Random(given.seed), Counter[str](), 0, []
     with fire.two_sites(given) as sites, Client(sites.majority) as near, Client(sites.minority) as far:
-        fire.create(sites.majority + sites.minority, "stock", CONTRACT)
+        fire.create(sites.majority + sites.minority, "shop", CONTRACT)
         until = time.monotonic() + given.seconds
         while not total or time.monotonic() < until:
-            tills = deliver(near.keyspace("stock"), far.keyspace("stock"), str(uuid.uuid4()))
+            tills = deliver(near.keyspace("shop"), far.keyspace("shop"), str(uuid.uuid4()))
             with sites.cut(), ThreadPoolExecutor() as pool:
                 for site in [
                     pool.submit(sell, sites, till, given.clients, random.Random(dice.random())) for till in tills
