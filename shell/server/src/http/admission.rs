@@ -3,15 +3,9 @@
 
 use std::{fs, path::Path};
 
-use axum::{
-    extract::{Request, State},
-    http::header,
-    middleware::Next,
-    response::{IntoResponse, Response},
-};
+use axum::{extract::Request, http::header};
 use types::{ErrorCode, Problem};
 
-use super::{AppState, HttpProblem};
 use crate::{
     config::{ConfigError, ServerConfig},
     credentials::Secrets,
@@ -40,6 +34,18 @@ impl Tokens {
         &self.0
     }
 
+    /// Checks that a request has a valid token, if it needs one.
+    pub(super) fn check(&self, request: &Request) -> Result<(), Problem> {
+        if self.admit(request) {
+            return Ok(());
+        }
+        Err(Problem::not_applied(
+            ErrorCode::Unauthenticated,
+            "the request has no valid token",
+            "send the header `Authorization: Bearer TOKEN` with a token from the node's operator",
+        ))
+    }
+
     fn admit(&self, request: &Request) -> bool {
         let Some(tokens) = &self.0 else { return true };
         let shown = request.headers().get(header::AUTHORIZATION).map(|value| value.as_bytes());
@@ -63,17 +69,4 @@ fn read(path: &Path) -> Result<Vec<Vec<u8>>, ConfigError> {
         return Err(wrong("it is empty; write a token on each line".to_owned()));
     }
     Ok(tokens)
-}
-
-/// Accepts or rejects a request.
-pub(super) async fn admit(State(state): State<AppState>, request: Request, next: Next) -> Response {
-    if state.tokens().admit(&request) {
-        return next.run(request).await;
-    }
-    let problem = Problem::not_applied(
-        ErrorCode::Unauthenticated,
-        "the request has no valid token",
-        "send the header `Authorization: Bearer TOKEN` with a token from the node's operator",
-    );
-    HttpProblem::from(problem).into_response()
 }

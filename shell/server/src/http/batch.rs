@@ -123,7 +123,7 @@ pub(super) async fn post(
             && let Some(Object(part)) = requests.next()
         {
             let parts = (bytes < ANSWERS_BYTES_MAX).then(|| parts.clone());
-            under_way.push_back(answer(parts, part, (&headers, origin), deadline));
+            under_way.push_back(answer(parts, part, (&headers, &origin), deadline));
         }
         let Some((answer, length)) = under_way.next().await else { break };
         bytes += length;
@@ -160,14 +160,14 @@ fn parse(document: &[u8]) -> Result<Vec<Object<Part>>, HttpProblem> {
 async fn answer(
     parts: Option<Router>,
     part: Part,
-    (headers, origin): (&HeaderMap, Origin),
+    (headers, origin): (&HeaderMap, &Origin),
     deadline: Instant,
 ) -> (Answer, usize) {
     let asked = match (parts, request(part, headers, deadline)) {
         (_, Err(problem)) => problem.into_response(),
         (None, Ok(_)) => full().into_response(),
         (Some(mut parts), Ok(mut request)) => {
-            request.extensions_mut().insert(origin);
+            request.extensions_mut().insert(origin.clone());
             let answered: Result<Response, Infallible> = parts.call(request).await;
             answered.unwrap_or_else(|never| match never {})
         }

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use axum::{
     body::Body,
-    extract::State,
-    http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header},
-    response::{IntoResponse, Response},
+    extract::{self, State},
+    http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header, request::Parts},
+    response::Response,
 };
 use keyspace::{Command, IdempotencyKey, Outcome, Query, QueryAnswer, lease::refusal};
 use node::{Op, Options, Reply, ReplyBody, Request, is_unconditional};
@@ -22,12 +22,16 @@ use super::{
 };
 use crate::run::NodeHandle;
 
+const CREATE_REVISION: HeaderName = HeaderName::from_static("quorate-create-revision");
+const MOD_REVISION: HeaderName = HeaderName::from_static("quorate-mod-revision");
+const VERSION: HeaderName = HeaderName::from_static("quorate-version");
+
 #[derive(Serialize)]
-struct PutAnswer {
+struct PutAnswer<'a> {
     revision: u64,
     create_revision: u64,
     version: u64,
-    receipt: Receipt,
+    receipt: &'a Receipt,
 }
 
 #[derive(Serialize)]
@@ -52,9 +56,10 @@ fn accepted(receipt: Receipt) -> Response {
 /// `GET` and `HEAD`.
 pub(super) async fn get(
     State(state): State<AppState>,
-    uri: Uri,
-    headers: HeaderMap,
+    request: extract::Request,
 ) -> Result<Response, HttpProblem> {
+    // An extractor for the headers would copy them.
+    let (Parts { uri, headers, .. }, _) = request.into_parts();
     let (keyspace, key) = path::key(&uri)?;
     let known = conditions::of_get(&headers)?;
     let time_limit = params::time_limit(&headers)?;
@@ -62,45 +67,37 @@ pub(super) async fn get(
     let options = options::of_read_of_key(&mut query, &headers)?;
     let revision = query.revision("revision")?;
     query.end("read, copies, revision; a '?' that belongs to the key is %3F")?;
-    let named = path::encode(&key);
     let op = past::op(revision, Query::Get { key });
     let request = Request { keyspace, op, options };
     let Reply { body, receipt } = state.node()?.request(request, time_limit).await?;
     past::check(&body, &receipt)?;
     let ReplyBody::Answer(QueryAnswer::Get { row, .. }) = body else { return Err(unexpected().into()) };
-    let Some(row) = row else { return Err(missing(&named, receipt)) };
+    let Some(row) = row else { return Err(missing(&path::encode(&path::key(&uri)?.1), receipt)) };
     let mut response = if known.has(row.mod_revision) {
-        StatusCode::NOT_MODIFIED.into_response()
+        receipt::response(StatusCode::NOT_MODIFIED, Body::empty(), &receipt)
     } else {
-        let mut response = row.value.into_response();
+        let mut response = receipt::response(StatusCode::OK, row.value.into(), &receipt);
         let kind = HeaderValue::from_static("application/octet-stream");
         response.headers_mut().insert(header::CONTENT_TYPE, kind);
         response
     };
     let headers = response.headers_mut();
-    receipt::insert(headers, &receipt);
     receipt::insert_etag(headers, row.mod_revision);
     // Values are private to the client, and must be revalidated every time.
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    let numbers = [
-        ("quorate-create-revision", row.create_revision),
-        ("quorate-mod-revision", row.mod_revision),
-        ("quorate-version", row.version),
-    ];
-    for (name, number) in numbers {
-        headers.insert(HeaderName::from_static(name), number.into());
-    }
+    headers.insert(CREATE_REVISION, row.create_revision.into());
+    headers.insert(MOD_REVISION, row.mod_revision.into());
+    headers.insert(VERSION, row.version.into());
     Ok(response)
 }
 
 /// `PUT`.
 pub(super) async fn put(
     State(state): State<AppState>,
-    uri: Uri,
-    headers: HeaderMap,
-    body: Body,
+    request: extract::Request,
 ) -> Result<Response, HttpProblem> {
+    let (Parts { uri, headers, .. }, body) = request.into_parts();
     let (keyspace, key) = path::key(&uri)?;
     let deadline = Instant::now() + params::time_limit(&headers)?;
     // An invalid idempotency key is rejected before a condition that cannot hold.
@@ -120,7 +117,7 @@ pub(super) async fn put(
     match body {
         ReplyBody::Outcome(Outcome::Put { revision, create_revision, version }) => {
             let status = if version == 1 { StatusCode::CREATED } else { StatusCode::OK };
-            let answer = PutAnswer { revision, create_revision, version, receipt: receipt.clone() };
+            let answer = PutAnswer { revision, create_revision, version, receipt: &receipt };
             let mut response = receipt::json(status, answer, &receipt);
             receipt::insert_etag(response.headers_mut(), revision);
             Ok(response)

@@ -14,6 +14,7 @@ mod fence;
 mod idempotency;
 mod keys;
 mod keyspaces;
+mod layers;
 mod leases;
 mod ledger;
 mod list;
@@ -38,43 +39,32 @@ mod upgrade;
 mod values;
 mod watch;
 
-use std::time::Instant;
-
 use axum::{
     Extension, Router,
-    extract::{MatchedPath, Request, State},
-    http::{HeaderName, Method, StatusCode, Uri},
-    middleware::{self, Next},
-    response::{IntoResponse, Response},
+    http::{Method, StatusCode, Uri},
     routing::{get, post, put},
 };
-use tracing::{Instrument, Span};
+use tower::layer::layer_fn;
 
-use crate::asking::Asking;
+use layers::{Guarded, Measured};
 use problem::HttpProblem;
-use trace::Trace;
 
 pub(crate) use admin::metrics;
 pub(crate) use admission::Tokens;
 pub(crate) use server::serve;
 pub(crate) use state::AppState;
 
-/// Header with the zone of the responding node, for clients that prefer nodes nearby.
-const ZONE: HeaderName = HeaderName::from_static("quorate-zone");
-
 /// All routes. They are the same as in the OpenAPI document.
 fn router(state: AppState) -> Router {
-    let parts = parts();
+    let (parts, guarding) = (parts(), state.clone());
     let whole = parts
         .clone()
         .route("/v1/keyspaces/{keyspace}/watch", get(watch::watch))
         .route("/v1/keyspaces/{keyspace}/outcomes", get(provisional::watch_outcomes))
         .route("/v1/keyspaces/{keyspace}/backup", get(backup::read))
         .route("/v1/keyspaces/{keyspace}/restore", post(backup::restore))
-        .route("/v1/batch", post(batch::post))
-        .layer(Extension(batch::Parts(served(parts, &state))))
-        .layer(middleware::from_fn_with_state(state.clone(), admission::admit))
-        .layer(middleware::from_fn_with_state(state.clone(), reject_other_sites));
+        .route("/v1/batch", post(batch::post).layer(Extension(batch::Parts(served(parts, &state)))))
+        .layer(layer_fn(move |route| Guarded(route, guarding.clone())));
     served(whole, &state)
 }
 
@@ -123,19 +113,12 @@ fn parts() -> Router<AppState> {
 }
 
 fn served(routes: Router<AppState>, state: &AppState) -> Router {
+    let measuring = state.clone();
     routes
         .fallback(no_route)
         .method_not_allowed_fallback(no_method)
-        .layer(middleware::from_fn_with_state(state.clone(), measure))
+        .layer(layer_fn(move |route| Measured(route, measuring.clone())))
         .with_state(state.clone())
-}
-
-/// Rejects requests that web browsers send on behalf of other sites.
-async fn reject_other_sites(State(state): State<AppState>, request: Request, next: Next) -> Response {
-    match state.sites().check(request.uri(), request.headers()) {
-        Ok(()) => next.run(request).await,
-        Err(problem) => HttpProblem::from(problem).with_status(StatusCode::FORBIDDEN).into_response(),
-    }
 }
 
 async fn no_route(uri: Uri) -> HttpProblem {
@@ -152,32 +135,4 @@ async fn no_method(method: Method, uri: Uri) -> HttpProblem {
         "use a method that the Allow header of this response lists",
     )
     .with_status(StatusCode::METHOD_NOT_ALLOWED)
-}
-
-async fn measure(State(state): State<AppState>, request: Request, next: Next) -> Response {
-    let begun = Instant::now();
-    let method = request.method().clone();
-    let route = request.extensions().get::<MatchedPath>();
-    let route = route.map_or_else(|| "other".to_owned(), |path| path.as_str().to_owned());
-    let trace = Trace::of(request.headers(), fastrand::u64(..));
-    let answering = async {
-        let response = match options::priority(request.headers()) {
-            Ok(priority) => {
-                let asking = Asking { principal: options::principal(&request), calls: true, priority };
-                asking.run(next.run(request)).await
-            }
-            Err(problem) => problem.into_response(),
-        };
-        tracing::debug!(%method, route, status = response.status().as_u16(), took = ?begun.elapsed(), "answered");
-        response
-    };
-    let mut response = answering.instrument(trace.map_or_else(Span::none, Trace::span)).await;
-    if let Some(trace) = trace {
-        response.headers_mut().insert(trace::RESPONSE, trace.response());
-    }
-    if let Some(zone) = state.zone() {
-        response.headers_mut().insert(ZONE, zone.clone());
-    }
-    state.metrics().http.answered(&method, route, response.status(), begun.elapsed());
-    response
 }

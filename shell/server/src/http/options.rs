@@ -2,7 +2,7 @@
 //! `Quorate-Session` and `Quorate-Fence`. Invalid options are rejected: ignoring them would silently weaken a
 //! guarantee.
 
-use std::{fmt::Display, net::IpAddr, str::FromStr, sync::Arc};
+use std::{fmt::Display, str::FromStr, sync::Arc};
 
 use axum::{
     extract::Request,
@@ -25,15 +25,15 @@ pub(super) const REQUEST_ID: HeaderName = HeaderName::from_static("quorate-reque
 /// Priority of a request under overload: which requests go first, and which are rejected first.
 pub(super) const PRIORITY: HeaderName = HeaderName::from_static("quorate-priority");
 
-/// Address of a connection's client.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Origin(pub(super) IpAddr);
+/// Address of a connection's client, as text.
+#[derive(Clone, Debug)]
+pub(super) struct Origin(pub(super) Arc<str>);
 
 /// The client's name for itself, or its address.
 pub(super) fn principal(request: &Request) -> Arc<str> {
     let named = name(request.headers(), CLIENT).ok().filter(|name| !name.is_empty());
-    let address = || request.extensions().get::<Origin>().map(|Origin(address)| address.to_string());
-    named.or_else(address).unwrap_or_default().into()
+    let address = || request.extensions().get::<Origin>().map(|Origin(address)| address.clone());
+    named.map(Arc::from).or_else(address).unwrap_or_default()
 }
 
 /// Priority over other requests that wait at the same time.

@@ -27,10 +27,7 @@ pub(crate) fn serve(
     tls: Option<DoorTls>,
     connections_max: usize,
 ) -> Server {
-    Server::start(listener, tls, connections_max, |stopped| Http {
-        app: router(state.clone()).layer(Extension(stopped)),
-        state,
-    })
+    Server::start(listener, tls, connections_max, |_| Http { app: router(state.clone()), state })
 }
 
 #[derive(Clone)]
@@ -47,7 +44,8 @@ impl Protocol for Http {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let app = Extension(Origin(client.address.ip())).layer(self.app);
+        let app = Extension(Origin(client.address.ip().to_string().into())).layer(self.app);
+        let app = Extension(stopped.clone()).layer(app);
         let (stream, timer) = idle::limited(stream);
         let connection = http1::Builder::new()
             .timer(timer)
