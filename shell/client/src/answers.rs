@@ -14,7 +14,8 @@ pub struct Entry {
     pub value: Option<Bytes>,
     /// Revision at which the key was created; 0 if it does not exist.
     pub create_revision: u64,
-    /// Revision of the last change, which `if_revision` compares; 0 if the key does not exist.
+    /// Revision of the last change, which `if_revision` compares; 0 if the key does not exist, or the value is
+    /// provisional.
     pub mod_revision: u64,
     /// Number of changes since the creation, from 1; 0 if the key does not exist.
     pub version: u64,

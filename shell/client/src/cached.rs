@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::{
-    Entry, Error, Keyspace,
+    Applied, Code, Entry, Error, Keyspace,
     client::lock,
     policy::{Cache, CacheSettings, cache::Found},
 };
@@ -27,7 +27,8 @@ pub struct Aged {
     pub entry: Entry,
     /// Maximum age of the entry; `None` if it is unknown, as after an eventual read. Such entries are not cached.
     pub age: Option<Duration>,
-    /// Reason why no newer entry is available; `None` if there is no problem.
+    /// Reason why no newer entry is available; `None` if there is no problem. Responses of degraded nodes have a
+    /// reason, and are not cached.
     pub degraded: Option<Error>,
 }
 
@@ -73,10 +74,16 @@ impl Cached {
         let entry = self.keyspace.get(&key).coalesced().await?;
         let staleness = entry.receipt.staleness_ms.map(Duration::from_millis);
         let as_of = staleness.and_then(|staleness| began.checked_sub(staleness));
-        if let Some(as_of) = as_of {
+        let degraded = entry.receipt.degraded.as_ref().map(|degraded| {
+            let next_step = "read the key again once a majority is back";
+            Error::new(Code::NoQuorum, Applied::NotApplied, &degraded.reason, next_step)
+        });
+        if degraded.is_some() {
+            self.keyspace.client.count(|counters| counters.degraded += 1);
+        } else if let Some(as_of) = as_of {
             lock(&self.entries).put(as_of, key, entry.clone());
         }
-        Ok(Aged { entry, age: as_of.map(|as_of| self.now().saturating_sub(as_of)), degraded: None })
+        Ok(Aged { entry, age: as_of.map(|as_of| self.now().saturating_sub(as_of)), degraded })
     }
 
     /// Time since one day before the client was created, so that entries can be older than the client.

@@ -4,7 +4,12 @@ use std::{fmt, future::IntoFuture, pin::Pin, time::Duration};
 
 use http::{HeaderValue, header};
 
-use crate::{Applied, Client, Deleted, Error, Page, Written, client::Answer, outgoing::Outgoing};
+use crate::{
+    Applied, Client, Deleted, Error, Page, Written,
+    client::Answer,
+    outgoing::Outgoing,
+    provisional::{Accepted, Provisional, Reconcile},
+};
 
 /// Function that parses a response. The error is for people.
 pub(crate) type Parse<T> = fn(&Answer) -> Result<T, String>;
@@ -135,6 +140,10 @@ impl<T: Send + 'static> IntoFuture for ReadCall<T> {
 
 /// A write, which is sent when it is awaited. It has its own idempotency key, so it can be sent again, and is
 /// applied once.
+///
+/// A write that a degraded node accepts fails with [`Code::Provisional`](crate::Code::Provisional), unless it is sent
+/// with [`or_provisional`](WriteCall::or_provisional). A write that names its [`ack`](WriteCall::ack) or a condition is
+/// never provisional.
 #[must_use = "nothing is sent before it is awaited"]
 pub struct WriteCall<T> {
     client: Client,
@@ -177,6 +186,33 @@ impl<T> WriteCall<T> {
         self
     }
 
+    /// Sets the rule that applies if the write becomes provisional, and the majority changes its key meanwhile.
+    pub fn reconcile(mut self, rule: Reconcile) -> WriteCall<T> {
+        self.outgoing.ask("reconcile", rule.name());
+        self
+    }
+
+    /// Sends the write, and returns a provisional acceptance as a result instead of an error.
+    ///
+    /// # Errors
+    /// If the write is rejected, or no node responds.
+    pub async fn or_provisional(self) -> Result<Accepted<T>, Error> {
+        let WriteCall { client, outgoing, parse, refused } = self;
+        if let Some(error) = refused {
+            return Err(error);
+        }
+        let answer = client.write(outgoing).await?;
+        match Provisional::of(&answer).map_err(|error| Error::misread(Applied::Unknown, error))? {
+            Some((write, receipt)) => {
+                Ok(Accepted::Provisional { write, preview: parse(&answer).ok(), receipt: Box::new(receipt) })
+            }
+            // A success means that the write was applied, even if its response has an unknown format.
+            None => parse(&answer)
+                .map(Accepted::Acknowledged)
+                .map_err(|error| Error::misread(Applied::Applied, error)),
+        }
+    }
+
     fn on_condition(mut self, revision: u64) -> WriteCall<T> {
         self.outgoing.headers.push(match revision {
             0 => (header::IF_NONE_MATCH, HeaderValue::from_static("*")),
@@ -216,13 +252,13 @@ impl<T: Send + 'static> IntoFuture for WriteCall<T> {
     type IntoFuture = Sent<T>;
 
     fn into_future(self) -> Sent<T> {
-        let WriteCall { client, outgoing, parse, refused } = self;
         Box::pin(async move {
-            match refused {
-                Some(error) => Err(error),
-                // A success means that the write was applied, even if its response has an unknown format.
-                None => parse(&client.write(outgoing).await?)
-                    .map_err(|error| Error::misread(Applied::Applied, error)),
+            let key = self.outgoing.idempotency_key.clone();
+            match self.or_provisional().await? {
+                Accepted::Acknowledged(result) => Ok(result),
+                Accepted::Provisional { write, receipt, .. } => {
+                    Err(Error::of_provisional(write, *receipt, key))
+                }
             }
         })
     }

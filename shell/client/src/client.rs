@@ -45,16 +45,18 @@ pub struct Client {
 }
 
 pub(crate) struct Shared {
-    transport: Transport,
-    endpoints: Vec<Endpoint>,
+    pub(crate) transport: Transport,
+    pub(crate) endpoints: Vec<Endpoint>,
     /// Start of the time scale that the policies use.
     began: Instant,
     policies: Mutex<Policies>,
     rooms: Mutex<BTreeMap<String, Arc<Rooms>>>,
-    session: Mutex<Session>,
+    session: Arc<Mutex<Session>>,
     /// The zone of this process.
     zone: OnceLock<String>,
     pub(crate) reads: Mutex<SharedReads>,
+    /// Whether a degraded response has recently started a search for a node with a leader.
+    pub(crate) searching: AtomicBool,
     /// Random prefix of idempotency keys, so that no two clients use the same key.
     keys: String,
     keys_used: AtomicU64,
@@ -183,9 +185,10 @@ impl Client {
             policies: Mutex::new(Policies::new(settings, endpoints.len(), 0)),
             endpoints,
             rooms: Mutex::default(),
-            session: Mutex::default(),
+            session: Arc::default(),
             zone: OnceLock::new(),
             reads: Mutex::default(),
+            searching: AtomicBool::new(false),
             keys: format!("{:032x}", u128::from_be_bytes(random)),
             keys_used: AtomicU64::new(0),
         };
@@ -283,6 +286,15 @@ impl Client {
         let policies = lock(&self.shared.policies);
         let nodes = self.shared.endpoints.iter().cloned().enumerate();
         nodes.map(|(node, endpoint)| (endpoint, policies.nodes().breaker(node))).collect()
+    }
+
+    /// A client of one node, with the connections, session and trace of this client.
+    pub(crate) fn pinned(&self, endpoint: &str) -> Result<Client, Error> {
+        let settings = Settings { gather: None, ..self.settings() };
+        let mut shared = Client::over(self.shared.transport.clone(), [endpoint], settings)?.shared;
+        Arc::get_mut(&mut shared).expect("a new client has no clones").session =
+            Arc::clone(&self.shared.session);
+        Ok(Client { shared, trace: self.trace })
     }
 
     pub(crate) fn count(&self, count: impl FnOnce(&mut Counters)) {
@@ -412,6 +424,9 @@ impl Client {
         if let (Ok(reply), Some(zone)) = (&result, self.shared.zone.get()) {
             let far = reply.headers.get(ZONE_HEADER).is_some_and(|of_node| of_node != zone.as_str());
             lock(&self.shared.policies).nodes_mut().set_far(attempt.node, far);
+        }
+        if let Ok(reply) = &result {
+            self.search_if_degraded(&outgoing.keyspace, reply);
         }
         let seen = match &result {
             Ok(reply) => reply.headers.get(SESSION_HEADER).and_then(|value| value.to_str().ok()),

@@ -5,6 +5,7 @@ use std::{fmt, time::Duration};
 use crate::{
     Applied, Receipt,
     policy::call::{Ending, Reason},
+    provisional::Provisional,
     wire::{AttemptError, Endpoint},
 };
 
@@ -78,6 +79,9 @@ codes! {
     Corrupt = "CORRUPT",
     /// No node is available: they are starting, stopping, or unreachable.
     Unavailable = "UNAVAILABLE",
+    /// A degraded node accepted the write [provisionally](Error::provisional). Only the client uses this code, so
+    /// nodes have no page about it.
+    Provisional = "PROVISIONAL",
 }
 
 /// Error of a call. Check [`applied`](Error::applied) first.
@@ -100,6 +104,7 @@ struct Inner {
     receipt: Option<Receipt>,
     trace_id: Option<String>,
     attempt: Option<(Endpoint, AttemptError)>,
+    provisional: Option<Provisional>,
 }
 
 impl Error {
@@ -123,6 +128,7 @@ impl Error {
             receipt: None,
             trace_id: None,
             attempt: None,
+            provisional: None,
         }))
     }
 
@@ -141,6 +147,22 @@ impl Error {
             format!("the response cannot be decoded: {detail}"),
             next_step,
         )
+    }
+
+    /// Error for a provisional write whose caller expects the guarantee of the contract.
+    pub(crate) fn of_provisional(
+        write: Provisional,
+        receipt: Receipt,
+        idempotency_key: Option<String>,
+    ) -> Error {
+        let id = &write.id;
+        let detail = format!("a node without a majority accepted the write as {id}; it may still be refused");
+        let next_step =
+            format!("do not repeat the write; get its outcome with `wait_for_outcome({id:?}, ..)`");
+        let mut error = Error::new(Code::Provisional, Applied::Unknown, detail, next_step);
+        (error.0.provisional, error.0.receipt) = (Some(write), Some(receipt));
+        error.0.idempotency_key = idempotency_key;
+        error
     }
 
     pub(crate) fn of_attempt(endpoint: &Endpoint, error: AttemptError) -> Error {
@@ -162,6 +184,7 @@ impl Error {
                 receipt: problem.receipt.and_then(|receipt| serde_json::from_value(receipt).ok()),
                 trace_id: None,
                 attempt: None,
+                provisional: None,
             })),
             AttemptError::TimedOut => Error::new(
                 Code::DeadlineExceeded,
@@ -248,6 +271,11 @@ impl Error {
     /// For a conflict: the key's revision, 0 if the key does not exist.
     pub fn current_revision(&self) -> Option<u64> {
         self.0.current_revision
+    }
+
+    /// For [`Code::Provisional`]: the accepted write, which gets its outcome once a majority is back.
+    pub fn provisional(&self) -> Option<&Provisional> {
+        self.0.provisional.as_ref()
     }
 
     /// For compacted history: the oldest available revision.

@@ -15,6 +15,8 @@ pub enum Guarantee {
     Bounded,
     /// The response is from some earlier state.
     Eventual,
+    /// The response is a [provisional write](crate::provisional), or includes one.
+    Provisional,
     /// A level that this version of the client does not know.
     #[serde(other)]
     Other,
@@ -100,6 +102,9 @@ pub struct Receipt {
     /// Set if a strong read depends on the leader's lease, and so on clocks.
     #[serde(default)]
     pub read_lease: Option<ReadLease>,
+    /// Number of the session's provisional writes that have no outcome yet, and that the response does not include.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending: Option<u64>,
     /// Advice on how to send fewer requests, if this client repeats itself.
     #[serde(default)]
     pub hint: Option<String>,

@@ -9,10 +9,11 @@ use http::Method;
 use serde_json::{Value, json};
 
 use crate::{
-    Keyspace, ReadCall, Receipt, WriteCall, answers,
+    Error, Keyspace, ReadCall, Receipt, WriteCall, answers,
     calls::Parse,
     client::Answer,
     outgoing::{Class, encode},
+    provisional::Reservation,
 };
 
 /// Result of a read of a typed value, or of an operation on it.
@@ -21,7 +22,7 @@ use crate::{
 pub struct Valued<T> {
     /// The value, or the result of the operation.
     pub value: T,
-    /// The value's revision; 0 if the key does not exist.
+    /// The value's revision; 0 if the key does not exist, or the value is provisional.
     pub revision: u64,
     /// Guarantees of the response.
     pub receipt: Receipt,
@@ -63,7 +64,7 @@ impl Place {
     }
 }
 
-fn member(bytes: impl AsRef<[u8]>) -> Value {
+pub(crate) fn member(bytes: impl AsRef<[u8]>) -> Value {
     json!({ "base64": BASE64_STANDARD.encode(bytes) })
 }
 
@@ -72,7 +73,7 @@ fn members<M: AsRef<[u8]>>(all: impl IntoIterator<Item = M>) -> Value {
 }
 
 /// Parses a string, or base64 if the bytes are not UTF-8.
-fn parse_member(said: &Value) -> Option<Bytes> {
+pub(crate) fn parse_member(said: &Value) -> Option<Bytes> {
     match said {
         Value::String(text) => Some(Bytes::from(text.clone())),
         _ => BASE64_STANDARD.decode(said["base64"].as_str()?).ok().map(Bytes::from),
@@ -106,7 +107,7 @@ fn found<T>(answer: &Answer, absent: T, parse: fn(&Value) -> Option<T>) -> Resul
 
 fn valued<T>(said: &Value, revision: &str, value: Option<T>) -> Result<Valued<T>, String> {
     let receipt = serde_json::from_value(said["receipt"].clone()).map_err(|error| error.to_string())?;
-    let revision = said[revision].as_u64().ok_or("no revision")?;
+    let revision = said[revision].as_u64().or(said.get("provisional").map(|_| 0)).ok_or("no revision")?;
     Ok(Valued { value: value.ok_or_else(|| format!("no such answer in {said}"))?, revision, receipt })
 }
 
@@ -122,6 +123,15 @@ impl Counter {
     /// Adds to the counter, and returns the new number.
     pub fn increment(&self, by: i64) -> WriteCall<Valued<i128>> {
         self.0.operate(json!({"increment": {"by": by}}), |answer| done(answer, "value", parse_number))
+    }
+
+    /// The counter's reservation at the node with this address, in a keyspace with `on_partition = degrade`. Nothing
+    /// is sent.
+    ///
+    /// # Errors
+    /// If the address is invalid.
+    pub fn reservation(&self, endpoint: &str) -> Result<Reservation, Error> {
+        Reservation::new(&self.0.keyspace, &self.0.key, endpoint)
     }
 
     /// Reads the number; 0 if the key does not exist.

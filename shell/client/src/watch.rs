@@ -3,8 +3,8 @@
 
 use std::{
     future::{IntoFuture, poll_fn},
-    pin::Pin,
-    sync::Arc,
+    pin::{Pin, pin},
+    sync::{Arc, Mutex},
     task::{Context, Poll, ready},
     time::Duration,
 };
@@ -23,18 +23,21 @@ use tokio::{
 };
 
 use crate::{
-    Applied, Client, Error, Keyspace, Receipt, answers,
+    Applied, Client, Degraded, Error, Keyspace, Receipt, answers,
+    client::lock,
     outgoing::{Class, Outgoing},
     policy::Follow,
     wire::{AttemptError, Event, EventParser},
 };
 
 /// Silence after which a node counts as lost. Nodes send something at least every 5 s.
-const SILENCE_MAX: Duration = Duration::from_secs(12);
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(12);
 /// Longest wait for a node to begin a watch. It begins immediately unless it is behind.
-const BEGIN_MAX: Duration = Duration::from_secs(3);
+pub(crate) const BEGIN_MAX: Duration = Duration::from_secs(3);
 /// Time for which a node that lost a watch is avoided, unless there is no other.
-const REST: Duration = Duration::from_secs(5);
+pub(crate) const REST: Duration = Duration::from_secs(5);
+/// Default time for which a watch looks for a node.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// Maximum number of changes that wait for the caller. Beyond it the node is not read, and keeps the watch's
 /// position.
 const WAITING_MAX: usize = 16;
@@ -105,9 +108,8 @@ impl WatchRequest {
         let mut outgoing = keyspace.outgoing(Class::Read, Method::GET, "watch");
         outgoing.ask(keys, bytes);
         outgoing.patience = Some(BEGIN_MAX);
-        let patience = Duration::from_secs(60);
         let leave = Arc::new(Notify::new());
-        WatchRequest { client: keyspace.client.clone(), outgoing, from: None, patience, leave }
+        WatchRequest { client: keyspace.client.clone(), outgoing, from: None, patience: PATIENCE, leave }
     }
 
     /// Begins at this revision, which can be in the past as long as the history is available. By default a watch
@@ -138,11 +140,12 @@ impl WatchRequest {
         let WatchRequest { client, outgoing, from, patience, leave } = self;
         let (told, mut heard) = mpsc::channel(WAITING_MAX);
         let follow = Follow::new(client.now(), from, patience, client.settings().backoff);
-        let listener = Listener { client, outgoing, follow, leave, told };
+        let degraded = Arc::default();
+        let listener = Listener { client, outgoing, follow, leave, told, degraded: Arc::clone(&degraded) };
         let task = Abort(tokio::spawn(listener.run()).abort_handle());
         match heard.recv().await {
             Some(Ok(Told::Started { next, receipt })) => {
-                Ok(Watch { heard, next, receipt, _task: task, over: false })
+                Ok(Watch { heard, next, receipt, degraded, _task: task, over: false })
             }
             Some(Err(error)) => Err(error),
             _ => Err(Error::misread(Applied::NotApplied, "a watch that does not say where it begins")),
@@ -171,6 +174,7 @@ pub struct Watch {
     heard: mpsc::Receiver<Result<Told<Value>, Error>>,
     next: u64,
     receipt: Option<Box<Receipt>>,
+    degraded: Arc<Mutex<Option<Degraded>>>,
     _task: Abort,
     over: bool,
 }
@@ -202,6 +206,12 @@ impl Watch {
     /// Receipt of the node that serves the watch, from its beginning.
     pub fn receipt(&self) -> Option<&Receipt> {
         self.receipt.as_deref()
+    }
+
+    /// Set while the node that serves the watch is degraded, and so receives no changes. The watch stays open, and
+    /// moves to another node as soon as one has a leader.
+    pub fn degraded(&self) -> Option<Degraded> {
+        lock(&self.degraded).clone()
     }
 
     /// The next change or progress notification.
@@ -284,6 +294,7 @@ struct Listener {
     outgoing: Outgoing,
     follow: Follow,
     leave: Arc<Notify>,
+    degraded: Arc<Mutex<Option<Degraded>>>,
     told: mpsc::Sender<Result<Told<Value>, Error>>,
 }
 
@@ -316,24 +327,20 @@ impl Listener {
     async fn listen(&mut self, node: usize, mut body: Incoming) -> Error {
         let leave = Arc::clone(&self.leave);
         let (mut parser, mut silence_max) = (EventParser::default(), BEGIN_MAX);
-        let lost = |client: &Client, reason: &str| {
-            client.error_of(node, AttemptError::Lost { reason: reason.to_owned() })
-        };
+        let (client, keyspace) = (self.client.clone(), self.outgoing.keyspace.clone());
+        let mut leader_elsewhere = pin!(client.leader_elsewhere(node, &keyspace));
         loop {
-            let frame = tokio::select! {
-                frame = timeout(silence_max, body.frame()) => frame,
-                () = leave.notified() => return lost(&self.client, "it is behind"),
+            let is_degraded = parser.degraded().is_some();
+            let received = tokio::select! {
+                received = receive(&client, node, &mut body, &mut parser, silence_max) => received,
+                () = leave.notified() => Err(lost(&client, node, "it is behind")),
+                () = &mut leader_elsewhere, if is_degraded => Err(lost(&client, node, "it is degraded")),
             };
-            let data = match frame {
-                Err(_) => return lost(&self.client, "the node stopped sending"),
-                Ok(None) => return lost(&self.client, "the stream ended"),
-                Ok(Some(Err(error))) => return lost(&self.client, &error.to_string()),
-                Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
-            };
-            if !parser.push(&data) {
-                return Error::misread(Applied::NotApplied, "an event exceeds the maximum length");
+            if let Err(error) = received {
+                return error;
             }
             while let Some(event) = parser.next_event() {
+                *lock(&self.degraded) = parser.degraded().cloned();
                 let told = match event {
                     Event::Problem(problem) => {
                         return self.client.error_of(node, AttemptError::Problem(problem));
@@ -341,7 +348,7 @@ impl Listener {
                     Event::Started { from, receipt } => {
                         silence_max = SILENCE_MAX;
                         if !self.follow.on_started(self.client.now(), from) {
-                            return lost(&self.client, "it would leave something out");
+                            return lost(&client, node, "it would leave something out");
                         }
                         let next = self.follow.next().unwrap_or(from);
                         Told::Started { next, receipt: serde_json::from_value(receipt).ok() }
@@ -354,9 +361,33 @@ impl Listener {
                     Event::Progress { .. } | Event::Changes { .. } | Event::Unknown => continue,
                 };
                 if self.told.send(Ok(told)).await.is_err() {
-                    return lost(&self.client, "nobody watches any more");
+                    return lost(&client, node, "nobody watches any more");
                 }
             }
         }
     }
+}
+
+/// Gives the next bytes of a node's stream to the parser.
+pub(crate) async fn receive(
+    client: &Client,
+    node: usize,
+    body: &mut Incoming,
+    parser: &mut EventParser,
+    silence_max: Duration,
+) -> Result<(), Error> {
+    let data = match timeout(silence_max, body.frame()).await {
+        Err(_) => return Err(lost(client, node, "the node stopped sending")),
+        Ok(None) => return Err(lost(client, node, "the stream ended")),
+        Ok(Some(Err(error))) => return Err(lost(client, node, &error.to_string())),
+        Ok(Some(Ok(frame))) => frame.into_data().unwrap_or_default(),
+    };
+    if !parser.push(&data) {
+        return Err(Error::misread(Applied::NotApplied, "an event exceeds the maximum length"));
+    }
+    Ok(())
+}
+
+fn lost(client: &Client, node: usize, reason: &str) -> Error {
+    client.error_of(node, AttemptError::Lost { reason: reason.to_owned() })
 }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::RemoteProblem;
-use crate::Applied;
+use crate::{Applied, Degraded};
 
 /// Longest event: the largest revision in base64, with space for the JSON around it.
 const EVENT_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -32,7 +32,7 @@ pub enum Event {
     },
     /// The watch has ended with an error.
     Problem(Box<RemoteProblem>),
-    /// An event of a newer version, or a comment.
+    /// An event of a newer version, a comment, or a change of [`EventParser::degraded`].
     Unknown,
 }
 
@@ -42,6 +42,7 @@ pub struct EventParser {
     bytes: Vec<u8>,
     /// Position from which to search for the end of the next event.
     looked: usize,
+    degraded: Option<Degraded>,
 }
 
 impl EventParser {
@@ -53,6 +54,23 @@ impl EventParser {
 
     /// The next complete event.
     pub fn next_event(&mut self) -> Option<Event> {
+        let block = self.next_block()?;
+        match block.field("event") {
+            Some("degraded") => {
+                self.degraded = block.field("data").and_then(|data| serde_json::from_str(data).ok())
+            }
+            Some("restored") => self.degraded = None,
+            _ => {}
+        }
+        Some(event(&block))
+    }
+
+    /// Set between the events `degraded` and `restored`, while the node receives no changes.
+    pub fn degraded(&self) -> Option<&Degraded> {
+        self.degraded.as_ref()
+    }
+
+    pub(crate) fn next_block(&mut self) -> Option<Block> {
         let end = self.bytes[self.looked..].windows(2).position(|pair| pair == b"\n\n");
         let Some(end) = end.map(|end| self.looked + end) else {
             self.looked = self.bytes.len().saturating_sub(1);
@@ -60,16 +78,32 @@ impl EventParser {
         };
         self.looked = 0;
         let block: Vec<u8> = self.bytes.drain(..end + 2).collect();
-        Some(event(&String::from_utf8_lossy(&block)))
+        Some(Block(String::from_utf8_lossy(&block).into_owned()))
     }
 }
 
-fn event(block: &str) -> Event {
-    let field = |name: &str| block.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
-    let (Some(name), Some(text)) = (field("event"), field("data")) else { return Event::Unknown };
-    if name == "error" {
-        return Event::Problem(Box::new(problem(text)));
+/// The lines of one event.
+pub(crate) struct Block(String);
+
+impl Block {
+    pub fn field(&self, name: &str) -> Option<&str> {
+        self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
     }
+
+    /// The problem, if this event ends its stream with an error.
+    pub fn problem(&self) -> Option<Box<RemoteProblem>> {
+        self.field("event").filter(|name| *name == "error")?;
+        let text = self.field("data")?;
+        let unknown = |_| RemoteProblem::new("UNKNOWN", Applied::NotApplied, text);
+        Some(Box::new(serde_json::from_str(text).unwrap_or_else(unknown)))
+    }
+}
+
+fn event(block: &Block) -> Event {
+    if let Some(problem) = block.problem() {
+        return Event::Problem(problem);
+    }
+    let (Some(name), Some(text)) = (block.field("event"), block.field("data")) else { return Event::Unknown };
     let Ok(mut data) = serde_json::from_str::<Value>(text) else { return Event::Unknown };
     let number = |name: &str| data[name].as_u64();
     match (name, number("revision"), number("from_revision")) {
@@ -78,11 +112,6 @@ fn event(block: &str) -> Event {
         ("progress", Some(revision), _) => Event::Progress { revision },
         _ => Event::Unknown,
     }
-}
-
-/// The problem in the last event of a stream.
-fn problem(text: &str) -> RemoteProblem {
-    serde_json::from_str(text).unwrap_or_else(|_| RemoteProblem::new("UNKNOWN", Applied::NotApplied, text))
 }
 
 #[cfg(test)]

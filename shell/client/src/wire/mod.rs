@@ -9,6 +9,7 @@ mod transport;
 
 pub use attempt::{AttemptError, RemoteProblem};
 pub use endpoint::{Endpoint, EndpointError};
+pub(crate) use events::Block;
 pub use events::{Event, EventParser};
 pub use tls::{AccessError, Tls};
 pub use transport::{Reply, Request, Transport};
