@@ -23,6 +23,7 @@ use crate::{
     },
     failure::{Exit, Failure},
     output::say,
+    provisional::notices,
     tree::keys::readable,
 };
 
@@ -38,8 +39,7 @@ pub async fn put(args: Put, json: bool) -> Result<(), Failure> {
     let keyspace = keyspace.leased(args.lease);
     let answer = keyspace.put(&key, value, condition, repeat).await;
     let answer = answer.map_err(|error| failure(error, args.change.idempotency_key.is_some()))?;
-    print_change("written", &key, &answer, args.change.receipt, json);
-    Ok(())
+    print_change("written", &key, &answer, &args.change, json)
 }
 
 /// The keyspace with the options of a read.
@@ -55,7 +55,7 @@ pub fn written(connection: &Connection, asked: &Writing) -> Result<Keyspace, Fai
 
 /// The keyspace with the options of a change, and the rule for retries.
 pub fn changed(asked: &Change) -> Result<(Keyspace, Repeat), Failure> {
-    let keyspace = written(&asked.connection, &asked.writing)?;
+    let keyspace = written(&asked.connection, &asked.writing)?.reconciling(asked.reconcile.as_deref());
     Ok(under_key(keyspace, asked.idempotency_key.as_deref()))
 }
 
@@ -89,12 +89,12 @@ pub async fn delete(args: Delete, json: bool) -> Result<(), Failure> {
     let answer = keyspace.delete(&key, condition, repeat).await;
     let answer = answer.map_err(|error| failure(error, args.change.idempotency_key.is_some()))?;
     let body: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-    if body["existed"] == false {
+    // A provisional deletion is recorded even if this side lacks the key.
+    if body["existed"] == false && notices::accepted(&body).is_none() {
         let message = format!("key {} does not exist; nothing was changed", readable(&key));
         return Err(Failure::new(Exit::NotFound, message).next("list the keys with `quorate list`"));
     }
-    print_change("deleted", &key, &answer, args.change.receipt, json);
-    Ok(())
+    print_change("deleted", &key, &answer, &args.change, json)
 }
 
 /// `quorate get`.
@@ -125,6 +125,7 @@ pub async fn get(args: Get, json: bool) -> Result<(), Failure> {
         say!("{item}");
         return Ok(());
     }
+    notices::after_reads(&answer.receipt);
     if to_stdout {
         print_value(&answer.body)?;
     }
@@ -143,7 +144,7 @@ pub async fn list(args: List, json: bool) -> Result<(), Failure> {
     let prefix = crate::args::bytes_of(&args.prefix);
     let (mut left, mut cursor) = (args.limit.unwrap_or(u64::MAX), None::<String>);
     let mut out = io::BufWriter::new(io::stdout());
-    let mut count = 0_u64;
+    let (mut count, mut receipt) = (0_u64, None);
     if json {
         write!(out, "{{\"items\":[")?;
     }
@@ -160,15 +161,25 @@ pub async fn list(args: List, json: bool) -> Result<(), Failure> {
             }
             count += 1;
         }
+        receipt = notices::weakest(receipt.iter().chain([&page.receipt])).cloned();
         cursor = page.next;
         if cursor.is_none() {
             break;
         }
     }
     if json {
-        writeln!(out, "],\"count\":{count},\"complete\":{}}}", cursor.is_none())?;
+        writeln!(
+            out,
+            "],\"count\":{count},\"complete\":{},\"receipt\":{}}}",
+            cursor.is_none(),
+            json!(receipt)
+        )?;
     }
-    Ok(out.flush()?)
+    out.flush()?;
+    if !json {
+        notices::after_reads(&receipt);
+    }
+    Ok(())
 }
 
 /// `quorate explain`.
@@ -243,16 +254,15 @@ fn read_value(value: Option<&OsStr>, file: Option<&Path>) -> Result<Bytes, Failu
     Ok(bytes.into())
 }
 
-/// Whether the keyspace has no revisions, as without a leader: then the response has 0.
-fn has_no_revisions(answer: &Answer) -> bool {
-    serde_json::from_slice::<serde_json::Value>(&answer.body).is_ok_and(|body| body["revision"] == 0)
-}
-
-fn print_change(done: &str, key: &[u8], answer: &Answer, receipt: bool, json: bool) {
+/// Prints the result of a change. A provisional change then ends the command with its own exit code.
+fn print_change(done: &str, key: &[u8], answer: &Answer, args: &Change, json: bool) -> Result<(), Failure> {
+    let body: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+    let provisional = notices::accepted(&body);
+    let end = notices::end(provisional.as_ref(), &args.connection.keyspace);
     let revision =
         answer.receipt.as_ref().and_then(|receipt| receipt["revision"].as_u64()).or(answer.revision);
     if json {
-        let change = json!({
+        let mut change = json!({
             "result": done,
             "key": encode(key).to_string(),
             "key_base64": BASE64_STANDARD.encode(key),
@@ -260,17 +270,23 @@ fn print_change(done: &str, key: &[u8], answer: &Answer, receipt: bool, json: bo
             "receipt": answer.receipt,
             "attempts": answer.attempts,
         });
+        if let Some(write) = provisional {
+            (change["result"], change["provisional"]) = (json!("provisional"), json!(write));
+        }
         say!("{change}");
-        return;
+        return end;
     }
-    match revision {
-        Some(revision) => say!("{done} at revision {revision}"),
-        None if has_no_revisions(answer) => say!("{done}"),
-        None => say!("{done}, not yet committed"),
+    match (provisional, revision) {
+        (Some(write), _) => say!("accepted provisionally as {}", write.id),
+        (None, Some(revision)) => say!("{done} at revision {revision}"),
+        // Keyspaces without a leader have no revisions.
+        (None, None) if body["revision"] == 0 => say!("{done}"),
+        (None, None) => say!("{done}, not yet committed"),
     }
-    if receipt {
+    if args.receipt {
         say!("{}", receipt_lines(answer));
     }
+    end
 }
 
 fn receipt_lines(answer: &Answer) -> String {

@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use anstyle::AnsiColor;
 use quorate::Applied;
 use serde::Serialize;
 
@@ -19,6 +20,8 @@ pub enum Exit {
     Conflict = 4,
     /// There is no quorum, no leader, or no response in time.
     Unavailable = 5,
+    /// The write is provisional, and has no final outcome yet. Code 6 belongs to `quorate lock`.
+    Provisional = 7,
 }
 
 /// Error of a command.
@@ -80,14 +83,25 @@ impl Failure {
         } else if json {
             let body = serde_json::json!({ "error": self });
             eprintln!("{body}");
+        } else if self.exit == Exit::Provisional {
+            note(&self.message, self.next_step.as_deref());
         } else {
-            let red = anstyle::AnsiColor::Red.on_default().bold();
-            anstream::eprintln!("{red}error{red:#}: {}", self.message);
-            if let Some(step) = &self.next_step {
-                anstream::eprintln!("  next: {step}");
-            }
+            labelled(AnsiColor::Red, "error", &self.message, self.next_step.as_deref());
         }
         ExitCode::from(self.exit as u8)
+    }
+}
+
+/// Prints a caveat about a result to standard error.
+pub fn note(message: &str, next_step: Option<&str>) {
+    labelled(AnsiColor::Yellow, "note", message, next_step);
+}
+
+fn labelled(colour: AnsiColor, label: &str, message: &str, next_step: Option<&str>) {
+    let style = colour.on_default().bold();
+    anstream::eprintln!("{style}{label}{style:#}: {message}");
+    if let Some(step) = next_step {
+        anstream::eprintln!("  next: {step}");
     }
 }
 

@@ -13,13 +13,18 @@ use http::{HeaderValue, Method, header};
 use quorate::Applied;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use types::{Contract, contract::Changes};
+use types::{
+    Contract,
+    contract::{Changes, OnPartition},
+};
 
 use crate::{
     args::{Alter, Apply, Create, DeleteKeyspace, KeyspaceCommand, Named},
     client::{Answer, AttemptError, Client, Repeat, Request, api::encode},
-    failure::{Exit, Failure},
+    failure::{Exit, Failure, note},
     output::say,
+    provisional::state,
+    status,
 };
 
 /// The content of a contracts file, in TOML.
@@ -60,7 +65,14 @@ async fn create(args: &Create, json: bool) -> Result<(), Failure> {
 }
 
 async fn show(args: &Named, json: bool) -> Result<(), Failure> {
-    let found = get(&args.connection.client()?, &format!("/{}", encode(args.name.as_bytes()))).await?;
+    let path = format!("/{}", encode(args.name.as_bytes()));
+    let mut found = get_or_local(&args.connection.client()?, &path, json).await?;
+    let mut state = None;
+    if found["contract"]["on_partition"] == OnPartition::Degrade.name() {
+        let (_, statuses) = status::ask_all(&args.connection).await?;
+        state = state::of(statuses.iter().flatten()).remove(&args.name);
+        found["state"] = json!(state);
+    }
     if json {
         say!("{found}");
         return Ok(());
@@ -88,11 +100,17 @@ async fn show(args: &Named, json: bool) -> Result<(), Failure> {
     for note in said["notes"].as_array().into_iter().flatten() {
         say!("note           {}", note.as_str().unwrap_or_default());
     }
+    if let Some(lines) = state.map(|state| state.lines(&args.name)) {
+        if lines.is_empty() {
+            say!("state          no responding node is degraded; no pending writes, no differences");
+        }
+        lines.iter().for_each(|line| say!("state          {line}"));
+    }
     Ok(())
 }
 
 async fn list(client: &Client, json: bool) -> Result<(), Failure> {
-    let found = get(client, "").await?;
+    let found = get_or_local(client, "", json).await?;
     if json {
         say!("{found}");
         return Ok(());
@@ -288,8 +306,8 @@ pub fn read_contracts(path: &Path) -> Result<BTreeMap<String, Contract>, Failure
 ///
 /// # Errors
 /// If no node answers with them.
-pub async fn contracts(client: &Client) -> Result<BTreeMap<String, Contract>, Failure> {
-    let found = get(client, "").await?;
+pub async fn contracts(client: &Client, json: bool) -> Result<BTreeMap<String, Contract>, Failure> {
+    let found = get_or_local(client, "", json).await?;
     let keyspaces = found["keyspaces"].as_array().map(Vec::as_slice).unwrap_or_default();
     let named = keyspaces.iter().map(|keyspace| {
         let name = keyspace["name"].as_str().unwrap_or_default().to_owned();
@@ -360,6 +378,20 @@ async fn get(client: &Client, path: &str) -> Result<Value, Failure> {
     let path = format!("/v1/keyspaces{path}");
     let request = Request { method: Method::GET, path, headers: Vec::new(), body: Bytes::new() };
     body_of(&client.call(&request, Repeat::Read).await?)
+}
+
+/// Reads contracts from a majority, or else from one node's own copy. In JSON the receipt tells the two apart.
+async fn get_or_local(client: &Client, path: &str, json: bool) -> Result<Value, Failure> {
+    let failure = match get(client, path).await {
+        Err(failure) if failure.exit == Exit::Unavailable && failure.code.is_some() => failure,
+        found => return found,
+    };
+    let found = get(client, &format!("{path}?read=eventual")).await.map_err(|_| failure)?;
+    if !json {
+        let node = &found["receipt"]["served_by"];
+        note(&format!("no majority answers; the contracts on node {node} may be out of date"), None);
+    }
+    Ok(found)
 }
 
 /// Sends the request in one attempt with the whole time limit: a new keyspace elects its leader before the

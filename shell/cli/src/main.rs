@@ -27,6 +27,7 @@ mod nodes;
 mod output;
 mod pipeline;
 mod plan;
+mod provisional;
 mod server_command;
 mod status;
 mod tree;
@@ -103,6 +104,8 @@ async fn run(cli: Cli) -> Result<(), Failure> {
         Command::LostWrites(args) => lost::run(args, json).await,
         Command::Node(args) => nodes::run(args.command, json).await,
         Command::Conflicts(args) => conflicts::run(args, json).await,
+        Command::Provisional(args) => provisional::writes::run(args, json).await,
+        Command::Differences(args) => provisional::differences::run(args, json).await,
         Command::Lease(args) => leases::run(args.command, json).await,
         Command::Lock(args) => locks::lock(args, json).await,
         Command::Election(args) => locks::election(args.command, json).await,

@@ -4,8 +4,8 @@ use base64::{Engine, prelude::BASE64_STANDARD};
 use serde_json::{Value, json};
 
 use crate::{
-    args::Pipeline, client::Repeat, commands::read_from, failure::Failure, output::say, tree::keys::readable,
-    txn::read_document,
+    args::Pipeline, client::Repeat, commands::read_from, failure::Failure, output::say, provisional::notices,
+    tree::keys::readable, txn::read_document,
 };
 
 /// Runs `quorate pipeline`.
@@ -46,5 +46,6 @@ pub async fn run(args: Pipeline, json: bool) -> Result<(), Failure> {
             }
         }
     }
+    notices::after_reads(steps.iter().filter_map(Value::as_array).flatten().map(|read| &read["receipt"]));
     Ok(())
 }

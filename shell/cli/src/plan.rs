@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use comfy_table::{Table, presets};
 use serde_json::{Value, json};
 use types::{
-    Contract, NodeId, Timing,
+    Contract, ErrorCode, NodeId, Timing,
     contract::{OnPartition, Replication},
-    plan::{Answer, Case, FaultError, Faults, Outcome, Plan},
+    plan::{Answer, Case, FaultError, Faults, NodePlan, Outcome, Plan},
 };
 
 use crate::{
@@ -15,6 +15,7 @@ use crate::{
     failure::{Exit, Failure},
     keyspaces,
     output::say,
+    provisional::words,
     status,
 };
 
@@ -37,7 +38,7 @@ struct Cluster {
 /// If the faults are invalid, or no cluster answers and none is described.
 pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
     let mut faults = faults(&args).map_err(wrong)?;
-    let mut cluster = cluster(&args).await?;
+    let mut cluster = cluster(&args, json).await?;
     if let Some(name) = &args.only {
         cluster.contracts.retain(|known, _| known == name);
         if cluster.contracts.is_empty() {
@@ -119,14 +120,14 @@ fn faults(args: &args::Plan) -> Result<Faults, FaultError> {
     Ok(faults)
 }
 
-async fn cluster(args: &args::Plan) -> Result<Cluster, Failure> {
+async fn cluster(args: &args::Plan, json: bool) -> Result<Cluster, Failure> {
     let mut cluster = match args.nodes {
         Some(nodes) => Cluster {
             nodes: (0..nodes).map(NodeId).collect(),
             contracts: [("default".to_owned(), Contract::default())].into(),
             ..Cluster::default()
         },
-        None => running(&args.connection, args.contracts.is_none()).await?,
+        None => running(&args.connection, args.contracts.is_none(), json).await?,
     };
     if let Some(path) = &args.contracts {
         cluster.contracts = keyspaces::read_contracts(path)?;
@@ -135,7 +136,7 @@ async fn cluster(args: &args::Plan) -> Result<Cluster, Failure> {
 }
 
 /// Describes the running cluster by the status of its nodes.
-async fn running(connection: &args::Connection, contracts: bool) -> Result<Cluster, Failure> {
+async fn running(connection: &args::Connection, contracts: bool, json: bool) -> Result<Cluster, Failure> {
     let or_describe = "start it, name it with --endpoints, or describe one with --nodes";
     let (_, answers) = status::ask_all(connection).await?;
     let statuses: Vec<Value> = answers.into_iter().flatten().collect();
@@ -146,7 +147,7 @@ async fn running(connection: &args::Connection, contracts: bool) -> Result<Clust
     let nodes = members.iter().filter_map(|member| member["node"].as_u64()).map(NodeId).collect();
     let timing = serde_json::from_value(any["timing"].clone()).unwrap_or_default();
     let contracts = match contracts {
-        true => keyspaces::contracts(&connection.client()?).await.map_err(|failure| Failure {
+        true => keyspaces::contracts(&connection.client()?, json).await.map_err(|failure| Failure {
             next_step: Some(format!("{or_describe}, and --contracts FILE")),
             ..failure
         })?,
@@ -248,32 +249,51 @@ fn heading(cluster: &Cluster, faults: &Faults) -> String {
     said.join("; ")
 }
 
-/// Builds a table with a row for each operation. Nodes with equal responses share a column.
+/// Builds a table with a row for each operation. Nodes with equal responses share a column, and nodes that degrade
+/// have a second one.
 fn table(plan: &Plan) -> Table {
-    let mut columns: Vec<(Vec<NodeId>, &[Answer])> = Vec::new();
+    let mut columns: Vec<(Vec<NodeId>, &NodePlan)> = Vec::new();
     for node in &plan.nodes {
-        match columns.iter_mut().find(|(_, answers)| *answers == node.answers.as_slice()) {
+        match columns
+            .iter_mut()
+            .find(|(_, first)| first.answers == node.answers && first.degrades == node.degrades)
+        {
             Some((nodes, _)) => nodes.push(node.node),
-            None => columns.push((vec![node.node], &node.answers)),
+            None => columns.push((vec![node.node], node)),
         }
     }
     let mut table = Table::new();
     table.load_preset(presets::NOTHING);
-    let named = columns.iter().map(|(nodes, _)| {
-        let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-        format!("NODE{} {}", if names.len() == 1 { "" } else { "S" }, names.join(", "))
+    let named = columns.iter().flat_map(|(nodes, first)| {
+        let name = words::nodes(nodes).to_uppercase();
+        let later = first.degrades.map(|degrades| {
+            let perhaps = if degrades.certain { "" } else { ", IF DEGRADED" };
+            format!("{name} AFTER {} S{perhaps}", degrades.after_ms as f64 / 1_000.0)
+        });
+        [name].into_iter().chain(later)
     });
     table.set_header([String::from("OPERATION")].into_iter().chain(named));
-    let rows = plan.nodes.first().map(|node| node.answers.len()).unwrap_or(0);
-    for row in 0..rows {
-        let first = &columns[0].1[row];
+    for (row, first) in plan.nodes.iter().take(1).flat_map(|node| &node.answers).enumerate() {
         let mark = if first.by_contract { " *" } else { "" };
-        let answers = columns.iter().map(|(_, answers)| shown(&answers[row].outcome));
+        let answers = columns.iter().flat_map(|(_, node)| {
+            let answer = &node.answers[row];
+            [answer.outcome.to_string()]
+                .into_iter()
+                .chain(node.degrades.map(|degrades| later(answer, degrades.after_ms)))
+        });
         table.add_row([format!("{}{mark}", first.asked)].into_iter().chain(answers));
     }
     table
 }
 
-fn shown(outcome: &Outcome) -> String {
-    outcome.to_string()
+/// The response of a node that degraded after this time.
+fn later(answer: &Answer, after_ms: u64) -> String {
+    let named = match answer.outcome {
+        Outcome::Until { ms } if ms <= after_ms => ErrorCode::TooStale.to_string(),
+        _ => answer.outcome.to_string(),
+    };
+    match answer.degraded {
+        Some(fallback) => format!("{fallback}; if named: {named}"),
+        None => named,
+    }
 }

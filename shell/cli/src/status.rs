@@ -15,6 +15,7 @@ use crate::{
     copies::{Copies, copies},
     failure::{Exit, Failure},
     output::{readable_bytes, say},
+    provisional::state,
 };
 
 /// The status of one keyspace, combined from the responses of all endpoints.
@@ -34,8 +35,14 @@ pub struct Overview {
 /// If no leader with a quorum is known; the known part is printed first.
 pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     let (endpoints, answers) = ask_all(connection).await?;
-    let notes =
-        [free_space(&answers), warnings(&answers), suspicions(&answers), slow_logs(&answers)].concat();
+    let notes = [
+        free_space(&answers),
+        warnings(&answers),
+        suspicions(&answers),
+        slow_logs(&answers),
+        degradations(&answers),
+    ]
+    .concat();
     let shown = match copies(&connection.keyspace, &endpoints, &answers) {
         Some(copies) => show_copies(&copies, json),
         None => show_overview(&overview(&connection.keyspace, &endpoints, answers), json),
@@ -114,6 +121,40 @@ pub async fn ask(client: &Client, endpoints: &[Endpoint]) -> Vec<Result<Value, C
     let mut answers = asking.join_all().await;
     answers.sort_by_key(|(at, _)| *at);
     answers.into_iter().map(|(_, answer)| answer).collect()
+}
+
+/// Finds the endpoint of a node.
+///
+/// # Errors
+/// If no endpoint is this node or knows its address.
+pub async fn endpoint_of(connection: &Connection, node: u64) -> Result<Endpoint, Failure> {
+    let (endpoints, answers) = ask_all(connection).await?;
+    endpoint_among(node, &endpoints, &answers).ok_or_else(|| {
+        Failure::new(
+            Exit::Unavailable,
+            format!("node {node} is not among the endpoints, and its HTTP address is unknown"),
+        )
+        .next("name the node's own address with --endpoints")
+    })
+}
+
+/// Endpoint of a node: the one that reports this node number, or the address that another node has for it.
+fn endpoint_among(
+    node: u64,
+    endpoints: &[Endpoint],
+    answers: &[Result<Value, CallError>],
+) -> Option<Endpoint> {
+    let is_node = |(_, answer): &(&Endpoint, &Result<Value, CallError>)| {
+        answer.as_ref().is_ok_and(|status| status["node"] == node)
+    };
+    if let Some((endpoint, _)) = endpoints.iter().zip(answers).find(is_node) {
+        return Some(endpoint.clone());
+    }
+    let members = answers.iter().flatten().filter_map(|status| status["members"].as_array()).flatten();
+    let address =
+        members.filter(|member| member["node"] == node).find_map(|member| member["http"].as_str())?;
+    let scheme = endpoints.first()?.to_string();
+    format!("{}://{address}", scheme.split("://").next()?).parse().ok()
 }
 
 /// Combines the responses for one keyspace.
@@ -222,6 +263,16 @@ fn warnings(answers: &[Result<Value, CallError>]) -> Vec<String> {
     answers.iter().flatten().flat_map(of).collect()
 }
 
+/// Lists the degraded nodes, pending writes and differences of all keyspaces.
+fn degradations(answers: &[Result<Value, CallError>]) -> Vec<String> {
+    let states = state::of(answers.iter().flatten()).into_iter();
+    states
+        .flat_map(|(name, state)| {
+            state.lines(&name).into_iter().map(move |line| format!("keyspace {name}: {line}"))
+        })
+        .collect()
+}
+
 /// Describes the free disk space of all nodes in one line.
 fn free_space(answers: &[Result<Value, CallError>]) -> Vec<String> {
     let free = answers.iter().flatten().filter_map(|status| {
@@ -292,9 +343,11 @@ impl Overview {
 
 /// Describes whether a node is healthy, and if not, why.
 pub fn verdict(node: &Value) -> String {
+    let is_degraded = |group: &Value| group["provisional"]["degraded"].is_object();
     match node["error"].as_str() {
         Some(error) => format!("no: {error}"),
         None if node["healthy"] == true => "yes".to_owned(),
+        None if node["groups"].as_array().into_iter().flatten().any(is_degraded) => "no: degraded".to_owned(),
         None => "no".to_owned(),
     }
 }

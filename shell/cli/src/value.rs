@@ -14,6 +14,7 @@ use crate::{
     commands,
     failure::{Exit, Failure},
     output::say,
+    provisional::{notices, reservations},
     tree::keys::readable,
 };
 
@@ -31,6 +32,10 @@ pub async fn run(command: ValueCommand, json: bool) -> Result<(), Failure> {
             let operation = within(args.field.as_deref(), json!({"reset": {}}));
             change(&args.key.bytes(), operation, &args.changing, json).await
         }
+        ValueCommand::Reserve(args) => reservations::reserve(args, json).await,
+        ValueCommand::Spend(args) => reservations::spend(args, json).await,
+        ValueCommand::Release(args) => reservations::release(args, json).await,
+        ValueCommand::Reservations(args) => reservations::list(args, json).await,
         ValueCommand::Add(args) => {
             let operation =
                 within(args.field.as_deref(), json!({"add": {"members": members(&args.members)}}));
@@ -122,23 +127,29 @@ async fn change_all(key: &[u8], operations: Vec<Json>, args: &Changing, json: bo
         Failure::new(Exit::Error, format!("the answer is not JSON: {error}"))
             .next("it was applied; read the value to see what it is")
     })?;
+    let provisional = notices::accepted(&body);
+    let end = notices::end(provisional.as_ref(), &args.change.connection.keyspace);
     if json {
         body["attempts"] = answer.attempts.into();
         say!("{body}");
-        return Ok(());
+        return end;
     }
-    say!("{}", done(&body["answers"][0], &body["revision"]));
+    let at = match provisional {
+        Some(write) => format!(" provisionally as {}", write.id),
+        // Keyspaces without a leader have no revisions.
+        None if body["revision"] == 0 => String::new(),
+        None => format!(" at revision {}", body["revision"]),
+    };
+    say!("{}", done(&body["answers"][0], &at));
     if args.change.receipt {
         say!("{:#}", body["receipt"]);
     }
-    Ok(())
+    end
 }
 
 /// Describes the result of an operation in a word. The result of an operation on a number is the number alone.
-fn done(answer: &Json, revision: &Json) -> String {
+fn done(answer: &Json, at: &str) -> String {
     let number = |name: &str| answer.get(name).filter(|number| number.is_number());
-    // Keyspaces without a leader have no revisions.
-    let at = if revision == 0 { String::new() } else { format!(" at revision {revision}") };
     match (number("value"), number("score"), number("added"), number("removed")) {
         (Some(value), ..) => value.to_string(),
         (_, Some(score), ..) => score.to_string(),
@@ -169,6 +180,9 @@ async fn show(key: &[u8], part: &str, args: &Looking, json: bool) -> Result<(), 
         if let Some(context) = body["context"].as_str() {
             eprintln!("context {context}");
         }
+    }
+    if !json {
+        notices::after_reads([&body["receipt"]]);
     }
     if args.receipt {
         eprintln!("{:#}", body["receipt"]);

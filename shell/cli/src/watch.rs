@@ -1,7 +1,10 @@
 //! `quorate watch`: a watch that continues at another node when its node fails, without loss or repetition. Also
 //! `quorate compact`.
 
-use std::io::{self, Write};
+use std::{
+    io::{self, Write},
+    time::Duration,
+};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use serde_json::{Value, json};
@@ -10,10 +13,14 @@ use crate::{
     args::{Compact, Watch},
     client::Repeat,
     commands::{self, written},
-    failure::Failure,
+    failure::{Failure, note},
     output::say,
+    provisional::notices,
     tree::keys::readable,
 };
+
+/// Interval at which an idle watch checks whether its node is degraded.
+const NOTICE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs `quorate watch`.
 ///
@@ -42,8 +49,19 @@ pub async fn run(args: Watch, json: bool) -> Result<(), Failure> {
     let failed = |error| Failure::from(client.failed(&error, Repeat::Read));
     let mut watch = request.patience(args.connection.timeout()).await.map_err(failed)?;
     let mut left = args.limit.unwrap_or(u64::MAX);
+    let mut degraded = None;
     while left > 0 {
-        let Some(change) = watch.next_json().await else { break };
+        let next = tokio::time::timeout(NOTICE_INTERVAL, watch.next_json()).await;
+        if std::mem::replace(&mut degraded, watch.degraded()) != degraded && !json {
+            match degraded.as_ref().map(notices::of_degraded) {
+                Some(state) => {
+                    note(&format!("no changes arrive until a majority is back: the node is {state}"), None)
+                }
+                None => note("a majority is back, and the watch continues without a gap", None),
+            }
+        }
+        let Ok(next) = next else { continue };
+        let Some(change) = next else { break };
         print(&change.map_err(failed)?, json)?;
         left -= 1;
     }

@@ -26,7 +26,7 @@ async def call(session, tool, **arguments):
 
 async def tools(session):
     listed = {tool.name for tool in (await session.list_tools()).tools}
-    assert listed == {"read", "read_many", "list", "watch", "write", "explain"}, listed
+    assert listed == {"read", "read_many", "list", "watch", "write", "outcome", "differences", "explain"}, listed
 
 
 async def write_and_read(session):

@@ -5,7 +5,7 @@ use std::{ffi::OsString, path::PathBuf};
 use clap::Args;
 use types::{
     LeaseId, SessionToken,
-    contract::{Ack, Copies, Read},
+    contract::{Ack, Copies, Read, Reconcile},
     limits::IDEMPOTENCY_KEY_BYTES_MAX,
 };
 
@@ -52,7 +52,10 @@ Examples:
 
 Exit code 4 if the condition of --if-absent or --if-revision does not hold. A write of unknown outcome
 is retried only with an idempotency key; without one, read the key to find out. Keys have up to 4 KiB,
-values up to 1.5 MiB.")]
+values up to 1.5 MiB.
+
+Exit code 7 if a node without a majority accepted the write provisionally (on_partition = degrade):
+see `quorate provisional --help`. A write with --ack or a condition is never provisional.")]
 pub struct Put {
     /// The key.
     #[command(flatten)]
@@ -84,6 +87,9 @@ pub struct Change {
     /// retried. Use a new key for every change; printable ASCII, up to 255 bytes
     #[arg(long, value_name = "KEY", value_parser = idempotency_key)]
     pub idempotency_key: Option<String>,
+    /// Rule if the write becomes provisional and the majority changes the key meanwhile [default: the contract's]
+    #[arg(long, value_name = "RULE", value_parser = [Reconcile::Refuse.name(), Reconcile::Hold.name()])]
+    pub reconcile: Option<String>,
     /// Options of the write.
     #[command(flatten)]
     pub writing: Writing,
@@ -173,7 +179,8 @@ Examples:
   quorate delete greeting
   quorate delete greeting --if-revision 41
 
-Exit code 3 if the key does not exist, 4 if it is not at the expected revision.")]
+Exit code 3 if the key does not exist, 4 if it is not at the expected revision, 7 if the deletion
+is provisional.")]
 pub struct Delete {
     /// The key.
     #[command(flatten)]

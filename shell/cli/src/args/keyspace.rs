@@ -24,6 +24,8 @@ pub enum KeyspaceCommand {
 Examples:
   quorate keyspace create orders
   quorate keyspace create orders --idempotency-ttl-s 3600
+  quorate keyspace create orders --on-partition degrade --reconcile hold
+  quorate keyspace create stock --values counter --on-partition degrade --reconcile merge --at-least 0
 
 If the keyspace exists with an equal contract, the command succeeds, so it can be repeated after an unknown outcome.
 Exit code 4 if it exists with another contract. docs/concepts/contracts.md describes the fields.")]
@@ -38,9 +40,10 @@ Examples:
   quorate keyspace alter orders --ack all
   quorate keyspace alter orders --unset quota-bytes
   quorate keyspace alter orders --read 'bounded(5s)' --if-version 2
+  quorate keyspace alter orders --on-partition degrade --degrade-after-ms 5000
 
-ack, read, lease_reads, quota_bytes, requests_per_s, history_ttl_s and idempotency_ttl_s can be changed; the other fields
-are fixed. The command ends when the contacted node applies the change; the other nodes follow. Exit code 4 if another
+replication, replicas, values and shards are fixed; on_partition can change between reject and degrade.
+The command ends when the contacted node applies the change; the other nodes follow. Exit code 4 if another
 client changed the contract at the same time, or the contract does not have the version of --if-version.
 docs/concepts/contracts.md describes the effect of each change.")]
     Alter(Alter),
@@ -165,7 +168,7 @@ pub struct Fields {
     /// raft, paxos or leaderless
     #[arg(long, value_name = "WORD")]
     pub replication: Option<String>,
-    /// reject, accept or degrade
+    /// Behaviour of nodes without a majority: reject, accept (leaderless), or degrade (old reads, provisional writes)
     #[arg(long, value_name = "WORD")]
     pub on_partition: Option<String>,
     /// Number of nodes with a replica [default: all]
@@ -198,12 +201,17 @@ pub struct Fields {
     /// Time for which every revision can be watched and read, in seconds
     #[arg(long, value_name = "S")]
     pub history_ttl_s: Option<u64>,
-    /// With degrade: time without a majority before the keyspace degrades, in milliseconds
+    /// With degrade: time without a majority before the keyspace degrades, in milliseconds; at least 3000
+    /// [default: 10000]
     #[arg(long, value_name = "MS")]
     pub degrade_after_ms: Option<u64>,
-    /// With degrade: merge, apply or refuse
+    /// With degrade: rule for a provisional write whose key the majority changed: refuse, apply, merge (typed values)
+    /// or hold [default: refuse]
     #[arg(long, value_name = "WORD")]
     pub reconcile: Option<String>,
+    /// With counters: minimum below which no write lowers a counter
+    #[arg(long, value_name = "N")]
+    pub at_least: Option<u64>,
 }
 
 impl Fields {

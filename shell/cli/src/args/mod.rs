@@ -16,6 +16,7 @@ mod mcp;
 mod migrate;
 mod node;
 mod plan;
+pub mod provisional;
 mod style;
 mod txn;
 mod upgrade;
@@ -68,7 +69,8 @@ Examples:
   quorate status                       who leads, who lags
   quorate --endpoints URL,URL status   another cluster; options for it may also follow the command
 
-Exit codes: 0 done, 1 failed, 2 wrong usage, 3 key not found, 4 conflict, 5 no quorum or no response."
+Exit codes: 0 done, 1 failed, 2 wrong usage, 3 key not found, 4 conflict, 5 no quorum or no response,
+7 accepted only provisionally."
 )]
 pub struct Cli {
     /// The subcommand.
@@ -123,6 +125,10 @@ space until their history is compacted: see `quorate compact`.")]
     Node(NodeArgs),
     /// List superseded writes of a leaderless keyspace, which reads do not return.
     Conflicts(Conflicts),
+    /// Show, list, watch and decide writes that were accepted without a majority.
+    Provisional(provisional::ProvisionalArgs),
+    /// List, undo and acknowledge provisional writes that were not simply applied.
+    Differences(provisional::DifferencesArgs),
     /// Grant, keep alive, show, list and revoke leases.
     Lease(LeaseArgs),
     /// Run a command while holding a lock.
@@ -148,6 +154,7 @@ Examples:
   quorate status --json | jq .leader
   quorate status --endpoints http://10.0.0.1:7400,http://10.0.0.2:7400
 
+Degraded nodes, pending provisional writes and differences of all keyspaces follow the table.
 Exit code 0 if a leader with a quorum is known, 5 otherwise.")]
     Status(StatusArgs),
     /// Show, hold or finalize an upgrade to a newer release.

@@ -21,7 +21,8 @@ how many more nodes may fail, with and without a slow node. Flags for faults can
 same time. Nothing is changed.
 
 Lost nodes keep their disks, destroyed nodes do not. A slow node responds to the others with the given additional delay.
-Operations marked * are those that the contract selects by default.")]
+Operations marked * are those that the contract selects by default. With on_partition = degrade, a further column
+shows the responses after degrade_after_ms.")]
 pub struct Plan {
     /// Lose these nodes: they are down, but their disks are intact
     #[arg(long, value_name = "NODE,NODE")]

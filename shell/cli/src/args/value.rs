@@ -8,6 +8,7 @@ use types::limits::LEASE_TTL_MS_MAX;
 use super::{
     Connection, Reading,
     data::{Change, KeyArg},
+    provisional::{Amount, OfCounter, OfReservation, RESERVATION_HELP},
 };
 
 /// `quorate value`.
@@ -27,7 +28,8 @@ Examples:
   quorate value expire --keyspace carts ann 60000            without a leader: deleted after a minute
 
 incr and zincr add twice if they are sent twice, so the command retries them after an unknown outcome
-only with an idempotency key. See docs/concepts/typed-values.md.")]
+only with an idempotency key. Exit code 7 if a change is provisional.
+See docs/concepts/typed-values.md.")]
 pub struct ValueArgs {
     /// The subcommand.
     #[command(subcommand)]
@@ -43,6 +45,17 @@ pub enum ValueCommand {
     Incr(Incr),
     /// Set a counter to 0.
     Reset(Reset),
+    /// Move an amount from a counter to one node, which can spend it even when it is cut off.
+    #[command(after_help = RESERVATION_HELP)]
+    Reserve(Amount),
+    /// Spend an amount of a node's reservation, with or without a majority.
+    #[command(after_help = RESERVATION_HELP)]
+    Spend(Amount),
+    /// Return the rest of a node's reservation to its counter.
+    #[command(after_help = RESERVATION_HELP)]
+    Release(OfReservation),
+    /// Print each node's reservation of a counter, before spends that are not reconciled yet.
+    Reservations(OfCounter),
     /// Add members to a set.
     Add(Members),
     /// Remove members of a set or sorted set.

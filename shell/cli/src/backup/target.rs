@@ -101,7 +101,7 @@ impl Target {
             Err(error) if error.code() == Some("INVALID_ARGUMENT") => {}
             deleted => return deleted.map(drop),
         }
-        let keyspace = Keyspace::new(self.client.clone(), name);
+        let keyspace = Keyspace::new(self.client.clone(), name).undegraded();
         let request = PageRequest { prefix: &[], limit: RANGE_ITEMS_MAX, cursor: None, values: false };
         loop {
             let keys = keyspace.page(request).await?.items;

@@ -46,10 +46,10 @@ pub async fn run(args: Bench, json: bool) -> Result<(), Failure> {
     let value: Bytes = (0..args.value_bytes).map(|_| fastrand::u8(..)).collect();
     let keyspaces = targets
         .iter()
-        .map(|endpoint| Keyspace::new(client.only(endpoint.clone()), &args.connection.keyspace));
+        .map(|endpoint| Keyspace::new(client.only(endpoint.clone()), &args.connection.keyspace).undegraded());
     let load = Load::new(keyspaces.collect(), &prefix, args.keys, value);
     let result = measure(&args, &load, json).await;
-    let keyspace = args.connection.keyspace()?;
+    let keyspace = args.connection.keyspace()?.undegraded();
     if args.keep {
         if !json {
             say!("keys kept below {prefix}");

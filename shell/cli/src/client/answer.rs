@@ -6,7 +6,10 @@ pub use quorate::wire::{AttemptError, RemoteProblem};
 use quorate::{Applied, wire::Reply};
 
 use super::{Endpoint, Repeat};
-use crate::failure::{Exit, Failure};
+use crate::{
+    failure::{Exit, Failure},
+    provisional::notices,
+};
 
 /// A successful response.
 #[derive(Clone, Debug)]
@@ -82,7 +85,9 @@ impl From<CallError> for Failure {
         let (message, step) = match &call.error {
             AttemptError::Problem(problem) => {
                 let step = Some(problem.next_step.clone()).filter(|step| !step.is_empty());
-                (format!("{}: {}", problem.code, problem.detail), step)
+                let notice = problem.receipt.as_ref().and_then(notices::of_read);
+                let notice = notice.map(|notice| format!("\n  note: {notice}")).unwrap_or_default();
+                (format!("{}: {}{notice}", problem.code, problem.detail), step)
             }
             AttemptError::Unreachable { .. } => (
                 format!("no endpoint answers ({call})"),

@@ -15,6 +15,7 @@ use types::{
 use super::{
     Client, Endpoint, Repeat, Request,
     answer::{Answer, AttemptError, CallError},
+    undegraded::Undegraded,
 };
 
 /// Condition of a change.
@@ -68,6 +69,8 @@ pub struct Page {
     pub items: Vec<ListedItem>,
     /// Position of the next page; `None` after the last.
     pub next: Option<String>,
+    /// The receipt, as JSON.
+    pub receipt: serde_json::Value,
 }
 
 /// Request for a page.
@@ -93,13 +96,22 @@ pub struct Keyspace {
     fence: Option<HeaderValue>,
     /// Query parameters that deviate from the contract.
     asked: Vec<String>,
+    undegraded: Option<Undegraded>,
 }
 
 impl Keyspace {
     /// The keyspace with this name.
     pub fn new(client: Client, name: &str) -> Keyspace {
-        let path = format!("/v1/keyspaces/{}/keys", encode(name.as_bytes()));
-        Keyspace { client, path, idempotency_key: None, session: None, fence: None, asked: Vec::new() }
+        let path = format!("/v1/keyspaces/{}", encode(name.as_bytes()));
+        Keyspace {
+            client,
+            path,
+            idempotency_key: None,
+            session: None,
+            fence: None,
+            asked: Vec::new(),
+            undegraded: None,
+        }
     }
 
     /// The keyspace, with this idempotency key for its changes. It must be used for a single change.
@@ -149,6 +161,17 @@ impl Keyspace {
     pub fn acknowledging(mut self, ack: Option<Ack>) -> Keyspace {
         self.asked.extend(ack.map(|ack| format!("ack={ack}")));
         self
+    }
+
+    /// The keyspace, with this rule for its provisional writes.
+    pub fn reconciling(mut self, rule: Option<&str>) -> Keyspace {
+        self.asked.extend(rule.map(|rule| format!("reconcile={rule}")));
+        self
+    }
+
+    /// The keyspace, whose requests get the levels of its contract or fail, even if the contract allows degrading.
+    pub fn undegraded(self) -> Keyspace {
+        Keyspace { undegraded: Some(Undegraded::default()), ..self }
     }
 
     /// The underlying client.
@@ -215,12 +238,12 @@ impl Keyspace {
     /// # Errors
     /// See [`CallError`]; `maybe_applied` says whether it may have been applied.
     pub async fn post(&self, what: &str, document: Bytes, repeat: Repeat) -> Result<Answer, CallError> {
-        let path = format!("{}/{what}{}", self.path.trim_end_matches("/keys"), self.query());
+        let path = format!("{}/{what}{}", self.path, self.query());
         let mut headers = vec![(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))];
         headers.extend(self.key_header());
         headers.extend(self.session_header());
         headers.extend(self.fence_header());
-        self.client.call(&Request { method: Method::POST, path, headers, body: document }, repeat).await
+        self.call(Request { method: Method::POST, path, headers, body: document }, repeat).await
     }
 
     /// Changes a typed value with the operations in a JSON document.
@@ -240,7 +263,7 @@ impl Keyspace {
         headers.extend(self.session_header());
         headers.extend(self.fence_header());
         let path = format!("{}{}", self.value_path(key), self.query());
-        self.client.call(&Request { method: Method::POST, path, headers, body: document }, repeat).await
+        self.call(Request { method: Method::POST, path, headers, body: document }, repeat).await
     }
 
     /// Reads a typed value, or the part that the query selects.
@@ -254,7 +277,7 @@ impl Keyspace {
     }
 
     fn value_path(&self, key: &[u8]) -> String {
-        format!("{}/values/{}", self.path.trim_end_matches("/keys"), encode(key))
+        format!("{}/values/{}", self.path, encode(key))
     }
 
     /// Reads one page of a listing.
@@ -262,7 +285,8 @@ impl Keyspace {
     /// # Errors
     /// See [`CallError`].
     pub async fn page(&self, request: PageRequest<'_>) -> Result<Page, CallError> {
-        let mut path = format!("{}?prefix={}&limit={}", self.path, encode(request.prefix), request.limit);
+        let mut path =
+            format!("{}/keys?prefix={}&limit={}", self.path, encode(request.prefix), request.limit);
         if request.values {
             path += "&values=true";
         }
@@ -274,11 +298,16 @@ impl Keyspace {
         parse_page(&answer.body).ok_or_else(|| self.foreign(answer.attempts))
     }
 
+    async fn call(&self, request: Request, repeat: Repeat) -> Result<Answer, CallError> {
+        match &self.undegraded {
+            Some(undegraded) => undegraded.call(&self.client, &self.path, request, repeat).await,
+            None => self.client.call(&request, repeat).await,
+        }
+    }
+
     async fn read(&self, path: String) -> Result<Answer, CallError> {
         let headers = self.session_header().into_iter().collect();
-        self.client
-            .call(&Request { method: Method::GET, path, headers, body: Bytes::new() }, Repeat::Read)
-            .await
+        self.call(Request { method: Method::GET, path, headers, body: Bytes::new() }, Repeat::Read).await
     }
 
     async fn change(
@@ -293,11 +322,11 @@ impl Keyspace {
         headers.extend(self.key_header());
         headers.extend(self.session_header());
         headers.extend(self.fence_header());
-        self.client.call(&Request { method, path: self.key_path(key), headers, body }, repeat).await
+        self.call(Request { method, path: self.key_path(key), headers, body }, repeat).await
     }
 
     fn key_path(&self, key: &[u8]) -> String {
-        format!("{}/{}{}", self.path, encode(key), self.query())
+        format!("{}/keys/{}{}", self.path, encode(key), self.query())
     }
 
     fn key_header(&self) -> Option<(HeaderName, HeaderValue)> {
@@ -356,6 +385,8 @@ fn parse_page(body: &[u8]) -> Option<Page> {
     struct Wire {
         items: Vec<serde_json::Value>,
         next: Option<String>,
+        #[serde(default)]
+        receipt: serde_json::Value,
     }
     let wire: Wire = serde_json::from_slice(body).ok()?;
     let items = wire.items.into_iter().map(|json| {
@@ -366,7 +397,7 @@ fn parse_page(body: &[u8]) -> Option<Page> {
         };
         Some(ListedItem { key, value, json })
     });
-    Some(Page { items: items.collect::<Option<_>>()?, next: wire.next })
+    Some(Page { items: items.collect::<Option<_>>()?, next: wire.next, receipt: wire.receipt })
 }
 
 fn decode(value: &serde_json::Value) -> Option<Bytes> {

@@ -5,6 +5,7 @@ pub mod answer;
 pub mod api;
 pub mod etcd;
 pub mod tls;
+mod undegraded;
 
 pub use answer::{Answer, AttemptError, CallError, RemoteProblem};
 pub use api::{Condition, Keyspace, ListedItem};

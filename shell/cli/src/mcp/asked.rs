@@ -111,6 +111,32 @@ pub struct Write {
     /// Name of this change. A change sent again under the same name is applied once. Default: a generated name,
     /// which the response contains.
     pub idempotency_key: Option<String>,
+    /// Replicas that must have the change: "quorum" or "all". A change that names them is never provisional. Default:
+    /// as in the keyspace's contract.
+    pub ack: Option<String>,
+    /// The keyspace. Default: the server's keyspace.
+    pub keyspace: Option<String>,
+}
+
+/// Look up a provisional write.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Outcome {
+    /// provisional.id from the response of write.
+    pub id: String,
+    /// Time to wait at most while the write is pending or unknown, in milliseconds, 0 to 30000.
+    #[serde(default)]
+    pub wait_ms: u64,
+    /// The keyspace. Default: the server's keyspace.
+    pub keyspace: Option<String>,
+}
+
+/// List one page of differences.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Differences {
+    /// `next` of the previous page.
+    pub cursor: Option<String>,
     /// The keyspace. Default: the server's keyspace.
     pub keyspace: Option<String>,
 }

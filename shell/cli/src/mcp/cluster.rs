@@ -1,14 +1,20 @@
-//! Client of the HTTP API for the tools. Each call carries the agent's name.
+//! Client of the HTTP API for the tools. Each call about keys carries the agent's name.
 
 use std::time::Duration;
 
 use http::{HeaderName, HeaderValue, Method};
 use http_body_util::BodyExt;
-use quorate::wire::{Event, EventParser};
+use quorate::{
+    provisional::Report,
+    wire::{Event, EventParser},
+};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
-use crate::client::{Answer, AttemptError, CallError, Client, Repeat, Request, answer::RemoteProblem};
+use crate::{
+    client::{Answer, AttemptError, CallError, Client, Repeat, Request, answer::RemoteProblem},
+    provisional::notices,
+};
 
 /// Header with the name of the client, which nodes show in their ledger.
 const CLIENT: HeaderName = HeaderName::from_static("quorate-client");
@@ -41,6 +47,12 @@ impl Cluster {
         let headers = headers.into_iter().chain([(CLIENT, self.agent.clone())]).collect();
         let request = Request { method, path, headers, body: body.into() };
         self.client.call(&request, repeat).await.map_err(|error| told(&error))
+    }
+
+    /// Looks up a provisional write, and waits up to `wait` for its outcome.
+    pub async fn outcome(&self, keyspace: &str, id: &str, wait: Duration) -> Result<Report, String> {
+        let report = self.client.library().keyspace(keyspace).wait_for_outcome(id, wait).await;
+        report.map_err(|error| told(&self.client.failed(&error, Repeat::Read)))
     }
 
     /// Watches until something changes or the time is over. Returns the changes and the revision to continue from.
@@ -78,7 +90,12 @@ impl Cluster {
                     }
                 }
             }
-            return Ok(json!({"changes": found, "next_revision": next}));
+            let mut told = json!({"changes": found, "next_revision": next});
+            if let Some(state) = parser.degraded().map(notices::of_degraded) {
+                told["warning"] =
+                    format!("changes may be missing until a majority is back: the node is {state}").into();
+            }
+            return Ok(told);
         }
         Err(format!("no node serves the watch ({refused}); see which answer with `quorate status`"))
     }

@@ -7,6 +7,7 @@ use std::{
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http::{HeaderName, HeaderValue, Method, header};
+use quorate::provisional::State;
 use rmcp::{
     ServerHandler,
     handler::server::{router::tool::ToolRouter, wrapper::Parameters},
@@ -16,7 +17,7 @@ use rmcp::{
 use serde_json::{Value, json};
 
 use super::{
-    asked::{Explain, List, Read, ReadMany, Watch, Write},
+    asked::{Differences, Explain, List, Outcome, Read, ReadMany, Watch, Write},
     budget::Budget,
     cluster::Cluster,
     words,
@@ -24,12 +25,14 @@ use super::{
 use crate::{
     args::Mcp,
     client::{Repeat, api::encode},
+    provisional::{self, notices},
 };
 
 const INSTRUCTIONS: &str = "Quorate is a replicated key-value store that states what each response guarantees. Read \
 many keys, and keys that their values name, with one read_many. Do not poll: watch waits for a change. Give every \
 write an idempotency_key of your own if you may have to repeat it, and if_revision if it depends on what you read. A \
-hint in a response says how to use fewer calls.";
+hint in a response says how to use fewer calls. A response with a warning is from a node without a majority: its data \
+may be old, and a provisional write is not done until the tool outcome says so.";
 /// Longest wait for a change, in milliseconds.
 const WAIT_MS_MAX: u64 = 30_000;
 /// Largest number of keys on a page.
@@ -144,7 +147,11 @@ impl Tools {
             let page: Value = serde_json::from_slice(&answer.body).map_err(|error| error.to_string())?;
             let items = page["items"].as_array().into_iter().flatten();
             let item = |item: &Value| json!({"key": bytes_told(&item["key_base64"]), "revision": item["mod_revision"], "value_bytes": item["value_bytes"]});
-            Ok(json!({"keys": items.map(item).collect::<Vec<_>>(), "next": page["next"]}))
+            let mut told = json!({"keys": items.map(item).collect::<Vec<_>>(), "next": page["next"]});
+            if let Some(warning) = notices::of_read(&page["receipt"]) {
+                told["warning"] = warning.into();
+            }
+            Ok(told)
         })
         .await
     }
@@ -182,8 +189,8 @@ impl Tools {
         .await
     }
 
-    /// Set or remove a key. An answered change is durable on a majority of the nodes. A change sent several times
-    /// with the same idempotency_key is applied once.
+    /// Set or remove a key. An answered change is durable on a majority of the nodes, unless the response says that it
+    /// is provisional. A change sent several times with the same idempotency_key is applied once.
     #[tool(annotations(destructive_hint = true, idempotent_hint = true))]
     async fn write(&self, Parameters(asked): Parameters<Write>) -> Told {
         if self.read_only {
@@ -205,16 +212,68 @@ impl Tools {
                     headers.push((header::IF_MATCH, tag));
                 }
             }
-            let path = format!("{}/keys/{}", self.path(asked.keyspace.as_deref()), encode(asked.key.as_bytes()));
+            let ack = asked.ack.map(|ack| format!("?ack={}", encode(ack.as_bytes()))).unwrap_or_default();
+            let path = format!("{}/keys/{}{ack}", self.path(asked.keyspace.as_deref()), encode(asked.key.as_bytes()));
             let method = if asked.value.is_some() { Method::PUT } else { Method::DELETE };
             let body = asked.value.unwrap_or_default();
             let answer = self.cluster.ask(method, path, headers, body, Repeat::Keyed).await;
             let answer = answer.map_err(|error| format!("{error} [idempotency_key: {name}]"))?;
             let said: Value = serde_json::from_slice(&answer.body).map_err(|error| error.to_string())?;
             let receipt = &said["receipt"];
-            Ok(json!({
+            let mut told = json!({
                 "revision": said["revision"], "idempotency_key": name, "done_before": receipt["deduplicated"], "receipt": receipt,
-            }))
+            });
+            if let Some(write) = notices::accepted(&said) {
+                let next_step = "Do not repeat it or report it as done; call outcome with provisional.id.";
+                told["warning"] = format!("PROVISIONAL: {}. {next_step}", notices::of_write(&write)).into();
+                told["provisional"] = json!(write);
+            }
+            Ok(told)
+        })
+        .await
+    }
+
+    /// Look up the outcome of a provisional write, or wait for it. The write is done only if took_effect is true.
+    /// If it met another writer's value, difference contains both values.
+    #[tool(annotations(read_only_hint = true))]
+    async fn outcome(&self, Parameters(asked): Parameters<Outcome>) -> Told {
+        self.within_budget(async {
+            let keyspace = asked.keyspace.as_deref().unwrap_or(&self.keyspace);
+            let wait = Duration::from_millis(asked.wait_ms.min(WAIT_MS_MAX));
+            let report = self.cluster.outcome(keyspace, &asked.id, wait).await?;
+            let outcome = &report.outcome;
+            let is_known = outcome.state.has_effect() || outcome.state == State::Refused;
+            Ok(without_nulls(json!({
+                "outcome": outcome.state,
+                "took_effect": is_known.then(|| outcome.state.has_effect()),
+                "meaning": provisional::words::outcome(outcome),
+                "revision": outcome.revision,
+                "difference": report.difference,
+            })))
+        })
+        .await
+    }
+
+    /// List provisional writes that were refused, held, merged, or applied over another value, one page at a time.
+    /// Each has excerpts of both values; outcome returns them whole.
+    #[tool(annotations(read_only_hint = true))]
+    async fn differences(&self, Parameters(asked): Parameters<Differences>) -> Told {
+        self.within_budget(async {
+            let after = asked.cursor.map(|cursor| format!("?after={}", encode(cursor.as_bytes())));
+            let path =
+                format!("{}/differences{}", self.path(asked.keyspace.as_deref()), after.unwrap_or_default());
+            let answer = self.cluster.ask(Method::GET, path, Vec::new(), String::new(), Repeat::Read).await?;
+            let page: quorate::provisional::Differences =
+                serde_json::from_slice(&answer.body).map_err(|error| error.to_string())?;
+            Ok(without_nulls(json!({
+                "differences": page.differences.iter().map(provisional::words::difference).collect::<Value>(),
+                "next": page.next,
+                "total": page.total,
+                "held": page.held,
+                "pending": page.pending,
+                "absent": page.absent.iter().map(provisional::words::absent).collect::<Value>(),
+                "warning": notices::of_read(&json!(page.receipt)),
+            })))
         })
         .await
     }
@@ -254,6 +313,7 @@ fn shown(read: &Value) -> Value {
         "revision": if exists { read["mod_revision"].clone() } else { Value::Null },
         "guarantee": receipt["delivered"],
         "at_most_ms_old": receipt["staleness_ms"],
+        "warning": notices::of_read(receipt),
     })
 }
 

@@ -27,7 +27,7 @@ pub fn receipt(receipt: &Value) -> Result<String, String> {
         shards,
         siblings,
         read_lease,
-        pending: _,
+        pending,
         hint,
     } = serde_json::from_value(receipt.clone()).map_err(|error| format!("this is not a receipt: {error}"))?;
     let mut said = vec![match delivered {
@@ -59,6 +59,11 @@ pub fn receipt(receipt: &Value) -> Result<String, String> {
     }
     if let Some(degraded) = degraded {
         said.push(format!("The keyspace is degraded: {}.", degraded.reason));
+    }
+    if let Some(pending) = pending {
+        said.push(format!(
+            "It lacks {pending} of the session's provisional writes, which have no outcome yet."
+        ));
     }
     if let Some(shards) = shards {
         said.push(format!("It combines {shards} shards, which were read at different times."));

@@ -36,7 +36,7 @@ pub async fn run(args: Export, json: bool) -> Result<(), Failure> {
     let started = Instant::now();
     let dir = args.dir.ok_or_else(|| Failure::usage("name a directory, or --etcd-snapshot FILE"))?;
     check_empty(&dir, args.force)?;
-    let keyspace = args.connection.keyspace()?;
+    let keyspace = args.connection.keyspace()?.undegraded();
     let prefix = crate::args::bytes_of(&args.prefix);
     let place = Place::open(&dir).map_err(|error| unwritable(&dir, &error))?;
     let mut assembler = Assembler::new(place);

@@ -107,7 +107,7 @@ pub async fn run(args: Import, json: bool) -> Result<(), Failure> {
         json,
     );
     let mut job = Job {
-        keyspace: args.connection.keyspace()?,
+        keyspace: args.connection.keyspace()?.undegraded(),
         root: args.dir.clone(),
         prefix: crate::args::bytes_of(&args.prefix),
         paths: Vec::new(),

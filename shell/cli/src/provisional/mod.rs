@@ -1,0 +1,49 @@
+//! Commands and messages for keyspaces with `on_partition = degrade`.
+
+pub mod differences;
+pub mod notices;
+pub mod reservations;
+pub mod state;
+pub mod words;
+pub mod writes;
+
+use quorate::{Applied, Keyspace};
+
+use crate::{
+    args::Connection,
+    client::{Client, Repeat},
+    failure::Failure,
+};
+
+/// The keyspace of a command, and the format of its output.
+struct Context {
+    client: Client,
+    keyspace: Keyspace,
+    json: bool,
+}
+
+impl Context {
+    fn new(connection: &Connection, json: bool) -> Result<Context, Failure> {
+        let client = connection.client()?;
+        Ok(Context { keyspace: client.library().keyspace(&connection.keyspace), client, json })
+    }
+
+    fn read<T>(&self, result: Result<T, quorate::Error>) -> Result<T, Failure> {
+        result.map_err(|error| self.client.failed(&error, Repeat::Read).into())
+    }
+
+    /// Converts the result of a change that takes effect once, however often its command is run.
+    fn changed<T>(&self, result: Result<T, quorate::Error>) -> Result<T, Failure> {
+        result.map_err(|error| self.failed(&error, "run the command again: it takes effect at most once"))
+    }
+
+    /// The failure of a change, with the next step after an unknown outcome.
+    fn failed(&self, error: &quorate::Error, if_unknown: &str) -> Failure {
+        let failure = Failure::from(self.client.failed(error, Repeat::Keyed));
+        if failure.applied == Some(Applied::Unknown) { failure.next(if_unknown) } else { failure }
+    }
+
+    fn command(&self, arguments: &str) -> String {
+        words::command(self.keyspace.name(), arguments)
+    }
+}

@@ -1,0 +1,124 @@
+//! Provisional writes, outcomes and differences as text. Keys, values and clients' names are escaped.
+
+use std::{
+    fmt::Display,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use quorate::provisional::{Absent, Content, Difference, Found, Outcome, State, Write};
+use serde_json::{Value, json};
+
+use crate::tree::keys::readable;
+
+/// Number of bytes of a value that are shown.
+const SHOWN_BYTES_MAX: usize = 60;
+const DAY_S: u64 = 24 * 60 * 60;
+
+/// A command for this keyspace, as a next step names it.
+pub fn command(keyspace: &str, arguments: &str) -> String {
+    format!("`quorate {arguments} --keyspace {keyspace}`")
+}
+
+/// A number with its noun: `1 write`, `2 writes`.
+pub fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// A list of nodes: `node 2`, `nodes 2, 3`.
+pub fn nodes<N: Display>(nodes: &[N]) -> String {
+    let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+    format!("node{} {}", if names.len() == 1 { "" } else { "s" }, names.join(", "))
+}
+
+/// The time of day of a Unix time in milliseconds, with its distance in days unless it is today.
+pub fn time(at_ms: u64) -> String {
+    let (at_s, now) = (at_ms / 1_000, SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+    let clock = format!("{:02}:{:02}:{:02} UTC", at_s % DAY_S / 3_600, at_s % 3_600 / 60, at_s % 60);
+    match (now.as_secs() / DAY_S).saturating_sub(at_s / DAY_S) {
+        0 => clock,
+        days => format!("{clock} {} ago", counted(days, "day")),
+    }
+}
+
+/// The name of an outcome, with its revision or reason.
+pub fn outcome(outcome: &Outcome) -> String {
+    let revision = outcome.revision.unwrap_or_default();
+    match outcome.state {
+        State::Pending => "pending: it waits for a majority".into(),
+        State::Held => "held: it waits for a decision".into(),
+        State::Applied => format!("applied at revision {revision}"),
+        State::Merged => format!("merged at revision {revision}"),
+        State::Repeated => format!("repeated: the same request was applied at revision {revision}"),
+        State::Refused => format!("refused: {}", reason(outcome.reason.as_deref().unwrap_or_default())),
+        State::Expired => "expired: its outcome is no longer kept".into(),
+        State::Unknown => "unknown: the node has not received it".into(),
+        _ => "in a state that only a newer release knows".into(),
+    }
+}
+
+fn reason(word: &str) -> &str {
+    match word {
+        "changed" => "another writer changed the key",
+        "after_refused" => "the previous provisional write to the key was not applied",
+        "over_quota" => "it would exceed the quota",
+        "below_minimum" => "the counter would fall below its minimum",
+        "key_forgotten" => "it may repeat a request whose idempotency key has expired",
+        "key_reused" => "its idempotency key belongs to another request",
+        "invalid_operation" => "its operations are invalid for the current value",
+        "declined" => "a client or an operator declined it",
+        other => other,
+    }
+}
+
+/// The change and the origin of a write.
+pub fn write(write: &Write) -> String {
+    let change = match &write.content {
+        Content::Put { value } => excerpt(value, "\""),
+        Content::Delete => "delete".into(),
+        Content::Operate { operations } => typed(&json!(operations)),
+        Content::Spend { amount } => format!("spend {amount}"),
+        Content::Release { amount } => format!("release {amount}"),
+        _ => "a change that only a newer release knows".into(),
+    };
+    let client = if write.client.is_empty() { String::new() } else { format!(", client {:?}", write.client) };
+    format!("{change} by node {} at {}{client}", write.node, time(write.time_ms))
+}
+
+/// Three lines: the outcome, the provisional write, and the value that it found.
+pub fn difference(difference: &Difference) -> String {
+    let over = if difference.outcome.state == State::Applied { ", over another writer's change" } else { "" };
+    format!(
+        "{}  {}  {}{over}\n    provisional  {}\n    found        {}",
+        difference.outcome.id,
+        readable(&difference.write.key),
+        outcome(&difference.outcome),
+        write(&difference.write),
+        difference.found.as_ref().map_or_else(|| "no key".into(), found),
+    )
+}
+
+fn found(found: &Found) -> String {
+    let value = match (found.bytes(), &found.value) {
+        (Some(bytes), _) => excerpt(&bytes, "\""),
+        (None, Some(value)) => typed(value),
+        (None, None) => format!("a compacted value of {} bytes", found.value_bytes),
+    };
+    format!("{value} of revision {}", found.revision)
+}
+
+/// A node that may hold writes which no list has yet.
+pub fn absent(absent: &Absent) -> String {
+    let since = absent.since_ms.map(|at_ms| format!(" since {}", time(at_ms))).unwrap_or_default();
+    format!("node {} has been unreachable{since}, and may hold provisional writes", absent.node)
+}
+
+fn typed(value: &Value) -> String {
+    excerpt(value.to_string().as_bytes(), "")
+}
+
+fn excerpt(bytes: &[u8], quote: &str) -> String {
+    let end = std::str::from_utf8(bytes)
+        .map_or(bytes.len().min(SHOWN_BYTES_MAX), |text| text.floor_char_boundary(SHOWN_BYTES_MAX));
+    let rest = if end < bytes.len() { format!("... ({} bytes)", bytes.len()) } else { String::new() };
+    format!("{quote}{}{quote}{rest}", readable(&bytes[..end]))
+}

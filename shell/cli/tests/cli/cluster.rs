@@ -1,0 +1,107 @@
+//! Three nodes that can be killed and started again, and commands that use them.
+
+use std::{fs, process::Stdio, time::Duration};
+
+use serde_json::Value;
+use server::{
+    ServerConfig,
+    config::{Member, TlsFiles},
+    tls::CertificateAuthority,
+};
+use tempfile::TempDir;
+use tokio::process::{Child, Command};
+use types::{ClusterId, NodeId};
+
+use crate::ports;
+
+/// A cluster whose nodes are killed when it is dropped.
+pub struct Cluster {
+    pub endpoints: Vec<String>,
+    nodes: [Option<Child>; 3],
+    directory: TempDir,
+}
+
+impl Cluster {
+    /// Configures the nodes, and starts none.
+    pub fn new() -> Cluster {
+        let directory = tempfile::tempdir().unwrap();
+        let authority = CertificateAuthority::open_or_create(&directory.path().join("ca")).unwrap();
+        let id: ClusterId = "00112233445566778899aabbccddeeff".parse().unwrap();
+        let members: Vec<Member> = (ports::free::<3>().into_iter().zip(0..))
+            .map(|(peer, node)| Member {
+                node,
+                peer: Some(peer.to_string()),
+                http: None,
+                etcd: None,
+                zone: None,
+            })
+            .collect();
+        let mut endpoints = Vec::new();
+        for (http, node) in ports::free::<3>().into_iter().zip(0..) {
+            let mut config = ServerConfig::single(id, directory.path().join(format!("node-{node}")));
+            let files = authority.issue(id, NodeId(node)).unwrap();
+            (config.node, config.members, config.http) = (node, members.clone(), http.to_string());
+            config.tls =
+                Some(TlsFiles { authority: files.authority, certificate: files.certificate, key: files.key });
+            config.limits.segment_bytes = Some(8 * 1024 * 1024);
+            config.limits.disk_free_bytes_min = Some(0);
+            fs::write(directory.path().join(format!("{node}.toml")), toml::to_string(&config).unwrap())
+                .unwrap();
+            endpoints.push(format!("http://{http}"));
+        }
+        Cluster { endpoints, nodes: Default::default(), directory }
+    }
+
+    pub fn start(&mut self, nodes: &[usize]) {
+        for node in nodes {
+            let mut server = self.binary(&format!("server --config {node}.toml"));
+            self.nodes[*node] = Some(server.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+        }
+    }
+
+    pub async fn kill(&mut self, nodes: &[usize]) {
+        for node in nodes {
+            self.nodes[*node].take().unwrap().kill().await.unwrap();
+        }
+    }
+
+    /// Runs a command, checks its exit code, and returns its standard output followed by its standard error.
+    pub async fn run(&self, code: i32, line: &str) -> String {
+        let (ended, text) = self.output(line).await;
+        assert_eq!(ended, Some(code), "{line}: {text}");
+        text
+    }
+
+    /// Runs a command with `--json`, and returns the first object that it prints.
+    pub async fn json(&self, code: i32, line: &str) -> Value {
+        serde_json::from_str(self.run(code, &format!("{line} --json")).await.lines().next().unwrap()).unwrap()
+    }
+
+    /// Repeats a command until it prints `wanted`. The test's own time limit ends it otherwise.
+    pub async fn until(&self, line: &str, wanted: &str) {
+        while !self.output(line).await.1.contains(wanted) {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    async fn output(&self, line: &str) -> (Option<i32>, String) {
+        let mut command = self.binary(line);
+        if !line.contains("--timeout-ms") {
+            command.args(["--timeout-ms", "30000"]);
+        }
+        let output = command.env("QUORATE_ENDPOINTS", self.endpoints.join(",")).output().await.unwrap();
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        println!("$ quorate {}\n{text}", line.escape_debug());
+        (output.status.code(), text)
+    }
+
+    fn binary(&self, line: &str) -> Command {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
+        command
+            .args(line.split(' '))
+            .current_dir(self.directory.path())
+            .stdin(Stdio::null())
+            .kill_on_drop(true);
+        command
+    }
+}

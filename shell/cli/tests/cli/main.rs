@@ -1,0 +1,7 @@
+//! Tests of the binary, with nodes in processes of their own.
+
+mod cluster;
+mod degrade;
+mod limits;
+#[path = "../../../server/tests/server/ports/mod.rs"]
+mod ports;
