@@ -44,7 +44,7 @@ async fn a_reservation_is_spent_once_and_its_rest_returns() {
 #[tokio::test]
 async fn invalid_requests_are_rejected_and_not_applied() {
     let (_directory, node) = shop().await;
-    send(&node, r#"PUT loose {"replication":"leaderless"}"#).await.with(201);
+    send(&node, r#"PUT loose {"replication":"leaderless","read":"eventual"}"#).await.with(201);
     let with_id = |line: &str| line.replace("ID", "p-0-0-00000000abcd-1");
     for (status, line) in [
         (400, "PUT default/keys/k?reconcile=apply"),
