@@ -68,8 +68,8 @@ impl Door {
     }
 
     /// Sends a request to the node with the call's options.
-    pub(super) async fn ask(&self, call: &Call, op: Op) -> Result<Reply, Status> {
-        self.ask_with_room(call, op, 0).await
+    pub(super) fn ask(&self, call: &Call, op: Op) -> impl Future<Output = Result<Reply, Status>> {
+        self.ask_with_room(call, op, 0)
     }
 
     /// Like [`Door::ask`], but first waits until `bytes` of the request or its response fit into the limit for

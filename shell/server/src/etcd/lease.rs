@@ -1,6 +1,6 @@
 //! The service `Lease`: guarantee G-LEASE, in seconds.
 
-use std::pin::Pin;
+use std::{pin::Pin, sync::Arc};
 
 use doors::etcd::{
     item::{lease, lease_shown},
@@ -81,7 +81,7 @@ impl lease_server::Lease for Lease {
         &self,
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<KeepAlives>, Status> {
-        let call = Call::of(request.metadata())?;
+        let call = Arc::new(Call::of(request.metadata())?);
         let door = self.door.clone();
         let answers = request.into_inner().map(move |asked| {
             let (door, call) = (door.clone(), call.clone());

@@ -149,15 +149,29 @@ impl NodeHandle {
     }
 
     /// Sends a request, and waits for its single response, which comes by the deadline.
-    pub(crate) async fn request(&self, request: Request, time_limit: Duration) -> Result<Reply, Problem> {
-        self.request_with_room(request, 0, time_limit).await
+    pub(crate) fn request(
+        &self,
+        request: Request,
+        time_limit: Duration,
+    ) -> impl Future<Output = Result<Reply, Problem>> {
+        self.request_with_room(request, 0, time_limit)
     }
 
     /// Like [`NodeHandle::request`], but first waits until `bytes` of the request or its response fit into the
     /// limit for forwarded requests.
-    pub(crate) async fn request_with_room(
+    pub(crate) fn request_with_room(
         &self,
         request: Request,
+        bytes: usize,
+        time_limit: Duration,
+    ) -> impl Future<Output = Result<Reply, Problem>> {
+        // Boxed before the first future, since each future and queue on the way would have its own copies.
+        self.answer_with_hint(Box::new(request), bytes, time_limit)
+    }
+
+    async fn answer_with_hint(
+        &self,
+        request: Box<Request>,
         bytes: usize,
         time_limit: Duration,
     ) -> Result<Reply, Problem> {
@@ -210,7 +224,12 @@ impl NodeHandle {
         Ok(())
     }
 
-    async fn answer(&self, request: Request, bytes: usize, time_limit: Duration) -> Result<Reply, Problem> {
+    async fn answer(
+        &self,
+        request: Box<Request>,
+        bytes: usize,
+        time_limit: Duration,
+    ) -> Result<Reply, Problem> {
         let deadline = Instant::now() + time_limit;
         let asked = Asking::asked(&request.keyspace);
         // Keep-alives and locks have a flow of their own, so that other requests never cause the loss of a lease or

@@ -67,7 +67,7 @@ pub(crate) type ViewReply = oneshot::Sender<Result<Viewed, Problem>>;
 /// A client's request, and the channel for its response.
 #[derive(Debug)]
 pub(crate) struct ClientRequest {
-    pub(crate) request: Request,
+    pub(crate) request: Box<Request>,
     pub(crate) deadline_ms: u64,
     pub(crate) reply: oneshot::Sender<Result<Reply, Problem>>,
 }
@@ -107,6 +107,8 @@ struct Queue {
     /// Number of client messages in `messages`: requests about the node, and watches.
     clients: usize,
     requests: FairQueue<ClientRequest>,
+    /// Whether the node's thread waits, and was not notified yet. A notification is a system call.
+    is_asleep: bool,
     closed: bool,
 }
 
@@ -120,7 +122,8 @@ impl Inbox {
     /// An inbox for at most `clients_max` waiting client requests.
     pub(crate) fn new(clients_max: usize, metrics: Arc<Metrics>) -> Inbox {
         let requests = FairQueue::new(clients_max);
-        let queue = Queue { messages: VecDeque::new(), clients: 0, requests, closed: false };
+        let queue =
+            Queue { messages: VecDeque::new(), clients: 0, requests, is_asleep: false, closed: false };
         Inbox {
             clients_max,
             started: Instant::now(),
@@ -158,13 +161,9 @@ impl Inbox {
         if queue.closed {
             return Err(Refused::Closed);
         }
-        let first = queue.is_empty();
         let now_us = self.now_us();
         let refused = queue.requests.push(now_us, asked, now_us + time_limit.as_micros() as u64, request);
-        drop(queue);
-        if first {
-            self.arrived.notify_one();
-        }
+        self.wake(queue);
         if let Some(refused) = refused {
             self.refuse(refused);
         }
@@ -195,17 +194,19 @@ impl Inbox {
             if wait == Duration::ZERO {
                 return true;
             }
+            queue.is_asleep = true;
             let waited = self.arrived.wait_timeout(queue, wait);
             queue = waited.unwrap_or_else(PoisonError::into_inner).0;
+            queue.is_asleep = false;
         }
         let count = queue.messages.len().min(BATCH_MAX);
-        for message in queue.messages.drain(..count).collect::<Vec<_>>() {
-            match &message {
+        batch.extend(queue.messages.drain(..count));
+        for message in &batch[begin..] {
+            match message {
                 NodeMessage::Input(_) => {}
                 NodeMessage::Peer(_, _, bytes) => self.peer_room.add_permits(*bytes as usize),
                 _ => queue.clients -= 1,
             }
-            batch.push(message);
         }
         let (now_us, before, mut refused) = (self.now_us(), batch.len(), Vec::new());
         while batch.len() - before < REQUESTS_MAX
@@ -251,13 +252,15 @@ impl Inbox {
 
     fn push(&self, mut queue: MutexGuard<'_, Queue>, message: NodeMessage) {
         if !queue.closed {
-            // The node's thread only waits while all queues are empty, so only the first message must wake it.
-            let first = queue.is_empty();
             queue.messages.push_back(message);
+            self.wake(queue);
+        }
+    }
+
+    fn wake(&self, mut queue: MutexGuard<'_, Queue>) {
+        if std::mem::take(&mut queue.is_asleep) {
             drop(queue);
-            if first {
-                self.arrived.notify_one();
-            }
+            self.arrived.notify_one();
         }
     }
 
@@ -323,7 +326,7 @@ mod tests {
         let ask = |client: &str, time_limit| {
             let (reply, answer) = oneshot::channel();
             let request = ClientRequest {
-                request: Request::new("a", Op::Query(Query::Get { key: vec![1] })),
+                request: Request::new("a", Op::Query(Query::Get { key: vec![1] })).into(),
                 deadline_ms: 0,
                 reply,
             };

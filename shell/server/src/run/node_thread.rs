@@ -188,7 +188,7 @@ impl Work {
                 self.last_token += 1;
                 let token = self.last_token;
                 self.waiting.insert(token, reply);
-                self.handle(Input::Client { token, request, deadline_ms })
+                self.handle(Input::Client { token, request: *request, deadline_ms })
             }
             NodeMessage::Watch { token, request, events } => {
                 self.watches.insert(token, events);

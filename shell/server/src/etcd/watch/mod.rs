@@ -45,6 +45,6 @@ impl watch_server::Watch for Watch {
         let call = Call::of(request.metadata())?;
         let stopped = Stopped::of(request.extensions());
         let session = Session::new(self.door.clone(), call, stopped, request.into_inner())?;
-        Ok(Response::new(Box::pin(stream::unfold(session, Session::next))))
+        Ok(Response::new(Box::pin(stream::unfold(Box::new(session), Session::next))))
     }
 }

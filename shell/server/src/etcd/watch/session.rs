@@ -10,10 +10,13 @@ use doors::etcd::{
     revision::shown,
     watch::{self, DUPLICATE_ID, Ids, NO_WATCH, Telling},
 };
-use futures_util::StreamExt;
+use futures_util::{
+    StreamExt,
+    stream::{self, BoxStream, SelectAll},
+};
 use keyspace::{Query, history::Revision};
 use node::{Op, WatchEvent};
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tonic::{Status, Streaming};
 use types::{ErrorCode, Problem, Receipt, limits::ETCD_REQUEST_BYTES_MAX};
 
@@ -38,9 +41,10 @@ const CREDIT_PARTS: u64 = 4;
 pub(super) struct Session {
     door: Door,
     call: Call,
-    stopped: Stopped,
-    /// The client's requests; `None` after the last one. The watches continue after it.
-    requests: Option<Streaming<WatchRequest>>,
+    /// Sources that are seldom ready are in a `SelectAll`, which polls them only when they are, not for each event.
+    signals: SelectAll<BoxStream<'static, Signal>>,
+    /// The client's requests; empty after the last one. The watches continue after it.
+    requests: SelectAll<Streaming<WatchRequest>>,
     watching: ManyWatching,
     ids: Ids,
     watches: BTreeMap<i64, Watch>,
@@ -50,7 +54,6 @@ pub(super) struct Session {
     beginning: Option<i64>,
     progress: OfStream,
     room: Room,
-    clock: Interval,
     /// An event that did not fit into the previous response.
     ahead: Option<(u64, WatchEvent)>,
     /// Finished responses.
@@ -61,6 +64,11 @@ pub(super) struct Session {
     revision: u64,
     term: u64,
     over: bool,
+}
+
+enum Signal {
+    ProgressDue,
+    Stopped,
 }
 
 struct Watch {
@@ -76,25 +84,27 @@ impl Session {
     pub fn new(
         door: Door,
         call: Call,
-        stopped: Stopped,
+        mut stopped: Stopped,
         requests: Streaming<WatchRequest>,
     ) -> Result<Session, Status> {
         let every = door.progress_every();
         let mut clock = interval_at(Instant::now() + every, every);
         clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let ticks =
+            stream::poll_fn(move |context| clock.poll_tick(context).map(|_| Some(Signal::ProgressDue)));
+        let stop = stream::once(async move { stopped.wait().await }).map(|()| Signal::Stopped);
         Ok(Session {
             watching: door.node()?.watch_many(),
             door,
             call,
-            stopped,
-            requests: Some(requests),
+            signals: stream::select_all([ticks.boxed(), stop.boxed()]),
+            requests: stream::select_all([requests]),
             ids: Ids::default(),
             watches: BTreeMap::new(),
             by_token: BTreeMap::new(),
             beginning: None,
             progress: OfStream::default(),
             room: Room::default(),
-            clock,
             ahead: None,
             answers: VecDeque::new(),
             untaken: BTreeMap::new(),
@@ -105,7 +115,7 @@ impl Session {
     }
 
     /// The next response. It is called when the stream has taken the previous one.
-    pub async fn next(mut self) -> Option<(Result<WatchResponse, Status>, Session)> {
+    pub async fn next(mut self: Box<Session>) -> Option<(Result<WatchResponse, Status>, Box<Session>)> {
         if self.over {
             return None;
         }
@@ -145,18 +155,17 @@ impl Session {
                 Some((token, event)) => self.tell(token, event).await?,
                 None => return Err(refused(error::STOPPED)),
             },
-            request = said(&mut self.requests), if asks => match request {
-                Some(request) => self.obey(request?).await,
-                None => self.requests = None,
-            },
-            _ = self.clock.tick() => {
-                for watch in self.watches.values_mut() {
-                    if watch.progress.turn() {
-                        self.watching.ask(watch.token);
+            Some(request) = self.requests.next(), if asks => self.obey(request?).await,
+            signal = self.signals.next() => match signal {
+                Some(Signal::ProgressDue) => {
+                    for watch in self.watches.values_mut() {
+                        if watch.progress.turn() {
+                            self.watching.ask(watch.token);
+                        }
                     }
                 }
-            }
-            () = self.stopped.wait() => return Err(refused(error::STOPPED)),
+                Some(Signal::Stopped) | None => return Err(refused(error::STOPPED)),
+            },
         }
         Ok(())
     }
@@ -362,7 +371,8 @@ impl Session {
     /// Reads the revision of this node's replica. After an error the last known revision is used.
     async fn look(&mut self) {
         let call = self.call.clone().serializable();
-        if let Ok(reply) = self.door.ask(&call, Op::Query(Query::Get { key: vec![0] })).await {
+        // Boxed, since the future of `next` is moved for each response.
+        if let Ok(reply) = Box::pin(self.door.ask(&call, Op::Query(Query::Get { key: vec![0] }))).await {
             self.note(&reply.receipt);
         }
     }
@@ -383,14 +393,6 @@ impl Session {
 
     fn at(&self, id: i64, revision: u64) -> WatchResponse {
         WatchResponse { header: Some(self.header(revision)), watch_id: id, ..WatchResponse::default() }
-    }
-}
-
-/// The client's next request; never completes after the last one.
-async fn said(requests: &mut Option<Streaming<WatchRequest>>) -> Option<Result<WatchRequest, Status>> {
-    match requests {
-        Some(requests) => requests.next().await,
-        None => std::future::pending().await,
     }
 }
 
