@@ -37,7 +37,7 @@ pub(crate) type ToldTogether = (u64, Vec<WatchEvent>);
 #[derive(Debug)]
 pub(crate) enum NodeMessage {
     /// Input from the log and store threads, and about lost connections.
-    Input(Input),
+    Input(Box<Input>),
     /// A peer's message, with the number of bytes that it occupies in the queue.
     Peer(NodeId, PeerMessage, u32),
     /// A client's request.
@@ -136,7 +136,7 @@ impl Inbox {
 
     /// Queues a report of the node's own threads. It is ignored after the node has stopped.
     pub(crate) fn push_input(&self, input: Input) {
-        self.push(self.lock(), NodeMessage::Input(input));
+        self.push(self.lock(), NodeMessage::Input(Box::new(input)));
     }
 
     /// Queues a peer's message, and waits for space. The message is dropped if the node has stopped, as on a

@@ -176,10 +176,10 @@ impl Work {
     fn take(&mut self, message: NodeMessage) -> Result<(), Fatal> {
         match message {
             NodeMessage::Input(input) => {
-                if let Input::Unwatch { token } = &input {
+                if let Input::Unwatch { token } = &*input {
                     self.watches.remove(token);
                 }
-                self.handle(input)
+                self.handle(*input)
             }
             NodeMessage::Peer(from, message, _) => self.handle(Input::Peer { from, message }),
             // The client has disconnected, so the cluster need not do the work.

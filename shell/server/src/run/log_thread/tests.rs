@@ -69,7 +69,7 @@ impl Fixture {
             let Some(message) = self.next(end) else { continue };
             let NodeMessage::Input(input) = message else { panic!("{message:?}") };
             let done = last(&input);
-            reports.push(input);
+            reports.push(*input);
             if done {
                 return reports;
             }
