@@ -54,8 +54,9 @@ impl Cluster {
 
     pub fn start(&mut self, nodes: &[usize]) {
         for node in nodes {
+            let log = fs::File::create(self.directory.path().join(format!("{node}.log"))).unwrap();
             let mut server = self.binary(&format!("server --config {node}.toml"));
-            self.nodes[*node] = Some(server.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+            self.nodes[*node] = Some(server.stdout(Stdio::null()).stderr(log).spawn().unwrap());
         }
     }
 
@@ -103,5 +104,15 @@ impl Cluster {
             .stdin(Stdio::null())
             .kill_on_drop(true);
         command
+    }
+}
+
+/// Prints the nodes' logs, which the test harness shows after a failure.
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        for node in 0..self.nodes.len() {
+            let log = fs::read_to_string(self.directory.path().join(format!("{node}.log")));
+            println!("log of node {node} since its last start:\n{}", log.unwrap_or_default());
+        }
     }
 }
