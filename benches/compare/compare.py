@@ -16,6 +16,7 @@ import sys
 import time
 from dataclasses import dataclass
 
+from pages import replace_block
 from plot import Panel, draw
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "verify", "process"))
@@ -181,12 +182,7 @@ def compare(options, scratch, dice):
     lines = tables(runs)
     print("\n".join(lines), flush=True)
     if options.page:
-        with open(options.page, encoding="utf-8") as file:
-            before, _, rest = file.read().partition("<!-- measured -->\n")
-        _, end, after = rest.partition("<!-- /measured -->")
-        assert end, f"{options.page} has no place for the tables"
-        with open(options.page, "w", encoding="utf-8") as file:
-            file.write(before + "\n".join(["<!-- measured -->", *lines, end]) + after)
+        replace_block(options.page, "measured", lines)
         rows = [[panel(runs[fault, keyspace][0], keyspace) for fault in FAULTS] for keyspace in CONTRACTS]
         plot = os.path.join(os.path.dirname(options.page), PLOT)
         draw(

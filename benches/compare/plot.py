@@ -41,12 +41,7 @@ def draw(path, title, rows, seconds, fault, columns=(), width=720, height=110):
     across = max(len(row) for row in rows)
     wide = (width - LEFT - 14 - GAP * (across - 1)) / across
     tall = TOP + len(rows) * (height + 44)
-    out = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {tall}" role="img"><title>'
-        f"{html.escape(title)}</title>",
-        f'<style>{STYLE}</style><rect class="page" width="{width}" height="{tall}" rx="6"/>',
-        f'<text class="name" x="14" y="24" font-size="14">{html.escape(title)}</text>',
-    ]
+    out = []
     for at, name in enumerate(columns):
         out.append(f'<text class="name" x="{LEFT + at * (wide + GAP):.0f}" y="46">{html.escape(name)}</text>')
     for down, row in enumerate(rows):
@@ -54,7 +49,19 @@ def draw(path, title, rows, seconds, fault, columns=(), width=720, height=110):
             out += _panel(
                 panel, LEFT + at * (wide + GAP), TOP + down * (height + 44) + 16, wide, height, seconds, fault, at == 0
             )
-    out.append("</svg>")
+    save(path, title, width, tall, out)
+
+
+def save(path, title, width, tall, elements):
+    """Writes an SVG file with a background, a title and these elements."""
+    out = [
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {tall}" role="img"><title>'
+        f"{html.escape(title)}</title>",
+        f'<style>{STYLE}</style><rect class="page" width="{width}" height="{tall}" rx="6"/>',
+        f'<text class="name" x="14" y="24" font-size="14">{html.escape(title)}</text>',
+        *elements,
+        "</svg>",
+    ]
     with open(path, "w", encoding="utf-8") as file:
         file.write("\n".join(out) + "\n")
 

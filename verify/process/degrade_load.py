@@ -166,8 +166,10 @@ def check(sides, run, degrade_after_s):
     check_history(sides.servers, run.records["degrade"])
     decided_s = run.decided - run.healed
     assert decided_s <= OUTCOMES_BOUND_S, f"the last outcome came {decided_s:.1f} s after the heal"
+    majority = run.of("degrade", minority=False)
     return {
-        "requests on the majority side, none failed": f"{len(run.of('degrade', minority=False)):,}",
+        "failed requests on the majority side": f"{sum(bool(each.error) for each in majority)} of {len(majority):,}",
+        "slowest request on the majority side": f"{max(each.ended - each.began for each in majority) * 1000:,.0f} ms",
         "from the cut until both minority nodes serve": f"{degraded_s:.1f} s",
         "provisional writes": f"{len(run.provisional()):,}",
         "of these, refused and listed as differences": f"{differences:,}",
