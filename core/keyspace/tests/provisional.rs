@@ -156,6 +156,15 @@ fn an_expired_outcome_allows_no_second_effect_and_a_listed_one_does_not_expire()
     assert_eq!(kept(&rows), [false, false, true]);
 }
 
+/// Releases of cluster versions 1 and 2 wrote such an entry for a session that had only version vectors.
+#[test]
+fn an_entry_with_empty_terms_applies() {
+    let terms = Terms { seen: ";192=5:2".parse().unwrap(), ..Terms::default() };
+    let mut rows = MemoryRows::default();
+    run(&mut rows, &encode_entry(&terms, &add(1)));
+    assert_eq!(rows.state(GROUP).revision, 1);
+}
+
 #[test]
 fn an_id_has_one_text() {
     assert_eq!("p-2-0-000000000007-17".parse(), Ok(id(17)));

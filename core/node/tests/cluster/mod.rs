@@ -42,6 +42,8 @@ pub struct Cluster {
     pub sent: Vec<(NodeId, NodeId, PeerMessage)>,
     /// Whether chunks of snapshots vanish.
     pub catch_snapshots: bool,
+    /// Whether installations of snapshots never end.
+    pub stall_installs: bool,
     /// Whether comparisons of replicas vanish.
     pub catch_comparisons: bool,
     /// A group whose messages vanish.
@@ -108,6 +110,7 @@ impl Cluster {
             copies: 1,
             sent: Vec::new(),
             catch_snapshots: false,
+            stall_installs: false,
             catch_comparisons: false,
             mute: None,
             slow: BTreeSet::new(),
@@ -258,6 +261,7 @@ impl Cluster {
                     let done = job.run().expect("the checkpoint is written");
                     machine.node.handle(self.now, Input::CheckpointDone(Some(done))).expect("no node fails");
                 }
+                Output::Install(_) if self.stall_installs => {}
                 Output::Install(job) => {
                     let done = job.run().expect("the snapshot is installed");
                     machine.node.handle(self.now, Input::InstallDone(done)).expect("no node fails");

@@ -22,9 +22,7 @@ const NODES: u64 = 5;
 #[test]
 fn scripts() {
     scripts::check(concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/degrade"), |script| {
-        let mut cluster = Cluster::new(NODES, Limits { idempotency_keys_max: 4, ..Limits::default() });
-        cluster.elect();
-        let mut shop = Shop { cluster, ids: Vec::new(), session: SessionToken::default() };
+        let mut shop = Shop::new(Limits { idempotency_keys_max: 4, ..Limits::default() });
         scripts::beside(script, |line| shop.step(&line.split_whitespace().collect::<Vec<_>>()))
     });
 }
@@ -48,6 +46,18 @@ fn a_session_that_saw_only_leaderless_groups_writes_to_a_raft_keyspace() {
     assert_eq!(written.receipt.revision, Some(1));
 }
 
+/// The replica is back at its checkpoint meanwhile, which has the reservation and not the spend.
+#[test]
+fn a_reservation_is_not_spent_again_while_a_snapshot_is_installed() {
+    let mut shop = Shop::new(Limits { log_cache_bytes_max: 0, ..Limits::default() });
+    shop.cluster.stall_installs = true;
+    let steps = r#"0 create {"on_partition":"degrade","values":"counter"}; lead 0; 0 on n increment 9; 3 reserve n 4;
+        checkpoint; 3 spend n 4; wait 100; links 0124; times 9 0 on n increment 1; wait 1000; checkpoint 0124;
+        links 01234; wait 2000; 3 spend n 4"#;
+    let last = steps.split(';').fold(None, |_, line| shop.step(&line.split_whitespace().collect::<Vec<_>>()));
+    assert_eq!(last.as_deref(), Some("DEADLINE_EXCEEDED NotApplied"));
+}
+
 struct Shop {
     cluster: Cluster,
     ids: Vec<ProvisionalId>,
@@ -56,6 +66,12 @@ struct Shop {
 }
 
 impl Shop {
+    fn new(limits: Limits) -> Shop {
+        let mut cluster = Cluster::new(NODES, limits);
+        cluster.elect();
+        Shop { cluster, ids: Vec::new(), session: SessionToken::default() }
+    }
+
     fn step(&mut self, words: &[&str]) -> Option<String> {
         let node = |word: &str| NodeId(word.parse().unwrap());
         match *words {
@@ -79,8 +95,9 @@ impl Shop {
                 let files = self.cluster.kill(node(at));
                 self.cluster.boot(node(at), files);
             }
-            ["checkpoint"] => {
-                for machine in self.cluster.machines.values_mut() {
+            ["checkpoint", ref only @ ..] => {
+                let is_named = |node: &NodeId| only.iter().all(|set| set.contains(&node.to_string()));
+                for (_, machine) in self.cluster.machines.iter_mut().filter(|(node, _)| is_named(node)) {
                     machine
                         .node
                         .begin_verify(self.cluster.now, machine.node.keyspace_group("default").unwrap());
