@@ -425,9 +425,7 @@ impl Client {
             let far = reply.headers.get(ZONE_HEADER).is_some_and(|of_node| of_node != zone.as_str());
             lock(&self.shared.policies).nodes_mut().set_far(attempt.node, far);
         }
-        if let Ok(reply) = &result {
-            self.search_if_degraded(&outgoing.keyspace, reply);
-        }
+        self.search_if_degraded(&outgoing.keyspace, &result);
         let seen = match &result {
             Ok(reply) => reply.headers.get(SESSION_HEADER).and_then(|value| value.to_str().ok()),
             Err(AttemptError::Problem(problem)) => {

@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::{
     Client,
-    wire::{Reply, Request},
+    wire::{AttemptError, Reply, Request},
 };
 
 /// Time for which a degraded or silent node is avoided, unless there is no other.
@@ -19,13 +19,24 @@ const SEARCH_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Client {
     /// Starts a search in the background if a response is degraded.
-    pub(crate) fn search_if_degraded(&self, keyspace: &str, reply: &Reply) {
-        // Matching the text spares all other responses a second parse.
-        let receipt = reply.headers.get("quorate-receipt").and_then(|receipt| receipt.to_str().ok());
-        if receipt.is_some_and(|receipt| receipt.contains("\"degraded\":{"))
-            && self.shared.endpoints.len() > 1
-            && !self.shared.searching.swap(true, Ordering::Relaxed)
-        {
+    pub(crate) fn search_if_degraded(&self, keyspace: &str, result: &Result<Reply, AttemptError>) {
+        let degraded = match result {
+            Ok(reply) => {
+                // Matching the text spares all other responses a second parse.
+                let receipt = reply.headers.get("quorate-receipt").and_then(|receipt| receipt.to_str().ok());
+                receipt.is_some_and(|receipt| receipt.contains("\"degraded\":{"))
+            }
+            Err(AttemptError::Problem(problem)) => problem.receipt.as_ref().is_some_and(is_degraded),
+            Err(_) => false,
+        };
+        if degraded {
+            self.start_search(keyspace);
+        }
+    }
+
+    /// Starts a search in the background, unless one has just run.
+    pub(crate) fn start_search(&self, keyspace: &str) {
+        if self.shared.endpoints.len() > 1 && !self.shared.searching.swap(true, Ordering::Relaxed) {
             let (client, keyspace) = (self.clone(), keyspace.to_owned());
             tokio::spawn(async move {
                 client.search(&keyspace).await;
@@ -59,6 +70,11 @@ impl Client {
         }
         led
     }
+}
+
+/// Whether a receipt is of a degraded node.
+pub(crate) fn is_degraded(receipt: &Value) -> bool {
+    receipt["degraded"].is_object()
 }
 
 fn knows_leaders(status: &Reply, keyspace: &str) -> bool {

@@ -12,6 +12,7 @@ use tokio::{sync::oneshot, time::timeout};
 use crate::{
     Applied, Client, Code, Error, TraceContext, answers,
     client::{Answer, lock},
+    degraded::is_degraded,
     outgoing::{Class, Outgoing},
     policy::{
         GatherSettings, Repeat,
@@ -131,6 +132,9 @@ impl Client {
         match parts {
             Ok(parts) => {
                 self.count(|counters| counters.calls_saved += saved);
+                if parts.iter().filter_map(|part| part.receipt.as_ref()).any(is_degraded) {
+                    self.start_search(keyspace);
+                }
                 for (write, part) in writes.into_iter().zip(parts) {
                     write.on_answer(part);
                 }

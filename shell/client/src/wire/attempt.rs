@@ -6,6 +6,7 @@ use serde::{Deserialize, Deserializer};
 
 use crate::{
     Applied, Code,
+    degraded::is_degraded,
     policy::{Failure, Fault},
 };
 
@@ -135,7 +136,9 @@ impl AttemptError {
         };
         let problem = if let AttemptError::Problem(problem) = self { Some(&**problem) } else { None };
         let is_decided = |problem: &RemoteProblem| {
-            problem.receipt.is_some() || Code::from_name(&problem.code) == Code::IdempotencyKeyReused
+            // A degraded node does not know whether the majority applied an earlier attempt.
+            problem.receipt.as_ref().is_some_and(|receipt| !is_degraded(receipt))
+                || Code::from_name(&problem.code) == Code::IdempotencyKeyReused
         };
         Failure {
             fault,

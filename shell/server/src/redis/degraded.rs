@@ -37,7 +37,9 @@ impl Door {
             let seen = all.receipt.as_ref().map_or(seen, |receipt| &receipt.session);
             let served = match provisional_command(one) {
                 Some(command) => self.write_degraded(keyspace, command, seen).await.map(Some),
-                None if one.command.writes || one.command.asks_times => Ok(None),
+                None if one.command.writes || one.command.asks_times => {
+                    self.await_pending(keyspace, one, seen).await.map(|()| None)
+                }
                 None => self.read_degraded(keyspace, one, seen).await,
             };
             let done = match served {
@@ -63,6 +65,20 @@ impl Door {
             Options { session: seen.clone(), may_degrade: self.may_degrade(), ..Options::default() };
         let request = Request { keyspace: keyspace.to_owned(), op, options };
         self.state().node()?.request(request, deadline.saturating_duration_since(Instant::now())).await
+    }
+
+    /// Reads the keys of a command that needs a majority. Just after a partition, such a read waits for the outcomes of
+    /// the key's provisional writes, which the command would otherwise overtake.
+    async fn await_pending(&self, keyspace: &str, asked: &Asked, seen: &SessionToken) -> Result<(), Problem> {
+        let deadline = Instant::now() + TIME_LIMIT;
+        let keys: BTreeSet<_> = asked.command.keys_of(&asked.arguments).cloned().collect();
+        for key in keys {
+            let get = Op::Query(Query::Get { key: key.to_vec() });
+            if self.ask_degradable(keyspace, get, seen, deadline).await?.receipt.pending.is_none() {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Runs a read with one query for each key. Returns `None` if a leader is back to read all keys at one revision.

@@ -10,7 +10,9 @@ use std::{
 };
 
 use keyspace::{Command, Query};
-use node::{Input, NodeStatus, Op, Reply, Request, WatchEvent, WatchRequest, backup::Viewed};
+use node::{
+    Input, NodeStatus, Op, Reply, Request, WatchEvent, WatchRequest, backup::Viewed, degrade::Lookup,
+};
 use storage::Shrunk;
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -48,6 +50,7 @@ fn turns(op: &Op) -> u64 {
         Op::Query(Query::Lease(_)) | Op::Acquire(_) => 0,
         Op::Command(Command::Restore { .. }) => 0,
         Op::Command(_) | Op::Once(..) | Op::Query(_) => 1,
+        Op::Provisional(Lookup::Differences { .. } | Lookup::Pending { .. }) => 1,
         Op::Each(ops) => ops.len() as u64,
         Op::Catalog(_) | Op::Lost(_) | Op::Superseded { .. } | Op::Copies(_) | Op::Provisional(_) => 0,
     }

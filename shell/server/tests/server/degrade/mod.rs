@@ -58,7 +58,7 @@ async fn a_cut_off_node_serves_and_its_writes_are_reconciled() {
     let third = launch(configs[2].clone()).await.unwrap();
     let mut watch = Events::open(&third, "GET notes/watch?key=new", &[]).await;
     let (id, degraded) = watch.next("degraded").await;
-    assert!(id.is_none() && degraded["since_ms"].is_u64(), "{degraded}");
+    assert!(id.is_some() && degraded["since_ms"].is_u64(), "{degraded}");
     until_degraded(&third).await;
     reads_show_the_side(&third, &writes).await;
     redis_serves_plain_commands(&third).await;
@@ -69,7 +69,7 @@ async fn a_cut_off_node_serves_and_its_writes_are_reconciled() {
     let (waited, first) = tokio::join!(send(&third, &wait), start(configs[0].clone()));
     let (waited, first) = (waited.with(200), first.unwrap());
     assert_eq!(fields(&waited, "outcome difference"), json!(["applied", null]));
-    assert_eq!(watch.next("restored").await.0, None);
+    assert!(watch.next("restored").await.0.is_some(), "a notice repeats the position");
     assert_eq!(watch.next("changes").await.1["revision"], waited["revision"]);
     outcomes_resume_elsewhere(outcomes, &first).await;
     counters_are_merged(&third, &writes).await;
