@@ -136,8 +136,9 @@ def never_returns(sides):
     alone = sides.ask(lost, "PUT", "lost/keys/alone", "x", 202)
     assert (alone["provisional"]["disks"], alone["receipt"]["acks"]["durable"]) == ([lost], 1), alone
     sides.servers.kill(lost)
-    sides.heal()
     survivors = [*sides.majority, other]
+    # The lost node stays cut off, or its kernel would deliver what the dead process had sent.
+    sides.network.heal(survivors)
     assert sides.outcomes("lost", [shared], survivors)[shared]["outcome"] == "applied"
     lookup = f"lost/provisional/{alone['provisional']['id']}"
     for node in survivors:

@@ -98,10 +98,11 @@ class Network:
                 self.cut(one, other)
                 self.cut(other, one)
 
-    def heal(self):
-        """Heals all links."""
-        for sender in range(self.nodes):
-            for receiver in range(self.nodes):
+    def heal(self, among=None):
+        """Heals the links among these nodes, or all links."""
+        nodes = among or range(self.nodes)
+        for sender in nodes:
+            for receiver in nodes:
                 if sender != receiver:
                     self._route(sender, receiver, self.hardware(receiver))
 
