@@ -179,3 +179,13 @@ def test_an_endpoint_that_is_no_node(cluster: Cluster) -> None:
             client.keyspace().put("a", "b")
     assert (read.value.code, read.value.applied) == ("UNSUPPORTED_VERSION", "not_applied")
     assert written.value.applied in ("not_applied", "unknown")
+
+
+def test_a_rejection_in_a_repeated_batch_does_not_settle_the_lost_attempt(cluster: Cluster) -> None:
+    relay = Relay(cluster.base, lose=1)
+    with Client(relay.endpoint) as client:
+        for applied in ("unknown", "not_applied"):
+            (rejected,) = client.keyspace("deleted-meanwhile").put_many({"a": "1"})
+            assert isinstance(rejected, QuorateError)
+            assert (rejected.code, rejected.applied) == ("KEYSPACE_NOT_FOUND", applied)
+    relay.close()

@@ -16,7 +16,7 @@ use hyper::body::Incoming;
 use tokio::{sync::Notify, time::Instant};
 
 use crate::{
-    Code, Created, Error, Keyspace, Leaderless, Receipt, Session, TraceContext, WriteCall, answers,
+    Applied, Code, Created, Error, Keyspace, Leaderless, Receipt, Session, TraceContext, WriteCall, answers,
     coalesced::Shared as SharedReads,
     gathered::Write,
     outgoing::{Class, Outgoing, encode},
@@ -331,6 +331,19 @@ impl Client {
         self.drive(outgoing, |attempt, headers| self.attempt(outgoing, attempt, headers)).await
     }
 
+    /// Like [`Client::call`], and also returns whether an attempt before the successful one may have been applied.
+    pub(crate) async fn call_with_earlier(&self, outgoing: &Outgoing) -> Result<(Answer, Applied), Error> {
+        let earlier = &Mutex::new(Applied::NotApplied);
+        let send = |attempt, headers| async move {
+            let result = self.attempt(outgoing, attempt, headers).await;
+            if result.as_ref().is_err_and(AttemptError::may_have_applied) {
+                *lock(earlier) = Applied::Unknown;
+            }
+            result.map(|answer| (answer, *lock(earlier)))
+        };
+        self.drive(outgoing, send).await
+    }
+
     /// Begins an endless response, and returns the node that sends it.
     pub(crate) async fn open(&self, outgoing: &Outgoing) -> Result<(usize, Incoming), Error> {
         let open = |attempt: Attempt, headers: Headers| async move {
@@ -498,7 +511,8 @@ impl<'a> Running<'a> {
         let mut policies = lock(&shared.policies);
         let deadline = outgoing.deadline.unwrap_or(policies.settings().deadline);
         let now = shared.began.elapsed();
-        let call = Call::new(&mut policies, now, deadline, outgoing.repeat(), room.number);
+        let call =
+            Call::new(&mut policies, now, deadline, outgoing.repeat(), room.number).after(outgoing.earlier);
         let call = if let Some(patience) = outgoing.patience { call.patient(patience) } else { call };
         Running { shared, room, call }
     }

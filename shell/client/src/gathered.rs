@@ -17,6 +17,7 @@ use crate::{
     policy::{
         GatherSettings, Repeat,
         call::{Ending, Reason},
+        failure::Outcome,
     },
     wire::{AttemptError, RemoteProblem, Reply},
 };
@@ -120,23 +121,23 @@ impl Client {
         let deadline = writes.iter().map(|write| write.deadline).max().unwrap_or_default();
         together.deadline = Some(deadline.saturating_sub(self.now()));
         let saved = writes.len() as u64 - 1;
-        let answer = self.call(&together).await;
-        let parts = answer.and_then(|answer| {
+        let answer = self.call_with_earlier(&together).await;
+        let parts = answer.and_then(|(answer, earlier)| {
             let parts: Result<Parts, String> = answers::json(&answer);
             let parts = parts.map_err(|error| Error::misread(Applied::Unknown, error))?.answers;
             let is_whole = parts.len() == writes.len();
             is_whole
-                .then_some(parts)
+                .then_some((parts, earlier))
                 .ok_or_else(|| Error::misread(Applied::Unknown, "not an answer for each write"))
         });
         match parts {
-            Ok(parts) => {
+            Ok((parts, earlier)) => {
                 self.count(|counters| counters.calls_saved += saved);
                 if parts.iter().filter_map(|part| part.receipt.as_ref()).any(is_degraded) {
                     self.start_search(keyspace);
                 }
                 for (write, part) in writes.into_iter().zip(parts) {
-                    write.on_answer(part);
+                    write.on_answer(part, earlier);
                 }
             }
             Err(error) => writes.into_iter().for_each(|write| write.tell(Err(error.clone()))),
@@ -161,16 +162,19 @@ impl Write {
         part
     }
 
-    fn on_answer(self, part: Part) {
+    fn on_answer(mut self, part: Part, earlier: Applied) {
         let error = match part.read() {
             Ok(reply) => return self.tell(Ok(Answer::Reply(reply))),
             Err(error) => error,
         };
+        let mut outcome = Outcome(earlier);
+        outcome.learn(&error.failure());
+        let applied = outcome.0;
         if error.failure().may_repeat(Repeat::Keyed) && self.client.may_retry() {
+            self.outgoing.earlier = applied;
             // A write that must be sent again does not delay the others.
             tokio::spawn(self.send_alone());
         } else {
-            let applied = error.applied();
             let error = Some(self.client.error_of(0, error));
             let ending = Ending { reason: Reason::Failed, applied, error, attempts: 1, unanswered: None };
             self.tell(Err(Error::of_ending(ending, None)));

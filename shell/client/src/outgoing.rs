@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
-use crate::{policy::Repeat, wire::Request};
+use crate::{Applied, policy::Repeat, wire::Request};
 
 /// Characters that are encoded: all but the unreserved ones of RFC 3986, so that a key is always one path segment.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
@@ -44,6 +44,8 @@ pub(crate) struct Outgoing {
     pub repeatable: bool,
     /// Whether the absence of the key is a valid result.
     pub absent_is_answer: bool,
+    /// Whether the change was applied as a part of an earlier batch.
+    pub earlier: Applied,
 }
 
 impl Outgoing {
@@ -61,6 +63,7 @@ impl Outgoing {
             idempotency_key: None,
             repeatable: false,
             absent_is_answer: false,
+            earlier: Applied::NotApplied,
         }
     }
 

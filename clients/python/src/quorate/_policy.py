@@ -163,16 +163,8 @@ class Call:
         return pause
 
     def _learn(self, problem: Problem) -> None:
-        if not self.changes:
-            return
-        # An error with a receipt was decided in the keyspace's order, after all earlier attempts with the same key.
-        # A degraded node does not know whether the majority has applied such an attempt.
-        ordered = problem.receipt is not None and problem.receipt.degraded is None
-        decided = ordered or problem.code == "IDEMPOTENCY_KEY_REUSED"
-        if decided and problem.applied == "not_applied":
-            self.outcome = "not_applied"
-        elif problem.applied == "applied" or self.outcome == "not_applied":
-            self.outcome = problem.applied
+        if self.changes:
+            self.outcome = outcome_after(self.outcome, problem)
 
     def _final(self, problem: Problem) -> QuorateError:
         told = replace(problem, applied=self.outcome, attempts=self.attempts, idempotency_key=self.idempotency_key)
@@ -204,3 +196,14 @@ class LeaseClock:
     def left_s(self, now: float) -> float:
         """Returns the time for which the lease certainly lives; 0 if it may have expired."""
         return max(0.0, self.lives_until - now)
+
+
+def outcome_after(earlier: Applied, problem: Problem) -> Applied:
+    """Returns whether any attempt applied a change, given the earlier attempts and the latest error."""
+    # An error with a receipt was decided in the keyspace's order, after all earlier attempts with the same key.
+    # A degraded node does not know whether the majority has applied such an attempt.
+    ordered = problem.receipt is not None and problem.receipt.degraded is None
+    decided = ordered or problem.code == "IDEMPOTENCY_KEY_REUSED"
+    if decided and problem.applied == "not_applied":
+        return "not_applied"
+    return problem.applied if problem.applied == "applied" or earlier == "not_applied" else earlier

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, Generic, Literal, TypeVar
 
 from ._bytes import Bytes, to_bytes
-from ._errors import Problem, error, invalid
+from ._errors import Applied, Problem, error, invalid
 from ._receipt import Receipt
 
 T = TypeVar("T")
@@ -30,6 +30,8 @@ class Answer:
     body: bytes
     idempotency_key: str | None = None
     """Idempotency key of the request."""
+    earlier: Applied = "not_applied"
+    """Whether an earlier attempt of the request was applied."""
 
     @property
     def json(self) -> Any:

@@ -134,6 +134,11 @@ impl<E> Call<E> {
         Call { patience: Some(patience), ..self }
     }
 
+    /// Continues a change that earlier attempts, outside this call, may have applied.
+    pub fn after(self, earlier: Applied) -> Call<E> {
+        Call { outcome: Outcome(earlier), ..self }
+    }
+
     /// Returns the next action. `random` selects between nodes.
     pub fn poll(&mut self, policies: &mut Policies, now: Duration, random: f64) -> Step<E> {
         if self.given_up && self.flights.is_empty() {

@@ -71,10 +71,10 @@ impl Failure {
 
 /// Whether a change was applied by any attempt of its call.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Outcome(pub Applied);
+pub(crate) struct Outcome(pub Applied);
 
 impl Outcome {
-    pub(super) fn learn(&mut self, failure: &Failure) {
+    pub(crate) fn learn(&mut self, failure: &Failure) {
         self.0 = match (self.0, failure.applied) {
             (_, Applied::NotApplied) if failure.decided => Applied::NotApplied,
             (_, Applied::Applied) => Applied::Applied,

@@ -2,6 +2,7 @@
 
 #[path = "../../../server/tests/server/certificates/authority.rs"]
 mod authority;
+mod batches;
 mod call;
 mod cluster;
 mod nodes;

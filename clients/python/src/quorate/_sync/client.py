@@ -110,7 +110,7 @@ class Client:
             if isinstance(answer, Answer):
                 with self._lock:
                     call.on_answer()
-                return understood(request, replace(answer, idempotency_key=key))
+                return understood(request, replace(answer, idempotency_key=key, earlier=call.outcome))
             with self._lock:
                 pause_s = call.on_failure(answer, time.monotonic())
             pause(pause_s)

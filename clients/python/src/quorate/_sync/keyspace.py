@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from .._bytes import Bytes, member, to_bytes, to_text
-from .._errors import QuorateError, error
+from .._errors import Applied, QuorateError, error
+from .._policy import outcome_after
 from .._provisional import Reconcile, final_json, provisional_error
 from .._request import Ack, Answer, Request, Resend, as_json, quoted_key, segment
 from .._results import Deleted, Done, Entry, Item, Page, Transacted, Written, item
@@ -123,7 +126,7 @@ class Keyspace:
         request = Request(
             "POST",
             "/v1/batch",
-            lambda answer: tuple(map(_written_or_not, answer.json["answers"], once_keys)),
+            lambda answer: tuple(map(partial(_written_or_not, answer.earlier), answer.json["answers"], once_keys)),
             body=as_json({"requests": puts}),
             changes=True,
             repeatable=self.resend != "never",
@@ -319,10 +322,11 @@ def _deleted(answer: Answer) -> Deleted:
     return Deleted(said["revision"], said.get("existed"), answer.receipt)
 
 
-def _written_or_not(said: Mapping[str, Any], idempotency_key: str | None) -> Written | QuorateError:
+def _written_or_not(earlier: Applied, said: Mapping[str, Any], idempotency_key: str | None) -> Written | QuorateError:
     answer = part(said, idempotency_key)
     if answer.status >= 300:
-        return error(answer.problem())
+        problem = answer.problem()
+        return error(replace(problem, applied=outcome_after(earlier, problem), idempotency_key=idempotency_key))
     return provisional_error(answer) or _written(answer)
 
 
