@@ -17,6 +17,7 @@ use crate::{
     Applied, Code, Error, Keyspace, WriteCall, answers,
     client::lock,
     outgoing::{Class, encode},
+    policy::call::WAIT_MIN,
 };
 
 /// Percentage of a lease's time that its holder does not rely on, since clocks differ in speed.
@@ -160,8 +161,12 @@ impl LockRequest {
             match acquired.deadline(left).await {
                 Ok(held) => return Lock::new(&self.keyspace, &held, lease),
                 // Each attempt has its own deadline, but keeps the place in the queue.
-                Err(error) if error.code() == Code::DeadlineExceeded && client.now() < until => {}
+                Err(error) if error.code() == Code::DeadlineExceeded && client.now() + WAIT_MIN < until => {}
                 Err(error) => {
+                    if error.code() == Code::DeadlineExceeded {
+                        // The call does not time out before its deadline.
+                        tokio::time::sleep(until.saturating_sub(client.now())).await;
+                    }
                     // A call that fails must not keep its place. If revoking the lease fails too, it expires.
                     drop(lease.revoke().await);
                     return Err(error);

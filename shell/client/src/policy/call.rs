@@ -9,6 +9,9 @@ use crate::Applied;
 
 /// Shortest remaining time for an attempt. Nodes reject requests with less.
 pub const ATTEMPT_MIN: Duration = Duration::from_millis(50);
+/// Shortest remaining time for which an expired wait is repeated. A shorter attempt can expire before its write commits,
+/// and would then report a missing quorum.
+pub const WAIT_MIN: Duration = Duration::from_millis(200);
 
 /// An attempt: the node to use, and the time limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -315,7 +318,9 @@ impl<E> Call<E> {
         };
         let pushback = failure.retry_after.filter(|_| everywhere).unwrap_or_default();
         self.resume_at = now + pause + pushback;
-        self.given_up = self.resume_at + ATTEMPT_MIN > self.deadline || !policies.may_retry();
+        let waited = self.patience.is_some() && failure.fault == Fault::Temporary;
+        let shortest = if waited { WAIT_MIN } else { ATTEMPT_MIN };
+        self.given_up = self.resume_at + shortest > self.deadline || !policies.may_retry();
     }
 
     fn end(&mut self, policies: &mut Policies, now: Duration, reason: Reason) -> Step<E> {
