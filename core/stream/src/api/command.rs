@@ -1,0 +1,316 @@
+//! Commands, each of which is one log entry, and their outcomes. A refused command changes nothing.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{Contract, Refusal, Stream};
+
+/// A change of a keyspace's streams.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Command {
+    /// Applies the change only in this Raft term. A leader that decides from its own memory is fenced by it.
+    pub term: Option<u64>,
+    pub change: Change,
+}
+
+impl From<Change> for Command {
+    fn from(change: Change) -> Command {
+        Command { term: None, change }
+    }
+}
+
+/// The changes. Each comment names the variant of [`Changed`] that answers it, unless that is `Done`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    /// Advances the clock, and runs the timers that are due. The leader proposes it.
+    Tick,
+    /// `Stream`.
+    Create {
+        stream: String,
+        contract: Box<Contract>,
+    },
+    /// `Stream`. Replaces the contract if the stream has this ID and version.
+    Alter {
+        stream: String,
+        id: u64,
+        version: u64,
+        contract: Box<Contract>,
+    },
+    Delete {
+        stream: String,
+        version: Option<u64>,
+    },
+    /// `Trimmed`. Removes the records below an offset; `None` removes all up to the last stable offset.
+    Trim {
+        at: Partition,
+        before: Option<u64>,
+    },
+    /// `Appended`. Appends all records or none.
+    Append {
+        stream: String,
+        records: Vec<NewRecord>,
+    },
+    /// `Produced`. Appends each batch by itself. The caller has checked checksums and records. With `joins`, a
+    /// transactional batch adds its partition to the transaction (Kafka's transaction version 2).
+    Produce {
+        batches: Vec<(Partition, Bytes)>,
+        joins: bool,
+    },
+    /// `Producer`. Registers an idempotent producer.
+    NewProducer,
+    /// `Producer`. Aborts the ID's open transaction, and fences its earlier producers. With `current`, only that
+    /// producer may do so.
+    InitTransactions {
+        id: String,
+        timeout_ms: u64,
+        current: Option<Producer>,
+    },
+    /// Opens a transaction unless one is open, and adds all partitions or none.
+    Join {
+        by: Transactional,
+        partitions: Vec<Partition>,
+    },
+    /// `Each`. Stages offsets that are committed with the transaction. With `joins`, it opens the transaction.
+    Stage {
+        by: Transactional,
+        group: String,
+        offsets: Vec<Commit>,
+        joins: bool,
+    },
+    /// `Producer`. Ends the transaction. With `bumps`, the producer gets the next epoch.
+    End {
+        by: Transactional,
+        commit: bool,
+        bumps: bool,
+    },
+    /// `Each`. Commits each offset by itself, also backwards, as Kafka's consumers expect. For a stream with
+    /// `delivery = exactly_once` it is refused, unless it is an operator's `reset`.
+    Commit {
+        group: String,
+        offsets: Vec<Commit>,
+        reset: bool,
+    },
+    /// Sets all offsets or none, and ends their leases. Refused while the group has Kafka members.
+    Reset {
+        group: String,
+        offsets: Vec<(Partition, u64)>,
+        backwards: bool,
+    },
+    /// `Each`.
+    DeleteOffsets {
+        group: String,
+        partitions: Vec<Partition>,
+    },
+    /// Stores a coordinator's state of a group, and creates the group if necessary.
+    StoreGroup {
+        group: String,
+        summary: GroupSummary,
+        membership: Bytes,
+    },
+    /// Deletes a group without Kafka members, with its offsets.
+    DeleteGroup {
+        group: String,
+    },
+    /// `Claimed`. Takes the records of an [`Offer`](super::Offer) that are below `until`. Refused with `Taken` if the
+    /// offer's `token` is not current any more.
+    Claim {
+        group: String,
+        at: Partition,
+        token: u64,
+        until: u64,
+        purpose: Purpose,
+    },
+    /// Commits `next` under the token of a claim. The lease ends if `next` is the claim's end, or with `retry_in_ms`,
+    /// after which the remaining records are delivered again. Otherwise the lease begins anew.
+    Settle {
+        group: String,
+        at: Partition,
+        token: u64,
+        next: Option<u64>,
+        retry_in_ms: Option<u64>,
+    },
+    /// `Rewriting`. Begins a segment for compacted batches, and discards the partition's unfinished one.
+    BeginRewrite {
+        at: Partition,
+    },
+    /// Adds batches, with their offsets, to that segment. Refused with `Taken` unless it has `position` bytes.
+    Rewrite {
+        at: Partition,
+        file: u64,
+        position: u64,
+        batches: Vec<Bytes>,
+    },
+    /// Replaces consecutive closed segments, given by end and file, with that segment. Its last batch must end
+    /// where they end. `purged`: it has neither tombstones nor abort markers.
+    EndRewrite {
+        at: Partition,
+        file: u64,
+        replaces: Vec<(u64, u64)>,
+        purged: bool,
+    },
+}
+
+/// The result of a change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Changed {
+    Done,
+    Stream(Box<Stream>),
+    Trimmed {
+        start: u64,
+    },
+    /// One for each record. For a transaction: for each append of the branch that ran.
+    Appended(Vec<Appended>),
+    Produced(Vec<Result<Produced, Refusal>>),
+    Producer(Producer),
+    Each(Vec<Result<(), Refusal>>),
+    Claimed {
+        token: u64,
+    },
+    Rewriting {
+        file: u64,
+    },
+}
+
+/// A partition of a stream.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Partition {
+    pub stream: String,
+    pub partition: u32,
+}
+
+impl Partition {
+    pub fn new(stream: impl Into<String>, partition: u32) -> Partition {
+        Partition { stream: stream.into(), partition }
+    }
+}
+
+/// A record to append.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewRecord {
+    /// `None`: by the key's hash as in Kafka's Java client, or any partition without a key.
+    pub partition: Option<u32>,
+    pub key: Option<Bytes>,
+    /// `None` is a tombstone.
+    pub value: Option<Bytes>,
+    pub headers: Vec<(Bytes, Option<Bytes>)>,
+    /// `None`: the time of the append.
+    pub timestamp_ms: Option<u64>,
+    /// Time on the leader's wall clock before which the record is not appended.
+    pub deliver_at_ms: Option<u64>,
+}
+
+/// Position of an appended record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Appended {
+    pub partition: u32,
+    /// `None` for a delayed record.
+    pub offset: Option<u64>,
+}
+
+/// Position of an appended batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Produced {
+    pub offset: u64,
+    /// The partition's log start offset.
+    pub start: u64,
+    /// Time of the append, with `timestamps = append`.
+    pub append_ms: Option<u64>,
+    /// Whether the batch had been appended before.
+    pub duplicate: bool,
+}
+
+/// An idempotent or transactional producer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Producer {
+    pub id: i64,
+    pub epoch: i16,
+}
+
+/// The sender of a request about a transaction.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Transactional {
+    pub id: String,
+    pub producer: Producer,
+    /// Number of the connection, which grows on the leader. [`Command::term`] must be the term in which the connection
+    /// was accepted. An `End` without `bumps` names no transaction, so it is refused with `StaleConnection` if a newer
+    /// connection has used the ID.
+    pub connection: u64,
+}
+
+/// An offset that a Kafka consumer commits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Commit {
+    pub at: Partition,
+    pub offset: Committed,
+}
+
+/// A committed offset.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Committed {
+    /// Offset of the next record to process.
+    pub next: u64,
+    pub leader_epoch: Option<i32>,
+    pub metadata: String,
+}
+
+/// The part of a Kafka group's state that lists show.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupSummary {
+    /// `classic` or `consumer`; empty if no Kafka client has joined.
+    pub kind: String,
+    pub protocol_type: String,
+    pub generation: i32,
+    pub members: u32,
+}
+
+/// The purpose of a claim.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Purpose {
+    /// Counts an attempt and leases the partition. With `delivery = at_most_once` it commits `until` instead.
+    Deliver { member: String, lease_ms: u64 },
+    /// Commits `until`: the range has only markers, aborted records and gaps.
+    Skip,
+    /// Commits `until`, and appends the record to the contract's `dead_letter` stream.
+    DeadLetter(Box<NewRecord>),
+}
+
+/// The part of a transaction on keys that concerns streams. `then` runs if all compares of both parts hold.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TxnPart {
+    pub compares: Vec<OffsetCompare>,
+    pub then: Vec<TxnStep>,
+    pub otherwise: Vec<TxnStep>,
+}
+
+/// Compares a committed offset, which is 0 before the first commit, with `value`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OffsetCompare {
+    pub group: String,
+    pub at: Partition,
+    pub relation: Relation,
+    pub value: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Relation {
+    Equal,
+    NotEqual,
+    Less,
+    Greater,
+}
+
+/// An operation of a [`TxnPart`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TxnStep {
+    Append {
+        stream: String,
+        record: NewRecord,
+    },
+    /// Refused if `next` is below the committed offset, or equals it with `delivery = exactly_once`. A claim that
+    /// ends at `next` is settled.
+    CommitOffset {
+        group: String,
+        at: Partition,
+        next: u64,
+    },
+}

@@ -1,0 +1,98 @@
+//! The contract of a stream.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// The contract of a stream. Its JSON form is that of the HTTP API.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Contract {
+    /// It only grows.
+    pub partitions: u32,
+    pub cleanup: Vec<Cleanup>,
+    /// With `consumed`: the groups that must have committed a record before it is removed.
+    pub groups: Vec<String>,
+    /// With `delete`: the least age of a record at its removal, by the leaders' monotonic clocks.
+    pub retention_s: Option<u64>,
+    /// With `delete`: a partition's oldest segment is removed if the others have at least so many bytes.
+    pub retention_bytes: Option<u64>,
+    /// `None`: as the keyspace's contract says, and at least `quorum`.
+    pub ack: Option<Ack>,
+    pub delivery: Delivery,
+    pub timestamps: Timestamps,
+    pub batch_bytes_max: u64,
+    /// Deliveries after which a record moves to `dead_letter`.
+    pub attempts_max: Option<u32>,
+    pub dead_letter: Option<String>,
+    /// With `compact`: the time for which a tombstone stays after its first compaction.
+    pub tombstone_retention_s: u64,
+    /// Size at which a segment is closed. Retention and compaction work on closed segments.
+    pub segment_bytes: u64,
+    /// Age at which a segment is closed; `None`: an eighth of `retention_s`, and at most a day.
+    pub segment_s: Option<u64>,
+    /// Topic settings of Kafka clients that are stored and shown, and have no effect.
+    pub hints: BTreeMap<String, String>,
+}
+
+impl Default for Contract {
+    fn default() -> Contract {
+        Contract {
+            partitions: 1,
+            cleanup: vec![Cleanup::Delete],
+            groups: Vec::new(),
+            retention_s: Some(604_800),
+            retention_bytes: None,
+            ack: None,
+            delivery: Delivery::AtLeastOnce,
+            timestamps: Timestamps::Producer,
+            batch_bytes_max: 1024 * 1024 + 12,
+            attempts_max: None,
+            dead_letter: None,
+            tombstone_retention_s: 86_400,
+            segment_bytes: 128 * 1024 * 1024,
+            segment_s: None,
+            hints: BTreeMap::new(),
+        }
+    }
+}
+
+/// A reason for removing records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cleanup {
+    /// Their retention has ended.
+    Delete,
+    /// A newer record has the same key.
+    Compact,
+    /// All of the contract's groups have committed them.
+    Consumed,
+}
+
+/// The replicas that have a record on disk when it is acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Ack {
+    Quorum,
+    All,
+}
+
+/// The moment at which a group's offset is committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Delivery {
+    /// Before the records are delivered.
+    AtMostOnce,
+    /// After the consumer has processed them.
+    AtLeastOnce,
+    /// Only in the transaction that has their effect.
+    ExactlyOnce,
+}
+
+/// The clock whose timestamps readers see.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Timestamps {
+    Producer,
+    Append,
+}

@@ -1,0 +1,18 @@
+//! Requests about streams, and their results.
+//!
+//! Log entries and rows contain these types in postcard's encoding, which goes by position. So fields never change,
+//! and new variants go to the end of their enum.
+
+#![allow(missing_docs, reason = "fields such as `stream` and `partition` need no comment")]
+
+mod command;
+mod contract;
+mod fetch;
+mod query;
+mod refusal;
+
+pub use command::*;
+pub use contract::*;
+pub use fetch::*;
+pub use query::*;
+pub use refusal::*;

@@ -1,0 +1,164 @@
+//! Queries about streams and groups, at any read level. Records are read by a [`Fetch`](super::Fetch).
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::{Committed, Contract, GroupSummary, Partition};
+
+/// The queries. Each is answered by the variant of [`Answer`] with its name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Query {
+    /// The cheapest query.
+    Version,
+    /// A page of streams, by name.
+    Streams {
+        after: Option<String>,
+    },
+    Stream {
+        stream: String,
+    },
+    /// A page of groups, by name.
+    Groups {
+        after: Option<String>,
+    },
+    Group {
+        group: String,
+    },
+    /// A page of a group's offsets, for every partition of each stream that the group has used. A group that does
+    /// not exist has none.
+    Offsets {
+        group: String,
+        after: Option<(u64, u32)>,
+    },
+    /// Records that a member can claim: from the partition that it has leased, or else from a free partition.
+    Offer {
+        group: String,
+        stream: String,
+        member: String,
+    },
+    /// The first block that may have a timestamp of at least `time_ms`, or with `None` the highest timestamp.
+    Seek {
+        at: Partition,
+        time_ms: Option<i64>,
+    },
+    /// The end of a leader epoch. Epochs are Raft terms.
+    EpochEnd {
+        at: Partition,
+        epoch: i32,
+    },
+    /// A page of the closed segments that end above `after`, up to the last stable offset.
+    Segments {
+        at: Partition,
+        after: u64,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Answer {
+    /// A number that grows when a stream is created, altered or deleted.
+    Version(u64),
+    Streams {
+        streams: Vec<Stream>,
+        more: bool,
+    },
+    Stream {
+        stream: Box<Stream>,
+        partitions: Vec<Bounds>,
+    },
+    Groups {
+        groups: Vec<(String, GroupSummary)>,
+        more: bool,
+    },
+    Group {
+        summary: GroupSummary,
+        membership: Bytes,
+    },
+    Offsets {
+        offsets: Vec<GroupOffset>,
+        next: Option<(u64, u32)>,
+    },
+    Offer {
+        contract: Box<Contract>,
+        offer: Option<Offer>,
+        /// Without an offer: the free partitions, each with the offset at which to wait for records.
+        idle: Vec<(u32, u64)>,
+    },
+    /// The offset from which to read, and the block's highest timestamp.
+    Seek(Option<(u64, i64)>),
+    /// The offset of the first batch of a later epoch, or else the high watermark.
+    EpochEnd(u64),
+    Segments {
+        segments: Vec<SegmentInfo>,
+        more: bool,
+    },
+}
+
+/// A stream with its contract.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stream {
+    pub name: String,
+    /// Never 0, and never used again in the keyspace.
+    pub id: u64,
+    /// Version of the contract, from 1.
+    pub version: u64,
+    pub contract: Contract,
+}
+
+/// Offsets and size of a partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Bounds {
+    /// Log start offset.
+    pub start: u64,
+    /// Last stable offset: the first offset of an open transaction, or else `end`.
+    pub stable: u64,
+    /// High watermark: the offset of the next record.
+    pub end: u64,
+    pub bytes: u64,
+}
+
+/// The progress of a group in a partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GroupOffset {
+    pub at: Partition,
+    pub bounds: Bounds,
+    pub committed: Option<Committed>,
+    /// Wall time of the last commit.
+    pub committed_ms: Option<u64>,
+    /// Whether an open transaction has staged an offset.
+    pub staged: bool,
+    /// The member that has leased the partition by a claim.
+    pub owner: Option<String>,
+    /// Deliveries of the next record so far.
+    pub attempts: u32,
+    /// Offsets that the group has yet to commit.
+    pub lag: u64,
+    /// Wall time at which the first of them was appended, to within ten seconds.
+    pub oldest_ms: Option<u64>,
+}
+
+/// Records that can be claimed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Offer {
+    pub partition: u32,
+    /// Changes with every claim, and with every commit outside a lease.
+    pub token: u64,
+    /// The committed offset, or 0. It is below `from` if retention has removed records that the group had not read.
+    pub committed: u64,
+    pub from: u64,
+    pub until: u64,
+    /// Deliveries of each of these records so far.
+    pub attempts: u32,
+}
+
+/// A closed segment, for compaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SegmentInfo {
+    pub file: u64,
+    pub start: u64,
+    pub end: u64,
+    pub bytes: u64,
+    /// Time since the first compaction of its newest records, in milliseconds; `None` before it.
+    pub compacted_for_ms: Option<u64>,
+    /// Whether it was compacted, and has neither tombstones nor abort markers.
+    pub purged: bool,
+}

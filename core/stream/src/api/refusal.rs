@@ -1,0 +1,52 @@
+//! Reasons why a request about streams had no effect.
+
+use serde::{Deserialize, Serialize};
+
+/// A refusal. It converts to a [`types::Problem`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum Refusal {
+    #[error("the leader has changed")]
+    OtherTerm,
+    #[error("stream {0:?} does not exist")]
+    NoStream(String),
+    #[error("partition {partition} does not exist: the stream has {partitions}, numbered from 0")]
+    NoPartition { partition: u32, partitions: u32 },
+    #[error("stream {0:?} exists already")]
+    Exists(String),
+    #[error("the stream's contract is at version {0}")]
+    OtherVersion(u64),
+    #[error("{0}")]
+    Invalid(String),
+    #[error("the limit of {limit} {what} is reached")]
+    Limit { what: String, limit: u64 },
+    #[error("the batch has {bytes} bytes, more than the limit of {limit}")]
+    TooLarge { bytes: u64, limit: u64 },
+    #[error("offset {offset} is outside the partition, which starts at {start} and ends at {end}")]
+    OutOfRange { offset: u64, start: u64, end: u64 },
+    #[error("the batch is out of order: the producer's next sequence number is {expected}")]
+    OutOfOrder { expected: i32 },
+    #[error("the producer is unknown, or does not belong to the transactional ID")]
+    UnknownProducer,
+    #[error("a producer with a newer epoch has replaced this producer")]
+    ProducerFenced,
+    #[error("the transaction timed out, and was aborted")]
+    TimedOut,
+    #[error("the request does not fit the state of the producer's transaction")]
+    TransactionState,
+    #[error("a newer connection has used the transactional ID")]
+    StaleConnection,
+    #[error("group {0:?} does not exist")]
+    NoGroup(String),
+    #[error("the group has Kafka members or an open transaction")]
+    GroupBusy,
+    #[error("another request changed the partition first")]
+    Taken,
+    #[error("the lease of these records has ended")]
+    Fenced,
+    #[error("the group has already committed offset {committed}")]
+    Backwards { committed: u64 },
+    #[error("the stream has delivery = exactly_once, so only a transaction can commit an offset")]
+    NeedsTransaction,
+    #[error("{0} cannot be read on this node, which requests the block from another replica")]
+    Damaged(String),
+}

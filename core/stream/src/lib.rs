@@ -1,0 +1,6 @@
+//! Ordered streams in a Raft group. `docs/internals/streams.md` has the method and the formats.
+
+mod api;
+pub mod limits;
+
+pub use api::*;

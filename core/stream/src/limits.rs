@@ -1,0 +1,53 @@
+//! Limits of streams. The limits of a keyspace decide the effect of log entries, so a change needs a new entry kind.
+
+/// Longest name of a stream, in bytes, as in Kafka.
+pub const STREAM_NAME_BYTES_MAX: usize = 249;
+/// Longest name of a group or member, and longest transactional ID, in bytes.
+pub const NAME_BYTES_MAX: usize = 1_024;
+/// Most streams of a keyspace.
+pub const STREAMS_MAX: u64 = 4_096;
+/// Most partitions of a stream.
+pub const STREAM_PARTITIONS_MAX: u32 = 1_024;
+/// Most partitions of a keyspace, and of one request.
+pub const PARTITIONS_MAX: u64 = 16_384;
+/// Largest batch that a contract can allow, in bytes.
+pub const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
+/// Largest encoded command, in bytes. A command is one log entry.
+pub const COMMAND_BYTES_MAX: usize = BATCH_BYTES_MAX + 256 * 1024;
+/// Most records of one append. Their offsets must fit into the outcome that an idempotency key keeps.
+pub const APPEND_RECORDS_MAX: usize = 256;
+/// Most bytes of one fetch, unless its first batch is larger.
+pub const FETCH_BYTES_MAX: u64 = 8 * 1024 * 1024;
+/// Most fetches that wait for records in a keyspace on one node: half of the node's waiting requests.
+pub const FETCHES_WAITING_MAX: usize = 8_192;
+/// Most producers of a keyspace.
+pub const PRODUCERS_MAX: u64 = 100_000;
+/// Time after which an idle producer is forgotten, in milliseconds.
+pub const PRODUCER_IDLE_MS: u64 = 24 * 60 * 60 * 1_000;
+/// Time after which an idle transactional ID is forgotten, in milliseconds.
+pub const TRANSACTIONAL_IDLE_MS: u64 = 7 * PRODUCER_IDLE_MS;
+/// Longest timeout of a producer's transaction, in milliseconds.
+pub const TRANSACTION_MS_MAX: u64 = 15 * 60 * 1_000;
+/// Most partitions, and most offsets, of a producer's transaction. Also the most open transactions of a partition.
+pub const TRANSACTION_PARTS_MAX: usize = 1_024;
+/// Most consumer groups of a keyspace.
+pub const GROUPS_MAX: u64 = 10_000;
+/// Time after which a group without members and commits is deleted, in milliseconds, unless one of its streams
+/// keeps records for longer.
+pub const GROUP_IDLE_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
+/// Largest stored membership of a group, in bytes.
+pub const MEMBERSHIP_BYTES_MAX: usize = 1024 * 1024;
+/// Longest metadata of a committed offset, in bytes, as in Kafka.
+pub const METADATA_BYTES_MAX: usize = 4_096;
+/// Longest lease of a delivery, and longest pause before a redelivery, in milliseconds.
+pub const LEASE_MS_MAX: u64 = 30 * 60 * 1_000;
+/// Most delayed records of a keyspace.
+pub const DELAYED_MAX: u64 = 1_000_000;
+/// Largest delayed record, in bytes.
+pub const DELAYED_BYTES_MAX: usize = 1024 * 1024;
+/// Longest delay of a record, in milliseconds.
+pub const DELAY_MS_MAX: u64 = 366 * 24 * 60 * 60 * 1_000;
+/// Most segments that one rewrite replaces.
+pub const REWRITE_SEGMENTS_MAX: usize = 256;
+/// Size at which a page of a list ends, in bytes.
+pub const PAGE_BYTES_MAX: usize = 1024 * 1024;
