@@ -1,6 +1,7 @@
 //! Ordered streams in a Raft group. `docs/internals/streams.md` has the method and the formats.
 
 mod api;
+pub mod batch;
 pub mod limits;
 
 pub use api::*;

@@ -1,0 +1,56 @@
+//! Kafka's record batches of format 2, in which partitions store their records.
+//!
+//! The state machine calls [`encode`], [`marker`], [`partition_of`], [`set_position`] and [`set_append_time`], so
+//! their results must never change. It never compresses or unpacks a batch.
+
+mod codec;
+mod encode;
+mod header;
+mod partitioner;
+mod records;
+mod verify;
+
+pub use codec::Codec;
+pub use encode::{emptied, encode, encode_from, marker};
+pub use header::{HEADER_BYTES, Header, set_append_time, set_position};
+pub use partitioner::partition_of;
+pub use records::{Record, RecordRef, Unpacked};
+pub use verify::verify;
+
+/// Largest size of a batch's records after decompression, in bytes.
+pub const UNPACKED_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Most headers of a record. A decoded header is up to 32 times as large as its encoding.
+pub const HEADERS_MAX: usize = 32_768;
+
+/// A reason why bytes are not an acceptable batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BatchError {
+    /// The length or the checksum does not fit the bytes.
+    #[error("the batch is damaged: {0}")]
+    Corrupt(&'static str),
+    /// The magic byte is not 2.
+    #[error("message format {0} is not supported; use format 2")]
+    Format(u8),
+    /// The codec's number is unknown.
+    #[error("compression type {0} is unknown; use none, gzip, snappy, lz4 or zstd")]
+    Codec(u8),
+    /// The records exceed [`UNPACKED_BYTES_MAX`].
+    #[error("the batch has more than {UNPACKED_BYTES_MAX} bytes after decompression; send smaller batches")]
+    TooLarge,
+    /// The producer built a batch that breaks a rule.
+    #[error("the batch is invalid: {0}")]
+    Invalid(&'static str),
+}
+
+impl BatchError {
+    /// The error code of Kafka's protocol. Clients retry only after `Corrupt`.
+    pub fn kafka_code(self) -> i16 {
+        match self {
+            BatchError::Corrupt(_) => 2,  // CORRUPT_MESSAGE
+            BatchError::TooLarge => 10,   // MESSAGE_TOO_LARGE
+            BatchError::Format(_) => 43,  // UNSUPPORTED_FOR_MESSAGE_FORMAT
+            BatchError::Codec(_) => 76,   // UNSUPPORTED_COMPRESSION_TYPE
+            BatchError::Invalid(_) => 87, // INVALID_RECORD
+        }
+    }
+}
