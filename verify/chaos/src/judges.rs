@@ -28,6 +28,18 @@ const FAMILIES: &[Family] = &[
     ("locks", &["locks", "fencing"]),
     ("effects", &["effects"]),
     ("delivery", &["delivery"]),
+    (
+        "streams",
+        &[
+            "stream-kept",
+            "stream-once",
+            "stream-offsets",
+            "stream-committed",
+            "group-all",
+            "group-forward",
+            "effects-once",
+        ],
+    ),
     ("liveness", &[PROGRESS]),
     ("crash", &[PROCESSES]),
 ];

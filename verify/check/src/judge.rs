@@ -3,7 +3,7 @@
 use std::{borrow::Cow, fmt};
 
 use crate::converged::{ConvergedVerdict, check_converged};
-use crate::delivery::check_delivery;
+use crate::delivery::{DeliveryHistory, LogForm, StreamRule, check_delivery, check_stream};
 use crate::effects::check_effects;
 use crate::history::{Action, History, OpId};
 use crate::linearizable::{Verdict, check_linearizable, check_linearizable_map};
@@ -54,11 +54,13 @@ pub enum Checker {
     Effects,
     /// Logs do not lose, repeat, reorder or invent messages.
     Delivery,
+    /// One guarantee of streams.
+    Stream(StreamRule),
 }
 
 impl Checker {
     /// All checkers.
-    pub const ALL: [Checker; 18] = [
+    pub const ALL: [Checker; 25] = [
         Checker::Linearizable,
         Checker::LinearizableMap,
         Checker::Revisions,
@@ -77,7 +79,17 @@ impl Checker {
         Checker::Fencing,
         Checker::Effects,
         Checker::Delivery,
+        Checker::Stream(StreamRule::Kept),
+        Checker::Stream(StreamRule::Once),
+        Checker::Stream(StreamRule::Offsets),
+        Checker::Stream(StreamRule::Committed),
+        Checker::Stream(StreamRule::GroupAll),
+        Checker::Stream(StreamRule::GroupForward),
+        Checker::Stream(StreamRule::EffectsOnce),
     ];
+
+    /// The checkers of streams.
+    pub const STREAMS: &[Checker] = Checker::ALL.split_at(Checker::ALL.len() - 7).1;
 
     /// Returns the checker's name.
     pub fn name(self) -> &'static str {
@@ -100,6 +112,13 @@ impl Checker {
             Checker::Fencing => "fencing",
             Checker::Effects => "effects",
             Checker::Delivery => "delivery",
+            Checker::Stream(StreamRule::Kept) => "stream-kept",
+            Checker::Stream(StreamRule::Once) => "stream-once",
+            Checker::Stream(StreamRule::Offsets) => "stream-offsets",
+            Checker::Stream(StreamRule::Committed) => "stream-committed",
+            Checker::Stream(StreamRule::GroupAll) => "group-all",
+            Checker::Stream(StreamRule::GroupForward) => "group-forward",
+            Checker::Stream(StreamRule::EffectsOnce) => "effects-once",
         }
     }
 
@@ -122,7 +141,7 @@ impl Checker {
             | Checker::StrictSerializable => "transactions",
             Checker::Locks | Checker::Fencing => "locks",
             Checker::Effects => "effects",
-            Checker::Delivery => "ordered logs",
+            Checker::Delivery | Checker::Stream(_) => "ordered logs",
         }
     }
 
@@ -153,6 +172,7 @@ impl Checker {
             Checker::Fencing => "no write under a token takes effect after a write under a greater token",
             Checker::Effects => "requests with the same idempotency key have one effect and one result",
             Checker::Delivery => "logs do not lose, repeat, reorder or invent messages",
+            Checker::Stream(rule) => rule.about(),
         }
     }
 
@@ -182,6 +202,7 @@ impl Checker {
             Recorded::Transactions(_) => &[Checker::Serializable],
             Recorded::Locks(_) => &[Checker::Locks, Checker::Fencing],
             Recorded::Effects(_) => &[Checker::Effects],
+            Recorded::Delivery(history) if is_of_streams(history) => Checker::STREAMS,
             Recorded::Delivery(_) => &[Checker::Delivery],
         }
     }
@@ -262,6 +283,7 @@ pub fn judge_with(recorded: &Recorded, checker: Checker, budget: u64, clock_slac
         (Recorded::Locks(history), Checker::Fencing) => check_fencing(history),
         (Recorded::Effects(history), Checker::Effects) => check_effects(history),
         (Recorded::Delivery(history), Checker::Delivery) => check_delivery(history),
+        (Recorded::Delivery(history), Checker::Stream(rule)) => check_stream(history, rule),
         (recorded, checker) => match (recorded, isolation(checker)) {
             (Recorded::Transactions(history), Some(isolation)) => {
                 transactions(check_transactions(history, isolation))
@@ -285,6 +307,10 @@ fn isolation(checker: Checker) -> Option<Isolation> {
         Checker::StrictSerializable => Some(Isolation::StrictSerializable),
         _ => None,
     }
+}
+
+fn is_of_streams(history: &DeliveryHistory) -> bool {
+    history.entries().first().is_some_and(|entry| matches!(entry.form, LogForm::StreamTerms { .. }))
 }
 
 fn has_finals(history: &History) -> bool {

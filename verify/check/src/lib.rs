@@ -49,7 +49,7 @@ mod runs;
 
 pub use causal::{Agreement, CausalVerdict, CausalViolation, check_causal};
 pub use converged::{ConvergedVerdict, Divergence, check_converged};
-pub use delivery::{DeliveryHistory, LogForm, Semantics, check_delivery};
+pub use delivery::{DeliveryHistory, LogForm, Semantics, StreamRule, check_delivery, check_stream};
 pub use effects::{EffectForm, EffectHistory, check_effects};
 pub use history::{Action, Answer, Completion, History, Op, OpId};
 pub use json_lines::ParseError;

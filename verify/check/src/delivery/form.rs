@@ -1,5 +1,8 @@
 //! Operations of producers and consumers on ordered logs.
 
+use std::collections::BTreeMap;
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 
 use crate::ledger::{End, Form, Kind};
@@ -36,6 +39,21 @@ pub enum LogForm {
         #[serde(default)]
         dense: bool,
     },
+    /// The contracts of streams. The checkers of streams judge a history that begins with them.
+    StreamTerms {
+        /// The delivery guarantee of each group. Default: at least once.
+        #[serde(default)]
+        groups: BTreeMap<String, Semantics>,
+        /// The logs that need to keep only the newest message of each key.
+        #[serde(default)]
+        compact: Vec<String>,
+        /// The age from which each log may remove messages. Default: never.
+        #[serde(default)]
+        retention_ms: BTreeMap<String, u64>,
+        /// For each log, the groups that together release a message by committing it.
+        #[serde(default)]
+        consumed: BTreeMap<String, Vec<String>>,
+    },
     /// Append a message.
     Send {
         /// The log.
@@ -54,6 +72,15 @@ pub enum LogForm {
         /// The transaction of the message.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         transaction: Option<String>,
+        /// The amount that the message's effect adds to a sum. Default: 1.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        amount: Option<u64>,
+        /// Whether the message may get its offset after the acknowledgement.
+        #[serde(default, skip_serializing_if = "is_false")]
+        delayed: bool,
+        /// Whether the message deletes its key.
+        #[serde(default, skip_serializing_if = "is_false")]
+        tombstone: bool,
         /// Response: the offset of the message.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         offset: Option<u64>,
@@ -98,6 +125,54 @@ pub enum LogForm {
         log: String,
         /// The first offset that the group has not finished.
         offset: u64,
+        /// The transaction with which the offset is committed.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        transaction: Option<String>,
+        /// Whether an operator resets the offset, so that messages may be repeated or left out.
+        #[serde(default, skip_serializing_if = "is_false")]
+        backwards: bool,
+    },
+    /// Read a group's committed offset, as a consumer does when a log is assigned to it.
+    Assign {
+        /// The group.
+        group: String,
+        /// The log.
+        log: String,
+        /// Response: the committed offset, if there is one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        offset: Option<u64>,
+        /// Response: the high watermark, read no earlier than the offset.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        end: Option<u64>,
+    },
+    /// Read a group's committed offset together with the sum of its effects.
+    Sum {
+        /// The group.
+        group: String,
+        /// The log.
+        log: String,
+        /// Response: the committed offset.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        offset: Option<u64>,
+        /// Response: the sum.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        total: Option<u64>,
+    },
+    /// Remove the messages below an offset.
+    Trim {
+        /// The log.
+        log: String,
+        /// The first offset to keep.
+        before: u64,
+    },
+    /// Record: a message was found among a group's dead letters.
+    DeadLetter {
+        /// The group.
+        group: String,
+        /// The log.
+        log: String,
+        /// The message.
+        value: String,
     },
     /// Make all messages of a transaction visible.
     CommitTransaction {
@@ -119,6 +194,49 @@ impl LogForm {
     /// Whether an operation with this name belongs to a history of logs.
     pub(crate) fn has(f: &str) -> bool {
         ["delivery-terms", "send", "poll", "commit", "commit-transaction", "abort-transaction"].contains(&f)
+            || ["stream-terms", "assign", "sum", "trim", "dead-letter"].contains(&f)
+    }
+
+    /// Returns a `send` without optional fields.
+    pub fn send(log: String, value: String, offset: Option<u64>) -> LogForm {
+        LogForm::Send {
+            log,
+            value,
+            key: None,
+            producer: None,
+            seq: None,
+            transaction: None,
+            amount: None,
+            delayed: false,
+            tombstone: false,
+            offset,
+        }
+    }
+
+    /// Returns a `poll` that covers a range of offsets, without optional fields.
+    pub fn poll(
+        log: String,
+        group: Option<String>,
+        covers: Range<u64>,
+        messages: Vec<(u64, String)>,
+    ) -> LogForm {
+        LogForm::Poll {
+            log,
+            consumer: None,
+            group,
+            from: Some(covers.start),
+            keys: None,
+            messages,
+            next: Some(covers.end),
+            at_end: false,
+            compacted: Vec::new(),
+            aborted: Vec::new(),
+        }
+    }
+
+    /// Returns a `commit` outside of transactions.
+    pub fn commit(group: String, log: String, offset: u64) -> LogForm {
+        LogForm::Commit { group, log, offset, transaction: None, backwards: false }
     }
 }
 
@@ -133,17 +251,20 @@ impl Form for LogForm {
                 compacted.clear();
                 aborted.clear();
             }
+            LogForm::Assign { offset, end, .. } => (*offset, *end) = (None, None),
+            LogForm::Sum { offset, total, .. } => (*offset, *total) = (None, None),
             _ => {}
         }
         asked
     }
 
     fn check(&self, kind: Kind) -> Result<(), &'static str> {
+        let is_note = self.is_terms() || matches!(self, LogForm::DeadLetter { .. });
         match (self, kind) {
-            (LogForm::DeliveryTerms { .. }, Kind::Note) => Ok(()),
-            (LogForm::DeliveryTerms { .. }, _) | (_, Kind::Note) => {
-                Err("terms are a note, and nothing else of logs is")
+            _ if is_note != (kind == Kind::Note) => {
+                Err("terms and dead letters are notes, and nothing else of logs is")
             }
+            (LogForm::Sum { total: None, .. }, Kind::Ok) => Err("the response to a `sum` needs `total`"),
             (_, Kind::Ok) => Ok(()),
             _ if *self != self.asked() => Err("only what is ok has results"),
             _ => Ok(()),
@@ -151,7 +272,7 @@ impl Form for LogForm {
     }
 
     fn is_terms(&self) -> bool {
-        matches!(self, LogForm::DeliveryTerms { .. })
+        matches!(self, LogForm::DeliveryTerms { .. } | LogForm::StreamTerms { .. })
     }
 
     fn question(&self) -> String {
@@ -176,8 +297,19 @@ impl Form for LogForm {
                 let from = from.map_or(String::new(), |from| format!(" from {from}"));
                 format!("poll {log:?}{from}{}{}", some(" as ", consumer), some(" for group ", group))
             }
-            LogForm::Commit { group, log, offset } => {
-                format!("commit {log:?} at {offset} for group {group:?}")
+            LogForm::Commit { group, log, offset, transaction, backwards } => {
+                let verb = if *backwards { "reset" } else { "commit" };
+                format!(
+                    "{verb} {log:?} at {offset} for group {group:?}{}",
+                    some(" in transaction ", transaction)
+                )
+            }
+            LogForm::StreamTerms { .. } => "the contracts of the streams".to_owned(),
+            LogForm::Assign { group, log, .. } => format!("offset of group {group:?} in {log:?}"),
+            LogForm::Sum { group, log, .. } => format!("effects of group {group:?} from {log:?}"),
+            LogForm::Trim { log, before } => format!("trim {log:?} before {before}"),
+            LogForm::DeadLetter { group, log, value } => {
+                format!("{value:?} of {log:?} is a dead letter of group {group:?}")
             }
             LogForm::CommitTransaction { transaction } => format!("commit transaction {transaction:?}"),
             LogForm::AbortTransaction { transaction } => format!("abort transaction {transaction:?}"),
@@ -207,6 +339,13 @@ impl Form for LogForm {
                     text.push_str(&format!(", next {next}"));
                 }
                 text + if *at_end { ", the end" } else { "" }
+            }
+            (LogForm::Assign { offset, end, .. }, _) => {
+                let end = end.map_or(String::new(), |end| format!(", high watermark {end}"));
+                offset.map_or("none".to_owned(), |offset| offset.to_string()) + &end
+            }
+            (LogForm::Sum { offset, total: Some(total), .. }, _) => {
+                format!("{total} below {}", offset.unwrap_or(0))
             }
             _ => "done".to_owned(),
         }

@@ -29,7 +29,7 @@ fn redelivered(text: String, shown: Vec<OpId>) -> Option<Found> {
 }
 
 /// At most once: no group receives a message twice.
-fn twice(name: &str, group: &str, polls: &[&Poll<'_>]) -> Option<Found> {
+pub fn twice(name: &str, group: &str, polls: &[&Poll<'_>]) -> Option<Found> {
     let mut told: BTreeMap<u64, OpId> = BTreeMap::new();
     for poll in polls {
         for (offset, value) in poll.messages {
@@ -48,8 +48,8 @@ fn again(name: &str, log: &Log<'_>, group: &str, polls: &[&Poll<'_>]) -> Option<
     let mut commits: Vec<(usize, u64, OpId)> = log
         .commits
         .iter()
-        .filter(|(entry, of, _)| *of == group && entry.ok().is_some())
-        .map(|(entry, _, offset)| (entry.known_at(), *offset, entry.id))
+        .filter(|commit| commit.is_acknowledged_for(group))
+        .map(|commit| (commit.entry.known_at(), commit.offset, commit.entry.id))
         .collect();
     commits.sort_unstable();
     let (mut commits, mut furthest) = (commits.into_iter().peekable(), None);
@@ -73,11 +73,11 @@ fn again(name: &str, log: &Log<'_>, group: &str, polls: &[&Poll<'_>]) -> Option<
 fn skipped(name: &str, log: &Log<'_>, group: &str, polls: &[&Poll<'_>]) -> Option<Found> {
     let unanswered = log.unanswered.iter().filter(|(of, _)| *of == group).map(|(_, from)| *from);
     let start = polls.iter().filter_map(|poll| poll.from).chain(unanswered).min()?;
-    let commits = log.commits.iter().filter(|(entry, of, _)| *of == group && entry.ok().is_some());
-    let commits = commits.map(|(entry, _, offset)| (*offset, *entry));
+    let commits = log.commits.iter().filter(|commit| commit.is_acknowledged_for(group));
+    let commits = commits.map(|commit| (commit.offset, commit.entry));
     let passed = polls.iter().map(|poll| (poll.from.unwrap_or(0), poll.entry));
     let (end, by) = commits.chain(passed).max_by_key(|(offset, entry)| (*offset, entry.id))?;
-    let covered = covered(polls);
+    let covered = covered(polls.iter().copied());
     let told: BTreeSet<u64> =
         polls.iter().flat_map(|poll| poll.messages).map(|(offset, _)| *offset).collect();
     for (&offset, &(value, place)) in log.at.range(start..end.max(start)) {
@@ -106,12 +106,9 @@ fn stays(log: &Log<'_>, value: &str, place: &Of) -> bool {
 }
 
 /// Returns the offsets that the polls cover together, as ascending ranges with gaps between them.
-fn covered(polls: &[&Poll<'_>]) -> Vec<(u64, u64)> {
-    let mut spans: Vec<(u64, u64)> = polls
-        .iter()
-        .filter_map(|poll| Some((poll.from?, poll.next)))
-        .filter(|(from, next)| from < next)
-        .collect();
+pub fn covered<'a>(polls: impl Iterator<Item = &'a Poll<'a>>) -> Vec<(u64, u64)> {
+    let mut spans: Vec<(u64, u64)> =
+        polls.filter_map(|poll| Some((poll.from?, poll.next))).filter(|(from, next)| from < next).collect();
     spans.sort_unstable();
     let mut merged: Vec<(u64, u64)> = Vec::new();
     for (from, next) in spans {
@@ -123,7 +120,7 @@ fn covered(polls: &[&Poll<'_>]) -> Vec<(u64, u64)> {
     merged
 }
 
-fn within(spans: &[(u64, u64)], offset: u64) -> bool {
+pub fn within(spans: &[(u64, u64)], offset: u64) -> bool {
     let before = spans.partition_point(|(from, _)| *from <= offset);
     spans[..before].last().is_some_and(|(_, next)| offset < *next)
 }

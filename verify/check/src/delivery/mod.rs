@@ -8,9 +8,11 @@ mod form;
 mod groups;
 mod order;
 mod polls;
+mod streams;
 mod view;
 
 pub use form::{LogForm, Semantics, Span};
+pub use streams::{StreamRule, check_stream};
 
 use crate::judge::Judgement;
 use crate::ledger::{Entry, Ledger};

@@ -8,11 +8,16 @@ use crate::ledger::Found;
 
 /// Checks the order of messages in one log.
 pub fn check(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
-    duplicate(view, name, log).or_else(|| real_time(view, name, log)).or_else(|| numbered(name, log))
+    duplicate(view, name, log).or_else(|| misordered(view, name, log))
+}
+
+/// Messages must be in the order in which they were sent.
+pub fn misordered(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
+    real_time(view, name, log).or_else(|| numbered(name, log))
 }
 
 /// Each message must be at one offset only.
-fn duplicate(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
+pub fn duplicate(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
     for (value, message) in log.messages.iter().filter(|(_, message)| !view.terms.may_repeat(message)) {
         let mut offsets = message.offsets.iter();
         if let (Some((first, by)), Some((second, again))) = (offsets.next(), offsets.next()) {
@@ -34,7 +39,7 @@ fn real_time(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
     for message in log.messages.values() {
         let Some((&least, _)) = message.offsets.first_key_value() else { continue };
         let single = (!view.terms.may_repeat(message)).then_some(least);
-        for send in &message.sends {
+        for send in message.sends.iter().filter(|send| !send.delayed) {
             if let (Some(_), Some(offset)) = (send.entry.ok(), send.offset.or(single)) {
                 ended.push((send.entry.known_at(), offset, send.entry.id));
             }

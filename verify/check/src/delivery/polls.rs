@@ -12,17 +12,17 @@ pub fn check(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
         .find_map(backwards)
         .or_else(|| polls().find_map(|poll| unjustified(view, name, log, poll)))
         .or_else(|| disagreement(name, log))
-        .or_else(|| polls().find_map(|poll| missing(view, name, log, poll)))
+        .or_else(|| polls().find_map(|poll| missing(view, name, log, poll).next()))
         .or_else(|| cut_off(view, name, log))
         .or_else(|| polls().filter(|_| view.terms.dense).find_map(hole))
 }
 
-fn found(anomaly: &'static str, text: String, shown: Vec<OpId>) -> Option<Found> {
+pub fn found(anomaly: &'static str, text: String, shown: Vec<OpId>) -> Option<Found> {
     Some(Found { anomaly, text, shown, culprits: 1 })
 }
 
 /// The offsets in a response must rise, and none may be below the consumer's position.
-fn backwards(poll: &Poll<'_>) -> Option<Found> {
+pub fn backwards(poll: &Poll<'_>) -> Option<Found> {
     let mut least = poll.from.unwrap_or(0);
     for (offset, value) in poll.messages {
         if *offset < least || *offset >= poll.next {
@@ -36,7 +36,7 @@ fn backwards(poll: &Poll<'_>) -> Option<Found> {
 }
 
 /// Each message read must have been sent before, without a failure, and its transaction must not be aborted.
-fn unjustified(view: &View<'_>, name: &str, log: &Log<'_>, poll: &Poll<'_>) -> Option<Found> {
+pub fn unjustified(view: &View<'_>, name: &str, log: &Log<'_>, poll: &Poll<'_>) -> Option<Found> {
     for (offset, value) in poll.messages {
         let told = poll.entry.id;
         let Some(message) = log.messages.get(value.as_str()) else {
@@ -85,7 +85,7 @@ fn unjustified(view: &View<'_>, name: &str, log: &Log<'_>, poll: &Poll<'_>) -> O
 }
 
 /// All responses about an offset must name the same message.
-fn disagreement(name: &str, log: &Log<'_>) -> Option<Found> {
+pub fn disagreement(name: &str, log: &Log<'_>) -> Option<Found> {
     let told = log.polls.iter().flat_map(|poll| {
         poll.messages.iter().map(move |(offset, value)| (*offset, value.as_str(), poll.entry))
     });
@@ -130,17 +130,21 @@ fn due<'a>(view: &View<'a>, message: &Message<'a>, by: &'a Of) -> Option<Due<'a>
 
 /// Each poll must deliver all messages that the log certainly contains in the range that the poll covers, as far as
 /// the consumer requested them.
-fn missing(view: &View<'_>, name: &str, log: &Log<'_>, poll: &Poll<'_>) -> Option<Found> {
-    let from = poll.from?;
-    for (&offset, &(value, by)) in log.at.range(from..poll.next.max(from)) {
+pub fn missing<'a>(
+    view: &'a View<'a>,
+    name: &'a str,
+    log: &'a Log<'a>,
+    poll: &'a Poll<'a>,
+) -> impl Iterator<Item = Found> {
+    let from = poll.from.unwrap_or(poll.next);
+    log.at.range(from..poll.next.max(from)).filter_map(move |(&offset, &(value, by))| {
         if poll.delivers(offset) || poll.compacts(offset) {
-            continue;
-        }
-        let Some(message) = log.messages.get(value).filter(|message| poll.wants(message)) else { continue };
-        let Some(due) = due(view, message, by) else { continue };
+return None; }
+let message = log.messages.get(value).filter(|message| poll.wants(message))?;
+let due = due(view, message, by).filter(|_| !log.may_compact(offset, message))?;
         let read = format!("a read from {from} to {} does not include it", poll.next - 1);
         let ids = |entries: Vec<&Of>| entries.iter().map(|entry| entry.id).chain([poll.entry.id]).collect();
-        return match due {
+        match due {
             Due::Acknowledged(by) => {
                 let text = format!("{value:?} is acknowledged at {offset} of {name:?}, and {read}.");
                 found("lost", text, ids(by))
@@ -155,13 +159,11 @@ fn missing(view: &View<'_>, name: &str, log: &Log<'_>, poll: &Poll<'_>) -> Optio
                 let text = format!("{value:?} stands at {offset} of {name:?}, and {read}.");
                 found("disagreement", text, ids(vec![by]))
             }
-        };
-    }
-    None
+}})
 }
 
 /// A poll that reports the log's end must be at or after every message that was acknowledged or read earlier.
-fn cut_off(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
+pub fn cut_off(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
     let mut known: Vec<(usize, u64, OpId)> = Vec::new();
     for send in log.messages.values().flat_map(|message| &message.sends) {
         let committed = send.transaction.map(|name| {

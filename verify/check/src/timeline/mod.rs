@@ -52,9 +52,13 @@ struct Lane {
 pub fn timeline(recorded: &Recorded, found: &Counterexample) -> String {
     let ops: BTreeMap<OpId, Described> =
         found.shown.iter().chain(&found.culprits).map(|&id| (id, recorded.describe(id))).collect();
-    let processes: Vec<u64> =
-        ops.values().map(|op| op.process).collect::<BTreeSet<_>>().into_iter().collect();
-    let names: Vec<String> = processes.iter().map(|process| format!("process {process}")).collect();
+    // A bar with an unknown end fills its lane, so the process continues in another lane.
+    let lane_of = |op: &Described| {
+        let open = ops.values().filter(|open| open.process == op.process && open.ended.is_none());
+        (op.process, open.filter(|open| open.invoked < op.invoked).count())
+    };
+    let processes: Vec<_> = ops.values().map(lane_of).collect::<BTreeSet<_>>().into_iter().collect();
+    let names: Vec<String> = processes.iter().map(|(process, _)| format!("process {process}")).collect();
     let start = MARGIN + names.iter().map(String::len).max().unwrap_or(0) * CHARACTER;
 
     let arrows = !found.arrows.is_empty();
@@ -65,7 +69,7 @@ pub fn timeline(recorded: &Recorded, found: &Counterexample) -> String {
     let bars: BTreeMap<OpId, Bar> = ops
         .iter()
         .map(|(&id, op)| {
-            let lane = processes.partition_point(|&process| process < op.process);
+            let lane = processes.partition_point(|&process| process < lane_of(op));
             let left = places[&op.invoked.position];
             let right = op.ended.map_or(right, |moment| places[&moment.position]);
             (id, Bar { lane, left, right, lines: lines(op) })

@@ -70,7 +70,7 @@ impl Service {
             LogForm::CommitTransaction { transaction } => self.resolve(transaction, State::Visible),
             LogForm::AbortTransaction { transaction } => self.resolve(transaction, State::Aborted),
             LogForm::Poll { .. } => self.poll(dice, form),
-            LogForm::DeliveryTerms { .. } => unreachable!("nobody asks for terms"),
+            _ => unreachable!("no client of this model sends {form:?}"),
         }
         Kind::Ok
     }
@@ -121,7 +121,18 @@ fn log_name(number: u64) -> String {
 
 fn send(log: &str, value: &str, offset: Option<u64>, transaction: Option<&str>) -> LogForm {
     let (log, value, transaction) = (log.to_owned(), value.to_owned(), transaction.map(str::to_owned));
-    LogForm::Send { log, value, key: None, producer: None, seq: None, transaction, offset }
+    LogForm::Send {
+        log,
+        value,
+        key: None,
+        producer: None,
+        seq: None,
+        transaction,
+        amount: None,
+        delayed: false,
+        tombstone: false,
+        offset,
+    }
 }
 
 fn poll(log: &str, group: bool, from: u64, messages: &[(u64, &str)], next: Option<u64>) -> LogForm {
@@ -221,7 +232,7 @@ impl Asking {
             && service.semantics != Semantics::AtMostOnce
             && dice.chance(30)
         {
-            return LogForm::Commit { group: GROUP.to_owned(), log, offset };
+            return LogForm::commit(GROUP.to_owned(), log, offset);
         }
         let mut form = poll(&log, group, from, &[], None);
         if let LogForm::Poll { keys, .. } = &mut form
@@ -433,7 +444,7 @@ fn passed_by_the_group(_: &mut Dice, events: &mut Events) -> bool {
     let reads = told(events).into_iter().any(|told| told.2 == "a" && told.5);
     append(events, Kind::Ok, send("a", "mx", Some(FAR), None));
     let (group, log) = (GROUP.to_owned(), "a".to_owned());
-    append(events, Kind::Ok, LogForm::Commit { group, log, offset: FAR + 1 });
+    append(events, Kind::Ok, LogForm::commit(group, log, FAR + 1));
     reads && terms(events).0 != Semantics::AtMostOnce
 }
 

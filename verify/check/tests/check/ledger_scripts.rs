@@ -1,5 +1,6 @@
 //! Runs `testdata/ledgers/*.txt`: histories of locks, effects and logs in a short form, `----`, and the verdicts of
-//! the default checkers, up to an empty line. `UPDATE=1` rewrites the verdicts.
+//! the default checkers, up to an empty line. `UPDATE=1` rewrites the verdicts. Of the seven checkers of streams,
+//! only those that object are listed.
 //!
 //! `1 acquire lock=l` invokes, for process 1; `1 ok token=7`, `1 fail`, `1 unknown` complete it, with the response;
 //! `0 note lock-terms fenced_by=holder` is a note. A field is JSON, or otherwise a string. Each event is 10 us
@@ -64,6 +65,7 @@ fn verdicts(recorded: &Recorded) -> String {
     let mut text = String::new();
     for &checker in Checker::of(recorded) {
         match judge(recorded, checker, BUDGET_DEFAULT) {
+            Judgement::Valid if matches!(checker, Checker::Stream(_)) => {}
             Judgement::Valid => writeln!(text, "{checker}: valid").unwrap(),
             Judgement::Unknown { reason } => writeln!(text, "{checker}: UNKNOWN: {reason}").unwrap(),
             Judgement::Invalid(found) => {
@@ -75,5 +77,5 @@ fn verdicts(recorded: &Recorded) -> String {
             }
         }
     }
-    text
+    if text.is_empty() { "all valid\n".to_owned() } else { text }
 }

@@ -87,7 +87,8 @@ fn a_checker_of_another_kind_does_not_pass() {
         for recorded in &recorded {
             let judgement = judge(recorded, checker, BUDGET_DEFAULT);
             // The histories have no final reads to judge.
-            let judges = checker.judges() == recorded.of() && checker != Checker::Converged;
+            let needs_final_reads = ["converged", "stream-kept"].contains(&checker.name());
+            let judges = checker.judges() == recorded.of() && !needs_final_reads;
             assert_eq!(judgement == Judgement::Valid, judges, "{checker}: {judgement:?}");
             assert_eq!(matches!(judgement, Judgement::Unknown { .. }), !judges);
         }

@@ -127,7 +127,7 @@ fn log(keyspace: usize, key: &str) -> String {
 
 fn send(keyspace: usize, key: &str, value: &str, offset: Option<u64>) -> LogForm {
     let (log, value) = (log(keyspace, key), value.to_owned());
-    LogForm::Send { log, value, key: None, producer: None, seq: None, transaction: None, offset }
+    LogForm::send(log, value, offset)
 }
 
 fn poll(keyspace: usize, key: &str, consumer: &str, told: &Told, answered: bool) -> LogForm {
