@@ -23,7 +23,9 @@ use crate::{
     measure::Measure,
     record::{Counts, Recorder},
     verdict::{self, Case},
-    work::{self, Client, EPOCH, Effects, Locks, Manner, Registers, Sessions, Transactions, Watches},
+    work::{
+        self, Client, EPOCH, Effects, Locks, Manner, Registers, Sessions, Streams, Transactions, Watches,
+    },
 };
 
 /// Longest time that clients may take to end. It is longer than any request, and than the pause of a lock holder.
@@ -76,6 +78,7 @@ fn name_of(kind: Kind) -> &'static str {
         Kind::Locks => "locks",
         Kind::Counters => "effects",
         Kind::Watches => "watches",
+        Kind::Streams => "streams",
         _ => "registers",
     }
 }
@@ -101,8 +104,10 @@ impl Crew {
                 _ => clients.div_ceil(2),
             };
             let recorder = self.history(name_of(*kind), count)?;
-            if *kind == Kind::Locks {
-                work::terms(&recorder);
+            match kind {
+                Kind::Locks => work::terms(&recorder),
+                Kind::Streams => Streams::terms(&recorder),
+                _ => {}
             }
             for process in 0..count as u64 {
                 let client = self.client(&recorder, process);
@@ -118,6 +123,11 @@ impl Crew {
                     }
                     Kind::Counters => {
                         if let Some(client) = Effects::new(client) {
+                            self.working.spawn(client.run());
+                        }
+                    }
+                    Kind::Streams => {
+                        if let Some(client) = Streams::new(client) {
                             self.working.spawn(client.run());
                         }
                     }
@@ -161,6 +171,12 @@ impl Crew {
         }
     }
 
+    /// Returns another client of a kind's history, if the run has that history.
+    fn client_of(&mut self, kind: Kind, process: u64) -> Option<Client> {
+        let recorder = Arc::clone(&self.histories.get(name_of(kind))?.recorder);
+        Some(self.client(&recorder, process))
+    }
+
     /// Checks that a write and a read succeed through every node within the time limit. Returns a text for each
     /// node where they do not.
     ///
@@ -193,7 +209,7 @@ impl Crew {
         }
     }
 
-    /// Reads every key once more through every node, as operations of the histories.
+    /// Reads every key and stream once more through every node, as operations of the histories.
     ///
     /// # Errors
     /// If a history cannot be created.
@@ -204,9 +220,10 @@ impl Crew {
             let process = finale::LAST_PROCESSES + number as u64;
             let client = self.client(&registers, process);
             reads.spawn(finale::read_keys(client, node, self.register_keys()));
-            let lists = self.histories.get(name_of(Kind::Transactions));
-            if let Some(recorder) = lists.map(|history| Arc::clone(&history.recorder)) {
-                let client = self.client(&recorder, process);
+            if let Some(client) = self.client_of(Kind::Streams, process).and_then(Streams::new) {
+                reads.spawn(client.read_all(node));
+            }
+            if let Some(client) = self.client_of(Kind::Transactions, process) {
                 reads.spawn(finale::read_lists(client, node, self.list_keys()));
             }
         }

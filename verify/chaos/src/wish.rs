@@ -122,8 +122,15 @@ pub struct Drawn {
 }
 
 /// Kinds of operation that this program has clients for.
-pub const KINDS: [Kind; 6] =
-    [Kind::Registers, Kind::Transactions, Kind::Sessions, Kind::Locks, Kind::Counters, Kind::Watches];
+pub const KINDS: [Kind; 7] = [
+    Kind::Registers,
+    Kind::Transactions,
+    Kind::Sessions,
+    Kind::Locks,
+    Kind::Counters,
+    Kind::Watches,
+    Kind::Streams,
+];
 
 /// Draws the parameters that the scenario leaves open.
 ///
@@ -183,6 +190,7 @@ pub fn draw(wish: &Wish) -> Result<Drawn, ChaosError> {
     for kind in left {
         let why = match KINDS.contains(&kind) {
             true if kind == Kind::Counters => "etcd's API has no idempotency keys: nothing may be sent again",
+            true if kind == Kind::Streams => "etcd's API has no streams",
             true => "etcd's API has no sessions that are carried from member to member",
             false => "only the simulator has clients of this kind",
         };

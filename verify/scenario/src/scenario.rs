@@ -107,11 +107,13 @@ pub enum Kind {
     Leaderless,
     /// Reads and provisional writes on all sides of a partition, in a keyspace with `on_partition = degrade`.
     Degrade,
+    /// Appends to streams, reads, and consumer groups.
+    Streams,
 }
 
 impl Kind {
     /// All kinds of operation.
-    pub const ALL: [Kind; 11] = [
+    pub const ALL: [Kind; 12] = [
         Kind::Registers,
         Kind::Transactions,
         Kind::Sessions,
@@ -123,6 +125,7 @@ impl Kind {
         Kind::Paxos,
         Kind::Leaderless,
         Kind::Degrade,
+        Kind::Streams,
     ];
 
     /// Returns the kind's name in scenario files.
@@ -139,6 +142,7 @@ impl Kind {
             Kind::Paxos => "paxos",
             Kind::Leaderless => "leaderless",
             Kind::Degrade => "degrade",
+            Kind::Streams => "streams",
         }
     }
 }

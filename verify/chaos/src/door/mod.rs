@@ -16,7 +16,7 @@ pub use locks::{Answered, Grant};
 pub use quorate::Quorate;
 
 /// The code for a response that the client cannot interpret.
-const MALFORMED: &str = "MALFORMED_ANSWER";
+pub const MALFORMED: &str = "MALFORMED_ANSWER";
 
 /// Outcome of an operation, as the client knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -181,7 +181,7 @@ pub fn meant(name: &str) -> Option<Meant> {
         return Some(Same(fault));
     }
     Some(match name {
-        "power_loss" | "power_loss_in_write" => Nearest(F::Kill, PAGE_CACHE),
+        "power_loss" | "power_loss_in_write" | "power_loss_in_checkpoint" => Nearest(F::Kill, PAGE_CACHE),
         "power_loss_in_recovery" => Nearest(F::CrashLoop, PAGE_CACHE),
         "kill_in_start" => {
             Nearest(F::CrashLoop, "done as kills at random times, some of them during a start")
@@ -192,7 +192,7 @@ pub fn meant(name: &str) -> Option<Meant> {
         "power_loss_everywhere" | "power_loss_of_rack" => Nearest(F::KillAll, PAGE_CACHE),
         "sync_failure" | "bit_rot" | "slow_disk" | "read_error" | "write_error" | "stalled_disk"
         | "store_rot" | "truncated_file" | "lying_sync" | "misdirected_write" | "lost_tail"
-        | "stale_restore" | "disk_loss" | "foreign_row" => Never(IN_DISK),
+        | "stale_restore" | "disk_loss" | "foreign_row" | "segment_damage" => Never(IN_DISK),
         "edited_list" => {
             Never("needs an operator who removes members from a node's configuration; the simulator has one")
         }

@@ -5,6 +5,7 @@ mod effects;
 mod locks;
 mod registers;
 mod sessions;
+mod streams;
 mod transactions;
 mod watches;
 
@@ -27,6 +28,7 @@ pub use effects::Effects;
 pub use locks::{Locks, terms};
 pub use registers::{Registers, completion, read, value_of};
 pub use sessions::Sessions;
+pub use streams::Streams;
 pub use transactions::{Transactions, keys_of, list_of};
 pub use watches::Watches;
 
