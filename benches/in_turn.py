@@ -22,6 +22,7 @@ import time
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "verify", "process"))
 
+from cluster import cpu_seconds
 from etcd_servers import Quorate
 
 KEYS, VALUE_BYTES = 10_000, 256
@@ -46,19 +47,11 @@ def output(*command):
     return subprocess.run(list(map(str, command)), stdout=subprocess.PIPE, text=True, check=True).stdout
 
 
-def cpu_seconds(cluster):
-    ticks = 0
-    for pid in cluster.pids.values():
-        with open(f"/proc/{pid}/stat", encoding="ascii") as stat:
-            ticks += sum(map(int, stat.read().rsplit(")", 1)[1].split()[11:13]))
-    return ticks / os.sysconf("SC_CLK_TCK")
-
-
 def measured(cluster, load):
     """Runs `load`, which returns its number of operations. Returns operations per second, and CPU µs of each."""
-    cpu, begun = cpu_seconds(cluster), time.monotonic()
+    cpu, begun = cpu_seconds(cluster.pids.values()), time.monotonic()
     operations = load()
-    return operations / (time.monotonic() - begun), (cpu_seconds(cluster) - cpu) / operations * 1e6
+    return operations / (time.monotonic() - begun), (cpu_seconds(cluster.pids.values()) - cpu) / operations * 1e6
 
 
 @functools.cache

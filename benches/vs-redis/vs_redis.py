@@ -30,7 +30,7 @@ sys.path.insert(0, os.path.join(HERE, "..", "..", "verify", "process"))
 sys.path.insert(0, os.path.join(HERE, "..", "..", "verify", "process", "redis_clients"))
 
 import trial
-from cluster import Cluster, wait_until
+from cluster import Cluster, cpu_seconds, wait_until
 from redis_server import find
 from resp import Connection
 
@@ -194,14 +194,6 @@ def set_and_wait(port, pipeline, clients, requests, database=0):
         key.fileobj.close()
     took.sort()
     return done / seconds, took[len(took) // 2] * 1000, took[len(took) * 99 // 100] * 1000
-
-
-def cpu_seconds(pids):
-    ticks = 0
-    for pid in pids:
-        with open(f"/proc/{pid}/stat", encoding="ascii") as stat:
-            ticks += sum(map(int, stat.read().rsplit(")", 1)[1].split()[11:13]))
-    return ticks / os.sysconf("SC_CLK_TCK")
 
 
 def measure(options, system, pipeline):

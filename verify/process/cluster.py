@@ -19,20 +19,20 @@ FIRST_PORT, PORTS = 12000, 20000
 
 
 def free_base(count=3):
-    """Returns a base port such that base..base+count (HTTP), base+100.. (peers), base+200.. (the etcd API) and
-    base+300.. (Redis) are free.
+    """Returns a base port such that base..base+count (HTTP), base+100.. (peers), base+200.. (the etcd API),
+    base+300.. (Redis) and base+400.. (Kafka) are free.
 
-    Simultaneous tests do not collide: each process begins in its own block of 16 ports and uses up to 4 of them for
+    Simultaneous tests do not collide: each process begins in its own block of 32 ports and uses up to 4 of them for
     HTTP. The other ports of the block are for the peers and APIs of other blocks. All are below the ports that the
     system gives to outgoing connections (32768 and up on Linux), so no connection can take a port before its node
     binds it.
     """
-    first = os.getpid() * 16 % PORTS
-    for step in range(0, PORTS, 304):
+    first = os.getpid() * 32 % PORTS
+    for step in range(0, PORTS, 416):
         base = FIRST_PORT + (first + step) % PORTS
         try:
             held = []
-            for port in [base + offset + node for offset in (0, 100, 200, 300) for node in range(count)]:
+            for port in [base + offset + node for offset in (0, 100, 200, 300, 400) for node in range(count)]:
                 sock = socket.socket()
                 held.append(sock)
                 sock.bind(("127.0.0.1", port))
@@ -181,6 +181,15 @@ class Cluster:
 
     def __exit__(self, *_):
         self.stop()
+
+
+def cpu_seconds(pids):
+    """Returns the CPU time that the processes have used, with that of the kernel."""
+    ticks = 0
+    for pid in pids:
+        with open(f"/proc/{pid}/stat", encoding="ascii") as stat:
+            ticks += sum(map(int, stat.read().rsplit(")", 1)[1].split()[11:13]))
+    return ticks / os.sysconf("SC_CLK_TCK")
 
 
 def alive(pid):

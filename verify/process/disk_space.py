@@ -54,6 +54,10 @@ class Disks:
             except OSError:
                 return path
 
+    def resize(self, mib: int) -> None:
+        for folder in self.mounted:
+            subprocess.run(["mount", "-o", f"remount,size={mib}m", folder], check=True)
+
     def unmount(self) -> None:
         for folder in self.mounted:
             subprocess.run(["umount", "--lazy", folder], check=False)

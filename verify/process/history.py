@@ -27,19 +27,23 @@ class History:
         with self.lock:
             time_us = int((time.monotonic() - self.began) * 1e6)
             self.file.write(json.dumps({"process": process, "type": kind, "time_us": time_us, "op": op}) + "\n")
-            if kind != "invoke":
+            if kind in self.counts:
                 self.counts[kind] += 1
 
     def said(self):
         return ", ".join(f"{count} {kind}" for kind, count in self.counts.items())
 
     def judge(self, options):
-        """Runs the checker. Any verdict except `valid` is an error."""
-        self.file.close()
+        """Runs the checker of single operations."""
         judge = os.path.join(os.path.dirname(options.binary), "check")
         if not os.path.exists(judge):
             raise AssertionError(f"{judge} is not there: cargo build --release -p check")
-        ran = subprocess.run([judge, self.path], capture_output=True, text=True, timeout=300)
+        return self.judge_with([judge])
+
+    def judge_with(self, command):
+        """Runs a checker. Any verdict except `valid` is an error."""
+        self.file.close()
+        ran = subprocess.run([*command, self.path], capture_output=True, text=True, timeout=300)
         verdict = VERDICTS.get(ran.returncode, "crashed")
         assert verdict == "valid", f"{verdict}: {ran.stdout}{ran.stderr} ({self.path})"
         return ran.stdout.strip()

@@ -111,7 +111,7 @@ def key_path(key, keyspace="default"):
 class Servers:
     """`nodes` servers. With `network`, node `i` runs in its namespace and serves HTTP on the loopback device there,
     and clients `enter` it. `environment(node)` is added to the node's environment. With `relays`, nodes reach each
-    other through them.
+    other through them. `extra`, a text or a function of the node, ends each configuration.
     """
 
     def __init__(self, binary, folder, nodes=3, network=None, environment=None, relays=None, extra=""):
@@ -124,7 +124,7 @@ class Servers:
         make_certificates(folder, cluster, nodes)
         peer = relays.peer(self.peer_address) if relays else lambda sender, receiver: self.peer_address(receiver)
         for node in range(nodes):
-            self._configure(node, cluster, peer, extra)
+            self._configure(node, cluster, peer, extra(node) if callable(extra) else extra)
 
     def peer_address(self, node):
         host = self.network.address(node) if self.network else "127.0.0.1"
@@ -133,13 +133,17 @@ class Servers:
     def http_address(self, node):
         return "127.0.0.1", self.base + node
 
+    def member_settings(self, member):
+        """Returns the lines of a `[[members]]` table with the addresses for clients."""
+        return ['http = "{}:{}"'.format(*self.http_address(member))]
+
     def _configure(self, node, cluster, peer, extra):
         lines = [f'cluster = "{cluster}"', f"node = {node}", f'data_dir = "{self.folder}/data-{node}"']
         lines += ['http = "{}:{}"'.format(*self.http_address(node)), f'peer_listen = "{self.peer_address(node)}"']
         for member in range(self.nodes):
             address = self.peer_address(node) if member == node else peer(node, member)
             lines += ["[[members]]", f"node = {member}", f'peer = "{address}"']
-            lines += ['http = "{}:{}"'.format(*self.http_address(member))]
+            lines += self.member_settings(member)
         lines += ["[tls]", f'authority = "{self.folder}/ca.pem"', f'certificate = "{self.folder}/node-{node}.pem"']
         lines += [f'key = "{self.folder}/node-{node}.key"', extra]
         with open(os.path.join(self.folder, f"node-{node}.toml"), "w", encoding="utf-8") as file:

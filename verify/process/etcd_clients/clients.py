@@ -7,62 +7,32 @@ tools of a language, the test names the language; with `--need` it fails.
 """
 
 import os
-import shutil
 import subprocess
 import sys
-import venv
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, ".."))
 
 import etcd_servers
+import programs
 import trial
 
-# From Debian's package golang-etcd-server-dev.
-GO_PATH = "/usr/share/gocode"
-PREPARE_SECONDS = 1800
 RUN_SECONDS = 300
-
-
-def prepare(command, **options):
-    ran = subprocess.run(command, capture_output=True, text=True, timeout=PREPARE_SECONDS, **options)
-    if ran.returncode != 0:
-        raise AssertionError(f"{command}: exit {ran.returncode}\n{ran.stdout}\n{ran.stderr}")
-
-
-def tools(*names):
-    missing = [name for name in names if shutil.which(name) is None]
-    if missing:
-        raise trial.NotRun(f"{', '.join(missing)} is not here")
 
 
 def python(folder):
     """Prepares aetcd from PyPI."""
-    venv.create(folder, with_pip=True)
-    prepare([os.path.join(folder, "bin", "pip"), "install", "--quiet", "aetcd>=1.0,<2"])
-    return [os.path.join(folder, "bin", "python"), os.path.join(HERE, "with_python.py")]
+    return programs.python(os.path.join(HERE, "with_python.py"), folder, "aetcd>=1.0,<2")
 
 
 def javascript(folder):
     """Prepares etcd3 from npm."""
-    tools("node", "npm")
-    shutil.copytree(os.path.join(HERE, "javascript"), folder)
-    prepare(["npm", "install", "--no-audit", "--no-fund", "--silent"], cwd=folder)
-    return ["node", os.path.join(folder, "with_javascript.js")]
+    return programs.javascript(os.path.join(HERE, "javascript"), folder)
 
 
 def go(folder):
     """Prepares clientv3 from Debian."""
-    tools("go")
-    if not os.path.isdir(os.path.join(GO_PATH, "src", "go.etcd.io", "etcd", "clientv3")):
-        raise trial.NotRun("Debian's golang-etcd-server-dev is not here")
-    os.makedirs(folder)
-    program = os.path.join(folder, "with_go")
-    prepare(
-        ["go", "build", "-o", program, os.path.join(HERE, "go", "with_go.go")],
-        env={**os.environ, "GO111MODULE": "off", "GOPATH": GO_PATH, "GOFLAGS": ""},
-    )
-    return [program]
+    return programs.go(os.path.join(HERE, "go"), folder, "go.etcd.io/etcd/clientv3", "golang-etcd-server-dev")
 
 
 LANGUAGES = {"python": python, "javascript": javascript, "go": go}

@@ -7,20 +7,18 @@ The tools are `redis-cli` and `redis-benchmark` from Debian, `redis` from PyPI, 
 
 import os
 import re
-import shutil
 import subprocess
 import sys
-import venv
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, ".."))
 
+import programs
 import trial
 from cluster import Cluster
 from redis_server import RedisServer, find
 
 REDIS_PORT_OFFSET = 300
-PREPARE_SECONDS = 600
 RUN_SECONDS = 120
 
 CLI = """\
@@ -41,26 +39,14 @@ DEL greeting visits h z a
 """
 
 
-def prepare(command, **options):
-    ran = subprocess.run(command, capture_output=True, text=True, timeout=PREPARE_SECONDS, **options)
-    if ran.returncode != 0:
-        raise AssertionError(f"{command}: exit {ran.returncode}\n{ran.stdout}\n{ran.stderr}")
-
-
 def python(folder):
     """Prepares redis from PyPI."""
-    venv.create(folder, with_pip=True)
-    prepare([os.path.join(folder, "bin", "pip"), "install", "--quiet", "redis>=5,<8"])
-    return [os.path.join(folder, "bin", "python"), os.path.join(HERE, "with_python.py")]
+    return programs.python(os.path.join(HERE, "with_python.py"), folder, "redis>=5,<8")
 
 
 def javascript(folder):
     """Prepares ioredis from npm."""
-    if shutil.which("node") is None or shutil.which("npm") is None:
-        raise trial.NotRun("node or npm is not here")
-    shutil.copytree(os.path.join(HERE, "javascript"), folder)
-    prepare(["npm", "install", "--no-audit", "--no-fund", "--silent"], cwd=folder)
-    return ["node", os.path.join(folder, "with_javascript.js")]
+    return programs.javascript(os.path.join(HERE, "javascript"), folder)
 
 
 def cli(port):
