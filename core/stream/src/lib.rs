@@ -2,6 +2,8 @@
 
 mod api;
 pub mod batch;
+pub mod compact;
+pub mod consume;
 pub mod limits;
 
 pub use api::*;

@@ -1,0 +1,116 @@
+//! Compaction: removes records from closed segments once a newer record has the same key.
+//!
+//! A pass maps the keys of the segments that were never compacted, and then cleans all segments in order from the
+//! log's start. It may stop at any point, because of this invariant: **when a segment counts as compacted, the
+//! records that it supersedes or aborts are gone.** Its tombstones and markers can therefore expire by themselves.
+
+mod keys;
+mod rewrite;
+mod sieve;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::consume::scan::{Scan, unreadable};
+use crate::consume::{Streams, mismatch};
+use crate::{Answer, Cleanup, Partition, Query, Refusal, SegmentInfo, Stream};
+use keys::Keys;
+
+/// Most keys in the map of a pass, which then has about 64 MiB.
+pub const KEYS_MAX: usize = 1_600_000;
+/// Number of segments at which a pass stops listing them.
+const SEGMENTS_MAX: usize = 256 * 1024;
+
+/// Runs one pass over a partition if at least half of its closed bytes were never compacted, or if tombstones or
+/// markers have expired. Returns whether it did. The pass fails with `Taken` if its segments change meanwhile.
+pub async fn compact<S: Streams>(
+    streams: &S,
+    stream: &Stream,
+    partition: u32,
+    keys_max: usize,
+) -> Result<bool, S::Error> {
+    if !stream.contract.cleanup.contains(&Cleanup::Compact) {
+        return Ok(false);
+    }
+    let pass = Pass { streams, stream, at: Partition::new(&stream.name, partition) };
+    let segments = pass.segments(u64::MAX).await?;
+    let (clean, dirty) =
+        segments.split_at(segments.iter().take_while(|one| one.compacted_for_ms.is_some()).count());
+    let bytes = |segments: &[SegmentInfo]| segments.iter().map(|segment| segment.bytes).sum::<u64>();
+    if let (Some(first), Some(last)) = (dirty.first(), dirty.last())
+        && bytes(dirty) >= bytes(clean)
+    {
+        pass.deduplicate(first, last.end, keys_max).await?;
+    } else if let Some(last) = clean.iter().rfind(|segment| !segment.purged && pass.has_expired(segment)) {
+        pass.clean(last.end, Arc::default()).await?;
+    } else {
+        return Ok(false);
+    }
+    Ok(true)
+}
+
+/// The compaction of one partition.
+struct Pass<'a, S> {
+    streams: &'a S,
+    stream: &'a Stream,
+    at: Partition,
+}
+
+impl<S: Streams> Pass<'_, S> {
+    /// Compacts the segment `first`, and those up to `end` whose keys also fit into the map.
+    async fn deduplicate(&self, first: &SegmentInfo, end: u64, keys_max: usize) -> Result<(), S::Error> {
+        let (mut keys, mut from) = (Keys::new(first.start, keys_max), first.start);
+        loop {
+            let mut scan = self.scan(from..end);
+            while keys.full_at().is_none() {
+                let Some((from, batches)) = scan.next().await? else { break };
+                keys = self.streams.compute(move || keys.with(from, &batches)).await.map_err(unreadable)?;
+            }
+            from = keys.full_at().unwrap_or(end);
+            let shared = Arc::new(keys);
+            self.clean(from, shared.clone()).await?;
+            if from >= first.end {
+                return Ok(());
+            }
+            // The first segment alone has too many keys. It is rewritten only after the round with its last key.
+            keys = Arc::unwrap_or_clone(shared);
+            let mut scan = self.scan(first.start..from);
+            while let Some((_, batches)) = scan.next().await? {
+                keys = self.streams.compute(move || keys.marking(&batches)).await.map_err(unreadable)?;
+            }
+            keys.begin_round();
+        }
+    }
+
+    /// The closed segments that end at or below `end`.
+    async fn segments(&self, end: u64) -> Result<Vec<SegmentInfo>, S::Error> {
+        let mut all: Vec<SegmentInfo> = Vec::new();
+        loop {
+            let query = Query::Segments { at: self.at.clone(), after: all.last().map_or(0, |last| last.end) };
+            let Answer::Segments { segments, more } = self.streams.query(query).await? else {
+                return Err(mismatch());
+            };
+            all.extend(segments);
+            if !more || all.len() >= SEGMENTS_MAX {
+                all.retain(|segment| segment.end <= end);
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Fails if the contract has changed, since it may no longer allow compaction.
+    async fn check_contract(&self) -> Result<(), S::Error> {
+        match self.streams.query(Query::Stream { stream: self.stream.name.clone() }).await? {
+            Answer::Stream { stream, .. } if *stream == *self.stream => Ok(()),
+            _ => Err(Refusal::Taken.into()),
+        }
+    }
+
+    fn has_expired(&self, segment: &SegmentInfo) -> bool {
+        segment.compacted_for_ms.is_some_and(|ms| ms / 1_000 >= self.stream.contract.tombstone_retention_s)
+    }
+
+    fn scan(&self, offsets: Range<u64>) -> Scan<'_, S> {
+        Scan::within(self.streams, &self.at, self.stream.id, offsets)
+    }
+}

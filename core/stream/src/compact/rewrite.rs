@@ -1,0 +1,139 @@
+//! Cleans segments: surveys each, joins small neighbours into runs, and rewrites each run that would change.
+
+use std::mem;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::Pass;
+use super::keys::Keys;
+use super::sieve::{Sieve, Survey};
+use crate::batch::{self, BatchError};
+use crate::consume::scan::{Stored, unreadable};
+use crate::consume::{Streams, mismatch};
+use crate::limits::REWRITE_SEGMENTS_MAX;
+use crate::{Change, Changed, SegmentInfo};
+
+/// Most bytes of a `Rewrite` with several batches. Other writes of the keyspace wait behind each entry.
+const ENTRY_BYTES: usize = 512 * 1024;
+
+/// Consecutive segments that become one.
+struct Run {
+    /// The sieve as it was before the first segment.
+    sieve: Sieve,
+    segments: Vec<(SegmentInfo, Survey)>,
+}
+
+impl Run {
+    fn accepts(&self, next: &Survey, segment_bytes: u64) -> bool {
+        let Some((last, survey)) = self.segments.last() else { return true };
+        // A run gets the compaction time of its last segment, so a newer segment would postpone the expiry.
+        let is_expiring = survey.expires && last.compacted_for_ms.is_some();
+        let is_worth_copying = |survey: &Survey| survey.changes || survey.bytes < segment_bytes / 2;
+        let bytes: u64 = self.segments.iter().map(|(_, survey)| survey.bytes).sum();
+        !is_expiring
+            && is_worth_copying(survey)
+            && is_worth_copying(next)
+            && bytes + next.bytes <= segment_bytes
+            && self.segments.len() < REWRITE_SEGMENTS_MAX
+    }
+}
+
+/// The segment that a rewrite is filling.
+#[derive(Default)]
+struct Output {
+    file: u64,
+    position: u64,
+    unsent: Vec<Bytes>,
+    unsent_bytes: usize,
+}
+
+impl<S: Streams> Pass<'_, S> {
+    /// Cleans the segments that end at or below `end`. `keys` must cover those that were never compacted.
+    pub(super) async fn clean(&self, end: u64, keys: Arc<Keys>) -> Result<(), S::Error> {
+        let mut sieve = Sieve::new(keys);
+        let mut run = Run { sieve: sieve.clone(), segments: Vec::new() };
+        for segment in self.segments(end).await? {
+            let before = sieve.clone();
+            sieve.begin_segment(self.has_expired(&segment));
+            let mut scan = self.scan(segment.start..segment.end);
+            while let Some((_, batches)) = scan.next().await? {
+                sieve = self.streams.compute(move || sieve.examine(&batches)).await.map_err(unreadable)?;
+            }
+            if !run.accepts(&sieve.survey(), self.stream.contract.segment_bytes) {
+                self.replace(mem::replace(&mut run, Run { sieve: before, segments: Vec::new() })).await?;
+            }
+            run.segments.push((segment, sieve.survey()));
+        }
+        self.replace(run).await
+    }
+
+    async fn replace(&self, run: Run) -> Result<(), S::Error> {
+        let purged = run.segments.iter().all(|(_, survey)| !survey.expires);
+        let replaces = run.segments.iter().map(|(segment, _)| (segment.end, segment.file)).collect();
+        let file = match run.segments[..] {
+            [] => return Ok(()),
+            [(only, Survey { changes: false, .. })] => {
+                if only.compacted_for_ms.is_some() && only.purged == purged {
+                    return Ok(());
+                }
+                // A segment that replaces itself only gets its marks.
+                only.file
+            }
+            [.., (last, _)] => self.copy(run, last.end).await?,
+        };
+        self.check_contract().await?;
+        self.change(Change::EndRewrite { at: self.at.clone(), file, replaces, purged }).await.map(drop)
+    }
+
+    /// Copies the remaining records into a new segment, and returns its file.
+    async fn copy(&self, Run { mut sieve, segments }: Run, end: u64) -> Result<u64, S::Error> {
+        let Changed::Rewriting { file } = self.change(Change::BeginRewrite { at: self.at.clone() }).await?
+        else {
+            return Err(mismatch());
+        };
+        let mut output = Output { file, ..Output::default() };
+        for (segment, _) in segments {
+            sieve.begin_segment(self.has_expired(&segment));
+            let mut scan = self.scan(segment.start..segment.end);
+            while let Some((_, batches)) = scan.next().await? {
+                let kept;
+                (sieve, kept) =
+                    self.streams.compute(move || sift(sieve, &batches, end)).await.map_err(unreadable)?;
+                for batch in kept {
+                    if output.unsent_bytes + batch.len() > ENTRY_BYTES {
+                        self.send(&mut output).await?;
+                    }
+                    output.unsent_bytes += batch.len();
+                    output.unsent.push(batch);
+                }
+            }
+        }
+        self.send(&mut output).await?;
+        Ok(file)
+    }
+
+    async fn send(&self, output: &mut Output) -> Result<(), S::Error> {
+        let Output { file, position, .. } = *output;
+        let batches = mem::take(&mut output.unsent);
+        output.position += mem::take(&mut output.unsent_bytes) as u64;
+        if !batches.is_empty() {
+            self.change(Change::Rewrite { at: self.at.clone(), file, position, batches }).await?;
+        }
+        Ok(())
+    }
+
+    async fn change(&self, change: Change) -> Result<Changed, S::Error> {
+        Ok(self.streams.command(change.into()).await??)
+    }
+}
+
+/// The remainders of batches. The batch that ends at `end` stays even without records, so that readers get there.
+fn sift(mut sieve: Sieve, batches: &[Stored], end: u64) -> Result<(Sieve, Vec<Bytes>), BatchError> {
+    let mut kept = Vec::new();
+    for stored in batches {
+        let last = || (stored.header.end() == end).then(|| batch::emptied(&stored.header).into());
+        kept.extend(sieve.sift(stored)?.or_else(last));
+    }
+    Ok((sieve, kept))
+}

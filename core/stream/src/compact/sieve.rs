@@ -1,0 +1,93 @@
+//! Decides which records and markers stay. It must see all batches in order from the log's start.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::keys::Keys;
+use crate::batch::{BatchError, RecordRef, Unpacked};
+use crate::consume::scan::Stored;
+
+/// The effect that a rewrite would have on a segment.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Survey {
+    /// Whether it removes a record or a marker.
+    pub(super) changes: bool,
+    /// Whether it leaves tombstones or markers that only wait for their expiry.
+    pub(super) expires: bool,
+    /// Estimate of the remaining bytes.
+    pub(super) bytes: u64,
+}
+
+#[derive(Clone)]
+pub(super) struct Sieve {
+    keys: Arc<Keys>,
+    /// Producers with a remaining record whose marker lies ahead: at most a partition's open transactions.
+    unmarked: BTreeSet<i64>,
+    /// Whether the retention of the current segment's tombstones and markers has ended.
+    expired: bool,
+    survey: Survey,
+}
+
+impl Sieve {
+    pub(super) fn new(keys: Arc<Keys>) -> Sieve {
+        Sieve { keys, unmarked: BTreeSet::new(), expired: false, survey: Survey::default() }
+    }
+
+    pub(super) fn begin_segment(&mut self, expired: bool) {
+        (self.expired, self.survey) = (expired, Survey::default());
+    }
+
+    /// The survey of the current segment so far.
+    pub(super) fn survey(&self) -> Survey {
+        self.survey
+    }
+
+    /// Adds batches to the survey.
+    pub(super) fn examine(mut self, batches: &[Stored]) -> Result<Sieve, BatchError> {
+        for batch in batches {
+            self.count(batch, &Unpacked::new(&batch.bytes)?)?;
+        }
+        Ok(self)
+    }
+
+    /// The remainder of a batch, if a record stays.
+    pub(super) fn sift(&mut self, batch: &Stored) -> Result<Option<Bytes>, BatchError> {
+        let unpacked = Unpacked::new(&batch.bytes)?;
+        Ok(match self.count(batch, &unpacked)? {
+            0 => None,
+            // A copy, since a slice would keep its whole fetch in memory.
+            all if all == batch.header.records => Some(Bytes::copy_from_slice(&batch.bytes)),
+            _ => Some(unpacked.repack(batch.header.codec()?, |record| self.keeps(record))?.into()),
+        })
+    }
+
+    /// Counts the records that stay.
+    fn count(&mut self, batch: &Stored, unpacked: &Unpacked) -> Result<u32, BatchError> {
+        let (header, mut kept) = (&batch.header, 0);
+        if header.is_control() {
+            let is_needed = self.unmarked.remove(&header.producer_id);
+            self.survey.expires |= !is_needed && !self.expired;
+            kept = u32::from(is_needed || !self.expired);
+        } else if !batch.aborted {
+            for record in unpacked.records() {
+                let record = record?;
+                if self.keeps(&record) {
+                    kept += 1;
+                    self.survey.expires |= record.value.is_none();
+                }
+            }
+            if kept > 0 && header.is_transactional() {
+                self.unmarked.insert(header.producer_id);
+            }
+        }
+        self.survey.changes |= kept < header.records;
+        self.survey.bytes += header.bytes as u64 * u64::from(kept) / u64::from(header.records.max(1));
+        Ok(kept)
+    }
+
+    fn keeps(&self, record: &RecordRef<'_>) -> bool {
+        (record.value.is_some() || !self.expired) && !self.keys.supersedes(record)
+    }
+}

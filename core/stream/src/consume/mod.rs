@@ -1,0 +1,48 @@
+//! Operations that need several requests to a node, and that unpack batches outside the state machine.
+//!
+//! They use no runtime, so the server and the simulator run the same code.
+
+mod poll;
+mod read;
+pub(crate) mod scan;
+mod seek;
+
+pub use poll::{Claim, Poll, Polled, poll};
+pub use read::{Page, Wanted, read};
+pub use seek::{Found, seek};
+
+use crate::{Answer, Changed, Command, Fetch, FetchResults, Query, Refusal};
+
+/// Access to the streams of one keyspace. Each request must see everything that earlier answers saw.
+pub trait Streams {
+    /// A failed or refused request.
+    type Error: From<Refusal>;
+
+    /// Applies a command. A refusal is the inner error.
+    fn command(
+        &self,
+        command: Command,
+    ) -> impl Future<Output = Result<Result<Changed, Refusal>, Self::Error>>;
+
+    /// Answers a query.
+    fn query(&self, query: Query) -> impl Future<Output = Result<Answer, Self::Error>>;
+
+    /// Reads batches. A fetch without parts only waits.
+    fn fetch(&self, fetch: Fetch) -> impl Future<Output = Result<FetchResults, Self::Error>>;
+
+    /// Monotonic time, in milliseconds.
+    fn now_ms(&self) -> u64;
+
+    /// Runs work that may occupy a processor for long.
+    fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> impl Future<Output = T> {
+        async { work() }
+    }
+}
+
+/// Error for an answer of another kind than its request.
+pub(crate) fn mismatch<E: From<Refusal>>() -> E {
+    Refusal::Invalid("the node's answer does not match the request".to_owned()).into()
+}

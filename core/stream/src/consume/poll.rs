@@ -1,0 +1,149 @@
+//! Delivers records to a member of a native group: asks for an offer, reads its records, and claims them.
+
+use bytes::Bytes;
+
+use super::read::read_within;
+use super::{Page, Streams, Wanted, mismatch};
+use crate::batch::Record;
+use crate::{
+    Answer, Change, Changed, Contract, Delivery, Fetch, FetchPart, NewRecord, Offer, Partition, Purpose,
+    Query, Refusal,
+};
+
+/// Most offers of one poll that end without a delivery: lost to another member, skipped, or dead letters.
+const OFFERS_MAX: usize = 64;
+/// Longest wait while a partition is leased or paused, in milliseconds. The end of a lease wakes no fetch.
+const BUSY_WAIT_MS: u64 = 100;
+/// Longest wait otherwise, in milliseconds. New partitions and reset offsets wake no fetch either.
+const IDLE_WAIT_MS: u64 = 2_000;
+
+/// A member's request for records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Poll {
+    /// The group, which the first claim creates.
+    pub group: String,
+    /// The stream to read.
+    pub stream: String,
+    /// A name that no other running member of the group has.
+    pub member: String,
+    /// Time after which other members can get the records, in milliseconds.
+    pub lease_ms: u64,
+    /// Limits of the page.
+    pub wanted: Wanted,
+}
+
+/// The result of a poll.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Polled {
+    /// The stream's rule for commits.
+    pub delivery: Delivery,
+    /// `None` if no records were available.
+    pub claim: Option<Claim>,
+}
+
+/// Records of one partition that a member has claimed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Claim {
+    /// The partition.
+    pub partition: u32,
+    /// Fencing token for the commit.
+    pub token: u64,
+    /// Number of this delivery of the records, from 1.
+    pub attempt: u32,
+    /// The group's committed offset before the claim.
+    pub committed: u64,
+    /// At least one record. The member commits `page.next` after the last.
+    pub page: Page,
+}
+
+/// Claims the next records of one partition. It may return without records before its wait is over.
+pub async fn poll<S: Streams>(streams: &S, poll: &Poll) -> Result<Polled, S::Error> {
+    let until_ms = streams.now_ms().saturating_add(poll.wanted.wait_ms);
+    let query =
+        Query::Offer { group: poll.group.clone(), stream: poll.stream.clone(), member: poll.member.clone() };
+    let mut offers = 0;
+    loop {
+        let Answer::Offer { contract, offer, idle } = streams.query(query.clone()).await? else {
+            return Err(mismatch());
+        };
+        let left_ms = until_ms.saturating_sub(streams.now_ms());
+        if let Some(offer) = offer {
+            let claim = claim(streams, poll, &contract, offer).await?;
+            offers += 1;
+            if claim.is_some() || offers == OFFERS_MAX {
+                return Ok(Polled { delivery: contract.delivery, claim });
+            }
+        } else if left_ms == 0 {
+            return Ok(Polled { delivery: contract.delivery, claim: None });
+        } else {
+            let wait_ms = if idle.len() < contract.partitions as usize { BUSY_WAIT_MS } else { IDLE_WAIT_MS };
+            // The next offer reports any refusal.
+            streams.fetch(wait_for(&poll.stream, idle, wait_ms.min(left_ms))).await?;
+        }
+    }
+}
+
+fn wait_for(stream: &str, idle: Vec<(u32, u64)>, wait_ms: u64) -> Fetch {
+    let part =
+        |(partition, offset)| FetchPart { at: Partition::new(stream, partition), offset, max_bytes: 1 };
+    Fetch {
+        parts: idle.into_iter().map(part).collect(),
+        min_bytes: 1,
+        wait_ms,
+        max_bytes: 1,
+        committed: true,
+    }
+}
+
+async fn claim<S: Streams>(
+    streams: &S,
+    poll: &Poll,
+    contract: &Contract,
+    offer: Offer,
+) -> Result<Option<Claim>, S::Error> {
+    let Offer { partition, token, committed, from, until, attempts } = offer;
+    let at = Partition::new(&poll.stream, partition);
+    // Redeliveries have one record each, so that a poison record does not use up the attempts of its neighbours.
+    let records = if contract.attempts_max.is_some() && attempts > 0 { 1 } else { poll.wanted.records };
+    let page =
+        match read_within(streams, &at, from..until, Wanted { records, wait_ms: 0, ..poll.wanted }).await? {
+            // Retention has overtaken the offer.
+            Err(Refusal::OutOfRange { .. }) => return Ok(None),
+            page => page?,
+        };
+    let purpose = match page.records.first() {
+        None => Purpose::Skip,
+        Some(record) if contract.attempts_max.is_some_and(|max| attempts >= max) => {
+            Purpose::DeadLetter(Box::new(dead_letter(record.clone(), poll, &offer)))
+        }
+        Some(_) => Purpose::Deliver { member: poll.member.clone(), lease_ms: poll.lease_ms },
+    };
+    let delivers = matches!(purpose, Purpose::Deliver { .. });
+    let change = Change::Claim { group: poll.group.clone(), at, token, until: page.next, purpose };
+    match streams.command(change.into()).await? {
+        Ok(Changed::Claimed { token }) => Ok(delivers.then_some(Claim {
+            partition,
+            token,
+            attempt: attempts.saturating_add(1),
+            committed,
+            page,
+        })),
+        Ok(_) => Err(mismatch()),
+        Err(Refusal::Taken) => Ok(None),
+        Err(refusal) => Err(refusal.into()),
+    }
+}
+
+/// The record with headers that name its origin.
+fn dead_letter(record: Record, poll: &Poll, offer: &Offer) -> NewRecord {
+    let Record { offset, timestamp_ms, key, value, mut headers } = record;
+    let origin = [
+        ("quorate-stream", poll.stream.clone()),
+        ("quorate-partition", offer.partition.to_string()),
+        ("quorate-offset", offset.to_string()),
+        ("quorate-group", poll.group.clone()),
+        ("quorate-attempts", offer.attempts.to_string()),
+    ];
+    headers.extend(origin.map(|(name, value)| (Bytes::from(name), Some(Bytes::from(value)))));
+    NewRecord { key, value, headers, timestamp_ms: timestamp_ms.try_into().ok(), ..NewRecord::default() }
+}
