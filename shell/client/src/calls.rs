@@ -13,7 +13,7 @@ use crate::{
 
 /// Function that parses a response. The error is for people.
 pub(crate) type Parse<T> = fn(&Answer) -> Result<T, String>;
-type Sent<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
+pub(crate) type Sent<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
 
 /// Consistency level of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,8 +67,8 @@ impl Ack {
 /// set with [`read`](ReadCall::read).
 #[must_use = "nothing is sent before it is awaited"]
 pub struct ReadCall<T> {
-    client: Client,
-    outgoing: Outgoing,
+    pub(crate) client: Client,
+    pub(crate) outgoing: Outgoing,
     parse: Parse<T>,
     coalesce: bool,
 }
@@ -214,13 +214,16 @@ impl<T> WriteCall<T> {
     }
 
     fn on_condition(mut self, revision: u64) -> WriteCall<T> {
-        self.outgoing.headers.push(match revision {
-            0 => (header::IF_NONE_MATCH, HeaderValue::from_static("*")),
-            _ => {
-                let tag = HeaderValue::try_from(format!("\"{revision}\"")).expect("digits and quotes");
-                (header::IF_MATCH, tag)
-            }
-        });
+        if revision > 0 {
+            return self.if_match(revision);
+        }
+        self.outgoing.headers.push((header::IF_NONE_MATCH, HeaderValue::from_static("*")));
+        self
+    }
+
+    pub(crate) fn if_match(mut self, version: u64) -> WriteCall<T> {
+        let tag = HeaderValue::try_from(format!("\"{version}\"")).expect("digits and quotes");
+        self.outgoing.headers.push((header::IF_MATCH, tag));
         self
     }
 }

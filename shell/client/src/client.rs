@@ -65,7 +65,7 @@ pub(crate) struct Shared {
 /// State that the calls of one keyspace share.
 pub(crate) struct Rooms {
     /// Bulkheads, one for each class of calls.
-    rooms: [Room; 4],
+    rooms: [Room; 5],
     /// Small writes that are being batched.
     pub(crate) writes: Mutex<Gather<Write>>,
 }
@@ -477,7 +477,7 @@ impl Shared {
         }
         let mut policies = lock(&self.policies);
         let made = Arc::new(Rooms {
-            rooms: [(); 4].map(|()| Room { number: policies.add_room(), left: Notify::new() }),
+            rooms: [(); 5].map(|()| Room { number: policies.add_room(), left: Notify::new() }),
             writes: Mutex::new(Gather::new(policies.settings().gather.unwrap_or_default())),
         });
         rooms.insert(keyspace.to_owned(), Arc::clone(&made));

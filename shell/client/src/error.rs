@@ -55,7 +55,7 @@ codes! {
     TooStale = "TOO_STALE",
     /// The requested history was compacted.
     Compacted = "COMPACTED",
-    /// The lock was lost, and another client has it.
+    /// The lock, or the lease of a partition, was lost.
     Fenced = "FENCED",
     /// The lease has ended, or never existed.
     LeaseNotFound = "LEASE_NOT_FOUND",
@@ -82,6 +82,10 @@ codes! {
     /// A degraded node accepted the write [provisionally](Error::provisional). Only the client uses this code, so
     /// nodes have no page about it.
     Provisional = "PROVISIONAL",
+    /// The stream does not exist.
+    StreamNotFound = "STREAM_NOT_FOUND",
+    /// The consumer group does not exist.
+    GroupNotFound = "GROUP_NOT_FOUND",
 }
 
 /// Error of a call. Check [`applied`](Error::applied) first.

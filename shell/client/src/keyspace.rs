@@ -2,6 +2,7 @@
 //! error names a contract that allows it. [`Leaderless`] omits the methods that no leaderless keyspace has.
 
 use http::{HeaderName, HeaderValue, Method};
+use serde::de::DeserializeOwned;
 use serde_json::json;
 
 use crate::{
@@ -142,8 +143,27 @@ impl Keyspace {
     }
 
     pub(crate) fn post<T>(&self, what: &str, document: &serde_json::Value, parse: Parse<T>) -> WriteCall<T> {
-        let outgoing = self.outgoing(Class::Write, Method::POST, what).json(document);
+        self.change(Method::POST, what, Some(document), parse)
+    }
+
+    pub(crate) fn change<T>(
+        &self,
+        method: Method,
+        what: &str,
+        document: Option<&serde_json::Value>,
+        parse: Parse<T>,
+    ) -> WriteCall<T> {
+        let outgoing = document.into_iter().fold(self.outgoing(Class::Write, method, what), Outgoing::json);
         WriteCall::new(self.client.clone(), outgoing, parse)
+    }
+
+    /// Reads a JSON document, or with `after` a further page of a list.
+    pub(crate) fn query<T: DeserializeOwned>(&self, what: &str, after: Option<&str>) -> ReadCall<T> {
+        let mut outgoing = self.outgoing(Class::Read, Method::GET, what);
+        if let Some(after) = after {
+            outgoing.ask("after", after);
+        }
+        ReadCall::new(self.client.clone(), outgoing, answers::json)
     }
 
     /// Applies operations to a typed value.

@@ -11,6 +11,11 @@ use crate::{Applied, policy::Repeat, wire::Request};
 /// Characters that are encoded: all but the unreserved ones of RFC 3986, so that a key is always one path segment.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
+/// Longest wait for records that a node accepts.
+const WAIT_MAX: Duration = Duration::from_secs(60);
+/// Time for a node's response besides its wait for records. A node without a majority reports that after 2.5 s.
+const RESPONSE_MAX: Duration = Duration::from_secs(3);
+
 /// Encodes bytes as one segment of a path, or as one value of a query.
 pub fn encode(bytes: &[u8]) -> String {
     percent_encode(bytes, SEGMENT).to_string()
@@ -25,6 +30,8 @@ pub(crate) enum Class {
     Wait,
     /// Keeps leases alive, independently of other calls.
     Keep,
+    /// Waits for records of a stream.
+    Consume,
 }
 
 #[derive(Clone, Debug)]
@@ -80,10 +87,18 @@ impl Outgoing {
         self.query.push((name, encode(value.as_ref())));
     }
 
+    /// Extends each attempt, and the default deadline, by the time for which the node waits for records.
+    pub fn allow_wait(&mut self, wait: Duration, default_deadline: Duration) {
+        let wait = wait.min(WAIT_MAX);
+        self.patience = Some(wait + RESPONSE_MAX);
+        self.deadline.get_or_insert(default_deadline.saturating_add(wait));
+    }
+
     /// Whether and when the request may be sent again.
     pub fn repeat(&self) -> Repeat {
         match self.class {
             Class::Read => Repeat::Read,
+            Class::Consume if self.method == Method::GET => Repeat::Read,
             _ if self.repeatable || self.idempotency_key.is_some() => Repeat::Keyed,
             _ => Repeat::Once,
         }

@@ -56,6 +56,24 @@ pub struct ReadLease {
     pub clock_drift_percent_max: u32,
 }
 
+/// The position of an append, read or poll in its stream. `None` marks values that are unknown, or do not apply.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StreamReceipt {
+    /// The stream's name.
+    pub name: String,
+    /// The partition's number.
+    pub partition: Option<u32>,
+    /// Offset of the first record.
+    pub offset: Option<u64>,
+    /// Offset after the last record.
+    pub next: Option<u64>,
+    /// Offset of the next record to be appended.
+    pub high_watermark: Option<u64>,
+    /// Time by which the reader is behind, in milliseconds.
+    pub lag_ms: Option<u64>,
+}
+
 /// Guarantees of one response. `None` marks values that are unknown, or do not apply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -108,4 +126,7 @@ pub struct Receipt {
     /// Advice on how to send fewer requests, if this client repeats itself.
     #[serde(default)]
     pub hint: Option<String>,
+    /// Set for appends, reads and polls of a stream.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stream: Option<Box<StreamReceipt>>,
 }

@@ -16,9 +16,12 @@ use bytes::Bytes;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::{Item, Receipt, answers};
+use crate::{
+    Item, Receipt, answers,
+    streams::{NewRecord, Position},
+};
 
-/// A condition on one key.
+/// A condition on one key or committed offset.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Compare(Value);
 
@@ -26,7 +29,7 @@ pub struct Compare(Value);
 #[derive(Clone, Debug, PartialEq)]
 pub struct Operation(Value);
 
-fn encoded(bytes: impl AsRef<[u8]>) -> String {
+pub(crate) fn encoded(bytes: impl AsRef<[u8]>) -> String {
     BASE64_STANDARD.encode(bytes)
 }
 
@@ -53,6 +56,12 @@ pub fn unchanged(key: impl AsRef<[u8]>, revision: u64) -> Compare {
 pub fn holds(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Compare {
     let value = encoded(value);
     Compare(json!({"key_base64": encoded(key), "target": "value", "result": "equal", "value_base64": value}))
+}
+
+/// The group's committed offset in a partition is `next`. It is 0 before the first commit.
+pub fn committed_offset(group: &str, stream: &str, partition: u32, next: u64) -> Compare {
+    let target = json!({"group": group, "stream": stream, "partition": partition});
+    Compare(json!({"committed_offset": target, "result": "equal", "value": next}))
 }
 
 /// Sets a key.
@@ -85,7 +94,21 @@ pub fn delete_prefix(prefix: impl AsRef<[u8]>) -> Operation {
     Operation(json!({"delete": {"prefix_base64": encoded(prefix)}}))
 }
 
-/// A nested transaction. Its conditions are evaluated on the state before the whole transaction.
+/// Appends a record to a stream of the same keyspace.
+pub fn append(stream: &str, record: NewRecord) -> Operation {
+    Operation(json!({"append": record.with("stream", stream).0}))
+}
+
+/// Commits a group's offset. [`Group::transact`](crate::streams::Group::transact) adds this operation and its
+/// condition for a polled batch.
+pub fn commit_offset(group: &str, stream: &str, partition: u32, next: u64) -> Operation {
+    Operation(
+        json!({"commit_offset": {"group": group, "stream": stream, "partition": partition, "next": next}}),
+    )
+}
+
+/// A nested transaction, which cannot use streams. Its conditions are evaluated on the state before the whole
+/// transaction.
 pub fn nested(
     when: impl IntoIterator<Item = Compare>,
     then: impl IntoIterator<Item = Operation>,
@@ -162,6 +185,10 @@ pub enum Done {
         /// Results of the branch that ran.
         responses: Vec<Done>,
     },
+    /// Result of an append.
+    Append(Position),
+    /// Result of committing an offset.
+    CommitOffset {},
     /// A result that this version of the client does not know.
     #[serde(untagged)]
     Other(Map<String, Value>),

@@ -40,7 +40,7 @@ impl Keyspace {
     /// # Errors
     /// If the ID is malformed, or no node responds.
     pub async fn outcome(&self, id: &str) -> Result<Report, Error> {
-        self.look_up(&write_path(id), None).await
+        self.query(&write_path(id), None).await
     }
 
     /// Waits until a provisional write is [reconciled](super::State::is_reconciled), across failures of nodes. Returns
@@ -84,7 +84,7 @@ impl Keyspace {
     /// # Errors
     /// If no node responds.
     pub async fn pending(&self, after: Option<&str>) -> Result<Pending, Error> {
-        self.look_up("provisional", after).await
+        self.query("provisional", after).await
     }
 
     /// Reads a page of the writes that were not simply applied. `after` is the previous page's `next`.
@@ -92,7 +92,7 @@ impl Keyspace {
     /// # Errors
     /// If no node responds.
     pub async fn differences(&self, after: Option<&str>) -> Result<Differences, Error> {
-        self.look_up("differences", after).await
+        self.query("differences", after).await
     }
 
     /// Decides a held write, and returns its final outcome. The outcome can differ from the decision: another client
@@ -137,18 +137,6 @@ impl Keyspace {
         let mut outgoing = self.outgoing(Class::Write, Method::DELETE, "differences");
         outgoing.ask("through", through);
         Ok(self.send::<Acknowledged>(&outgoing).await?.acknowledged)
-    }
-
-    pub(super) async fn look_up<T: DeserializeOwned>(
-        &self,
-        what: &str,
-        after: Option<&str>,
-    ) -> Result<T, Error> {
-        let mut outgoing = self.outgoing(Class::Read, Method::GET, what);
-        if let Some(after) = after {
-            outgoing.ask("after", after);
-        }
-        self.send(&outgoing).await
     }
 
     async fn send<T: DeserializeOwned>(&self, outgoing: &Outgoing) -> Result<T, Error> {

@@ -94,6 +94,6 @@ impl Reservation {
     /// # Errors
     /// If the node does not respond.
     pub async fn get(&self) -> Result<Reservations, Error> {
-        self.keyspace.look_up(&self.path, None).await
+        self.keyspace.query(&self.path, None).await
     }
 }

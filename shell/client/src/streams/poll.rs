@@ -1,0 +1,107 @@
+//! A poll of a consumer group, and the records that it delivers.
+
+use std::{future::IntoFuture, time::Duration};
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{Delivery, Group, Record};
+use crate::{Error, Receipt, WriteCall, answers, calls::Sent, client::Answer};
+
+/// A poll, which is sent when it is awaited.
+#[must_use = "nothing is sent before it is awaited"]
+#[derive(Clone, Debug)]
+pub struct PollRequest {
+    group: Group,
+    document: Value,
+    wait: Duration,
+    deadline: Option<Duration>,
+}
+
+impl PollRequest {
+    pub(super) fn new(group: Group, stream: &str, member: &str) -> PollRequest {
+        let document = json!({"stream": stream, "member": member});
+        PollRequest { group, document, wait: Duration::ZERO, deadline: None }
+    }
+
+    /// Sets the maximum number of records. The default is 100.
+    pub fn max(mut self, records: u32) -> PollRequest {
+        self.document["max"] = records.into();
+        self
+    }
+
+    /// Waits for records for up to this time, 60 s at most. The default deadline grows by the same time.
+    pub fn wait(self, wait: Duration) -> PollRequest {
+        PollRequest { wait, ..self }
+    }
+
+    /// Sets the time after which uncommitted records go to another member: 30 s by default, 30 minutes at most.
+    pub fn lease(mut self, lease: Duration) -> PollRequest {
+        self.document["lease_ms"] = milliseconds(lease).into();
+        self
+    }
+
+    /// Sets the time limit of the call with its wait and all its attempts.
+    pub fn deadline(self, deadline: Duration) -> PollRequest {
+        PollRequest { deadline: Some(deadline), ..self }
+    }
+}
+
+impl IntoFuture for PollRequest {
+    type Output = Result<Polled, Error>;
+    type IntoFuture = Sent<Polled>;
+
+    fn into_future(mut self) -> Sent<Polled> {
+        self.document["wait_ms"] = milliseconds(self.wait).into();
+        let mut outgoing = self.group.poll_request(&self.document);
+        let client = self.group.keyspace.client;
+        outgoing.deadline = self.deadline;
+        outgoing.allow_wait(self.wait, client.settings().deadline);
+        WriteCall::new(client, outgoing, Polled::parse).into_future()
+    }
+}
+
+/// Result of a poll.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Polled {
+    /// The records; `None` if no free partition has records for the group.
+    pub batch: Option<Batch>,
+    /// Guarantees of the response.
+    pub receipt: Receipt,
+}
+
+impl Polled {
+    fn parse(answer: &Answer) -> Result<Polled, String> {
+        let body: Value = answers::json(answer)?;
+        let receipt = Receipt::deserialize(&body["receipt"]).map_err(|error| error.to_string())?;
+        let batch = (body["records"] != json!([])).then(|| Batch::deserialize(body));
+        Ok(Polled { batch: batch.transpose().map_err(|error| error.to_string())?, receipt })
+    }
+}
+
+/// Records of one partition that were delivered to a member.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct Batch {
+    /// The stream's name.
+    pub stream: String,
+    /// The partition's number.
+    pub partition: u32,
+    /// At least one record, in order.
+    pub records: Vec<Record>,
+    /// Number of this delivery of the records, from 1.
+    pub attempt: u32,
+    /// Fencing token of the lease.
+    pub token: u64,
+    /// The group's committed offset at the time of the poll.
+    pub committed: u64,
+    /// The offset to commit after all records are processed.
+    pub next: u64,
+    /// The stream's rule for commits.
+    pub delivery: Delivery,
+}
+
+pub(super) fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,129 @@
+//! The handle on a stream: its contract, appends, and reads of single pages.
+
+use std::time::Duration;
+
+use http::{Method, StatusCode};
+use serde_json::{Value, json};
+
+use super::{
+    Appended, AppendedAll, Confirmed, Contract, Listing, NewRecord, Position, ReaderRequest, Records, Start,
+    StreamState, StreamSummary, Trimmed, Versioned,
+};
+use crate::{
+    Keyspace, ReadCall, WriteCall, answers,
+    calls::Parse,
+    client::Answer,
+    outgoing::{Class, encode},
+};
+
+/// Most records of one [append](Stream::append_all).
+pub const APPEND_RECORDS_MAX: usize = 256;
+
+/// A stream of a Raft keyspace with one shard. It is cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Stream {
+    pub(super) keyspace: Keyspace,
+    path: String,
+}
+
+impl Keyspace {
+    /// A handle on a stream. Nothing is sent.
+    pub fn stream(&self, name: &str) -> Stream {
+        Stream { keyspace: self.clone(), path: format!("streams/{}", encode(name.as_bytes())) }
+    }
+
+    /// Reads a page of the keyspace's streams. `after` is the previous page's `next`.
+    pub fn streams(&self, after: Option<&str>) -> ReadCall<Listing<StreamSummary>> {
+        self.query("streams", after)
+    }
+}
+
+impl Stream {
+    /// Creates the stream. The call succeeds if the stream exists with an equal contract, and is a conflict if the
+    /// contract differs.
+    pub fn create(&self, contract: &Contract) -> WriteCall<Versioned> {
+        self.keyspace.change(Method::PUT, &self.path, Some(&json!(contract)), |answer| {
+            let created = matches!(answer, Answer::Reply(reply) if reply.status == StatusCode::CREATED);
+            Ok(Versioned { created, ..answers::json(answer)? })
+        })
+    }
+
+    /// Changes the fields that are set in `changes`. With `if_version`, any other version of the contract is a conflict.
+    pub fn alter(&self, changes: &Contract, if_version: Option<u64>) -> WriteCall<Versioned> {
+        let call = self.keyspace.change(Method::PATCH, &self.path, Some(&json!(changes)), answers::json);
+        if_version.into_iter().fold(call, WriteCall::if_match)
+    }
+
+    /// Deletes the stream with its records. With `if_version`, any other version of the contract is a conflict.
+    pub fn delete(&self, if_version: Option<u64>) -> WriteCall<Confirmed> {
+        let call = self.keyspace.change(Method::DELETE, &self.path, None, answers::json);
+        if_version.into_iter().fold(call, WriteCall::if_match)
+    }
+
+    /// Reads the contract, and the offsets and sizes of the partitions.
+    pub fn describe(&self) -> ReadCall<StreamState> {
+        self.keyspace.query(&self.path, None)
+    }
+
+    /// Removes a partition's records below an offset. The other records keep their offsets.
+    pub fn trim(&self, partition: u32, before: u64) -> WriteCall<Trimmed> {
+        let document = json!({"partition": partition, "before": before});
+        self.keyspace.post(&format!("{}/trim", self.path), &document, answers::json)
+    }
+
+    /// Appends a record once, however many attempts the call needs. Concurrent calls have no order.
+    pub fn append(&self, record: NewRecord) -> WriteCall<Appended> {
+        self.post_records([record], |answer| {
+            let AppendedAll { records, receipt } = answers::json(answer)?;
+            let Position { partition, offset } = *records.first().ok_or("an append without a position")?;
+            Ok(Appended { partition, offset, receipt })
+        })
+    }
+
+    /// Appends all records or none, once and in this order. The limits are [`APPEND_RECORDS_MAX`] and the contract's
+    /// `batch_bytes_max`.
+    pub fn append_all(&self, records: impl IntoIterator<Item = NewRecord>) -> WriteCall<AppendedAll> {
+        self.post_records(records, answers::json)
+    }
+
+    /// Reads one page of a partition. The call fails with [`Code::Compacted`](crate::Code::Compacted) if the offset is
+    /// below the partition's start.
+    pub fn fetch(&self, partition: u32, from: Start) -> ReadCall<Records> {
+        let mut call = self.keyspace.query(&format!("{}/records", self.path), None);
+        call.outgoing.ask("partition", partition.to_string());
+        call.outgoing.ask("from", from.to_string());
+        call
+    }
+
+    /// Reads all partitions, one after another, at least up to their present ends.
+    pub fn read(&self, from: Start) -> ReaderRequest {
+        ReaderRequest::new(self.clone(), from, false)
+    }
+
+    /// Reads all partitions, and waits for further records. Partitions that are added later are read from their start.
+    pub fn follow(&self, from: Start) -> ReaderRequest {
+        ReaderRequest::new(self.clone(), from, true)
+    }
+
+    fn post_records<T>(&self, records: impl IntoIterator<Item = NewRecord>, parse: Parse<T>) -> WriteCall<T> {
+        let records: Value = records.into_iter().map(|record| record.0).collect();
+        let document = Value::from_iter([("records", records)]);
+        self.keyspace.post(&format!("{}/records/batch", self.path), &document, parse)
+    }
+}
+
+impl ReadCall<Records> {
+    /// Sets the maximum number of records in the page. The default is 100.
+    pub fn max(mut self, records: u32) -> ReadCall<Records> {
+        self.outgoing.ask("max", records.to_string());
+        self
+    }
+
+    /// Waits for a first record for up to this time, 60 s at most. The default deadline grows by the same time.
+    pub fn wait(mut self, wait: Duration) -> ReadCall<Records> {
+        self.outgoing.ask("wait_ms", wait.as_millis().to_string());
+        self.outgoing.class = Class::Consume;
+        self.outgoing.allow_wait(wait, self.client.settings().deadline);
+        self
+    }
+}
