@@ -277,13 +277,21 @@ fn table(plan: &Plan) -> Table {
         let mark = if first.by_contract { " *" } else { "" };
         let answers = columns.iter().flat_map(|(_, node)| {
             let answer = &node.answers[row];
-            [answer.outcome.to_string()]
+            [at_first(answer, node)]
                 .into_iter()
                 .chain(node.degrades.map(|degrades| later(answer, degrades.after_ms)))
         });
         table.add_row([format!("{}{mark}", first.asked)].into_iter().chain(answers));
     }
     table
+}
+
+/// The response of a node that is not degraded. Without a leader, a node keeps its watches open only if it degrades.
+fn at_first(answer: &Answer, node: &NodePlan) -> String {
+    match answer.outcome {
+        Outcome::Silent if node.degrades.is_none() => format!("no events, then {}", ErrorCode::NoQuorum),
+        _ => answer.outcome.to_string(),
+    }
 }
 
 /// The response of a node that degraded after this time.
