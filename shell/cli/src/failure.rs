@@ -14,7 +14,7 @@ pub enum Exit {
     Error = 1,
     /// The command line is invalid.
     Usage = 2,
-    /// The key or lease does not exist.
+    /// The key, lease, stream or group does not exist.
     NotFound = 3,
     /// The key is not at the expected revision, or the lock is no longer held.
     Conflict = 4,

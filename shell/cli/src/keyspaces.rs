@@ -165,7 +165,7 @@ async fn alter(args: &Alter, json: bool) -> Result<(), Failure> {
 
 async fn delete(args: &DeleteKeyspace, json: bool) -> Result<(), Failure> {
     if !args.yes {
-        confirm(&args.name)?;
+        confirm("keyspace", &args.name, "data")?;
     }
     let client = args.connection.client()?;
     let found = change(&client, Method::DELETE, &args.name, Bytes::new(), args.if_version).await?;
@@ -177,14 +177,17 @@ async fn delete(args: &DeleteKeyspace, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Asks the user to type the name of the keyspace before it is deleted.
-fn confirm(name: &str) -> Result<(), Failure> {
+/// Asks the user to type the name of a keyspace, stream or group before it is deleted.
+///
+/// # Errors
+/// If there is no terminal, or another name is typed.
+pub fn confirm(kind: &str, name: &str, content: &str) -> Result<(), Failure> {
     if !io::stdin().is_terminal() {
         let message =
-            format!("deleting keyspace {name:?} with all its data must be confirmed; nothing was changed");
+            format!("deleting {kind} {name:?} with all its {content} must be confirmed; nothing was changed");
         return Err(Failure::usage(message).next("add --yes to confirm it"));
     }
-    eprint!("This permanently deletes keyspace {name} with all its data. Type its name to continue: ");
+    eprint!("This permanently deletes {kind} {name} with all its {content}. Type its name to continue: ");
     let mut typed = String::new();
     io::stdin()
         .read_line(&mut typed)

@@ -30,6 +30,7 @@ mod plan;
 mod provisional;
 mod server_command;
 mod status;
+mod streams;
 mod tree;
 mod txn;
 mod upgrade;
@@ -110,6 +111,7 @@ async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Lock(args) => locks::lock(args, json).await,
         Command::Election(args) => locks::election(args.command, json).await,
         Command::Value(args) => value::run(args.command, json).await,
+        Command::Stream(args) => streams::run(args.command, json).await,
         Command::Import(args) => tree::import::run(args, json).await,
         Command::Export(args) => tree::export::run(args, json).await,
         Command::Backup(args) => backup::run(args, json).await,

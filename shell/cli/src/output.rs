@@ -35,3 +35,12 @@ pub fn readable_bytes(bytes: u64) -> String {
     }
     format!("{bytes} bytes")
 }
+
+/// Formats a number of seconds with suitable units.
+pub fn readable_seconds(seconds: u64) -> String {
+    match seconds {
+        0..60 => format!("{seconds} s"),
+        60..3_600 => format!("{} min", seconds.div_ceil(60)),
+        _ => format!("{} h {} min", seconds / 3_600, seconds % 3_600 / 60),
+    }
+}

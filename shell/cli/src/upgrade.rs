@@ -8,7 +8,7 @@ use crate::{
     args::{Connection, UpgradeCommand},
     client::{AttemptError, CallError, Client, Repeat},
     failure::Failure,
-    output::say,
+    output::{readable_seconds, say},
     status::text,
 };
 
@@ -94,19 +94,11 @@ fn summary(upgrade: &Value) -> String {
         }
         Some(left_s) => format!(
             "it finalizes automatically when all nodes have run it for another {}; until then, each node can return to the earlier release",
-            duration(left_s)
+            readable_seconds(left_s)
         ),
         None => "it waits for nodes that run an earlier release: upgrade them".to_owned(),
     };
     format!("the cluster is at version {cluster}; an upgrade to version {newest} is pending\n{next}")
-}
-
-fn duration(seconds: u64) -> String {
-    match seconds {
-        0..60 => format!("{seconds} s"),
-        60..3_600 => format!("{} min", seconds.div_ceil(60)),
-        _ => format!("{} h {} min", seconds / 3_600, seconds % 3_600 / 60),
-    }
 }
 
 #[cfg(test)]
@@ -126,6 +118,6 @@ mod tests {
         assert!(upgrade(1, false, Some(84_600)).contains("for another 23 h 30 min;"));
         assert!(upgrade(1, true, None).contains("quorate upgrade finalize"));
         assert!(upgrade(1, false, None).ends_with("upgrade them"));
-        assert_eq!([duration(59), duration(61)], ["59 s", "2 min"]);
+        assert_eq!([readable_seconds(59), readable_seconds(61)], ["59 s", "2 min"]);
     }
 }

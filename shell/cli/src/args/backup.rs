@@ -12,13 +12,15 @@ use super::Connection;
     mut_arg("keyspace", |keyspace| keyspace.default_value("").hide_default_value(true).help("Only this keyspace [default: all]")),
     after_help = "\
 Examples:
-  quorate backup cluster.qbk                       everything, while it is in use
+  quorate backup cluster.qbk                       all keyspaces, while they are in use
   quorate backup orders.qbk --keyspace orders
   quorate backup - | ssh vault 'cat > cluster.qbk'
   quorate backup --check cluster.qbk               verify a file, and list what is in it
 
 The file gets its name when it is complete. It contains password hashes of the etcd API's users, and only its
-owner can read it. docs/operating/backup.md lists the contents of a backup."
+owner can read it. docs/operating/backup.md lists the contents of a backup.
+
+A backup contains no streams and no consumer groups. The command names the streams that it omits."
 )]
 pub struct Backup {
     /// The file; `-` writes to standard output
@@ -50,7 +52,7 @@ pub struct Restore {
     /// Restore the keyspace under this name
     #[arg(long = "as", value_name = "NAME", requires = "keyspace")]
     pub name: Option<String>,
-    /// Delete keyspaces with the same names first, with all their data
+    /// Delete keyspaces with the same names first, with all their data, including streams, which no backup contains
     #[arg(long)]
     pub replace: bool,
     /// Verify the file and list its contents, but change nothing. Needs no cluster

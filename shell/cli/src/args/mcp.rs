@@ -12,12 +12,12 @@ Examples:
   quorate mcp --read-only --keyspace prices --calls-per-minute 30
 
 The command serves the Model Context Protocol on standard input and output. An agent's program starts one process for
-each agent. docs/concepts/agents.md describes the tools: read, read_many, list, watch, write and explain.")]
+each agent. docs/concepts/agents.md describes the tools for keys and streams.")]
 pub struct Mcp {
     /// Name of the agent in the ledger and in the list of lost writes
     #[arg(long, default_value = "agent", value_name = "NAME", value_parser = name)]
     pub agent: String,
-    /// Reject writes
+    /// Reject writes and appends
     #[arg(long)]
     pub read_only: bool,
     /// Calls per minute that the agent may make; it may use all of them at once

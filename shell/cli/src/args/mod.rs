@@ -17,6 +17,7 @@ mod migrate;
 mod node;
 mod plan;
 pub mod provisional;
+pub mod stream;
 mod style;
 mod txn;
 mod upgrade;
@@ -137,6 +138,8 @@ space until their history is compacted: see `quorate compact`.")]
     Election(ElectionArgs),
     /// Change and read counters, sets, maps and sorted sets.
     Value(ValueArgs),
+    /// Append to and read ordered streams, and manage their consumer groups.
+    Stream(stream::StreamArgs),
     /// Store a directory tree: every file, link and empty directory.
     Import(Import),
     /// Write a stored directory tree back to disk, or export the keyspace as a snapshot for etcd.

@@ -17,7 +17,15 @@ Examples:
 The document has three optional lists: `compares`; `then`, applied if all compares hold; and `else`,
 applied otherwise. `succeeded` in the output states which list was applied; the exit code is 0 in both
 cases. A transaction of unknown outcome is retried only with an idempotency key.
-docs/reference/http-api.md describes the document and the output.")]
+docs/reference/http-api.md describes the document and the output.
+
+This document processes record 17 of a stream exactly once. A second run finds the offset moved:
+  {\"compares\": [{\"committed_offset\": {\"group\": \"billing\", \"stream\": \"orders\", \"partition\": 0},
+                 \"result\": \"equal\", \"value\": 17}],
+   \"then\": [{\"increment\": {\"key\": \"due/ann\", \"by\": 30}},
+            {\"append\": {\"stream\": \"invoices\", \"key\": \"ann\", \"value\": \"30\"}},
+            {\"commit_offset\": {\"group\": \"billing\", \"stream\": \"orders\", \"partition\": 0,
+                               \"next\": 18}}]}")]
 pub struct Txn {
     /// The JSON document; `-` reads it from standard input
     pub file: PathBuf,

@@ -21,6 +21,7 @@ use crate::{
     client::{Client, Repeat, Request},
     failure::Failure,
     output::say,
+    streams::Omitted,
     tree::progress::Progress,
 };
 use output::Output;
@@ -80,6 +81,7 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
             return Err(Failure::error(format!("keyspace {only:?} does not exist")).next(list));
         }
     }
+    let omitted = Omitted::of(&client, known.iter().map(|keyspace| &*keyspace.name)).await?;
     let mut output = Output::create(&args.file)?;
     let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
     let id = std::iter::repeat_with(|| fastrand::u8(..)).take(16).collect();
@@ -101,7 +103,13 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
     progress.finish();
     let (seconds, name) = (started.elapsed().as_secs_f64(), args.file.display());
     let (keyspaces, keys) = (contents.keyspaces.len(), contents.keys());
+    if !json {
+        omitted.note("backup");
+    }
     if args.file.as_os_str() == "-" {
+        if json && !omitted.is_empty() {
+            eprintln!("{}", json!({"streams_omitted": omitted}));
+        }
         return Ok(());
     }
     if json {
@@ -109,7 +117,7 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
             "{}",
             json!({
                 "event": "backed_up", "file": name.to_string(), "keyspaces": keyspaces, "keys": keys,
-                "bytes": contents.bytes(), "file_bytes": bytes, "seconds": seconds,
+                "bytes": contents.bytes(), "file_bytes": bytes, "seconds": seconds, "streams_omitted": omitted,
             })
         );
     } else {

@@ -13,6 +13,7 @@ use crate::{
         api::{PageRequest, encode},
     },
     failure::Failure,
+    streams::Omitted,
 };
 
 /// Keys that are removed concurrently.
@@ -47,7 +48,10 @@ impl Target {
         let found = |name: &str| known.iter().find(|keyspace| keyspace.name == name);
         if !self.replace {
             for (content, name) in wanted {
-                if found(name).is_some() {
+                if let Some(existing) = found(name) {
+                    if existing.contract != fitted(content, nodes).resolved(nodes) {
+                        self.check_no_streams(name).await?;
+                    }
                     let revision = content.shards.first().map_or(0, |shard| shard.revision);
                     let head = Section::of(Kind::Shard, &Shard { revision, ..Shard::default() });
                     self.send(name, 0, head.encode().into()).await.map_err(|error| {
@@ -83,6 +87,19 @@ impl Target {
             })?;
         }
         Ok(())
+    }
+
+    /// Fails if the keyspace has streams. A keyspace without keys is created anew if its contract differs, which would
+    /// delete its streams.
+    async fn check_no_streams(&self, name: &str) -> Result<(), Failure> {
+        if Omitted::of(&self.client, [name]).await?.is_empty() {
+            return Ok(());
+        }
+        let message = format!(
+            "nothing was restored: keyspace {name} has streams, and another contract than in the backup"
+        );
+        Err(Failure::error(message)
+            .next("restore it under another name with --as, or delete it with --replace"))
     }
 
     /// Creates a keyspace. One that cannot be deleted is altered instead.

@@ -77,7 +77,9 @@ pub fn is_temporary(error: &AttemptError) -> bool {
 impl From<CallError> for Failure {
     fn from(call: CallError) -> Failure {
         let exit = match call.code() {
-            Some("KEY_NOT_FOUND" | "LEASE_NOT_FOUND") => Exit::NotFound,
+            Some("KEY_NOT_FOUND" | "LEASE_NOT_FOUND" | "STREAM_NOT_FOUND" | "GROUP_NOT_FOUND") => {
+                Exit::NotFound
+            }
             Some("CONFLICT" | "FENCED") => Exit::Conflict,
             _ if call.is_temporary() => Exit::Unavailable,
             _ => Exit::Error,

@@ -141,6 +141,83 @@ pub struct Differences {
     pub keyspace: Option<String>,
 }
 
+/// List one page of streams.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ListStreams {
+    /// `next` of the previous page.
+    pub cursor: Option<String>,
+    /// The keyspace. Default: the server's keyspace.
+    pub keyspace: Option<String>,
+}
+
+/// Read one page of a partition.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ReadStream {
+    /// The stream.
+    pub stream: String,
+    /// The partition, from 0. list_streams returns the number of partitions.
+    #[serde(default)]
+    pub partition: u32,
+    /// The first record. Default: the oldest.
+    pub from: Option<Position>,
+    /// Number of records at most, 1 to 200.
+    #[serde(default = "page")]
+    pub limit: u32,
+    /// Time to wait at most for a first record, in milliseconds, 0 to 30000.
+    #[serde(default)]
+    pub wait_ms: u64,
+    /// The keyspace. Default: the server's keyspace.
+    pub keyspace: Option<String>,
+}
+
+/// A position in a partition.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(untagged, expecting = "from must be an offset, \"earliest\", \"latest\" or \"time:MS\"")]
+pub enum Position {
+    /// An offset, such as `next` of the previous page.
+    Offset(u64),
+    /// "earliest", "latest", or "time:MS" with milliseconds since the Unix epoch.
+    Named(String),
+}
+
+/// Append records to a stream.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Append {
+    /// The stream, which must exist.
+    pub stream: String,
+    /// 1 to 256 records.
+    pub records: Vec<Record>,
+    /// Name of this append, as for write.
+    pub idempotency_key: Option<String>,
+    /// The keyspace. Default: the server's keyspace.
+    pub keyspace: Option<String>,
+}
+
+/// A record to append.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Record {
+    /// The key. Records with the same key go to the same partition, and keep their order.
+    pub key: Option<String>,
+    /// The value.
+    pub value: String,
+}
+
+/// Look up the lag of a consumer group.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Lag {
+    /// The group. Left out: the response lists the groups.
+    pub group: Option<String>,
+    /// `next` of the previous page of groups.
+    pub cursor: Option<String>,
+    /// The keyspace. Default: the server's keyspace.
+    pub keyspace: Option<String>,
+}
+
 /// Explain a receipt or an error code.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

@@ -51,8 +51,21 @@ impl Cluster {
 
     /// Looks up a provisional write, and waits up to `wait` for its outcome.
     pub async fn outcome(&self, keyspace: &str, id: &str, wait: Duration) -> Result<Report, String> {
-        let report = self.client.library().keyspace(keyspace).wait_for_outcome(id, wait).await;
-        report.map_err(|error| told(&self.client.failed(&error, Repeat::Read)))
+        self.run(Repeat::Read, self.keyspace(keyspace).wait_for_outcome(id, wait)).await
+    }
+
+    /// A keyspace of the client library.
+    pub fn keyspace(&self, name: &str) -> quorate::Keyspace {
+        self.client.library().keyspace(name)
+    }
+
+    /// Runs calls of the client library, and describes their failure.
+    pub async fn run<T>(
+        &self,
+        repeat: Repeat,
+        calls: impl Future<Output = Result<T, quorate::Error>>,
+    ) -> Result<T, String> {
+        calls.await.map_err(|error| told(&self.client.failed(&error, repeat)))
     }
 
     /// Watches until something changes or the time is over. Returns the changes and the revision to continue from.

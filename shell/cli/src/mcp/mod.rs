@@ -7,6 +7,7 @@
 mod asked;
 mod budget;
 mod cluster;
+mod streams;
 mod tools;
 mod words;
 

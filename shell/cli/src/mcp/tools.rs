@@ -17,10 +17,13 @@ use rmcp::{
 use serde_json::{Value, json};
 
 use super::{
-    asked::{Differences, Explain, List, Outcome, Read, ReadMany, Watch, Write},
+    asked::{
+        Append, Differences, Explain, Lag, List, ListStreams, Outcome, Read, ReadMany, ReadStream, Watch,
+        Write,
+    },
     budget::Budget,
     cluster::Cluster,
-    words,
+    streams, words,
 };
 use crate::{
     args::Mcp,
@@ -32,11 +35,12 @@ const INSTRUCTIONS: &str = "Quorate is a replicated key-value store that states 
 many keys, and keys that their values name, with one read_many. Do not poll: watch waits for a change. Give every \
 write an idempotency_key of your own if you may have to repeat it, and if_revision if it depends on what you read. A \
 hint in a response says how to use fewer calls. A response with a warning is from a node without a majority: its data \
-may be old, and a provisional write is not done until the tool outcome says so.";
+may be old, and a provisional write is not done until the tool outcome says so. Streams are ordered logs of \
+records: append adds records, and read_stream reads them or waits for them.";
 /// Longest wait for a change, in milliseconds.
-const WAIT_MS_MAX: u64 = 30_000;
-/// Largest number of keys on a page.
-const PAGE_MAX: u32 = 200;
+pub const WAIT_MS_MAX: u64 = 30_000;
+/// Largest number of items on a page.
+pub const PAGE_MAX: u32 = 200;
 
 /// The tools offered to one agent, with the agent's budget.
 pub struct Tools {
@@ -66,6 +70,18 @@ impl Tools {
 
     fn path(&self, keyspace: Option<&str>) -> String {
         format!("/v1/keyspaces/{}", encode(keyspace.unwrap_or(&self.keyspace).as_bytes()))
+    }
+
+    fn handle(&self, keyspace: Option<&str>) -> quorate::Keyspace {
+        self.cluster.keyspace(keyspace.unwrap_or(&self.keyspace))
+    }
+
+    /// Returns the idempotency key of a change, if the agent may change anything.
+    fn begin_change(&self, idempotency_key: Option<String>) -> Result<String, String> {
+        if self.read_only {
+            return Err("not done: this agent has read-only access".to_owned());
+        }
+        Ok(idempotency_key.unwrap_or_else(|| format!("{:032x}", fastrand::u128(..))))
     }
 
     /// Runs `work` if the budget allows it, and subtracts the length of the response.
@@ -193,11 +209,8 @@ impl Tools {
     /// is provisional. A change sent several times with the same idempotency_key is applied once.
     #[tool(annotations(destructive_hint = true, idempotent_hint = true))]
     async fn write(&self, Parameters(asked): Parameters<Write>) -> Told {
-        if self.read_only {
-            return Err("not done: this agent has read-only access".to_owned());
-        }
+        let name = self.begin_change(asked.idempotency_key)?;
         self.within_budget(async {
-            let name = asked.idempotency_key.unwrap_or_else(|| format!("{:032x}", fastrand::u128(..)));
             let quoted = format!("\"{}\"", name.replace('\\', "\\\\").replace('"', "\\\""));
             let quoted = HeaderValue::try_from(quoted).map_err(|_| "an idempotency_key must be printable ASCII")?;
             let mut headers = vec![(HeaderName::from_static("idempotency-key"), quoted)];
@@ -278,6 +291,42 @@ impl Tools {
         .await
     }
 
+    /// List streams with their numbers of partitions, one page at a time.
+    #[tool(annotations(read_only_hint = true))]
+    async fn list_streams(&self, Parameters(asked): Parameters<ListStreams>) -> Told {
+        let work = streams::list(self.handle(asked.keyspace.as_deref()), &asked);
+        self.within_budget(self.cluster.run(Repeat::Read, work)).await
+    }
+
+    /// Read the records of one partition of a stream in order, or wait for new records. Pass next as from to continue
+    /// without a gap. Reading removes no records, and moves no consumer group.
+    #[tool(annotations(read_only_hint = true))]
+    async fn read_stream(&self, Parameters(asked): Parameters<ReadStream>) -> Told {
+        let work = streams::read(self.handle(asked.keyspace.as_deref()), &asked);
+        self.within_budget(self.cluster.run(Repeat::Read, work)).await
+    }
+
+    /// Append records to a stream: all of them or none, durable on a majority of the nodes. Records sent several times
+    /// with the same idempotency_key are appended once.
+    #[tool(annotations(destructive_hint = false))]
+    async fn append(&self, Parameters(asked): Parameters<Append>) -> Told {
+        let name = self.begin_change(asked.idempotency_key.clone())?;
+        self.within_budget(async {
+            let work = streams::append(self.handle(asked.keyspace.as_deref()), &asked, &name);
+            let appended = self.cluster.run(Repeat::Keyed, work).await;
+            appended.map_err(|error| format!("{error} [idempotency_key: {name}]"))
+        })
+        .await
+    }
+
+    /// Show how far a consumer group is behind, in records and milliseconds: in total, and for the 200 partitions with
+    /// the most lag. Without a group, list the groups.
+    #[tool(annotations(read_only_hint = true))]
+    async fn lag(&self, Parameters(asked): Parameters<Lag>) -> Told {
+        let work = streams::lag(self.handle(asked.keyspace.as_deref()), &asked);
+        self.within_budget(self.cluster.run(Repeat::Read, work)).await
+    }
+
     /// Explain in plain words what a receipt guarantees, or what an error code means and what to do about it.
     #[tool(annotations(read_only_hint = true))]
     async fn explain(&self, Parameters(asked): Parameters<Explain>) -> Told {
@@ -320,13 +369,16 @@ fn shown(read: &Value) -> Value {
 /// Converts base64 to text, or keeps the base64 if the bytes are not UTF-8.
 fn bytes_told(base64: &Value) -> Value {
     let Some(text) = base64.as_str() else { return Value::Null };
-    match BASE64_STANDARD.decode(text).map(String::from_utf8) {
-        Ok(Ok(text)) => json!(text),
-        _ => json!({"base64": text}),
-    }
+    BASE64_STANDARD.decode(text).map_or(Value::Null, |bytes| text_or_base64(&bytes))
 }
 
-fn without_nulls(mut object: Value) -> Value {
+/// Bytes as text, or in base64 if they are not UTF-8.
+pub fn text_or_base64(bytes: &[u8]) -> Value {
+    std::str::from_utf8(bytes).map_or_else(|_| json!({"base64": BASE64_STANDARD.encode(bytes)}), Value::from)
+}
+
+/// An object without its null fields.
+pub fn without_nulls(mut object: Value) -> Value {
     if let Value::Object(fields) = &mut object {
         fields.retain(|_, value| !value.is_null());
     }

@@ -22,6 +22,7 @@ use crate::{
     client::api::{Page, PageRequest},
     failure::Failure,
     output::say,
+    streams::Omitted,
 };
 
 /// Runs `quorate export`.
@@ -38,6 +39,7 @@ pub async fn run(args: Export, json: bool) -> Result<(), Failure> {
     check_empty(&dir, args.force)?;
     let keyspace = args.connection.keyspace()?.undegraded();
     let prefix = crate::args::bytes_of(&args.prefix);
+    let omitted = Omitted::of(keyspace.client(), [&*args.connection.keyspace]).await?;
     let place = Place::open(&dir).map_err(|error| unwritable(&dir, &error))?;
     let mut assembler = Assembler::new(place);
     let progress = Progress::new("export", None, json);
@@ -81,10 +83,12 @@ pub async fn run(args: Export, json: bool) -> Result<(), Failure> {
             "empty_directories": written.empty_directories,
             "bytes": written.bytes,
             "seconds": seconds,
+            "streams_omitted": omitted,
             "refused": written.refused.iter().map(refused_json).collect::<Vec<_>>(),
         });
         say!("{summary}");
     } else {
+        omitted.note("export");
         let (files, links, dirs) = (written.files, written.links, written.empty_directories);
         let size = indicatif::HumanBytes(written.bytes);
         say!("exported {files} files ({size}), {links} links, {dirs} empty directories in {seconds:.1} s");

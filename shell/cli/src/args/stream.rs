@@ -1,0 +1,381 @@
+//! Flags of the commands about streams and consumer groups.
+
+use std::{ffi::OsString, path::PathBuf};
+
+use clap::{ArgGroup, Args, Subcommand, builder::NonEmptyStringValueParser, value_parser};
+use quorate::streams::{Contract, Start};
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::{Connection, data::idempotency_key};
+
+/// `quorate stream`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Examples:
+  quorate stream create orders --partitions 4
+  quorate stream put orders --key ann '{\"item\":7}'
+  quorate stream read orders                             everything so far
+  quorate stream read orders --group billing --follow    continue where the group stopped
+  quorate stream lag billing
+
+A stream consists of partitions. Each partition is an ordered log, and numbers its records by offset.
+A consumer group stores how far it has processed each partition. Streams need a Raft keyspace with one
+shard, such as `default`. docs/concepts/streams.md describes them.")]
+pub struct StreamArgs {
+    /// The subcommand.
+    #[command(subcommand)]
+    pub command: StreamCommand,
+}
+
+/// Subcommands of `quorate stream`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum StreamCommand {
+    /// Create a stream with a contract.
+    #[command(after_help = "\
+Examples:
+  quorate stream create orders --partitions 4           keeps records for 7 days
+  quorate stream create audit --unset retention-s       keeps records forever
+  quorate stream create prices --cleanup compact        keeps the newest record of each key
+  quorate stream create jobs --attempts-max 5 --dead-letter failed-jobs
+
+The command succeeds if the stream exists with an equal contract. Exit code 4 if the contract differs.")]
+    Create(Create),
+    /// Change a stream's contract while it serves.
+    #[command(after_help = "\
+Examples:
+  quorate stream alter orders --retention-s 86400
+  quorate stream alter orders --unset retention-bytes --if-version 2
+
+Fields that are not named keep their values. After partitions are added, a key may select another
+partition, so its new records have no order relative to its old records.")]
+    Alter(Alter),
+    /// Show a stream's contract, and the offsets and sizes of its partitions.
+    Show(Named),
+    /// List the keyspace's streams.
+    List(Connection),
+    /// Delete a stream with all its records.
+    Delete(Delete),
+    /// Permanently remove a partition's oldest records.
+    #[command(after_help = "\
+Examples:
+  quorate stream trim orders --partition 2 --before 1000
+
+The other records keep their offsets. Groups skip removed records, even if they have not read them.")]
+    Trim(Trim),
+    /// Append a record, or a record for each line of a file.
+    Put(Put),
+    /// Print records, alone or as a member of a consumer group.
+    Read(Read),
+    /// List the consumer groups with their lag.
+    Groups(Connection),
+    /// Show a group's committed offset, lag and owner for each partition.
+    #[command(after_help = "\
+Examples:
+  quorate stream lag billing
+  quorate stream lag billing --json | jq .lag
+
+LAG counts the offsets that the group has yet to commit, and BEHIND is the age of the oldest of them.
+ATTEMPTS counts the deliveries of the next record: it grows if consumers keep failing at that record.")]
+    Lag(NamedGroup),
+    /// Set a group's offsets, to skip records or to process them again.
+    #[command(after_help = "\
+Examples:
+  quorate stream reset billing orders --to latest                  skip the backlog
+  quorate stream reset billing orders --to 18 --partition 2        continue after record 17
+  quorate stream reset billing orders --to earliest --backwards    process everything again
+
+All offsets change together. Stop the group's Kafka consumers first; other members lose their leases.")]
+    Reset(Reset),
+    /// Delete a consumer group with its offsets; the records stay.
+    DeleteGroup(DeleteGroup),
+}
+
+/// A stream.
+#[derive(Clone, Debug, Args)]
+pub struct Named {
+    /// Name of the stream: 1 to 249 of A-Z, a-z, 0-9, `.`, `_` and `-`
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub stream: String,
+    /// Connection to the cluster.
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+/// A consumer group.
+#[derive(Clone, Debug, Args)]
+pub struct NamedGroup {
+    /// Name of the consumer group
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub group: String,
+    /// Connection to the cluster.
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+/// `quorate stream create`.
+#[derive(Clone, Debug, Args)]
+pub struct Create {
+    /// The contract.
+    #[command(flatten)]
+    pub fields: Fields,
+    /// The stream.
+    #[command(flatten, next_help_heading = None)]
+    pub named: Named,
+}
+
+/// `quorate stream alter`.
+#[derive(Clone, Debug, Args)]
+pub struct Alter {
+    /// Only if the contract has this version (`stream show` prints it); otherwise the exit code is 4
+    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
+    pub if_version: Option<u64>,
+    /// The changed fields.
+    #[command(flatten)]
+    pub fields: Fields,
+    /// The stream.
+    #[command(flatten, next_help_heading = None)]
+    pub named: Named,
+}
+
+/// `quorate stream delete`.
+#[derive(Clone, Debug, Args)]
+pub struct Delete {
+    /// Delete it without asking for its name
+    #[arg(long)]
+    pub yes: bool,
+    /// Only if the contract has this version
+    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
+    pub if_version: Option<u64>,
+    /// The stream.
+    #[command(flatten)]
+    pub named: Named,
+}
+
+/// `quorate stream delete-group`.
+#[derive(Clone, Debug, Args)]
+pub struct DeleteGroup {
+    /// Delete it without asking for its name
+    #[arg(long)]
+    pub yes: bool,
+    /// The group.
+    #[command(flatten)]
+    pub named: NamedGroup,
+}
+
+/// `quorate stream trim`.
+#[derive(Clone, Debug, Args)]
+pub struct Trim {
+    /// The first offset to keep
+    #[arg(long, value_name = "OFFSET")]
+    pub before: u64,
+    /// The partition; required if the stream has several
+    #[arg(long, value_name = "N")]
+    pub partition: Option<u32>,
+    /// The stream.
+    #[command(flatten)]
+    pub named: Named,
+}
+
+/// `quorate stream reset`.
+#[derive(Clone, Debug, Args)]
+pub struct Reset {
+    /// Name of the consumer group; it is created if necessary
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    pub group: String,
+    /// The next record to process: earliest, latest, an offset, or time:MS (milliseconds since the Unix epoch)
+    #[arg(long, value_name = "POSITION", value_parser = start)]
+    pub to: Start,
+    /// Only this partition; required for an offset if the stream has several [default: all]
+    #[arg(long, value_name = "N")]
+    pub partition: Option<u32>,
+    /// Allow offsets to move back. Records then take effect again, even with exactly_once
+    #[arg(long)]
+    pub backwards: bool,
+    /// Print the new offsets, but change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+    /// The stream.
+    #[command(flatten)]
+    pub named: Named,
+}
+
+/// `quorate stream put`.
+#[derive(Clone, Debug, Args)]
+#[command(
+    group(ArgGroup::new("content").args(["value", "file", "tombstone"]).required(true)),
+    override_usage = "quorate stream put [OPTIONS] <STREAM> <VALUE|--file <FILE>|--tombstone>",
+    after_help = "\
+Examples:
+  quorate stream put orders --key ann '{\"item\":7}'
+  quorate stream put images - < logo.png                 one record, of any bytes
+  quorate stream put orders --file orders.csv --key-separator ,
+  tail -f app.log | quorate stream put logs --file -
+  quorate stream put jobs retry-17 --delay-ms 60000
+
+Each record is appended once, even if a node fails meanwhile. Only the records of one partition have
+an order: give related records the same key. If --file stops early, the error names the options that
+continue it."
+)]
+pub struct Put {
+    /// The record's key, which selects its partition
+    #[arg(long)]
+    pub key: Option<OsString>,
+    /// The partition [default: by the key, or any]
+    #[arg(long, value_name = "N")]
+    pub partition: Option<u32>,
+    /// Add a header; may be repeated
+    #[arg(long, value_name = "NAME=VALUE", value_parser = header)]
+    pub header: Vec<(String, String)>,
+    /// Append a record without a value, which removes its key from a compacted stream
+    #[arg(long, requires = "key")]
+    pub tombstone: bool,
+    /// Append each line of this file; `-` is standard input. Empty lines, line ends (LF, CRLF) and a UTF-8 byte order
+    /// mark are dropped
+    #[arg(long)]
+    pub file: Option<PathBuf>,
+    /// With --file: split each line into key and value at the first occurrence of this text
+    #[arg(long, value_name = "TEXT", conflicts_with_all = ["key", "value"], value_parser = NonEmptyStringValueParser::new())]
+    pub key_separator: Option<String>,
+    /// With --file: begin at this line
+    #[arg(long, value_name = "N", default_value_t = 1, conflicts_with_all = ["tombstone", "value"], value_parser = value_parser!(u64).range(1..))]
+    pub from_line: u64,
+    /// Hide the record for this many milliseconds
+    #[arg(long, value_name = "MS", conflicts_with_all = ["deliver_at_ms", "idempotency_key", "file"])]
+    pub delay_ms: Option<u64>,
+    /// Hide the record until this time, in milliseconds since the Unix epoch
+    #[arg(long, value_name = "MS")]
+    pub deliver_at_ms: Option<u64>,
+    /// Append only once, even if the whole command is run again with this key
+    #[arg(long, value_name = "KEY", value_parser = idempotency_key)]
+    pub idempotency_key: Option<String>,
+    /// Also print the receipt
+    #[arg(long, conflicts_with = "file")]
+    pub receipt: bool,
+    /// The stream.
+    #[command(flatten)]
+    pub named: Named,
+    /// The value; `-` reads it from standard input
+    #[arg(help_heading = None, allow_negative_numbers = true)]
+    pub value: Option<OsString>,
+}
+
+/// `quorate stream read`.
+#[derive(Clone, Debug, Args)]
+#[command(after_help = "\
+Examples:
+  quorate stream read orders                             all partitions, up to their ends
+  quorate stream read orders --from latest --follow      new records, until Ctrl-C
+  quorate stream read orders --partition 2 --from 17 --limit 1 --json
+  quorate stream read orders --values > orders.jsonl
+  quorate stream read orders --group billing --follow    start several to share the work
+
+Each line has partition, offset, key and value, separated by tabs. Control characters are escaped, and
+a tombstone has no value column. --json prints an object for each record, with timestamp and headers.
+
+With --group, records are committed after they are printed, so a crash can repeat them. If a node
+fails, the command continues at another node.")]
+pub struct Read {
+    /// The first record: earliest, latest, an offset, or time:MS (milliseconds since the Unix epoch)
+    #[arg(long, value_name = "POSITION", default_value = "earliest", value_parser = start)]
+    pub from: Start,
+    /// Only this partition [default: all]
+    #[arg(long, value_name = "N")]
+    pub partition: Option<u32>,
+    /// Wait for further records
+    #[arg(long, short)]
+    pub follow: bool,
+    /// Stop after this number of records
+    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
+    pub limit: Option<u64>,
+    /// Print only the values, each followed by a newline; unescaped unless the output is a terminal
+    #[arg(long)]
+    pub values: bool,
+    /// Consistency level: strong, causal, bounded(5s), or eventual, which needs no majority
+    #[arg(long, value_name = "LEVEL", default_value = "strong")]
+    pub read: types::contract::Read,
+    /// Continue at this consumer group's offsets, and commit them; `stream reset` sets them
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["from", "partition", "read"], value_parser = NonEmptyStringValueParser::new())]
+    pub group: Option<String>,
+    /// With --group: this member's name, which no other running member may have [default: random]
+    #[arg(long, value_name = "NAME", requires = "group")]
+    pub member: Option<String>,
+    /// The stream.
+    #[command(flatten)]
+    pub named: Named,
+}
+
+/// Fields of a stream's contract.
+#[derive(Clone, Debug, Args, Serialize)]
+#[command(next_help_heading = "Contract")]
+pub struct Fields {
+    /// Number of ordered logs, and so of a group's concurrent consumers: 1 to 1024; only grows [default: 1]
+    #[arg(long, value_name = "N")]
+    partitions: Option<u32>,
+    /// Remove records when retention ends (delete), when their key has a newer record (compact), or when --groups have
+    /// committed them (consumed) [default: delete]
+    #[arg(long, value_name = "WORD,WORD", value_delimiter = ',', value_parser = ["delete", "compact", "consumed"])]
+    cleanup: Option<Vec<String>>,
+    /// With consumed: the groups that must have committed a record
+    #[arg(long, value_name = "NAME,NAME", value_delimiter = ',')]
+    groups: Option<Vec<String>>,
+    /// With delete: least age of a record at its removal, in seconds [default: 604800]
+    #[arg(long, value_name = "S")]
+    retention_s: Option<u64>,
+    /// With delete: size of a partition beyond which its oldest segments are removed
+    #[arg(long, value_name = "BYTES")]
+    retention_bytes: Option<u64>,
+    /// Replicas that have an acknowledged record on disk [default: the keyspace's, at least quorum]
+    #[arg(long, value_name = "WORD", value_parser = ["quorum", "all"])]
+    ack: Option<String>,
+    /// Groups commit before delivery, after processing, or only in a transaction [default: at_least_once]
+    #[arg(long, value_name = "WORD", value_parser = ["at_most_once", "at_least_once", "exactly_once"])]
+    delivery: Option<String>,
+    /// Whose clock sets the records' timestamps [default: producer]
+    #[arg(long, value_name = "WORD", value_parser = ["producer", "append"])]
+    timestamps: Option<String>,
+    /// Largest batch of records, 1 KiB to 4 MiB [default: 1048588]
+    #[arg(long, value_name = "BYTES")]
+    batch_bytes_max: Option<u64>,
+    /// Deliveries to a group after which a record moves to --dead-letter
+    #[arg(long, value_name = "N")]
+    attempts_max: Option<u32>,
+    /// Stream for the records that have used up their attempts
+    #[arg(long, value_name = "STREAM")]
+    dead_letter: Option<String>,
+    /// With compact: time for which tombstones stay readable, in seconds [default: 86400]
+    #[arg(long, value_name = "S")]
+    tombstone_retention_s: Option<u64>,
+    /// Size at which a segment is closed; retention and compaction work on closed segments [default: 134217728]
+    #[arg(long, value_name = "BYTES")]
+    segment_bytes: Option<u64>,
+    /// Age at which a segment is closed, in seconds [default: an eighth of the retention, at most a day]
+    #[arg(long, value_name = "S")]
+    segment_s: Option<u64>,
+    /// Leave a field without a value; may be repeated
+    #[arg(long, value_name = "FIELD", value_parser = ["groups", "retention-s", "retention-bytes", "ack", "attempts-max", "dead-letter", "segment-s"])]
+    #[serde(skip)]
+    unset: Vec<String>,
+}
+
+impl Fields {
+    /// The given fields.
+    pub fn contract(&self) -> Contract {
+        let all = json!(self);
+        let set = all.as_object().into_iter().flatten().filter(|(_, value)| !value.is_null());
+        let contract =
+            set.fold(Contract::new(), |contract, (field, value)| contract.set(field, value.clone()));
+        self.unset.iter().fold(contract, |contract, field| {
+            contract.set(&field.replace('-', "_"), if field == "groups" { json!([]) } else { Value::Null })
+        })
+    }
+}
+
+fn start(text: &str) -> Result<Start, String> {
+    text.parse().map_err(|error: quorate::Error| error.next_step().to_owned())
+}
+
+fn header(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("write NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
+}

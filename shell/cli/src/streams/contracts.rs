@@ -1,0 +1,107 @@
+//! Commands that manage streams: `create`, `alter`, `show`, `list`, `delete` and `trim`.
+
+use quorate::{Keyspace, streams::Contract};
+use serde_json::{Value, json};
+
+use super::{Remote, print};
+use crate::{
+    args::{
+        Connection,
+        stream::{Alter, Create, Delete, Named, Trim},
+    },
+    failure::Failure,
+    keyspaces::confirm,
+    output::readable_bytes,
+    tree::keys::readable,
+};
+
+pub async fn create(args: &Create, json: bool) -> Result<(), Failure> {
+    let (remote, stream) = Remote::with_stream(&args.named)?;
+    let result = remote.change(stream.create(&args.fields.contract())).await?;
+    let name = &result.stream.name;
+    let text = match result.created {
+        true => format!("created stream {name}"),
+        false => format!("stream {name} already exists with an equal contract"),
+    };
+    print::result(json, &result, text);
+    Ok(())
+}
+
+pub async fn alter(args: &Alter, json: bool) -> Result<(), Failure> {
+    let changes = args.fields.contract();
+    if changes == Contract::new() {
+        return Err(Failure::usage("no change is given").next("`quorate stream alter --help` shows examples"));
+    }
+    let (remote, stream) = Remote::with_stream(&args.named)?;
+    let result = remote.change(stream.alter(&changes, args.if_version)).await?;
+    let text = format!("altered stream {}, contract version {}", result.stream.name, result.stream.version);
+    print::result(json, &result, text);
+    Ok(())
+}
+
+pub async fn show(args: &Named, json: bool) -> Result<(), Failure> {
+    let (remote, stream) = Remote::with_stream(args)?;
+    let state = remote.read(stream.describe()).await?;
+    let mut text = format!("stream {}, contract version {}\n\n", state.stream.name, state.stream.version);
+    for (field, value) in state.stream.contract.fields() {
+        let shown = match (field, value) {
+            ("ack", Value::Null) => "the keyspace's, at least quorum".to_owned(),
+            ("segment_s", Value::Null) => "automatic".to_owned(),
+            _ => setting(value),
+        };
+        text += &format!("  {field:<22} {shown}\n");
+    }
+    let rows = state.partitions.iter().map(|bounds| {
+        let [start, stable, end] =
+            [bounds.start, bounds.stable, bounds.high_watermark].map(|at| at.to_string());
+        [bounds.partition.to_string(), start, stable, end, readable_bytes(bounds.bytes)]
+    });
+    let table = print::table(["PARTITION", "START", "STABLE", "END", "SIZE"], rows);
+    print::result(json, &state, format!("{text}\n{table}"));
+    Ok(())
+}
+
+pub async fn list(connection: &Connection, json: bool) -> Result<(), Failure> {
+    let streams = Remote::of(connection)?.list(Keyspace::streams).await?;
+    let rows = streams.iter().map(|stream| {
+        let field = |name| setting(stream.contract.get(name));
+        [stream.name.clone(), field("partitions"), field("delivery"), field("cleanup"), field("retention_s")]
+    });
+    let table = print::table(["NAME", "PARTITIONS", "DELIVERY", "CLEANUP", "RETENTION S"], rows);
+    print::result(json, &json!({"streams": streams}), table);
+    Ok(())
+}
+
+pub async fn delete(args: &Delete, json: bool) -> Result<(), Failure> {
+    let name = &args.named.stream;
+    if !args.yes {
+        confirm("stream", name, "records")?;
+    }
+    let (remote, stream) = Remote::with_stream(&args.named)?;
+    let result = remote.change(stream.delete(args.if_version)).await?;
+    print::result(json, &result, format!("deleted stream {name} with all its records"));
+    Ok(())
+}
+
+pub async fn trim(args: &Trim, json: bool) -> Result<(), Failure> {
+    let (remote, stream) = Remote::with_stream(&args.named)?;
+    let partition = remote.one_partition(&stream, args.partition).await?;
+    let result = remote.change(stream.trim(partition, args.before)).await?;
+    print::result(json, &result, format!("partition {partition} starts at offset {}", result.start));
+    Ok(())
+}
+
+/// The value of a contract's field, as the flags spell it.
+fn setting(value: &Value) -> String {
+    let parts = match value {
+        Value::Null => Vec::new(),
+        Value::String(text) => vec![readable(text.as_bytes())],
+        Value::Array(items) => items.iter().map(setting).collect(),
+        Value::Object(hints) => hints
+            .iter()
+            .map(|(name, hint)| format!("{}={}", readable(name.as_bytes()), setting(hint)))
+            .collect(),
+        other => vec![other.to_string()],
+    };
+    if parts.is_empty() { "none".to_owned() } else { parts.join(",") }
+}

@@ -1,0 +1,139 @@
+//! Commands that manage consumer groups: `groups`, `lag`, `reset` and `delete-group`.
+
+use std::collections::BTreeSet;
+
+use quorate::{
+    Keyspace, Read,
+    streams::{GroupState, Start, Stream},
+};
+use serde_json::{Value, json};
+
+use super::{Remote, print};
+use crate::{
+    args::{
+        Connection,
+        stream::{DeleteGroup, NamedGroup, Reset},
+    },
+    failure::{Exit, Failure},
+    keyspaces::confirm,
+    output::readable_seconds,
+    provisional::words,
+    tree::keys::readable,
+};
+
+pub async fn list(connection: &Connection, json: bool) -> Result<(), Failure> {
+    let remote = Remote::of(connection)?;
+    let (mut documents, mut rows) = (Vec::new(), Vec::new());
+    for group in remote.list(Keyspace::groups).await? {
+        let state = match remote.read(remote.keyspace.group(&group.name).describe()).await {
+            // The group was deleted after it was listed.
+            Err(failure) if failure.exit == Exit::NotFound => continue,
+            state => state?,
+        };
+        let streams: BTreeSet<&str> = state.partitions.iter().map(|progress| &*progress.stream).collect();
+        let mut document = with_lag(json!(group), &state);
+        document["streams"] = json!(streams);
+        documents.push(document);
+        let members = cell((group.kind != "native").then_some(group.members));
+        let (name, streams) = (readable(group.name.as_bytes()), Vec::from_iter(streams).join(","));
+        rows.push([name, group.kind, members, streams, state.lag().to_string(), behind(state.lag_ms())]);
+    }
+    let table = print::table(["GROUP", "KIND", "MEMBERS", "STREAMS", "LAG", "BEHIND"], rows);
+    print::result(json, &json!({"groups": documents}), table);
+    Ok(())
+}
+
+pub async fn lag(args: &NamedGroup, json: bool) -> Result<(), Failure> {
+    let remote = Remote::of(&args.connection)?;
+    let state = remote.read(remote.keyspace.group(&args.group).describe()).await?;
+    let rows = state.partitions.iter().map(|progress| {
+        [
+            progress.stream.clone(),
+            progress.partition.to_string(),
+            cell(progress.committed),
+            progress.high_watermark.to_string(),
+            progress.lag.to_string(),
+            behind(progress.lag_ms),
+            cell(progress.owner.as_ref().map(|owner| readable(owner.as_bytes()))),
+            progress.attempts.to_string(),
+            cell(progress.committed_at_ms.map(words::time)),
+        ]
+    });
+    let header =
+        ["STREAM", "PARTITION", "COMMITTED", "END", "LAG", "BEHIND", "OWNER", "ATTEMPTS", "LAST COMMIT"];
+    print::result(json, &with_lag(json!(state), &state), print::table(header, rows));
+    Ok(())
+}
+
+pub async fn reset(args: &Reset, json: bool) -> Result<(), Failure> {
+    let (remote, stream) = Remote::with_stream(&args.named)?;
+    let offsets = resolve(&remote, &stream, args).await?;
+    let (group, name) = (remote.keyspace.group(&args.group), &args.named.stream);
+    let receipt = match (args.dry_run, args.backwards) {
+        (true, _) => None,
+        (false, true) => Some(remote.change(group.rewind(name, offsets.clone())).await?.receipt),
+        (false, false) => {
+            let advanced = remote.change(group.advance(name, offsets.clone())).await;
+            let advice = "stop the group's Kafka consumers, if any; add --backwards to process records again";
+            let advise = |failure: Failure| {
+                if failure.exit == Exit::Conflict { failure.next(advice) } else { failure }
+            };
+            Some(advanced.map_err(advise)?.receipt)
+        }
+    };
+    let verb = if args.dry_run { "would continue" } else { "continues" };
+    let (lines, offsets): (Vec<String>, Vec<Value>) = offsets
+        .into_iter()
+        .map(|(partition, next)| {
+            let line = format!("partition {partition} {verb} at offset {next}");
+            (line, json!({"stream": name, "partition": partition, "next": next}))
+        })
+        .unzip();
+    let document = json!({"offsets": offsets, "dry_run": args.dry_run, "receipt": receipt});
+    print::result(json, &document, lines.join("\n"));
+    Ok(())
+}
+
+pub async fn delete(args: &DeleteGroup, json: bool) -> Result<(), Failure> {
+    let name = &args.named.group;
+    if !args.yes {
+        confirm("group", name, "offsets")?;
+    }
+    let remote = Remote::of(&args.named.connection)?;
+    let result = remote.change(remote.keyspace.group(name).delete()).await?;
+    print::result(json, &result, format!("deleted group {} with all its offsets", readable(name.as_bytes())));
+    Ok(())
+}
+
+/// The partitions of a reset, each with the offset that `--to` stands for.
+async fn resolve(remote: &Remote, stream: &Stream, args: &Reset) -> Result<Vec<(u32, u64)>, Failure> {
+    if let Start::Offset(offset) = args.to {
+        return Ok(vec![(remote.one_partition(stream, args.partition).await?, offset)]);
+    }
+    let partitions = match args.partition {
+        Some(partition) => vec![partition],
+        None => {
+            let state = remote.read(stream.describe().read(Read::Strong)).await?;
+            state.partitions.iter().map(|bounds| bounds.partition).collect()
+        }
+    };
+    let mut offsets = Vec::new();
+    for partition in partitions {
+        let page = remote.read(stream.fetch(partition, args.to).max(1).read(Read::Strong)).await?;
+        offsets.push((partition, page.records.first().map_or(page.next, |record| record.offset)));
+    }
+    Ok(offsets)
+}
+
+fn with_lag(mut document: Value, state: &GroupState) -> Value {
+    (document["lag"], document["lag_ms"]) = (state.lag().into(), state.lag_ms().into());
+    document
+}
+
+fn behind(lag_ms: Option<u64>) -> String {
+    cell(lag_ms.map(|ms| readable_seconds(ms / 1_000)))
+}
+
+fn cell(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}

@@ -1,0 +1,162 @@
+//! Splits the input of `quorate stream put --file` into chunks of lines, each of which fits into one append.
+//!
+//! Unless the splitter is eager, a chunk depends only on its first line's number. A repeated or continued command
+//! therefore sends the same requests under the same idempotency keys.
+
+use std::io::{BufRead, BufReader, Read};
+
+use quorate::streams::APPEND_RECORDS_MAX;
+
+/// Size of the read buffer, in bytes.
+const BUFFER_BYTES: usize = 256 * 1024;
+/// Size at which a chunk of several lines ends, in bytes.
+const CHUNK_BYTES_MAX: usize = 512 * 1024;
+/// Size of a record batch's header, in bytes.
+const BATCH_HEADER_BYTES: usize = 61;
+const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
+const UTF16_MARKS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
+
+/// A line that is not empty, without its line end.
+#[derive(Debug)]
+pub struct Line {
+    /// Number of the line in the input, from 1.
+    pub number: u64,
+    pub key: Option<Vec<u8>>,
+    pub value: Vec<u8>,
+}
+
+impl Line {
+    pub fn bytes(&self) -> usize {
+        self.key.as_ref().map_or(0, Vec::len) + self.value.len()
+    }
+}
+
+/// Settings of [`Chunks`].
+#[derive(Debug)]
+pub struct Splitting {
+    pub from_line: u64,
+    /// Text between key and value; not empty.
+    pub separator: Option<String>,
+    /// The limit in the stream's contract.
+    pub batch_bytes_max: usize,
+    /// Most bytes that a record has besides its line.
+    pub overhead_bytes: usize,
+    /// Whether a chunk ends when the next line has not arrived yet.
+    pub eager: bool,
+}
+
+/// An iterator of chunks. An error follows the chunk with the lines before it.
+pub struct Chunks<R> {
+    input: BufReader<R>,
+    splitting: Splitting,
+    lines_read: u64,
+    /// The line or error that ended the previous chunk.
+    held: Option<Result<Line, String>>,
+}
+
+impl<R: Read> Chunks<R> {
+    pub fn new(input: R, splitting: Splitting) -> Chunks<R> {
+        Chunks { input: BufReader::with_capacity(BUFFER_BYTES, input), splitting, lines_read: 0, held: None }
+    }
+
+    /// Reads the next line that is not empty. Without `waits`, only lines in the buffer count.
+    fn line(&mut self, waits: bool) -> Result<Option<Line>, String> {
+        let limit = self.splitting.batch_bytes_max;
+        while waits || self.input.buffer().contains(&b'\n') {
+            let (number, mut raw) = (self.lines_read + 1, Vec::new());
+            let read = match number < self.splitting.from_line {
+                true => self.input.skip_until(b'\n'),
+                false => self.input.by_ref().take(limit as u64 + 1).read_until(b'\n', &mut raw),
+            };
+            if read.map_err(|error| format!("line {number} cannot be read: {error}"))? == 0 {
+                break;
+            }
+            self.lines_read = number;
+            if raw.len() > limit {
+                return Err(format!("line {number} is longer than the stream's batch_bytes_max of {limit}"));
+            }
+            let mut text = raw.strip_suffix(b"\r\n").or(raw.strip_suffix(b"\n")).unwrap_or(&raw);
+            if number == 1 {
+                if UTF16_MARKS.iter().any(|mark| text.starts_with(mark)) {
+                    return Err("the input is UTF-16, which `iconv -f UTF-16 -t UTF-8` converts".to_owned());
+                }
+                text = text.strip_prefix(UTF8_MARK).unwrap_or(text);
+            }
+            if !text.is_empty() {
+                return self.split(number, text).map(Some);
+            }
+        }
+        Ok(None)
+    }
+
+    fn split(&self, number: u64, text: &[u8]) -> Result<Line, String> {
+        let Some(separator) = &self.splitting.separator else {
+            return Ok(Line { number, key: None, value: text.to_vec() });
+        };
+        let at = text.windows(separator.len()).position(|window| window == separator.as_bytes());
+        let at = at.ok_or_else(|| format!("line {number} lacks the key separator {separator:?}"))?;
+        Ok(Line { number, key: Some(text[..at].to_vec()), value: text[at + separator.len()..].to_vec() })
+    }
+}
+
+impl<R: Read> Iterator for Chunks<R> {
+    type Item = Result<Vec<Line>, String>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let (mut chunk, mut bytes) = (Vec::new(), BATCH_HEADER_BYTES);
+        let bytes_max = self.splitting.batch_bytes_max.min(CHUNK_BYTES_MAX);
+        while chunk.len() < APPEND_RECORDS_MAX {
+            let waits = chunk.is_empty() || !self.splitting.eager;
+            let Some(next) = self.held.take().or_else(|| self.line(waits).transpose()) else { break };
+            bytes += next.as_ref().map_or(0, Line::bytes) + self.splitting.overhead_bytes;
+            match next {
+                Ok(line) if chunk.is_empty() || bytes <= bytes_max => chunk.push(line),
+                Err(error) if chunk.is_empty() => return Some(Err(error)),
+                next => {
+                    self.held = Some(next);
+                    break;
+                }
+            }
+        }
+        (!chunk.is_empty()).then_some(Ok(chunk))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn splitting() -> Splitting {
+        Splitting { from_line: 1, separator: None, batch_bytes_max: 100, overhead_bytes: 10, eager: false }
+    }
+
+    fn numbers(input: impl Read, splitting: Splitting) -> Vec<Vec<u64>> {
+        Chunks::new(input, splitting)
+            .map(|chunk| chunk.unwrap().iter().map(|line| line.number).collect())
+            .collect()
+    }
+
+    #[test]
+    fn a_continued_run_has_the_same_chunks() {
+        let input = b"a\nb\nc\n\nd\ne\nf\ng".as_slice();
+        let whole = numbers(input, splitting());
+        assert_eq!(whole, [vec![1, 2, 3], vec![5, 6, 7], vec![8]]);
+        assert_eq!(numbers(input, Splitting { from_line: 4, ..splitting() }), whole[1..]);
+    }
+
+    #[test]
+    fn only_an_eager_splitter_depends_on_the_arrival_of_bytes() {
+        let slow = || b"a\n\nb".chain(b"b\nc\n".as_slice());
+        assert_eq!(numbers(slow(), splitting()), [[1, 3, 4]]);
+        assert_eq!(numbers(slow(), Splitting { eager: true, ..splitting() }), [vec![1], vec![3, 4]]);
+    }
+
+    #[test]
+    fn endless_lines_and_utf16_are_refused() {
+        let mut endless = Chunks::new(b"a\n".chain(std::io::repeat(b'x')), splitting());
+        assert_eq!(endless.next().unwrap().unwrap().len(), 1);
+        assert!(endless.next().unwrap().unwrap_err().starts_with("line 2 is longer"));
+        let mut wide = Chunks::new(b"\xff\xfea\0\n\0".as_slice(), splitting());
+        assert!(wide.next().unwrap().unwrap_err().contains("UTF-16"));
+    }
+}

@@ -1,0 +1,114 @@
+//! `quorate stream`: manages streams and consumer groups, and appends and reads records, with the client library.
+
+mod contracts;
+mod groups;
+mod lines;
+mod omitted;
+mod print;
+mod put;
+mod read;
+
+pub use omitted::Omitted;
+
+use quorate::{
+    Applied, Keyspace, ReadCall,
+    streams::{Listing, Stream},
+};
+
+use crate::{
+    args::{
+        Connection,
+        stream::{Named, StreamCommand},
+    },
+    client::{Client, Repeat},
+    failure::Failure,
+};
+
+/// Runs `quorate stream`.
+///
+/// # Errors
+/// If the input is invalid, or the cluster rejects a request.
+pub async fn run(command: StreamCommand, json: bool) -> Result<(), Failure> {
+    match command {
+        StreamCommand::Create(args) => contracts::create(&args, json).await,
+        StreamCommand::Alter(args) => contracts::alter(&args, json).await,
+        StreamCommand::Show(args) => contracts::show(&args, json).await,
+        StreamCommand::List(connection) => contracts::list(&connection, json).await,
+        StreamCommand::Delete(args) => contracts::delete(&args, json).await,
+        StreamCommand::Trim(args) => contracts::trim(&args, json).await,
+        StreamCommand::Put(args) => put::run(&args, json).await,
+        StreamCommand::Read(args) => read::run(&args, json).await,
+        StreamCommand::Groups(connection) => groups::list(&connection, json).await,
+        StreamCommand::Lag(args) => groups::lag(&args, json).await,
+        StreamCommand::Reset(args) => groups::reset(&args, json).await,
+        StreamCommand::DeleteGroup(args) => groups::delete(&args, json).await,
+    }
+}
+
+/// The keyspace of a command. Its methods run calls of the library, and convert their errors.
+struct Remote {
+    client: Client,
+    keyspace: Keyspace,
+}
+
+impl Remote {
+    fn new(client: Client, keyspace: &str) -> Remote {
+        Remote { keyspace: client.library().keyspace(keyspace), client }
+    }
+
+    fn of(connection: &Connection) -> Result<Remote, Failure> {
+        Ok(Remote::new(connection.client()?, &connection.keyspace))
+    }
+
+    fn with_stream(named: &Named) -> Result<(Remote, Stream), Failure> {
+        let remote = Remote::of(&named.connection)?;
+        let stream = remote.keyspace.stream(&named.stream);
+        Ok((remote, stream))
+    }
+
+    async fn read<T>(&self, call: impl IntoFuture<Output = Result<T, quorate::Error>>) -> Result<T, Failure> {
+        call.await.map_err(|error| self.client.failed(&error, Repeat::Read).into())
+    }
+
+    async fn change<T>(
+        &self,
+        call: impl IntoFuture<Output = Result<T, quorate::Error>>,
+    ) -> Result<T, Failure> {
+        call.await.map_err(|error| match Failure::from(self.client.failed(&error, Repeat::Keyed)) {
+            failure if failure.applied == Some(Applied::Unknown) => {
+                failure.next("run the command again once `quorate status` shows a leader")
+            }
+            failure => failure,
+        })
+    }
+
+    /// Reads all pages of a list.
+    async fn list<T: Send + 'static>(
+        &self,
+        page: fn(&Keyspace, Option<&str>) -> ReadCall<Listing<T>>,
+    ) -> Result<Vec<T>, Failure> {
+        let (mut items, mut after) = (Vec::new(), None);
+        loop {
+            let listing = self.read(page(&self.keyspace, after.as_deref())).await?;
+            items.extend(listing.items);
+            after = listing.next;
+            if after.is_none() {
+                return Ok(items);
+            }
+        }
+    }
+
+    /// The partition that an offset refers to: the named partition, or the stream's only partition.
+    async fn one_partition(&self, stream: &Stream, named: Option<u32>) -> Result<u32, Failure> {
+        if let Some(partition) = named {
+            return Ok(partition);
+        }
+        match self.read(stream.describe()).await?.partitions.len() {
+            1 => Ok(0),
+            count => {
+                let message = format!("each of the stream's {count} partitions has its own offsets");
+                Err(Failure::usage(message).next("add --partition; `quorate stream show` lists the offsets"))
+            }
+        }
+    }
+}

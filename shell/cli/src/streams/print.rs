@@ -1,0 +1,95 @@
+//! Output of the stream commands. No control character of a record reaches a terminal.
+
+use std::io::{self, BufWriter, IsTerminal, Write};
+
+use base64::{Engine, prelude::BASE64_STANDARD};
+use comfy_table::{Table, presets};
+use quorate::streams::Record;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::{output::say, tree::keys::readable};
+
+/// Prints the result of a command: the document with `--json`, otherwise the text.
+pub fn result(json: bool, document: &impl Serialize, text: String) {
+    say!("{}", if json { json_line(&json!(document)) } else { text });
+}
+
+pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+    Table::new().load_preset(presets::NOTHING).set_header(header).add_rows(rows).trim_fmt()
+}
+
+/// The format of printed records.
+#[derive(Clone, Copy, Debug)]
+pub enum Format {
+    Json,
+    Columns,
+    EscapedValues,
+    RawValues,
+}
+
+impl Format {
+    pub fn of(json: bool, only_values: bool) -> Format {
+        match (json, only_values) {
+            (true, _) => Format::Json,
+            (false, false) => Format::Columns,
+            (false, true) if io::stdout().is_terminal() => Format::EscapedValues,
+            (false, true) => Format::RawValues,
+        }
+    }
+
+    /// Writes a line for each record to standard output, and flushes it.
+    pub fn print(self, records: &[Record]) -> io::Result<()> {
+        let mut out = BufWriter::new(io::stdout().lock());
+        for record in records {
+            let value = record.value.as_deref();
+            match self {
+                Format::Json => write!(out, "{}", json_line(&document(record)))?,
+                Format::Columns => {
+                    write!(out, "{}\t{}", record.partition, record.offset)?;
+                    for column in [record.key.as_deref().unwrap_or_default()].into_iter().chain(value) {
+                        write!(out, "\t{}", readable(column))?;
+                    }
+                }
+                Format::EscapedValues => write!(out, "{}", readable(value.unwrap_or_default()))?,
+                Format::RawValues => out.write_all(value.unwrap_or_default())?,
+            }
+            writeln!(out)?;
+        }
+        out.flush()
+    }
+}
+
+fn document(record: &Record) -> Value {
+    let headers = record.headers.iter().map(|header| {
+        with_bytes(json!({}), [("name", Some(&*header.name)), ("value", header.value.as_deref())])
+    });
+    let document = json!({
+        "partition": record.partition,
+        "offset": record.offset,
+        "timestamp_ms": record.timestamp_ms,
+        "headers": headers.collect::<Value>(),
+    });
+    with_bytes(document, [("key", record.key.as_deref()), ("value", record.value.as_deref())])
+}
+
+/// Adds each field as text, which is null unless the bytes are UTF-8, and in base64.
+fn with_bytes(mut document: Value, fields: [(&str, Option<&[u8]>); 2]) -> Value {
+    for (field, bytes) in fields {
+        document[field] = bytes.and_then(|bytes| std::str::from_utf8(bytes).ok()).into();
+        document[format!("{field}_base64")] = bytes.map(|bytes| BASE64_STANDARD.encode(bytes)).into();
+    }
+    document
+}
+
+/// JSON in which DEL and the C1 controls are escaped too. JSON allows them in strings, but terminals obey them.
+fn json_line(document: &Value) -> String {
+    let mut line = String::new();
+    for char in document.to_string().chars() {
+        match char.is_control() {
+            true => line += &format!("\\u{:04x}", u32::from(char)),
+            false => line.push(char),
+        }
+    }
+    line
+}

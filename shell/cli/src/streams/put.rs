@@ -1,0 +1,230 @@
+//! `quorate stream put`: appends a record, or the lines of a file.
+//!
+//! Guarantee: the appended lines are a prefix of the input, and an error says where that prefix ends. Only one append
+//! runs at a time, which keeps the order of each partition.
+
+use std::{
+    fs::File,
+    io::{self, Read},
+    os::{fd::AsFd, unix::ffi::OsStrExt},
+    path::Path,
+    thread,
+    time::{Instant, SystemTime, UNIX_EPOCH},
+};
+
+use quorate::{
+    Applied,
+    streams::{NewRecord, Stream},
+};
+use serde_json::json;
+use stream::limits::BATCH_BYTES_MAX;
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    sync::mpsc,
+};
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::{
+    Remote,
+    lines::{Chunks, Line, Splitting},
+    print,
+};
+use crate::{
+    args::stream::Put, failure::Failure, output::readable_bytes, provisional::words::counted,
+    tree::progress::Progress,
+};
+
+/// Most bytes that the encoding adds to a record, or to a header.
+const FRAMING_BYTES_MAX: usize = 32;
+
+pub async fn run(args: &Put, json: bool) -> Result<(), Failure> {
+    let (remote, stream) = Remote::with_stream(&args.named)?;
+    let idempotency_key =
+        args.idempotency_key.clone().unwrap_or_else(|| format!("{:032x}", fastrand::u128(..)));
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+    let deliver_at_ms = args.deliver_at_ms.or(args.delay_ms.map(|delay_ms| now_ms.saturating_add(delay_ms)));
+    let producer = Producer { args, remote, stream, idempotency_key, deliver_at_ms };
+    match &args.file {
+        Some(path) => producer.put_file(path, json).await,
+        None => producer.put_one(json).await,
+    }
+}
+
+struct Producer<'a> {
+    args: &'a Put,
+    remote: Remote,
+    stream: Stream,
+    idempotency_key: String,
+    deliver_at_ms: Option<u64>,
+}
+
+/// The acknowledged part of a file.
+#[derive(Default)]
+struct Tally {
+    records: u64,
+    bytes: u64,
+    /// Records that an earlier attempt or command had appended.
+    deduplicated: u64,
+    next_line: u64,
+}
+
+impl Producer<'_> {
+    /// A record with the command's options.
+    fn record(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> NewRecord {
+        let key = key.or(self.args.key.as_deref().map(OsStrExt::as_bytes));
+        let mut record = match (key, value) {
+            (Some(key), Some(value)) => NewRecord::new(value).key(key),
+            (Some(key), None) => NewRecord::tombstone(key),
+            (None, value) => NewRecord::new(value.unwrap_or_default()),
+        };
+        if let Some(partition) = self.args.partition {
+            record = record.partition(partition);
+        }
+        if let Some(at_ms) = self.deliver_at_ms {
+            record = record.deliver_at_ms(at_ms);
+        }
+        self.args.header.iter().fold(record, |record, (name, value)| record.header(name, value))
+    }
+
+    async fn put_one(&self, json: bool) -> Result<(), Failure> {
+        let value = match &self.args.value {
+            Some(value) if value == "-" => Some(standard_input()?),
+            value => value.as_ref().map(|value| value.as_bytes().to_vec()),
+        };
+        let append =
+            self.stream.append(self.record(None, value.as_deref())).idempotency_key(&self.idempotency_key);
+        let appended =
+            self.remote.change(append).await.map_err(|failure| match self.repetition(&failure) {
+                Some(options) => {
+                    failure.next(format!("run the command again with {options}: it appends only once"))
+                }
+                None => failure,
+            })?;
+        let partition = appended.partition;
+        let mut text = match appended.offset {
+            Some(offset) => format!("appended to partition {partition} at offset {offset}"),
+            None => format!("scheduled for partition {partition}; the record gets its offset when it is due"),
+        };
+        if self.args.receipt {
+            text += &format!("\n{:#}", json!(appended.receipt));
+        }
+        print::result(json, &appended, text);
+        Ok(())
+    }
+
+    async fn put_file(&self, path: &Path, json: bool) -> Result<(), Failure> {
+        let started = Instant::now();
+        let chunks = self.open(path).await?;
+        let progress = Progress::counting("put", "records", None, json);
+        let mut tally = Tally { next_line: self.args.from_line, ..Tally::default() };
+        let sent = self.send(chunks, &mut tally, &progress).await;
+        progress.finish();
+        let Tally { records, bytes, deduplicated, next_line } = tally;
+        let seconds = started.elapsed().as_secs_f64();
+        let summary = json!({
+            "event": "appended", "complete": sent.is_ok(), "records": records, "bytes": bytes, "seconds": seconds,
+            "deduplicated": deduplicated, "next_line": next_line, "idempotency_key": self.idempotency_key,
+        });
+        let mut text =
+            format!("appended {} ({}) in {seconds:.1} s", counted(records, "record"), readable_bytes(bytes));
+        if deduplicated > 0 {
+            text += &format!(", {deduplicated} of them in an earlier attempt");
+        }
+        print::result(json, &summary, text);
+        sent.map_err(|failure| {
+            let resume = format!("continue with --from-line {next_line}");
+            let step = match (self.repetition(&failure), &failure.next_step) {
+                (Some(options), _) => format!("{resume} {options}: no line is appended twice"),
+                (None, Some(step)) => format!("{step}; then {resume}"),
+                (None, None) => resume,
+            };
+            failure.next(step)
+        })
+    }
+
+    async fn open(&self, path: &Path) -> Result<Chunks<File>, Failure> {
+        let file = match path.as_os_str() == "-" {
+            true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
+            false => File::open(path),
+        };
+        let file = file.map_err(|error| {
+            Failure::error(format!("cannot read {}: {error}", path.display()))
+                .next("name a file that you can read")
+        })?;
+        let contract = self.remote.read(self.stream.describe()).await?.stream.contract;
+        let Put { key, header, .. } = self.args;
+        let headers = header.iter().map(|(name, value)| FRAMING_BYTES_MAX + name.len() + value.len());
+        let splitting = Splitting {
+            from_line: self.args.from_line,
+            separator: self.args.key_separator.clone(),
+            batch_bytes_max: contract
+                .get("batch_bytes_max")
+                .as_u64()
+                .map_or(BATCH_BYTES_MAX, |max| max as usize),
+            overhead_bytes: FRAMING_BYTES_MAX
+                + key.as_ref().map_or(0, |key| key.len())
+                + headers.sum::<usize>(),
+            eager: self.args.idempotency_key.is_none() && !file.metadata()?.is_file(),
+        };
+        Ok(Chunks::new(file, splitting))
+    }
+
+    /// Appends the chunks. A signal ends the command between two appends, so that the tally is exact.
+    async fn send(
+        &self,
+        mut chunks: Chunks<File>,
+        tally: &mut Tally,
+        progress: &Progress,
+    ) -> Result<(), Failure> {
+        let (mut interrupt, mut terminate) =
+            (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        let (sender, mut receiver) = mpsc::channel(1);
+        // The runtime would wait for a blocking task at its end, and the input may never end.
+        thread::Builder::new().spawn(move || chunks.try_for_each(|chunk| sender.blocking_send(chunk)))?;
+        // The hash leaves space for a line number, however long the user's key is.
+        let prefix = xxh3_128(self.idempotency_key.as_bytes());
+        loop {
+            let chunk = tokio::select! {
+                biased;
+                _ = interrupt.recv() => return Err(Failure::error("the command was interrupted")),
+                _ = terminate.recv() => return Err(Failure::error("the command was terminated")),
+                chunk = receiver.recv() => chunk.transpose(),
+            };
+            let lines =
+                chunk.map_err(|error| Failure::error(error).next("correct the input"))?.unwrap_or_default();
+            let (Some(first), Some(last)) = (lines.first(), lines.last()) else { return Ok(()) };
+            let records = lines.iter().map(|line| self.record(line.key.as_deref(), Some(&line.value)));
+            let append =
+                self.stream.append_all(records).idempotency_key(format!("{prefix:032x}-{}", first.number));
+            let appended = self.remote.change(append).await.map_err(|failure| {
+                let message = format!("lines {} to {}: {}", first.number, last.number, failure.message);
+                Failure { message, ..failure }
+            })?;
+            let (count, bytes) = (lines.len() as u64, lines.iter().map(Line::bytes).sum::<usize>() as u64);
+            tally.records += count;
+            tally.bytes += bytes;
+            tally.deduplicated += if appended.receipt.deduplicated { count } else { 0 };
+            tally.next_line = last.number + 1;
+            progress.add_paths(count);
+            progress.add_bytes(bytes);
+        }
+    }
+
+    /// The options that repeat a failed append exactly, if it may have been applied.
+    fn repetition(&self, failure: &Failure) -> Option<String> {
+        failure.applied.filter(|applied| *applied != Applied::NotApplied)?;
+        let delay = self.args.delay_ms.and(self.deliver_at_ms);
+        let delay = delay.map(|at_ms| format!(", and --deliver-at-ms {at_ms} instead of --delay-ms"));
+        Some(format!("--idempotency-key {:?}{}", self.idempotency_key, delay.unwrap_or_default()))
+    }
+}
+
+fn standard_input() -> Result<Vec<u8>, Failure> {
+    let mut value = Vec::new();
+    io::stdin().lock().take(BATCH_BYTES_MAX as u64 + 1).read_to_end(&mut value)?;
+    if value.len() > BATCH_BYTES_MAX {
+        let message = format!("the value is larger than {BATCH_BYTES_MAX} bytes; nothing was sent");
+        return Err(Failure::error(message).next("split it, or append each line with `--file -`"));
+    }
+    Ok(value)
+}

@@ -1,0 +1,134 @@
+//! `quorate stream read`: prints records, from a position or as a member of a consumer group.
+
+use std::time::Duration;
+
+use quorate::streams::{Batch, Delivery, Group, Start, Stream};
+use serde_json::json;
+use tokio::{task, time::timeout};
+use types::contract::Read as Level;
+
+use super::{Remote, print::Format};
+use crate::{
+    args::stream::Read,
+    failure::{Exit, Failure, note},
+    provisional::words::counted,
+};
+
+/// Time for which `--follow` waits for a cluster that does not serve it.
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Longest wait of a poll at one node.
+const WAIT: Duration = Duration::from_secs(5);
+/// Time after which the uncommitted records of a killed command go to another member.
+const LEASE: Duration = Duration::from_secs(15);
+/// Most records of a poll, and so the most that a crash repeats.
+const POLL_RECORDS_MAX: u64 = 1_000;
+
+pub async fn run(args: &Read, json: bool) -> Result<(), Failure> {
+    let (remote, stream) = Remote::with_stream(&args.named)?;
+    let format = Format::of(json, args.values);
+    let Some(group) = &args.group else { return from_position(&remote, &stream, args, format).await };
+    // A poll would count an attempt, and lease records that this command cannot commit.
+    if *remote.read(stream.describe()).await?.stream.contract.get("delivery") == json!(Delivery::ExactlyOnce)
+    {
+        let message = "the stream has delivery = exactly_once, and printing cannot be part of a transaction";
+        return Err(Failure::usage(message).next("read without --group, and commit with `quorate txn`"));
+    }
+    let connection = &args.named.connection;
+    let patience = if args.follow { PATIENCE.max(connection.timeout()) } else { connection.timeout() };
+    let remote = Remote::new(connection.client_within(patience)?, &connection.keyspace);
+    Member { group: remote.keyspace.group(group), remote, format }.consume(args).await
+}
+
+async fn from_position(remote: &Remote, stream: &Stream, args: &Read, format: Format) -> Result<(), Failure> {
+    let mut request = match args.follow {
+        true => stream.follow(args.from).patience(PATIENCE),
+        false => stream.read(args.from).patience(Duration::ZERO),
+    };
+    if args.partition.is_some() || matches!(args.from, Start::Offset(1..)) {
+        request = request.partition(remote.one_partition(stream, args.partition).await?);
+    }
+    let level = match args.read {
+        Level::Strong => quorate::Read::Strong,
+        Level::Causal => quorate::Read::Causal,
+        Level::Bounded(ms) => quorate::Read::Bounded(Duration::from_millis(ms)),
+        Level::Eventual => quorate::Read::Eventual,
+    };
+    let mut reader = remote.read(request.level(level)).await?;
+    let mut left = args.limit.unwrap_or(u64::MAX);
+    while left > 0
+        && let Some(page) = remote.read(async { reader.next().await.transpose() }).await?
+    {
+        let count = left.min(page.records.len() as u64);
+        format.print(&page.records[..count as usize])?;
+        left -= count;
+    }
+    Ok(())
+}
+
+/// A member of a consumer group that prints its records.
+struct Member {
+    remote: Remote,
+    group: Group,
+    format: Format,
+}
+
+impl Member {
+    async fn consume(&self, args: &Read) -> Result<(), Failure> {
+        let name = args.member.clone().unwrap_or_else(|| format!("cli-{:016x}", fastrand::u64(..)));
+        let wait = if args.follow { WAIT } else { Duration::ZERO };
+        let poll = self.group.poll(&args.named.stream, &name).lease(LEASE).wait(wait);
+        let mut left = args.limit.unwrap_or(u64::MAX);
+        while left > 0 {
+            match self.remote.change(poll.clone().max(left.min(POLL_RECORDS_MAX) as u32)).await?.batch {
+                Some(batch) => {
+                    left = left.saturating_sub(batch.records.len() as u64);
+                    self.process(batch).await?;
+                }
+                None if args.follow => {}
+                None => return self.note_leases(&args.named.stream).await,
+            }
+        }
+        Ok(())
+    }
+
+    /// Prints and commits a batch. The lease is renewed while a slow reader of the output blocks the printing.
+    async fn process(&self, mut batch: Batch) -> Result<(), Failure> {
+        let (format, records) = (self.format, std::mem::take(&mut batch.records));
+        if batch.delivery == Delivery::AtMostOnce {
+            return Ok(format.print(&records)?);
+        }
+        let mut printing = task::spawn_blocking(move || format.print(&records));
+        let printed = loop {
+            if let Ok(printed) = timeout(LEASE / 3, &mut printing).await {
+                break printed.expect("printing does not panic");
+            }
+            self.remote.change(self.group.renew(&batch)).await?;
+        };
+        let settle = if printed.is_ok() {
+            self.group.commit(&batch)
+        } else {
+            self.group.retry(&batch, Duration::ZERO)
+        };
+        self.remote.change(settle).await?;
+        Ok(printed?)
+    }
+
+    /// Reports partitions that were passed over, so that the end of the output is not taken for the stream's end.
+    async fn note_leases(&self, stream: &str) -> Result<(), Failure> {
+        if matches!(self.format, Format::Json) {
+            return Ok(());
+        }
+        let state = match self.remote.read(self.group.describe()).await {
+            Err(failure) if failure.exit == Exit::NotFound => return Ok(()),
+            state => state?,
+        };
+        let busy =
+            state.partitions.iter().filter(|progress| progress.stream == stream && progress.attempts > 0);
+        if let count @ 1.. = busy.count() as u64 {
+            let partitions = counted(count, "partition");
+            let message = format!("records of {partitions} are leased to other members, or wait for a retry");
+            note(&message, Some("add --follow to wait; `quorate stream lag` shows the owners"));
+        }
+        Ok(())
+    }
+}
