@@ -4,8 +4,13 @@
 mod api;
 pub mod codec;
 mod error;
+pub mod groups;
+mod frame;
+pub mod messages;
+pub mod sasl;
 mod topics;
 
 pub use api::Api;
 pub use error::{Code, Failure, Role};
+pub use frame::{REQUEST_BYTES_MAX, Request, Unanswerable};
 pub use topics::Topics;

@@ -1,0 +1,109 @@
+//! A member of a KIP-848 group, and its way from its current assignment to its target.
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    assignor::{Assignor, Parts},
+    subscription::Subscription,
+};
+use crate::groups::{
+    Client, Departure,
+    limits::{CONSUMER_SESSION_MS, MEMBER_OVERHEAD_BYTES},
+    roster::Identified,
+};
+
+/// The epoch with which a member joins.
+pub(super) const JOINING: i32 = 0;
+/// The epoch of a static member that has left, and keeps its partitions until its session ends.
+pub(super) const AWAY: i32 = -2;
+
+/// The part of a member that its heartbeats set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Profile {
+    pub(super) instance: Option<String>,
+    pub(super) rack: Option<String>,
+    pub(super) client: Client,
+    pub(super) rebalance_ms: u64,
+    pub(super) assignor: Option<Assignor>,
+    pub(super) subscription: Subscription,
+}
+
+impl Profile {
+    /// An upper bound of the member's stored size without its partitions.
+    pub(super) fn bytes(&self, id: &str) -> usize {
+        let Subscription { names, pattern } = &self.subscription;
+        let texts = names.iter().chain(pattern).chain(&self.instance).chain(&self.rack);
+        MEMBER_OVERHEAD_BYTES
+            + id.len()
+            + self.client.bytes()
+            + texts.map(|text| text.len() + 2).sum::<usize>()
+    }
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Member {
+    pub(super) profile: Profile,
+    pub(super) epoch: i32,
+    /// The epoch that the member still has if it missed the response with `epoch`.
+    pub(super) previous_epoch: i32,
+    pub(super) target: Parts,
+    pub(super) assigned: Parts,
+    /// Partitions that the member must give up, and may still be processing.
+    pub(super) revoking: Parts,
+    #[serde(skip)]
+    pub(super) heard_ms: u64,
+    #[serde(skip)]
+    pub(super) revoking_since_ms: u64,
+}
+
+impl Member {
+    /// The time of the member's removal unless it acts, and the reason.
+    pub(super) fn expiry(&self) -> (u64, Departure) {
+        let session_end_ms = self.heard_ms + CONSUMER_SESSION_MS;
+        let revocation_end_ms = self.revoking_since_ms + self.profile.rebalance_ms;
+        if !self.revoking.is_empty() && revocation_end_ms < session_end_ms {
+            return (revocation_end_ms, Departure::NoRevocation);
+        }
+        (session_end_ms, Departure::Silent(CONSUMER_SESSION_MS))
+    }
+
+    /// Whether a heartbeat is current, or repeats one whose response was lost.
+    pub(super) fn accepts(&self, epoch: i32, owned: Option<&Parts>) -> bool {
+        let holds = |owned: &Parts| owned.difference(&self.assigned).all(|part| self.revoking.contains(part));
+        epoch == self.epoch
+            || (epoch < self.epoch && epoch == self.previous_epoch && owned.is_some_and(holds))
+    }
+
+    /// Gives up the partitions outside the target, once the member reports that it owns none of them. They are
+    /// released together, since only then does the member get the epoch that fences its earlier commits. Returns
+    /// whether anything changed. `held` has the assigned and revoking partitions of all members.
+    pub(super) fn revoke(&mut self, now_ms: u64, owned: Option<&Parts>, held: &mut Parts) -> bool {
+        let given_up =
+            |parts: &Parts| parts.is_empty() || owned.is_some_and(|owned| owned.is_disjoint(parts));
+        if !given_up(&self.revoking) {
+            return false;
+        }
+        self.revoking.extend(self.assigned.extract_if(.., |part| !self.target.contains(part)));
+        self.revoking_since_ms = now_ms;
+        let changed = !self.revoking.is_empty();
+        if given_up(&self.revoking) {
+            while let Some(part) = self.revoking.pop_first() {
+                held.remove(&part);
+            }
+        }
+        changed
+    }
+
+    /// Takes the partitions of the target that no member holds. Returns whether there were any.
+    pub(super) fn acquire(&mut self, held: &mut Parts) -> bool {
+        let before = self.assigned.len();
+        self.assigned.extend(self.target.iter().filter(|part| held.insert(**part)));
+        self.assigned.len() > before
+    }
+}
+
+impl Identified for Member {
+    fn instance(&self) -> Option<&str> {
+        self.profile.instance.as_deref()
+    }
+}

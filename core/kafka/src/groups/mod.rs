@@ -1,0 +1,19 @@
+//! The coordinator of a consumer group, for the classic protocol and for the consumer protocol of KIP-848.
+//!
+//! A member gets no response before the state behind that response is stored. The next leader therefore continues
+//! from a state that agrees with everything that members know: it needs no rebalance, and repeats no generation.
+
+mod classic;
+mod consumer;
+mod effects;
+mod group;
+pub mod limits;
+pub mod messages;
+pub mod offsets;
+mod roster;
+mod stored;
+#[cfg(test)]
+mod tests;
+
+pub use effects::{Departure, Event, Reply, Ticket};
+pub use group::{Client, Committer, Group, Request, State};

@@ -1,0 +1,3 @@
+//! Tests of groups through their requests.
+
+mod wire;
