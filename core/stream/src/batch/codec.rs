@@ -37,7 +37,7 @@ impl Codec {
             Codec::None => return Ok(packed),
             Codec::Snappy => return unpack_snappy(rest).map(Bytes::from),
             Codec::Gzip => read_bounded(flate2::bufread::GzDecoder::new(&mut rest))?,
-            Codec::Lz4 => read_bounded(FrameDecoder::new(&mut rest))?,
+            Codec::Lz4 => unpack_lz4(&mut rest)?,
             Codec::Zstd => read_bounded(zstd::Decoder::with_buffer(&mut rest).map_err(|_| UNREADABLE)?)?,
         };
         // Clients disagree about bytes after the compressed data.
@@ -80,6 +80,13 @@ fn read_bounded(decoder: impl Read) -> Result<Vec<u8>, BatchError> {
         return Err(BatchError::TooLarge);
     }
     Ok(plain)
+}
+
+fn unpack_lz4(rest: &mut &[u8]) -> Result<Vec<u8>, BatchError> {
+    // Unlike Kafka's clients, the decoder accepts a frame without its end mark. It then reads beyond the input.
+    let mut beyond: &[u8] = &[0];
+    let plain = read_bounded(FrameDecoder::new(rest.chain(&mut beyond)))?;
+    if beyond.is_empty() { Err(UNREADABLE) } else { Ok(plain) }
 }
 
 fn unpack_snappy(packed: &[u8]) -> Result<Vec<u8>, BatchError> {

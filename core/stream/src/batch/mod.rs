@@ -8,6 +8,8 @@ mod encode;
 mod header;
 mod partitioner;
 mod records;
+#[cfg(test)]
+mod tests;
 mod verify;
 
 pub use codec::Codec;

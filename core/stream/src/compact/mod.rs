@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use crate::consume::scan::{Scan, unreadable};
 use crate::consume::{Streams, mismatch};
-use crate::{Answer, Cleanup, Partition, Query, Refusal, SegmentInfo, Stream};
+use crate::{Answer, Cleanup, Partition, Query, SegmentInfo, Stream};
 use keys::Keys;
 
 /// Most keys in the map of a pass, which then has about 64 MiB.
@@ -95,14 +95,6 @@ impl<S: Streams> Pass<'_, S> {
                 all.retain(|segment| segment.end <= end);
                 return Ok(all);
             }
-        }
-    }
-
-    /// Fails if the contract has changed, since it may no longer allow compaction.
-    async fn check_contract(&self) -> Result<(), S::Error> {
-        match self.streams.query(Query::Stream { stream: self.stream.name.clone() }).await? {
-            Answer::Stream { stream, .. } if *stream == *self.stream => Ok(()),
-            _ => Err(Refusal::Taken.into()),
         }
     }
 

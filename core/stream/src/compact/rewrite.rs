@@ -82,7 +82,6 @@ impl<S: Streams> Pass<'_, S> {
             }
             [.., (last, _)] => self.copy(run, last.end).await?,
         };
-        self.check_contract().await?;
         self.change(Change::EndRewrite { at: self.at.clone(), file, replaces, purged }).await.map(drop)
     }
 
