@@ -7,7 +7,7 @@
 //! `create_revision` and `version` start again when a deleted key is put again.
 
 use storage::{GroupState, Row, RowMeta, StoreError, WriteRows, rows::row_hash};
-use types::{GroupId, LogPosition, contract::Values, limits::is_reserved_key};
+use types::{GroupId, LogPosition, Now, contract::Values, limits::is_reserved_key};
 
 use crate::codec::DecodeError;
 use crate::command::{Command, Expect, Outcome};
@@ -19,6 +19,7 @@ use crate::operate;
 use crate::provisional;
 use crate::remembered::Remembered;
 use crate::restore;
+use crate::streams;
 use crate::term_table;
 use crate::txn;
 
@@ -96,6 +97,7 @@ pub fn apply(
             at_least: terms.at_least,
             once: terms.once.as_ref(),
             position,
+            now: terms.now.unwrap_or_default(),
         };
         // The cluster's own group cannot be watched, and restored rows were recorded before.
         let recorded = group != GroupId::META && !matches!(command, Command::Restore { .. });
@@ -147,6 +149,8 @@ pub(crate) struct Bounds<'a> {
     pub once: Option<&'a Once>,
     /// Position of the entry.
     pub position: LogPosition,
+    /// See [`crate::Terms::now`].
+    pub now: Now,
 }
 
 impl Bounds<'_> {
@@ -229,6 +233,8 @@ pub(crate) fn run(
             operate::run(rows, group, state, (&key, &operations, expect), bounds)
         }
         Command::Txn(txn) => txn::apply(rows, group, state, &txn, bounds),
+        Command::Stream(command) => streams::run(rows, group, state, command, bounds),
+        Command::StreamTxn { txn, streams } => streams::transact(rows, group, state, (txn, streams), bounds),
         Command::Compact { revision, .. } => history::compact(rows, group, state, revision),
         Command::Reclaim { events_max } => history::reclaim(rows, group, state, events_max),
         Command::Lease(command) => lease::run(rows, group, state, command, bounds),

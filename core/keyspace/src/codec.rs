@@ -24,6 +24,7 @@ use crate::messages::{
 use crate::operate;
 use crate::provisional;
 use crate::restore;
+use crate::streams;
 use crate::txn;
 
 /// The format version that this build writes, and the only one it reads.
@@ -59,6 +60,10 @@ pub mod kind {
     pub const LEASE_GRANT_TO_KEYS: u8 = 53;
     /// [`crate::Command::Provisional`]. From cluster version 3 on.
     pub const PROVISIONAL: u8 = 57;
+    /// [`crate::Command::Stream`]. From cluster version 4 on.
+    pub const STREAM: u8 = 58;
+    /// [`crate::Command::StreamTxn`]. From cluster version 4 on.
+    pub const STREAM_TXN: u8 = 59;
     /// [`crate::Command::Operate`].
     pub const OPERATE: u8 = 60;
     /// [`crate::Query::Get`].
@@ -81,6 +86,8 @@ pub mod kind {
     pub const VALUE: u8 = 76;
     /// [`crate::Query::Txn`].
     pub const QUERY_TXN: u8 = 80;
+    /// [`crate::Query::Stream`]. From cluster version 4 on.
+    pub const QUERY_STREAM: u8 = 84;
     /// [`crate::Outcome::Put`].
     pub const OUTCOME_PUT: u8 = 128;
     /// [`crate::Outcome::Deleted`].
@@ -117,6 +124,10 @@ pub mod kind {
     pub const OUTCOME_RESTORED: u8 = 168;
     /// [`crate::Outcome::Provisional`].
     pub const OUTCOME_PROVISIONAL: u8 = 170;
+    /// [`crate::Outcome::Stream`].
+    pub const OUTCOME_STREAM: u8 = 172;
+    /// [`crate::Outcome::StreamTxn`].
+    pub const OUTCOME_STREAM_TXN: u8 = 173;
     /// [`crate::QueryAnswer::Get`].
     pub const ANSWER_GET: u8 = 192;
     /// [`crate::QueryAnswer::Range`].
@@ -135,6 +146,8 @@ pub mod kind {
     pub const ANSWER_VALUE: u8 = 206;
     /// [`crate::QueryAnswer::Txn`].
     pub const ANSWER_TXN: u8 = 208;
+    /// [`crate::QueryAnswer::Stream`].
+    pub const ANSWER_STREAM: u8 = 212;
 }
 
 /// Decoding errors. Nothing was changed.
@@ -202,6 +215,8 @@ pub fn encode_command(command: &Command) -> Vec<u8> {
         Command::Txn(txn) => encode_parts(kind::TXN, |data| txn::codec::encode_txn(txn, data)),
         &Command::Compact { revision, shard } => encode(kind::COMPACT, &CompactBody { revision, shard }),
         &Command::Reclaim { events_max } => encode(kind::RECLAIM, &ReclaimBody { events_max }),
+        Command::Stream(command) => streams::encode(kind::STREAM, command),
+        Command::StreamTxn { txn, streams } => streams::encode_txn(txn, streams),
         Command::Lease(command) => lease::encode_command(command),
         Command::Provisional(command) => provisional::encode_command(command),
         Command::Restore { shard, restore } => {
@@ -235,6 +250,8 @@ pub fn decode_command(data: &[u8]) -> Result<Command, DecodeError> {
             let ReclaimBody { events_max } = strict(COMMAND, body)?;
             Ok(Command::Reclaim { events_max })
         }
+        kind::STREAM => streams::decode(COMMAND, body).map(Command::Stream),
+        kind::STREAM_TXN => streams::decode_txn(body),
         kind::PROVISIONAL => provisional::decode_command(body).map(Command::Provisional),
         kind::RESTORE => {
             let (shard, restore) = restore::codec::decode(COMMAND, body)?;
@@ -265,6 +282,7 @@ pub fn encode_query(query: &Query) -> Vec<u8> {
         Query::At { revision, query } => {
             encode(kind::AT, &AtBody { revision: *revision, query: encode_query(query) })
         }
+        Query::Stream(query) => streams::encode(kind::QUERY_STREAM, query),
         Query::Lease(query) => lease::encode_query(query),
     }
 }
@@ -286,6 +304,7 @@ pub fn decode_query(data: &[u8]) -> Result<Query, DecodeError> {
             let CountBody { start, end, limit } = strict(QUERY, body)?;
             Ok(Query::Count { range: KeyRange { start, end }, limit })
         }
+        kind::QUERY_STREAM => streams::decode(QUERY, body).map(Query::Stream),
         kind::VALUE => operate::decode_query(QUERY, body),
         kind::QUERY_TXN => Ok(Query::Txn(txn::codec::decode_txn(QUERY, body)?)),
         kind::AT => {
@@ -334,6 +353,8 @@ pub fn encode_outcome(outcome: &Outcome) -> Vec<u8> {
         &Outcome::Reclaimed { revision, events, done } => {
             encode(kind::OUTCOME_RECLAIMED, &ReclaimedBody { revision, events, done })
         }
+        Outcome::Stream { revision, result } => streams::encode(kind::OUTCOME_STREAM, &(revision, result)),
+        Outcome::StreamTxn { txn, appended } => streams::encode_txn_outcome(txn, appended),
         Outcome::Lease(outcome) => lease::encode_outcome(outcome),
         &Outcome::Fenced { revision, current } => {
             encode(kind::OUTCOME_FENCED, &FencedOutcomeBody { revision, current })
@@ -380,6 +401,10 @@ pub fn decode_outcome(data: &[u8]) -> Result<Outcome, DecodeError> {
             let FencedOutcomeBody { revision, current } = lenient(OUTCOME, body)?;
             Ok(Outcome::Fenced { revision, current })
         }
+        kind::OUTCOME_STREAM => {
+            streams::decode(OUTCOME, body).map(|(revision, result)| Outcome::Stream { revision, result })
+        }
+        kind::OUTCOME_STREAM_TXN => streams::decode_txn_outcome(body),
         kind::OUTCOME_PROVISIONAL => provisional::decode_outcome(body),
         kind::OUTCOME_RESTORED => {
             let DeletedOutcomeBody { revision, .. } = lenient(OUTCOME, body)?;
@@ -419,6 +444,7 @@ pub fn encode_answer(answer: &QueryAnswer) -> Vec<u8> {
         &QueryAnswer::NotReadable(NotReadable { asked, revision, floor }) => {
             encode(kind::ANSWER_NOT_READABLE, &NotReadableBody { revision, floor, asked })
         }
+        QueryAnswer::Stream { revision, result } => streams::encode(kind::ANSWER_STREAM, &(revision, result)),
         QueryAnswer::Lease(answer) => lease::encode_answer(answer),
     }
 }
@@ -435,6 +461,9 @@ pub fn decode_answer(data: &[u8]) -> Result<QueryAnswer, DecodeError> {
         kind::ANSWER_COUNT => {
             let CountAnswerBody { revision, count, next } = lenient(ANSWER, body)?;
             Ok(QueryAnswer::Count { revision, count, next })
+        }
+        kind::ANSWER_STREAM => {
+            streams::decode(ANSWER, body).map(|(revision, result)| QueryAnswer::Stream { revision, result })
         }
         kind::ANSWER_VALUE => operate::decode_answer(ANSWER, body),
         kind::ANSWER_TXN => Ok(QueryAnswer::Txn(txn::codec::decode_outcome(ANSWER, body)?)),

@@ -80,6 +80,15 @@ pub enum Command {
     },
     /// Reconciles a provisional write, or changes differences or reservations.
     Provisional(ProvisionalCommand),
+    /// Changes streams. It takes no revision.
+    Stream(stream::Command),
+    /// Changes keys and streams atomically.
+    StreamTxn {
+        /// The part on keys.
+        txn: Txn,
+        /// The part on streams.
+        streams: stream::TxnPart,
+    },
 }
 
 /// Outcome of an applied command.
@@ -178,6 +187,20 @@ pub enum Outcome {
         /// The result.
         outcome: ProvisionalOutcome,
     },
+    /// Outcome of [`Command::Stream`], and of a [`Command::StreamTxn`] whose part on streams was refused.
+    Stream {
+        /// The keyspace's revision.
+        revision: u64,
+        /// The result.
+        result: Result<stream::Changed, stream::Refusal>,
+    },
+    /// Outcome of [`Command::StreamTxn`].
+    StreamTxn {
+        /// Outcome of the part on keys. `succeeded` covers the compares of both parts.
+        txn: TxnOutcome,
+        /// Positions of the appended records.
+        appended: Vec<stream::Appended>,
+    },
 }
 
 impl Outcome {
@@ -193,6 +216,11 @@ impl Outcome {
             | Outcome::Fenced { revision, .. }
             | Outcome::Restored { revision }
             | Outcome::Provisional { revision, .. }
+            | Outcome::Stream { revision, .. }
+            | Outcome::StreamTxn {
+                txn: TxnOutcome::Done { revision, .. } | TxnOutcome::Refused { revision, .. },
+                ..
+            }
             | Outcome::Operated { revision, .. }
             | Outcome::OperateRefused { revision, .. }
             | Outcome::Txn(TxnOutcome::Done { revision, .. } | TxnOutcome::Refused { revision, .. }) => {
@@ -254,6 +282,8 @@ pub enum Query {
     },
     /// Queries leases or locks.
     Lease(LeaseQuery),
+    /// Queries streams or consumer groups.
+    Stream(stream::Query),
 }
 
 /// A key with its row.
@@ -308,6 +338,13 @@ pub enum QueryAnswer {
     NotReadable(NotReadable),
     /// Response to [`Query::Lease`].
     Lease(LeaseAnswer),
+    /// Response to [`Query::Stream`].
+    Stream {
+        /// The keyspace's revision at the read.
+        revision: u64,
+        /// The result.
+        result: Result<stream::Answer, stream::Refusal>,
+    },
 }
 
 impl QueryAnswer {
@@ -318,6 +355,7 @@ impl QueryAnswer {
             | QueryAnswer::Range { revision, .. }
             | QueryAnswer::Count { revision, .. }
             | QueryAnswer::NotReadable(NotReadable { revision, .. })
+            | QueryAnswer::Stream { revision, .. }
             | QueryAnswer::Value { revision, .. }
             | QueryAnswer::Txn(TxnOutcome::Done { revision, .. } | TxnOutcome::Refused { revision, .. }) => {
                 *revision

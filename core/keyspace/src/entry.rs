@@ -6,13 +6,13 @@
 use prost::Message;
 use types::contract::Values;
 use types::limits::IDEMPOTENCY_KEY_BYTES_MAX;
-use types::{ErrorCode, GroupId, NodeId, Problem, SessionToken};
+use types::{ErrorCode, GroupId, NodeId, Now, Problem, SessionToken};
 use values::codec::{kind_number, kind_of_number};
 
 use crate::codec::{COMMAND, DecodeError, decode_command, encode, encode_command, kind, open, strict};
 use crate::command::Command;
 use crate::lease::{Fence, FenceBody};
-use crate::messages::{EarlyBody, EntryBody, OnceBody, SeenBody};
+use crate::messages::{EarlyBody, EntryBody, NowBody, OnceBody, SeenBody};
 
 /// A client's name for one request, within one keyspace
 /// (draft-ietf-httpapi-idempotency-key-header-07, section 2).
@@ -92,6 +92,8 @@ pub struct Terms {
     pub values: Option<Values>,
     /// Minimum of the keyspace's counters. Written from cluster version 3 on.
     pub at_least: Option<u64>,
+    /// The leader's clocks at the proposal, for commands on streams. Written from cluster version 4 on.
+    pub now: Option<Now>,
 }
 
 impl From<Once> for Terms {
@@ -115,7 +117,8 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
     if *terms == Terms::default() {
         return command;
     }
-    let Terms { once, seen, quota_bytes, early, fence, shards, values, at_least } = terms;
+    let Terms { once, seen, quota_bytes, early, fence, shards, values, at_least, now } = terms;
+    let now = now.map(|Now { mono_ms, wall_ms }| NowBody { mono_ms, wall_ms });
     let once = once.as_ref().map(|once| OnceBody {
         key: once.key.0.clone(),
         elapsed_ms: once.elapsed_ms,
@@ -134,7 +137,18 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
     let values = values.map(|values| kind_number(values).into());
     encode(
         kind::ENTRY,
-        &EntryBody { command, once, seen, quota_bytes, early, fence, shards, values, at_least: *at_least },
+        &EntryBody {
+            command,
+            once,
+            seen,
+            quota_bytes,
+            early,
+            fence,
+            shards,
+            values,
+            at_least: *at_least,
+            now,
+        },
     )
 }
 
@@ -167,6 +181,7 @@ pub fn decode_entry(data: &[u8]) -> Result<LogCommand, DecodeError> {
         shards,
         values,
         at_least: body.at_least,
+        now: body.now.map(|NowBody { mono_ms, wall_ms }| Now { mono_ms, wall_ms }),
     };
     // The terms may be empty: releases of cluster versions 1 and 2 wrote such an entry for a session that had seen
     // only leaderless groups.

@@ -20,6 +20,7 @@ pub mod query;
 mod records;
 mod remembered;
 pub mod restore;
+mod streams;
 mod term_table;
 pub mod txn;
 pub mod validate;
@@ -38,6 +39,7 @@ pub use placement::{Placement, checked_shard};
 pub use prefix::prefix_range;
 pub use query::answer;
 pub use restore::Restore;
+pub use streams::shard_of_streams;
 pub use term_table::{TERMS_MAX, TermOf, acknowledges_early, term_of};
 pub use txn::{
     Compare, Keys, PutLease, PutValue, Relation, Target, Txn, TxnOp, TxnOutcome, TxnRefusal, TxnResult,

@@ -63,6 +63,17 @@ pub struct EntryBody {
     pub values: Option<u32>,
     #[prost(uint64, optional, tag = "13")]
     pub at_least: Option<u64>,
+    #[prost(message, optional, tag = "14")]
+    pub now: Option<NowBody>,
+}
+
+/// The leader's clocks.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct NowBody {
+    #[prost(uint64, tag = "1")]
+    pub mono_ms: u64,
+    #[prost(uint64, tag = "2")]
+    pub wall_ms: u64,
 }
 
 /// A session's position in one group.

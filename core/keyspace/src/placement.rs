@@ -4,6 +4,7 @@ use types::{Problem, shard_of};
 
 use crate::command::{Command, KeyRange, Query};
 use crate::lease::same_shard;
+use crate::streams::shard_of_streams;
 use crate::txn::{Keys, PutLease, Txn, TxnOp};
 use crate::validate::invalid;
 
@@ -38,6 +39,7 @@ impl Command {
             Command::Txn(txn) => Ok(txn.shard(shards)?.unwrap_or(0)),
             &Command::Compact { shard, .. } => checked_shard(shard, shards),
             Command::Provisional(command) => command.shard(shards),
+            Command::Stream(_) | Command::StreamTxn { .. } => shard_of_streams(shards),
             Command::Reclaim { .. } => Ok(0),
             &Command::Restore { shard, .. } => checked_shard(Some(shard), shards),
         }
@@ -56,6 +58,7 @@ impl Query {
             Query::Range { .. } => Ok(Placement::All),
             Query::Count { .. } if shards == 1 => Ok(Placement::One(0)),
             Query::Count { range, .. } => Err(not_of_one(range, shards, "a count")),
+            Query::Stream(_) => shard_of_streams(shards).map(Placement::One),
             Query::Lease(query) => query.placement(shards),
             Query::Txn(txn) => Ok(txn.shard(shards)?.map_or(Placement::Any, Placement::One)),
             Query::At { query, .. } => match query.placement(shards)? {

@@ -48,6 +48,9 @@ pub fn answer(rows: &dyn ReadRows, group: GroupId, query: &Query) -> Result<Quer
         }
         Query::Value { key, part } => operate::read(rows, group, revision, key, part),
         Query::Txn(txn) => Ok(QueryAnswer::Txn(txn::read(rows, group, txn)?)),
+        Query::Stream(query) => {
+            Ok(QueryAnswer::Stream { revision, result: stream::answer(rows, group, query)? })
+        }
         Query::At { revision, query } => history::at(rows, group, *revision, query),
         Query::Lease(query) => Ok(QueryAnswer::Lease(lease::answer(rows, group, query)?)),
     }

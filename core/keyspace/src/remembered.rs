@@ -98,7 +98,12 @@ impl<'a> Remembered<'a> {
                         return Ok(Effect::Done { outcome, deduplicated: false });
                     }
                 }
-                if matches!(outcome, Outcome::OverQuota { .. } | Outcome::Fenced { .. }) {
+                if matches!(
+                    outcome,
+                    Outcome::OverQuota { .. }
+                        | Outcome::Fenced { .. }
+                        | Outcome::Stream { result: Err(_), .. }
+                ) {
                     types::mark!("key_not_used_up");
                     // The key is not used up: the client may repeat the request once there is space, or once it has
                     // the lock.

@@ -52,6 +52,10 @@ impl Command {
             }
             Command::Lease(command) => return command.validate(),
             Command::Provisional(command) => return command.validate(),
+            Command::Stream(command) => return Ok(command.validate()?),
+            Command::StreamTxn { txn, streams } => {
+                return txn.validate_any().and_then(|()| Ok(streams.validate()?));
+            }
             Command::Restore { restore, .. } => return restore.validate(),
         };
         if *expect == Expect::Revision(0) {
@@ -73,6 +77,7 @@ impl Command {
             Command::Operate { operations, .. } => Operation::are_new(operations),
             Command::Lease(LeaseCommand::GrantToKeys { .. }) => true,
             Command::Provisional(_) => return versions::THIRD,
+            Command::Stream(_) | Command::StreamTxn { .. } => return versions::FOURTH,
             _ => false,
         };
         if is_new { versions::SECOND } else { versions::FIRST }
@@ -118,6 +123,7 @@ impl Query {
                     "omit the revision",
                 )),
             },
+            Query::Stream(query) => Ok(query.validate()?),
             Query::Lease(query) => query.validate(),
         }
     }

@@ -222,6 +222,7 @@ impl Machine {
                 format!("not readable: asked={asked} revision={revision} floor={floor}")
             }
             QueryAnswer::Lease(answer) => leases::show_answer(&answer),
+            QueryAnswer::Stream { result, .. } => format!("{result:?}"),
         }
     }
 
@@ -310,6 +311,7 @@ fn show_outcome(outcome: Outcome) -> String {
         Outcome::Lease(outcome) => leases::show_outcome(&outcome),
         Outcome::Provisional { revision, outcome } => format!("{outcome:?} revision={revision}"),
         Outcome::Restored { revision } => format!("restored revision={revision}"),
+        Outcome::Stream { .. } | Outcome::StreamTxn { .. } => format!("{outcome:?}"),
         Outcome::Fenced { revision, current } => {
             format!(
                 "fenced: revision={revision} current={}",

@@ -285,6 +285,8 @@ pub enum Op {
     Copies(u32),
     /// Read about the provisional writes of a Raft keyspace, from this node's replica.
     Provisional(Lookup),
+    /// Causal read of batches of streams, from this node's replica.
+    Fetch(stream::Fetch),
 }
 
 impl Op {
@@ -340,6 +342,8 @@ pub enum ReplyBody {
     Provisional(Box<Accepted>),
     /// To [`Op::Provisional`].
     Lookup(Box<LookupAnswer>),
+    /// To [`Op::Fetch`].
+    Records(stream::Located),
 }
 
 /// Something the driver must do. Carry them out in the order given.
@@ -481,6 +485,22 @@ pub enum NodeEvent {
         group: GroupId,
         /// Log index of the snapshot.
         index: u64,
+    },
+    /// A block of a stream cannot be read, and is requested from peers.
+    BlockDamaged {
+        /// Name of the segment's file.
+        file: String,
+        /// Position of the block, in bytes.
+        position: u64,
+    },
+    /// A damaged block was replaced.
+    BlockRepaired {
+        /// Name of the segment's file.
+        file: String,
+        /// Position of the block, in bytes.
+        position: u64,
+        /// The peer that sent it.
+        from: NodeId,
     },
     /// This node hands over a group that it leads, since its log is slow.
     LogIsSlow {

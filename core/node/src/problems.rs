@@ -207,6 +207,17 @@ pub(crate) fn no_space(nodes: &[NodeId]) -> Problem {
     )
 }
 
+/// Refusal of an append to a stream, while keys can still be written.
+pub(crate) fn no_space_for_records(node: NodeId, required_bytes: u64) -> Problem {
+    Problem::not_applied(
+        ErrorCode::NoSpace,
+        format!(
+            "the disk of node {node} has less than the {required_bytes} free bytes that appends to streams need"
+        ),
+        "remove records with quorate stream trim or a shorter retention, or free disk space on that node",
+    )
+}
+
 /// Refusal of a change that frees space, since not even its log entry has room.
 pub(crate) fn no_space_left(node: NodeId) -> Problem {
     Problem::not_applied(

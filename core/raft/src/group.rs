@@ -516,7 +516,8 @@ impl RaftGroup {
         node_id(self.engine.raft.leader_id)
     }
 
-    pub(crate) fn unapplied_bytes(&self) -> u64 {
+    /// Size of the entries that are in the log and not applied yet.
+    pub fn unapplied_bytes(&self) -> u64 {
         let unstable = self.engine.raft.raft_log.unstable_entries();
         let handed_in: u64 = unstable.iter().map(|entry| entry_bytes(entry.data.len())).sum();
         self.engine.store().unapplied_bytes() + handed_in

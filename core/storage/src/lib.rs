@@ -12,6 +12,7 @@ pub mod own_disk;
 pub mod peer_records;
 pub mod records;
 pub mod rows;
+pub mod segments;
 pub mod snapshot;
 pub mod store;
 pub mod wal;

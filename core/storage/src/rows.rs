@@ -3,7 +3,7 @@
 use types::{GroupId, LeaseId};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
-use crate::StoreError;
+use crate::{StoreError, segments::SegmentChange};
 
 /// One key's newest value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub struct Row {
 
 /// Longest value of a row with a reserved key, in bytes. It is stored in the row itself, so that several records
 /// can share one revision. Records of the history have a new revision, so their values may be as long as any other
-/// ([`types::limits::is_history_key`]).
+/// ([`types::limits::is_history_key`]). So may those of streams ([`crate::segments::is_stream_key`]).
 pub const RECORD_BYTES_MAX: usize = 64;
 
 /// A row without its value, which is sufficient to check a write's condition.
@@ -169,6 +169,8 @@ pub trait WriteRows: ReadRows {
         }
         Ok(())
     }
+    /// Changes the group's segments.
+    fn change_segments(&mut self, group: GroupId, change: SegmentChange);
     /// Ends the entry with the group's new state.
     fn set_state(&mut self, group: GroupId, state: GroupState);
 }

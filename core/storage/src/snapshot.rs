@@ -16,6 +16,7 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::{
     GroupState, Row, RowMeta, StoreError,
     rows::{lease_number, lease_of_number},
+    segments::{Pin, SegmentFiles},
     store::{
         engine::corrupt,
         format::{STATE_BYTES, array, decode_state, encode_state, u64_at},
@@ -51,6 +52,7 @@ pub struct SnapshotPiece {
 /// pages, so its owner must limit its lifetime.
 pub struct SnapshotReader {
     view: Arc<View>,
+    _segments: Arc<Pin>,
     group: GroupId,
     chunk_bytes: usize,
     state: GroupState,
@@ -64,6 +66,7 @@ pub struct SnapshotReader {
 impl SnapshotReader {
     pub(crate) fn open(
         view: Arc<View>,
+        segments: &SegmentFiles,
         group: GroupId,
         chunk_bytes: usize,
     ) -> Result<SnapshotReader, StoreError> {
@@ -73,6 +76,7 @@ impl SnapshotReader {
             chunk_bytes,
             state: view.state(group).unwrap_or_default(),
             range: view.range(group, &[], None)?,
+            _segments: segments.pin(group, view.clone()),
             view,
             sum: GroupSum::default(),
             digest: Xxh3::new(),

@@ -32,8 +32,8 @@ pub const TRANSACTION_MS_MAX: u64 = 15 * 60 * 1_000;
 pub const TRANSACTION_PARTS_MAX: usize = 1_024;
 /// Most consumer groups of a keyspace.
 pub const GROUPS_MAX: u64 = 10_000;
-/// Time after which a group without members and commits is deleted, in milliseconds, unless one of its streams
-/// keeps records for longer.
+/// Time after which a group without members and commits is deleted, in milliseconds, unless one of its offsets
+/// is still within its partition.
 pub const GROUP_IDLE_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
 /// Largest stored membership of a group, in bytes.
 pub const MEMBERSHIP_BYTES_MAX: usize = 1024 * 1024;

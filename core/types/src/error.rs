@@ -46,6 +46,10 @@ pub enum ErrorCode {
     Corrupt,
     /// The node is stopping, or has not finished starting.
     Unavailable,
+    /// The stream does not exist.
+    StreamNotFound,
+    /// The consumer group does not exist.
+    GroupNotFound,
 }
 
 impl ErrorCode {
@@ -70,6 +74,8 @@ impl ErrorCode {
         ErrorCode::UnsupportedVersion,
         ErrorCode::Corrupt,
         ErrorCode::Unavailable,
+        ErrorCode::StreamNotFound,
+        ErrorCode::GroupNotFound,
     ];
 
     /// The stable name, as used in JSON and in the documentation.
@@ -94,6 +100,8 @@ impl ErrorCode {
             ErrorCode::UnsupportedVersion => "UNSUPPORTED_VERSION",
             ErrorCode::Corrupt => "CORRUPT",
             ErrorCode::Unavailable => "UNAVAILABLE",
+            ErrorCode::StreamNotFound => "STREAM_NOT_FOUND",
+            ErrorCode::GroupNotFound => "GROUP_NOT_FOUND",
         }
     }
 

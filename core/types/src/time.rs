@@ -6,7 +6,6 @@ pub struct Now {
     /// Monotonic milliseconds since an arbitrary start in this process. They never go back. Deadlines and timers
     /// use them.
     pub mono_ms: u64,
-    /// Milliseconds since the Unix epoch. They may jump in both directions, and are only for display, never for
-    /// decisions.
+    /// Milliseconds since the Unix epoch. They may jump in both directions, so no guarantee rests on them.
     pub wall_ms: u64,
 }

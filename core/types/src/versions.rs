@@ -17,8 +17,11 @@ pub const SECOND: u32 = 2;
 /// Contracts with `on_partition = degrade` or `at_least`, and their log entries and rows.
 pub const THIRD: u32 = 3;
 
+/// Streams: their log entries, rows and segment files.
+pub const FOURTH: u32 = 4;
+
 /// The newest version that this release knows. New clusters begin with it.
-pub const NEWEST: u32 = THIRD;
+pub const NEWEST: u32 = FOURTH;
 
 /// Time for which all members must run a newer version until the upgrade is finalized automatically, in seconds.
 pub const FINALIZE_AFTER_S: u64 = 24 * 60 * 60;

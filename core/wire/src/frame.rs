@@ -217,6 +217,7 @@ fn message_items(message: &PeerMessage) -> usize {
             | PeerBody::Published(_)
             | PeerBody::Members(_)
             | PeerBody::Compare(_)
+            | PeerBody::Block(_)
             | PeerBody::Provisional(_),
         )
         | None => 0,

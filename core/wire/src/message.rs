@@ -8,7 +8,7 @@ pub struct PeerMessage {
     #[prost(uint64, tag = "1")]
     pub group: u64,
     /// The content. It is missing if a newer peer sends an unknown kind; such a message is ignored and counted.
-    #[prost(oneof = "PeerBody", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 20")]
+    #[prost(oneof = "PeerBody", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20")]
     pub body: Option<PeerBody>,
     /// The sender's hybrid logical clock ([`types::Hlc`]) at the time of sending; 0 if it sends none. The message
     /// is valid with any value.
@@ -65,6 +65,29 @@ pub enum PeerBody {
     /// Provisional writes of a shard, and whether the sender knows a leader of it.
     #[prost(message, tag = "15")]
     Provisional(ProvisionalSync),
+    /// A request for a block of a stream's segment, or the response.
+    #[prost(message, tag = "16")]
+    Block(SegmentBlock),
+}
+
+/// A block of a segment file of the message's group.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct SegmentBlock {
+    /// Number of the file.
+    #[prost(uint64, tag = "1")]
+    pub file: u64,
+    /// Position of the block's first byte.
+    #[prost(uint64, tag = "2")]
+    pub position: u64,
+    /// Length of the block.
+    #[prost(uint32, tag = "3")]
+    pub bytes: u32,
+    /// CRC-32 of the block.
+    #[prost(fixed32, tag = "4")]
+    pub checksum: u32,
+    /// Absent in a request. Empty if the sender does not have the block intact.
+    #[prost(bytes = "bytes", optional, tag = "5")]
+    pub data: Option<bytes::Bytes>,
 }
 
 /// State of the sender's provisional log, with writes that the receiver lacks. Vectors are in the encoding of

@@ -35,6 +35,8 @@ fn page(code: ErrorCode) -> &'static str {
         ErrorCode::UnsupportedVersion => page!("UNSUPPORTED_VERSION"),
         ErrorCode::Corrupt => page!("CORRUPT"),
         ErrorCode::Unavailable => page!("UNAVAILABLE"),
+        ErrorCode::StreamNotFound => page!("STREAM_NOT_FOUND"),
+        ErrorCode::GroupNotFound => page!("GROUP_NOT_FOUND"),
     }
 }
 

@@ -138,7 +138,9 @@ impl From<&Problem> for Refused {
             ErrorCode::InvalidArgument | ErrorCode::IdempotencyKeyReused => {
                 in_our_words(Code::InvalidArgument, problem)
             }
-            ErrorCode::KeyspaceNotFound => in_our_words(Code::NotFound, problem),
+            ErrorCode::KeyspaceNotFound | ErrorCode::StreamNotFound | ErrorCode::GroupNotFound => {
+                in_our_words(Code::NotFound, problem)
+            }
             ErrorCode::Conflict | ErrorCode::Fenced => in_our_words(Code::FailedPrecondition, problem),
             ErrorCode::TooStale | ErrorCode::UnsupportedVersion => in_our_words(Code::Unavailable, problem),
         }

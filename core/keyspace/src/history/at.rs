@@ -84,7 +84,7 @@ pub fn at(
             let walked = walk(rows, group, revision, range, most, &mut |key, _, _| Ok(counter.visit(key)))?;
             Ok(QueryAnswer::Count { revision, count: counter.count, next: walked.next })
         }
-        Query::At { .. } | Query::Txn(_) | Query::Lease(_) | Query::Value { .. } => {
+        Query::At { .. } | Query::Txn(_) | Query::Lease(_) | Query::Stream(_) | Query::Value { .. } => {
             unreachable!("validated: only a key or a range is read at a revision")
         }
     }

@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use storage::{GroupState, ReadRows, Row, RowMeta, StoreError, WriteRows, rows::row_hash};
+use storage::{
+    GroupState, ReadRows, Row, RowMeta, StoreError, WriteRows, rows::row_hash, segments::SegmentChange,
+};
 use types::{GroupId, limits::is_reserved_key};
 
 use super::{event_key, version_key};
@@ -144,6 +146,10 @@ impl WriteRows for Recorder<'_> {
             self.note(key, None);
         }
         self.rows.delete(group, key);
+    }
+
+    fn change_segments(&mut self, group: GroupId, change: SegmentChange) {
+        self.rows.change_segments(group, change);
     }
 
     fn set_state(&mut self, group: GroupId, state: GroupState) {

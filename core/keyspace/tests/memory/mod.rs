@@ -72,6 +72,9 @@ impl WriteRows for MemoryRows {
         self.rows.remove(&(group, key.to_vec()));
     }
 
+    /// The rows have the checksums of all batches.
+    fn change_segments(&mut self, _: GroupId, _: storage::segments::SegmentChange) {}
+
     fn set_state(&mut self, group: GroupId, state: GroupState) {
         self.states.insert(group, state);
     }

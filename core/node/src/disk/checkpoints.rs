@@ -13,6 +13,8 @@ use crate::{
 
 /// Pause after a checkpoint that found no space.
 const CHECKPOINT_RETRY_MS: u64 = 1_000;
+/// Shortest time between checkpoints that only remove segment files.
+const SWEEP_EVERY_MS: u64 = 2_000;
 /// Divisor of the memory for log entries that is used while every follower has them. It helps a follower that falls
 /// behind as its leader changes, since the next leader does not know how far each follower is.
 const CAUGHT_UP_PART: u64 = 8;
@@ -20,12 +22,19 @@ const CAUGHT_UP_PART: u64 = 8;
 impl Node {
     /// Begins a checkpoint when memory, the log or a lagging follower asks for one.
     pub(crate) fn begin_checkpoint(&mut self, now: Now) {
+        if now.mono_ms >= self.disk.sweep_at_ms {
+            self.disk.sweep_at_ms = now.mono_ms + SWEEP_EVERY_MS;
+            if self.disk.store.segments_want_checkpoint() {
+                self.raft.request_checkpoint();
+            }
+        }
         let limits = &self.config.limits;
         let logged: u64 = self.raft.bytes()
             + self.paxos.bytes()
             + self.leaderless.bytes()
             + self.fallbacks.values().map(Fallback::bytes).sum::<u64>();
-        let wanted = self.disk.store.overlay_bytes() >= limits.overlay_bytes
+        let wanted = self.disk.store.overlay_bytes().max(self.disk.store.tail_bytes())
+            >= limits.overlay_bytes
             || logged >= limits.log_bytes_per_checkpoint
             || self.raft.wants_checkpoint()
             || self.checkpoint_grows_too_long();

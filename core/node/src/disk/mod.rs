@@ -28,6 +28,8 @@ pub(crate) struct Disk {
     pub shrinking: shrink::Shrinking,
     /// The next checkpoint begins no earlier: the last one found no space.
     pub checkpoint_not_before_ms: u64,
+    /// Time of the next check for segment files that a checkpoint would remove.
+    pub sweep_at_ms: u64,
     /// Logs of groups that have not started yet, since the meta group has not told of them.
     pub unclaimed: BTreeMap<GroupId, RecoveredGroup>,
 }
@@ -42,6 +44,7 @@ impl Disk {
             space: space::Space::default(),
             shrinking: shrink::Shrinking::default(),
             checkpoint_not_before_ms: 0,
+            sweep_at_ms: 0,
             unclaimed: logs,
         }
     }

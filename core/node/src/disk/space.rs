@@ -12,6 +12,7 @@ use keyspace::{Command, LeaseCommand, Txn, TxnOp, entry::decode_entry, provision
 use raft_group::RaftGroup;
 use serde::Serialize;
 use storage::Store;
+use stream::Change;
 use types::{GroupId, Limits, NodeId, Now, Problem};
 use wire::message::{RaftKind, RaftMessage};
 
@@ -21,10 +22,15 @@ use crate::{
     engine::Host,
     node::Node,
     problems,
+    raft::streams::appends,
 };
 
 /// Pause before something is sent again to a peer that had no room for it; it doubles up to the second.
 const RESEND_MS: (u64, u64) = (200, 30_000);
+
+/// Appends to streams need this multiple of `disk_free_bytes_min` more than puts, so that keys can still be written
+/// and consumers can still commit when streams have filled the disk.
+const APPEND_MARGIN: u64 = 3;
 
 /// Log entries that a disk has room for. Each level includes those before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -161,7 +167,19 @@ fn frees(group: GroupId, command: &Command) -> bool {
             }
         },
         Command::Provisional(command) => matches!(command, ProvisionalCommand::Acknowledge { .. }),
-        Command::Put { .. } | Command::Operate { .. } | Command::Restore { .. } => false,
+        Command::Stream(command) => matches!(
+            command.change,
+            Change::Tick
+                | Change::Alter { .. }
+                | Change::Delete { .. }
+                | Change::Trim { .. }
+                | Change::End { .. }
+                | Change::DeleteGroup { .. }
+        ),
+        Command::Put { .. }
+        | Command::Operate { .. }
+        | Command::StreamTxn { .. }
+        | Command::Restore { .. } => false,
     }
 }
 
@@ -294,7 +312,16 @@ impl Host<'_> {
         if self.room() < Room::Everything {
             return Some(problems::no_space(&[self.config.node]));
         }
-        self.refuse_for_majority()
+        self.refuse_append(command).or_else(|| self.refuse_for_majority())
+    }
+
+    fn refuse_append(&self, command: &Command) -> Option<Problem> {
+        appends::streams_of(command).first()?;
+        let limits = &self.config.limits;
+        let required = required_bytes(self.store, limits)
+            .saturating_add(limits.disk_free_bytes_min.saturating_mul(APPEND_MARGIN));
+        (self.space.free_bytes? < required)
+            .then(|| problems::no_space_for_records(self.config.node, required))
     }
 
     /// Refuses a put that no majority has room for.

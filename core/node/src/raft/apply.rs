@@ -5,7 +5,7 @@ use types::{Acks, Entry, GroupId, Guarantee, LogPosition, ReadLease, Role};
 
 #[cfg(feature = "planted")]
 use super::planted;
-use super::{RaftGroups, group::Group, leases::time_restored, pending_acks::PendingAck};
+use super::{RaftGroups, group::Group, leases::time_restored, pending_acks::PendingAck, streams::appends};
 use crate::{
     api::{Fatal, NodeEvent, ReplyBody},
     engine::{Host, ReceiptFacts},
@@ -84,11 +84,25 @@ impl RaftGroups {
                 self.refuse(host, id, problems::idempotency_key_reused());
                 continue;
             };
+            let needs_all = match self.requests.get(id) {
+                Some(taken) if !matches!(outcome, Outcome::Stream { result: Err(_), .. }) => {
+                    appends::needs_all_replicas(host, group.id, &taken.request.op)?
+                }
+                _ => false,
+            };
             let (index, term, body) = (entry.index, entry.term, ReplyBody::Outcome(outcome));
-            self.answer_applied(host, group, role, PendingAck { id, index, term, body, deduplicated });
+            self.answer_applied(
+                host,
+                group,
+                role,
+                PendingAck { id, index, term, body, deduplicated, needs_all },
+            );
         }
         if !group.early.open && entries.iter().any(|entry| keyspace::entry::is_early(&entry.data)) {
             group.early.open = true;
+        }
+        if group.receiving.is_none() && group.installing.is_none() {
+            host.store.segments().release(group.id);
         }
         if let Some(last) = entries.last() {
             group.raft.applied(last.index);
@@ -133,6 +147,7 @@ fn revision_of(body: &ReplyBody) -> u64 {
         | ReplyBody::Each(_)
         | ReplyBody::Provisional(_)
         | ReplyBody::Lookup(_)
+        | ReplyBody::Records(_)
         | ReplyBody::Copies(_) => unreachable!("no group gives such an answer"),
     }
 }

@@ -10,7 +10,7 @@ use crate::{
     raft::{
         blocked_reads::BlockedReads, compare::Comparing, early_acks::EarlyWrites,
         history_retention::HistoryRetention, lag::Appended, leases::Leases, lost_writes::LostOfGroup,
-        pending_acks::PendingAck, snapshots::Receiving, staleness::Staleness,
+        pending_acks::PendingAck, snapshots::Receiving, staleness::Staleness, streams::Streams,
     },
     router::forwards_seen::ForwardsSeen,
 };
@@ -74,6 +74,7 @@ pub(crate) struct Group {
     pub(super) retention: HistoryRetention,
     /// Whether this replica is as the others.
     pub(super) comparing: Comparing,
+    pub(super) streams: Streams,
 }
 
 /// Strong reads, in the order of their three stages at the leader, and at a follower of its three.
@@ -193,6 +194,7 @@ impl Group {
             wants_checkpoint: false,
             retention: HistoryRetention::default(),
             comparing: Comparing::default(),
+            streams: Streams::default(),
         }
     }
 

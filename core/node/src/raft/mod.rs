@@ -27,6 +27,7 @@ mod roles;
 pub mod slow_log;
 mod snapshots;
 mod staleness;
+pub mod streams;
 mod transfer;
 mod turn;
 
@@ -36,7 +37,7 @@ use keyspace::{Command, codec::encode_command};
 use raft_group::{GroupConfig, RaftGroup, RecoveredLog};
 use storage::{ReadRows, Store, wal::RecoveredGroup};
 use types::{Applied, GroupId, HardState, LogPosition, NodeId, Now, Problem, Role, limits::VOTE_REFUSAL_MS};
-use wire::message::{Forward, RaftKind, RaftMessage, SnapshotAck, SnapshotChunk};
+use wire::message::{Forward, RaftKind, RaftMessage, SegmentBlock, SnapshotAck, SnapshotChunk};
 
 use crate::{
     api::{Fatal, NodeConfig, Op, Request},
@@ -98,6 +99,7 @@ pub(crate) enum Message {
     Raft(RaftMessage),
     Chunk(SnapshotChunk),
     Ack(SnapshotAck),
+    Block(SegmentBlock),
 }
 
 impl RaftGroups {
@@ -185,6 +187,9 @@ impl RaftGroups {
         types::planted!(if planted::keep_alive(self, host, group_id, id, asked)? {
             return Ok(Next::Done);
         });
+        if let Op::Fetch(fetch) = &asked.request.op {
+            return Ok(self.take_fetch(host, group_id, id, asked, fetch.wait_ms));
+        }
         if self.groups[&group_id].differs().is_some() {
             return Ok(self.route_around(host, id, group_id, asked));
         }
@@ -269,6 +274,7 @@ impl RaftGroups {
         match message {
             Message::Raft(raft) => self.on_raft(host, from, id, raft),
             Message::Chunk(chunk) => self.on_snapshot_chunk(host, from, id, chunk)?,
+            Message::Block(block) => self.on_block(host, from, id, block)?,
             Message::Ack(ack) => self.on_snapshot_ack(host, from, id, ack)?,
         }
         Ok(())
@@ -279,7 +285,7 @@ impl RaftGroups {
             return host.disconnect(from, "a snapshot was announced without its data");
         }
         let is_append = raft.kind == RaftKind::Append as i32 && !raft.entries.is_empty();
-        let memory_full = host.is_memory_full();
+        let memory_full = host.is_memory_full() || streams::appends::is_tail_full(host, id);
         if is_append && self.list_before_append(host, id, &raft) {
             types::mark!("append_waits_for_lost_list");
             return;
@@ -312,6 +318,7 @@ impl RaftGroups {
 
     /// Gives a group its turn: everything that has become possible is done.
     pub fn poll(&mut self, host: &mut Host<'_>, id: GroupId) -> Result<(), Fatal> {
+        self.request_blocks(host, id)?;
         let mut group = self.groups.remove(&id).expect("the caller found it");
         let done = self.turn(host, &mut group);
         self.groups.insert(id, group);
@@ -321,6 +328,7 @@ impl RaftGroups {
     /// Lets time pass. Without `takes_part` this node neither campaigns nor answers.
     pub fn tick(&mut self, host: &mut Host<'_>, takes_part: bool) -> Result<(), Fatal> {
         self.tick_comparisons(host)?;
+        self.find_damage(host)?;
         for group in self.groups.values_mut().filter(|_| takes_part) {
             group.raft.tick(host.now.mono_ms);
             let stale =
@@ -353,6 +361,7 @@ impl RaftGroups {
             Stage::Reading => problems::read_unconfirmed(name),
             Stage::ReadIndex if group.raft.leader().is_none() => problems::read_unconfirmed(name),
             Stage::ReadIndex => problems::deadline_not_applied(),
+            Stage::Fetching => problems::too_stale(name, types::contract::Read::Causal),
             Stage::Blocked => blocked_reads::waited_in_vain(),
         }
     }

@@ -25,6 +25,8 @@ pub(crate) struct PendingAck {
     pub term: u64,
     pub body: ReplyBody,
     pub deduplicated: bool,
+    /// Whether a stream's contract has `ack = all`.
+    pub needs_all: bool,
 }
 
 impl RaftGroups {
@@ -38,7 +40,7 @@ impl RaftGroups {
         }
     }
 
-    /// An applied write is answered host.now, or once enough replicas have it.
+    /// An applied write is answered now, or once enough replicas have it.
     pub(crate) fn answer_applied(
         &mut self,
         host: &mut Host<'_>,
@@ -47,7 +49,8 @@ impl RaftGroups {
         pending: PendingAck,
     ) {
         let Some(taken) = self.requests.get(pending.id) else { return };
-        let required = RaftGroups::required_acks(host, taken);
+        let required =
+            if pending.needs_all { host.config.nodes() } else { RaftGroups::required_acks(host, taken) };
         let got = group.raft.matched_count(pending.index);
         types::planted!(let got = super::planted::acks(host, got, required));
         // What is applied is committed, and so on a majority, also when this node leads no more and cannot count.
@@ -58,12 +61,12 @@ impl RaftGroups {
             return;
         }
         let acks = Acks { required, got, of: host.config.nodes(), durable: got };
-        let PendingAck { id, index, term, body, deduplicated } = pending;
+        let PendingAck { id, index, term, body, deduplicated, .. } = pending;
         let backing = AckSummary { acks, deduplicated, read_lease: None };
         self.answer_from(host, id, group, body, (role, term, index), backing);
     }
 
-    /// Answers the writes that every replica has by host.now, and those of which this node can no longer tell.
+    /// Answers the writes that every replica has by now, and those of which this node can no longer tell.
     pub(crate) fn answer_pending(&mut self, host: &mut Host<'_>, group: &mut Group) {
         if group.pending_acks.is_empty() {
             return;

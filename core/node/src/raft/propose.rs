@@ -10,6 +10,7 @@ use super::{
     RaftGroups, early_acks,
     group::Group,
     requests::{Stage, Taken},
+    streams::appends,
 };
 use crate::{api::Op, engine::Host, problems, router::value_kinds::typed_contract};
 
@@ -17,12 +18,14 @@ use crate::{api::Op, engine::Host, problems, router::value_kinds::typed_contract
 const PROPOSE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 impl RaftGroups {
-    /// Puts waiting commands into the log, as one proposal.
-    pub(super) fn propose(&mut self, host: &mut Host<'_>, group: &mut Group) {
+    /// Puts waiting commands into the log, as one proposal. Returns whether appends to streams wait for room.
+    pub(super) fn propose(&mut self, host: &mut Host<'_>, group: &mut Group) -> bool {
         let late_ms = host.late_ms();
         let mut ids = Vec::new();
         let mut commands = Vec::new();
         let mut bytes = 0;
+        // Appends that other commands pass.
+        let mut passed = Vec::new();
         // Whether a command of this proposal has told the time.
         let mut stamped = false;
         let overlay_full = host.is_memory_full();
@@ -34,6 +37,16 @@ impl RaftGroups {
                 group.proposing.pop_front();
                 continue;
             };
+            let (command, key) = match &request.op {
+                Op::Command(command) => (command, None),
+                Op::Once(key, command) => (command, Some(key)),
+                _ => unreachable!("only commands are proposed"),
+            };
+            let is_bulk = appends::is_bulk(command);
+            if is_bulk && (overlay_full || !appends::has_room(host, group, bytes)) {
+                passed.extend(group.proposing.pop_front());
+                continue;
+            }
             if overlay_full {
                 types::mark!("overlay_full");
                 let problem =
@@ -42,11 +55,6 @@ impl RaftGroups {
                 self.refuse(host, id, problem);
                 continue;
             }
-            let (command, key) = match &request.op {
-                Op::Command(command) => (command, None),
-                Op::Once(key, command) => (command, Some(key)),
-                _ => unreachable!("only commands are proposed"),
-            };
             let own_key = if let Command::Provisional(own) = command { own.idempotency_key() } else { None };
             let key = key.or(own_key.as_ref());
             let typed = typed_contract(host.directory, &group.name, command);
@@ -60,11 +68,12 @@ impl RaftGroups {
                 shards: shards_of(host, group, command),
                 values: typed.map(|contract| contract.values),
                 at_least: typed.and_then(|contract| contract.at_least),
+                now: matches!(command, Command::Stream(_) | Command::StreamTxn { .. }).then_some(host.now),
             };
             let early = terms.early.is_some();
             stamped |= key.is_some();
             let command = encode_entry(&terms, command);
-            if bytes > 0 && bytes + command.len() > PROPOSE_BYTES_MAX {
+            if !is_bulk && bytes > 0 && bytes + command.len() > PROPOSE_BYTES_MAX {
                 break;
             }
             bytes += command.len();
@@ -72,8 +81,9 @@ impl RaftGroups {
             ids.push((id, early));
             group.proposing.pop_front();
         }
+        passed.iter().rev().for_each(|id| group.proposing.push_front(*id));
         if ids.is_empty() {
-            return;
+            return !passed.is_empty();
         }
         match group.raft.propose(commands) {
             Ok(proposed) => {
@@ -95,11 +105,13 @@ impl RaftGroups {
                 }
             }
             Err(ProposeError::NotLeader { .. } | ProposeError::Transferring) => {
-                for (id, _) in ids {
+                // The waiting appends too, so that none overtakes an earlier one.
+                for id in ids.into_iter().map(|(id, _)| id).chain(group.proposing.drain(..passed.len())) {
                     self.retry(host, id);
                 }
             }
         }
+        !passed.is_empty()
     }
 }
 

@@ -19,6 +19,8 @@ pub(super) enum Stage {
     ReadIndex,
     /// Confirmed at this leader, and waits for a lock or an election.
     Blocked,
+    /// A fetch waits for records, or for this replica to reach its session.
+    Fetching,
 }
 
 /// A request that the engine works on.

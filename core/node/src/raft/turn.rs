@@ -15,7 +15,8 @@ impl RaftGroups {
     /// Gives a group its turn.
     pub(super) fn turn(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<(), Fatal> {
         self.take_read_index_answers(host, group);
-        self.propose(host, group);
+        let mut appends_wait = self.propose(host, group);
+        self.keep_time(host, group)?;
         self.keep_history(host, group)?;
         self.ask_reads(host, group);
         let mut output = GroupOutput::default();
@@ -25,6 +26,7 @@ impl RaftGroups {
             if !progressed {
                 break;
             }
+            appends_wait = appends_wait && self.propose(host, group);
         }
         self.answer_early(host, group);
         self.count_leases(host, group)?;
@@ -34,6 +36,7 @@ impl RaftGroups {
             self.leave_to_others(host, group);
         }
         self.answer_reads(host, group)?;
+        self.answer_fetches(host, group)?;
         Ok(self.answer_blocked(host, group)?)
     }
 

@@ -1,7 +1,7 @@
 //! Checks of a request that arrives, before it waits for its group.
 
-use keyspace::Command;
-use types::{ErrorCode, GroupId, Problem};
+use keyspace::{Command, Query};
+use types::{ErrorCode, GroupId, Problem, versions};
 
 use super::waiting::Origin;
 use crate::{
@@ -31,6 +31,11 @@ impl Node {
             Op::Command(command) | Op::Once(_, command) => {
                 command.validate().and_then(|()| refuse_newer(command, self.cluster_version()))
             }
+            // A leader of an earlier release could not decode the query.
+            Op::Query(query @ Query::Stream(_)) => query
+                .validate()
+                .and_then(|()| refuse_version("request", versions::FOURTH, self.cluster_version())),
+            Op::Fetch(fetch) => fetch.validate().map_err(Problem::from),
             Op::Query(query) => query.validate(),
             Op::Superseded { .. } | Op::Provisional(_) => Ok(()),
             Op::Each(ops) => leaderless::validate(ops),

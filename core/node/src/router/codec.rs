@@ -161,7 +161,12 @@ pub fn encode_request(request: &Request) -> Vec<u8> {
             WireOp::Once(WireOnce { key: key.as_bytes().to_vec(), command: encode_command(command) })
         }
         Op::Query(query) => WireOp::Query(encode_query(query)),
-        Op::Catalog(_) | Op::Lost(_) | Op::Acquire(_) | Op::Superseded { .. } | Op::Provisional(_) => {
+        Op::Catalog(_)
+        | Op::Lost(_)
+        | Op::Acquire(_)
+        | Op::Superseded { .. }
+        | Op::Provisional(_)
+        | Op::Fetch(_) => {
             unreachable!("the node asked answers it, or turns it into requests to the meta group")
         }
         Op::Each(_) | Op::Copies(_) => unreachable!("replicas without a leader answer themselves"),
@@ -230,6 +235,7 @@ pub fn encode_reply(result: &Result<Reply, Problem>) -> Vec<u8> {
                 | ReplyBody::Each(_)
                 | ReplyBody::Provisional(_)
                 | ReplyBody::Lookup(_)
+                | ReplyBody::Records(_)
                 | ReplyBody::Copies(_) => {
                     unreachable!("only the node asked gives such an answer")
                 }

@@ -47,6 +47,7 @@ impl Node {
                 Placement::All => unreachable!("it was taken apart when it came"),
             }),
             Op::Provisional(lookup) => lookup.shard(shards),
+            Op::Fetch(_) => keyspace::shard_of_streams(shards),
             Op::Superseded { .. } => Ok(0),
             Op::Copies(_) if shards > 1 => Err(cannot(
                 "count copies in several shards",

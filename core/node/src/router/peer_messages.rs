@@ -20,6 +20,7 @@ impl Node {
                 self.step_raft(now, from, group, raft::Message::Chunk(chunk))?;
             }
             PeerBody::SnapshotAck(ack) => self.step_raft(now, from, group, raft::Message::Ack(ack))?,
+            PeerBody::Block(block) => self.step_raft(now, from, group, raft::Message::Block(block))?,
             PeerBody::Compare(compare) => {
                 self.with_raft(now, |engine, host| engine.on_compare(host, from, group, &compare))?;
             }

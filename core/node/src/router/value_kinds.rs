@@ -25,7 +25,10 @@ impl Node {
     pub(crate) fn refuse_other_kind(&self, request: &Request) -> Option<Problem> {
         let keyspace = self.router.directory.get(&request.keyspace)?;
         let refused = || refuse_op(keyspace.contract.values, &request.op);
-        refuse_time(keyspace.contract.replication, &request.op).or_else(refused)
+        let replication = keyspace.contract.replication;
+        refuse_time(replication, &request.op)
+            .or_else(|| refuse_streams(replication, &request.op))
+            .or_else(refused)
     }
 }
 
@@ -40,6 +43,22 @@ pub(crate) fn refuse_copies(contract: &Contract, request: &Request) -> Option<Pr
                 "copies requires replication = leaderless, and this keyspace has replication = {replication}"
             ),
             "omit copies: read=strong is confirmed by a majority anyway",
+        )
+    })
+}
+
+/// The refusal of streams where no leader orders their records.
+fn refuse_streams(replication: Replication, op: &Op) -> Option<Problem> {
+    let asks = match op {
+        Op::Command(command) | Op::Once(_, command) => {
+            matches!(command, Command::Stream(_) | Command::StreamTxn { .. })
+        }
+        op => matches!(op, Op::Query(Query::Stream(_)) | Op::Fetch(_)),
+    };
+    (asks && replication != Replication::Raft).then(|| {
+        refusal(
+            format!("streams need replication = raft, and this keyspace has replication = {replication}"),
+            "create a keyspace for the streams: quorate keyspace create NAME".into(),
         )
     })
 }
@@ -75,6 +94,7 @@ pub(crate) fn refuse_op(kind: Values, op: &Op) -> Option<Problem> {
         | Op::Acquire(_)
         | Op::Superseded { .. }
         | Op::Each(_)
+        | Op::Fetch(_)
         | Op::Provisional(_)
         | Op::Copies(_) => None,
     }
@@ -94,7 +114,9 @@ fn refuse_command(kind: Values, command: &Command) -> Option<Problem> {
             ))
         }
         Command::Put { .. } if kind != Values::Register => Some(plain_write(kind, names)),
-        Command::Txn(txn) if kind != Values::Register && writes(txn) => Some(plain_write(kind, names)),
+        Command::Txn(txn) | Command::StreamTxn { txn, .. } if kind != Values::Register && writes(txn) => {
+            Some(plain_write(kind, names))
+        }
         _ => None,
     }
 }

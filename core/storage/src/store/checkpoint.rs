@@ -6,7 +6,8 @@ use redb::{CursorError, Key, ReadableTable, Table};
 use types::GroupId;
 
 use crate::{
-    StoreError,
+    DiskError, StoreError,
+    segments::SegmentFiles,
     store::{
         engine::{Engine, GROUPS, ROWS, Rows, VALUES, Values, engine_error, guarded},
         format::{
@@ -27,6 +28,7 @@ const CURSOR_AFTER_KEYS: usize = 32;
 #[derive(Clone)]
 pub struct CheckpointJob {
     pub(super) slot: Arc<Slot>,
+    pub(super) segments: Arc<SegmentFiles>,
     pub(super) frozen: Arc<Overlay>,
     pub(super) number: u64,
 }
@@ -49,16 +51,27 @@ impl CheckpointJob {
         Arc::strong_count(&self.frozen) > 1
     }
 
-    /// Writes the memtable and every group's state in one durable commit.
+    /// Writes and syncs the batches of streams, and then the rows and every group's state in one durable commit.
     ///
     /// # Errors
-    /// [`crate::DiskError::NoSpace`] before anything was written: then call [`super::Store::abort_checkpoint`].
+    /// [`DiskError::NoSpace`] before any row was written: then call [`super::Store::abort_checkpoint`].
     /// Every other error is final.
     pub fn run(&self) -> Result<CheckpointDone, StoreError> {
         let engine = self.slot.engine();
+        let tail_bytes = self.frozen.tail_bytes();
+        if tail_bytes > 0 && engine.files.free_bytes()? < tail_bytes {
+            return Err(DiskError::NoSpace.into());
+        }
+        let groups = self.frozen.groups.iter();
+        self.segments.write(
+            groups.flat_map(|(group, own)| own.tails.files().map(|(file, tail)| (*group, file, tail))),
+        )?;
+        self.segments.sync_restored()?;
         engine.check_space(self.frozen.changes(), self.frozen.bytes())?;
         guarded(|| self.write(&engine))?;
-        Ok(CheckpointDone { number: self.number, view: View::open(engine)? })
+        let view = View::open(engine)?;
+        self.segments.sweep(&view, self.frozen.releases_segments)?;
+        Ok(CheckpointDone { number: self.number, view })
     }
 
     fn write(&self, engine: &Engine) -> Result<(), StoreError> {
@@ -101,7 +114,7 @@ fn write_group(
         let Change::Put(row) = change else { return (row_key, None) };
         let (place, value) = match &row.value {
             Value::Placed(place) => (Some(*place), &[][..]),
-            Value::Held(value) if is_inline(row.meta.value_bytes) => (None, &value[..]),
+            Value::Held(value) if is_inline(&row_key, row.meta.value_bytes) => (None, &value[..]),
             Value::Held(value) => {
                 let place = Place { revision: row.meta.mod_revision.max(before + 1), number };
                 placed.push((place, &value[..]));

@@ -8,6 +8,7 @@ use types::GroupId;
 use crate::{
     GroupState, RowMeta, StoreError,
     rows::{RECORD_BYTES_MAX, lease_number, lease_of_number},
+    segments::is_stream_key,
     store::engine::corrupt,
 };
 
@@ -52,8 +53,8 @@ pub(super) struct Head {
 }
 
 /// Whether a value of this length is stored in its row.
-pub(super) fn is_inline(value_bytes: u64) -> bool {
-    value_bytes <= INLINE_BYTES_MAX
+pub(super) fn is_inline(row_key: &[u8], value_bytes: u64) -> bool {
+    value_bytes <= INLINE_BYTES_MAX || row_key.get(8..).is_some_and(is_stream_key)
 }
 
 /// Key in the `rows` table: the group big-endian, then the key.
@@ -66,7 +67,7 @@ pub(super) fn row_key(group: GroupId, key: &[u8]) -> Vec<u8> {
 
 /// Encodes a row; `value` is stored only if it is inline.
 pub(super) fn encode_row(row_key: &[u8], head: &Head, value: &[u8]) -> Vec<u8> {
-    let inline = is_inline(head.meta.value_bytes);
+    let inline = is_inline(row_key, head.meta.value_bytes);
     assert_eq!(inline, head.place.is_none(), "a value is either inline or has a place");
     let place = head.place.unwrap_or(Place { revision: 0, number: 0 });
     let value_bytes = u32::try_from(head.meta.value_bytes).expect("values are shorter than 4 GiB");
@@ -97,7 +98,7 @@ pub(super) fn decode_row<'a>(row_key: &[u8], bytes: &'a [u8]) -> Result<(Head, &
         return Err(corrupt_row(row_key, "its checksum does not match"));
     }
     let value_bytes = u64::from(u32::from_le_bytes(array(fields, 24)));
-    let inline = is_inline(value_bytes);
+    let inline = is_inline(row_key, value_bytes);
     if value.len() as u64 != if inline { value_bytes } else { 0 } {
         return Err(corrupt_row(row_key, "its length does not match"));
     }

@@ -7,6 +7,7 @@ use types::{GroupId, LogPosition};
 
 use crate::{
     File, Files, GroupState, RowMeta, StoreError,
+    segments::{Block, SegmentFiles},
     snapshot::{HEADER_BYTES, PIECE_BYTES_MAX, SnapshotDecoder, piece_bytes},
     store::{
         engine::{Engine, GROUPS, ROWS, Rows, VALUES, Values, engine_error, guarded, required_bytes},
@@ -40,6 +41,8 @@ pub struct Staging {
     file_bytes: u64,
     decoder: SnapshotDecoder,
     failed: bool,
+    /// Received rows of blocks, until [`super::Store::missing_blocks`] takes them.
+    pub(super) blocks: Vec<(Vec<u8>, Block)>,
 }
 
 impl Staging {
@@ -47,7 +50,7 @@ impl Staging {
         let name = staging_file(group);
         let file = files.create(&name)?;
         let decoder = SnapshotDecoder::new(group);
-        Ok(Staging { group, name, files, file, file_bytes: 0, decoder, failed: false })
+        Ok(Staging { group, name, files, file, file_bytes: 0, decoder, failed: false, blocks: Vec::new() })
     }
 
     /// Adds the next piece, complete and as [`crate::SnapshotReader::next_chunk`] returned it.
@@ -65,7 +68,10 @@ impl Staging {
     }
 
     fn check_and_write(&mut self, chunk: &[u8]) -> Result<(), StoreError> {
-        self.decoder.piece(chunk, &mut |_, _, _| Ok(()))?;
+        self.decoder.piece(chunk, &mut |key, _, value| {
+            self.blocks.extend(Block::of_row(key, value).map(|(block, _)| (key.to_vec(), block)));
+            Ok(())
+        })?;
         self.file.write_at(self.file_bytes, chunk)?;
         self.file_bytes += chunk.len() as u64;
         Ok(())
@@ -134,6 +140,7 @@ fn position(state: GroupState) -> LogPosition {
 /// which they were begun.
 pub struct InstallJob {
     pub(super) slot: Arc<Slot>,
+    pub(super) segments: Arc<SegmentFiles>,
     pub(super) staged: Staging,
     pub(super) state: GroupState,
     pub(super) number: u64,
@@ -177,9 +184,12 @@ impl InstallJob {
         let sum = self.staged.decoder.sum();
         let engine = self.slot.engine();
         engine.check_space(sum.keys, sum.bytes)?;
+        self.segments.sync_restored()?;
         guarded(|| self.write(&engine))?;
         self.staged.files.remove(&self.staged.name)?;
         let view = View::open(engine)?;
+        self.segments.release(group);
+        self.segments.sweep(&view, true)?;
         Ok(InstallDone { number: self.number, group, state: self.state, view })
     }
 
@@ -207,7 +217,7 @@ impl InstallJob {
         let mut insert = |key: &[u8], meta: &RowMeta, value: &[u8]| {
             let row_key = row_key(group, key);
             let revision = self.state.revision;
-            let place = (!is_inline(meta.value_bytes)).then_some(Place { revision, number });
+            let place = (!is_inline(&row_key, meta.value_bytes)).then_some(Place { revision, number });
             if let Some(place) = place {
                 values.insert(&place.key(group), value).map_err(engine_error)?;
                 number += 1;

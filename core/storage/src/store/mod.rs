@@ -19,6 +19,8 @@ pub(crate) mod format;
 mod install;
 mod overlay;
 mod reclaim;
+mod scrub;
+mod segments;
 mod shrink;
 mod table;
 pub(crate) mod view;
@@ -38,10 +40,13 @@ pub use checkpoint::{CheckpointDone, CheckpointJob};
 pub use engine::STATE_FILE;
 pub use install::{InstallDone, InstallJob, Staging};
 pub use reclaim::{ReclaimDone, ReclaimJob};
+pub use scrub::ScrubJob;
 pub use shrink::{LacksRoom, ShrinkDone, ShrinkJob, Shrunk};
 
 use crate::{
-    Files, GroupState, ReadRows, Row, RowMeta, SnapshotReader, StoreError, WriteRows, rows::RECORD_BYTES_MAX,
+    Files, GroupState, ReadRows, Row, RowMeta, SnapshotReader, StoreError, WriteRows,
+    rows::RECORD_BYTES_MAX,
+    segments::{SegmentChange, SegmentFiles, is_stream_key},
 };
 use engine::{Engine, required_bytes};
 use overlay::{Change, Overlay, StoredRow};
@@ -59,6 +64,9 @@ pub struct StoreOptions {
 #[derive(Debug)]
 pub struct Store {
     slot: Arc<Slot>,
+    segments: Arc<SegmentFiles>,
+    /// See [`Store::take_touched`].
+    touched: BTreeSet<(u64, u32)>,
     /// Rows of the last checkpoint. `None` only within [`Store::compact`], and after it failed.
     view: Option<Arc<View>>,
     active: Overlay,
@@ -91,13 +99,13 @@ impl Store {
     /// # Errors
     /// [`StoreError::Corrupt`] and [`StoreError::UnsupportedFormat`] change nothing.
     pub fn open(files: Arc<dyn Files>, options: StoreOptions) -> Result<Store, StoreError> {
-        for name in files.list()? {
-            if install::is_staging_file(&name) {
-                files.remove(&name)?;
-            }
-        }
+        let names = files.list()?;
+        names.iter().filter(|name| install::is_staging_file(name)).try_for_each(|name| files.remove(name))?;
+        let segments = Arc::new(SegmentFiles::new(files.clone(), &names));
         let engine = Arc::new(Engine::open(files, options)?);
         Ok(Store {
+            segments,
+            touched: BTreeSet::new(),
             slot: Arc::new(Slot::new(engine.clone(), options)),
             view: Some(Arc::new(View::open(engine)?)),
             active: Overlay::default(),
@@ -146,12 +154,12 @@ impl Store {
         let frozen = self.frozen.as_ref().map(|frozen| &*frozen.overlay);
         let overlays = || frozen.into_iter().chain([&self.active]);
         let (rows, bytes) = (overlays().map(Overlay::changes).sum(), overlays().map(Overlay::bytes).sum());
-        required_bytes(rows, bytes, self.file_bytes())
+        required_bytes(rows, bytes, self.file_bytes()) + overlays().map(Overlay::tail_bytes).sum::<u64>()
     }
 
     /// Like [`Store::checkpoint_bytes_required`], but without the changes that a running checkpoint is writing now.
     pub fn next_checkpoint_bytes_required(&self) -> u64 {
-        required_bytes(self.active.changes(), self.active.bytes(), self.file_bytes())
+        required_bytes(self.active.changes(), self.active.bytes(), self.file_bytes()) + self.tail_bytes()
     }
 
     /// Like [`Store::checkpoint_bytes_required`], for a checkpoint with almost no changes.
@@ -170,14 +178,19 @@ impl Store {
     /// In the middle of an entry, between changing a row and setting the state.
     pub fn begin_checkpoint(&mut self) -> Option<CheckpointJob> {
         assert_eq!(self.applying, None, "a checkpoint holds whole entries");
-        if self.frozen.is_some() || self.active.is_empty() {
+        if self.frozen.is_some() || self.active.is_empty() && !self.segments_want_checkpoint() {
             return None;
         }
         let overlay = Arc::new(std::mem::take(&mut self.active));
         let number = self.next_job();
         self.frozen = Some(Frozen { overlay: overlay.clone(), job: number, void: BTreeSet::new() });
         self.check_invariants();
-        Some(CheckpointJob { slot: self.slot.clone(), frozen: overlay, number })
+        Some(CheckpointJob {
+            slot: self.slot.clone(),
+            segments: self.segments.clone(),
+            frozen: overlay,
+            number,
+        })
     }
 
     /// Ends a checkpoint that is durable. Reads now use its rows, and its overlay is freed.
@@ -213,7 +226,7 @@ impl Store {
     /// # Panics
     /// If `chunk_bytes` is 0 or above [`types::limits::SNAPSHOT_CHUNK_BYTES`].
     pub fn open_snapshot(&self, group: GroupId, chunk_bytes: usize) -> Result<SnapshotReader, StoreError> {
-        SnapshotReader::open(self.view().clone(), group, chunk_bytes)
+        SnapshotReader::open(self.view().clone(), &self.segments, group, chunk_bytes)
     }
 
     /// Returns all groups as of the last checkpoint. They can be read while the store is used.
@@ -260,7 +273,7 @@ impl Store {
         let number = self.next_job();
         self.installing.insert(group, number);
         self.check_invariants();
-        Ok(InstallJob { slot: self.slot.clone(), staged, state, number })
+        Ok(InstallJob { slot: self.slot.clone(), segments: self.segments.clone(), staged, state, number })
     }
 
     /// Ends an installation. The group now has the state of the snapshot.
@@ -279,6 +292,7 @@ impl Store {
     /// In the middle of an entry.
     pub fn forget(&mut self, group: GroupId) {
         assert_eq!(self.applying, None, "a group is forgotten between entries");
+        self.segments.release(group);
         self.active.remove_group(group);
         if let Some(frozen) = &mut self.frozen {
             frozen.void.insert(group);
@@ -294,7 +308,7 @@ impl Store {
         }
         let number = self.next_job();
         self.reclaiming = Some(number);
-        Some(ReclaimJob { slot: self.slot.clone(), group, number })
+        Some(ReclaimJob { slot: self.slot.clone(), segments: self.segments.clone(), group, number })
     }
 
     /// Ends a job that removed rows. Returns whether the group has no rows left; otherwise another job is needed.
@@ -357,21 +371,6 @@ impl Store {
         let compacted = self.slot.compact()?;
         self.view = Some(Arc::new(View::open(self.slot.engine())?));
         Ok(compacted.then(|| (before_bytes, self.file_bytes())))
-    }
-
-    /// Reads all rows of a group as of the last checkpoint and verifies every checksum. Returns the group's state
-    /// hash, which equals that of [`Store::checkpointed`]. The call takes as long as reading the rows;
-    /// [`Store::scrub_job`] can run on another thread.
-    ///
-    /// # Errors
-    /// [`StoreError::Corrupt`] for a row, value or sum that does not match.
-    pub fn scrub(&self, group: GroupId) -> Result<u128, StoreError> {
-        self.view().scrub(group)
-    }
-
-    /// Returns [`Store::scrub`] as a job, which may run at the same time as other jobs.
-    pub fn scrub_job(&self, group: GroupId) -> ScrubJob {
-        ScrubJob { view: self.view().clone(), group }
     }
 
     fn view(&self) -> &Arc<View> {
@@ -472,20 +471,6 @@ enum Found<'a> {
 /// Called with a key and its row. Returns whether to continue.
 type Visit<'a> = dyn FnMut(&[u8], Found<'_>) -> Result<bool, StoreError> + 'a;
 
-/// A job that verifies the rows of a group; see [`Store::scrub_job`].
-#[derive(Debug)]
-pub struct ScrubJob {
-    view: Arc<View>,
-    group: GroupId,
-}
-
-impl ScrubJob {
-    /// Verifies the rows; see [`Store::scrub`].
-    pub fn run(&self) -> Result<u128, StoreError> {
-        self.view.scrub(self.group)
-    }
-}
-
 impl ReadRows for Store {
     fn state(&self, group: GroupId) -> GroupState {
         let frozen = || self.frozen(group)?.state(group);
@@ -549,7 +534,11 @@ impl WriteRows for Store {
         let revision = self.state(group).revision;
         if is_reserved_key(key) && !is_history_key(key) {
             assert!(row.mod_revision >= revision, "a record's revision never goes back");
-            assert!(row.value.len() <= RECORD_BYTES_MAX, "a record of {} bytes", row.value.len());
+            assert!(
+                row.value.len() <= RECORD_BYTES_MAX || is_stream_key(key),
+                "a record of {} bytes",
+                row.value.len()
+            );
         } else {
             assert!(row.mod_revision > revision, "a change has a new revision");
         }
@@ -590,6 +579,11 @@ impl WriteRows for Store {
             self.active.delete(group, from);
         }
         Ok(())
+    }
+
+    fn change_segments(&mut self, group: GroupId, change: SegmentChange) {
+        self.begin_change(group);
+        self.note_segments(group, change);
     }
 
     fn set_state(&mut self, group: GroupId, state: GroupState) {

@@ -7,6 +7,7 @@ use types::GroupId;
 
 use crate::{
     GroupState, Row, RowMeta,
+    segments::Tails,
     store::{format::Place, table::Table},
 };
 
@@ -43,6 +44,7 @@ pub(super) struct GroupOverlay {
     /// State after the last entry; `None` before the first entry ended.
     pub state: Option<GroupState>,
     pub changes: Table<Change>,
+    pub tails: Tails,
     bytes: u64,
 }
 
@@ -59,6 +61,9 @@ fn counted_bytes(key_bytes: usize, change: &Change) -> u64 {
 pub(super) struct Overlay {
     pub groups: BTreeMap<GroupId, GroupOverlay>,
     bytes: u64,
+    tail_bytes: u64,
+    /// Whether rows of blocks were removed.
+    pub releases_segments: bool,
 }
 
 impl Overlay {
@@ -69,6 +74,18 @@ impl Overlay {
     /// Approximate memory use in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// Approximate memory of the batches, which [`Overlay::bytes`] leaves out.
+    pub fn tail_bytes(&self) -> u64 {
+        self.tail_bytes
+    }
+
+    pub fn append(&mut self, group: GroupId, file: u64, position: u64, batch: Bytes) {
+        let tails = &mut self.groups.entry(group).or_default().tails;
+        let before = tails.bytes();
+        tails.append(file, position, batch);
+        self.tail_bytes += tails.bytes() - before;
     }
 
     /// Number of changed keys.
@@ -114,14 +131,18 @@ impl Overlay {
     pub fn remove_group(&mut self, group: GroupId) {
         if let Some(removed) = self.groups.remove(&group) {
             self.bytes -= removed.bytes;
+            self.tail_bytes -= removed.tails.bytes();
         }
     }
 
     /// Merges newer changes into these.
     pub fn merge(&mut self, newer: Overlay) {
+        self.tail_bytes += newer.tail_bytes;
+        self.releases_segments |= newer.releases_segments;
         for (id, newer) in newer.groups {
             let group = self.groups.entry(id).or_default();
             group.state = newer.state.or(group.state);
+            group.tails.merge(newer.tails);
             for (key, change) in newer.changes.entries() {
                 self.set(id, key, change.clone());
             }

@@ -10,6 +10,7 @@ use types::GroupId;
 
 use crate::{
     StoreError,
+    segments::SegmentFiles,
     store::{
         engine::{Engine, GROUPS, ROWS, VALUES, engine_error, guarded},
         format::{Place, ValueKey, decode_row, row_key},
@@ -25,6 +26,7 @@ const ROWS_PER_JOB: usize = 1_024;
 /// begun.
 pub struct ReclaimJob {
     pub(super) slot: Arc<Slot>,
+    pub(super) segments: Arc<SegmentFiles>,
     pub(super) group: GroupId,
     pub(super) number: u64,
 }
@@ -54,6 +56,7 @@ impl ReclaimJob {
         engine.check_space(ROWS_PER_JOB as u64, 0)?;
         let over = guarded(|| self.write(&engine))?;
         let view = View::open(engine)?;
+        self.segments.sweep(&view, over)?;
         Ok(ReclaimDone { number: self.number, group: self.group, over, view })
     }
 

@@ -141,7 +141,8 @@ pub enum Change {
         batches: Vec<Bytes>,
     },
     /// Replaces consecutive closed segments, given by end and file, with that segment. Its last batch must end
-    /// where they end. `purged`: it has neither tombstones nor abort markers.
+    /// where they end. `purged`: it has neither tombstones nor abort markers. A segment that needs no change
+    /// replaces itself, without a `BeginRewrite`.
     EndRewrite {
         at: Partition,
         file: u64,

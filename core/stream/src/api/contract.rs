@@ -57,6 +57,15 @@ impl Default for Contract {
     }
 }
 
+impl Contract {
+    /// Age at which a segment is closed, in milliseconds.
+    pub(crate) fn segment_ms(&self) -> u64 {
+        const DAY_S: u64 = 24 * 60 * 60;
+        let by_retention = self.retention_s.map_or(DAY_S, |seconds| (seconds / 8).min(DAY_S));
+        self.segment_s.unwrap_or(by_retention).max(1).saturating_mul(1_000)
+    }
+}
+
 /// A reason for removing records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

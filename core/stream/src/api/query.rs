@@ -140,7 +140,7 @@ pub struct GroupOffset {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Offer {
     pub partition: u32,
-    /// Changes with every claim, and with every commit outside a lease.
+    /// Changes with every change of the group's progress in the partition.
     pub token: u64,
     /// The committed offset, or 0. It is below `from` if retention has removed records that the group had not read.
     pub committed: u64,

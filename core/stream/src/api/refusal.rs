@@ -1,8 +1,9 @@
 //! Reasons why a request about streams had no effect.
 
 use serde::{Deserialize, Serialize};
+use types::{ErrorCode, Problem};
 
-/// A refusal. It converts to a [`types::Problem`].
+/// A refusal. It converts to a [`Problem`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Refusal {
     #[error("the leader has changed")]
@@ -49,4 +50,46 @@ pub enum Refusal {
     NeedsTransaction,
     #[error("{0} cannot be read on this node, which requests the block from another replica")]
     Damaged(String),
+}
+
+impl From<Refusal> for Problem {
+    fn from(refusal: Refusal) -> Problem {
+        use ErrorCode::{Compacted, Conflict, Fenced, InvalidArgument};
+        let (code, next_step) = match refusal {
+            Refusal::OtherTerm => (ErrorCode::NotLeader, "send the request to the new leader"),
+            Refusal::NoStream(_) => (ErrorCode::StreamNotFound, "create it: quorate stream create NAME"),
+            Refusal::NoGroup(_) => (ErrorCode::GroupNotFound, "list the groups: quorate stream groups"),
+            Refusal::NoPartition { .. } => (InvalidArgument, "use an existing partition"),
+            Refusal::Exists(_) => (Conflict, "use another name, or change it: quorate stream alter NAME"),
+            Refusal::OtherVersion(_) => (Conflict, "read the contract again: quorate stream show NAME"),
+            Refusal::Invalid(_) => {
+                (InvalidArgument, "correct the request; docs/concepts/streams.md has the rules")
+            }
+            Refusal::Limit { .. } => {
+                (ErrorCode::QuotaExceeded, "remove unused ones, or use another keyspace")
+            }
+            Refusal::TooLarge { .. } => {
+                (InvalidArgument, "send fewer or smaller records, or raise batch_bytes_max")
+            }
+            Refusal::OutOfRange { offset, start, .. } if offset < start => (Compacted, "read from earliest"),
+            Refusal::OutOfRange { .. } => (InvalidArgument, "use an offset up to the partition's end"),
+            Refusal::OutOfOrder { .. } => (Conflict, "send the earlier batches first"),
+            Refusal::UnknownProducer | Refusal::ProducerFenced | Refusal::TimedOut => {
+                (Fenced, "start a new producer")
+            }
+            Refusal::TransactionState => (Conflict, "abort the transaction, and begin another"),
+            Refusal::StaleConnection => (Conflict, "send the request on a new connection"),
+            Refusal::GroupBusy => (Conflict, "stop the group's Kafka clients first, or use another group"),
+            Refusal::Taken => (Conflict, "send the request again"),
+            Refusal::Fenced => (Fenced, "poll again: another member may have got these records"),
+            Refusal::Backwards { .. } => {
+                (Conflict, "poll again; to go back: quorate stream reset GROUP STREAM --backwards")
+            }
+            Refusal::NeedsTransaction => {
+                (InvalidArgument, "use commit_offset in the transaction that has the effect")
+            }
+            Refusal::Damaged(_) => (ErrorCode::Unavailable, "send the request again, or to another node"),
+        };
+        Problem::not_applied(code, refusal.to_string(), next_step)
+    }
 }

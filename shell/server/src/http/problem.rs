@@ -150,9 +150,11 @@ fn status(code: ErrorCode) -> StatusCode {
         ErrorCode::Conflict | ErrorCode::Fenced => StatusCode::PRECONDITION_FAILED,
         ErrorCode::Compacted => StatusCode::GONE,
         ErrorCode::IdempotencyKeyReused => StatusCode::UNPROCESSABLE_ENTITY,
-        ErrorCode::KeyNotFound | ErrorCode::KeyspaceNotFound | ErrorCode::LeaseNotFound => {
-            StatusCode::NOT_FOUND
-        }
+        ErrorCode::KeyNotFound
+        | ErrorCode::KeyspaceNotFound
+        | ErrorCode::LeaseNotFound
+        | ErrorCode::StreamNotFound
+        | ErrorCode::GroupNotFound => StatusCode::NOT_FOUND,
         ErrorCode::Unauthenticated => StatusCode::UNAUTHORIZED,
         ErrorCode::InvalidArgument | ErrorCode::UnsupportedVersion => StatusCode::BAD_REQUEST,
         ErrorCode::NoSpace | ErrorCode::QuotaExceeded => StatusCode::INSUFFICIENT_STORAGE,
@@ -181,5 +183,7 @@ fn title(code: ErrorCode) -> &'static str {
         ErrorCode::UnsupportedVersion => "The version is not supported",
         ErrorCode::Corrupt => "Data on disk failed its checksum",
         ErrorCode::Unavailable => "The node is starting or stopping",
+        ErrorCode::StreamNotFound => "The stream does not exist",
+        ErrorCode::GroupNotFound => "The consumer group does not exist",
     }
 }

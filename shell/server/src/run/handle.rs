@@ -49,7 +49,7 @@ fn turns(op: &Op) -> u64 {
         Op::Command(Command::Lease(_)) | Op::Once(_, Command::Lease(_)) => 0,
         Op::Query(Query::Lease(_)) | Op::Acquire(_) => 0,
         Op::Command(Command::Restore { .. }) => 0,
-        Op::Command(_) | Op::Once(..) | Op::Query(_) => 1,
+        Op::Command(_) | Op::Once(..) | Op::Query(_) | Op::Fetch(_) => 1,
         Op::Provisional(Lookup::Differences { .. } | Lookup::Pending { .. }) => 1,
         Op::Each(ops) => ops.len() as u64,
         Op::Catalog(_) | Op::Lost(_) | Op::Superseded { .. } | Op::Copies(_) | Op::Provisional(_) => 0,

@@ -358,6 +358,12 @@ fn log_event(event: &NodeEvent) {
         NodeEvent::SnapshotInstalled { group, index } => {
             tracing::info!(%group, index, "installed a snapshot");
         }
+        NodeEvent::BlockDamaged { file, position } => {
+            tracing::error!(file, position, "a block of a stream is damaged; requesting it from peers");
+        }
+        NodeEvent::BlockRepaired { file, position, from } => {
+            tracing::warn!(file, position, %from, "a damaged block of a stream was repaired; check this disk");
+        }
         NodeEvent::LogIsSlow { group, to, sync_us, to_sync_us } => {
             tracing::warn!(%group, %to, sync_us, to_sync_us, "this node's log is slow: transferring leadership to a node with a faster log");
         }

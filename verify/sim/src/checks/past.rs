@@ -203,6 +203,9 @@ impl WriteRows for Rows {
         self.rows.remove(key);
     }
 
+    /// The rows have the checksums of all batches.
+    fn change_segments(&mut self, _: GroupId, _: storage::segments::SegmentChange) {}
+
     fn set_state(&mut self, _: GroupId, state: GroupState) {
         self.state = state;
     }

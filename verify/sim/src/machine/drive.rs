@@ -261,6 +261,8 @@ impl World {
                     NodeEvent::GroupStopped { .. } => self.counts.add("groups_stopped", 1),
                     NodeEvent::GroupReclaimed { .. } => self.counts.add("groups_reclaimed", 1),
                     NodeEvent::LogIsSlow { .. } => self.counts.add("slow_logs_handed_over", 1),
+                    NodeEvent::BlockDamaged { .. } => self.counts.add("blocks_damaged", 1),
+                    NodeEvent::BlockRepaired { .. } => self.counts.add("blocks_repaired", 1),
                     NodeEvent::Role { group, role, leader, .. } => {
                         let (boot, now_ms) = (self.hosts[node.0 as usize].boot, self.now(node).mono_ms);
                         self.silence.on_role((node, group), boot, leader, now_ms);

@@ -45,6 +45,9 @@ impl std::fmt::Display for Brief<'_> {
                     }
                     Some(wire::PeerBody::Published(_)) => f.write_str("a message on a channel"),
                     Some(wire::PeerBody::Members(_)) => f.write_str("a message about members"),
+                    Some(wire::PeerBody::Block(block)) => {
+                        write!(f, "block at {} of segment {}", block.position, block.file)
+                    }
                     Some(wire::PeerBody::MergeAsk(ask)) => write!(f, "ask {} of a replica", ask.id),
                     Some(wire::PeerBody::MergeTold(told)) => write!(f, "told {} by a replica", told.id),
                     None => f.write_str("nothing known"),

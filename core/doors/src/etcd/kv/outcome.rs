@@ -15,6 +15,8 @@ pub fn refusal(outcome: &Outcome) -> Option<Refused> {
         | Outcome::Operated { .. }
         | Outcome::Reclaimed { .. }
         | Outcome::Restored { .. }
+        | Outcome::Stream { .. }
+        | Outcome::StreamTxn { .. }
         | Outcome::Provisional { .. }
         | Outcome::Compacted { ahead: false, already: false, .. }
         | Outcome::Txn(TxnOutcome::Done { .. }) => None,

@@ -17,6 +17,7 @@ use crate::{
     raft::{
         RaftGroups,
         group::{Group, Installing},
+        streams::copies::Wanted,
     },
 };
 
@@ -92,6 +93,11 @@ impl RaftGroups {
         match Receiving::step(group.receiving.as_ref(), host.now.mono_ms, from, &chunk) {
             ChunkStep::Ignore => return Ok(()),
             ChunkStep::Repeat(next) => {
+                if let Some(copying) =
+                    group.receiving.as_mut().filter(|receiving| !receiving.blocks.is_empty())
+                {
+                    copying.heard_ms = host.now.mono_ms;
+                }
                 let ack = SnapshotAck { transfer, next, failed: false, done: false, no_space: false };
                 host.send(id, from, PeerBody::SnapshotAck(ack));
                 return Ok(());
@@ -107,27 +113,33 @@ impl RaftGroups {
                     Err(error) => return self.refuse_snapshot(host, id, from, transfer, error),
                 };
                 let heard_ms = host.now.mono_ms;
-                group.receiving = Some(Receiving { from, transfer, next: 0, heard_ms, staging });
+                group.receiving = Some(Receiving {
+                    from,
+                    transfer,
+                    next: 0,
+                    heard_ms,
+                    staging,
+                    blocks: Wanted::from(from),
+                    announce: None,
+                });
             }
             ChunkStep::Append => {}
         }
         let group = self.groups.get_mut(&id).expect("the caller found it");
         let receiving = group.receiving.as_mut().expect("a transfer is under way");
         if let Err(error) = receiving.staging.append(&chunk.data) {
-            group.abandon_snapshot()?;
-            return self.refuse_snapshot(host, id, from, transfer, error);
+            return self.fail_snapshot(host, id, error);
+        }
+        for block in host.store.missing_blocks(&mut receiving.staging)? {
+            receiving.blocks.add(block);
         }
         receiving.next += 1;
         receiving.heard_ms = host.now.mono_ms;
         let next = receiving.next;
         let required_bytes = receiving.staging.required_bytes(host.store.file_bytes());
         if !host.has_room_for_snapshot(required_bytes) {
-            let group = self.groups.get_mut(&id).expect("the caller found it");
-            group.abandon_snapshot()?;
-            return self.refuse_snapshot(host, id, from, transfer, DiskError::NoSpace.into());
+            return self.fail_snapshot(host, id, DiskError::NoSpace.into());
         }
-        let group = self.groups.get_mut(&id).expect("the caller found it");
-        let receiving = group.receiving.as_ref().expect("a transfer is under way");
         if !chunk.last {
             let ack = SnapshotAck { transfer, next, failed: false, done: false, no_space: false };
             host.send(id, from, PeerBody::SnapshotAck(ack));
@@ -139,6 +151,18 @@ impl RaftGroups {
             host.disconnect(from, "a snapshot is not what its announcement says");
             return Ok(());
         }
+        receiving.announce = Some(announce);
+        self.offer_snapshot(host, id)
+    }
+
+    /// Gives the announcement to the consensus engine, if the staged snapshot is whole and all its blocks are here.
+    pub(in crate::raft) fn offer_snapshot(&mut self, host: &mut Host<'_>, id: GroupId) -> Result<(), Fatal> {
+        let group = self.groups.get_mut(&id).expect("the caller found it");
+        let Some(receiving) = group.receiving.as_mut().filter(|receiving| receiving.blocks.is_empty()) else {
+            return Ok(());
+        };
+        let Some(announce) = receiving.announce.take() else { return Ok(()) };
+        let Receiving { from, transfer, next, .. } = *receiving;
         if self.list_before_snapshot(host, id) {
             types::mark!("snapshot_waits_for_lost_list");
             let group = self.groups.get_mut(&id).expect("the caller found it");
@@ -159,6 +183,19 @@ impl RaftGroups {
             host.send(id, from, PeerBody::SnapshotAck(ack));
         }
         Ok(())
+    }
+
+    /// Gives up the snapshot that is being received, and notifies its sender.
+    pub(in crate::raft) fn fail_snapshot(
+        &mut self,
+        host: &mut Host<'_>,
+        id: GroupId,
+        error: StoreError,
+    ) -> Result<(), Fatal> {
+        let group = self.groups.get_mut(&id).expect("the caller found it");
+        let Some(Receiving { from, transfer, .. }) = group.receiving else { return Ok(()) };
+        group.abandon_snapshot()?;
+        self.refuse_snapshot(host, id, from, transfer, error)
     }
 
     /// A chunk could not be staged. Damage is the sender's or the network's: it may try again. A failing
@@ -220,6 +257,7 @@ impl RaftGroups {
         for write in installing.held {
             host.log.push(write);
         }
+        group.wake_fetches();
         group.frontier = keyspace::frontier(host.store, id)?;
         group.early.open = keyspace::acknowledges_early(host.store, id)?;
         let ack = SnapshotAck {

@@ -6,6 +6,8 @@ use storage::{SnapshotReader, Staging, StoreError};
 use types::{GroupId, NodeId};
 use wire::message::{PeerBody, RaftMessage, SnapshotAck, SnapshotChunk};
 
+use crate::raft::streams::copies::Wanted;
+
 /// Chunks in flight per transfer: bounds memory, and hides a round trip.
 const WINDOW_CHUNKS: usize = 4;
 /// Silence after which the window is sent again.
@@ -163,6 +165,10 @@ pub(crate) struct Receiving {
     pub next: u64,
     pub heard_ms: u64,
     pub staging: Staging,
+    /// Blocks of the staged rows that this replica lacks.
+    pub blocks: Wanted,
+    /// The announcement, from the last chunk until all blocks are here.
+    pub announce: Option<RaftMessage>,
 }
 
 /// Next step with a chunk.
@@ -194,10 +200,11 @@ impl Receiving {
         let silent = |receiving: &Receiving| now_ms >= receiving.heard_ms + GIVE_WAY_AFTER_MS;
         match current {
             Some(receiving) if receiving.from == from && receiving.transfer == chunk.transfer => {
-                if chunk.number == receiving.next {
+                if chunk.number == receiving.next && !receiving.blocks.is_full() {
                     ChunkStep::Append
                 } else {
-                    ChunkStep::Repeat(receiving.next)
+                    // The sender waits for as long as it has a chunk to repeat.
+                    ChunkStep::Repeat(receiving.next - u64::from(receiving.announce.is_some()))
                 }
             }
             Some(receiving) if silent(receiving) && chunk.number == 0 => {

@@ -1,0 +1,132 @@
+//! Streams in a keyspace: their commands on the group's rows, and transactions over keys and streams.
+
+use bytes::Bytes;
+use serde::{Serialize, de::DeserializeOwned};
+use storage::{GroupState, StoreError, WriteRows};
+use stream::{Appended, Machine, Transacted, TxnPart, Writes};
+use types::{GroupId, Problem};
+
+use crate::{
+    DecodeError, Outcome, Txn, TxnOutcome,
+    apply::Bounds,
+    codec::{COMMAND, FORMAT_VERSION, OUTCOME, kind},
+    records, txn,
+    validate::invalid,
+};
+
+/// Bytes that the length of a transaction's results adds to its encoded outcome.
+const LENGTH_BYTES: usize = 4;
+
+pub(crate) fn run(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    state: &mut GroupState,
+    command: stream::Command,
+    bounds: Bounds<'_>,
+) -> Result<Outcome, StoreError> {
+    let result = match Machine::begin(rows, group, bounds.position.term, bounds.now)?.run(command)? {
+        Ok((changed, _)) if exceeds(&(state.revision, Ok::<_, ()>(&changed)), bounds) => {
+            Err(stream::Refusal::Invalid(
+                "the result is too long for an idempotency key; omit the key".to_owned(),
+            ))
+        }
+        Ok((changed, writes)) => write(rows, group, state, writes).map(|()| Ok(changed))?,
+        Err(refusal) => Err(refusal),
+    };
+    Ok(Outcome::Stream { revision: state.revision, result })
+}
+
+fn exceeds(outcome: &impl Serialize, bounds: Bounds<'_>) -> bool {
+    bounds.outcome_bytes_max.is_some_and(|max| encode(kind::OUTCOME_STREAM, outcome).len() > max)
+}
+
+/// Runs a transaction over keys and streams. If either part is refused, neither has an effect.
+pub(crate) fn transact(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    state: &mut GroupState,
+    (Txn { compares, then, otherwise }, streams): (Txn, TxnPart),
+    bounds: Bounds<'_>,
+) -> Result<Outcome, StoreError> {
+    let keys_hold = match txn::read(rows, group, &Txn { compares, ..Txn::default() })? {
+        TxnOutcome::Done { succeeded, .. } => succeeded,
+        txn => return Ok(Outcome::StreamTxn { txn, appended: Vec::new() }),
+    };
+    let machine = Machine::begin(rows, group, bounds.position.term, bounds.now)?;
+    let Transacted { succeeded, appended, writes } = match machine.transact(streams, keys_hold)? {
+        Ok(transacted) => transacted,
+        Err(refusal) => return Ok(Outcome::Stream { revision: state.revision, result: Err(refusal) }),
+    };
+    let own_bytes = stream::encoded_bytes(&appended) + LENGTH_BYTES;
+    let bounds = Bounds {
+        outcome_bytes_max: bounds.outcome_bytes_max.map(|max| max.saturating_sub(own_bytes)),
+        ..bounds
+    };
+    let branch = Txn { then: if succeeded { then } else { otherwise }, ..Txn::default() };
+    Ok(match txn::apply(rows, group, state, &branch, bounds)? {
+        Outcome::Txn(TxnOutcome::Done { revision, results, .. }) => {
+            write(rows, group, state, writes)?;
+            Outcome::StreamTxn { txn: TxnOutcome::Done { revision, succeeded, results }, appended }
+        }
+        Outcome::Txn(txn) => Outcome::StreamTxn { txn, appended: Vec::new() },
+        refused => refused,
+    })
+}
+
+fn write(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    state: &mut GroupState,
+    writes: Writes,
+) -> Result<(), StoreError> {
+    for (key, value) in writes.rows {
+        match value {
+            Some(value) => records::put(rows, group, state, &key, value)?,
+            None => drop(records::delete(rows, group, state, &key)?),
+        }
+    }
+    writes.segments.into_iter().for_each(|change| rows.change_segments(group, change));
+    Ok(())
+}
+
+/// The shard of a keyspace's streams.
+///
+/// # Errors
+/// `INVALID_ARGUMENT` if the keyspace has several.
+pub fn shard_of_streams(shards: u32) -> Result<u32, Problem> {
+    if shards == 1 {
+        return Ok(0);
+    }
+    let message = format!("streams need a keyspace with one shard, and this keyspace has {shards}");
+    Err(invalid(message, "create a keyspace for the streams: quorate keyspace create NAME"))
+}
+
+pub(crate) fn encode(kind: u8, body: &impl Serialize) -> Vec<u8> {
+    stream::encode(body, vec![FORMAT_VERSION, kind])
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(what: &'static str, body: &[u8]) -> Result<T, DecodeError> {
+    stream::decode(body).map_err(|reason| DecodeError::Malformed { what, reason })
+}
+
+pub(crate) fn encode_txn(txn: &Txn, streams: &TxnPart) -> Vec<u8> {
+    let mut keys = Vec::new();
+    txn::codec::encode_txn(txn, &mut keys);
+    encode(kind::STREAM_TXN, &(Bytes::from(keys), streams))
+}
+
+pub(crate) fn decode_txn(body: &[u8]) -> Result<crate::Command, DecodeError> {
+    let (keys, streams): (Bytes, _) = decode(COMMAND, body)?;
+    Ok(crate::Command::StreamTxn { txn: txn::codec::decode_txn(COMMAND, &keys)?, streams })
+}
+
+pub(crate) fn encode_txn_outcome(txn: &TxnOutcome, appended: &[Appended]) -> Vec<u8> {
+    let mut keys = Vec::new();
+    txn::codec::encode_outcome(txn, &mut keys);
+    encode(kind::OUTCOME_STREAM_TXN, &(Bytes::from(keys), appended))
+}
+
+pub(crate) fn decode_txn_outcome(body: &[u8]) -> Result<Outcome, DecodeError> {
+    let (keys, appended): (Bytes, _) = decode(OUTCOME, body)?;
+    Ok(Outcome::StreamTxn { txn: txn::codec::decode_outcome(OUTCOME, &keys)?, appended })
+}

@@ -1,0 +1,105 @@
+//! Commands of streams on their way into a leader's log.
+
+use keyspace::{Command, Terms, entry::encode_entry};
+use storage::{ReadRows, StoreError};
+use stream::{Change, Purpose, TxnStep};
+use types::{GroupId, Role};
+
+use crate::{
+    api::Op,
+    disk::space::Room,
+    engine::Host,
+    raft::{RaftGroups, group::Group},
+};
+
+/// Appends wait while this part of a group's limit for unapplied entries is in use. A write of a key waits for the
+/// disk behind them.
+const IN_FLIGHT_PART: u64 = 16;
+
+/// A leader's ticks.
+#[derive(Debug, Default)]
+pub(super) struct Ticks {
+    /// Term and index of the last tick, until it is applied.
+    proposed: Option<(u64, u64)>,
+    looked_ms: u64,
+}
+
+/// The streams to which a command appends a client's records.
+pub(crate) fn streams_of(command: &Command) -> Vec<&str> {
+    let mut names = match command {
+        Command::Stream(command) => match &command.change {
+            Change::Append { stream, .. } => vec![stream.as_str()],
+            Change::Produce { batches, .. } => batches.iter().map(|(at, _)| at.stream.as_str()).collect(),
+            _ => Vec::new(),
+        },
+        Command::StreamTxn { streams, .. } => (streams.then.iter().chain(&streams.otherwise))
+            .filter_map(
+                |step| if let TxnStep::Append { stream, .. } = step { Some(stream.as_str()) } else { None },
+            )
+            .collect(),
+        _ => Vec::new(),
+    };
+    names.dedup();
+    names
+}
+
+/// Whether a command may carry many bytes for segments.
+pub(in crate::raft) fn is_bulk(command: &Command) -> bool {
+    match command {
+        Command::Stream(command) => matches!(
+            command.change,
+            Change::Append { .. }
+                | Change::Produce { .. }
+                | Change::Rewrite { .. }
+                | Change::Claim { purpose: Purpose::DeadLetter(_), .. }
+        ),
+        command => matches!(command, Command::StreamTxn { .. }),
+    }
+}
+
+/// Whether such a command may follow `bytes` of the current proposal.
+pub(in crate::raft) fn has_room(host: &Host<'_>, group: &Group, bytes: usize) -> bool {
+    let limits = &host.config.limits;
+    group.raft.unapplied_bytes() + (bytes as u64) <= limits.unapplied_bytes_max / IN_FLIGHT_PART
+        && host.store.tail_bytes() < 2 * limits.overlay_bytes
+}
+
+/// Whether a follower has no memory for further batches of a group before a checkpoint ends.
+pub(in crate::raft) fn is_tail_full(host: &Host<'_>, group: GroupId) -> bool {
+    host.store.tail_bytes() >= 3 * host.config.limits.overlay_bytes && host.store.has_tail(group)
+}
+
+/// Whether a request appends to a stream with `ack = all`.
+pub(in crate::raft) fn needs_all_replicas(
+    host: &Host<'_>,
+    group: GroupId,
+    op: &Op,
+) -> Result<bool, StoreError> {
+    let (Op::Command(command) | Op::Once(_, command)) = op else { return Ok(false) };
+    streams_of(command)
+        .into_iter()
+        .try_fold(false, |all, name| Ok(all || stream::needs_all_replicas(host.store, group, name)?))
+}
+
+impl RaftGroups {
+    /// Proposes a tick if a timer is due. Looks once per tick of the node, and as soon as the last one is applied.
+    pub(in crate::raft) fn keep_time(&self, host: &Host<'_>, group: &mut Group) -> Result<(), StoreError> {
+        if group.id == GroupId::META || group.raft.role() != Role::Leader {
+            return Ok(());
+        }
+        let (term, ticks) = (group.raft.term(), &mut group.streams.ticks);
+        match ticks.proposed {
+            Some(proposed) if proposed > (term, host.store.state(group.id).applied_index) => return Ok(()),
+            None if host.now.mono_ms < ticks.looked_ms + host.config.timing.tick_ms => return Ok(()),
+            _ => *ticks = Ticks { proposed: None, looked_ms: host.now.mono_ms },
+        }
+        let has_room =
+            host.room() >= Room::Freeing && !host.is_memory_full() && !is_tail_full(host, group.id);
+        if has_room && stream::wants_tick(host.store, group.id, term, host.now)? {
+            let terms = Terms { now: Some(host.now), ..Terms::default() };
+            let entry = encode_entry(&terms, &Command::Stream(Change::Tick.into()));
+            ticks.proposed = group.raft.propose(vec![entry.into()]).ok().map(|at| (at.term, at.first_index));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,159 @@
+//! Fetches: this replica answers them once it has applied what their session has seen, and has enough records.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use storage::{ReadRows, StoreError};
+use stream::limits::FETCHES_WAITING_MAX;
+use types::{Acks, GroupId, Guarantee};
+
+use crate::{
+    api::{Op, ReplyBody},
+    engine::{Host, ReceiptFacts},
+    problems,
+    raft::{
+        Asked, Next, RaftGroups,
+        group::Group,
+        requests::{Stage, Taken},
+    },
+};
+
+/// The waiting fetches of a group. An append costs only the fetches of its partition.
+#[derive(Debug, Default)]
+pub(super) struct Fetches {
+    waiting: BTreeMap<u64, Waiting>,
+    by_time: BTreeSet<(u64, u64)>,
+    by_partition: BTreeSet<((u64, u32), u64)>,
+    by_index: BTreeSet<(u64, u64)>,
+}
+
+#[derive(Debug, Default)]
+struct Waiting {
+    /// End of the wait for records.
+    until_ms: u64,
+    /// The fetch is tried again at this time, on a change of these partitions, or when this index is applied.
+    look_ms: u64,
+    partitions: Vec<(u64, u32)>,
+    index: Option<u64>,
+}
+
+impl Fetches {
+    fn insert(&mut self, id: u64, waiting: Waiting) {
+        self.by_time.insert((waiting.look_ms, id));
+        self.by_partition.extend(waiting.partitions.iter().map(|partition| (*partition, id)));
+        self.by_index.extend(waiting.index.map(|index| (index, id)));
+        self.waiting.insert(id, waiting);
+    }
+
+    /// Removes the fetches that are to be tried again, and returns each with the end of its wait.
+    fn take_due(&mut self, now_ms: u64, applied: u64, touched: BTreeSet<(u64, u32)>) -> Vec<(u64, u64)> {
+        let reached =
+            self.by_time.range(..=(now_ms, u64::MAX)).chain(self.by_index.range(..=(applied, u64::MAX)));
+        let mut ids: BTreeSet<u64> = reached.map(|(_, id)| *id).collect();
+        for partition in touched {
+            ids.extend(self.by_partition.range((partition, 0)..=(partition, u64::MAX)).map(|(_, id)| *id));
+        }
+        let remove = |id| {
+            let waiting = self.waiting.remove(&id)?;
+            self.by_time.remove(&(waiting.look_ms, id));
+            self.by_index.remove(&(waiting.index.unwrap_or(0), id));
+            for partition in waiting.partitions {
+                self.by_partition.remove(&(partition, id));
+            }
+            Some((id, waiting.until_ms))
+        };
+        ids.into_iter().filter_map(remove).collect()
+    }
+}
+
+impl Group {
+    /// Has all fetches tried again, since a snapshot has replaced the state.
+    pub(in crate::raft) fn wake_fetches(&mut self) {
+        for (id, Waiting { until_ms, .. }) in std::mem::take(&mut self.streams.fetches).waiting {
+            self.streams.fetches.insert(id, Waiting { until_ms, ..Waiting::default() });
+        }
+    }
+}
+
+impl RaftGroups {
+    /// Keeps a fetch for its group's turn.
+    pub(in crate::raft) fn take_fetch(
+        &mut self,
+        host: &mut Host<'_>,
+        group: GroupId,
+        id: u64,
+        asked: &Asked,
+        wait_ms: u64,
+    ) -> Next {
+        let fetches = &mut self.groups.get_mut(&group).expect("a keyspace's group runs").streams.fetches;
+        if fetches.waiting.len() >= FETCHES_WAITING_MAX {
+            host.refuse(id, problems::overloaded("fetches waiting for records", FETCHES_WAITING_MAX));
+            return Next::Done;
+        }
+        let left_ms = asked.deadline_ms.saturating_sub(host.late_ms());
+        fetches
+            .insert(id, Waiting { until_ms: host.now.mono_ms + wait_ms.min(left_ms), ..Waiting::default() });
+        let (request, deadline_ms) = (asked.request.clone(), asked.deadline_ms);
+        self.requests.insert(id, Taken { request, deadline_ms, stage: Stage::Fetching });
+        Next::Kept
+    }
+
+    /// Answers the fetches that have their records, or have waited long enough.
+    pub(in crate::raft) fn answer_fetches(
+        &mut self,
+        host: &mut Host<'_>,
+        group: &mut Group,
+    ) -> Result<(), StoreError> {
+        let touched = host.store.take_touched();
+        if group.streams.fetches.waiting.is_empty() {
+            return Ok(());
+        }
+        let applied = host.store.state(group.id).applied_index;
+        for (id, until_ms) in group.streams.fetches.take_due(host.now.mono_ms, applied, touched) {
+            if let Some(waiting) = self.try_fetch(host, group, id, until_ms)? {
+                group.streams.fetches.insert(id, waiting);
+            }
+        }
+        Ok(())
+    }
+
+    fn try_fetch(
+        &mut self,
+        host: &mut Host<'_>,
+        group: &Group,
+        id: u64,
+        until_ms: u64,
+    ) -> Result<Option<Waiting>, StoreError> {
+        let Some(Taken { request, deadline_ms, .. }) = self.requests.get(id) else { return Ok(None) };
+        let Op::Fetch(fetch) = &request.op else { unreachable!("only fetches wait here") };
+        if group.differs().is_some() {
+            self.refuse(host, id, problems::replica_differs(&group.name, host.config.node));
+            return Ok(None);
+        }
+        let (now_ms, state, seen) =
+            (host.now.mono_ms, host.store.state(group.id), request.options.session.seen(group.id));
+        let waiting = Waiting { until_ms, look_ms: until_ms, ..Waiting::default() };
+        if seen > state.applied_index {
+            return Ok(Some(Waiting { look_ms: *deadline_ms, index: Some(seen), ..waiting }));
+        }
+        let located = stream::locate(host.store, group.id, fetch)?;
+        if now_ms < until_ms && !located.ends_wait(fetch.min_bytes) {
+            // A fetch that collects many small appends is not located again for each.
+            return Ok(Some(match located.bytes() {
+                0 => Waiting { partitions: located.partitions(), ..waiting },
+                _ => Waiting { look_ms: until_ms.min(now_ms + host.config.timing.tick_ms), ..waiting },
+            }));
+        }
+        let acks = Acks { required: 0, got: 0, of: host.config.nodes(), durable: 0 };
+        let facts = ReceiptFacts {
+            revision: Some(state.revision),
+            staleness_ms: group.staleness_ms(state.applied_index, host.now),
+            role: group.raft.role(),
+            term: group.raft.term(),
+            seen: group.seen_at(state.applied_index),
+            ..ReceiptFacts::new(Guarantee::Causal, Guarantee::Causal, acks)
+        };
+        self.requests.remove(id);
+        host.answer(id, ReplyBody::Records(located), facts);
+        Ok(None)
+    }
+}

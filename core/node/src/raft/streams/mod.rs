@@ -1,0 +1,19 @@
+//! The node's part in streams. Their state machine is in the crate `stream`.
+//!
+//! | module | work |
+//! |---|---|
+//! | `appends` | the leader limits the records in flight, so that keys keep their latency, and proposes ticks |
+//! | `fetches` | every replica answers fetches, and keeps those that wait for records |
+//! | `copies` | blocks travel between replicas, for a snapshot or a repair |
+
+pub mod appends;
+pub mod copies;
+mod fetches;
+
+/// The state of a group's streams that is not replicated.
+#[derive(Debug, Default)]
+pub(crate) struct Streams {
+    ticks: appends::Ticks,
+    fetches: fetches::Fetches,
+    repairs: copies::Wanted,
+}

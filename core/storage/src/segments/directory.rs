@@ -1,0 +1,223 @@
+//! The segment files of a data directory, shared by the node, the store's jobs and readers.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+};
+
+use bytes::Bytes;
+use types::GroupId;
+
+use super::{Block, block_key};
+use crate::{DiskError, File, Files, StoreError, store::view::View};
+
+/// Most files that a checkpoint has open. It writes them all before it syncs the first, so that they share commits of
+/// the file system's journal.
+const OPEN_FILES_MAX: usize = 128;
+/// Batches below this size are joined into writes of this size.
+const WRITE_BYTES: usize = 128 * 1024;
+/// Most damaged blocks that wait for the node. Further ones are reported by their next read.
+const DAMAGED_MAX: usize = 16_384;
+
+/// The name of a segment's file.
+pub fn file_name(group: GroupId, file: u64) -> String {
+    format!("seg-{}-{file:016x}.log", group.0)
+}
+
+fn parse_name(name: &str) -> Option<(GroupId, u64)> {
+    let (group, file) = name.strip_prefix("seg-")?.strip_suffix(".log")?.split_once('-')?;
+    Some((GroupId(group.parse().ok()?), u64::from_str_radix(file, 16).ok()?))
+}
+
+/// Keeps the files that a group has in a checkpoint, while its snapshot is sent.
+#[derive(Debug)]
+pub(crate) struct Pin {
+    group: GroupId,
+    view: Arc<View>,
+}
+
+/// The segment files of all groups.
+#[derive(Debug)]
+pub struct SegmentFiles {
+    files: Arc<dyn Files>,
+    /// Held while a file is created or removed, so that no thread replaces another's file.
+    naming: Mutex<()>,
+    /// Never held while the disk works.
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Files with blocks from peers, which the next job syncs.
+    unsynced: BTreeSet<(GroupId, u64)>,
+    damaged: BTreeSet<(GroupId, Block)>,
+    pins: Vec<Weak<Pin>>,
+    /// Groups that copy blocks for a snapshot. No row describes these yet, so all their files stay.
+    held: BTreeSet<GroupId>,
+    /// Whether files without rows may exist.
+    has_leftovers: bool,
+}
+
+impl SegmentFiles {
+    /// `names` are those of all files in the directory.
+    pub(crate) fn new(files: Arc<dyn Files>, names: &[String]) -> SegmentFiles {
+        let has_leftovers = names.iter().any(|name| parse_name(name).is_some());
+        SegmentFiles {
+            files,
+            naming: Mutex::default(),
+            state: State { has_leftovers, ..State::default() }.into(),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn open_or_create(&self, group: GroupId, file: u64) -> Result<Arc<dyn File>, DiskError> {
+        let _naming = self.naming.lock().unwrap_or_else(PoisonError::into_inner);
+        let name = file_name(group, file);
+        match self.files.open(&name) {
+            Err(DiskError::NotFound(_)) => self.files.create(&name),
+            opened => opened,
+        }
+    }
+
+    /// Reads the first `bytes` of a block, without verifying them.
+    pub(super) fn read(&self, group: GroupId, block: Block, bytes: usize) -> Result<Vec<u8>, DiskError> {
+        let file = self.files.open(&file_name(group, block.file))?;
+        let mut buffer = vec![0; bytes];
+        file.read_at(block.position, &mut buffer)?;
+        Ok(buffer)
+    }
+
+    /// Whether the file already has a block that was to be copied from a peer. The next job then syncs the file.
+    pub fn adopt(&self, group: GroupId, block: Block) -> bool {
+        let _naming = self.naming.lock().unwrap_or_else(PoisonError::into_inner);
+        let has = self.read(group, block, block.bytes as usize).is_ok_and(|bytes| block.matches(&[bytes]));
+        if has {
+            self.state().unsynced.insert((group, block.file));
+        }
+        has
+    }
+
+    /// Writes a verified block from a peer. The next job syncs the file.
+    pub fn restore(&self, group: GroupId, block: Block, bytes: &[u8]) -> Result<(), DiskError> {
+        self.open_or_create(group, block.file)?.write_at(block.position, bytes)?;
+        self.state().unsynced.insert((group, block.file));
+        Ok(())
+    }
+
+    pub(super) fn report_damaged(&self, group: GroupId, block: Block) {
+        let damaged = &mut self.state().damaged;
+        if damaged.len() < DAMAGED_MAX {
+            damaged.insert((group, block));
+        }
+    }
+
+    /// Takes the blocks whose read has failed since the last call. Their segments may have been removed meanwhile.
+    pub fn take_damaged(&self) -> BTreeSet<(GroupId, Block)> {
+        std::mem::take(&mut self.state().damaged)
+    }
+
+    /// Keeps all files of a group, until a snapshot is installed or [`SegmentFiles::release`] is called.
+    pub(crate) fn hold(&self, group: GroupId) {
+        self.state().held.insert(group);
+    }
+
+    /// Lets go of the files that a group has copied for a snapshot which it no longer needs.
+    pub fn release(&self, group: GroupId) {
+        let mut state = self.state();
+        state.has_leftovers |= state.held.remove(&group);
+    }
+
+    pub(crate) fn pin(&self, group: GroupId, view: Arc<View>) -> Arc<Pin> {
+        let (pin, pins) = (Arc::new(Pin { group, view }), &mut self.state().pins);
+        pins.retain(|pin| pin.strong_count() > 0);
+        pins.push(Arc::downgrade(&pin));
+        pin
+    }
+
+    /// Whether a checkpoint would remove leftover files, or make repairs durable.
+    pub(crate) fn wants_checkpoint(&self) -> bool {
+        let state = self.state();
+        let can_sweep = state.has_leftovers && state.pins.iter().all(|pin| pin.strong_count() == 0);
+        state.held.is_empty() && (can_sweep || !state.unsynced.is_empty())
+    }
+
+    /// Writes the batches of a checkpoint durably.
+    pub(crate) fn write<'a>(
+        &self,
+        tails: impl Iterator<Item = (GroupId, u64, &'a [(u64, Bytes)])>,
+    ) -> Result<(), DiskError> {
+        let (mut written, mut joined) = (Vec::new(), Vec::new());
+        for (group, number, batches) in tails {
+            let file = self.open_or_create(group, number)?;
+            for (at, (position, batch)) in batches.iter().enumerate() {
+                if joined.is_empty() && batch.len() >= WRITE_BYTES {
+                    file.write_at(*position, batch)?;
+                    continue;
+                }
+                let begin = position - joined.len() as u64;
+                joined.extend_from_slice(batch);
+                if joined.len() >= WRITE_BYTES || at + 1 == batches.len() {
+                    file.write_at(begin, &joined)?;
+                    joined.clear();
+                }
+            }
+            written.push(file);
+            if written.len() == OPEN_FILES_MAX {
+                written.drain(..).try_for_each(sync)?;
+            }
+        }
+        written.into_iter().try_for_each(sync)
+    }
+
+    /// Makes the blocks from peers durable.
+    pub(crate) fn sync_restored(&self) -> Result<(), DiskError> {
+        let unsynced = std::mem::take(&mut self.state().unsynced);
+        unsynced.into_iter().try_for_each(|(group, file)| match self.files.open(&file_name(group, file)) {
+            Err(DiskError::NotFound(_)) => Ok(()),
+            opened => sync(opened?),
+        })
+    }
+
+    /// Removes the files without rows in the newest checkpoint. `released`: its job has removed rows of blocks.
+    pub(crate) fn sweep(&self, view: &View, released: bool) -> Result<(), StoreError> {
+        if !std::mem::take(&mut self.state().has_leftovers) && !released {
+            return Ok(());
+        }
+        for name in self.files.list()? {
+            let Some((group, file)) = parse_name(&name) else { continue };
+            if has_rows(view, group, file)? {
+                continue;
+            }
+            let _naming = self.naming.lock().unwrap_or_else(PoisonError::into_inner);
+            let pins: Vec<_> = self.state().pins.iter().filter_map(Weak::upgrade).collect();
+            let mut stays = self.state().held.contains(&group);
+            for pin in pins.iter().filter(|pin| pin.group == group) {
+                stays |= has_rows(&pin.view, group, file)?;
+            }
+            if stays {
+                self.state().has_leftovers = true;
+                continue;
+            }
+            types::mark!("segment_file_removed");
+            match self.files.remove(&name) {
+                Ok(()) | Err(DiskError::NotFound(_)) => {}
+                Err(DiskError::NoSpace) => self.state().has_leftovers = true,
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+}
+
+fn has_rows(view: &View, group: GroupId, file: u64) -> Result<bool, StoreError> {
+    let end = block_key(file.saturating_add(1), 0);
+    Ok(view.range(group, &block_key(file, 0), Some(&end))?.next()?.is_some())
+}
+
+/// A failed sync is final, even if the reason is a full disk.
+fn sync(file: Arc<dyn File>) -> Result<(), DiskError> {
+    file.sync().map_err(|error| DiskError::Io(format!("a segment cannot be synced: {error}")))
+}

@@ -1,0 +1,63 @@
+//! Verification of a group's checkpoint outside the node's loop.
+
+use std::sync::Arc;
+
+use types::GroupId;
+
+use super::{Checkpoint, Store};
+use crate::{
+    ReadRows, StoreError,
+    segments::{Block, BlockRead, Pin, SegmentFiles, block_key},
+};
+
+/// A job that verifies the rows and segments of a group. It may run at the same time as other jobs.
+#[derive(Debug)]
+pub struct ScrubJob {
+    rows: Checkpoint,
+    group: GroupId,
+    segments: Arc<SegmentFiles>,
+    _pin: Arc<Pin>,
+}
+
+impl Store {
+    /// Reads all rows of a group as of the last checkpoint and verifies every checksum. Returns the group's state
+    /// hash, which equals that of [`Store::checkpointed`]. The call takes as long as reading the rows;
+    /// [`Store::scrub_job`] can run on another thread.
+    ///
+    /// # Errors
+    /// [`StoreError::Corrupt`] for a row, value or sum that does not match.
+    pub fn scrub(&self, group: GroupId) -> Result<u128, StoreError> {
+        self.view().scrub(group)
+    }
+
+    /// Returns [`Store::scrub`] as a job.
+    pub fn scrub_job(&self, group: GroupId) -> ScrubJob {
+        let pin = self.segments.pin(group, self.view().clone());
+        ScrubJob { rows: self.checkpoint(), group, segments: self.segments.clone(), _pin: pin }
+    }
+}
+
+impl ScrubJob {
+    /// Verifies the rows as [`Store::scrub`] does, and then all blocks.
+    ///
+    /// # Errors
+    /// [`StoreError::Corrupt`] also for damaged blocks. That error is not final: the node repairs them.
+    pub fn run(&self) -> Result<u128, StoreError> {
+        let (group, hash) = (self.group, self.rows.0.scrub(self.group)?);
+        let (mut first, mut damaged) = (None, 0_u64);
+        self.rows.scan(group, &block_key(0, 0), None, &mut |key, row| {
+            let Some((block, _)) = Block::of_row(key, &row.value) else { return false };
+            if let Err(place) =
+                (BlockRead { files: self.segments.clone(), group, block, tail: Vec::new() }).load()
+            {
+                first.get_or_insert(place);
+                damaged += 1;
+            }
+            true
+        })?;
+        let Some(file) = first else { return Ok(hash) };
+        let reason =
+            format!("{damaged} blocks are damaged in all; the node repairs them from peers, so verify again");
+        Err(StoreError::Corrupt { file, reason })
+    }
+}

@@ -1,0 +1,28 @@
+//! The encoding of commands, results and rows: postcard's wire format 1.
+
+use serde::{Serialize, de::DeserializeOwned};
+
+/// Appends the encoding of a value to `out`.
+pub fn encode(value: &impl Serialize, mut out: Vec<u8>) -> Vec<u8> {
+    let start = out.len();
+    out.resize(start + encoded_bytes(value), 0);
+    postcard::to_slice(value, &mut out[start..]).expect("the buffer has the measured size");
+    out
+}
+
+/// Length of a value's encoding.
+pub fn encoded_bytes(value: &impl Serialize) -> usize {
+    postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default())
+        .expect("all lengths are known")
+}
+
+/// Decodes bytes that are exactly one value.
+///
+/// # Errors
+/// The reason, for a message.
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+    match postcard::take_from_bytes(bytes).map_err(|error| error.to_string())? {
+        (value, []) => Ok(value),
+        (_, rest) => Err(format!("{} bytes follow its end", rest.len())),
+    }
+}

@@ -1,0 +1,102 @@
+//! Appends of the native API, and delayed records.
+
+use std::collections::BTreeMap;
+
+use super::{
+    Machine, Step,
+    catalog::place_of,
+    log::check_size,
+    schema::{Delayed, Place, key},
+    within,
+};
+use crate::{
+    Appended, Cleanup, NewRecord, Refusal, Stream, batch,
+    limits::{DELAY_MS_MAX, DELAYED_BYTES_MAX, DELAYED_MAX},
+};
+
+/// Most delayed records, and most of their bytes, that one tick appends.
+const RELEASED_PER_TICK: (usize, usize) = (1_024, 2 * 1024 * 1024);
+
+impl Machine<'_> {
+    pub(super) fn append(&mut self, name: &str, records: &[NewRecord]) -> Step<Vec<Appended>> {
+        let stream = self.rows.stream(name)?;
+        if stream.contract.cleanup.contains(&Cleanup::Compact)
+            && records.iter().any(|record| record.key.is_none())
+        {
+            return Err(Refusal::Invalid(
+                "the stream has cleanup = compact, so each record needs a key".to_owned(),
+            )
+            .into());
+        }
+        self.append_records(&stream, records, stream.contract.batch_bytes_max)
+    }
+
+    /// Appends one batch to each partition that gets records.
+    pub(super) fn append_records(
+        &mut self,
+        stream: &Stream,
+        records: &[NewRecord],
+        bytes_max: u64,
+    ) -> Step<Vec<Appended>> {
+        let partitions = stream.contract.partitions;
+        let any = batch::partition_of(&self.next_id().to_be_bytes(), partitions);
+        let mut appended = Vec::with_capacity(records.len());
+        let mut batches = BTreeMap::<Place, Vec<usize>>::new();
+        for (number, record) in records.iter().enumerate() {
+            let by_key = || record.key.as_ref().map_or(any, |key| batch::partition_of(key, partitions));
+            let partition = record.partition.unwrap_or_else(by_key);
+            let place = place_of(stream, partition)?;
+            appended.push(Appended { partition, offset: None });
+            match record.deliver_at_ms.filter(|due_wall_ms| *due_wall_ms > self.wall_ms) {
+                Some(due_wall_ms) => self.delay(place, record, due_wall_ms, bytes_max)?,
+                None => batches.entry(place).or_default().push(number),
+            }
+        }
+        for (place, numbers) in batches {
+            let own: Vec<_> = numbers.iter().map(|number| &records[*number]).collect();
+            let batch = batch::encode(&own, self.wall_ms);
+            check_size(batch.len(), bytes_max)?;
+            let mut log = self.rows.log(place)?;
+            let first = self.append_batch(&stream.contract, &mut log, batch)?.offset;
+            (first..).zip(numbers).for_each(|(offset, number)| appended[number].offset = Some(offset));
+        }
+        Ok(appended)
+    }
+
+    fn delay(&mut self, place: Place, record: &NewRecord, due_wall_ms: u64, bytes_max: u64) -> Step {
+        if due_wall_ms - self.wall_ms > DELAY_MS_MAX {
+            let message =
+                format!("deliver_at_ms is more than a year after the current time, {}", self.wall_ms);
+            return Err(Refusal::Invalid(message).into());
+        }
+        self.head.delayed += 1;
+        within(self.head.delayed, DELAYED_MAX, "delayed records of a keyspace")?;
+        let batch = batch::encode(&[record], due_wall_ms);
+        check_size(batch.len(), bytes_max.min(DELAYED_BYTES_MAX as u64))?;
+        self.head.due_wall_ms = self.head.due_wall_ms.min(due_wall_ms);
+        let key = key::delayed(due_wall_ms, self.next_id());
+        self.rows.put(key, &Delayed { due_wall_ms, place, batch: batch.into() });
+        Ok(())
+    }
+
+    /// Appends delayed records that are due.
+    pub(super) fn release_delayed(&mut self) -> Step {
+        let (mut records, mut bytes) = RELEASED_PER_TICK;
+        let mut from = key::delayed(self.head.due_wall_ms, 0);
+        while self.head.due_wall_ms <= self.wall_ms && records > 0 && bytes > 0 {
+            let first = self.rows.take(from.onwards(0), 1)?.pop();
+            self.head.due_wall_ms = first.as_ref().map_or(u64::MAX, |(_, delayed)| delayed.due_wall_ms);
+            let Some((key, delayed)) = first.filter(|_| self.head.due_wall_ms <= self.wall_ms) else { break };
+            from = key;
+            self.rows.delete(from.clone());
+            self.head.delayed -= 1;
+            (records, bytes) = (records - 1, bytes.saturating_sub(delayed.batch.len()));
+            if let Some(stream) = self.rows.stream_by_id(delayed.place.0)? {
+                types::mark!("delayed_record_appended");
+                let mut log = self.rows.log(delayed.place)?;
+                self.append_batch(&stream.contract, &mut log, delayed.batch.into())?;
+            }
+        }
+        Ok(())
+    }
+}

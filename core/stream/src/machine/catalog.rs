@@ -1,0 +1,123 @@
+//! The list of streams.
+
+use super::{
+    Machine, Step, require,
+    rows::Rows,
+    schema::{Log, Place, Timer, key},
+    within,
+};
+use crate::{
+    Changed, Contract, Partition, Refusal, Stream,
+    limits::{PARTITIONS_MAX, STREAMS_MAX},
+};
+
+/// Partitions, and segments, of a deleted stream that one timer removes.
+const DISMANTLED_PER_STEP: usize = 256;
+
+impl Rows<'_> {
+    pub fn stream(&self, name: &str) -> Step<Stream> {
+        Ok(self.get(&key::stream(name))?.ok_or_else(|| Refusal::NoStream(name.to_owned()))?)
+    }
+
+    /// `None` if the stream was deleted.
+    pub fn stream_by_id(&self, id: u64) -> Step<Option<Stream>> {
+        self.get(&key::stream_name(id))?.map(|name| self.stream(&name)).transpose()
+    }
+
+    pub fn log(&self, place: Place) -> Step<Log> {
+        Ok(self.get(&key::log(place))?.unwrap_or(Log { place, ..Log::default() }))
+    }
+
+    pub fn partition(&self, at: &Partition) -> Step<(Stream, Log)> {
+        let stream = self.stream(&at.stream)?;
+        let log = self.log(place_of(&stream, at.partition)?)?;
+        Ok((stream, log))
+    }
+}
+
+pub(super) fn place_of(stream: &Stream, partition: u32) -> Step<Place> {
+    let partitions = stream.contract.partitions;
+    require(partition < partitions, Refusal::NoPartition { partition, partitions })?;
+    Ok((stream.id, partition))
+}
+
+impl Machine<'_> {
+    pub(super) fn create(&mut self, name: String, contract: Contract) -> Step<Changed> {
+        require(self.rows.get(&key::stream(&name))?.is_none(), Refusal::Exists(name.clone()))?;
+        self.head.streams += 1;
+        within(self.head.streams, STREAMS_MAX, "streams of a keyspace")?;
+        let id = self.next_id();
+        self.rows.put(key::stream_name(id), &name);
+        self.record(Stream { name, id, version: 1, contract }, 0)
+    }
+
+    pub(super) fn alter(&mut self, name: &str, expected: (u64, u64), contract: Contract) -> Step<Changed> {
+        let old = self.rows.stream(name)?;
+        require((old.id, old.version) == expected, Refusal::OtherVersion(old.version))?;
+        let partitions = old.contract.partitions;
+        let shrinks =
+            Refusal::Invalid(format!("the stream has {partitions} partitions, and their number only grows"));
+        require(contract.partitions >= partitions, shrinks)?;
+        for (_, mut log) in self.rows.take(key::log((old.id, 0)).onwards(1), usize::MAX)? {
+            self.review_in(&mut log, 0);
+            self.save_log(&log);
+        }
+        self.record(Stream { version: old.version + 1, contract, ..old }, partitions)
+    }
+
+    fn record(&mut self, stream: Stream, partitions_before: u32) -> Step<Changed> {
+        if let Some(name) = &stream.contract.dead_letter {
+            let exists = *name != stream.name && self.rows.get(&key::stream(name))?.is_some();
+            let missing =
+                format!("dead_letter must name another stream of the keyspace; create {name:?} first");
+            require(exists, Refusal::Invalid(missing))?;
+        }
+        self.head.partitions += u64::from(stream.contract.partitions - partitions_before);
+        within(self.head.partitions, PARTITIONS_MAX, "partitions of a keyspace")?;
+        self.head.version += 1;
+        self.rows.put(key::stream(&stream.name), &stream);
+        Ok(Changed::Stream(Box::new(stream)))
+    }
+
+    pub(super) fn delete(&mut self, name: &str, version: Option<u64>) -> Step {
+        let stream = self.rows.stream(name)?;
+        require(
+            version.is_none_or(|version| version == stream.version),
+            Refusal::OtherVersion(stream.version),
+        )?;
+        let needs_it = |other: &Stream| other.contract.dead_letter.as_deref() == Some(name);
+        if let Some(Stream { name: other, .. }) = self.rows.find(key::stream("").onwards(0), needs_it)? {
+            let message =
+                format!("the stream takes the dead letters of {other:?}; alter or delete that stream first");
+            return Err(Refusal::Invalid(message).into());
+        }
+        self.rows.delete(key::stream(name));
+        self.rows.delete(key::stream_name(stream.id));
+        self.head.streams -= 1;
+        self.head.partitions -= u64::from(stream.contract.partitions);
+        self.head.version += 1;
+        self.head.deleted_at = self.next_id();
+        self.touched.extend((0..stream.contract.partitions).map(|partition| (stream.id, partition)));
+        self.purge(key::aborted((stream.id, 0), 0).onwards(1))?;
+        self.purge(key::epoch((stream.id, 0), 0).onwards(1))?;
+        self.dismantle(stream.id)
+    }
+
+    pub(super) fn dismantle(&mut self, id: u64) -> Step {
+        let logs = self.rows.take(key::log((id, 0)).onwards(1), DISMANTLED_PER_STEP)?;
+        let segments = self.rows.take(key::segment((id, 0), 0).onwards(1), DISMANTLED_PER_STEP)?;
+        if logs.len().max(segments.len()) == DISMANTLED_PER_STEP {
+            self.arm(0, Timer::Dismantle(id));
+        }
+        for (key, log) in logs {
+            self.rows.delete(key);
+            self.cancel(log.review);
+            log.active.iter().chain(&log.rewrite).for_each(|segment| self.purge_file(segment.file));
+        }
+        for (key, segment) in segments {
+            self.rows.delete(key);
+            self.purge_file(segment.file);
+        }
+        Ok(())
+    }
+}

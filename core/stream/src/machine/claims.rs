@@ -1,0 +1,167 @@
+//! Deliveries to members of a native group. A member reads an offer and its records, and then claims them. The claim
+//! leases the partition, so that one member at a time processes its records, in order.
+
+use super::{
+    Machine, Step, require,
+    rows::Rows,
+    schema::{Lease, Log, Place, Progress, Timer, key},
+};
+use crate::{
+    Answer, Changed, Delivery, NewRecord, Offer, Partition, Purpose, Refusal, batch,
+    limits::COMMAND_BYTES_MAX,
+};
+
+/// Most ranges with different numbers of deliveries in a partition. Beyond it, the furthest records count as new.
+const DELIVERY_RANGES_MAX: usize = 64;
+
+fn offer_of(log: &Log, progress: &Progress) -> Offer {
+    let from = progress.next().max(log.start);
+    let (end, attempts) = progress.delivered(from);
+    let (partition, until) = (log.place.1, end.min(log.stable()));
+    Offer { partition, token: progress.stamp, committed: progress.next(), from, until, attempts }
+}
+
+impl Rows<'_> {
+    pub fn offer(&self, group: &str, stream: &str, member: &str) -> Step<Answer> {
+        let stream = self.stream(stream)?;
+        let group = self.native_group(group)?.map_or(0, |group| group.id);
+        let (mut offers, mut idle) = (Vec::new(), Vec::new());
+        for partition in 0..stream.contract.partitions {
+            let progress = self.progress(group, (stream.id, partition))?;
+            let offer = offer_of(&self.log(progress.place)?, &progress);
+            match progress.lease {
+                Some(lease) if lease.member.as_deref() != Some(member) => {}
+                _ if offer.from >= offer.until => idle.push((partition, offer.from)),
+                None => offers.push(offer),
+                Some(_) => {
+                    offers = vec![offer];
+                    break;
+                }
+            }
+        }
+        // Members that poll at the same time mostly get different partitions, and no partition starves.
+        let round = self.get(&key::head())?.map_or(0, |head| head.last_id);
+        let lot = batch::partition_of(
+            &[member.as_bytes(), &round.to_be_bytes()].concat(),
+            offers.len().max(1) as u32,
+        );
+        Ok(Answer::Offer {
+            contract: Box::new(stream.contract),
+            offer: offers.get(lot as usize).copied(),
+            idle,
+        })
+    }
+}
+
+impl Machine<'_> {
+    pub(super) fn claim(
+        &mut self,
+        group: &str,
+        at: &Partition,
+        stamp: u64,
+        until: u64,
+        purpose: Purpose,
+    ) -> Step<Changed> {
+        let (stream, log) = self.rows.partition(at)?;
+        self.rows.native_group(group)?;
+        let mut progress = self.use_group(group, &stream, log.place)?;
+        let offer = offer_of(&log, &progress);
+        require(offer.token == stamp && offer.from < until && until <= offer.until, Refusal::Taken)?;
+        let token = self.next_id();
+        progress.claim = Some((token, until));
+        match purpose {
+            Purpose::Deliver { member, lease_ms } if stream.contract.delivery != Delivery::AtMostOnce => {
+                progress.deliveries.retain(|(end, _)| *end > until);
+                if progress.deliveries.len() == DELIVERY_RANGES_MAX {
+                    progress.deliveries.remove(0);
+                }
+                progress.deliveries.push((until, offer.attempts.saturating_add(1)));
+                self.lease(&mut progress, Some(member), lease_ms);
+            }
+            Purpose::Deliver { .. } | Purpose::Skip => self.set_next(&stream, &mut progress, until)?,
+            Purpose::DeadLetter(record) => {
+                types::mark!("dead_letter_moved");
+                let target = self.rows.stream(stream.contract.dead_letter.as_ref().ok_or(Refusal::Taken)?)?;
+                // The target's limits do not apply: a refusal would block the partition.
+                let record = NewRecord { partition: None, deliver_at_ms: None, ..*record };
+                self.append_records(&target, &[record], 2 * COMMAND_BYTES_MAX as u64)?;
+                self.set_next(&stream, &mut progress, until)?;
+            }
+        }
+        self.save_progress(progress);
+        Ok(Changed::Claimed { token })
+    }
+
+    pub(super) fn settle(
+        &mut self,
+        group: &str,
+        at: &Partition,
+        token: u64,
+        next: Option<u64>,
+        retry_in_ms: Option<u64>,
+    ) -> Step {
+        let (stream, log) = self.rows.partition(at)?;
+        let mut progress = self.rows.progress(self.rows.group(group)?.id, log.place)?;
+        let committed = progress.next();
+        let Some((_, until)) = progress.claim.filter(|(current, _)| *current == token) else {
+            let is_done = |next| {
+                progress.settled == Some((token, next))
+                    || stream.contract.delivery == Delivery::AtMostOnce && next <= committed
+            };
+            return require(next.is_some_and(is_done), Refusal::Fenced);
+        };
+        if let Some(next) = next.filter(|next| *next > committed) {
+            require(stream.contract.delivery != Delivery::ExactlyOnce, Refusal::NeedsTransaction)?;
+            require(
+                next <= until,
+                Refusal::Invalid(format!("next is {next}, but the delivered records end at {until}")),
+            )?;
+            self.set_next(&stream, &mut progress, next)?;
+            progress.settled = Some((token, next));
+        }
+        match retry_in_ms.filter(|_| progress.next() < until) {
+            Some(0) => self.end_lease(&mut progress),
+            Some(pause_ms) => self.lease(&mut progress, None, pause_ms),
+            None => {
+                let is_renewed = self.renew_lease(&mut progress);
+                require(is_renewed || next.is_some(), Refusal::Fenced)?;
+            }
+        }
+        self.save_progress(progress);
+        Ok(())
+    }
+
+    fn lease(&mut self, progress: &mut Progress, member: Option<String>, lease_ms: u64) {
+        self.end_lease(progress);
+        let timer = self.arm(lease_ms, Timer::Lease(progress.group, progress.place));
+        progress.lease = Some(Lease { member, lease_ms, timer });
+    }
+
+    /// Returns whether a member has the lease.
+    pub(super) fn renew_lease(&mut self, progress: &mut Progress) -> bool {
+        let Some(Lease { member: member @ Some(_), lease_ms, .. }) = progress.lease.clone() else {
+            return false;
+        };
+        self.lease(progress, member, lease_ms);
+        true
+    }
+
+    pub(super) fn end_lease(&mut self, progress: &mut Progress) {
+        self.cancel(progress.lease.take().map(|lease| lease.timer));
+    }
+
+    /// Fences the last claim, and forgets the deliveries.
+    pub(super) fn void_claim(&mut self, progress: &mut Progress) {
+        self.end_lease(progress);
+        (progress.claim, progress.settled, progress.deliveries) = (None, None, Vec::new());
+    }
+
+    /// The member can still commit until another claim fences it.
+    pub(super) fn expire_lease(&mut self, group: u64, place: Place) -> Step {
+        if let Some(progress) = self.rows.get(&key::progress(group, place))? {
+            types::mark!("delivery_lease_ended");
+            self.save_progress(Progress { lease: None, ..progress });
+        }
+        Ok(())
+    }
+}

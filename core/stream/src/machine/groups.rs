@@ -1,0 +1,237 @@
+//! Consumer groups and their committed offsets. An offset is never above its partition's high watermark.
+
+use bytes::Bytes;
+
+use super::{
+    Machine, Step, require,
+    retention::REVIEW_PAUSE_MS,
+    rows::Rows,
+    schema::{Group, Log, Place, Progress, Timer, USE_NOTED_MS, key},
+    within,
+};
+use crate::{
+    Changed, Cleanup, Commit, Committed, Delivery, GroupSummary, OffsetCompare, Partition, Refusal, Relation,
+    Stream,
+    limits::{GROUP_IDLE_MS, GROUPS_MAX},
+};
+
+impl Rows<'_> {
+    pub fn group(&self, name: &str) -> Step<Group> {
+        Ok(self.get(&key::group(name))?.ok_or_else(|| Refusal::NoGroup(name.to_owned()))?)
+    }
+
+    /// The group, if it exists. Refused while Kafka members own its partitions.
+    pub fn native_group(&self, name: &str) -> Step<Option<Group>> {
+        let group = self.get(&key::group(name))?;
+        require(group.as_ref().is_none_or(|group| group.summary.members == 0), Refusal::GroupBusy)?;
+        Ok(group)
+    }
+
+    pub fn progress(&self, group: u64, place: Place) -> Step<Progress> {
+        Ok(self.get(&key::progress(group, place))?.unwrap_or(Progress {
+            group,
+            place,
+            ..Progress::default()
+        }))
+    }
+
+    /// A group's committed offset, or 0.
+    pub fn committed(&self, name: &str, place: Place) -> Step<u64> {
+        self.get(&key::group(name))?.map_or(Ok(0), |group| Ok(self.progress(group.id, place)?.next()))
+    }
+
+    /// The partition, if an offset can be committed in it.
+    pub fn committable(&self, at: &Partition, offset: u64) -> Step<(Stream, Log)> {
+        let (stream, log) = self.partition(at)?;
+        require(offset <= log.end, Refusal::OutOfRange { offset, start: log.start, end: log.end })?;
+        Ok((stream, log))
+    }
+}
+
+impl Machine<'_> {
+    /// The caller saves a new group.
+    fn group_or_new(&mut self, name: &str) -> Step<Group> {
+        if let Some(group) = self.rows.get(&key::group(name))? {
+            return Ok(group);
+        }
+        within(self.head.groups + 1, GROUPS_MAX, "consumer groups of a keyspace")?;
+        self.head.groups += 1;
+        let (name, expiry) = (name.to_owned(), self.arm(GROUP_IDLE_MS, Timer::Group(name.to_owned())));
+        Ok(Group {
+            name,
+            id: self.next_id(),
+            summary: GroupSummary::default(),
+            streams: Vec::new(),
+            used_ms: 0,
+            expiry,
+        })
+    }
+
+    fn save_group(&mut self, group: &mut Group) {
+        group.used_ms = self.head.clock_ms;
+        self.rows.put(key::group(&group.name), group);
+    }
+
+    /// Notes that a group uses a stream, and returns its progress in a partition.
+    pub(super) fn use_group(&mut self, name: &str, stream: &Stream, place: Place) -> Step<Progress> {
+        let mut group = self.group_or_new(name)?;
+        if let Err(at) = group.streams.binary_search_by_key(&stream.id, |(id, _)| *id) {
+            group.streams.insert(at, (stream.id, stream.contract.partitions));
+            // At each doubling, so that the cost per stream stays constant.
+            if group.streams.len().is_power_of_two() {
+                self.forget_deleted_streams(&mut group)?;
+            }
+            self.save_group(&mut group);
+        } else if self.head.clock_ms >= group.used_ms + USE_NOTED_MS {
+            self.save_group(&mut group);
+        }
+        self.rows.progress(group.id, place)
+    }
+
+    fn forget_deleted_streams(&mut self, group: &mut Group) -> Step {
+        for (id, partitions) in std::mem::take(&mut group.streams) {
+            match self.rows.get(&key::stream_name(id))? {
+                Some(_) => group.streams.push((id, partitions)),
+                None => self.purge(key::progress(group.id, (id, 0)).onwards(2))?,
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn save_progress(&mut self, mut progress: Progress) {
+        progress.stamp = self.next_id();
+        self.rows.put(key::progress(progress.group, progress.place), &progress);
+    }
+
+    /// Commits an offset. The caller saves the progress.
+    pub(super) fn set_offset(&mut self, stream: &Stream, progress: &mut Progress, offset: Committed) -> Step {
+        if offset.next < progress.next() {
+            self.void_claim(progress);
+        }
+        progress.deliveries.retain(|(end, _)| *end > offset.next);
+        if progress.claim.is_some_and(|(_, until)| until <= offset.next) {
+            self.end_lease(progress);
+        }
+        (progress.committed, progress.committed_wall_ms) = (Some(offset), Some(self.wall_ms));
+        if stream.contract.cleanup.contains(&Cleanup::Consumed) {
+            let mut log = self.rows.log(progress.place)?;
+            self.review_in(&mut log, REVIEW_PAUSE_MS);
+            self.save_log(&log);
+        }
+        Ok(())
+    }
+
+    pub(super) fn set_next(&mut self, stream: &Stream, progress: &mut Progress, next: u64) -> Step {
+        self.set_offset(stream, progress, Committed { next, ..Committed::default() })
+    }
+
+    pub(super) fn commit(&mut self, group: &str, Commit { at, offset }: Commit, reset: bool) -> Step {
+        let (stream, log) = self.rows.committable(&at, offset.next)?;
+        require(reset || stream.contract.delivery != Delivery::ExactlyOnce, Refusal::NeedsTransaction)?;
+        let mut progress = self.use_group(group, &stream, log.place)?;
+        self.set_offset(&stream, &mut progress, offset)?;
+        self.save_progress(progress);
+        Ok(())
+    }
+
+    pub(super) fn offset_holds(&self, compare: &OffsetCompare) -> Step<bool> {
+        let (_, log) = self.rows.partition(&compare.at)?;
+        let order = self.rows.committed(&compare.group, log.place)?.cmp(&compare.value);
+        Ok(match compare.relation {
+            Relation::Equal => order.is_eq(),
+            Relation::NotEqual => order.is_ne(),
+            Relation::Less => order.is_lt(),
+            Relation::Greater => order.is_gt(),
+        })
+    }
+
+    pub(super) fn commit_in_transaction(&mut self, group: &str, at: &Partition, next: u64) -> Step {
+        let (stream, log) = self.rows.committable(at, next)?;
+        let mut progress = self.use_group(group, &stream, log.place)?;
+        let committed = progress.next();
+        let least = committed + u64::from(stream.contract.delivery == Delivery::ExactlyOnce);
+        require(next >= least, Refusal::Backwards { committed })?;
+        self.set_next(&stream, &mut progress, next)?;
+        self.renew_lease(&mut progress);
+        self.save_progress(progress);
+        Ok(())
+    }
+
+    pub(super) fn reset(&mut self, group: &str, offsets: &[(Partition, u64)], backwards: bool) -> Step {
+        self.rows.native_group(group)?;
+        for (at, next) in offsets {
+            let (stream, log) = self.rows.committable(at, *next)?;
+            let mut progress = self.use_group(group, &stream, log.place)?;
+            require(progress.staged.is_empty(), Refusal::GroupBusy)?;
+            require(
+                backwards || *next >= progress.next(),
+                Refusal::Backwards { committed: progress.next() },
+            )?;
+            self.void_claim(&mut progress);
+            self.set_next(&stream, &mut progress, *next)?;
+            self.save_progress(progress);
+        }
+        Ok(())
+    }
+
+    pub(super) fn delete_offsets(&mut self, name: &str, partitions: Vec<Partition>) -> Step<Changed> {
+        let mut group = self.rows.group(name)?;
+        let mut streams = std::collections::BTreeSet::new();
+        let results = self.each(partitions, |machine, at| {
+            let (stream, log) = machine.rows.partition(&at)?;
+            let mut progress = machine.rows.progress(group.id, log.place)?;
+            machine.end_lease(&mut progress);
+            machine.rows.delete(key::progress(group.id, log.place));
+            streams.insert((stream.id, stream.contract.partitions));
+            Ok(())
+        })?;
+        for (id, partitions) in streams {
+            let Ok(at) = group.streams.binary_search_by_key(&id, |(id, _)| *id) else { continue };
+            match self.rows.first(key::progress(group.id, (id, 0)).onwards(2))? {
+                Some(_) => group.streams[at] = (id, partitions),
+                None => drop(group.streams.remove(at)),
+            }
+        }
+        self.save_group(&mut group);
+        Ok(Changed::Each(results))
+    }
+
+    pub(super) fn store_group(&mut self, name: &str, summary: GroupSummary, membership: &Bytes) -> Step {
+        let mut group = Group { summary, ..self.group_or_new(name)? };
+        self.rows.put(key::membership(group.id), membership);
+        self.save_group(&mut group);
+        Ok(())
+    }
+
+    pub(super) fn delete_group(&mut self, name: &str) -> Step {
+        let group = self.rows.group(name)?;
+        require(group.summary.members == 0, Refusal::GroupBusy)?;
+        self.head.groups -= 1;
+        self.cancel(Some(group.expiry));
+        self.rows.delete(key::group(name));
+        self.rows.delete(key::membership(group.id));
+        self.purge(key::progress(group.id, (0, 0)).onwards(1))
+    }
+
+    /// Deletes an idle group, unless a record that it has committed could be delivered again.
+    pub(super) fn expire_group(&mut self, name: &str) -> Step {
+        let Some(mut group) = self.rows.get(&key::group(name))? else { return Ok(()) };
+        let left_ms = (group.used_ms + USE_NOTED_MS + GROUP_IDLE_MS).saturating_sub(self.head.clock_ms);
+        if left_ms == 0 && group.summary.members == 0 && !self.has_offsets_in_data(&group)? {
+            return self.delete_group(name);
+        }
+        self.forget_deleted_streams(&mut group)?;
+        group.expiry = self.arm(left_ms.max(GROUP_IDLE_MS / 7), Timer::Group(name.to_owned()));
+        self.rows.put(key::group(name), &group);
+        Ok(())
+    }
+
+    fn has_offsets_in_data(&self, group: &Group) -> Step<bool> {
+        for (_, progress) in self.rows.take(key::progress(group.id, (0, 0)).onwards(1), usize::MAX)? {
+            if self.rows.get(&key::log(progress.place))?.is_some_and(|log| log.start <= progress.next()) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}

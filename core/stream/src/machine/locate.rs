@@ -1,0 +1,216 @@
+//! A fetch in two steps: the node finds the blocks, and any thread reads them.
+
+use bytes::Bytes;
+use storage::{Store, StoreError, segments::BlockRead};
+use types::GroupId;
+
+use super::{
+    Step,
+    catalog::place_of,
+    log::blocks_from,
+    require,
+    rows::Rows,
+    schema::{BlockRow, Log, key},
+    split,
+};
+use crate::{
+    Fetch, FetchPart, FetchResults, Fetched, Refusal, Stream, batch::Header, limits::FETCH_BYTES_MAX,
+};
+
+/// Most blocks of one fetch.
+const BLOCKS_MAX: usize = 2_048;
+
+/// The blocks of a fetch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Located {
+    parts: Vec<Result<Part, Refusal>>,
+    max_bytes: u64,
+    /// Bytes that loading holds in memory.
+    bytes: u64,
+    /// Estimate of the bytes that the reader gets.
+    useful_bytes: u64,
+    blocks: usize,
+    /// Whether a limit has left out records.
+    is_cut: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Part {
+    /// Without its batches.
+    fetched: Fetched,
+    partition: u32,
+    from: u64,
+    until: u64,
+    max_bytes: u64,
+    sources: Vec<Source>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Source {
+    Memory(Vec<Bytes>),
+    Disk(BlockRead),
+}
+
+/// Finds the blocks of a fetch, without reading segments.
+pub fn locate(store: &Store, group: GroupId, fetch: &Fetch) -> Result<Located, StoreError> {
+    let max_bytes = fetch.max_bytes.min(FETCH_BYTES_MAX);
+    let located =
+        Located { parts: Vec::new(), max_bytes, bytes: 0, useful_bytes: 0, blocks: 0, is_cut: false };
+    let (mut search, rows) = (Search { store, group, located, stream: None }, Rows::new(store, group));
+    for part in &fetch.parts {
+        let part = split(search.part(&rows, part, fetch.committed))?;
+        search.located.parts.push(part);
+    }
+    Ok(search.located)
+}
+
+struct Search<'a> {
+    store: &'a Store,
+    group: GroupId,
+    located: Located,
+    /// The stream of the previous part.
+    stream: Option<Stream>,
+}
+
+impl Search<'_> {
+    fn part(&mut self, rows: &Rows<'_>, asked: &FetchPart, committed: bool) -> Step<Part> {
+        let &FetchPart { ref at, offset, max_bytes } = asked;
+        let stream = self.stream.take().filter(|stream| stream.name == at.stream);
+        let stream = self.stream.insert(stream.map_or_else(|| rows.stream(&at.stream), Ok)?);
+        let log = rows.log(place_of(stream, at.partition)?)?;
+        let (id, bounds) = (stream.id, log.bounds());
+        require(
+            (log.start..=log.end).contains(&offset),
+            Refusal::OutOfRange { offset, start: log.start, end: log.end },
+        )?;
+        let fetched = Fetched { id, bounds, batches: Vec::new(), aborted: Vec::new(), appended_ms: None };
+        let until = if committed { bounds.stable } else { bounds.end };
+        let mut part =
+            Part { fetched, partition: at.partition, from: offset, until, max_bytes, sources: Vec::new() };
+        let useful_max = self.located.useful_bytes.saturating_add(max_bytes).min(self.located.max_bytes);
+        let mut next = offset;
+        while next < until && self.has_room(useful_max) {
+            let Some(segment) = rows.segment_at(&log, next)? else { break };
+            rows.scan(blocks_from(&segment, next), |_, row| {
+                self.add(&mut part, &row);
+                next = row.span.end;
+                next < until && self.has_room(useful_max)
+            })?;
+            if next < segment.end {
+                break;
+            }
+        }
+        self.located.is_cut |= next < until;
+        if committed && next > offset {
+            part.fetched.aborted = aborted(rows, &log, offset, next.min(until))?;
+        }
+        Ok(part)
+    }
+
+    fn has_room(&self, useful_max: u64) -> bool {
+        let Located { bytes, useful_bytes, blocks, .. } = self.located;
+        blocks == 0 || useful_bytes < useful_max && bytes < FETCH_BYTES_MAX && blocks < BLOCKS_MAX
+    }
+
+    fn add(&mut self, part: &mut Part, BlockRow { block, span }: &BlockRow) {
+        part.fetched.appended_ms.get_or_insert(span.wall_ms_at(part.from));
+        let (read, from) = (self.store.block(self.group, *block), part.from.max(span.start));
+        let begun = read
+            .tail()
+            .partition_point(|batch| Header::parse(batch).is_ok_and(|head| head.base_offset <= from));
+        let (source, bytes, skipped) = match begun.checked_sub(1) {
+            Some(first) => {
+                let batches = &read.tail()[first..];
+                (
+                    Source::Memory(batches.to_vec()),
+                    batches.iter().map(|batch| batch.len() as u64).sum::<u64>(),
+                    0,
+                )
+            }
+            None => (Source::Disk(read), block.bytes.into(), span.before(from, u64::from(block.bytes) - 1)),
+        };
+        part.sources.push(source);
+        self.located.blocks += 1;
+        self.located.bytes += bytes;
+        self.located.useful_bytes += bytes - skipped;
+    }
+}
+
+fn aborted(rows: &Rows<'_>, log: &Log, from: u64, until: u64) -> Step<Vec<(i64, u64)>> {
+    let mut list = Vec::new();
+    rows.scan(key::aborted(log.place, from).onwards(2), |_, aborted| {
+        if aborted.first < until {
+            list.push((aborted.producer, aborted.first));
+        }
+        aborted.stable < until
+    })?;
+    list.sort_unstable_by_key(|(_, first)| *first);
+    Ok(list)
+}
+
+impl Located {
+    /// The memory that the loaded batches take, in bytes.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Whether [`Located::load`] reads files.
+    pub fn reads_disk(&self) -> bool {
+        self.parts
+            .iter()
+            .flatten()
+            .flat_map(|part| &part.sources)
+            .any(|source| matches!(source, Source::Disk(_)))
+    }
+
+    /// Whether a fetch that waits for so many bytes is to be answered.
+    pub fn ends_wait(&self, min_bytes: u64) -> bool {
+        self.useful_bytes >= min_bytes || self.is_cut || self.parts.iter().any(Result::is_err)
+    }
+
+    /// Its partitions, by the ID of their stream.
+    pub fn partitions(&self) -> Vec<(u64, u32)> {
+        self.parts.iter().flatten().map(|part| (part.fetched.id, part.partition)).collect()
+    }
+
+    /// Reads and verifies the batches. A part ends before a damaged block, or is refused if that is its first.
+    pub fn load(self) -> FetchResults {
+        let mut taken = 0;
+        self.parts.into_iter().map(|part| part?.load(&mut taken, self.max_bytes)).collect()
+    }
+}
+
+impl Part {
+    /// `taken` counts the bytes of all parts.
+    fn load(self, taken: &mut u64, max_bytes: u64) -> Result<Fetched, Refusal> {
+        let (mut fetched, max_bytes) = (self.fetched, max_bytes.min(taken.saturating_add(self.max_bytes)));
+        for source in self.sources {
+            let pieces = match source {
+                Source::Memory(batches) => batches,
+                Source::Disk(read) => match read.load() {
+                    Ok(pieces) => pieces,
+                    Err(place) if fetched.batches.is_empty() => return Err(Refusal::Damaged(place)),
+                    Err(_) => break,
+                },
+            };
+            for mut piece in pieces {
+                while !piece.is_empty() {
+                    let header =
+                        Header::parse(&piece).map_err(|error| Refusal::Damaged(error.to_string()))?;
+                    let batch = piece.split_to(header.bytes);
+                    if header.end() <= self.from {
+                        continue;
+                    }
+                    if header.base_offset >= self.until
+                        || *taken > 0 && *taken + batch.len() as u64 > max_bytes
+                    {
+                        return Ok(fetched);
+                    }
+                    *taken += batch.len() as u64;
+                    fetched.batches.push(batch);
+                }
+            }
+        }
+        Ok(fetched)
+    }
+}

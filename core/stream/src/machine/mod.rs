@@ -1,0 +1,210 @@
+//! The replicated state machine of a keyspace's streams.
+//!
+//! A command reads rows, and stages its changes in a [`Machine`]. The caller writes them only if the command
+//! succeeds, so a refusal changes nothing. The effect depends on nothing but the rows and the entry.
+
+mod append;
+mod catalog;
+mod claims;
+mod groups;
+mod locate;
+mod log;
+mod producers;
+mod queries;
+mod retention;
+mod rewrite;
+mod rows;
+mod schema;
+mod timers;
+mod transactions;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use storage::{ReadRows, StoreError, segments::SegmentChange};
+use types::{GroupId, Now};
+
+pub use locate::{Located, locate};
+pub use queries::answer;
+pub use timers::wants_tick;
+
+use crate::{Change, Changed, Command, Refusal, TxnPart, TxnStep};
+use rows::Rows;
+use schema::{Head, key};
+
+/// The end of a command or query before its result.
+#[derive(Debug, thiserror::Error)]
+enum Stop {
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+type Step<T = ()> = Result<T, Stop>;
+
+/// Separates a refusal, which is a result, from a failure of the store.
+fn split<T>(step: Step<T>) -> Result<Result<T, Refusal>, StoreError> {
+    match step {
+        Ok(result) => Ok(Ok(result)),
+        Err(Stop::Refused(refusal)) => Ok(Err(refusal)),
+        Err(Stop::Store(error)) => Err(error),
+    }
+}
+
+fn require(holds: bool, refusal: Refusal) -> Step {
+    if holds { Ok(()) } else { Err(refusal.into()) }
+}
+
+/// Refuses a count above its limit.
+fn within(count: u64, limit: u64, what: &str) -> Step {
+    if count <= limit { Ok(()) } else { Err(Refusal::Limit { what: what.to_owned(), limit }.into()) }
+}
+
+/// The changes of one entry.
+#[derive(Debug, Default)]
+pub struct Writes {
+    /// New values by key; `None` removes the row.
+    pub rows: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+    /// Changes of segments, in order.
+    pub segments: Vec<SegmentChange>,
+}
+
+/// The application of one entry.
+pub struct Machine<'a> {
+    rows: Rows<'a>,
+    head: Head,
+    wall_ms: u64,
+    segments: Vec<SegmentChange>,
+    touched: BTreeSet<(u64, u32)>,
+}
+
+impl<'a> Machine<'a> {
+    /// Begins an entry of a term, which its leader proposed at `now`.
+    pub fn begin(
+        rows: &'a dyn ReadRows,
+        group: GroupId,
+        term: u64,
+        now: Now,
+    ) -> Result<Machine<'a>, StoreError> {
+        let rows = Rows::new(rows, group);
+        let mut head = rows.get(&key::head())?.unwrap_or_else(|| Head::new(now.wall_ms));
+        (head.clock_ms, head.term, head.mono_ms) = (head.clock_at(term, now), term, now.mono_ms);
+        Ok(Machine { rows, head, wall_ms: now.wall_ms, segments: Vec::new(), touched: BTreeSet::new() })
+    }
+
+    /// Runs a command.
+    pub fn run(mut self, command: Command) -> Result<Result<(Changed, Writes), Refusal>, StoreError> {
+        if command.term.is_some_and(|term| term != self.head.term) {
+            return Ok(Err(Refusal::OtherTerm));
+        }
+        Ok(split(self.change(command.change))?.map(|changed| (changed, self.finish())))
+    }
+
+    /// Runs the streams' part of a transaction, given whether the compares of keys hold.
+    pub fn transact(
+        mut self,
+        part: TxnPart,
+        keys_hold: bool,
+    ) -> Result<Result<Transacted, Refusal>, StoreError> {
+        let (mut succeeded, mut appended) = (keys_hold, Vec::new());
+        let run = || -> Step {
+            for compare in &part.compares {
+                succeeded &= self.offset_holds(compare)?;
+            }
+            for step in if succeeded { part.then } else { part.otherwise } {
+                match step {
+                    TxnStep::Append { stream, record } => appended.extend(self.append(&stream, &[record])?),
+                    TxnStep::CommitOffset { group, at, next } => {
+                        self.commit_in_transaction(&group, &at, next)?
+                    }
+                }
+            }
+            Ok(())
+        };
+        Ok(split(run())?.map(|()| Transacted { succeeded, appended, writes: self.finish() }))
+    }
+
+    fn change(&mut self, change: Change) -> Step<Changed> {
+        let done = |()| Changed::Done;
+        match change {
+            Change::Tick => self.tick().map(done),
+            Change::Create { stream, contract } => self.create(stream, *contract),
+            Change::Alter { stream, id, version, contract } => self.alter(&stream, (id, version), *contract),
+            Change::Delete { stream, version } => self.delete(&stream, version).map(done),
+            Change::Trim { at, before } => self.trim(&at, before).map(|start| Changed::Trimmed { start }),
+            Change::Append { stream, records } => self.append(&stream, &records).map(Changed::Appended),
+            Change::Produce { batches, joins } => self
+                .each(batches, |machine, (at, batch)| machine.produce(&at, batch, joins))
+                .map(Changed::Produced),
+            Change::NewProducer => self.new_producer().map(|row| Changed::Producer(row.producer)),
+            Change::InitTransactions { id, timeout_ms, current } => {
+                self.init_transactions(id, timeout_ms, current).map(Changed::Producer)
+            }
+            Change::Join { by, partitions } => self.join(&by, &partitions).map(done),
+            Change::Stage { by, group, offsets, joins } => self.stage(&by, &group, offsets, joins),
+            Change::End { by, commit, bumps } => self.end(&by, commit, bumps).map(Changed::Producer),
+            Change::Commit { group, offsets, reset } => {
+                self.each(offsets, |machine, commit| machine.commit(&group, commit, reset)).map(Changed::Each)
+            }
+            Change::Reset { group, offsets, backwards } => self.reset(&group, &offsets, backwards).map(done),
+            Change::DeleteOffsets { group, partitions } => self.delete_offsets(&group, partitions),
+            Change::StoreGroup { group, summary, membership } => {
+                self.store_group(&group, summary, &membership).map(done)
+            }
+            Change::DeleteGroup { group } => self.delete_group(&group).map(done),
+            Change::Claim { group, at, token, until, purpose } => {
+                self.claim(&group, &at, token, until, purpose)
+            }
+            Change::Settle { group, at, token, next, retry_in_ms } => {
+                self.settle(&group, &at, token, next, retry_in_ms).map(done)
+            }
+            Change::BeginRewrite { at } => self.begin_rewrite(&at).map(|file| Changed::Rewriting { file }),
+            Change::Rewrite { at, file, position, batches } => {
+                self.rewrite(&at, file, position, batches).map(done)
+            }
+            Change::EndRewrite { at, file, replaces, purged } => {
+                self.end_rewrite(&at, file, &replaces, purged).map(done)
+            }
+        }
+    }
+
+    /// Runs parts that succeed or fail by themselves. `run` must refuse before its first change.
+    fn each<P, T>(
+        &mut self,
+        parts: Vec<P>,
+        mut run: impl FnMut(&mut Self, P) -> Step<T>,
+    ) -> Step<Vec<Result<T, Refusal>>> {
+        parts.into_iter().map(|part| Ok(split(run(self, part))?)).collect()
+    }
+
+    /// A number above all that the keyspace's streams have used.
+    fn next_id(&mut self) -> u64 {
+        self.head.last_id += 1;
+        self.head.last_id
+    }
+
+    fn finish(mut self) -> Writes {
+        self.rows.put(key::head(), &self.head);
+        self.segments.extend(
+            self.touched.into_iter().map(|(stream, partition)| SegmentChange::Touch(stream, partition)),
+        );
+        Writes { rows: self.rows.into_staged(), segments: self.segments }
+    }
+}
+
+/// The result of [`Machine::transact`].
+#[derive(Debug)]
+pub struct Transacted {
+    /// Whether all compares held.
+    pub succeeded: bool,
+    /// Positions of the appends of the branch that ran.
+    pub appended: Vec<crate::Appended>,
+    /// Its changes.
+    pub writes: Writes,
+}
+
+/// Whether a stream's contract has `ack = all`.
+pub fn needs_all_replicas(rows: &dyn ReadRows, group: GroupId, stream: &str) -> Result<bool, StoreError> {
+    let stream = Rows::new(rows, group).get(&key::stream(stream))?;
+    Ok(stream.is_some_and(|stream| stream.contract.ack == Some(crate::Ack::All)))
+}

@@ -1,0 +1,138 @@
+//! Batches of Kafka producers. Sequence numbers make a retry harmless, and keep a producer's batches in order.
+
+use bytes::Bytes;
+
+use super::{
+    Machine, Step,
+    log::{check_size, header_of},
+    require,
+    schema::{ProducerRow, RECENT_BATCHES, Sent, Sequence, Timer, USE_NOTED_MS, key},
+    within,
+};
+use crate::{
+    Partition, Produced, Producer, Refusal,
+    limits::{PRODUCER_IDLE_MS, PRODUCERS_MAX, TRANSACTIONAL_IDLE_MS},
+};
+
+impl ProducerRow {
+    fn new(id: i64, returned: bool) -> ProducerRow {
+        ProducerRow {
+            producer: Producer { id, epoch: 0 },
+            used_ms: 0,
+            returned,
+            transactional_id: None,
+            timeout_ms: 0,
+            open: None,
+            ended: None,
+            previous: None,
+            timed_out: false,
+            connection: (0, 0),
+        }
+    }
+}
+
+impl Machine<'_> {
+    pub(super) fn new_producer(&mut self) -> Step<ProducerRow> {
+        let mut row = ProducerRow::new(self.next_producer_id(), false);
+        self.register(&mut row)?;
+        Ok(row)
+    }
+
+    pub(super) fn next_producer_id(&mut self) -> i64 {
+        (self.head.producer_base + self.next_id()) as i64
+    }
+
+    fn register(&mut self, row: &mut ProducerRow) -> Step {
+        within(self.head.producers + 1, PRODUCERS_MAX, "producers of a keyspace")?;
+        self.head.producers += 1;
+        self.arm(PRODUCER_IDLE_MS, Timer::Producer(row.producer.id));
+        self.save_producer(row);
+        Ok(())
+    }
+
+    pub(super) fn save_producer(&mut self, row: &mut ProducerRow) {
+        row.used_ms = self.head.clock_ms;
+        self.rows.put(key::producer(row.producer.id), row);
+    }
+
+    pub(super) fn produce(&mut self, at: &Partition, batch: Bytes, joins: bool) -> Step<Produced> {
+        let (stream, mut log) = self.rows.partition(at)?;
+        check_size(batch.len(), stream.contract.batch_bytes_max)?;
+        let header = header_of(&batch)?;
+        if header.is_control() {
+            return Err(Refusal::Invalid("a producer cannot send a control batch".to_owned()).into());
+        }
+        let producer = Producer { id: header.producer_id, epoch: header.producer_epoch };
+        if producer.id < 0 && !header.is_transactional() {
+            return self.append_batch(&stream.contract, &mut log, batch.into());
+        }
+        let known = self.rows.get(&key::producer(producer.id))?;
+        let number = (producer.id as u64).saturating_sub(self.head.producer_base);
+        let is_known = known.is_some();
+        let mut row = known.unwrap_or_else(|| ProducerRow::new(producer.id, true));
+        if row.transactional_id.is_some() {
+            row.check(producer)?;
+            require(header.is_transactional() || row.open.is_none(), Refusal::TransactionState)?;
+        } else {
+            require(number <= self.head.last_id && !header.is_transactional(), Refusal::UnknownProducer)?;
+        }
+
+        // Sequence numbers wrap to 0 after the highest i32.
+        let first = header.base_sequence;
+        let next = first.wrapping_add_unsigned(header.last_offset_delta).wrapping_add(1) & i32::MAX;
+        let key = key::sequence(producer.id, log.place);
+        let (mut recent, expected) = match self.rows.get(&key)? {
+            Some(sequence) if sequence.epoch > producer.epoch => return Err(Refusal::ProducerFenced.into()),
+            Some(Sequence { epoch, recent }) if epoch == producer.epoch => {
+                let expected = recent.last().map_or(0, |last| last.next);
+                (recent, expected)
+            }
+            // The producer may continue the numbers of a deleted stream with the same name.
+            None if row.returned || number < self.head.deleted_at.min(stream.id) => (Vec::new(), first),
+            _ => (Vec::new(), 0),
+        };
+        if let Some(&Sent { offset, append_ms, .. }) =
+            recent.iter().find(|sent| (sent.first, sent.next) == (first, next))
+        {
+            types::mark!("batch_repeated");
+            return Ok(Produced { offset, start: log.start, append_ms, duplicate: true });
+        }
+        require(first == expected, Refusal::OutOfOrder { expected })?;
+
+        if header.is_transactional() {
+            self.write_in_transaction(&mut row, &mut log, joins)?;
+        } else if !is_known {
+            self.register(&mut row)?;
+        } else if self.head.clock_ms >= row.used_ms + USE_NOTED_MS {
+            self.save_producer(&mut row);
+        }
+        let produced = self.append_batch(&stream.contract, &mut log, batch.into())?;
+        if recent.len() == RECENT_BATCHES {
+            recent.remove(0);
+        }
+        recent.push(Sent { first, next, offset: produced.offset, append_ms: produced.append_ms });
+        self.rows.put(key, &Sequence { epoch: producer.epoch, recent });
+        Ok(produced)
+    }
+
+    pub(super) fn expire_producer(&mut self, id: i64) -> Step {
+        if let Some(row) = self.rows.get(&key::producer(id))? {
+            let idle_ms =
+                if row.transactional_id.is_some() { TRANSACTIONAL_IDLE_MS } else { PRODUCER_IDLE_MS };
+            let left_ms = (row.used_ms + USE_NOTED_MS + idle_ms).saturating_sub(self.head.clock_ms);
+            if left_ms > 0 || row.open.is_some() {
+                self.arm(left_ms.max(USE_NOTED_MS), Timer::Producer(id));
+                return Ok(());
+            }
+            self.head.producers -= 1;
+            self.rows.delete(key::producer(id));
+            if let Some(name) = &row.transactional_id {
+                self.rows.delete(key::transactional(name));
+            }
+        }
+        // In this entry, since the producer may return with the next.
+        let sequences = self.rows.take(key::sequence(id, (0, 0)).onwards(1), usize::MAX)?;
+        sequences.into_iter().for_each(|(key, _)| self.rows.delete(key));
+        Ok(())
+    }
+}

@@ -1,0 +1,164 @@
+//! Answers to queries, from one state of the rows.
+
+use serde::Serialize;
+use storage::{ReadRows, StoreError};
+use types::GroupId;
+
+use super::{
+    Step,
+    log::{blocks_from, segments_from},
+    rows::{Key, Rows, Value},
+    schema::{Log, Place, Segment, key},
+    split,
+};
+use crate::{Answer, Committed, GroupOffset, Partition, Query, Refusal, SegmentInfo, limits::PAGE_BYTES_MAX};
+
+/// Most items of a page. It bounds the time for which a query occupies the node.
+const PAGE_ITEMS_MAX: usize = 1_024;
+
+/// Answers a query. The caller has made sure that the rows are fresh enough.
+pub fn answer(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    query: &Query,
+) -> Result<Result<Answer, Refusal>, StoreError> {
+    split(Rows::new(rows, group).answer(query))
+}
+
+/// A page that is being filled.
+struct Page<T> {
+    items: Vec<T>,
+    bytes: usize,
+    more: bool,
+}
+
+impl<T: Serialize> Page<T> {
+    fn new() -> Page<T> {
+        Page { items: Vec::new(), bytes: 0, more: false }
+    }
+
+    /// Returns whether the item had room.
+    fn add(&mut self, item: T) -> bool {
+        self.more = self.items.len() == PAGE_ITEMS_MAX || self.bytes >= PAGE_BYTES_MAX;
+        if !self.more {
+            self.bytes += crate::encoded_bytes(&item);
+            self.items.push(item);
+        }
+        !self.more
+    }
+}
+
+impl Rows<'_> {
+    fn answer(&self, query: &Query) -> Step<Answer> {
+        Ok(match query {
+            Query::Version => Answer::Version(self.get(&key::head())?.map_or(0, |head| head.version)),
+            Query::Streams { after } => {
+                let page = self.by_name(key::stream, after.as_deref(), |stream| stream)?;
+                Answer::Streams { streams: page.items, more: page.more }
+            }
+            Query::Stream { stream } => {
+                let stream = self.stream(stream)?;
+                let bounds =
+                    (0..stream.contract.partitions).map(|number| Ok(self.log((stream.id, number))?.bounds()));
+                Answer::Stream { partitions: bounds.collect::<Step<_>>()?, stream: Box::new(stream) }
+            }
+            Query::Groups { after } => {
+                let page = self.by_name(key::group, after.as_deref(), |group| (group.name, group.summary))?;
+                Answer::Groups { groups: page.items, more: page.more }
+            }
+            Query::Group { group } => {
+                let group = self.group(group)?;
+                let membership = self.get(&key::membership(group.id))?.unwrap_or_default();
+                Answer::Group { summary: group.summary, membership }
+            }
+            Query::Offsets { group, after } => self.offsets(group, after.unwrap_or_default())?,
+            Query::Offer { group, stream, member } => self.offer(group, stream, member)?,
+            Query::Seek { at, time_ms } => Answer::Seek(self.seek(&self.partition(at)?.1, *time_ms)?),
+            Query::EpochEnd { at, epoch } => {
+                let (_, log) = self.partition(at)?;
+                let later = u64::try_from(*epoch).map_or(0, |epoch| epoch + 1);
+                let end = self.first(key::epoch(log.place, later).onwards(2))?;
+                Answer::EpochEnd(end.unwrap_or(log.end).max(log.start))
+            }
+            Query::Segments { at, after } => self.segments(&self.partition(at)?.1, *after)?,
+        })
+    }
+
+    fn by_name<V: Value, T: Serialize>(
+        &self,
+        key: fn(&str) -> Key<V>,
+        after: Option<&str>,
+        item: fn(V) -> T,
+    ) -> Step<Page<T>> {
+        let (mut page, first) = (Page::new(), after.map_or_else(|| key(""), |name| key(name).next()));
+        self.scan(first.onwards(0), |_, value| page.add(item(value)))?;
+        Ok(page)
+    }
+
+    fn offsets(&self, name: &str, after: Place) -> Step<Answer> {
+        let (mut page, mut last) = (Page::new(), after);
+        let (group, streams) =
+            self.get(&key::group(name))?.map(|group| (group.id, group.streams)).unwrap_or_default();
+        'streams: for (id, first_partitions) in streams.into_iter().filter(|(id, _)| *id >= after.0) {
+            let Some(stream) = self.stream_by_id(id)? else { continue };
+            for place in
+                (0..stream.contract.partitions).map(|number| (id, number)).filter(|place| *place > after)
+            {
+                let (log, progress) = (self.log(place)?, self.progress(group, place)?);
+                let from = progress.next().max(log.start);
+                // A consumer that starts at the end by default would miss the first records of an added partition.
+                let is_added = place.1 >= first_partitions && progress.claim.is_none();
+                let offset = GroupOffset {
+                    at: Partition::new(&stream.name, place.1),
+                    bounds: log.bounds(),
+                    attempts: progress.delivered(from).1,
+                    committed: progress
+                        .committed
+                        .or(is_added.then(|| Committed { next: from, ..Committed::default() })),
+                    committed_ms: progress.committed_wall_ms,
+                    staged: !progress.staged.is_empty(),
+                    owner: progress.lease.and_then(|lease| lease.member),
+                    lag: log.end.saturating_sub(from),
+                    oldest_ms: self.appended_ms(&log, from)?,
+                };
+                if !page.add(offset) {
+                    break 'streams;
+                }
+                last = place;
+            }
+        }
+        Ok(Answer::Offsets { offsets: page.items, next: page.more.then_some(last) })
+    }
+
+    fn seek(&self, log: &Log, time_ms: Option<i64>) -> Step<Option<(u64, i64)>> {
+        let closed =
+            self.take(segments_from(log, log.start), usize::MAX)?.into_iter().map(|(_, segment)| segment);
+        let mut segments: Vec<Segment> =
+            closed.chain(log.active.filter(|active| active.end > log.start)).collect();
+        if let Some(trimmed) = segments.first_mut().filter(|first| first.start < log.start) {
+            trimmed.max_timestamp = -1;
+            self.scan(blocks_from(trimmed, log.start), |_, row| {
+                trimmed.max_timestamp = trimmed.max_timestamp.max(row.span.max_timestamp);
+                true
+            })?;
+        }
+        let least =
+            time_ms.or_else(|| segments.iter().map(|segment| segment.max_timestamp).max()).unwrap_or(0);
+        let Some(segment) = segments.iter().find(|segment| segment.max_timestamp >= least) else {
+            return Ok(None);
+        };
+        let found = self.find(blocks_from(segment, log.start), |row| row.span.max_timestamp >= least)?;
+        Ok(found.map(|row| (row.span.start.max(log.start), row.span.max_timestamp)))
+    }
+
+    fn segments(&self, log: &Log, after: u64) -> Step<Answer> {
+        let (mut page, now_ms) = (Page::new(), self.get(&key::head())?.map_or(0, |head| head.clock_ms));
+        self.scan(segments_from(log, after.max(log.start)), |_, segment| {
+            let Segment { file, end, bytes, purged, .. } = segment;
+            let compacted_for_ms = segment.compacted_ms.map(|at_ms| now_ms - at_ms);
+            let start = segment.start.max(log.start);
+            end <= log.stable() && page.add(SegmentInfo { file, start, end, bytes, compacted_for_ms, purged })
+        })?;
+        Ok(Answer::Segments { segments: page.items, more: page.more })
+    }
+}

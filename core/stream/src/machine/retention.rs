@@ -1,0 +1,107 @@
+//! Removal of records from the start of a partition: by age, by size, once consumed, or on request.
+//!
+//! The log start offset never passes the last stable offset, and offsets never change.
+
+use super::{
+    Machine, Step,
+    log::segments_from,
+    require,
+    schema::{Log, Place, Timer, key},
+};
+use crate::{Cleanup, Contract, Partition, Refusal};
+
+/// Most segments, and most leader epochs, that one review removes.
+const REMOVED_PER_REVIEW: usize = 64;
+/// Delay of a review that waits for a transaction, or collects commits.
+pub(super) const REVIEW_PAUSE_MS: u64 = 1_000;
+
+impl Machine<'_> {
+    /// Has the partition reviewed after this time at the latest. The caller saves the log.
+    pub(super) fn review_in(&mut self, log: &mut Log, after_ms: u64) {
+        if log.review.is_none_or(|timer| timer.due_ms > self.head.clock_ms.saturating_add(after_ms)) {
+            self.cancel(log.review);
+            log.review = Some(self.arm(after_ms, Timer::Review(log.place)));
+        }
+    }
+
+    pub(super) fn trim(&mut self, at: &Partition, before: Option<u64>) -> Step<u64> {
+        let (_, mut log) = self.rows.partition(at)?;
+        let (start, end) = (log.start, log.stable());
+        let offset = before.unwrap_or(end);
+        require(offset <= end, Refusal::OutOfRange { offset, start, end })?;
+        self.raise_start(&mut log, offset)?;
+        if log.start == log.end {
+            self.close_segment(&mut log);
+        }
+        self.review_in(&mut log, 0);
+        self.save_log(&log);
+        Ok(log.start)
+    }
+
+    /// Closes an old active segment, removes the records that the contract no longer keeps, and plans the next review.
+    pub(super) fn review(&mut self, place: Place) -> Step {
+        let Some(stream) = self.rows.stream_by_id(place.0)? else { return Ok(()) };
+        let (contract, now_ms) = (&stream.contract, self.head.clock_ms);
+        let mut log = Log { review: None, ..self.rows.log(place)? };
+        if let Some(active) = log.active {
+            match contract.segment_ms().saturating_sub(now_ms - active.opened_ms) {
+                0 => self.close_segment(&mut log),
+                left_ms => self.review_in(&mut log, left_ms),
+            }
+        }
+        let mut start = log.start.max(self.consumed(contract, &log)?);
+        let deletes = contract.cleanup.contains(&Cleanup::Delete);
+        let retention_ms =
+            contract.retention_s.filter(|_| deletes).map(|seconds| seconds.saturating_mul(1_000));
+        for (number, (_, segment)) in (1..).zip(self.rows.take(segments_from(&log, 0), REMOVED_PER_REVIEW)?) {
+            let left_ms =
+                retention_ms.map(|retention_ms| retention_ms.saturating_sub(now_ms - segment.appended_ms));
+            let is_surplus =
+                deletes && contract.retention_bytes.is_some_and(|kept| log.bytes - segment.bytes >= kept);
+            if segment.end > start && left_ms != Some(0) && !is_surplus {
+                if let Some(left_ms) = left_ms {
+                    self.review_in(&mut log, left_ms);
+                }
+                break;
+            }
+            if segment.end > log.stable() {
+                self.review_in(&mut log, REVIEW_PAUSE_MS);
+                break;
+            }
+            types::mark!("segment_expired");
+            self.remove_segment(&mut log, &segment);
+            start = start.max(segment.end);
+            if number == REMOVED_PER_REVIEW {
+                self.review_in(&mut log, 0);
+            }
+        }
+        self.raise_start(&mut log, start)?;
+        self.save_log(&log);
+        Ok(())
+    }
+
+    /// The offset that all of the contract's groups have committed.
+    fn consumed(&self, contract: &Contract, log: &Log) -> Step<u64> {
+        if !contract.cleanup.contains(&Cleanup::Consumed) {
+            return Ok(0);
+        }
+        contract
+            .groups
+            .iter()
+            .try_fold(log.stable(), |least, name| Ok(least.min(self.rows.committed(name, log.place)?)))
+    }
+
+    fn raise_start(&mut self, log: &mut Log, start: u64) -> Step {
+        if start <= log.start {
+            return Ok(());
+        }
+        self.purge(key::aborted(log.place, log.start).until(key::aborted(log.place, start)))?;
+        let epochs = self.rows.take(key::epoch(log.place, 0).onwards(2), REMOVED_PER_REVIEW)?;
+        for ended in epochs.windows(2).take_while(|pair| pair[1].1 <= start) {
+            self.rows.delete(ended[0].0.clone());
+        }
+        log.start = start;
+        self.touched.insert(log.place);
+        Ok(())
+    }
+}

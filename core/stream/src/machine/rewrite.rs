@@ -1,0 +1,92 @@
+//! Replacement of closed segments by a compacted segment. Its batches come through the log, so all replicas have the
+//! same bytes whatever compressor their release has.
+
+use bytes::Bytes;
+
+use super::{
+    Machine, Step,
+    log::{header_of, segments_from},
+    require,
+    schema::{Log, Segment, key},
+};
+use crate::{Cleanup, Partition, Refusal};
+
+impl Machine<'_> {
+    pub(super) fn begin_rewrite(&mut self, at: &Partition) -> Step<u64> {
+        let mut log = self.compacted_log(at)?;
+        let segment = self.new_segment(0);
+        if let Some(unfinished) = log.rewrite.replace(segment) {
+            self.purge_file(unfinished.file);
+        }
+        self.save_log(&log);
+        Ok(segment.file)
+    }
+
+    pub(super) fn rewrite(&mut self, at: &Partition, file: u64, position: u64, batches: Vec<Bytes>) -> Step {
+        let (mut log, mut segment) = self.rewriting(at, file)?;
+        require(segment.bytes == position, Refusal::Taken)?;
+        for batch in batches {
+            let header = header_of(&batch)?;
+            require(segment.end <= header.base_offset && header.end() <= log.stable(), misplaced())?;
+            if segment.bytes == 0 {
+                segment.start = header.base_offset;
+            }
+            let wall_ms = self.rows.appended_ms(&log, header.base_offset)?.unwrap_or(self.wall_ms);
+            self.write_batch(&mut segment, &header, batch, wall_ms)?;
+        }
+        log.rewrite = Some(segment);
+        self.save_log(&log);
+        Ok(())
+    }
+
+    pub(super) fn end_rewrite(
+        &mut self,
+        at: &Partition,
+        file: u64,
+        replaces: &[(u64, u64)],
+        purged: bool,
+    ) -> Step {
+        let mut log = self.compacted_log(at)?;
+        let (first_end, _) = replaces.first().ok_or_else(misplaced)?;
+        let old = self.rows.take(segments_from(&log, first_end.saturating_sub(1)), replaces.len())?;
+        require(old.iter().map(|(_, old)| (old.end, old.file)).eq(replaces.iter().copied()), Refusal::Taken)?;
+        let (first, last) = (old[0].1, old[old.len() - 1].1);
+        let mut new = first;
+        if replaces != [(first.end, file)] {
+            (log, new) = self.rewriting(at, file)?;
+            require(first.start <= new.start && new.end == last.end, misplaced())?;
+            old.iter().for_each(|(_, old)| self.remove_segment(&mut log, old));
+            log.bytes += new.bytes;
+        }
+        let compacted_ms = old.iter().map(|(_, old)| old.compacted_ms.unwrap_or(self.head.clock_ms)).max();
+        let new = Segment { start: first.start, appended_ms: last.appended_ms, compacted_ms, purged, ..new };
+        if purged {
+            // A reader that is told of an aborted transaction drops the producer's records until the marker.
+            let aborted = key::aborted(log.place, new.start).until(key::aborted(log.place, new.end));
+            self.rows.take(aborted, usize::MAX)?.into_iter().for_each(|(key, _)| self.rows.delete(key));
+        }
+        types::mark!("segment_compacted");
+        self.rows.put(key::segment(log.place, new.end), &new);
+        self.save_log(&log);
+        Ok(())
+    }
+
+    fn compacted_log(&self, at: &Partition) -> Step<Log> {
+        let (stream, log) = self.rows.partition(at)?;
+        require(stream.contract.cleanup.contains(&Cleanup::Compact), Refusal::Taken)?;
+        Ok(log)
+    }
+
+    /// The log, and its unfinished segment taken out of it.
+    fn rewriting(&self, at: &Partition, file: u64) -> Step<(Log, Segment)> {
+        let mut log = self.compacted_log(at)?;
+        let segment = log.rewrite.take().filter(|segment| segment.file == file).ok_or(Refusal::Taken)?;
+        Ok((log, segment))
+    }
+}
+
+fn misplaced() -> Refusal {
+    Refusal::Invalid(
+        "the compacted batches do not have the offsets of the segments that they replace".to_owned(),
+    )
+}

@@ -1,0 +1,183 @@
+//! Typed access to a group's rows, with the staged changes of one entry on top.
+
+use std::{collections::BTreeMap, marker::PhantomData};
+
+use serde::{Serialize, de::DeserializeOwned};
+use storage::{ReadRows, STATE_FILE, StoreError, segments::KEY_PREFIX};
+use types::GroupId;
+
+/// The key of a row with a value of type `T`.
+#[derive(Clone)]
+pub struct Key<T>(Vec<u8>, PhantomData<T>);
+
+impl<T> Key<T> {
+    /// A key of a letter, big-endian numbers, and a name.
+    pub fn new(letter: u8, numbers: &[u64], name: &[u8]) -> Key<T> {
+        let mut key = Vec::with_capacity(KEY_PREFIX.len() + 1 + 8 * numbers.len() + name.len());
+        key.extend_from_slice(&KEY_PREFIX);
+        key.push(letter);
+        key.extend(numbers.iter().flat_map(|number| number.to_be_bytes()));
+        key.extend_from_slice(name);
+        Key(key, PhantomData)
+    }
+
+    pub fn of(bytes: Vec<u8>) -> Key<T> {
+        Key(bytes, PhantomData)
+    }
+
+    /// The keys from this key on that have its letter and its first `numbers` numbers.
+    pub fn onwards(self, numbers: usize) -> Range<T> {
+        let mut end = self.0[..KEY_PREFIX.len() + 1 + 8 * numbers].to_vec();
+        while end.pop_if(|byte| *byte == u8::MAX).is_some() {}
+        *end.last_mut().expect("the letter is below 0xff") += 1;
+        self.until(Key::of(end))
+    }
+
+    /// The keys from this key up to, but without, `end`.
+    pub fn until(self, end: Key<T>) -> Range<T> {
+        Range { start: self, end }
+    }
+
+    /// The first possible key after this key.
+    pub fn next(mut self) -> Key<T> {
+        self.0.push(0);
+        self
+    }
+
+    pub fn into_bytes(self) -> Vec<u8> {
+        self.0
+    }
+}
+
+pub struct Range<T> {
+    pub start: Key<T>,
+    pub end: Key<T>,
+}
+
+/// The value of a row.
+pub(super) trait Value: Sized {
+    fn encode(&self) -> Vec<u8>;
+    fn decode(key: &[u8], value: &[u8]) -> Option<Self>;
+}
+
+impl<T: Serialize + DeserializeOwned> Value for T {
+    fn encode(&self) -> Vec<u8> {
+        crate::encode(self, Vec::new())
+    }
+
+    fn decode(_: &[u8], value: &[u8]) -> Option<T> {
+        postcard::from_bytes(value).ok()
+    }
+}
+
+fn decode<T: Value>(key: &[u8], value: &[u8]) -> Result<T, StoreError> {
+    T::decode(key, value).ok_or_else(|| StoreError::Corrupt {
+        file: STATE_FILE.to_owned(),
+        reason: format!("the row {} of a stream cannot be decoded", key.escape_ascii()),
+    })
+}
+
+pub(super) struct Rows<'a> {
+    stored: &'a dyn ReadRows,
+    group: GroupId,
+    staged: BTreeMap<Vec<u8>, Option<Vec<u8>>>,
+}
+
+impl<'a> Rows<'a> {
+    pub fn new(stored: &'a dyn ReadRows, group: GroupId) -> Rows<'a> {
+        Rows { stored, group, staged: BTreeMap::new() }
+    }
+
+    pub fn get<T: Value>(&self, Key(key, _): &Key<T>) -> Result<Option<T>, StoreError> {
+        match self.staged.get(key) {
+            Some(value) => value.as_ref().map(|value| decode(key, value)).transpose(),
+            None => self.stored.get(self.group, key)?.map(|row| decode(key, &row.value)).transpose(),
+        }
+    }
+
+    pub fn put<T: Value>(&mut self, key: Key<T>, value: &T) {
+        self.staged.insert(key.0, Some(value.encode()));
+    }
+
+    pub fn delete<T>(&mut self, key: Key<T>) {
+        self.staged.insert(key.0, None);
+    }
+
+    /// Visits rows in key order, until `visit` returns false.
+    pub fn scan<T: Value>(
+        &self,
+        range: Range<T>,
+        mut visit: impl FnMut(&[u8], T) -> bool,
+    ) -> Result<(), StoreError> {
+        let mut result = Ok(());
+        self.scan_bytes(range.start.0, range.end.0, &mut |key, value| {
+            decode(key, value).map_err(|error| result = Err(error)).is_ok_and(|value| visit(key, value))
+        })?;
+        result
+    }
+
+    fn scan_bytes(
+        &self,
+        start: Vec<u8>,
+        end: Vec<u8>,
+        visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StoreError> {
+        if end <= start {
+            return Ok(());
+        }
+        let mut staged = self.staged.range::<Vec<u8>, _>(&start..&end).peekable();
+        let mut continues = true;
+        self.stored.scan(self.group, &start, Some(&end), &mut |key, row| {
+            while continues && let Some((newer, value)) = staged.next_if(|(newer, _)| newer.as_slice() <= key)
+            {
+                continues = value.as_ref().is_none_or(|value| visit(newer, value));
+                if newer == key {
+                    return continues;
+                }
+            }
+            continues = continues && visit(key, &row.value);
+            continues
+        })?;
+        while continues && let Some((key, value)) = staged.next() {
+            continues = value.as_ref().is_none_or(|value| visit(key, value));
+        }
+        Ok(())
+    }
+
+    /// The first rows of a range; `limit` is at least 1.
+    pub fn take<T: Value>(&self, range: Range<T>, limit: usize) -> Result<Vec<(Key<T>, T)>, StoreError> {
+        let mut rows = Vec::new();
+        self.scan(range, |key, value| {
+            rows.push((Key::of(key.to_vec()), value));
+            rows.len() < limit
+        })?;
+        Ok(rows)
+    }
+
+    /// The first value of a range that is wanted.
+    pub fn find<T: Value>(
+        &self,
+        range: Range<T>,
+        wanted: impl Fn(&T) -> bool,
+    ) -> Result<Option<T>, StoreError> {
+        let mut found = None;
+        self.scan(range, |_, value| {
+            found = Some(value).filter(&wanted);
+            found.is_none()
+        })?;
+        Ok(found)
+    }
+
+    pub fn first<T: Value>(&self, range: Range<T>) -> Result<Option<T>, StoreError> {
+        self.find(range, |_| true)
+    }
+
+    /// Number of changed rows.
+    pub fn changes(&self) -> usize {
+        self.staged.len()
+    }
+
+    pub fn into_staged(self) -> BTreeMap<Vec<u8>, Option<Vec<u8>>> {
+        self.staged
+    }
+}

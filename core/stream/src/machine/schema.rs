@@ -1,0 +1,338 @@
+//! The stored format: keys and values of all rows of streams. Values are encoded by position, so fields never change.
+//!
+//! Times are those of the streams' clock ([`Head::clock_ms`]), unless their names say `wall`.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use storage::segments::Block;
+use types::Now;
+
+use super::rows::Value;
+use crate::{Bounds, Committed, GroupSummary, Producer};
+
+/// Size from which a block takes no further batch.
+pub const BLOCK_BYTES: u32 = 128 * 1024;
+/// Age from which a block takes no further batch. It bounds the error of append times within a block.
+pub const BLOCK_MS: u64 = 10_000;
+/// Number of blocks at which a segment is closed. It bounds a search by time.
+pub const SEGMENT_BLOCKS_MAX: u32 = 8_192;
+/// Rank of a file's last block. Every other block has its end offset as its rank.
+pub const LAST_BLOCK: u64 = u64::MAX;
+/// Batches that are remembered per producer and partition. Kafka's clients have no more in flight.
+pub const RECENT_BATCHES: usize = 5;
+/// Interval at which the last use of a producer or group is written.
+pub const USE_NOTED_MS: u64 = 60_000;
+
+/// A partition, by the ID of its stream.
+pub type Place = (u64, u32);
+
+pub mod key {
+    use super::{super::rows::Key, *};
+    use crate::Stream;
+
+    pub fn head() -> Key<Head> {
+        Key::new(b'h', &[], &[])
+    }
+    pub fn stream(name: &str) -> Key<Stream> {
+        Key::new(b's', &[], name.as_bytes())
+    }
+    pub fn stream_name(id: u64) -> Key<String> {
+        Key::new(b'n', &[id], &[])
+    }
+    pub fn log((stream, partition): Place) -> Key<Log> {
+        Key::new(b'l', &[stream, partition.into()], &[])
+    }
+    /// A closed segment.
+    pub fn segment((stream, partition): Place, end: u64) -> Key<Segment> {
+        Key::new(b'c', &[stream, partition.into(), end], &[])
+    }
+    pub fn block(file: u64, rank: u64) -> Key<BlockRow> {
+        Key::of(storage::segments::block_key(file, rank))
+    }
+    /// The first offset of a leader epoch.
+    pub fn epoch((stream, partition): Place, epoch: u64) -> Key<u64> {
+        Key::new(b'e', &[stream, partition.into(), epoch], &[])
+    }
+    pub fn aborted((stream, partition): Place, marker: u64) -> Key<Aborted> {
+        Key::new(b'a', &[stream, partition.into(), marker], &[])
+    }
+    pub fn producer(id: i64) -> Key<ProducerRow> {
+        Key::new(b'p', &[id as u64], &[])
+    }
+    pub fn sequence(producer: i64, (stream, partition): Place) -> Key<Sequence> {
+        Key::new(b'q', &[producer as u64, stream, partition.into()], &[])
+    }
+    /// The producer of a transactional ID.
+    pub fn transactional(id: &str) -> Key<i64> {
+        Key::new(b'x', &[], id.as_bytes())
+    }
+    pub fn group(name: &str) -> Key<Group> {
+        Key::new(b'g', &[], name.as_bytes())
+    }
+    pub fn membership(group: u64) -> Key<Bytes> {
+        Key::new(b'm', &[group], &[])
+    }
+    pub fn progress(group: u64, (stream, partition): Place) -> Key<Progress> {
+        Key::new(b'o', &[group, stream, partition.into()], &[])
+    }
+    pub fn timer(timer: TimerId) -> Key<(TimerId, Timer)> {
+        Key::new(b't', &[timer.due_ms, timer.id], &[])
+    }
+    pub fn delayed(due_wall_ms: u64, id: u64) -> Key<Delayed> {
+        Key::new(b'd', &[due_wall_ms, id], &[])
+    }
+}
+
+/// Clock and counters of a keyspace's streams.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Head {
+    /// Sum of the time between entries of the same term, by their leader's monotonic clock. It is never more than
+    /// the time that has passed, however wall clocks jump.
+    pub clock_ms: u64,
+    /// Term and leader's clock of the last entry.
+    pub term: u64,
+    pub mono_ms: u64,
+    pub last_id: u64,
+    /// Added to producers' IDs, so that they differ from those of an earlier keyspace behind the same address.
+    pub producer_base: u64,
+    /// Changes of the list of streams.
+    pub version: u64,
+    /// `last_id` when a stream was last deleted.
+    pub deleted_at: u64,
+    pub streams: u64,
+    pub partitions: u64,
+    pub producers: u64,
+    pub groups: u64,
+    pub delayed: u64,
+    /// Lower bounds for the first timer and the first delayed record.
+    pub due_ms: u64,
+    pub due_wall_ms: u64,
+}
+
+impl Head {
+    pub fn new(wall_ms: u64) -> Head {
+        // IDs stay below 2^53, which JavaScript can represent.
+        let producer_base = wall_ms % (1 << 42) * 1_000;
+        Head { producer_base, due_ms: u64::MAX, due_wall_ms: u64::MAX, ..Head::default() }
+    }
+
+    /// The clock for an entry that the leader of `term` proposes at `now`.
+    pub fn clock_at(&self, term: u64, now: Now) -> u64 {
+        self.clock_ms + if term == self.term { now.mono_ms.saturating_sub(self.mono_ms) } else { 0 }
+    }
+}
+
+/// A partition. It has no row before its first change.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Log {
+    pub place: Place,
+    pub start: u64,
+    pub end: u64,
+    pub bytes: u64,
+    /// Term of the last append.
+    pub term: u64,
+    pub active: Option<Segment>,
+    /// The segment that a compaction is writing.
+    pub rewrite: Option<Segment>,
+    /// Producer and first offset of each open transaction, by offset.
+    pub open: Vec<(i64, u64)>,
+    pub review: Option<TimerId>,
+}
+
+impl Log {
+    pub fn stable(&self) -> u64 {
+        self.open.first().map_or(self.end, |(_, first)| *first)
+    }
+
+    pub fn bounds(&self) -> Bounds {
+        Bounds { start: self.start, stable: self.stable(), end: self.end, bytes: self.bytes }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Segment {
+    pub file: u64,
+    pub start: u64,
+    pub end: u64,
+    pub bytes: u64,
+    pub blocks: u32,
+    pub opened_ms: u64,
+    /// Time of the last append, from which retention counts.
+    pub appended_ms: u64,
+    pub max_timestamp: i64,
+    pub compacted_ms: Option<u64>,
+    pub purged: bool,
+}
+
+/// The index entry of a block.
+#[derive(Clone, Copy, Debug)]
+pub struct BlockRow {
+    pub block: Block,
+    pub span: Span,
+}
+
+/// Offsets and times of a block's batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Span {
+    pub start: u64,
+    pub end: u64,
+    pub opened_ms: u64,
+    pub first_wall_ms: u64,
+    pub last_wall_ms: u64,
+    pub max_timestamp: i64,
+}
+
+impl Span {
+    /// The share of `amount` that lies before an offset: nothing for the first offset, and all for the last.
+    pub fn before(&self, offset: u64, amount: u64) -> u64 {
+        let steps = (self.end - self.start - 1).max(1);
+        let passed = offset.saturating_sub(self.start).min(steps);
+        (u128::from(amount) * u128::from(passed) / u128::from(steps)) as u64
+    }
+
+    pub fn wall_ms_at(&self, offset: u64) -> u64 {
+        self.first_wall_ms + self.before(offset, self.last_wall_ms.saturating_sub(self.first_wall_ms))
+    }
+}
+
+impl Value for BlockRow {
+    fn encode(&self) -> Vec<u8> {
+        crate::encode(&self.span, self.block.encode())
+    }
+
+    fn decode(key: &[u8], value: &[u8]) -> Option<BlockRow> {
+        let (block, span) = Block::of_row(key, value)?;
+        Some(BlockRow { block, span: Span::decode(key, span)? })
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Aborted {
+    pub producer: i64,
+    pub first: u64,
+    /// The last stable offset after the marker. No later aborted transaction begins below it.
+    pub stable: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProducerRow {
+    pub producer: Producer,
+    pub used_ms: u64,
+    /// Whether it was forgotten and came back, so that its sequence numbers are unknown.
+    pub returned: bool,
+    pub transactional_id: Option<String>,
+    pub timeout_ms: u64,
+    pub open: Option<Transaction>,
+    /// Producer and decision of the last end, for its retries.
+    pub ended: Option<(Producer, bool)>,
+    /// The producer before the last epoch, unless another client has fenced it.
+    pub previous: Option<Producer>,
+    pub timed_out: bool,
+    /// Term and number of the newest connection that has used the transactional ID.
+    pub connection: (u64, u64),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Transaction {
+    pub partitions: Vec<Place>,
+    /// Groups and partitions with staged offsets.
+    pub offsets: Vec<(u64, Place)>,
+    pub timeout: TimerId,
+}
+
+/// A producer's last batches in a partition, the oldest first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sequence {
+    pub epoch: i16,
+    pub recent: Vec<Sent>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Sent {
+    pub first: i32,
+    /// Sequence number of the following batch.
+    pub next: i32,
+    pub offset: u64,
+    pub append_ms: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Group {
+    pub name: String,
+    pub id: u64,
+    pub summary: GroupSummary,
+    /// The streams that it has used, by ID, each with its number of partitions at the first use.
+    pub streams: Vec<(u64, u32)>,
+    pub used_ms: u64,
+    pub expiry: TimerId,
+}
+
+/// The progress of a group in a partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    pub group: u64,
+    pub place: Place,
+    pub committed: Option<Committed>,
+    pub committed_wall_ms: Option<u64>,
+    /// Offsets of open transactions, by producer.
+    pub staged: Vec<(i64, Committed)>,
+    /// Changes with every write of the row, so that a claim can verify its offer.
+    pub stamp: u64,
+    /// Token and end of the last claim.
+    pub claim: Option<(u64, u64)>,
+    /// Token and offset of the last commit under a token, for its retries.
+    pub settled: Option<(u64, u64)>,
+    pub lease: Option<Lease>,
+    /// Falling end offsets, each with the deliveries of the uncommitted records below it.
+    pub deliveries: Vec<(u64, u32)>,
+}
+
+impl Progress {
+    /// The committed offset, or 0.
+    pub fn next(&self) -> u64 {
+        self.committed.as_ref().map_or(0, |committed| committed.next)
+    }
+
+    /// The end of the records that were delivered as often as the record at `offset`, and that number.
+    pub fn delivered(&self, offset: u64) -> (u64, u32) {
+        self.deliveries.iter().rev().find(|(end, _)| *end > offset).copied().unwrap_or((u64::MAX, 0))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lease {
+    /// `None` during the pause before a redelivery.
+    pub member: Option<String>,
+    pub lease_ms: u64,
+    pub timer: TimerId,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimerId {
+    pub due_ms: u64,
+    pub id: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Timer {
+    Review(Place),
+    Producer(i64),
+    Transaction(i64),
+    Group(String),
+    Lease(u64, Place),
+    /// Removes the partitions and segments of a deleted stream.
+    Dismantle(u64),
+    /// Removes the rows of a range of keys.
+    Purge {
+        start: Vec<u8>,
+        end: Vec<u8>,
+        blocks: bool,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Delayed {
+    pub due_wall_ms: u64,
+    pub place: Place,
+    pub batch: Bytes,
+}

@@ -1,0 +1,221 @@
+//! Transactions of Kafka producers. One entry writes all markers and commits all offsets, so there is no prepared
+//! state, and a transaction cannot end in only some of its partitions.
+
+use super::{
+    Machine, Step, require,
+    schema::{Aborted, Log, Place, ProducerRow, Timer, Transaction, key},
+    within,
+};
+use crate::{
+    Changed, Commit, Partition, Producer, Refusal, Transactional, batch,
+    limits::{PRODUCER_IDLE_MS, TRANSACTION_PARTS_MAX},
+};
+
+const PARTS_MAX: u64 = TRANSACTION_PARTS_MAX as u64;
+/// Most open transactions with an offset of the same group and partition.
+const STAGED_MAX: u64 = 64;
+
+impl ProducerRow {
+    /// Refuses every producer but the current one.
+    pub fn check(&self, producer: Producer) -> Step {
+        if producer == self.producer {
+            return Ok(());
+        }
+        require(!self.timed_out || self.previous != Some(producer), Refusal::TimedOut)?;
+        require(producer.id == self.producer.id, Refusal::UnknownProducer)?;
+        Err(Refusal::ProducerFenced.into())
+    }
+}
+
+impl Machine<'_> {
+    fn transactional(&self, id: &str) -> Step<Option<ProducerRow>> {
+        let Some(producer) = self.rows.get(&key::transactional(id))? else { return Ok(None) };
+        Ok(self.rows.get(&key::producer(producer))?)
+    }
+
+    fn sender(&self, by: &Transactional) -> Step<ProducerRow> {
+        Ok(self.transactional(&by.id)?.ok_or(Refusal::UnknownProducer)?)
+    }
+
+    /// Refuses a request that may be a delayed copy from an abandoned connection.
+    fn check_connection(&self, row: &mut ProducerRow, by: &Transactional) -> Step {
+        let connection = (self.head.term, by.connection);
+        require(connection >= row.connection, Refusal::StaleConnection)?;
+        row.connection = connection;
+        Ok(())
+    }
+
+    pub(super) fn init_transactions(
+        &mut self,
+        id: String,
+        timeout_ms: u64,
+        current: Option<Producer>,
+    ) -> Step<Producer> {
+        let mut row = match self.transactional(&id)? {
+            Some(row) if current.is_some() && current == row.previous => row,
+            Some(mut row) => {
+                require(current.is_none_or(|current| current == row.producer), Refusal::ProducerFenced)?;
+                self.finish_transaction(&mut row, false)?;
+                self.bump(&mut row);
+                ProducerRow { previous: current, connection: (0, 0), ..row }
+            }
+            None => {
+                let row = self.new_producer()?;
+                self.rows.put(key::transactional(&id), &row.producer.id);
+                ProducerRow { transactional_id: Some(id), previous: current, ..row }
+            }
+        };
+        (row.timeout_ms, row.ended) = (timeout_ms, None);
+        self.save_producer(&mut row);
+        Ok(row.producer)
+    }
+
+    /// Gives the producer its next epoch, or a new ID when the epochs are used up.
+    fn bump(&mut self, row: &mut ProducerRow) {
+        (row.previous, row.timed_out) = (Some(row.producer), false);
+        row.producer.epoch += 1;
+        if row.producer.epoch == i16::MAX {
+            self.rows.delete(key::producer(row.producer.id));
+            row.producer = Producer { id: self.next_producer_id(), epoch: 0 };
+            self.arm(PRODUCER_IDLE_MS, Timer::Producer(row.producer.id));
+            let id = row.transactional_id.as_ref().expect("only transactional producers get epochs here");
+            self.rows.put(key::transactional(id), &row.producer.id);
+        }
+    }
+
+    fn open<'r>(&mut self, row: &'r mut ProducerRow) -> &'r mut Transaction {
+        (row.ended, row.previous) = (None, None);
+        row.open.get_or_insert_with(|| Transaction {
+            partitions: Vec::new(),
+            offsets: Vec::new(),
+            timeout: self.arm(row.timeout_ms, Timer::Transaction(row.producer.id)),
+        })
+    }
+
+    fn add_partition(&mut self, row: &mut ProducerRow, place: Place) -> Step {
+        let partitions = &mut self.open(row).partitions;
+        if let Err(at) = partitions.binary_search(&place) {
+            within(partitions.len() as u64 + 1, PARTS_MAX, "partitions of a transaction")?;
+            partitions.insert(at, place);
+        }
+        Ok(())
+    }
+
+    pub(super) fn join(&mut self, by: &Transactional, partitions: &[Partition]) -> Step {
+        let mut row = self.sender(by)?;
+        row.check(by.producer)?;
+        self.check_connection(&mut row, by)?;
+        self.open(&mut row);
+        for at in partitions {
+            let (_, log) = self.rows.partition(at)?;
+            self.add_partition(&mut row, log.place)?;
+        }
+        self.save_producer(&mut row);
+        Ok(())
+    }
+
+    /// Admits a transactional batch at the end of a log. The caller appends it.
+    pub(super) fn write_in_transaction(&mut self, row: &mut ProducerRow, log: &mut Log, joins: bool) -> Step {
+        if log.open.iter().any(|(producer, _)| *producer == row.producer.id) {
+            return Ok(());
+        }
+        within(log.open.len() as u64 + 1, PARTS_MAX, "open transactions of a partition")?;
+        if !row.open.as_ref().is_some_and(|open| open.partitions.contains(&log.place)) {
+            require(joins, Refusal::TransactionState)?;
+            self.add_partition(row, log.place)?;
+            self.save_producer(row);
+        }
+        log.open.push((row.producer.id, log.end));
+        Ok(())
+    }
+
+    pub(super) fn stage(
+        &mut self,
+        by: &Transactional,
+        group: &str,
+        offsets: Vec<Commit>,
+        joins: bool,
+    ) -> Step<Changed> {
+        let mut row = self.sender(by)?;
+        row.check(by.producer)?;
+        require(joins || row.open.is_some(), Refusal::TransactionState)?;
+        let open = self.open(&mut row);
+        let results = self.each(offsets, |machine, Commit { at, offset }| {
+            let (stream, log) = machine.rows.committable(&at, offset.next)?;
+            let mut progress = machine.use_group(group, &stream, log.place)?;
+            progress.staged.retain(|(producer, _)| *producer != by.producer.id);
+            within(progress.staged.len() as u64 + 1, STAGED_MAX, "open transactions with the same offset")?;
+            if let Err(at) = open.offsets.binary_search(&(progress.group, log.place)) {
+                within(open.offsets.len() as u64 + 1, PARTS_MAX, "offsets of a transaction")?;
+                open.offsets.insert(at, (progress.group, log.place));
+            }
+            progress.staged.push((by.producer.id, offset));
+            machine.save_progress(progress);
+            Ok(())
+        })?;
+        self.save_producer(&mut row);
+        Ok(Changed::Each(results))
+    }
+
+    pub(super) fn end(&mut self, by: &Transactional, commit: bool, bumps: bool) -> Step<Producer> {
+        let mut row = self.sender(by)?;
+        if row.ended == Some((by.producer, commit)) {
+            types::mark!("transaction_end_repeated");
+            return Ok(row.producer);
+        }
+        row.check(by.producer)?;
+        if !bumps {
+            self.check_connection(&mut row, by)?;
+        }
+        // A client of version 2 aborts without knowing whether a batch has opened the transaction.
+        require(row.open.is_some() || bumps && !commit, Refusal::TransactionState)?;
+        self.finish_transaction(&mut row, commit)?;
+        if bumps {
+            self.bump(&mut row);
+        }
+        row.ended = Some((by.producer, commit));
+        self.save_producer(&mut row);
+        Ok(row.producer)
+    }
+
+    pub(super) fn time_out(&mut self, producer: i64) -> Step {
+        let Some(mut row) = self.rows.get(&key::producer(producer))? else { return Ok(()) };
+        types::mark!("transaction_timed_out");
+        self.finish_transaction(&mut row, false)?;
+        self.bump(&mut row);
+        row.timed_out = true;
+        self.save_producer(&mut row);
+        Ok(())
+    }
+
+    /// Ends the open transaction, if there is one. Its streams and groups may have been deleted.
+    fn finish_transaction(&mut self, row: &mut ProducerRow, commit: bool) -> Step {
+        let Some(open) = row.open.take() else { return Ok(()) };
+        let producer = row.producer.id;
+        self.cancel(Some(open.timeout));
+        for place in open.partitions {
+            let Some(stream) = self.rows.stream_by_id(place.0)? else { continue };
+            let mut log = self.rows.log(place)?;
+            let Some((_, first)) = log.open.extract_if(.., |(id, _)| *id == producer).next() else {
+                continue;
+            };
+            let marker = batch::marker(row.producer, commit, self.wall_ms);
+            let marker = self.append_batch(&stream.contract, &mut log, marker)?.offset;
+            if !commit {
+                self.rows
+                    .put(key::aborted(place, marker), &Aborted { producer, first, stable: log.stable() });
+            }
+        }
+        for (group, place) in open.offsets {
+            let Some(mut progress) = self.rows.get(&key::progress(group, place))? else { continue };
+            let staged = progress.staged.extract_if(.., |(id, _)| *id == producer).next();
+            if let (true, Some((_, offset)), Some(stream)) =
+                (commit, staged, self.rows.stream_by_id(place.0)?)
+            {
+                self.set_offset(&stream, &mut progress, offset)?;
+            }
+            self.save_progress(progress);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,183 @@
+//! Checks of requests that need no state. They run before a command enters the log.
+
+use std::{fmt::Display, ops::RangeInclusive};
+
+use crate::{
+    Change, Cleanup, Command, Commit, Contract, Delivery, Fetch, Purpose, Query, Refusal, TxnPart, TxnStep,
+    encoded_bytes, limits::*,
+};
+
+const YEAR_S: u64 = 365 * 24 * 60 * 60;
+
+type Checked = Result<(), Refusal>;
+
+fn check(holds: bool, message: &str) -> Checked {
+    if holds { Ok(()) } else { Err(Refusal::Invalid(message.to_owned())) }
+}
+
+fn range<T: PartialOrd + Display>(
+    what: &str,
+    value: impl Into<Option<T>>,
+    limits: RangeInclusive<T>,
+) -> Checked {
+    match value.into() {
+        Some(value) if !limits.contains(&value) => Err(Refusal::Invalid(format!(
+            "{what} is {value}, the limits are {} to {}",
+            limits.start(),
+            limits.end()
+        ))),
+        _ => Ok(()),
+    }
+}
+
+fn group_name(name: &str) -> Checked {
+    range("the length of the group's name", name.len(), 1..=NAME_BYTES_MAX)
+}
+
+fn member_name(name: &str) -> Checked {
+    range("the length of the member's name", name.len(), 1..=NAME_BYTES_MAX)
+}
+
+fn parts<T>(parts: &[T]) -> Checked {
+    range("the number of partitions in the request", parts.len() as u64, 0..=PARTITIONS_MAX)
+}
+
+fn commits(group: &str, offsets: &[Commit]) -> Checked {
+    let longest = offsets.iter().map(|commit| commit.offset.metadata.len()).max();
+    group_name(group).and(parts(offsets)).and(range(
+        "the length of an offset's metadata",
+        longest,
+        0..=METADATA_BYTES_MAX,
+    ))
+}
+
+fn size(bytes: usize, limit: usize) -> Checked {
+    if bytes <= limit { Ok(()) } else { Err(Refusal::TooLarge { bytes: bytes as u64, limit: limit as u64 }) }
+}
+
+/// Checks the name of a stream by Kafka's rules for topics.
+pub fn validate_name(name: &str) -> Checked {
+    range("the length of the stream's name", name.len(), 1..=STREAM_NAME_BYTES_MAX)?;
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    check(
+        name.bytes().all(is_allowed),
+        "a stream's name can have only ASCII letters, digits, '.', '_' and '-'",
+    )?;
+    check(name != "." && name != "..", "a stream cannot be named '.' or '..'")
+}
+
+impl Contract {
+    /// Checks limits and combinations. A refusal names the nearest valid contract.
+    pub fn validate(&self) -> Checked {
+        range("partitions", self.partitions, 1..=STREAM_PARTITIONS_MAX)?;
+        range("retention_s", self.retention_s, 1..=10 * YEAR_S)?;
+        range("batch_bytes_max", self.batch_bytes_max, 1_024..=BATCH_BYTES_MAX as u64)?;
+        range("attempts_max", self.attempts_max, 1..=1_000)?;
+        range("tombstone_retention_s", self.tombstone_retention_s, 0..=YEAR_S)?;
+        range("segment_bytes", self.segment_bytes, 1_024..=1 << 30)?;
+        range("segment_s", self.segment_s, 1..=10 * YEAR_S)?;
+        range("the number of groups", self.groups.len(), 0..=64)?;
+        range("the size of hints", encoded_bytes(&self.hints), 0..=8_192)?;
+        self.groups.iter().try_for_each(|name| group_name(name))?;
+        self.dead_letter.as_deref().map_or(Ok(()), validate_name)?;
+        let has = |cleanup| self.cleanup.contains(&cleanup);
+        check(
+            !has(Cleanup::Compact) || !has(Cleanup::Consumed),
+            "cleanup = compact would remove records that a group has not consumed; use consumed, or delete and consumed",
+        )?;
+        check(
+            matches!(self.cleanup[..], [_]) || matches!(self.cleanup[..], [first, second] if first != second),
+            "cleanup takes one or two of delete, compact and consumed",
+        )?;
+        check(
+            has(Cleanup::Consumed) != self.groups.is_empty(),
+            "cleanup = consumed and groups belong together; name both, or use cleanup = delete without groups",
+        )?;
+        check(
+            self.attempts_max.is_some() == self.dead_letter.is_some(),
+            "attempts_max and dead_letter belong together; name both or neither",
+        )?;
+        check(
+            self.attempts_max.is_none() || self.delivery != Delivery::AtMostOnce,
+            "delivery = at_most_once makes no second attempt; use at_least_once, or omit attempts_max and dead_letter",
+        )
+    }
+}
+
+impl Command {
+    /// Checks the limits.
+    pub fn validate(&self) -> Checked {
+        size(encoded_bytes(self), COMMAND_BYTES_MAX)?;
+        match &self.change {
+            Change::Create { stream, contract } | Change::Alter { stream, contract, .. } => {
+                validate_name(stream).and(contract.validate())
+            }
+            Change::Append { records, .. } => {
+                range("the number of records", records.len(), 1..=APPEND_RECORDS_MAX)
+            }
+            Change::Produce { batches, .. } => parts(batches),
+            Change::InitTransactions { id, timeout_ms, .. } => {
+                range("the length of the transactional ID", id.len(), 1..=NAME_BYTES_MAX)?;
+                range("the transaction's timeout in milliseconds", *timeout_ms, 1..=TRANSACTION_MS_MAX)
+            }
+            Change::Join { partitions, .. } | Change::DeleteOffsets { partitions, .. } => parts(partitions),
+            Change::Stage { group, offsets, .. } | Change::Commit { group, offsets, .. } => {
+                commits(group, offsets)
+            }
+            Change::Reset { group, offsets, .. } => group_name(group).and(parts(offsets)),
+            Change::StoreGroup { group, summary, membership } => {
+                range(
+                    "the size of the group's protocol type",
+                    encoded_bytes(summary),
+                    0..=2 * NAME_BYTES_MAX,
+                )?;
+                group_name(group).and(size(membership.len(), MEMBERSHIP_BYTES_MAX))
+            }
+            Change::Claim { group, purpose: Purpose::Deliver { member, lease_ms }, .. } => {
+                group_name(group).and(member_name(member)).and(range("lease_ms", *lease_ms, 1..=LEASE_MS_MAX))
+            }
+            Change::Claim { group, .. } | Change::DeleteGroup { group } => group_name(group),
+            Change::Settle { retry_in_ms, .. } => range("retry_in_ms", *retry_in_ms, 0..=LEASE_MS_MAX),
+            Change::EndRewrite { replaces, .. } => {
+                range("the number of segments", replaces.len(), 1..=REWRITE_SEGMENTS_MAX)
+            }
+            Change::Tick
+            | Change::Delete { .. }
+            | Change::Trim { .. }
+            | Change::NewProducer
+            | Change::End { .. }
+            | Change::BeginRewrite { .. }
+            | Change::Rewrite { .. } => Ok(()),
+        }
+    }
+}
+
+impl TxnPart {
+    /// Checks the limits, which are those of the part on keys.
+    pub fn validate(&self) -> Checked {
+        size(encoded_bytes(self), types::limits::TXN_BYTES_MAX)?;
+        let most = self.compares.len().max(self.then.len()).max(self.otherwise.len());
+        range("the number of compares or operations on streams", most, 0..=types::limits::TXN_OPS_MAX)?;
+        self.then.iter().chain(&self.otherwise).try_for_each(|step| match step {
+            TxnStep::Append { .. } => Ok(()),
+            TxnStep::CommitOffset { group, .. } => group_name(group),
+        })
+    }
+}
+
+impl Query {
+    /// Checks the limits.
+    pub fn validate(&self) -> Checked {
+        if let Query::Offer { group, member, .. } = self {
+            group_name(group).and(member_name(member))?;
+        }
+        range("the size of the names in the request", encoded_bytes(self), 0..=4 * NAME_BYTES_MAX)
+    }
+}
+
+impl Fetch {
+    /// Checks the limits.
+    pub fn validate(&self) -> Checked {
+        parts(&self.parts)
+    }
+}
