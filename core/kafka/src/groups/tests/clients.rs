@@ -107,7 +107,9 @@ impl Model {
             (Code::NONE, Reply::Consumer(response)) => {
                 (self.claim.generation, self.reported) = (response.member_epoch, true);
                 if let Some(assigned) = assigned(&response) {
-                    self.unreconciled = (assigned != self.claim.owned).then_some(assigned);
+                    // A client acknowledges each new assignment, even one that takes back an unfinished one.
+                    let new = self.unreconciled.is_some() || assigned != self.claim.owned;
+                    self.unreconciled = new.then_some(assigned);
                 }
             }
             (Code::NONE, _) => {}
