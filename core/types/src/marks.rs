@@ -77,6 +77,18 @@ pub const MARKS: &[(&str, &str)] = &[
     ("deleted_group_in_log", "Recovery read entries of a group that was deleted"),
     ("unfinished_spare_removed", "A crash left a half-made segment behind"),
     ("no_room_for_spare", "The disk had no room for another segment"),
+    ("segment_closed", "A partition's active segment was closed"),
+    ("segment_expired", "Retention or a trim removed a segment"),
+    ("segment_compacted", "A compacted segment replaced closed segments"),
+    ("segment_file_removed", "A segment file without rows was removed"),
+    ("block_copied_for_snapshot", "The receiver of a snapshot copied a block from a peer"),
+    ("block_repaired", "A damaged block was replaced with a peer's copy"),
+    ("batch_repeated", "A producer's batch was recognized as a retry"),
+    ("transaction_end_repeated", "The end of a producer's transaction was recognized as a retry"),
+    ("transaction_timed_out", "A producer's transaction was aborted by its timeout"),
+    ("delivery_lease_ended", "The lease of a delivery, or the pause before the next, ended"),
+    ("dead_letter_moved", "A record moved to the dead letter stream"),
+    ("delayed_record_appended", "A delayed record became due"),
 ];
 
 /// Index of a mark, computed at compile time.
