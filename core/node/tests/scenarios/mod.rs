@@ -25,6 +25,7 @@ mod shards;
 mod slow_log;
 mod snapshots;
 mod space;
+mod streams;
 mod suspicion;
 mod typed;
 mod upgrade;

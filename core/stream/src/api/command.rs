@@ -307,8 +307,8 @@ pub enum TxnStep {
         stream: String,
         record: NewRecord,
     },
-    /// Refused if `next` is below the committed offset, or equals it with `delivery = exactly_once`. A claim that
-    /// ends at `next` is settled.
+    /// Refused if `next` is below the committed offset. With `delivery = exactly_once` it must be above, and an
+    /// `Equal` compare of that offset must hold. A claim that ends at `next` is settled.
     CommitOffset {
         group: String,
         at: Partition,

@@ -46,7 +46,9 @@ pub enum Refusal {
     Fenced,
     #[error("the group has already committed offset {committed}")]
     Backwards { committed: u64 },
-    #[error("the stream has delivery = exactly_once, so only a transaction can commit an offset")]
+    #[error(
+        "the stream has delivery = exactly_once, so only a transaction that compares the offset can commit it"
+    )]
     NeedsTransaction,
     #[error("{0} cannot be read on this node, which requests the block from another replica")]
     Damaged(String),
@@ -85,9 +87,10 @@ impl From<Refusal> for Problem {
             Refusal::Backwards { .. } => {
                 (Conflict, "poll again; to go back: quorate stream reset GROUP STREAM --backwards")
             }
-            Refusal::NeedsTransaction => {
-                (InvalidArgument, "use commit_offset in the transaction that has the effect")
-            }
+            Refusal::NeedsTransaction => (
+                InvalidArgument,
+                "compare committed_offset for equality, and use commit_offset, in the transaction with the effect",
+            ),
             Refusal::Damaged(_) => (ErrorCode::Unavailable, "send the request again, or to another node"),
         };
         Problem::not_applied(code, refusal.to_string(), next_step)

@@ -145,11 +145,21 @@ impl Machine<'_> {
         })
     }
 
-    pub(super) fn commit_in_transaction(&mut self, group: &str, at: &Partition, next: u64) -> Step {
+    /// `is_guarded`: the transaction has compared the committed offset. Without that, two consumers whose records
+    /// overlap could both commit.
+    pub(super) fn commit_in_transaction(
+        &mut self,
+        group: &str,
+        at: &Partition,
+        next: u64,
+        is_guarded: bool,
+    ) -> Step {
         let (stream, log) = self.rows.committable(at, next)?;
         let mut progress = self.use_group(group, &stream, log.place)?;
         let committed = progress.next();
-        let least = committed + u64::from(stream.contract.delivery == Delivery::ExactlyOnce);
+        let once = stream.contract.delivery == Delivery::ExactlyOnce;
+        require(is_guarded || !once, Refusal::NeedsTransaction)?;
+        let least = committed + u64::from(once);
         require(next >= least, Refusal::Backwards { committed })?;
         self.set_next(&stream, &mut progress, next)?;
         self.renew_lease(&mut progress);

@@ -27,7 +27,7 @@ pub use locate::{Located, locate};
 pub use queries::answer;
 pub use timers::wants_tick;
 
-use crate::{Change, Changed, Command, Refusal, TxnPart, TxnStep};
+use crate::{Change, Changed, Command, OffsetCompare, Refusal, Relation, TxnPart, TxnStep};
 use rows::Rows;
 use schema::{Head, key};
 
@@ -115,7 +115,15 @@ impl<'a> Machine<'a> {
                 match step {
                     TxnStep::Append { stream, record } => appended.extend(self.append(&stream, &[record])?),
                     TxnStep::CommitOffset { group, at, next } => {
-                        self.commit_in_transaction(&group, &at, next)?
+                        let guards = |compare: &OffsetCompare| {
+                            (&compare.group, &compare.at, compare.relation) == (&group, &at, Relation::Equal)
+                        };
+                        self.commit_in_transaction(
+                            &group,
+                            &at,
+                            next,
+                            succeeded && part.compares.iter().any(guards),
+                        )?;
                     }
                 }
             }

@@ -1,0 +1,163 @@
+//! Streams on whole nodes: waiting fetches, catching up, repair, and the share of keys.
+
+use bytes::Bytes;
+use keyspace::{Command, Query};
+use node::{Op, ReplyBody, Request};
+use storage::{Files, MemFiles};
+use stream::{Ack, Change, Contract, Fetch, FetchPart, NewRecord, Partition, Refusal};
+use types::{Applied, ErrorCode, Limits, NodeId};
+use wire::PeerBody;
+
+use crate::cluster::{Answer, Cluster, put};
+
+fn change(change: Change) -> Op {
+    Op::Command(Command::Stream(change.into()))
+}
+
+fn append(bytes: usize) -> Op {
+    let record = NewRecord { value: Some(vec![7; bytes].into()), ..NewRecord::default() };
+    change(Change::Append { stream: "s".into(), records: vec![record] })
+}
+
+fn fetch(offset: u64, wait_ms: u64) -> Op {
+    let parts = vec![FetchPart { at: Partition::new("s", 0), offset, max_bytes: u64::MAX }];
+    Op::Fetch(Fetch { parts, min_bytes: 1, wait_ms, max_bytes: u64::MAX, committed: true })
+}
+
+fn batches(answer: &Answer) -> Result<Vec<Bytes>, Refusal> {
+    let ReplyBody::Records(located) = answer.clone().unwrap().body else { panic!("{answer:?}") };
+    located.load().remove(0).map(|fetched| fetched.batches)
+}
+
+/// A cluster with a stream, which checkpoints often; its leader; a follower.
+fn with_stream(ack: Option<Ack>) -> (Cluster, NodeId, NodeId) {
+    let limits = Limits {
+        segment_bytes: 256 * 1024,
+        log_bytes_per_checkpoint: 16 * 1024,
+        log_cache_bytes_max: 16 * 1024,
+        unapplied_bytes_max: 64 * 1024,
+        ..Limits::default()
+    };
+    let mut cluster = Cluster::new(3, limits);
+    let leader = cluster.elect();
+    let contract = Box::new(Contract { segment_bytes: 16 * 1024, ack, ..Contract::default() });
+    cluster.call(leader, change(Change::Create { stream: "s".into(), contract })).unwrap();
+    cluster.run_ms(100);
+    (cluster, leader, NodeId((leader.0 + 1) % 3))
+}
+
+fn fill(cluster: &mut Cluster, leader: NodeId) {
+    (0..20).for_each(|_| drop(cluster.call(leader, append(4_000)).unwrap()));
+    cluster.run_ms(100);
+}
+
+fn segments(disk: &MemFiles) -> Vec<String> {
+    disk.list().unwrap().into_iter().filter(|name| name.starts_with("seg-")).collect()
+}
+
+#[test]
+fn a_fetch_waits_for_records_and_for_its_session() {
+    let (mut cluster, leader, follower) = with_stream(None);
+    let [short, long] = [100, 4_000].map(|wait_ms| cluster.ask(follower, fetch(0, wait_ms), 5_000));
+    cluster.run_ms(200);
+    assert_eq!(batches(cluster.answer(follower, short).unwrap()), Ok(Vec::new()));
+    assert!(cluster.answer(follower, long).is_none());
+    cluster.call(leader, append(1)).unwrap();
+    cluster.run_ms(100);
+    assert_eq!(batches(cluster.answer(follower, long).unwrap()).unwrap().len(), 1);
+
+    cluster.isolate(follower);
+    let mut request = Request::new("default", fetch(0, 0));
+    request.options.session = cluster.call(leader, append(1)).unwrap().receipt.session;
+    let [short, long] =
+        [100, 5_000].map(|timeout_ms| cluster.ask_request(follower, request.clone(), timeout_ms));
+    cluster.run_ms(200);
+    assert_eq!(cluster.answer(follower, short).unwrap().as_ref().unwrap_err().code, ErrorCode::TooStale);
+    cluster.cut.clear();
+    cluster.run_ms(500);
+    assert_eq!(batches(cluster.answer(follower, long).unwrap()).unwrap().len(), 2);
+}
+
+#[test]
+fn a_lagging_replica_copies_only_the_blocks_that_it_lacks() {
+    let (mut cluster, leader, follower) = with_stream(None);
+    fill(&mut cluster, leader);
+    let disk = cluster.kill(follower);
+    let had = segments(&disk);
+    fill(&mut cluster, leader);
+    // The leader's copy of one of them is damaged, so the third node has to send it.
+    let files = &cluster.machines[&leader].files;
+    files.flip(&segments(files)[had.len() + 1], 100, 1);
+    cluster.boot(follower, disk);
+    cluster.run_ms(2_000);
+    let name =
+        |block: &wire::message::SegmentBlock| storage::segments::file_name(cluster.group(), block.file);
+    let copied = cluster.sent.iter().filter_map(|(.., message)| match &message.body {
+        Some(PeerBody::Block(block)) => Some(name(block)),
+        _ => None,
+    });
+    assert!(copied.min().expect("blocks were copied") >= had[had.len() - 1]);
+    let disk = cluster.kill(follower);
+    disk.crash(&mut || 0);
+    cluster.boot(follower, disk);
+    cluster.run_ms(500);
+    assert_eq!(batches(&cluster.call(follower, fetch(0, 0))).unwrap().len(), 40);
+}
+
+#[test]
+fn damaged_and_missing_files_are_repaired_and_trimmed_ones_removed() {
+    let (mut cluster, leader, _) = with_stream(None);
+    fill(&mut cluster, leader);
+    let (all, disk) =
+        (batches(&cluster.call(leader, fetch(0, 0))).unwrap(), cluster.machines[&leader].files.clone());
+    disk.flip(&segments(&disk)[0], 3, 1);
+    disk.remove(&segments(&disk)[1]).unwrap();
+    assert!(matches!(batches(&cluster.call(leader, fetch(0, 0))), Err(Refusal::Damaged(_))));
+    cluster.run_ms(100);
+    assert_eq!(batches(&cluster.call(leader, fetch(0, 0))).unwrap(), all[..4]);
+    cluster.run_ms(100);
+    assert_eq!(batches(&cluster.call(leader, fetch(0, 0))).unwrap(), all);
+    cluster.call(leader, change(Change::Trim { at: Partition::new("s", 0), before: None })).unwrap();
+    cluster.run_ms(2_500);
+    assert!(cluster.machines.values().all(|machine| segments(&machine.files).is_empty()));
+}
+
+#[test]
+fn a_put_passes_waiting_appends_which_stay_in_order() {
+    let (mut cluster, leader, _) = with_stream(None);
+    cluster.slow.extend((0..3).map(NodeId));
+    let appends: Vec<_> = (0..30).map(|_| cluster.ask(leader, append(4_000), 5_000)).collect();
+    let put = cluster.ask(leader, put("k", "v"), 5_000);
+    cluster.slow.clear();
+    cluster.run_ms(500);
+    let index = |token| {
+        cluster.answer(leader, token).unwrap().as_ref().unwrap().receipt.session.seen(cluster.group())
+    };
+    assert!(appends.iter().map(|token| index(*token)).is_sorted());
+    assert!(index(put) < index(appends[3]));
+}
+
+#[test]
+fn a_filling_disk_refuses_appends_before_puts() {
+    let (mut cluster, leader, _) = with_stream(None);
+    cluster.disk_free(leader, 400 << 20);
+    assert_eq!(cluster.call(leader, append(1)).unwrap_err().code, ErrorCode::NoSpace);
+    cluster.call(leader, put("k", "v")).unwrap();
+}
+
+#[test]
+fn a_stream_with_ack_all_waits_for_every_replica() {
+    let (mut cluster, leader, follower) = with_stream(Some(Ack::All));
+    assert_eq!(cluster.call(leader, append(1)).unwrap().receipt.acks.required, 3);
+    cluster.kill(follower);
+    assert_eq!(cluster.call(leader, append(1)).unwrap_err().applied, Applied::Applied);
+}
+
+#[test]
+fn streams_wait_for_the_upgrade() {
+    let mut cluster = Cluster::of_first_version(3);
+    let leader = cluster.elect();
+    for op in [append(1), Op::Query(Query::Stream(stream::Query::Version))] {
+        assert_eq!(cluster.call(leader, op).unwrap_err().code, ErrorCode::UnsupportedVersion);
+    }
+}
