@@ -12,11 +12,15 @@ ENOUGH_MS = 300
 
 @schemathesis.hook
 def before_call(context, case, kwargs):
-    """A request for a lock or an outcome waits as long as it says. A valid waiting time is shortened, and any other
-    is sent unchanged.
+    """A request for a lock, an outcome or records waits as long as it says. A valid waiting time is shortened, and
+    any other is sent unchanged.
     """
     if isinstance(case.query, dict) and re.fullmatch("[0-9]+m?s", str(case.query.get("wait"))):
         case.query["wait"] = "10ms"
+    for fields in (case.query, case.body):
+        wait_ms = str(fields.get("wait_ms")) if isinstance(fields, dict) else ""
+        if re.fullmatch(r"[0-9]+(\.0)?", wait_ms) and float(wait_ms) <= LONGEST_MS:
+            fields["wait_ms"] = 10
     if case.operation.definition.raw.get("operationId") not in WAITING:
         return
     asked = str(case.headers.get(HEADER, LONGEST_MS))

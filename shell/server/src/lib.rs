@@ -25,6 +25,7 @@ mod redis;
 mod replica;
 mod run;
 mod sites;
+mod streams;
 pub mod tls;
 
 pub use config::{ConfigError, ServerConfig};

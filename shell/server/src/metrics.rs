@@ -9,6 +9,7 @@ mod leaderless;
 mod peers;
 mod process;
 mod provisional;
+mod streams;
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, atomic::AtomicU64};
 
@@ -35,6 +36,7 @@ use crate::{
 };
 use etcd::Leaders;
 use provisional::ProvisionalMetrics;
+use streams::StreamMetrics;
 
 /// All metrics of a process.
 #[derive(Debug)]
@@ -49,6 +51,7 @@ pub struct Metrics {
     pub(crate) http: HttpMetrics,
     pub(crate) groups: GroupMetrics,
     pub(crate) provisional: ProvisionalMetrics,
+    pub(crate) streams: StreamMetrics,
     pub(crate) log_syncs: Counter<u64, AtomicU64>,
     pub(crate) log_batches: Counter<u64, AtomicU64>,
     pub(crate) log_bytes: Counter<u64, AtomicU64>,
@@ -75,6 +78,7 @@ impl Metrics {
             http: HttpMetrics::register(of),
             groups: GroupMetrics::register(of),
             provisional: ProvisionalMetrics::register(of),
+            streams: StreamMetrics::register(of),
             log_syncs: counter(
                 of,
                 "log_syncs",

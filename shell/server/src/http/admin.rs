@@ -83,6 +83,10 @@ pub(crate) async fn metrics(State(state): State<AppState>) -> Response {
         Ok(node) => node.status().await.ok(),
         Err(_) => None,
     };
+    if let (Ok(node), Some(status)) = (state.node(), &status) {
+        let (lags, is_complete) = crate::streams::lags(node, state.fetch_budget(), status).await;
+        state.metrics().streams.set_lags(lags, is_complete);
+    }
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     ([(header::CONTENT_TYPE, kind)], state.metrics().text(status.as_ref())).into_response()
 }

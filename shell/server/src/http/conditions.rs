@@ -30,7 +30,7 @@ pub(super) fn of_delete(headers: &HeaderMap) -> Result<Expect, HttpProblem> {
 /// The condition of a contract's change: none, or that the keyspace exists, optionally with this version.
 pub(super) fn of_contract(headers: &HeaderMap) -> Result<Option<Option<u64>>, HttpProblem> {
     if headers.contains_key(&header::IF_NONE_MATCH) {
-        let message = "If-None-Match is not supported for a contract: a keyspace is always created if it does not exist";
+        let message = "If-None-Match is not supported for a contract: a keyspace or stream is always created if it does not exist";
         return Err(HttpProblem::invalid(message, "omit the header"));
     }
     let Some(text) = single(headers, &header::IF_MATCH)? else { return Ok(None) };

@@ -255,7 +255,7 @@ fn over_quota(bytes: u64, quota_bytes: u64, receipt: Receipt) -> HttpProblem {
 }
 
 /// Error for a response that does not match the request, perhaps from a node of another version.
-pub(super) fn unexpected() -> Problem {
+pub(crate) fn unexpected() -> Problem {
     Problem::unknown(
         ErrorCode::UnsupportedVersion,
         "the node's response does not match the request: the nodes may run incompatible releases",

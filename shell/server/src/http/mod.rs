@@ -33,6 +33,7 @@ mod receipt;
 mod server;
 mod state;
 mod status;
+mod streams;
 mod trace;
 mod txn;
 mod upgrade;
@@ -51,6 +52,7 @@ use problem::HttpProblem;
 
 pub(crate) use admin::metrics;
 pub(crate) use admission::Tokens;
+pub(crate) use keys::unexpected;
 pub(crate) use server::serve;
 pub(crate) use state::AppState;
 
@@ -96,6 +98,7 @@ fn parts() -> Router<AppState> {
         .route("/v1/keyspaces/{keyspace}/rebuild", post(admin::rebuild))
         .route("/v1/keyspaces/{keyspace}/conflicts", get(conflicts::list))
         .merge(provisional::routes())
+        .merge(streams::routes())
         .route("/v1/lost-writes", get(lost::list).delete(lost::acknowledge))
         .route("/v1/status", get(status::status))
         .route("/v1/upgrade", get(upgrade::show))

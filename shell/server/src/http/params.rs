@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, str::FromStr, time::Duration};
 
 use axum::http::{HeaderMap, HeaderName, Uri};
 
+use stream::limits::STREAM_PARTITIONS_MAX;
 use types::limits::SHARDS_MAX;
 
 use super::{HttpProblem, path};
@@ -33,7 +34,7 @@ pub(super) fn time_limit(headers: &HeaderMap) -> Result<Duration, HttpProblem> {
 }
 
 /// A number of digits only, without sign or spaces.
-fn number<T: FromStr>(text: &str) -> Option<T> {
+pub(super) fn number<T: FromStr>(text: &str) -> Option<T> {
     if text.bytes().all(|byte| byte.is_ascii_digit()) { text.parse().ok() } else { None }
 }
 
@@ -108,7 +109,7 @@ impl Query {
 
     /// A shard's number, if there is one.
     pub(super) fn shard_named(&mut self) -> Result<Option<u32>, HttpProblem> {
-        if self.0.contains_key("shard") { self.shard().map(Some) } else { Ok(None) }
+        self.below("shard", SHARDS_MAX)
     }
 
     /// A number from 0 on that an earlier response contained.
@@ -120,10 +121,19 @@ impl Query {
 
     /// A shard's number; 0 if it is missing.
     pub(super) fn shard(&mut self) -> Result<u32, HttpProblem> {
-        let Some(value) = self.0.remove("shard") else { return Ok(0) };
+        Ok(self.shard_named()?.unwrap_or(0))
+    }
+
+    /// A partition's number, if there is one.
+    pub(super) fn partition(&mut self) -> Result<Option<u32>, HttpProblem> {
+        self.below("partition", STREAM_PARTITIONS_MAX)
+    }
+
+    fn below(&mut self, name: &str, end: u32) -> Result<Option<u32>, HttpProblem> {
+        let Some(value) = self.0.remove(name) else { return Ok(None) };
         match std::str::from_utf8(&value).ok().and_then(number) {
-            Some(value) if value < SHARDS_MAX => Ok(value),
-            _ => Err(malformed("shard", &format!("one whole number from 0 to {}", SHARDS_MAX - 1))),
+            Some(value) if value < end => Ok(Some(value)),
+            _ => Err(malformed(name, &format!("one whole number from 0 to {}", end - 1))),
         }
     }
 
@@ -160,7 +170,7 @@ fn digit(byte: u8) -> Option<u8> {
     }
 }
 
-fn malformed(name: &str, wanted: &str) -> HttpProblem {
+pub(super) fn malformed(name: &str, wanted: &str) -> HttpProblem {
     HttpProblem::invalid(format!("parameter {name} must be {wanted}"), "correct it, then send it again")
 }
 

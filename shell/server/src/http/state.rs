@@ -19,6 +19,7 @@ use crate::{
     metrics::Metrics,
     run::NodeHandle,
     sites::Sites,
+    streams::FetchBudget,
 };
 
 /// State that all handlers share. Clones share it.
@@ -44,6 +45,7 @@ struct Inner {
     metrics: Arc<Metrics>,
     body_room: Arc<Semaphore>,
     backups: Arc<Semaphore>,
+    fetch_budget: FetchBudget,
 }
 
 impl AppState {
@@ -73,6 +75,7 @@ impl AppState {
             metrics,
             body_room: Arc::new(Semaphore::new(BODIES_BYTES_MAX as usize)),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
+            fetch_budget: FetchBudget::default(),
         })))
     }
 
@@ -177,6 +180,11 @@ impl AppState {
     /// Permits for backups that are read concurrently.
     pub(crate) fn backups(&self) -> &Arc<Semaphore> {
         &self.0.backups
+    }
+
+    /// Memory for the records that readers of streams fetch, over all APIs.
+    pub(crate) fn fetch_budget(&self) -> &FetchBudget {
+        &self.0.fetch_budget
     }
 
     /// Memory for the received parts of requests to this node.

@@ -67,7 +67,8 @@ pub(crate) struct NodeHandle {
     leaderless: watch::Receiver<Leaderless>,
     degradation: Degradation,
     ledger: Arc<Mutex<Ledger>>,
-    paces: Arc<Mutex<Paces>>,
+    /// `None` for the server's own requests.
+    paces: Option<Arc<Mutex<Paces>>>,
     flight: Arc<Flight>,
     memory: Memory,
     metrics: Arc<Metrics>,
@@ -94,11 +95,16 @@ impl NodeHandle {
             leaderless,
             degradation,
             ledger,
-            paces,
+            paces: Some(paces),
             flight,
             memory,
             metrics,
         }
+    }
+
+    /// A handle whose requests do not count for a contract's `requests_per_s`.
+    pub(crate) fn unpaced(&self) -> NodeHandle {
+        NodeHandle { paces: None, ..self.clone() }
     }
 
     /// Sends the node an input that has no response.
@@ -207,10 +213,11 @@ impl NodeHandle {
 
     /// Waiting time of a request under its contract's rate limit.
     fn turn(&self, request: &Request, time_limit: Duration) -> Result<Duration, Problem> {
+        let Some(paces) = &self.paces else { return Ok(Duration::ZERO) };
         let per_s = self.contract(&request.keyspace).and_then(|contract| contract.requests_per_s);
         let (Some(per_s), turns @ 1..) = (per_s, turns(&request.op)) else { return Ok(Duration::ZERO) };
         let wait_ms_max = admission::WAIT_MS_MAX.min(time_limit.as_millis() as u64 / 2);
-        let mut paces = self.paces.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut paces = paces.lock().unwrap_or_else(PoisonError::into_inner);
         let wait_ms = paces.take(self.clock.mono_ms(), &request.keyspace, per_s, turns, wait_ms_max);
         wait_ms.map(Duration::from_millis).map_err(|retry_after_ms| {
             self.metrics.admission.too_fast.inc();

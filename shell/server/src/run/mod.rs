@@ -43,7 +43,7 @@ use crate::{
     members::Members,
     metrics::Metrics,
     peer::{self, Disks, EventSink, PeerEvent, PeerListener, PeerOptions, PeerTimeouts, PeerTransport},
-    redis,
+    redis, streams,
     tls::{DoorTls, HTTP_1, HTTP_2_AND_1, NO_PROTOCOLS, PeerTls},
 };
 use clock::Clock;
@@ -205,6 +205,7 @@ pub async fn run(
         metrics.clone(),
         memory,
     );
+    background.spawn(streams::compact_forever(node.clone(), state.fetch_budget().clone(), metrics.clone()));
     let node_thread = node_thread::start(node_thread::NodeThread {
         node: recovered.node,
         clock,

@@ -16,6 +16,7 @@ const MEANINGS: &[(&str, &str)] = &[
     ("version", "Number of the key's changes since it was created."),
     ("existed", "Whether the key existed before."),
     ("receipt", "What the response guarantees."),
+    ("Receipt.stream", "Position of appended, read or polled records; only in the body of a response."),
     ("items", "The items of the page."),
     ("next", "Where the next page starts, or null."),
     ("AcceptedAnswer.revision", "Null: the write is not committed yet."),

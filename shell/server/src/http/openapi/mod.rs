@@ -12,6 +12,7 @@ mod reference;
 mod replicas;
 mod responses;
 mod schemas;
+mod streams;
 mod together;
 mod txn;
 mod upgrade;
@@ -38,6 +39,7 @@ pub(super) fn document() -> Value {
         .chain(nodes::paths())
         .chain(backup::paths())
         .chain(provisional::paths())
+        .chain(streams::paths())
     {
         document["paths"][path] = item;
     }
@@ -46,7 +48,9 @@ pub(super) fn document() -> Value {
     document["components"]["schemas"]["Defragmented"] = schemas::defragmented();
     let schemas = leases::schemas().into_iter().chain(conflicts::schemas()).chain(upgrade::schemas());
     let schemas = schemas.chain(replicas::schemas()).chain(nodes::schemas()).chain(backup::schemas());
-    for (name, schema) in schemas.chain(together::schemas()).chain(provisional::schemas()) {
+    for (name, schema) in
+        schemas.chain(together::schemas()).chain(provisional::schemas()).chain(streams::schemas())
+    {
         document["components"]["schemas"][name] = schema;
     }
     meanings::describe(&mut document["components"]["schemas"]);

@@ -70,8 +70,8 @@ fn problem(status: &str) -> Value {
     let (codes, description) = match status {
         "400" => ("INVALID_ARGUMENT, UNSUPPORTED_VERSION", "The request is invalid, or exceeds a limit."),
         "404" => (
-            "KEY_NOT_FOUND, KEYSPACE_NOT_FOUND, LEASE_NOT_FOUND, INVALID_ARGUMENT",
-            "The key, keyspace, lease, difference or path does not exist.",
+            "KEY_NOT_FOUND, KEYSPACE_NOT_FOUND, LEASE_NOT_FOUND, STREAM_NOT_FOUND, GROUP_NOT_FOUND, INVALID_ARGUMENT",
+            "The key, keyspace, lease, stream, group, difference or path does not exist.",
         ),
         "405" => (
             "INVALID_ARGUMENT",
@@ -80,9 +80,11 @@ fn problem(status: &str) -> Value {
         "408" => ("DEADLINE_EXCEEDED", "The body did not arrive by the deadline. Nothing was applied."),
         "409" => (
             "CONFLICT, UNSUPPORTED_VERSION",
-            "The keyspace exists with another contract, the lease's ID is in use, another client made a change at the same time, a counter or reservation is too small, a provisional write is pending or held, or a member's release does not support the version. Nothing was applied.",
+            "The keyspace or stream exists with another contract, a group is in use or has committed a later offset, the lease's ID is in use, another client made a change at the same time, a counter or reservation is too small, a provisional write is pending or held, or a member's release does not support the version. Nothing was applied.",
         ),
-        "410" => ("COMPACTED", "The revision is compacted."),
+        "410" => {
+            ("COMPACTED", "The revision is compacted, or the offset is below the start of its partition.")
+        }
         "412" => (
             "CONFLICT, FENCED",
             "The condition does not hold, or the fencing token is stale. Nothing was applied.",

@@ -218,6 +218,7 @@ fn receipt() -> Value {
             ("read_lease", read_lease),
             ("pending", number()),
             ("hint", text()),
+            ("stream", reference("StreamPosition")),
         ],
     )
 }

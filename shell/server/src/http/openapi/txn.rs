@@ -6,7 +6,7 @@ use types::limits::{RANGE_ITEMS_MAX, TXN_OPS_MAX};
 use super::parameters::{ACK, DEADLINE, FENCE, IDEMPOTENCY_KEY, KEYSPACE, READ, SESSION, lease_schema};
 use super::responses;
 use super::schemas::{boolean, list, nullable, number, object, optional, reference, text};
-use super::with;
+use super::{streams, with};
 
 pub(super) fn path() -> Value {
     json!({
@@ -23,7 +23,7 @@ pub(super) fn path() -> Value {
             },
             "responses": with(
                 json!({"200": responses::answer("One of the branches was applied completely.", "TxnAnswer")}),
-                &["400", "404", "405", "408", "412", "413", "422", "429", "500", "503", "504", "507"],
+                &["400", "404", "405", "408", "409", "410", "412", "413", "422", "429", "500", "503", "504", "507"],
             ),
         },
     })
@@ -35,7 +35,8 @@ pub(super) fn document() -> Value {
     let mut document = optional(object(&[]), &fields);
     document["description"] = json!(
         "If all compares hold, `then` is applied, otherwise `else`. All compares, also those of nested \
-         transactions, use the state before the transaction. Operations run in order. No key may be changed twice."
+         transactions, use the state before the transaction. Operations run in order. No key may be changed twice. \
+         Only the outermost transaction can use streams."
     );
     document
 }
@@ -110,6 +111,7 @@ pub(super) fn compare() -> Value {
                 one
             })
         })
+        .chain([streams::offset_compare(result)])
         .collect();
     json!({"description": "The compare of a range must hold for every key.", "anyOf": any_of})
 }
@@ -136,7 +138,11 @@ pub(super) fn op() -> Value {
         ("delete", keyed(true, true, &[])),
         ("txn", reference("Txn")),
     ];
-    json!({"oneOf": operations.map(|(name, schema)| object(&[(name, schema)]))})
+    one_field_of(operations.into_iter().chain(streams::txn_ops()))
+}
+
+fn one_field_of(fields: impl Iterator<Item = (&'static str, Value)>) -> Value {
+    json!({"oneOf": fields.map(|field| object(&[field])).collect::<Value>()})
 }
 
 pub(super) fn answer() -> Value {
@@ -164,7 +170,7 @@ pub(super) fn response() -> Value {
         ("delete", object(&[("deleted", number())])),
         ("txn", object(&[("succeeded", boolean()), ("responses", list(reference("TxnResponse")))])),
     ];
-    json!({"oneOf": responses.map(|(name, schema)| object(&[(name, schema)]))})
+    one_field_of(responses.into_iter().chain(streams::txn_responses()))
 }
 
 pub(super) fn item() -> Value {

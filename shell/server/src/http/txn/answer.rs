@@ -3,8 +3,10 @@
 use base64::{Engine, engine::general_purpose::STANDARD};
 use keyspace::{Item, Txn, TxnOp, TxnResult};
 use serde::Serialize;
+use stream::{Appended, TxnStep};
 use types::Receipt;
 
+use super::request::Steps;
 use crate::http::list::{Listed, listed};
 
 #[derive(Serialize)]
@@ -24,6 +26,8 @@ enum Response {
     Range { items: Vec<Listed>, next_base64: Option<String> },
     Delete { deleted: u64 },
     Txn { succeeded: bool, responses: Vec<Response> },
+    Append(Appended),
+    CommitOffset {},
 }
 
 #[derive(Serialize)]
@@ -43,6 +47,21 @@ pub(super) fn of(
     receipt: Receipt,
 ) -> Option<Answer> {
     Some(Answer { succeeded, revision, responses: responses(txn, succeeded, results)?, receipt })
+}
+
+impl Answer {
+    /// Inserts the responses to the branch's operations on streams; `None` if an append has no result.
+    pub(super) fn with_streams(mut self, steps: Steps, appended: Vec<Appended>) -> Option<Answer> {
+        let mut appended = appended.into_iter();
+        for (position, step) in steps {
+            let response = match step {
+                TxnStep::Append { .. } => Response::Append(appended.next()?),
+                TxnStep::CommitOffset { .. } => Response::CommitOffset {},
+            };
+            self.responses.insert(position, response);
+        }
+        Some(self)
+    }
 }
 
 fn responses(txn: &Txn, succeeded: bool, results: Vec<TxnResult>) -> Option<Vec<Response>> {

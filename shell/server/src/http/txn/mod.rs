@@ -3,7 +3,7 @@
 mod answer;
 mod request;
 
-pub(super) use request::{Object, given, whole};
+pub(super) use request::{Object, bytes, given, invalid_field, parse_object, whole};
 
 use axum::{
     body::Body,
@@ -16,7 +16,7 @@ use node::{Op, Options, Reply, ReplyBody, Request};
 use tokio::time::Instant;
 use types::{ErrorCode, Problem};
 
-use super::{AppState, HttpProblem, body, idempotency, keys, options, params, path, receipt};
+use super::{AppState, HttpProblem, body, idempotency, keys, options, params, path, receipt, streams};
 
 /// Largest document, in bytes: the largest transaction in base64, with space for the JSON around it.
 const DOCUMENT_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -38,9 +38,13 @@ pub(super) async fn post(
     let idempotency_key = idempotency::key(&headers)?;
     let node = state.node()?;
     let document = body::read(&state, &headers, body, deadline, DOCUMENT_BYTES_MAX).await?;
-    let txn = request::parse(&document.bytes)?;
+    let (txn, on_streams) = request::parse(&document.bytes)?;
     txn.validate()?;
-    let op = match (idempotency_key, Op::from(txn.clone())) {
+    let op = match on_streams.command() {
+        Some(streams) => Op::Command(Command::StreamTxn { txn: txn.clone(), streams }),
+        None => Op::from(txn.clone()),
+    };
+    let op = match (idempotency_key, op) {
         (Some(key), Op::Command(command)) => Op::Once(key, command),
         // A fenced transaction is rejected while another client has the lock, even if it only reads. So it runs as
         // a command.
@@ -56,13 +60,20 @@ pub(super) async fn post(
         true => HttpProblem::from(problem).under_key(),
         false => problem.into(),
     })?;
-    let outcome = match body {
-        ReplyBody::Outcome(Outcome::Txn(outcome)) | ReplyBody::Answer(QueryAnswer::Txn(outcome)) => outcome,
+    let (outcome, appended) = match body {
+        ReplyBody::Outcome(Outcome::Txn(outcome)) | ReplyBody::Answer(QueryAnswer::Txn(outcome)) => {
+            (outcome, Vec::new())
+        }
+        ReplyBody::Outcome(Outcome::StreamTxn { txn, appended }) => (txn, appended),
+        ReplyBody::Outcome(Outcome::Stream { result: Err(refusal), .. }) => {
+            return Err(streams::refused(refusal, receipt));
+        }
         body => return Err(keys::refused(body, receipt)),
     };
     match outcome {
         TxnOutcome::Done { revision, succeeded, results } => {
-            let answer = answer::of(&txn, revision, succeeded, results, receipt.clone());
+            let answer = answer::of(&txn, revision, succeeded, results, receipt.clone())
+                .and_then(|answer| answer.with_streams(on_streams.branch(succeeded), appended));
             Ok(receipt::json(StatusCode::OK, answer.ok_or_else(keys::unexpected)?, &receipt))
         }
         TxnOutcome::Refused { refusal, .. } => {

@@ -1,17 +1,23 @@
 //! The JSON document of a transaction. An error names the path of the unknown or invalid field.
 
+mod streams;
+
 use std::{fmt, marker::PhantomData};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use keyspace::{Compare, KeyRange, Keys, PutLease, PutValue, Relation, Target, Txn, TxnOp, prefix_range};
 use serde::{
     Deserialize, Deserializer,
-    de::{Error, MapAccess, Visitor, value::MapAccessDeserializer},
+    de::{DeserializeOwned, Error, MapAccess, Visitor, value::MapAccessDeserializer},
 };
 use serde_json::Number;
+use stream::TxnStep;
 use types::{LeaseId, limits::RANGE_ITEMS_MAX};
 
-use crate::http::HttpProblem;
+pub(super) use streams::Steps;
+
+use crate::http::{HttpProblem, streams::NewRecordJson};
+use streams::{CommitOffset, CommittedOffset, StreamPart};
 
 /// Defines an object of the document with these optional texts, and further fields.
 macro_rules! object {
@@ -40,7 +46,10 @@ struct Document {
 }
 
 object! { Condition: key key_base64 range_end range_end_base64 prefix prefix_base64;
-    target: Compared,
+    #[serde(default, deserialize_with = "given")]
+    target: Option<Compared>,
+    #[serde(default, deserialize_with = "given")]
+    committed_offset: Option<Object<CommittedOffset>>,
     result: Comparison,
     #[serde(default, deserialize_with = "given")]
     value: Option<NumberOrText>,
@@ -82,6 +91,13 @@ enum Step {
     Range(Object<Range>),
     Delete(Object<Many>),
     Txn(Object<Document>),
+    Append(Object<NewRecordJson>),
+    CommitOffset(Object<CommitOffset>),
+}
+
+enum Operation {
+    OnKeys(TxnOp),
+    OnStream(TxnStep),
 }
 
 object! { Put: key key_base64 value value_base64;
@@ -157,44 +173,55 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
 /// Bytes as text or in base64.
 type Bytes = (Option<String>, Option<String>);
 
-/// Parses the document.
-pub(super) fn parse(document: &[u8]) -> Result<Txn, HttpProblem> {
+/// Parses a document that is one JSON object.
+pub(in crate::http) fn parse_object<T: DeserializeOwned>(document: &[u8]) -> Result<T, HttpProblem> {
     let mut json = serde_json::Deserializer::from_slice(document);
-    let Object(parsed): Object<Document> = serde_path_to_error::deserialize(&mut json).map_err(|error| {
-        let path = error.path().to_string();
-        refused(&path, error.inner().to_string())
-    })?;
-    json.end().map_err(|error| refused(".", error.to_string()))?;
-    txn(parsed, "")
+    let Object(parsed) = serde_path_to_error::deserialize(&mut json)
+        .map_err(|error| invalid_field(&error.path().to_string(), error.inner()))?;
+    json.end().map_err(|error| invalid_field(".", error))?;
+    Ok(parsed)
 }
 
-fn txn(document: Document, path: &str) -> Result<Txn, HttpProblem> {
-    let compares = document.compares.into_iter().enumerate();
-    let compares =
-        compares.map(|(number, Object(condition))| compare(condition, &format!("{path}compares[{number}]")));
-    let steps = |name: &str, steps: Vec<Step>| {
-        let steps = steps.into_iter().enumerate();
-        let ops = steps.map(|(number, step)| op(step, &format!("{path}{name}[{number}]")));
-        ops.collect::<Result<Vec<TxnOp>, HttpProblem>>()
+/// Parses the document into its parts on keys and on streams.
+pub(super) fn parse(document: &[u8]) -> Result<(Txn, StreamPart), HttpProblem> {
+    txn(parse_object(document)?, "")
+}
+
+fn txn(document: Document, path: &str) -> Result<(Txn, StreamPart), HttpProblem> {
+    let (mut compares, mut streams) = (Vec::new(), StreamPart::default());
+    for (number, Object(mut condition)) in document.compares.into_iter().enumerate() {
+        let path = format!("{path}compares[{number}]");
+        match condition.committed_offset.take() {
+            Some(Object(offset)) => streams.compares.push(offset.compare(condition, &path)?),
+            None => compares.push(compare(condition, &path)?),
+        }
+    }
+    let branch = |name: &str, steps: Vec<Step>, on_streams: &mut Steps| {
+        let mut on_keys = Vec::new();
+        for (number, step) in steps.into_iter().enumerate() {
+            match op(step, &format!("{path}{name}[{number}]"))? {
+                Operation::OnKeys(op) => on_keys.push(op),
+                Operation::OnStream(step) => on_streams.push((number, step)),
+            }
+        }
+        Ok::<_, HttpProblem>(on_keys)
     };
-    Ok(Txn {
-        compares: compares.collect::<Result<_, _>>()?,
-        then: steps("then", document.then)?,
-        otherwise: steps("else", document.otherwise)?,
-    })
+    let then = branch("then", document.then, &mut streams.then)?;
+    let otherwise = branch("else", document.otherwise, &mut streams.otherwise)?;
+    Ok((Txn { compares, then, otherwise }, streams))
 }
 
 fn compare(condition: Condition, path: &str) -> Result<Compare, HttpProblem> {
     let Condition { key, key_base64, range_end, range_end_base64, prefix, prefix_base64, .. } = condition;
     let keys = keys((key, key_base64), (range_end, range_end_base64), (prefix, prefix_base64), path)?;
-    let wrong = |wanted: &str| refused(&format!("{path}.value"), wanted.to_owned());
+    let wrong = |wanted: &str| invalid_field(&format!("{path}.value"), wanted);
     let number = match (&condition.value, &condition.value_base64) {
         (Some(NumberOrText::Number(number)), None) => {
             integer(number).ok_or_else(|| wrong("with this target it must be a whole number from 0"))
         }
         _ => Err(wrong("with this target it must be a whole number from 0")),
     };
-    let target = match condition.target {
+    let target = match condition.target.ok_or_else(|| invalid_field(path, "missing field `target`"))? {
         Compared::Version => Target::Version(number?),
         Compared::CreateRevision => Target::CreateRevision(number?),
         Compared::ModRevision => Target::ModRevision(number?),
@@ -215,8 +242,13 @@ fn compare(condition: Condition, path: &str) -> Result<Compare, HttpProblem> {
     Ok(Compare { keys, target, relation })
 }
 
-fn op(step: Step, path: &str) -> Result<TxnOp, HttpProblem> {
-    Ok(match step {
+fn op(step: Step, path: &str) -> Result<Operation, HttpProblem> {
+    Ok(Operation::OnKeys(match step {
+        Step::Append(Object(record)) => {
+            let (stream, record) = record.with_stream(&format!("{path}.append"))?;
+            return Ok(Operation::OnStream(TxnStep::Append { stream, record }));
+        }
+        Step::CommitOffset(Object(commit)) => return Ok(Operation::OnStream(commit.into())),
         Step::Put(Object(Put { key, key_base64, value, value_base64, lease })) => {
             let path = format!("{path}.put");
             let key = bytes((key, key_base64), &path, "key")?;
@@ -235,14 +267,14 @@ fn op(step: Step, path: &str) -> Result<TxnOp, HttpProblem> {
             let found =
                 keys((key, key_base64), (range_end, range_end_base64), (prefix, prefix_base64), &path)?;
             let Keys::Range(found) = found else {
-                return Err(refused(
+                return Err(invalid_field(
                     &format!("{path}.range_end"),
-                    "it is missing; a get reads one key".to_owned(),
+                    "it is missing; a get reads one key",
                 ));
             };
             if !(1..=RANGE_ITEMS_MAX).contains(&range.limit) {
                 let reason = format!("a limit of {} items is not within 1 to {RANGE_ITEMS_MAX}", range.limit);
-                return Err(refused(&format!("{path}.limit"), reason));
+                return Err(invalid_field(&format!("{path}.limit"), reason));
             }
             TxnOp::range(found, range.limit, range.keys_only)
         }
@@ -257,8 +289,17 @@ fn op(step: Step, path: &str) -> Result<TxnOp, HttpProblem> {
             let (end, prefix) = ((range_end, range_end_base64), (prefix, prefix_base64));
             TxnOp::delete(keys((key, key_base64), end, prefix, &format!("{path}.delete"))?)
         }
-        Step::Txn(Object(document)) => TxnOp::Txn(txn(document, &format!("{path}.txn."))?),
-    })
+        Step::Txn(Object(document)) => {
+            let (nested, streams) = txn(document, &format!("{path}.txn."))?;
+            if streams.command().is_some() {
+                return Err(invalid_field(
+                    &format!("{path}.txn"),
+                    "only the outermost transaction can use streams",
+                ));
+            }
+            TxnOp::Txn(nested)
+        }
+    }))
 }
 
 /// A single key, the keys from a key up to an end (without limit if it is empty), or the keys with a prefix.
@@ -266,9 +307,9 @@ fn keys(key: Bytes, end: Bytes, prefix: Bytes, path: &str) -> Result<Keys, HttpP
     let given = |bytes: &Bytes| bytes.0.is_some() || bytes.1.is_some();
     if given(&prefix) {
         if given(&key) || given(&end) {
-            return Err(refused(
+            return Err(invalid_field(
                 &format!("{path}.prefix"),
-                "it cannot be combined with key or range_end".to_owned(),
+                "it cannot be combined with key or range_end",
             ));
         }
         return Ok(Keys::Range(prefix_range(&bytes(prefix, path, "prefix")?)));
@@ -281,25 +322,27 @@ fn keys(key: Bytes, end: Bytes, prefix: Bytes, path: &str) -> Result<Keys, HttpP
     Ok(Keys::Range(KeyRange { start: key, end }))
 }
 
-fn bytes(given: Bytes, path: &str, name: &str) -> Result<Vec<u8>, HttpProblem> {
+/// The bytes of the field `name` or `name_base64` of the object at `path`.
+pub(in crate::http) fn bytes(given: Bytes, path: &str, name: &str) -> Result<Vec<u8>, HttpProblem> {
     match given {
         (Some(text), None) => Ok(text.into_bytes()),
-        (None, Some(base64)) => STANDARD
-            .decode(base64)
-            .map_err(|error| refused(&format!("{path}.{name}_base64"), format!("it is not base64: {error}"))),
-        (None, None) => Err(refused(&format!("{path}.{name}"), "it is missing".to_owned())),
-        (Some(_), Some(_)) => Err(refused(
+        (None, Some(base64)) => STANDARD.decode(base64).map_err(|error| {
+            invalid_field(&format!("{path}.{name}_base64"), format!("it is not base64: {error}"))
+        }),
+        (None, None) => Err(invalid_field(&format!("{path}.{name}"), "it is missing")),
+        (Some(_), Some(_)) => Err(invalid_field(
             &format!("{path}.{name}"),
             format!("{name}_base64 is also set: send only one of them"),
         )),
     }
 }
 
-fn refused(path: &str, reason: String) -> HttpProblem {
+/// Error for the field at `path` of a document.
+pub(in crate::http) fn invalid_field(path: &str, reason: impl fmt::Display) -> HttpProblem {
     let path = if matches!(path, "." | "?") { "the document" } else { path };
     HttpProblem::invalid(
         format!("{path}: {reason}"),
-        "correct the transaction; its form is described at GET /v1/openapi.json",
+        "correct the document; its form is described at GET /v1/openapi.json",
     )
 }
 

@@ -43,7 +43,7 @@ fn a_document_says_all_that_a_transaction_can() {
             TxnOp::delete(Keys::Range(range(b"a", Some(b"b")))),
         ],
     };
-    assert_eq!(parsed.unwrap(), expected);
+    assert_eq!(parsed.unwrap().0, expected);
 }
 
 #[tokio::test]

@@ -1,0 +1,62 @@
+//! Limits on the memory that readers of streams use on one node.
+
+use std::{panic::resume_unwind, sync::Arc};
+
+use stream::{FetchResults, Located};
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    task::spawn_blocking,
+};
+
+/// Most bytes of fetched batches in flight. Further fetches wait in order.
+const BYTES_MAX: u32 = 64 * 1024 * 1024;
+/// Most jobs that unpack batches at once. Each may need [`stream::batch::UNPACKED_BYTES_MAX`].
+const JOBS_MAX: usize = 4;
+
+/// Bytes of the budget. Dropping it returns them.
+pub(crate) type Reserved = OwnedSemaphorePermit;
+
+/// The budget of a node. Clones share it.
+#[derive(Clone, Debug)]
+pub(crate) struct FetchBudget {
+    bytes: Arc<Semaphore>,
+    jobs: Arc<Semaphore>,
+}
+
+impl Default for FetchBudget {
+    fn default() -> FetchBudget {
+        FetchBudget {
+            bytes: Semaphore::new(BYTES_MAX as usize).into(),
+            jobs: Semaphore::new(JOBS_MAX).into(),
+        }
+    }
+}
+
+impl FetchBudget {
+    /// Waits until the batches fit into the budget, and reads them. The caller must hold no other reservation.
+    pub(crate) async fn load(&self, located: Located) -> (FetchResults, Reserved) {
+        let reserved = acquire(&self.bytes, located.bytes().min(BYTES_MAX.into()) as u32).await;
+        let reads_disk = located.reads_disk();
+        let load = move || (located.load(), reserved);
+        if reads_disk { off_runtime(load).await } else { load() }
+    }
+
+    /// Runs a job that unpacks batches.
+    pub(crate) async fn compute<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> T {
+        let permit = acquire(&self.jobs, 1).await;
+        off_runtime(move || (job(), permit).0).await
+    }
+}
+
+async fn acquire(semaphore: &Arc<Semaphore>, permits: u32) -> OwnedSemaphorePermit {
+    semaphore.clone().acquire_many_owned(permits).await.expect("the budget is never closed")
+}
+
+async fn off_runtime<T: Send + 'static>(job: impl FnOnce() -> T + Send + 'static) -> T {
+    match spawn_blocking(job).await {
+        Ok(result) => result,
+        Err(error) if error.is_panic() => resume_unwind(error.into_panic()),
+        // The runtime is shutting down, and drops this task next.
+        Err(_) => std::future::pending().await,
+    }
+}

@@ -1,0 +1,26 @@
+//! The parts of streams that all APIs share: requests to the node, memory for fetches, compaction and lag.
+
+mod access;
+mod budget;
+mod compactor;
+mod lag;
+
+use node::{GroupStatus, NodeStatus};
+use types::Role;
+
+pub(crate) use access::NodeStreams;
+pub(crate) use budget::FetchBudget;
+pub(crate) use compactor::compact_forever;
+pub(crate) use lag::{Lag, age_ms, lags};
+
+use crate::run::NodeHandle;
+
+/// The groups that this node leads and that can have streams.
+fn led<'a>(node: &NodeHandle, status: &'a NodeStatus) -> Vec<&'a GroupStatus> {
+    let has_one_shard = |keyspace| node.contract(keyspace).is_some_and(|contract| contract.shards == 1);
+    status
+        .groups
+        .iter()
+        .filter(|group| group.role == Role::Leader && has_one_shard(&group.keyspace))
+        .collect()
+}
