@@ -46,7 +46,7 @@ apis! {
     Fetch = 1, 4..=16, flexible 12;
     ListOffsets = 2, 1..=7, flexible 6;
     Metadata = 3, 0..=12, flexible 9;
-    OffsetCommit = 8, 2..=9, flexible 8;
+    OffsetCommit = 8, 1..=9, flexible 8;
     OffsetFetch = 9, 1..=9, flexible 6;
     FindCoordinator = 10, 0..=5, flexible 3;
     JoinGroup = 11, 0..=9, flexible 6;
@@ -69,7 +69,7 @@ apis! {
     DescribeAcls = 29, 1..=3, flexible 2;
     CreateAcls = 30, 1..=3, flexible 2;
     DeleteAcls = 31, 1..=3, flexible 2;
-    DescribeConfigs = 32, 1..=4, flexible 4;
+    DescribeConfigs = 32, 0..=4, flexible 4;
     AlterConfigs = 33, 0..=2, flexible 2;
     SaslAuthenticate = 36, 0..=2, flexible 2;
     CreatePartitions = 37, 0..=3, flexible 2;

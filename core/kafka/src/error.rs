@@ -1,7 +1,7 @@
 //! Kafka's error codes, and the code for each failure. A write with an unknown outcome never gets a code that clients
 //! take for a definite failure.
 
-use stream::Refusal;
+use stream::{Refusal, batch::BatchError};
 use types::{ErrorCode, Problem};
 
 use crate::codec::{Malformed, Reader, Wire, Writer};
@@ -149,12 +149,22 @@ impl From<Problem> for Failure {
     }
 }
 
+impl From<BatchError> for Failure {
+    fn from(error: BatchError) -> Failure {
+        Code(error.kafka_code()).because(error.to_string())
+    }
+}
+
 impl Failure {
     /// The failure for an answer of the node that does not fit the request.
     pub fn unexpected() -> Failure {
         let message = "the node's response does not match the request, which may have been applied";
-        Problem::unknown(ErrorCode::UnsupportedVersion, message, "check that all nodes run compatible releases")
-            .into()
+        Problem::unknown(
+            ErrorCode::UnsupportedVersion,
+            message,
+            "check that all nodes run compatible releases",
+        )
+        .into()
     }
 
     /// Whether the request may have been applied, or may still be.
@@ -227,5 +237,31 @@ fn problem_code(problem: &Problem, role: Role) -> Code {
         (_, ErrorCode::NoSpace | ErrorCode::Corrupt) => Code::KAFKA_STORAGE_ERROR,
         (Role::Appender, ErrorCode::Overloaded) => Code::NOT_ENOUGH_REPLICAS,
         _ => role.moved(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::ResponseError;
+
+    use super::*;
+
+    #[test]
+    fn codes_have_the_numbers_of_kafka() {
+        for number in -1..200 {
+            if let (Some(ours), Some(theirs)) = (Code(number).name(), ResponseError::try_from_code(number)) {
+                assert_eq!(ours.replace('_', ""), format!("{theirs:?}").to_uppercase());
+            }
+        }
+    }
+
+    #[test]
+    fn an_unknown_outcome_is_never_a_definite_failure() {
+        for code in ErrorCode::ALL {
+            let failure = Failure::from(Problem::unknown(*code, "", ""));
+            assert_eq!(failure.code(Role::Appender), Code::REQUEST_TIMED_OUT);
+            assert_eq!(failure.code(Role::Controller), Code::REQUEST_TIMED_OUT);
+            assert_eq!(failure.code(Role::Coordinator), Code::COORDINATOR_NOT_AVAILABLE);
+        }
     }
 }

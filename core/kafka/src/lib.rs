@@ -4,10 +4,11 @@
 mod api;
 pub mod codec;
 mod error;
-pub mod groups;
 mod frame;
+pub mod groups;
 pub mod messages;
 pub mod sasl;
+pub mod settings;
 mod topics;
 
 pub use api::Api;

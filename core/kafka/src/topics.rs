@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use stream::{Partition, Refusal, Stream};
+use stream::{Partition, Refusal, Stream, limits::STREAM_NAME_BYTES_MAX};
 
 use crate::codec::Uuid;
 
@@ -40,7 +40,9 @@ impl Topics {
 
     /// The stream with this name, or the refusal for its absence.
     pub fn require(&self, name: &str) -> Result<&Stream, Refusal> {
-        self.get(name).ok_or_else(|| Refusal::NoStream(name.to_owned()))
+        // A response repeats the refusal for each partition, so an overlong name is cut.
+        let shown = || name[..name.floor_char_boundary(STREAM_NAME_BYTES_MAX)].to_owned();
+        self.get(name).ok_or_else(|| Refusal::NoStream(shown()))
     }
 
     /// A partition that exists.

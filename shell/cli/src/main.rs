@@ -16,6 +16,7 @@ mod dev;
 mod differing;
 mod failure;
 mod judge;
+mod kafka;
 mod keyspaces;
 mod leases;
 mod ledger;
@@ -120,6 +121,7 @@ async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Ledger(args) => ledger::run(&args.connection, json).await,
         Command::Mcp(args) => mcp::run(args).await,
         Command::Status(args) => status::run(&args.connection, json).await,
+        Command::Kafka(args) => kafka::run(args.command, json).await,
         Command::Upgrade(args) => upgrade::run(args.command, json).await,
         Command::Bench(mut args) => match args.command.take() {
             Some(BenchCommand::Failover(args)) => bench::failover::run(args, json).await,

@@ -117,6 +117,9 @@ fn configuration(args: &Server) -> Result<ServerConfig, Failure> {
             None => config.redis = Some(RedisDoor::new(listen)),
         }
     }
+    if let Some(kafka) = args.kafka {
+        config.kafka.get_or_insert_default().listen = kafka.to_string();
+    }
     if let Some(listen) = args.peer_listen {
         config.peer_listen = Some(listen.to_string());
     }
@@ -126,6 +129,7 @@ fn configuration(args: &Server) -> Result<ServerConfig, Failure> {
             peer: Some(peer.clone()),
             http: None,
             etcd: None,
+            kafka: None,
             zone: None,
         };
         config.members = args.members.iter().map(member).collect();

@@ -3,6 +3,7 @@
 //! An unknown key is an error that names the nearest known one; nothing is ignored.
 
 mod announced;
+mod kafka;
 mod overrides;
 mod redis;
 #[cfg(test)]
@@ -20,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use types::{ClusterId, NodeId};
 
 pub(crate) use announced::reachable;
+pub use kafka::KafkaDoor;
 pub use overrides::{LimitsConfig, TimingConfig};
 pub use redis::RedisDoor;
 
@@ -80,6 +82,9 @@ pub struct Member {
     pub http: Option<String>,
     /// `host:port` of the etcd API. etcd's clients get it when they list the members.
     pub etcd: Option<String>,
+    /// `host:port` at which Kafka's clients reach the member. Without it: the host of `peer`, and the port of
+    /// `kafka.listen`.
+    pub kafka: Option<String>,
     /// Name of the member's zone. Nodes of a zone are close to each other, and to clients in it.
     pub zone: Option<String>,
 }
@@ -158,6 +163,8 @@ pub struct ServerConfig {
     pub etcd_progress_ms: u64,
     /// The Redis API. Without it, the API is off.
     pub redis: Option<RedisDoor>,
+    /// The Kafka API. Without it, the API is off.
+    pub kafka: Option<KafkaDoor>,
     /// `host:port` on which the node listens for peers. Without it, the node uses its own `peer` address among
     /// `members`.
     pub peer_listen: Option<String>,
@@ -221,6 +228,7 @@ impl ServerConfig {
             etcd_tls: None,
             etcd_progress_ms: etcd_progress_ms_default(),
             redis: None,
+            kafka: None,
             peer_listen: None,
             compress: false,
             keyspaces: keyspaces_default(),
@@ -344,6 +352,7 @@ impl ServerConfig {
             ("http_tls.client_certificates", self.http_tls.as_ref()),
             ("etcd_tls.client_certificates", self.etcd_tls.as_ref()),
             ("redis.tls.client_certificates", self.redis.as_ref().and_then(|redis| redis.tls.as_ref())),
+            ("kafka.tls.client_certificates", self.kafka.as_ref().and_then(|kafka| kafka.tls.as_ref())),
         ];
         for (key, tls) in doors.into_iter().filter_map(|(key, tls)| Some((key, tls?))) {
             if tls.client_authority.is_none() && tls.client_certificates == ClientCertificates::Optional {
@@ -354,11 +363,14 @@ impl ServerConfig {
         if let Some(redis) = &self.redis {
             redis.keyspaces()?;
         }
+        if let Some(kafka) = &self.kafka {
+            kafka.check(self)?;
+        }
         if self.keyspaces.is_empty() {
             return Err(value("keyspaces", "name at least one".to_owned()));
         }
         for name in &self.keyspaces {
-            check_keyspace(name)?;
+            check_keyspace("keyspaces", name)?;
         }
         let most = types::limits::KEYSPACES_MAX;
         if self.keyspaces.len() > most {
@@ -388,11 +400,11 @@ fn is_host_name(name: &str) -> bool {
     !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
-fn check_keyspace(name: &str) -> Result<(), ConfigError> {
+fn check_keyspace(key: &'static str, name: &str) -> Result<(), ConfigError> {
     types::contract::check_name(name).map_err(|problem| {
         let reason =
             format!("{name:?} is not a valid keyspace name: {}; {}", problem.message, problem.next_step);
-        value("keyspaces", reason)
+        value(key, reason)
     })
 }
 

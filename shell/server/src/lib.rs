@@ -15,6 +15,7 @@ mod etcd;
 pub mod explain;
 mod http;
 mod idle;
+mod kafka;
 mod ledger;
 mod log_limit;
 mod members;

@@ -5,6 +5,7 @@ mod etcd;
 mod groups;
 mod grpc;
 mod http;
+mod kafka;
 mod leaderless;
 mod peers;
 mod process;
@@ -29,6 +30,7 @@ pub(crate) use etcd::{EtcdMetrics, Store};
 pub(crate) use groups::GroupMetrics;
 pub(crate) use grpc::{GrpcCall, GrpcMetrics};
 pub(crate) use http::HttpMetrics;
+pub(crate) use kafka::KafkaMetrics;
 
 use crate::{
     credentials::{Credentials, ExpiryCollector},
@@ -49,6 +51,7 @@ pub struct Metrics {
     pub(crate) leaders: Leaders,
     pub(crate) admission: AdmissionMetrics,
     pub(crate) http: HttpMetrics,
+    pub(crate) kafka: KafkaMetrics,
     pub(crate) groups: GroupMetrics,
     pub(crate) provisional: ProvisionalMetrics,
     pub(crate) streams: StreamMetrics,
@@ -76,6 +79,7 @@ impl Metrics {
         let metrics = Metrics {
             admission: AdmissionMetrics::register(of),
             http: HttpMetrics::register(of),
+            kafka: KafkaMetrics::register(of),
             groups: GroupMetrics::register(of),
             provisional: ProvisionalMetrics::register(of),
             streams: StreamMetrics::register(of),

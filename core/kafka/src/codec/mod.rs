@@ -10,7 +10,7 @@ mod values;
 mod writer;
 
 pub use reader::{ITEMS_MAX, Malformed, Reader};
-pub use values::{Records, Uuid};
+pub use values::{EmptyArray, Records, Uuid};
 pub use writer::Writer;
 
 /// A message, or the type of a field.

@@ -3,9 +3,9 @@
 use std::fmt::Debug;
 
 use bytes::{Bytes, BytesMut};
-use kafka_protocol::protocol::{Decodable, Encodable};
+use kafka_protocol::protocol::{Decodable, Encodable, Message};
 
-use super::{Reader, Records, Uuid, Wire, Writer};
+use super::{EmptyArray, Reader, Records, Uuid, Wire, Writer};
 use crate::{Api, Code};
 
 /// Checks a message in every served version. A sample with a different value in each field must pass through the
@@ -13,9 +13,10 @@ use crate::{Api, Code};
 pub(crate) fn agree<Ours, Theirs>(api: Api)
 where
     Ours: Wire + Sample + Debug + PartialEq,
-    Theirs: Encodable + Decodable + Debug,
+    Theirs: Encodable + Decodable + Message + Debug,
 {
-    for version in api.versions() {
+    // Kafka 4 has dropped two versions that Sarama sends. The end-to-end tests cover them.
+    for version in api.versions().filter(|version| *version >= Theirs::VERSIONS.min) {
         let (flexible, case) = (api.is_flexible(version), format!("{api:?} {version}"));
         let mut sampler = Sampler { version, drawn: 0, fields: Vec::new() };
         let ours = Ours::sample(&mut sampler, "");
@@ -53,7 +54,8 @@ impl Sampler {
     fn compare(&self, theirs: &str, case: &str) {
         assert!(!theirs.contains("unknown_tagged_fields: {\n"), "{case}: {theirs}");
         let theirs = theirs.split_whitespace().collect::<Vec<_>>().join(" ").replace("Some( ", "");
-        for (field, value) in self.fields.iter().filter(|(field, _)| theirs.contains(&format!(" {field}: "))) {
+        for (field, value) in self.fields.iter().filter(|(field, _)| theirs.contains(&format!(" {field}: ")))
+        {
             assert!(theirs.contains(&format!(" {field}: {value},")), "{case}: {field} {value}: {theirs}");
         }
     }
@@ -83,6 +85,7 @@ samples! {
     String: |sampler, field| sampler.draw(field, |number| format!("é{number}")),
     Bytes: |sampler, field| sampler.draw(field, |number| format!("{number:0130}").into()),
     Code: |sampler, field| Code(i16::sample(sampler, field)),
+    EmptyArray: |_, _| EmptyArray,
     Uuid: |sampler, _| Uuid(sampler.draw("", u128::from)),
     Records: |sampler, field| Records(vec![Bytes::sample(sampler, field)]),
 }

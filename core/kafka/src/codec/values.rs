@@ -154,3 +154,17 @@ impl Wire for Records {
         }
     }
 }
+
+/// An array for which this server never has items.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct EmptyArray;
+
+impl Wire for EmptyArray {
+    fn read(reader: &mut Reader) -> Result<Self, Malformed> {
+        (reader.length::<i32>()? == Some(0)).then_some(EmptyArray).ok_or(Malformed("an array is not empty"))
+    }
+
+    fn write(&self, writer: &mut Writer) {
+        writer.length::<i32>(Some(0));
+    }
+}

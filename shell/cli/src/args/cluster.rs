@@ -14,6 +14,8 @@ pub const PEER_PORT_OFFSET: u16 = 100;
 pub const ETCD_PORT_OFFSET: u16 = 200;
 /// Distance of a node's Redis API port from its HTTP port.
 pub const REDIS_PORT_OFFSET: u16 = 300;
+/// Distance of a node's Kafka API port from its HTTP port.
+pub const KAFKA_PORT_OFFSET: u16 = 400;
 
 /// `quorate dev`.
 #[derive(Clone, Debug, Args)]
@@ -25,7 +27,7 @@ Examples:
   quorate dev --json                        one JSON object per event
 
 Node i (from 0) serves HTTP on 127.0.0.1:(BASE + i), etcd's API on BASE + 200 + i, Redis' clients on
-BASE + 300 + i, and listens for peers on BASE + 100 + i.
+BASE + 300 + i, Kafka's clients on BASE + 400 + i, and listens for peers on BASE + 100 + i.
 The directory holds cluster.toml, the certificate authority in tls/, each node's data in node-i/
 and its log in node-i.log. Run the command again with the same directory to restart the cluster.
 A node that dies is restarted, unless it has failed to start 5 times in a row.
@@ -38,11 +40,15 @@ pub struct Dev {
     #[arg(long, value_name = "DIR", default_value = "quorate-data")]
     pub data_dir: PathBuf,
     /// HTTP port of node 0
-    #[arg(long, value_name = "BASE", default_value_t = DEV_HTTP_PORT, value_parser = clap::value_parser!(u16).range(1..=65_136))]
+    #[arg(long, value_name = "BASE", default_value_t = DEV_HTTP_PORT, value_parser = clap::value_parser!(u16).range(1..=65_036))]
     pub http_port: u16,
     /// Keyspace of a Redis database; repeat for each [default: 0=default]
     #[arg(long = "redis-database", value_name = "N=KEYSPACE", action = ArgAction::Append, value_parser = parse_database)]
     pub redis_databases: Vec<(u32, String)>,
+    /// Setting of the table `[kafka]`, such as sasl=true; repeat for each [default: auto_create_topics=true,
+    /// initial_rebalance_delay_ms=0]
+    #[arg(long, value_name = "KEY=VALUE", action = ArgAction::Append)]
+    pub kafka: Vec<String>,
     /// Host name under which HTTP clients may reach the nodes, besides localhost and IP addresses; repeat for each
     #[arg(long = "allow-host", value_name = "NAME", action = ArgAction::Append)]
     pub allowed_hosts: Vec<String>,
@@ -88,6 +94,9 @@ pub struct Server {
     /// Address of the Redis API; without it, the API is off
     #[arg(long, value_name = "ADDR:PORT")]
     pub redis: Option<SocketAddr>,
+    /// Address of the Kafka API; without it, the API is off
+    #[arg(long, value_name = "ADDR:PORT")]
+    pub kafka: Option<SocketAddr>,
     /// Address on which to listen for peers
     #[arg(long, value_name = "ADDR:PORT")]
     pub peer_listen: Option<SocketAddr>,

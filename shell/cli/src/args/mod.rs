@@ -8,6 +8,7 @@ mod cluster;
 mod conflicts;
 mod connection;
 mod data;
+mod kafka;
 mod keyspace;
 mod leading;
 mod lease;
@@ -30,10 +31,13 @@ pub use backup::{Backup, Restore};
 pub use bench::{Bench, BenchCommand, Failover, Target, Workload};
 pub use chaos::{ChaosArgs, ChaosCommand, ChaosDoor, ChaosLinks, ChaosRun};
 pub use check::Check;
-pub use cluster::{DEV_NODES_MAX, Dev, ETCD_PORT_OFFSET, PEER_PORT_OFFSET, REDIS_PORT_OFFSET, Server};
+pub use cluster::{
+    DEV_NODES_MAX, Dev, ETCD_PORT_OFFSET, KAFKA_PORT_OFFSET, PEER_PORT_OFFSET, REDIS_PORT_OFFSET, Server,
+};
 pub use conflicts::Conflicts;
 pub use connection::{Connection, DEV_HTTP_PORT, dev_endpoint};
 pub use data::{Change, Delete, Export, Get, Import, List, Put, Reading, Writing};
+pub use kafka::{KafkaArgs, KafkaCommand, KafkaUserCommand};
 pub use keyspace::{Alter, Apply, Create, DeleteKeyspace, KeyspaceArgs, KeyspaceCommand, Named};
 pub use leading::behind_command;
 pub use lease::{
@@ -160,6 +164,8 @@ Examples:
 Degraded nodes, pending provisional writes and differences of all keyspaces follow the table.
 Exit code 0 if a leader with a quorum is known, 5 otherwise.")]
     Status(StatusArgs),
+    /// Manage the users of the Kafka API.
+    Kafka(KafkaArgs),
     /// Show, hold or finalize an upgrade to a newer release.
     Upgrade(UpgradeArgs),
     /// Show requests that clients could save: repeated reads of unchanged data, and reads that one request could

@@ -18,7 +18,7 @@ use tokio::{
 use crate::{
     args::{Failover, PEER_PORT_OFFSET, dev_endpoint},
     client::{Client, Condition, Endpoint, Keyspace, Repeat},
-    dev::{Event, Layout, Ports, Supervisor, What},
+    dev::{Apis, Event, Layout, Ports, Supervisor, What},
     failure::{Exit, Failure},
     output::say,
     status::{self, Overview},
@@ -50,7 +50,7 @@ pub async fn run(args: Failover, json: bool) -> Result<(), Failure> {
         Some(base) => Ports::new(base),
         None => free_ports(args.nodes)?,
     };
-    let (mut supervisor, events) = Supervisor::start(layout, ports, true, &[], &[]).await?;
+    let (mut supervisor, events) = Supervisor::start(layout, ports, true, &Apis::default()).await?;
     let result = tokio::select! {
         result = measure(&args, &supervisor, events, json) => result,
         _ = interrupt.recv() => Err(Failure::error("interrupted")),

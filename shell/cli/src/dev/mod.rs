@@ -3,6 +3,7 @@
 //! Guarantee: no node outlives the command. When a signal stops the command, it stops the nodes and waits for them.
 //! When the command is killed, its pipe to each node closes, and the node stops.
 
+mod apis;
 mod events;
 mod layout;
 mod patience;
@@ -10,6 +11,7 @@ mod ports;
 mod process;
 mod supervisor;
 
+pub use apis::Apis;
 pub use events::{Event, What};
 pub use layout::Layout;
 pub use ports::Ports;
@@ -28,20 +30,15 @@ use crate::{args::Dev, failure::Failure, output::say};
 pub async fn run(args: Dev, json: bool) -> Result<(), Failure> {
     // Installed before anything starts, so that a signal always stops the nodes in order.
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let apis = Apis::of(&args)?;
     let layout = Layout::open(&args.data_dir, args.nodes)?;
     if !json {
         let nodes =
             if layout.nodes() == 1 { "one node".to_owned() } else { format!("{} nodes", layout.nodes()) };
         say!("quorate dev: {nodes}, data in {}", layout.dir().display());
     }
-    let (mut supervisor, mut events) = Supervisor::start(
-        layout,
-        Ports::new(args.http_port),
-        !args.no_restart,
-        &args.redis_databases,
-        &args.allowed_hosts,
-    )
-    .await?;
+    let (mut supervisor, mut events) =
+        Supervisor::start(layout, Ports::new(args.http_port), !args.no_restart, &apis).await?;
     let mut unsettled: BTreeSet<u16> = (0..supervisor.layout().nodes()).collect();
     let mut stopping = false;
     loop {
@@ -106,6 +103,10 @@ fn how_to_try(supervisor: &Supervisor, base: u16) -> String {
     text += "  quorate put greeting hello\n  quorate get greeting\n  quorate status\n";
     let port = supervisor.ports().redis(0).port();
     text += &format!("  redis-cli -p {port}     Redis and etcd clients work, too (see --help)\n");
+    text += &format!(
+        "  kcat -b {} -L     Kafka clients use this bootstrap server\n",
+        supervisor.ports().kafka(0)
+    );
     if nodes >= 3 {
         text += "  kill -9 PID        of any node above: reads and writes continue\n";
     }

@@ -13,7 +13,7 @@ use std::{
 };
 
 use rustix::process::Signal;
-use server::config::{Member, RedisDoor, ServerConfig, TlsFiles};
+use server::config::{Member, ServerConfig, TlsFiles};
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
@@ -21,6 +21,7 @@ use tokio::{
 };
 
 use super::{
+    apis::Apis,
     events::{Ended, Event, What},
     layout::Layout,
     patience::{Death, Decision, FAILED_STARTS_MAX, Patience},
@@ -65,8 +66,7 @@ struct Keeper {
 
 impl Supervisor {
     /// Starts every node, and reports their events on the channel. With `restart`, a node that dies is started
-    /// again. `databases` are the keyspaces of the Redis API. HTTP clients may use `allowed_hosts` besides
-    /// `localhost` and IP addresses.
+    /// again.
     ///
     /// # Errors
     /// If a port is in use, or a configuration file cannot be written. Then no node was started.
@@ -74,8 +74,7 @@ impl Supervisor {
         layout: Layout,
         ports: Ports,
         restart: bool,
-        databases: &[(u32, String)],
-        allowed_hosts: &[String],
+        apis: &Apis,
     ) -> Result<(Supervisor, mpsc::UnboundedReceiver<Event>), Failure> {
         ports.check(layout.nodes()).await?;
         let (order, orders) = watch::channel(Order::Run);
@@ -83,7 +82,7 @@ impl Supervisor {
         let mut keepers = Vec::new();
         for node in 0..layout.nodes() {
             let config = layout.dir().join(format!("node-{node}.toml"));
-            write_config(&layout, ports, node, databases, allowed_hosts, &config)?;
+            write_config(&layout, ports, node, apis, &config)?;
             let (log, pid) = (layout.log_file(node), Arc::new(AtomicU32::new(0)));
             let (order, events) = (orders.clone(), events.clone());
             keepers.push(Keeper { node, ports, config, log, restart, order, events, pid });
@@ -227,28 +226,17 @@ fn not_started(error: &io::Error) -> Ended {
     Ended { code: None, signal: None, last_words: Some(format!("the process cannot be started: {error}")) }
 }
 
-fn write_config(
-    layout: &Layout,
-    ports: Ports,
-    node: u16,
-    databases: &[(u32, String)],
-    allowed_hosts: &[String],
-    path: &Path,
-) -> Result<(), Failure> {
+fn write_config(layout: &Layout, ports: Ports, node: u16, apis: &Apis, path: &Path) -> Result<(), Failure> {
     let mut config = ServerConfig::single(layout.cluster(), layout.node_dir(node));
     config.node = u64::from(node);
-    config.http = ports.http(node).to_string();
-    config.allowed_hosts = Some(allowed_hosts.to_vec());
-    config.etcd = Some(ports.etcd(node).to_string());
-    let mut redis = RedisDoor::new(ports.redis(node).to_string());
-    redis.databases.extend(databases.iter().map(|(number, keyspace)| (number.to_string(), keyspace.clone())));
-    config.redis = Some(redis);
+    apis.configure(&mut config, ports, node);
     if layout.nodes() > 1 {
         let members = (0..layout.nodes()).map(|node| Member {
             node: u64::from(node),
             peer: Some(ports.peer(node).to_string()),
             http: Some(ports.http(node).to_string()),
             etcd: Some(ports.etcd(node).to_string()),
+            kafka: Some(ports.kafka(node).to_string()),
             zone: None,
         });
         config.members = members.collect();
@@ -258,6 +246,7 @@ fn write_config(
         certificate: files.certificate.clone(),
         key: files.key.clone(),
     });
+    config.check().map_err(|error| Failure::usage(error.to_string()))?;
     let text = toml::to_string(&config).map_err(|error| Failure::error(error.to_string()))?;
     let header = "# Written by `quorate dev` at every start; changes are lost.\n";
     std::fs::write(path, format!("{header}{text}")).map_err(|error| {

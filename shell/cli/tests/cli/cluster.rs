@@ -33,6 +33,7 @@ impl Cluster {
                 peer: Some(peer.to_string()),
                 http: None,
                 etcd: None,
+                kafka: None,
                 zone: None,
             })
             .collect();
@@ -64,6 +65,11 @@ impl Cluster {
         for node in nodes {
             self.nodes[*node].take().unwrap().kill().await.unwrap();
         }
+    }
+
+    /// Writes a file into the directory in which commands run.
+    pub fn write(&self, name: &str, content: &str) {
+        fs::write(self.directory.path().join(name), content).unwrap();
     }
 
     /// Runs a command, checks its exit code, and returns its standard output followed by its standard error.

@@ -7,7 +7,7 @@ impl ServerConfig {
     /// The members with the addresses at which clients reach them. Addresses without a host, such as
     /// `0.0.0.0:2379`, are omitted.
     pub fn announced(&self) -> Vec<Member> {
-        let alone = Member { node: self.node, peer: None, http: None, etcd: None, zone: None };
+        let alone = Member { node: self.node, peer: None, http: None, etcd: None, kafka: None, zone: None };
         let members = if self.members.is_empty() { std::slice::from_ref(&alone) } else { &self.members };
         members.iter().map(|member| self.announce(member)).collect()
     }
@@ -44,7 +44,7 @@ pub(crate) fn reachable(listen: &str, peer: Option<&str>) -> Option<String> {
     Some(format!("{host}:{port}")).filter(|address| names_host(address))
 }
 
-fn names_host(address: &str) -> bool {
+pub(super) fn names_host(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     !matches!(host, "" | "0.0.0.0" | "::" | "[::]")
 }

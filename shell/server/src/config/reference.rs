@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, fmt::Write as _, fs};
 use toml::{Table, Value};
 use types::{ClusterId, Limits};
 
-use super::{LimitsConfig, RedisDoor, ServerConfig, TimingConfig};
+use super::{KafkaDoor, LimitsConfig, RedisDoor, ServerConfig, TimingConfig};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md");
 
@@ -19,16 +19,17 @@ This page is written from the code.
 ";
 
 /// Source files with the fields and their descriptions.
-const SOURCES: [&str; 5] = [
+const SOURCES: [&str; 6] = [
     include_str!("../config.rs"),
     include_str!("overrides.rs"),
     include_str!("redis.rs"),
+    include_str!("kafka.rs"),
     include_str!("../../../../core/types/src/limits.rs"),
     include_str!("../../../../core/types/src/timing.rs"),
 ];
 
 /// Tables of the file: name, type and introduction.
-const TABLES: [(&str, &str, &str); 7] = [
+const TABLES: [(&str, &str, &str); 8] = [
     ("", "ServerConfig", "Above all tables."),
     (
         "[[members]]",
@@ -43,9 +44,10 @@ const TABLES: [(&str, &str, &str); 7] = [
     (
         "[http_tls]",
         "DoorCertificates",
-        "TLS for HTTP clients, PEM. `[etcd_tls]` and `[redis.tls]` have the same keys.",
+        "TLS for HTTP clients, PEM. `[etcd_tls]`, `[redis.tls]` and `[kafka.tls]` have the same keys.",
     ),
     ("[redis]", "RedisDoor", "The [Redis API](../concepts/redis.md)."),
+    ("[kafka]", "KafkaDoor", "The [Kafka API](../concepts/kafka.md). Enable it on every node."),
     ("[limits]", "LimitsConfig", "Limits that depend on the machine."),
     ("[timing]", "TimingConfig", "The same on every node."),
 ];
@@ -75,8 +77,9 @@ fn page() -> String {
         let _ = write!(page, "\n{about}\n\n| key | default | meaning |\n|---|---|---|\n");
         let defaults = defaults(name);
         for Field { name: key, about, optional } in fields(name) {
-            let is_table = TABLES.iter().any(|(title, ..)| title.trim_matches(['[', ']']) == key);
-            if is_table || key.ends_with("_tls") || (name == "RedisDoor" && key == "tls") {
+            let is_table =
+                title.is_empty() && TABLES.iter().any(|(title, ..)| title.trim_matches(['[', ']']) == key);
+            if is_table || key.ends_with("_tls") || key == "tls" {
                 continue;
             }
             let default = match defaults.get(&key) {
@@ -109,6 +112,7 @@ fn defaults(name: &str) -> BTreeMap<String, Value> {
         "DoorCertificates" => {
             [("client_certificates".to_owned(), Value::from("required"))].into_iter().collect()
         }
+        "KafkaDoor" => table(&KafkaDoor::default()),
         "LimitsConfig" => table(&limits()),
         "TimingConfig" => table(&TimingConfig::default().timing()),
         _ => Table::new(),

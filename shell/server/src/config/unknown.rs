@@ -21,6 +21,7 @@ const SERVER: &[&str] = &[
     "etcd_tls",
     "etcd_progress_ms",
     "redis",
+    "kafka",
     "peer_listen",
     "compress",
     "keyspaces",
@@ -29,10 +30,20 @@ const SERVER: &[&str] = &[
     "limits",
     "timing",
 ];
-const MEMBER: &[&str] = &["node", "peer", "http", "etcd", "zone"];
+const MEMBER: &[&str] = &["node", "peer", "http", "etcd", "kafka", "zone"];
 const TLS: &[&str] = &["authority", "certificate", "key"];
 const DOOR_TLS: &[&str] = &["certificate", "key", "client_authority", "client_certificates"];
 const REDIS: &[&str] = &["listen", "databases", "password_file", "provisional", "tls"];
+const KAFKA: &[&str] = &[
+    "listen",
+    "keyspace",
+    "auto_create_topics",
+    "default_partitions",
+    "initial_rebalance_delay_ms",
+    "sasl",
+    "allow_anonymous",
+    "tls",
+];
 const LIMITS: &[&str] = &[
     "log_cache_bytes_max",
     "unapplied_bytes_max",
@@ -52,12 +63,14 @@ const TIMING: &[&str] = &["tick_ms", "heartbeat_ticks", "election_ticks", "no_qu
 /// Rejects the first unknown key.
 pub(super) fn check(table: &Table) -> Result<(), ConfigError> {
     check_keys("", table, SERVER)?;
-    let tables: [(&[&str], _); 7] = [
+    let tables: [(&[&str], _); 9] = [
         (&["tls"], TLS),
         (&["http_tls"], DOOR_TLS),
         (&["etcd_tls"], DOOR_TLS),
         (&["redis"], REDIS),
         (&["redis", "tls"], DOOR_TLS),
+        (&["kafka"], KAFKA),
+        (&["kafka", "tls"], DOOR_TLS),
         (&["limits"], LIMITS),
         (&["timing"], TIMING),
     ];

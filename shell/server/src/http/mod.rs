@@ -12,6 +12,7 @@ mod disk_space;
 mod events;
 mod fence;
 mod idempotency;
+mod kafka_users;
 mod keys;
 mod keyspaces;
 mod layers;
@@ -98,6 +99,7 @@ fn parts() -> Router<AppState> {
         .route("/v1/keyspaces/{keyspace}/rebuild", post(admin::rebuild))
         .route("/v1/keyspaces/{keyspace}/conflicts", get(conflicts::list))
         .merge(provisional::routes())
+        .merge(kafka_users::routes())
         .merge(streams::routes())
         .route("/v1/lost-writes", get(lost::list).delete(lost::acknowledge))
         .route("/v1/status", get(status::status))

@@ -248,7 +248,7 @@ impl Members {
         }
     }
 
-    fn is_connected(&self, peer: NodeId) -> bool {
+    pub(crate) fn is_connected(&self, peer: NodeId) -> bool {
         let links = self.reach.get().and_then(|reach| Some(reach.peers.as_ref()?.metrics()));
         let link = links.as_ref().and_then(|metrics| metrics.links().get(&peer));
         link.is_some_and(|link| link.connected.load(Ordering::Relaxed))

@@ -16,7 +16,7 @@ use node::{
 use storage::Shrunk;
 use tokio::{
     sync::{mpsc, oneshot, watch},
-    time::{Instant, sleep, timeout},
+    time::{Instant, sleep, timeout, timeout_at},
 };
 use types::{Contract, ErrorCode, NodeId, Problem, SessionToken};
 
@@ -24,11 +24,12 @@ use super::{
     clock::Clock,
     degradation::Degradation,
     inbox::{ClientRequest, Inbox, NodeMessage, Refused, Scrub, ToldTogether},
+    leadership::Leadership,
     node_thread::{Contracts, Facts, Leaderless},
     verifying,
 };
 use crate::{
-    admission::{self, Flight, Memory, Paces},
+    admission::{self, Asked, Flight, Memory, Paces},
     asking::Asking,
     ledger::{Ledger, Question, Shown},
     metrics::Metrics,
@@ -66,6 +67,7 @@ pub(crate) struct NodeHandle {
     contracts: watch::Receiver<Contracts>,
     leaderless: watch::Receiver<Leaderless>,
     degradation: Degradation,
+    leadership: Leadership,
     ledger: Arc<Mutex<Ledger>>,
     /// `None` for the server's own requests.
     paces: Option<Arc<Mutex<Paces>>>,
@@ -94,6 +96,7 @@ impl NodeHandle {
             contracts,
             leaderless,
             degradation,
+            leadership: Leadership::default(),
             ledger,
             paces: Some(paces),
             flight,
@@ -142,6 +145,11 @@ impl NodeHandle {
     /// The degraded replicas of this node.
     pub(crate) fn degradation(&self) -> &Degradation {
         &self.degradation
+    }
+
+    /// The terms and leaders that this node knows.
+    pub(crate) fn leadership(&self) -> &Leadership {
+        &self.leadership
     }
 
     /// Transfers everything that this node leads to other nodes. Returns once they lead it, or after `time_limit`.
@@ -241,41 +249,68 @@ impl NodeHandle {
         time_limit: Duration,
     ) -> Result<Reply, Problem> {
         let deadline = Instant::now() + time_limit;
-        let asked = Asking::asked(&request.keyspace);
-        // Keep-alives and locks have a flow of their own, so that other requests never cause the loss of a lease or
-        // lock.
-        let asked = if turns(&request.op) == 0 {
-            asked.apart()
-        } else {
-            self.check_memory()?;
-            let wait = self.turn(&request, time_limit)?;
-            if !wait.is_zero() {
-                sleep(wait).await;
-            }
-            asked
-        };
+        let asked = self.admit(&request, time_limit).await?;
         let _room = match bytes {
             0 => None,
             _ => Some(self.flight.enter(bytes, deadline.saturating_duration_since(Instant::now())).await?),
         };
+        self.enqueue(request, asked, deadline)?.await
+    }
+
+    /// Queues a request, and returns the future of its response. Requests that a task submits one after another reach
+    /// the node in that order, even under a rate limit.
+    pub(crate) async fn submit(
+        &self,
+        request: Box<Request>,
+        time_limit: Duration,
+    ) -> Result<impl Future<Output = Result<Reply, Problem>> + use<>, Problem> {
+        let deadline = Instant::now() + time_limit;
+        let asked = self.admit(&request, time_limit).await?;
+        self.enqueue(request, asked, deadline)
+    }
+
+    /// Waits for a request's turn, and returns its place in the queue.
+    async fn admit(&self, request: &Request, time_limit: Duration) -> Result<Asked, Problem> {
+        let asked = Asking::asked(&request.keyspace);
+        // Keep-alives and locks have a flow of their own, so that other requests never cause the loss of a lease or
+        // lock.
+        if turns(&request.op) == 0 {
+            return Ok(asked.apart());
+        }
+        self.check_memory()?;
+        let wait = self.turn(request, time_limit)?;
+        if !wait.is_zero() {
+            sleep(wait).await;
+        }
+        Ok(asked)
+    }
+
+    fn enqueue(
+        &self,
+        request: Box<Request>,
+        asked: Asked,
+        deadline: Instant,
+    ) -> Result<impl Future<Output = Result<Reply, Problem>> + use<>, Problem> {
         let time_limit = deadline.saturating_duration_since(Instant::now());
         let (reply, answer) = oneshot::channel();
         let deadline_ms = self.clock.mono_ms() + time_limit.as_millis() as u64;
         let request = ClientRequest { request, deadline_ms, reply };
         self.inbox.push_request(asked, time_limit, request).map_err(refused)?;
-        match timeout(time_limit + GRACE, answer).await {
-            Ok(Ok(result)) => result,
-            Ok(Err(_)) => Err(Problem::unknown(
-                ErrorCode::Unavailable,
-                "the node stopped before it answered",
-                "the request may have been carried out: read the key, on another node, before writing again",
-            )),
-            Err(_) => Err(Problem::unknown(
-                ErrorCode::DeadlineExceeded,
-                "the node did not answer before the deadline",
-                "the request may have been carried out: read the key before writing again",
-            )),
-        }
+        Ok(async move {
+            match timeout_at(deadline + GRACE, answer).await {
+                Ok(Ok(result)) => result,
+                Ok(Err(_)) => Err(Problem::unknown(
+                    ErrorCode::Unavailable,
+                    "the node stopped before it answered",
+                    "the request may have been carried out: read the key, on another node, before writing again",
+                )),
+                Err(_) => Err(Problem::unknown(
+                    ErrorCode::DeadlineExceeded,
+                    "the node did not answer before the deadline",
+                    "the request may have been carried out: read the key before writing again",
+                )),
+            }
+        })
     }
 
     /// Starts a watch.

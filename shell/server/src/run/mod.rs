@@ -13,6 +13,7 @@ mod degradation;
 mod descriptors;
 mod handle;
 mod inbox;
+mod leadership;
 mod log_thread;
 mod node_thread;
 mod recover;
@@ -40,6 +41,7 @@ use crate::{
     error::ServerError,
     etcd::{self, Door},
     http::{self, AppState},
+    kafka,
     members::Members,
     metrics::Metrics,
     peer::{self, Disks, EventSink, PeerEvent, PeerListener, PeerOptions, PeerTimeouts, PeerTransport},
@@ -52,6 +54,7 @@ use inbox::Inbox;
 pub(crate) use degradation::Decisions;
 pub(crate) use handle::{ManyWatching, NodeHandle, Watching};
 pub(crate) use inbox::Scrub;
+pub(crate) use leadership::Lead;
 pub use stop::{EXIT_BROKEN_INVARIANT, EXIT_DISK};
 
 /// A running server. It may not know a leader yet; `/readyz` reports when it does.
@@ -69,6 +72,8 @@ pub struct Ready {
     pub etcd: Option<SocketAddr>,
     /// Address of the Redis API, if it is on.
     pub redis: Option<SocketAddr>,
+    /// Address of the Kafka API, if it is on.
+    pub kafka: Option<SocketAddr>,
     /// Address for peers, if there are any.
     pub peer: Option<SocketAddr>,
 }
@@ -123,6 +128,7 @@ pub async fn run(
     };
     let redis_tls = config.redis.as_ref().and_then(|redis| redis.tls.as_ref());
     let redis_tls = redis_tls.map(|files| DoorTls::load(files, NO_PROTOCOLS)).transpose()?;
+    let kafka = kafka::Listener::bind(&config).await?;
     let peer_listener = match (&tls, config.peer_listen_address()) {
         (Some(_), Some(address)) => Some(PeerListener::bind(resolve(address).await?).await?),
         _ => None,
@@ -134,6 +140,7 @@ pub async fn run(
             .into_iter()
             .chain([credentials::source(&redis_tls), credentials::source(tokens.secrets())])
             .chain([credentials::source(&redis_password)])
+            .chain(kafka.iter().map(|kafka| credentials::source(kafka.tls())))
             .flatten()
             .collect(),
     );
@@ -219,9 +226,12 @@ pub async fn run(
         metrics,
         leaderless,
         degradation: node.degradation().clone(),
+        leadership: node.leadership().clone(),
     });
     members.connect(node.clone(), transport.as_ref().map(PeerTransport::handle));
     state.set_node(node.clone());
+    let kafka_address = kafka.as_ref().map(kafka::Listener::address);
+    let kafka = kafka.map(|kafka| kafka.serve(state.clone(), node.clone(), connections_max));
     ready(Ready {
         node: config.node_id(),
         cluster: config.cluster_id()?,
@@ -229,6 +239,7 @@ pub async fn run(
         http: http_address,
         etcd: etcd_address,
         redis: redis_address,
+        kafka: kafka_address,
         peer: transport.as_ref().map(PeerTransport::address),
     });
 
@@ -240,8 +251,8 @@ pub async fn run(
     if let Some(etcd) = etcd {
         etcd.stop().await;
     }
-    if let Some(redis) = redis {
-        redis.stop().await;
+    for api in [redis, kafka].into_iter().flatten() {
+        api.stop().await;
     }
     if let Some(transport) = transport {
         transport.stop().await;
@@ -265,13 +276,14 @@ pub async fn check(config: &ServerConfig) -> Result<(), ServerError> {
     redis.map(RedisDoor::password).transpose()?;
     http::Tokens::of(config)?;
     let doors = [&config.http_tls, &config.etcd_tls, &redis.and_then(|redis| redis.tls.clone())];
-    for files in doors.into_iter().flatten() {
+    for files in doors.into_iter().chain(config.kafka.iter().map(|kafka| &kafka.tls)).flatten() {
         DoorTls::load(files, NO_PROTOCOLS)?;
     }
     let peer = config.peer_listen_address().filter(|_| config.has_peers());
     let listens =
         [Some(config.http.as_str()), config.etcd.as_deref(), redis.map(|redis| redis.listen.as_str()), peer];
-    for address in listens.into_iter().flatten() {
+    for address in listens.into_iter().flatten().chain(config.kafka.iter().map(|kafka| kafka.listen.as_str()))
+    {
         resolve(address).await?;
     }
     Ok(())
@@ -350,7 +362,7 @@ async fn resolve(address: &str) -> Result<SocketAddr, ServerError> {
     found.next().ok_or_else(|| failed(io::Error::from(io::ErrorKind::NotFound)))
 }
 
-async fn bind(address: &str) -> Result<TcpListener, ServerError> {
+pub(crate) async fn bind(address: &str) -> Result<TcpListener, ServerError> {
     let address = resolve(address).await?;
     TcpListener::bind(address).await.map_err(|source| ServerError::bind(address, source))
 }

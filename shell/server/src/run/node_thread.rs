@@ -18,6 +18,7 @@ use super::{
     clock::Clock,
     degradation::Degradation,
     inbox::{ClientRequest, Inbox, NodeMessage, ToldTogether},
+    leadership::Leadership,
     log_thread::LogJob,
     stop::{EXIT_BROKEN_INVARIANT, guard, stop_process, store_exit_code},
     store_thread::StoreJob,
@@ -66,6 +67,8 @@ pub(crate) struct NodeThread {
     pub(crate) leaderless: watch::Sender<Leaderless>,
     /// Publishes the degraded replicas.
     pub(crate) degradation: Degradation,
+    /// Publishes terms and leaders.
+    pub(crate) leadership: Leadership,
 }
 
 struct Work {
@@ -274,6 +277,7 @@ impl Work {
                     self.parts.metrics.leaders.note(&event);
                     self.parts.metrics.provisional.note(&event);
                     self.parts.degradation.note(&event);
+                    self.parts.leadership.note(&event);
                     log_event(&event);
                     if let NodeEvent::Shrunk { asked: true, shrunk } = event {
                         for reply in self.shrinks.drain(..) {

@@ -9,7 +9,7 @@ use node::{GroupStatus, NodeStatus};
 use types::Role;
 
 pub(crate) use access::NodeStreams;
-pub(crate) use budget::FetchBudget;
+pub(crate) use budget::{FetchBudget, Reserved, off_runtime};
 pub(crate) use compactor::compact_forever;
 pub(crate) use lag::{Lag, age_ms, lags};
 

@@ -36,7 +36,14 @@ pub fn configs(directory: &Path) -> Vec<ServerConfig> {
     let members: Vec<Member> = ports::free::<3>()
         .into_iter()
         .zip(0..)
-        .map(|(peer, node)| Member { node, peer: Some(peer.to_string()), http: None, etcd: None, zone: None })
+        .map(|(peer, node)| Member {
+            node,
+            peer: Some(peer.to_string()),
+            http: None,
+            etcd: None,
+            kafka: None,
+            zone: None,
+        })
         .collect();
     (0..3)
         .map(|node| {

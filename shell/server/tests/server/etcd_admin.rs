@@ -306,8 +306,14 @@ fn configs(directory: &Path) -> Vec<ServerConfig> {
     let authority = CertificateAuthority::open_or_create(&directory.join("ca")).unwrap();
     let addresses = ports::free::<6>();
     let address = |at: u64| Some(addresses[at as usize].to_string());
-    let members =
-        |node| Member { node, peer: address(node), http: None, etcd: address(3 + node), zone: None };
+    let members = |node| Member {
+        node,
+        peer: address(node),
+        http: None,
+        etcd: address(3 + node),
+        kafka: None,
+        zone: None,
+    };
     (0..3)
         .map(|node| {
             let mut config = config(&directory.join(node.to_string()));

@@ -364,7 +364,14 @@ async fn every_node_knows_the_users_and_the_tokens_of_the_others() {
     let members: Vec<Member> = ports::free::<3>()
         .into_iter()
         .zip(0..)
-        .map(|(peer, node)| Member { node, peer: Some(peer.to_string()), http: None, etcd: None, zone: None })
+        .map(|(peer, node)| Member {
+            node,
+            peer: Some(peer.to_string()),
+            http: None,
+            etcd: None,
+            kafka: None,
+            zone: None,
+        })
         .collect();
     let config = |node: u64| {
         let mut config = with_door(&directory.path().join(node.to_string()));

@@ -30,7 +30,14 @@ use crate::{
 fn configs(directory: &Path) -> Vec<ServerConfig> {
     let authority = CertificateAuthority::open_or_create(&directory.join("ca")).unwrap();
     let members: Vec<Member> = (ports::free::<3>().into_iter().zip(0..))
-        .map(|(peer, node)| Member { node, peer: Some(peer.to_string()), http: None, etcd: None, zone: None })
+        .map(|(peer, node)| Member {
+            node,
+            peer: Some(peer.to_string()),
+            http: None,
+            etcd: None,
+            kafka: None,
+            zone: None,
+        })
         .collect();
     let of = |node: u64| {
         let mut config = config(&directory.join(node.to_string()));

@@ -73,7 +73,7 @@ pub async fn start(
             };
             let (peer, http) = (Some(peer.to_string()), Some(http[member].to_string()));
             let etcd = has_etcd.then(|| etcd[member].to_string());
-            config.members.push(Member { node: member as u64, peer, http, etcd, zone: None });
+            config.members.push(Member { node: member as u64, peer, http, etcd, kafka: None, zone: None });
         }
         let files = authority.issue(cluster, NodeId(node as u64)).map_err(tls)?;
         config.tls =

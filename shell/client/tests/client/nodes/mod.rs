@@ -20,7 +20,7 @@ pub async fn cluster(directory: &Path) -> (Vec<Running>, Client) {
     let members: Vec<Member> = (ports::free::<3>().into_iter().zip(0..))
         .map(|(peer, node)| {
             let zone = Some(format!("zone-{node}"));
-            Member { node, peer: Some(peer.to_string()), http: None, etcd: None, zone }
+            Member { node, peer: Some(peer.to_string()), http: None, etcd: None, kafka: None, zone }
         })
         .collect();
     let starts = (0..3).map(|node| {

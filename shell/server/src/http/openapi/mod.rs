@@ -2,6 +2,7 @@
 
 mod backup;
 mod conflicts;
+mod kafka_users;
 mod leases;
 mod meanings;
 mod nodes;
@@ -37,6 +38,7 @@ pub(super) fn document() -> Value {
         .into_iter()
         .chain(upgrade::paths())
         .chain(nodes::paths())
+        .chain(kafka_users::paths())
         .chain(backup::paths())
         .chain(provisional::paths())
         .chain(streams::paths())
@@ -47,7 +49,11 @@ pub(super) fn document() -> Value {
     document["paths"]["/v1/defragment"] = defragment_path();
     document["components"]["schemas"]["Defragmented"] = schemas::defragmented();
     let schemas = leases::schemas().into_iter().chain(conflicts::schemas()).chain(upgrade::schemas());
-    let schemas = schemas.chain(replicas::schemas()).chain(nodes::schemas()).chain(backup::schemas());
+    let schemas = schemas
+        .chain(replicas::schemas())
+        .chain(nodes::schemas())
+        .chain(kafka_users::schemas())
+        .chain(backup::schemas());
     for (name, schema) in
         schemas.chain(together::schemas()).chain(provisional::schemas()).chain(streams::schemas())
     {

@@ -1,0 +1,157 @@
+//! Messages about versions, brokers and leaders.
+
+use crate::{
+    Api, Code,
+    codec::{Uuid, messages},
+};
+
+messages! {
+    struct ApiVersionsResponse {
+        error_code: Code,
+        api_keys: Vec<ApiVersion>,
+        throttle_time_ms: i32 [1..],
+        supported_features: Vec<Feature> [3.., tag 0],
+        finalized_features_epoch: i64 [3.., tag 1] = -1,
+        finalized_features: Vec<FinalizedFeature> [3.., tag 2],
+    }
+
+    struct ApiVersion {
+        api_key: i16,
+        min_version: i16,
+        max_version: i16,
+    }
+
+    struct Feature {
+        name: String,
+        min_version: i16,
+        max_version: i16,
+    }
+
+    struct FinalizedFeature {
+        name: String,
+        max_version_level: i16,
+        min_version_level: i16,
+    }
+
+    struct MetadataRequest {
+        topics: Option<Vec<WantedTopic>>,
+        allow_auto_topic_creation: bool [4..] = true,
+        include_cluster_authorized_operations: bool [8..=10],
+        include_topic_authorized_operations: bool [8..],
+    }
+
+    struct WantedTopic {
+        topic_id: Uuid [10..],
+        name: Option<String>,
+    }
+
+    struct MetadataResponse {
+        throttle_time_ms: i32 [3..],
+        brokers: Vec<MetadataBroker>,
+        cluster_id: String [2..],
+        controller_id: i32 [1..] = -1,
+        topics: Vec<TopicMetadata>,
+        cluster_authorized_operations: i32 [8..=10] = i32::MIN,
+    }
+
+    struct MetadataBroker {
+        node_id: i32,
+        host: String,
+        port: i32,
+        rack: Option<String> [1..],
+    }
+
+    struct Broker {
+        node_id: i32 = -1,
+        host: String,
+        port: i32 = -1,
+        rack: Option<String>,
+    }
+
+    struct TopicMetadata {
+        error_code: Code,
+        name: Option<String>,
+        topic_id: Uuid [10..],
+        is_internal: bool [1..],
+        partitions: Vec<PartitionMetadata>,
+        topic_authorized_operations: i32 [8..] = i32::MIN,
+    }
+
+    struct PartitionMetadata {
+        error_code: Code,
+        partition_index: i32,
+        leader_id: i32,
+        leader_epoch: i32 [7..] = -1,
+        replica_nodes: Vec<i32>,
+        isr_nodes: Vec<i32>,
+        offline_replicas: Vec<i32> [5..],
+    }
+
+    struct FindCoordinatorRequest {
+        key: String [0..=3],
+        key_type: i8 [1..],
+        coordinator_keys: Vec<String> [4..],
+    }
+
+    struct FindCoordinatorResponse {
+        throttle_time_ms: i32 [1..],
+        error_code: Code [0..=3],
+        error_message: Option<String> [1..=3],
+        node_id: i32 [0..=3],
+        host: String [0..=3],
+        port: i32 [0..=3],
+        coordinators: Vec<FoundCoordinator> [4..],
+    }
+
+    struct FoundCoordinator {
+        key: String,
+        node_id: i32,
+        host: String,
+        port: i32,
+        error_code: Code,
+        error_message: Option<String>,
+    }
+
+    struct DescribeClusterRequest {
+        include_cluster_authorized_operations: bool,
+        endpoint_type: i8 [1..] = 1,
+    }
+
+    struct DescribeClusterResponse {
+        throttle_time_ms: i32,
+        error_code: Code,
+        error_message: Option<String>,
+        endpoint_type: i8 [1..] = 1,
+        cluster_id: String,
+        controller_id: i32,
+        brokers: Vec<Broker>,
+        cluster_authorized_operations: i32 = i32::MIN,
+    }
+}
+
+impl ApiVersionsResponse {
+    /// The response to a request of this version. It lists the versions even if it refuses the request, so that the
+    /// client can retry.
+    pub fn to(version: i16) -> ApiVersionsResponse {
+        let offer = |api: &Api| {
+            let (min_version, max_version) = api.advertised().into_inner();
+            ApiVersion { api_key: *api as i16, min_version, max_version }
+        };
+        let is_served = Api::ApiVersions.versions().contains(&version);
+        let name = "transaction.version".to_owned();
+        ApiVersionsResponse {
+            error_code: if is_served { Code::NONE } else { Code::UNSUPPORTED_VERSION },
+            api_keys: Api::ALL.iter().map(offer).collect(),
+            throttle_time_ms: 0,
+            supported_features: vec![Feature { name: name.clone(), min_version: 1, max_version: 2 }],
+            finalized_features_epoch: 1,
+            finalized_features: vec![FinalizedFeature { name, max_version_level: 2, min_version_level: 2 }],
+        }
+    }
+}
+
+impl From<Broker> for MetadataBroker {
+    fn from(Broker { node_id, host, port, rack }: Broker) -> MetadataBroker {
+        MetadataBroker { node_id, host, port, rack }
+    }
+}

@@ -1,0 +1,17 @@
+//! Requests and responses, except those of consumer groups. Tagged fields that only brokers use are left out.
+
+mod cluster;
+mod configs;
+mod records;
+mod security;
+#[cfg(test)]
+mod tests;
+mod topics;
+mod transactions;
+
+pub use cluster::*;
+pub use configs::*;
+pub use records::*;
+pub use security::*;
+pub use topics::*;
+pub use transactions::*;

@@ -1,0 +1,164 @@
+//! The users of a cluster, which are stored as one value: the number of the format, then postcard's encoding.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    num::NonZeroU32,
+};
+
+use serde::{Deserialize, Serialize};
+
+use super::verifier::{ITERATIONS, Scram, Verifier};
+use crate::{
+    Code, Failure, Role,
+    messages::{AlterUserScramCredentialsRequest, CredentialUpsertion, NamedResult},
+};
+
+/// Longest name of a user, in bytes.
+pub const USER_BYTES_MAX: usize = 255;
+/// Most users. With the other limits, they fit into one value.
+const USERS_MAX: usize = 1_024;
+const SALT_BYTES_MAX: usize = 128;
+/// Most iterations of a verifier, as in Kafka.
+const ITERATIONS_MAX: u32 = 16_384;
+const FORMAT: u8 = 1;
+
+/// A password's verifiers for all mechanisms.
+pub struct Password([Verifier; 2]);
+
+impl Password {
+    /// Hashes a password with a random salt, which takes milliseconds.
+    pub fn hash(password: &str, salt: [u8; 32]) -> Password {
+        let verifier =
+            |scram| Verifier::new(scram, &salt, ITERATIONS, &scram.salted(password, &salt, ITERATIONS));
+        Password(Scram::ALL.map(verifier))
+    }
+}
+
+/// All users, each with at least one verifier.
+#[derive(Serialize, Deserialize)]
+pub struct Users {
+    /// Source of the salts of unknown users, so that they look the same in each attempt and on each node.
+    secret: [u8; 32],
+    verifiers: BTreeMap<String, Vec<Verifier>>,
+}
+
+impl Users {
+    /// No users, and a random secret.
+    pub fn new(secret: [u8; 32]) -> Users {
+        Users { secret, verifiers: BTreeMap::new() }
+    }
+
+    /// Reads the stored form.
+    pub fn decode(bytes: &[u8]) -> Option<Users> {
+        postcard::from_bytes(bytes.strip_prefix(&[FORMAT])?).ok()
+    }
+
+    /// The stored form.
+    pub fn encode(&self) -> Vec<u8> {
+        postcard::to_extend(self, vec![FORMAT]).expect("a vector grows")
+    }
+
+    /// The names of all users, in order.
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        self.verifiers.keys()
+    }
+
+    /// The mechanisms of a user, each with its iterations.
+    pub fn credentials(&self, user: &str) -> impl Iterator<Item = (Scram, u32)> {
+        self.of(user).iter().map(|verifier| (verifier.scram(), verifier.iterations()))
+    }
+
+    /// Adds a user, or replaces the user's password.
+    pub fn set_password(&mut self, user: &str, password: &Password) -> Result<(), Failure> {
+        self.store(user, password.0.to_vec())
+    }
+
+    /// Removes a user, and returns whether the user existed.
+    pub fn remove(&mut self, user: &str) -> bool {
+        self.verifiers.remove(user).is_some()
+    }
+
+    /// Applies the changes of each user together or not at all.
+    pub fn alter(&mut self, request: &AlterUserScramCredentialsRequest) -> Vec<NamedResult> {
+        let deletions = request.deletions.iter().map(|gone| (&gone.name, gone.mechanism, None));
+        let upsertions = request.upsertions.iter().map(|new| (&new.name, new.mechanism, Some(new)));
+        let mut by_user = BTreeMap::<_, Vec<_>>::new();
+        for (user, mechanism, upsertion) in deletions.chain(upsertions) {
+            by_user.entry(user).or_default().push((mechanism, upsertion));
+        }
+        let results = by_user.into_iter().map(|(user, changes)| {
+            let (error_code, error_message) = Role::Controller.report(&self.alter_user(user, &changes));
+            NamedResult { name: user.clone(), error_code, error_message }
+        });
+        results.collect()
+    }
+
+    fn alter_user(
+        &mut self,
+        user: &str,
+        changes: &[(i8, Option<&CredentialUpsertion>)],
+    ) -> Result<(), Failure> {
+        let (mut verifiers, mut changed) = (self.of(user).to_vec(), BTreeSet::new());
+        for (mechanism, upsertion) in changes {
+            let Some(scram) = Scram::ALL.into_iter().find(|scram| *scram as i8 == *mechanism) else {
+                return Err(Code::UNSUPPORTED_SASL_MECHANISM.because("use SCRAM-SHA-256 or SCRAM-SHA-512"));
+            };
+            if !changed.insert(scram) {
+                return Err(Code::DUPLICATE_RESOURCE.because("the request changes a credential twice"));
+            }
+            let removed = verifiers.extract_if(.., |verifier| verifier.scram() == scram).count();
+            match upsertion {
+                Some(upsertion) => verifiers.push(accept(scram, upsertion)?),
+                None if removed == 0 => {
+                    return Err(Code::RESOURCE_NOT_FOUND.because("the credential does not exist"));
+                }
+                None => {}
+            }
+        }
+        self.store(user, verifiers)
+    }
+
+    fn store(&mut self, user: &str, verifiers: Vec<Verifier>) -> Result<(), Failure> {
+        if !(1..=USER_BYTES_MAX).contains(&user.len()) || user.contains(char::is_control) {
+            let message =
+                format!("a user's name has 1 to {USER_BYTES_MAX} bytes, without control characters");
+            return Err(Code::UNACCEPTABLE_CREDENTIAL.because(message));
+        }
+        if !self.remove(user) && self.verifiers.len() >= USERS_MAX {
+            return Err(Code::POLICY_VIOLATION.because(format!("the limit of {USERS_MAX} users is reached")));
+        }
+        if !verifiers.is_empty() {
+            self.verifiers.insert(user.to_owned(), verifiers);
+        }
+        Ok(())
+    }
+
+    /// A user's verifiers, the newest last.
+    fn of(&self, user: &str) -> &[Verifier] {
+        self.verifiers.get(user).map_or(&[], Vec::as_slice)
+    }
+
+    /// The user's verifier for a mechanism, or without a mechanism the newest verifier. A decoy replaces a missing one.
+    pub(super) fn verifier(&self, user: &str, scram: Option<Scram>) -> Verifier {
+        let found =
+            self.of(user).iter().rfind(|verifier| scram.is_none_or(|scram| verifier.scram() == scram));
+        found.cloned().unwrap_or_else(|| {
+            Verifier::decoy(scram.unwrap_or(Scram::Sha512), Scram::Sha256.sign(&self.secret, user.as_bytes()))
+        })
+    }
+}
+
+fn accept(scram: Scram, upsertion: &CredentialUpsertion) -> Result<Verifier, Failure> {
+    let CredentialUpsertion { salt, salted_password, iterations, .. } = upsertion;
+    let sizes_fit = (1..=SALT_BYTES_MAX).contains(&salt.len()) && salted_password.len() == scram.key_bytes();
+    match NonZeroU32::new(iterations.cast_unsigned()) {
+        Some(iterations) if sizes_fit && iterations >= ITERATIONS && iterations.get() <= ITERATIONS_MAX => {
+            Ok(Verifier::new(scram, salt, iterations, salted_password))
+        }
+        _ => Err(Code::UNACCEPTABLE_CREDENTIAL.because(format!(
+            "a credential needs {ITERATIONS} to {ITERATIONS_MAX} iterations, a salt of 1 to {SALT_BYTES_MAX} bytes, \
+             and a salted password of {} bytes",
+            scram.key_bytes()
+        ))),
+    }
+}

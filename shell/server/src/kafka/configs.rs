@@ -1,0 +1,76 @@
+//! Reading and changing the settings of topics. The settings of brokers can only be read.
+
+use kafka::{
+    Code, Failure, Role,
+    codec::Wire,
+    messages::{
+        AlterConfigsRequest, AlterConfigsResponse, AlteredResource, DescribeConfigsRequest,
+        DescribeConfigsResponse, DescribedConfig, DescribedResource, Resource,
+    },
+    settings::Settings,
+};
+use stream::Contract;
+
+use super::{
+    Call, Close, Response,
+    door::Door,
+    topics::{Admin, each},
+};
+
+// Kafka's numbers for the types of resources.
+const TOPIC: i8 = 2;
+const BROKER: i8 = 4;
+
+pub(super) async fn describe(call: &Call) -> Result<Response, Close> {
+    let request: DescribeConfigsRequest = call.decode()?;
+    let admin = &Admin::begin(call).await;
+    let results = each(request.resources, |resource| async move {
+        let configs = settings_of(call.door(), admin, &resource);
+        let (error_code, error_message) = Role::Controller.report(&configs);
+        let Resource { resource_type, resource_name, configs: wanted } = resource;
+        let mut configs = configs.unwrap_or_default();
+        configs.retain(|config| wanted.is_empty() || wanted.contains(&config.name));
+        DescribedResource { error_code, error_message, resource_type, resource_name, configs }
+    });
+    Ok(call.respond(&DescribeConfigsResponse { throttle_time_ms: 0, results: results.await? }))
+}
+
+fn settings_of(
+    door: &Door,
+    admin: &Admin<'_>,
+    resource: &Resource<String>,
+) -> Result<Vec<DescribedConfig>, Failure> {
+    let (settings, config) = (door.settings(), door.config());
+    match resource.resource_type {
+        TOPIC => Ok(settings.describe(&admin.topics()?.require(&resource.resource_name)?.contract)),
+        BROKER => Ok(settings.describe_broker(config.auto_create_topics, config.initial_rebalance_delay_ms)),
+        _ => Err(Code::INVALID_REQUEST.because("only topics and brokers have settings")),
+    }
+}
+
+pub(super) async fn replace(call: &Call) -> Result<Response, Close> {
+    alter(call, Settings::replace).await
+}
+
+pub(super) async fn change(call: &Call) -> Result<Response, Close> {
+    alter(call, Settings::change).await
+}
+
+async fn alter<C: Wire>(
+    call: &Call,
+    edit: fn(Settings, Contract, &[C]) -> Result<Contract, Failure>,
+) -> Result<Response, Close> {
+    let AlterConfigsRequest::<C> { resources, validate_only } = call.decode()?;
+    let (admin, settings) = (&Admin::begin(call).await, call.door().settings());
+    let results = each(resources, |Resource { resource_type, resource_name, configs }| async move {
+        let altered = if resource_type == TOPIC {
+            admin.alter(&resource_name, validate_only, |contract| edit(settings, contract, &configs)).await
+        } else {
+            Err(Code::INVALID_REQUEST
+                .because("only topics can be altered; edit [kafka] in each node's configuration"))
+        };
+        let (error_code, error_message) = Role::Controller.report(&altered);
+        AlteredResource { error_code, error_message, resource_type, resource_name }
+    });
+    Ok(call.respond(&AlterConfigsResponse { throttle_time_ms: 0, results: results.await? }))
+}

@@ -1,0 +1,123 @@
+//! One connection. Its requests take effect and are answered in the order of their arrival.
+//!
+//! Produce requests overlap: each enters the log without waiting for the commit of its predecessor. Every other
+//! request runs alone.
+
+use std::{convert::Infallible, iter};
+
+use bytes::Bytes;
+use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesOrdered};
+use kafka::{Api, REQUEST_BYTES_MAX, messages::ApiVersionsResponse};
+
+use super::{
+    Call, Close, Response, call::Session, configs, fetch, frames::Frames, login, metadata, offsets, produce,
+    security, topics, transactions,
+};
+
+/// Most submissions that wait for their commit. Each has all Produce requests that had arrived together.
+const PIPELINE_MAX: usize = 8;
+/// Size of the API key and the version at the start of a request.
+const KIND_BYTES: usize = 4;
+
+struct Connection {
+    frames: Frames,
+    session: Session,
+    pipeline: FuturesOrdered<BoxFuture<'static, Result<Response, Close>>>,
+}
+
+/// Serves a client, and returns why its connection ended.
+pub(super) async fn serve(frames: Frames, session: Session) -> Close {
+    let mut connection = Connection { frames, session, pipeline: FuturesOrdered::new() };
+    let Err(close) = connection.run().await;
+    // The node skips a request that nobody waits for, but a producer with acks=0 does not wait.
+    while connection.pipeline.next().await.is_some() {}
+    connection.frames.close().await;
+    close
+}
+
+impl Connection {
+    async fn run(&mut self) -> Result<Infallible, Close> {
+        if self.session.door().config().sasl {
+            login::authenticate(&mut self.frames, &self.session).await?;
+        }
+        loop {
+            let waiting = self.pipeline.len();
+            tokio::select! {
+                biased;
+                Some(response) = self.pipeline.next() => self.send_with_ready(response?).await?,
+                frame = self.frames.next(REQUEST_BYTES_MAX), if waiting < PIPELINE_MAX => self.take(frame).await?,
+            }
+        }
+    }
+
+    /// Sends a response, in one write with the following responses that are ready.
+    async fn send_with_ready(&mut self, mut response: Response) -> Result<(), Close> {
+        while let Some(Some(next)) = self.pipeline.next().now_or_never() {
+            response.append(next?);
+        }
+        self.frames.send(response).await
+    }
+
+    async fn take(&mut self, frame: Result<Bytes, Close>) -> Result<(), Close> {
+        if let Ok(frame) = &frame
+            && let Some(kind @ [0, 0, ..]) = frame.get(..KIND_BYTES)
+        {
+            let frames = iter::once(frame.clone()).chain(iter::from_fn(|| self.frames.buffered(kind)));
+            let calls = frames.map(|frame| self.session.call(frame)).collect::<Result<_, _>>()?;
+            self.pipeline.push_back(produce::submit(self.session.door(), calls).await?.boxed());
+            return Ok(());
+        }
+        while let Some(response) = self.pipeline.next().await {
+            self.send_with_ready(response?).await?;
+        }
+        let call = self.session.call(frame?)?;
+        let may_wait = matches!(call.api(), Api::Fetch | Api::JoinGroup | Api::SyncGroup);
+        let response = tokio::select! {
+            biased;
+            response = dispatch(&call) => response?,
+            close = self.frames.disconnected(), if may_wait => return Err(close),
+        };
+        self.frames.send(response).await
+    }
+}
+
+async fn dispatch(call: &Call) -> Result<Response, Close> {
+    match call.api() {
+        Api::Produce => unreachable!("requests with key 0 go through the pipeline"),
+        Api::ApiVersions => Ok(call.respond(&ApiVersionsResponse::to(call.version()))),
+        Api::Metadata => metadata::describe_topics(call).await,
+        Api::DescribeCluster => metadata::describe_cluster(call).await,
+        Api::FindCoordinator => metadata::find_coordinator(call).await,
+        Api::Fetch => fetch::fetch(call).await,
+        Api::ListOffsets => offsets::list(call).await,
+        Api::OffsetForLeaderEpoch => offsets::epoch_ends(call).await,
+        Api::InitProducerId => transactions::init_producer(call).await,
+        Api::AddPartitionsToTxn => transactions::add_partitions(call).await,
+        Api::AddOffsetsToTxn => transactions::add_offsets(call).await,
+        Api::EndTxn => transactions::end(call).await,
+        Api::CreateTopics => topics::create(call).await,
+        Api::DeleteTopics => topics::delete(call).await,
+        Api::CreatePartitions => topics::grow(call).await,
+        Api::DeleteRecords => topics::trim(call).await,
+        Api::DescribeConfigs => configs::describe(call).await,
+        Api::AlterConfigs => configs::replace(call).await,
+        Api::IncrementalAlterConfigs => configs::change(call).await,
+        Api::SaslHandshake | Api::SaslAuthenticate => Ok(login::out_of_turn(call)),
+        Api::DescribeUserScramCredentials => security::describe_users(call).await,
+        Api::AlterUserScramCredentials => security::alter_users(call).await,
+        Api::DescribeAcls | Api::CreateAcls | Api::DeleteAcls => security::refuse_acls(call),
+        Api::JoinGroup
+        | Api::SyncGroup
+        | Api::Heartbeat
+        | Api::LeaveGroup
+        | Api::OffsetCommit
+        | Api::OffsetFetch
+        | Api::OffsetDelete
+        | Api::TxnOffsetCommit
+        | Api::DescribeGroups
+        | Api::ListGroups
+        | Api::DeleteGroups
+        | Api::ConsumerGroupHeartbeat
+        | Api::ConsumerGroupDescribe => call.door().groups().handle(call).await,
+    }
+}

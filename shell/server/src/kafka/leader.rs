@@ -1,0 +1,71 @@
+//! This node as the keyspace's leader, for one term.
+
+use std::{cmp::Ordering, sync::Arc};
+
+use kafka::{Code, Failure, Topics};
+use stream::{Answer, Change, Changed, Command, Query, Refusal};
+use types::contract::Read;
+
+use super::keyspace::{Keyspace, TIME_LIMIT};
+use crate::{admission::Priority, asking::Asking, run::Lead};
+
+/// The leader of a term. Its changes and queries fail with `OtherTerm` once the term is over.
+#[derive(Clone)]
+pub(super) struct Leader {
+    keyspace: Arc<Keyspace>,
+    lead: Lead,
+}
+
+/// A term as a leader epoch.
+pub(super) fn epoch_of(term: u64) -> i32 {
+    i32::try_from(term).unwrap_or(i32::MAX)
+}
+
+impl Leader {
+    /// Fails with `OtherTerm` unless this node leads.
+    pub(super) async fn of(keyspace: &Arc<Keyspace>) -> Result<Leader, Failure> {
+        Ok(Leader { lead: keyspace.own_lead().await?, keyspace: keyspace.clone() })
+    }
+
+    pub(super) fn term(&self) -> u64 {
+        self.lead.term
+    }
+
+    /// Checks the leader epoch that a client knows; -1 stands for none.
+    pub(super) fn check_epoch(&self, epoch: i32) -> Result<(), Code> {
+        match epoch.cmp(&epoch_of(self.term())) {
+            Ordering::Less if epoch >= 0 => Err(Code::FENCED_LEADER_EPOCH),
+            Ordering::Greater => Err(Code::UNKNOWN_LEADER_EPOCH),
+            _ => Ok(()),
+        }
+    }
+
+    /// Completes when the term ends or the server stops.
+    pub(super) async fn lost(&self) {
+        self.keyspace.ended(self.lead).await;
+    }
+
+    /// Applies a coordinator's change. These changes share one flow of the node's queue, so they enter the log in the
+    /// order of their first polls, whichever clients caused them.
+    pub(super) async fn change(&self, change: Change) -> Result<Changed, Failure> {
+        self.check()?;
+        let flow =
+            Asking { principal: "Kafka coordinator".into(), calls: false, priority: Priority::default() };
+        flow.run(self.keyspace.submit(Command { term: Some(self.term()), change }, TIME_LIMIT)).await.await
+    }
+
+    /// A strong query, which also confirms the leader.
+    pub(super) async fn query(&self, query: Query) -> Result<Answer, Failure> {
+        let answer = self.keyspace.query(query, Read::Strong).await;
+        self.check().and(answer)
+    }
+
+    /// The current topics.
+    pub(super) async fn topics(&self) -> Result<Arc<Topics>, Failure> {
+        self.keyspace.topics(Read::Eventual).await
+    }
+
+    fn check(&self) -> Result<(), Failure> {
+        if self.keyspace.lead() == Some(self.lead) { Ok(()) } else { Err(Refusal::OtherTerm.into()) }
+    }
+}

@@ -1,0 +1,212 @@
+//! Produce: checks batches, and appends them with as few log entries as possible.
+
+use std::{
+    iter, mem,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use kafka::{
+    Code, Failure, Role, Topics,
+    messages::{ProduceRequest, ProduceResponse, ProducedPartition},
+};
+use stream::{
+    Change, Changed, Cleanup, Command, Partition, Produced, Refusal,
+    batch::{self, Codec, Header},
+    limits::{BATCH_BYTES_MAX, COMMAND_BYTES_MAX, PARTITIONS_MAX},
+};
+
+use super::{Call, Close, Leader, Response, door::Door, keyspace::TIME_LIMIT, metadata::Redirect};
+
+/// Most uncompressed bytes that are checked on the connection's task, in about 0.1 ms.
+const INLINE_BYTES_MAX: usize = 256 * 1024;
+/// Upper bound of the bytes that a command, or a batch in it, takes beside names and records.
+const OVERHEAD_BYTES: usize = 32;
+/// Shortest time limit of an append, whatever the request says.
+const TIME_LIMIT_MIN: Duration = Duration::from_secs(1);
+/// The first version in which a batch adds its partition to its transaction.
+const JOINS_FROM: i16 = 12;
+
+type Requests = Vec<(Call, ProduceRequest)>;
+type Batch = (Partition, Bytes);
+
+/// Queues the batches of consecutive requests of one version, and returns the future of their responses.
+pub(super) async fn submit(
+    door: &Door,
+    calls: Vec<Call>,
+) -> Result<impl Future<Output = Result<Response, Close>> + use<>, Close> {
+    let joins = calls.iter().all(|call| call.version() >= JOINS_FROM);
+    let requests = calls.into_iter().map(|call| call.decode().map(|request| (call, request)));
+    let requests: Requests = requests.collect::<Result<_, _>>()?;
+    let timeout_ms = requests.iter().map(|(_, request)| request.timeout_ms.unsigned_abs()).min().unwrap_or(0);
+    let time_limit = Duration::from_millis(timeout_ms.into()).clamp(TIME_LIMIT_MIN, TIME_LIMIT);
+
+    let context = context(door, &requests).await;
+    let checked = check(door, admit(&requests, context.as_ref().map(|(_, topics)| &**topics))).await;
+    let mut batches = Vec::with_capacity(checked.len());
+    let refusals: Vec<_> = checked.into_iter().map(|batch| batch.map(|batch| batches.push(batch))).collect();
+    let (term, mut entries) = (context.ok().map(|(leader, _)| leader.term()), Vec::new());
+    for batches in split(batches) {
+        let count = batches.len();
+        let command = Command { term, change: Change::Produce { batches, joins } };
+        entries.push((count, door.keyspace().submit(command, time_limit).await));
+    }
+
+    Ok(async move {
+        let mut outcomes = Vec::new();
+        for (count, outcome) in entries {
+            match outcome.await {
+                Ok(Changed::Produced(each)) if each.len() == count => {
+                    outcomes.extend(each.into_iter().map(|outcome| outcome.map_err(Failure::from)));
+                }
+                other => outcomes
+                    .extend(iter::repeat_n(Err(other.err().unwrap_or_else(Failure::unexpected)), count)),
+            }
+        }
+        let mut outcomes = outcomes.into_iter();
+        let mut results = refusals
+            .into_iter()
+            .map(|admitted| admitted.and_then(|()| outcomes.next().expect("one for each admitted batch")));
+        let mut responses = Response::default();
+        for (call, request) in &requests {
+            responses.append(respond(call, request, &mut results)?);
+        }
+        Ok(responses)
+    })
+}
+
+async fn context(door: &Door, requests: &Requests) -> Result<(Leader, Arc<Topics>), Failure> {
+    let has_all = |topics: &Topics| {
+        let mut named = requests.iter().flat_map(|(_, request)| &request.topics);
+        named.all(|topic| topics.get(&topic.name).is_some())
+    };
+    Ok((Leader::of(door.keyspace()).await?, door.keyspace().recent_topics(has_all).await?))
+}
+
+/// Each batch of the requests, and whether its records need keys. The state machine checks the rest of the contract.
+fn admit(requests: &Requests, topics: Result<&Topics, &Failure>) -> Vec<Result<(Batch, bool), Failure>> {
+    let mut batches = Vec::new();
+    for (call, request) in requests {
+        for topic in &request.topics {
+            batches.extend(topic.partitions.iter().map(|part| {
+                if !call.api().versions().contains(&call.version()) {
+                    return Err(
+                        Code::UNSUPPORTED_FOR_MESSAGE_FORMAT.because("use Produce version 3 or later")
+                    );
+                }
+                if !(-1..=1).contains(&request.acks) {
+                    return Err(Code::INVALID_REQUIRED_ACKS.because("acks must be all, 0 or 1"));
+                }
+                let contract = &topics.map_err(Failure::clone)?.require(&topic.name)?.contract;
+                if part.records.len() > BATCH_BYTES_MAX {
+                    return Err(Refusal::TooLarge {
+                        bytes: part.records.len() as u64,
+                        limit: contract.batch_bytes_max,
+                    }
+                    .into());
+                }
+                let at = Partition::new(&topic.name, part.index.cast_unsigned());
+                Ok(((at, part.records.clone()), contract.cleanup.contains(&Cleanup::Compact)))
+            }));
+        }
+    }
+    batches
+}
+
+/// Checks checksums and records. A small compressed batch can take long, so the work has a deadline.
+async fn check(door: &Door, batches: Vec<Result<(Batch, bool), Failure>>) -> Vec<Result<Batch, Failure>> {
+    let is_plain = |bytes: &Bytes| Header::parse(bytes).and_then(|header| header.codec()) == Ok(Codec::None);
+    let plain_bytes: Option<usize> =
+        batches.iter().flatten().map(|((_, bytes), _)| is_plain(bytes).then_some(bytes.len())).sum();
+    let deadline = Instant::now() + TIME_LIMIT;
+    let verify = move |((at, bytes), needs_keys): (Batch, bool)| {
+        if Instant::now() > deadline {
+            return Err(
+                Code::REQUEST_TIMED_OUT.because("the batch was not checked in time, and not appended; retry")
+            );
+        }
+        Ok((at, batch::verify(&bytes, needs_keys)?))
+    };
+    let work = move || batches.into_iter().map(|batch| batch.and_then(verify)).collect();
+    if plain_bytes.is_some_and(|bytes| bytes <= INLINE_BYTES_MAX) {
+        work()
+    } else {
+        door.verifiers().run(work).await
+    }
+}
+
+/// Divides batches among log entries, in order.
+fn split(batches: Vec<Batch>) -> Vec<Vec<Batch>> {
+    let (mut entries, mut entry, mut entry_bytes) = (Vec::new(), Vec::new(), 0);
+    for (at, records) in batches {
+        let bytes = at.stream.len() + records.len() + OVERHEAD_BYTES;
+        if entry_bytes + bytes > COMMAND_BYTES_MAX - OVERHEAD_BYTES || entry.len() as u64 == PARTITIONS_MAX {
+            entries.push(mem::take(&mut entry));
+            entry_bytes = 0;
+        }
+        entry_bytes += bytes;
+        entry.push((at, records));
+    }
+    entries.extend((!entry.is_empty()).then_some(entry));
+    entries
+}
+
+fn respond(
+    call: &Call,
+    request: &ProduceRequest,
+    results: &mut impl Iterator<Item = Result<Produced, Failure>>,
+) -> Result<Response, Close> {
+    let (mut redirect, mut last_failure) = (Redirect::new(call.door()), None);
+    let mut answer = |index| match results.next().expect("one for each batch") {
+        Ok(produced) => ProducedPartition {
+            index,
+            base_offset: produced.offset.cast_signed(),
+            log_append_time_ms: produced.append_ms.map_or(-1, u64::cast_signed),
+            log_start_offset: produced.start.cast_signed(),
+            ..ProducedPartition::default()
+        },
+        Err(failure) => {
+            let (error_code, error_message) = (failure.code(Role::Appender), Some(failure.to_string()));
+            call.door().metrics().batch_failed(error_code);
+            last_failure = Some(failure);
+            let current_leader = redirect.after(error_code);
+            ProducedPartition {
+                index,
+                error_code,
+                error_message,
+                current_leader,
+                ..ProducedPartition::default()
+            }
+        }
+    };
+    let topics = request.topics.iter().map(|topic| topic.map(|part| answer(part.index))).collect();
+    match (request.acks, last_failure) {
+        // As in Kafka, a closed connection makes the producer refresh its metadata.
+        (0, Some(failure)) => Err(Close::Failed(failure)),
+        (0, None) => Ok(call.respond_nothing()),
+        _ => Ok(call.respond(&ProduceResponse {
+            topics,
+            throttle_time_ms: 0,
+            node_endpoints: redirect.endpoints(),
+        })),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_entry_of_a_large_request_is_a_valid_command() {
+        for (count, bytes, entries) in [(3, BATCH_BYTES_MAX, 3), (5, 1 << 20, 2), (20_000, 61, 2)] {
+            let split = split(vec![(Partition::new("orders", 1_023), vec![0; bytes].into()); count]);
+            assert_eq!((split.len(), split.iter().map(Vec::len).sum()), (entries, count));
+            for batches in split {
+                let command =
+                    Command { term: Some(u64::MAX), change: Change::Produce { batches, joins: true } };
+                assert_eq!(command.validate(), Ok(()));
+            }
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! Creating, growing, trimming and deleting topics. Every node accepts these requests, and forwards their changes.
+
+use std::sync::Arc;
+
+use futures_util::{StreamExt, stream::iter};
+use kafka::{
+    Code, Failure, Role, Topics,
+    codec::Topic,
+    messages::{
+        CreatePartitionsRequest, CreatePartitionsResponse, CreateTopicsRequest, CreateTopicsResponse,
+        CreatedConfig, CreatedTopic, DeleteRecordsRequest, DeleteRecordsResponse, DeleteTopicsRequest,
+        DeleteTopicsResponse, DeletedTopic, DescribedConfig, NamedResult, NewTopic, TopicToDelete,
+        TrimPartition, TrimmedPartition,
+    },
+    settings::Settings,
+};
+use stream::{Answer, Change, Changed, Contract, Query, Refusal, Stream, limits::STREAMS_MAX};
+use types::contract::Read;
+
+use super::{Call, Close, Response, door::Door};
+
+/// Most changes of one request that run at a time.
+const CONCURRENT_MAX: usize = 16;
+/// Attempts at changing a contract that others change at the same time.
+const ATTEMPTS_MAX: usize = 16;
+
+/// An administrative request, with the topics at its start. Without a majority all its parts fail at once.
+pub(super) struct Admin<'a> {
+    door: &'a Door,
+    topics: Result<Arc<Topics>, Failure>,
+}
+
+/// Answers the items of a request concurrently, and keeps their order.
+pub(super) async fn each<T, F: Future>(
+    items: Vec<T>,
+    answer: impl FnMut(T) -> F,
+) -> Result<Vec<F::Output>, Close> {
+    Close::if_above(STREAMS_MAX as usize, items.len(), "items in a list")?;
+    Ok(iter(items).map(answer).buffered(CONCURRENT_MAX).collect().await)
+}
+
+pub(super) async fn create(call: &Call) -> Result<Response, Close> {
+    let CreateTopicsRequest { topics, validate_only, .. } = call.decode()?;
+    let admin = &Admin::begin(call).await;
+    let topics = each(topics, |topic| async move {
+        let created = admin.create(&topic, validate_only).await;
+        let (error_code, error_message) = Role::Controller.report(&created);
+        CreatedTopic { name: topic.name, error_code, error_message, ..created.unwrap_or_default() }
+    });
+    Ok(call.respond(&CreateTopicsResponse { throttle_time_ms: 0, topics: topics.await? }))
+}
+
+pub(super) async fn delete(call: &Call) -> Result<Response, Close> {
+    let DeleteTopicsRequest { mut topics, topic_names, .. } = call.decode()?;
+    topics
+        .extend(topic_names.into_iter().map(|name| TopicToDelete { name: Some(name), ..Default::default() }));
+    let admin = &Admin::begin(call).await;
+    let topics = each(topics, |topic| async move {
+        let deleted = admin.delete(&topic).await;
+        let (error_code, error_message) = Role::Controller.report(&deleted);
+        DeletedTopic {
+            name: topic.name.or(deleted.ok()),
+            topic_id: topic.topic_id,
+            error_code,
+            error_message,
+        }
+    });
+    Ok(call.respond(&DeleteTopicsResponse { throttle_time_ms: 0, topics: topics.await? }))
+}
+
+pub(super) async fn grow(call: &Call) -> Result<Response, Close> {
+    let CreatePartitionsRequest { topics, validate_only, .. } = call.decode()?;
+    let admin = &Admin::begin(call).await;
+    let results = each(topics, |topic| async move {
+        let grown =
+            admin.alter(&topic.name, validate_only, |contract| Settings::grow(contract, &topic)).await;
+        let (error_code, error_message) = Role::Controller.report(&grown);
+        NamedResult { name: topic.name, error_code, error_message }
+    });
+    Ok(call.respond(&CreatePartitionsResponse { throttle_time_ms: 0, results: results.await? }))
+}
+
+pub(super) async fn trim(call: &Call) -> Result<Response, Close> {
+    let request: DeleteRecordsRequest = call.decode()?;
+    let (admin, mut topics) = (&Admin::begin(call).await, Vec::new());
+    for Topic { name, partitions } in request.topics {
+        let topic = &name;
+        let partitions = each(partitions, |part| async move {
+            let start = admin.trim(topic, &part).await;
+            let (error_code, _) = Role::Appender.report(&start);
+            let low_watermark = start.map_or(-1, u64::cast_signed);
+            TrimmedPartition { partition_index: part.partition_index, low_watermark, error_code }
+        });
+        topics.push(Topic { partitions: partitions.await?, name });
+    }
+    Ok(call.respond(&DeleteRecordsResponse { throttle_time_ms: 0, topics }))
+}
+
+impl Admin<'_> {
+    pub(super) async fn begin(call: &Call) -> Admin<'_> {
+        Admin { door: call.door(), topics: call.door().keyspace().topics(Read::Strong).await }
+    }
+
+    pub(super) fn topics(&self) -> Result<&Topics, Failure> {
+        self.topics.as_deref().map_err(Failure::clone)
+    }
+
+    async fn create(&self, topic: &NewTopic, validate_only: bool) -> Result<CreatedTopic, Failure> {
+        let (topics, contract) = (self.topics()?, self.door.settings().create(topic)?);
+        if topics.get(&topic.name).is_some() {
+            return Err(Refusal::Exists(topic.name.clone()).into());
+        }
+        let config = |DescribedConfig { name, value, config_source, .. }| CreatedConfig {
+            name,
+            value,
+            config_source,
+            ..Default::default()
+        };
+        let created = CreatedTopic {
+            num_partitions: contract.partitions.cast_signed(),
+            replication_factor: self.door.brokers().len() as i16,
+            configs: self.door.settings().describe(&contract).into_iter().map(config).collect(),
+            ..CreatedTopic::default()
+        };
+        if validate_only {
+            return Ok(created);
+        }
+        match self
+            .door
+            .keyspace()
+            .change(Change::Create { stream: topic.name.clone(), contract: contract.into() })
+            .await?
+        {
+            Changed::Stream(stream) => Ok(CreatedTopic { topic_id: topics.id(&stream), ..created }),
+            _ => Err(Failure::unexpected()),
+        }
+    }
+
+    /// Returns the name of the deleted topic.
+    async fn delete(&self, topic: &TopicToDelete) -> Result<String, Failure> {
+        let topics = self.topics()?;
+        let stream = match &topic.name {
+            Some(name) => topics.require(name)?,
+            None => topics
+                .by_id(topic.topic_id)
+                .ok_or_else(|| Code::UNKNOWN_TOPIC_ID.because("no topic has this ID"))?,
+        };
+        self.door.keyspace().change(Change::Delete { stream: stream.name.clone(), version: None }).await?;
+        Ok(stream.name.clone())
+    }
+
+    /// Returns the new log start offset.
+    async fn trim(&self, topic: &str, part: &TrimPartition) -> Result<u64, Failure> {
+        let at = self.topics()?.partition(topic, part.partition_index)?;
+        let before = (part.offset != -1).then_some(part.offset.cast_unsigned());
+        match self.door.keyspace().change(Change::Trim { at, before }).await? {
+            Changed::Trimmed { start } => Ok(start),
+            _ => Err(Failure::unexpected()),
+        }
+    }
+
+    /// Changes a contract by compare-and-set.
+    pub(super) async fn alter(
+        &self,
+        topic: &str,
+        validate_only: bool,
+        edit: impl Fn(Contract) -> Result<Contract, Failure>,
+    ) -> Result<(), Failure> {
+        let (keyspace, mut current) = (self.door.keyspace(), self.topics()?.require(topic)?.clone());
+        for _ in 0..ATTEMPTS_MAX {
+            let Stream { name, id, version, contract } = current;
+            let contract = edit(contract)?.into();
+            if validate_only {
+                return Ok(());
+            }
+            match keyspace.change(Change::Alter { stream: name.clone(), id, version, contract }).await {
+                Err(Failure::Refused(Refusal::OtherVersion(_))) => {}
+                result => return result.map(drop),
+            }
+            current = match keyspace.query(Query::Stream { stream: name }, Read::Strong).await? {
+                Answer::Stream { stream, .. } => *stream,
+                _ => return Err(Failure::unexpected()),
+            };
+        }
+        Err(Code::REQUEST_TIMED_OUT
+            .because("other clients kept changing the topic, so this change was not applied; retry"))
+    }
+}

@@ -1,0 +1,121 @@
+//! Producer IDs and transactions. Each request is one log entry, which the state machine decides.
+
+use kafka::{
+    Api, Code, Failure, Role,
+    messages::{
+        AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest,
+        AddPartitionsToTxnResponse, AddedPartition, EndTxnRequest, EndTxnResponse, InitProducerIdRequest,
+        InitProducerIdResponse,
+    },
+};
+use stream::{Change, Changed, Producer, Refusal, Transactional, limits::TRANSACTION_MS_MAX};
+
+use super::{Call, Close, Response};
+
+/// The first version of EndTxn that raises the producer's epoch.
+const BUMPS_FROM: i16 = 5;
+
+pub(super) async fn init_producer(call: &Call) -> Result<Response, Close> {
+    let (error_code, producer_id, producer_epoch) = outcome(call, init(call, call.decode()?).await);
+    Ok(call.respond(&InitProducerIdResponse { throttle_time_ms: 0, error_code, producer_id, producer_epoch }))
+}
+
+async fn init(call: &Call, request: InitProducerIdRequest) -> Result<Changed, Failure> {
+    let Some(id) = request.transactional_id else {
+        // Such a producer asks any broker, and has no coordinator to look for.
+        return call.door().keyspace().change(Change::NewProducer).await.map_err(|failure| {
+            match failure.code(Role::Coordinator) {
+                Code::NOT_COORDINATOR | Code::COORDINATOR_NOT_AVAILABLE => {
+                    Code::COORDINATOR_LOAD_IN_PROGRESS.because(failure.to_string())
+                }
+                _ => failure,
+            }
+        });
+    };
+    let timeout_ms = u64::from(request.transaction_timeout_ms.cast_unsigned());
+    if !(1..=TRANSACTION_MS_MAX).contains(&timeout_ms) {
+        return Err(Code::INVALID_TRANSACTION_TIMEOUT.because(format!("use 1 to {TRANSACTION_MS_MAX} ms")));
+    }
+    let current = (request.producer_id >= 0)
+        .then_some(Producer { id: request.producer_id, epoch: request.producer_epoch });
+    call.leader().await?.change(Change::InitTransactions { id, timeout_ms, current }).await
+}
+
+pub(super) async fn add_partitions(call: &Call) -> Result<Response, Close> {
+    let AddPartitionsToTxnRequest { transactional_id, producer_id, producer_epoch, topics } =
+        call.decode()?;
+    let respond = |code: &dyn Fn(&str, i32) -> Code| {
+        let topics = topics.iter().map(|topic| {
+            topic.map(|&index| AddedPartition {
+                partition_index: index,
+                partition_error_code: code(&topic.name, index),
+            })
+        });
+        Ok(call.respond(&AddPartitionsToTxnResponse { throttle_time_ms: 0, topics: topics.collect() }))
+    };
+    let known = match async { call.leader().await?.topics().await }.await {
+        Ok(known) => known,
+        Err(failure) => return respond(&|_, _| failure.code(Role::Coordinator)),
+    };
+    let partitions: Result<Vec<_>, _> = topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(|index| known.partition(&topic.name, *index)))
+        .collect();
+    let Ok(partitions) = partitions else {
+        return respond(&|name, index| {
+            known
+                .partition(name, index)
+                .map_or(Code::UNKNOWN_TOPIC_OR_PARTITION, |_| Code::OPERATION_NOT_ATTEMPTED)
+        });
+    };
+    let (code, ..) =
+        apply(call, transactional_id, producer_id, producer_epoch, |by| Change::Join { by, partitions })
+            .await?;
+    respond(&|_, _| code)
+}
+
+/// Opens the transaction. The group needs no record, since its offsets are in the same state.
+pub(super) async fn add_offsets(call: &Call) -> Result<Response, Close> {
+    let AddOffsetsToTxnRequest { transactional_id, producer_id, producer_epoch, .. } = call.decode()?;
+    let open = |by| Change::Join { by, partitions: Vec::new() };
+    let (error_code, ..) = apply(call, transactional_id, producer_id, producer_epoch, open).await?;
+    Ok(call.respond(&AddOffsetsToTxnResponse { throttle_time_ms: 0, error_code }))
+}
+
+pub(super) async fn end(call: &Call) -> Result<Response, Close> {
+    let EndTxnRequest { transactional_id, producer_id, producer_epoch, committed } = call.decode()?;
+    let end = |by| Change::End { by, commit: committed, bumps: call.version() >= BUMPS_FROM };
+    let (error_code, producer_id, producer_epoch) =
+        apply(call, transactional_id, producer_id, producer_epoch, end).await?;
+    Ok(call.respond(&EndTxnResponse { throttle_time_ms: 0, error_code, producer_id, producer_epoch }))
+}
+
+/// Applies a change of a producer's transaction, and returns its [`outcome`].
+async fn apply(
+    call: &Call,
+    id: String,
+    producer_id: i64,
+    epoch: i16,
+    change: impl FnOnce(Transactional) -> Change,
+) -> Result<(Code, i64, i16), Close> {
+    let result = match call.leader().await {
+        Ok(leader) => leader.change(change(call.transactional(&leader, id, producer_id, epoch)?)).await,
+        Err(failure) => Err(failure),
+    };
+    match result {
+        Err(Failure::Refused(Refusal::StaleConnection)) => Err(Close::Stale),
+        result => Ok(outcome(call, result)),
+    }
+}
+
+/// The error code, and the producer's ID and epoch if the result has them.
+fn outcome(call: &Call, result: Result<Changed, Failure>) -> (Code, i64, i16) {
+    let knows_fenced = call.version() >= if call.api() == Api::InitProducerId { 4 } else { 2 };
+    let code = match result {
+        Ok(Changed::Producer(producer)) => return (Code::NONE, producer.id, producer.epoch),
+        Ok(_) => Code::NONE,
+        Err(Failure::Refused(Refusal::ProducerFenced)) if knows_fenced => Code::PRODUCER_FENCED,
+        Err(failure) => failure.code(Role::Coordinator),
+    };
+    (code, -1, -1)
+}
