@@ -17,6 +17,7 @@ PRINTS = [
     r"",
     r"\d+ \[\('put', 'user/ann'\)\]\n",
     r"5\n",
+    r"42\n",
     r"7\ncommitted: 29\n",
     r"\['n/0', .*'n/9'\]\n",
 ]

@@ -8,9 +8,11 @@ import logging
 
 from . import ops, txn
 from ._async.client import AsyncClient
+from ._async.groups import AsyncConsumer, AsyncGroup
 from ._async.keyspace import AsyncKeyspace
 from ._async.leases import AsyncLease, AsyncLock
 from ._async.provisional import AsyncDifferences, AsyncProvisionalWrites, AsyncReservation
+from ._async.streams import AsyncStream
 from ._async.watch import AsyncOutcomeWatch, AsyncWatch
 from ._errors import (
     Applied,
@@ -45,7 +47,7 @@ from ._provisional import (
     ProvisionalError,
     Reserved,
 )
-from ._receipt import Acks, Receipt
+from ._receipt import Acks, Receipt, StreamPosition
 from ._results import (
     Change,
     Deleted,
@@ -61,33 +63,53 @@ from ._results import (
     Written,
 )
 from ._session import Session
+from ._streams import (
+    Appended,
+    Delivery,
+    GroupInfo,
+    NewRecord,
+    PartitionInfo,
+    Progress,
+    Record,
+    RecordPage,
+    StreamInfo,
+    Trimmed,
+)
 from ._sync.client import Client
+from ._sync.groups import Consumer, Group
 from ._sync.keyspace import Keyspace
 from ._sync.leases import Lease, Lock
 from ._sync.provisional import Differences, ProvisionalWrites, Reservation
+from ._sync.streams import Stream
 from ._sync.watch import OutcomeWatch, Watch
 from ._together import Follow, Followed
 
 __all__ = [
     "Absent",
     "Acks",
+    "Appended",
     "Applied",
     "AsyncClient",
+    "AsyncConsumer",
     "AsyncDifferences",
+    "AsyncGroup",
     "AsyncKeyspace",
     "AsyncLease",
     "AsyncLock",
     "AsyncOutcomeWatch",
     "AsyncProvisionalWrites",
     "AsyncReservation",
+    "AsyncStream",
     "AsyncWatch",
     "Change",
     "Client",
     "CompactedError",
     "ConflictError",
+    "Consumer",
     "CorruptError",
     "DeadlineExceededError",
     "Deleted",
+    "Delivery",
     "Difference",
     "DifferencePage",
     "Differences",
@@ -99,6 +121,8 @@ __all__ = [
     "Follow",
     "Followed",
     "Found",
+    "Group",
+    "GroupInfo",
     "IdempotencyKeyReusedError",
     "InvalidArgumentError",
     "Item",
@@ -108,6 +132,7 @@ __all__ = [
     "LeaseLostError",
     "Lock",
     "LoggedWrite",
+    "NewRecord",
     "NoQuorumError",
     "NotFoundError",
     "NotLeaderError",
@@ -115,19 +140,27 @@ __all__ = [
     "OutcomeWatch",
     "OverloadedError",
     "Page",
+    "PartitionInfo",
+    "Progress",
     "Provisional",
     "ProvisionalError",
     "ProvisionalWrites",
     "QuorateError",
     "QuotaExceededError",
     "Receipt",
+    "Record",
+    "RecordPage",
     "Reservation",
     "Reserved",
     "Result",
     "RetryPolicy",
     "Session",
+    "Stream",
+    "StreamInfo",
+    "StreamPosition",
     "TooStaleError",
     "Transacted",
+    "Trimmed",
     "UnauthenticatedError",
     "UnavailableError",
     "Version",

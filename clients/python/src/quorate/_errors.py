@@ -110,7 +110,7 @@ class ConflictError(QuorateError):
 
 
 class FencedError(QuorateError):
-    """The fencing token is stale: the lock has another holder."""
+    """The fencing token is stale: the lock has another holder, or the lease of a delivery has ended."""
 
 
 class IdempotencyKeyReusedError(QuorateError):
@@ -122,7 +122,7 @@ class TooStaleError(QuorateError):
 
 
 class CompactedError(QuorateError):
-    """The requested history was compacted."""
+    """The requested history was compacted, or the requested records were removed."""
 
     @property
     def oldest_revision(self) -> int | None:
@@ -131,7 +131,7 @@ class CompactedError(QuorateError):
 
 
 class NotFoundError(QuorateError):
-    """The keyspace does not exist, or a required key does not; `code` says which."""
+    """The keyspace, stream, consumer group or required key does not exist; `code` says which."""
 
 
 class LeaseLostError(QuorateError):
@@ -167,6 +167,8 @@ CLASSES: dict[str, type[QuorateError]] = {
     "COMPACTED": CompactedError,
     "KEY_NOT_FOUND": NotFoundError,
     "KEYSPACE_NOT_FOUND": NotFoundError,
+    "STREAM_NOT_FOUND": NotFoundError,
+    "GROUP_NOT_FOUND": NotFoundError,
     "LEASE_NOT_FOUND": LeaseLostError,
     "QUOTA_EXCEEDED": QuotaExceededError,
     "NO_SPACE": QuotaExceededError,

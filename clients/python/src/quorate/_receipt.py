@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from typing import Any, Literal
 
 Delivered = Literal["linearizable", "causal", "bounded", "eventual", "provisional"]
@@ -29,6 +29,18 @@ class ReadLease:
 
     left_ms: int
     clock_drift_percent_max: int
+
+
+@dataclass(frozen=True, slots=True)
+class StreamPosition:
+    """The place in a stream that an append, a read or a poll concerns. Unknown values are None."""
+
+    name: str
+    partition: int | None
+    offset: int | None
+    next: int | None
+    high_watermark: int | None
+    lag_ms: int | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,11 +79,12 @@ class Receipt:
     """Advice on how to send fewer requests, if this client repeats itself."""
     pending: int | None = None
     """Number of the session's provisional writes that have no outcome yet, and that the response does not include."""
+    stream: StreamPosition | None = None
 
     @classmethod
     def parse(cls, said: Mapping[str, Any]) -> Receipt:
         """Parses the server's JSON. Fields unknown to this version are ignored."""
-        acks, lease = said["acks"], said.get("read_lease")
+        acks, lease, stream = said["acks"], said.get("read_lease"), said.get("stream")
         return cls(
             keyspace=said["keyspace"],
             requested=said["requested"],
@@ -92,4 +105,5 @@ class Receipt:
             siblings=said.get("siblings"),
             hint=said.get("hint"),
             pending=said.get("pending"),
+            stream=stream and StreamPosition(*(stream.get(field.name) for field in fields(StreamPosition))),
         )

@@ -82,6 +82,8 @@ class Request(Generic[T]):
     """Whether a missing key is a normal result instead of an error."""
     endpoint: str | None = None
     """The only node that may receive the request."""
+    wait_s: float = 0.0
+    """Time for which the node may wait for records. It extends the deadline, and the longest wait for one node."""
 
     def url(self) -> str:
         """Returns path and query."""
@@ -140,6 +142,11 @@ def segment(name: Bytes) -> str:
 def as_json(document: object) -> bytes:
     """Encodes a document as a request's body."""
     return json.dumps(document, separators=(",", ":")).encode()
+
+
+def milliseconds(seconds: float) -> int:
+    """Converts a time to the unit of the HTTP API."""
+    return round(seconds * 1000)
 
 
 def quoted_key(idempotency_key: str) -> str:

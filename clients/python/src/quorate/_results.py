@@ -142,6 +142,9 @@ class Done:
     succeeded: bool | None = None
     """For a nested transaction: whether its compares held. `answers` has its results."""
     answers: tuple[Done, ...] = ()
+    partition: int | None = None
+    offset: int | None = None
+    """For `append`: the record's offset in `partition`; None if the record is delayed."""
 
     @classmethod
     def parse(cls, said: Mapping[str, Any]) -> Done:
@@ -159,6 +162,8 @@ class Done:
             deleted=done.get("deleted", 0),
             succeeded=done.get("succeeded"),
             answers=tuple(map(cls.parse, done.get("responses", ()))),
+            partition=done.get("partition"),
+            offset=done.get("offset"),
         )
 
 

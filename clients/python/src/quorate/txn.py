@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from typing import Any, Literal, NewType
 
 from ._bytes import Bytes, given_base64
+from ._streams import NewRecord, record_json
 
 Compare = NewType("Compare", dict[str, Any])
 Operation = NewType("Operation", dict[str, Any])
@@ -39,6 +40,12 @@ def holds(key: Bytes, value: Bytes) -> Compare:
     return compare(key, "value", "equal", value)
 
 
+def committed_offset(group: str, stream: str, partition: int, value: int, result: Result = "equal") -> Compare:
+    """Compares a group's committed offset, which is 0 before the first commit. Not for nested transactions."""
+    at = {"group": group, "stream": stream, "partition": partition}
+    return Compare({"committed_offset": at, "result": result, "value": value})
+
+
 def put(key: Bytes, value: Bytes, *, lease: str | None = None) -> Operation:
     """Sets a key."""
     bound = {} if lease is None else {"lease": lease}
@@ -68,6 +75,16 @@ def delete(key: Bytes) -> Operation:
 def delete_prefix(prefix: Bytes) -> Operation:
     """Removes the keys with this prefix."""
     return Operation({"delete": given_base64("prefix", prefix)})
+
+
+def append(stream: str, record: NewRecord | Bytes) -> Operation:
+    """Appends a record, or a value without a key. Not for nested transactions."""
+    return Operation({"append": {"stream": stream, **record_json(record)}})
+
+
+def commit_offset(group: str, stream: str, partition: int, offset: int) -> Operation:
+    """Commits the offset of the next record that the group has to process. Not for nested transactions."""
+    return Operation({"commit_offset": {"group": group, "stream": stream, "partition": partition, "next": offset}})
 
 
 def nested(

@@ -1,29 +1,35 @@
-"""One keyspace: keys and transactions, and access to typed values, watches, leases and locks."""
+"""One keyspace: keys and transactions, and access to typed values, watches, leases, locks and streams."""
 
 from __future__ import annotations
 
 import uuid
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from .._bytes import Bytes, member, to_bytes, to_text
 from .._errors import Applied, QuorateError, error
 from .._policy import outcome_after
 from .._provisional import Reconcile, final_json, provisional_error
+from .._receipt import Receipt
 from .._request import Ack, Answer, Request, Resend, as_json, quoted_key, segment
 from .._results import Deleted, Done, Entry, Item, Page, Transacted, Written, item
+from .._streams import GroupInfo, StreamInfo, group_info, stream_info
 from .._together import Follow, Followed, entry, part
 from .._together import document as pipeline
 from ..txn import Compare, Operation, document
+from .groups import AsyncGroup
 from .leases import AsyncLease, AsyncLock
 from .provisional import AsyncDifferences, AsyncProvisionalWrites
+from .streams import AsyncStream
 from .values import AsyncCounter, AsyncMap, AsyncSet, AsyncSortedSet
 from .watch import AsyncWatch
 
 if TYPE_CHECKING:
     from .client import AsyncClient
+
+T = TypeVar("T")
 
 
 class AsyncKeyspace:
@@ -291,9 +297,39 @@ class AsyncKeyspace:
         """Returns a set of members with scores, in a keyspace with `values = sorted_set`."""
         return AsyncSortedSet(self, key)
 
+    def stream(self, name: str) -> AsyncStream:
+        """Returns a handle for a stream. This sends no request."""
+        return AsyncStream(self, name)
+
+    def streams(self) -> AsyncIterator[StreamInfo]:
+        """Iterates over the streams, by name."""
+        return self._listed("streams", stream_info)
+
+    def group(self, name: str) -> AsyncGroup:
+        """Returns a handle for a consumer group. This sends no request."""
+        return AsyncGroup(self, name)
+
+    def groups(self) -> AsyncIterator[GroupInfo]:
+        """Iterates over the consumer groups, by name."""
+        return self._listed("groups", group_info)
+
     def write_headers(self) -> dict[str, str | None]:
         """Returns the headers of a write: the fencing token, if there is one."""
         return {"quorate-fence": self.fence}
+
+    async def _listed(self, collection: str, parse: Callable[[Mapping[str, Any], Receipt], T]) -> AsyncIterator[T]:
+        def page(answer: Answer) -> tuple[Sequence[T], str | None]:
+            said, receipt = answer.json, answer.receipt
+            return [parse(found, receipt) for found in said[collection]], said["next"]
+
+        after: str | None = None
+        while True:
+            request = Request("GET", f"{self.path}/{collection}", page, params={"after": after})
+            listed, after = await self.client.call(request)
+            for found in listed:
+                yield found
+            if after is None:
+                return
 
     def _key(self, key: Bytes) -> str:
         return f"{self.path}/keys/{segment(key)}"

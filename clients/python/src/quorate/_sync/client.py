@@ -93,11 +93,11 @@ class Client:
         with self._lock:
             call = Call(
                 time.monotonic(),
-                self.deadline_s if deadline_s is None else deadline_s,
+                (self.deadline_s if deadline_s is None else deadline_s) + request.wait_s,
                 changes=request.changes,
                 repeatable=not request.changes or request.repeatable or key is not None,
                 idempotency_key=key,
-                attempt_s_max=request.attempt_s_max,
+                attempt_s_max=(request.attempt_s_max or self._retry.attempt_s_max) + request.wait_s,
                 nodes=self._nodes if request.endpoint is None else Nodes(1),
                 budget=self._budget,
                 policy=self._retry,

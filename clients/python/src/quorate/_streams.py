@@ -1,0 +1,241 @@
+"""Records, streams and consumer groups as plain values, with their JSON forms."""
+
+from __future__ import annotations
+
+import base64
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass, fields
+from typing import Any, Literal, TypeVar
+
+from ._bytes import Bytes, given_base64, to_text
+from ._receipt import Receipt
+from ._request import Answer
+
+
+@dataclass(frozen=True, slots=True)
+class NewRecord:
+    """A record to append."""
+
+    value: Bytes | None
+    """None is a tombstone, which removes the key from a compacted stream."""
+    _: KW_ONLY
+    key: Bytes | None = None
+    partition: int | None = None
+    """None selects the partition by the key's hash, or any partition without a key."""
+    headers: Sequence[tuple[Bytes, Bytes | None]] = ()
+    timestamp_ms: int | None = None
+    """None is the time of the append."""
+    deliver_at_ms: int | None = None
+    """Time on the leader's wall clock before which the record is not appended."""
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """A record of a partition."""
+
+    partition: int
+    offset: int
+    timestamp_ms: int
+    key: str | None
+    """The key as text, escaped like the keys of a keyspace."""
+    value: bytes | None
+    """None for a tombstone."""
+    headers: tuple[tuple[str, bytes | None], ...]
+
+    @property
+    def text(self) -> str:
+        """Returns the value as UTF-8 text."""
+        if self.value is None:
+            raise LookupError("there is no value: the record is a tombstone")
+        return self.value.decode()
+
+    def json(self) -> Any:
+        """Parses the value as JSON."""
+        return json.loads(self.text)
+
+
+@dataclass(frozen=True, slots=True)
+class Appended:
+    """Position of an appended record."""
+
+    partition: int
+    offset: int | None
+    """None for a delayed record, which gets its offset when it is due."""
+    receipt: Receipt
+
+
+@dataclass(frozen=True, slots=True)
+class RecordPage:
+    """Committed records of one partition, in order."""
+
+    records: tuple[Record, ...]
+    next: int
+    """Offset at which to continue. Offsets have gaps, so a page can be empty before the high watermark."""
+    high_watermark: int
+    stream_id: int
+    receipt: Receipt
+
+
+@dataclass(frozen=True, slots=True)
+class Delivery:
+    """Records of one partition that a consumer has polled."""
+
+    stream: str
+    partition: int
+    records: tuple[Record, ...]
+    attempt: int
+    """Deliveries of these records so far, including this delivery."""
+    token: int
+    """Fencing token of the partition's lease."""
+    committed: int
+    """The group's committed offset before this delivery."""
+    next: int
+    """Offset to commit once all the records are processed."""
+    receipt: Receipt
+
+
+@dataclass(frozen=True, slots=True)
+class PartitionInfo:
+    """Offsets and size of a partition."""
+
+    partition: int
+    start: int
+    """Log start offset: the records below it are removed."""
+    stable: int
+    """Last stable offset: the first offset of an open Kafka transaction, or else the high watermark."""
+    high_watermark: int
+    """Offset of the next record."""
+    bytes: int
+
+
+@dataclass(frozen=True, slots=True)
+class StreamInfo:
+    """A stream with its contract."""
+
+    name: str
+    id: int
+    """A stream that is deleted and created again gets another ID."""
+    version: int
+    contract: Mapping[str, Any]
+    partitions: tuple[PartitionInfo, ...]
+    """Only `describe` returns the partitions."""
+    receipt: Receipt
+
+
+@dataclass(frozen=True, slots=True)
+class Trimmed:
+    """Result of a trim."""
+
+    start: int
+    """The partition's new log start offset."""
+    receipt: Receipt
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """The progress of a consumer group in one partition."""
+
+    stream: str
+    partition: int
+    committed: int | None
+    """Offset of the next record to process; None before the first commit."""
+    start: int
+    high_watermark: int
+    lag: int
+    """Offsets that the group has yet to commit."""
+    lag_ms: int | None
+    """Age of the first of them, to within ten seconds."""
+    owner: str | None
+    """The member that has leased the partition."""
+    attempts: int
+    """Deliveries of the next record so far."""
+    committed_at_ms: int | None
+
+
+@dataclass(frozen=True, slots=True)
+class GroupInfo:
+    """A consumer group. `generation` and `members` concern Kafka consumers."""
+
+    name: str
+    kind: Literal["native", "classic", "consumer"]
+    generation: int
+    members: int
+    partitions: tuple[Progress, ...]
+    """Only `describe` returns the partitions."""
+    receipt: Receipt
+
+
+Parsed = TypeVar("Parsed", Appended, Delivery, GroupInfo, PartitionInfo, Progress, Record, RecordPage, StreamInfo)
+
+
+def record_json(record: NewRecord | Bytes) -> dict[str, Any]:
+    """Returns the document of a record, or of a record that has only a value."""
+    if not isinstance(record, NewRecord):
+        record = NewRecord(record)
+    return {
+        **({} if record.key is None else given_base64("key", record.key)),
+        **_value_json(record.value),
+        "headers": [{**given_base64("name", name), **_value_json(value)} for name, value in record.headers],
+        "partition": record.partition,
+        "timestamp_ms": record.timestamp_ms,
+        "deliver_at_ms": record.deliver_at_ms,
+    }
+
+
+def appended(answer: Answer) -> tuple[Appended, ...]:
+    """Parses the response to an append."""
+    said = answer.json
+    receipt = _receipt(said)
+    return tuple(_parse(Appended, position, receipt=receipt) for position in said["records"])
+
+
+def record_page(answer: Answer) -> RecordPage:
+    """Parses the response to a read."""
+    said = answer.json
+    return _parse(RecordPage, said, records=tuple(map(_record, said["records"])), receipt=_receipt(said))
+
+
+def polled(answer: Answer) -> Delivery | None:
+    """Parses the response to a poll."""
+    said = answer.json
+    records = tuple(map(_record, said["records"]))
+    return _parse(Delivery, said, records=records, receipt=_receipt(said)) if records else None
+
+
+def stream_info(said: Mapping[str, Any], receipt: Receipt) -> StreamInfo:
+    """Parses the server's JSON."""
+    partitions = tuple(_parse(PartitionInfo, partition) for partition in said.get("partitions", ()))
+    return _parse(StreamInfo, said, partitions=partitions, receipt=receipt)
+
+
+def group_info(said: Mapping[str, Any], receipt: Receipt) -> GroupInfo:
+    """Parses the server's JSON."""
+    partitions = tuple(_parse(Progress, partition) for partition in said.get("partitions", ()))
+    return _parse(GroupInfo, said, partitions=partitions, receipt=receipt)
+
+
+def _parse(kind: type[Parsed], said: Mapping[str, Any], **converted: Any) -> Parsed:
+    """Builds a value from the JSON fields with the names of its own fields. Other JSON fields are ignored."""
+    known = {**said, **converted}
+    return kind(**{field.name: known[field.name] for field in fields(kind)})
+
+
+def _receipt(said: Mapping[str, Any]) -> Receipt:
+    """Parses the body's receipt. The receipt in the header lacks the position in the stream."""
+    return Receipt.parse(said["receipt"])
+
+
+def _record(said: Mapping[str, Any]) -> Record:
+    key = _bytes(said, "key")
+    headers = tuple((to_text(_bytes(header, "name") or b""), _bytes(header, "value")) for header in said["headers"])
+    return _parse(Record, said, key=None if key is None else to_text(key), value=_bytes(said, "value"), headers=headers)
+
+
+def _bytes(said: Mapping[str, Any], name: str) -> bytes | None:
+    encoded = said[f"{name}_base64"]
+    return None if encoded is None else base64.b64decode(encoded)
+
+
+def _value_json(value: Bytes | None) -> Mapping[str, str | None]:
+    return {"value": None} if value is None else given_base64("value", value)
