@@ -15,6 +15,7 @@ EXAMPLES = {
     "lock": "--without-fencing",
     "quotes": "--without-recheck",
     "payments": "--without-keys",
+    "orders": "--without-transaction",
     "shop": "--without-reconciliation",
 }
 
