@@ -24,8 +24,10 @@ PAGES = [
     "reference/history-format.md",
     "reference/http-api.md",
     "concepts/contracts.md",
+    "concepts/delivery.md",
     "concepts/leaderless.md",
     "concepts/paxos.md",
+    "concepts/streams.md",
     "concepts/typed-values.md",
     "operating/plan.md",
 ]
