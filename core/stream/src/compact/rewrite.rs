@@ -29,9 +29,13 @@ impl Run {
         let Some((last, survey)) = self.segments.last() else { return true };
         // A run gets the compaction time of its last segment, so a newer segment would postpone the expiry.
         let is_expiring = survey.expires && last.compacted_for_ms.is_some();
+        // The state forgets aborted transactions only in a purged run. An abort that outlived its marker would
+        // hide the producer's next transaction.
+        let prevents_purge = next.expires && self.segments.iter().any(|(_, survey)| survey.ends_abort);
         let is_worth_copying = |survey: &Survey| survey.changes || survey.bytes < segment_bytes / 2;
         let bytes: u64 = self.segments.iter().map(|(_, survey)| survey.bytes).sum();
         !is_expiring
+            && !prevents_purge
             && is_worth_copying(survey)
             && is_worth_copying(next)
             && bytes + next.bytes <= segment_bytes

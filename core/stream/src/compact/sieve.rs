@@ -16,6 +16,8 @@ pub(super) struct Survey {
     pub(super) changes: bool,
     /// Whether it leaves tombstones or markers that only wait for their expiry.
     pub(super) expires: bool,
+    /// Whether it removes the marker of an aborted transaction.
+    pub(super) ends_abort: bool,
     /// Estimate of the remaining bytes.
     pub(super) bytes: u64,
 }
@@ -70,6 +72,7 @@ impl Sieve {
             let is_needed = self.unmarked.remove(&header.producer_id);
             self.survey.expires |= !is_needed && !self.expired;
             kept = u32::from(is_needed || !self.expired);
+            self.survey.ends_abort |= kept == 0 && unpacked.aborts();
         } else if !batch.aborted {
             for record in unpacked.records() {
                 let record = record?;

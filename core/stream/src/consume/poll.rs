@@ -103,8 +103,9 @@ async fn claim<S: Streams>(
 ) -> Result<Option<Claim>, S::Error> {
     let Offer { partition, token, committed, from, until, attempts } = offer;
     let at = Partition::new(&poll.stream, partition);
-    // Redeliveries have one record each, so that a poison record does not use up the attempts of its neighbours.
-    let records = if contract.attempts_max.is_some() && attempts > 0 { 1 } else { poll.wanted.records };
+    // A repeated or last attempt has one record, so that a poison record does not take its neighbours along.
+    let is_single = contract.attempts_max.is_some_and(|max| attempts > 0 || max == 1);
+    let records = if is_single { 1 } else { poll.wanted.records };
     let page =
         match read_within(streams, &at, from..until, Wanted { records, wait_ms: 0, ..poll.wanted }).await? {
             // Retention has overtaken the offer.

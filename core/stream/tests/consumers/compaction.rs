@@ -1,0 +1,109 @@
+//! Compaction keeps the newest committed value of each key, wherever it is interrupted.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use stream::batch::{Codec, HEADER_BYTES, Record};
+use stream::compact::{KEYS_MAX, compact};
+use stream::consume::Streams;
+use stream::{Answer, Cleanup, Contract, Query, Refusal, SegmentInfo, Stream};
+
+use crate::replica::{Replica, at, done, record};
+
+/// Segments close after a second, and tombstones stay for ten.
+fn compacted() -> (Replica, Stream) {
+    Replica::with(Contract {
+        cleanup: vec![Cleanup::Compact],
+        segment_bytes: 1_024,
+        segment_s: Some(1),
+        tombstone_retention_s: 10,
+        ..Contract::default()
+    })
+}
+
+fn segments(replica: &Replica) -> Vec<SegmentInfo> {
+    match done(replica.query(Query::Segments { at: at(), after: 0 })) {
+        Ok(Answer::Segments { segments, .. }) => segments,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn table(records: &[Record]) -> BTreeMap<&Option<Bytes>, &Record> {
+    let mut newest: BTreeMap<_, _> = records.iter().map(|record| (&record.key, record)).collect();
+    newest.retain(|_, record| record.value.is_some());
+    newest
+}
+
+#[test]
+fn interrupted_passes_with_small_maps_keep_the_table() {
+    for seed in 0..12 {
+        let ((replica, stream), mut random) = (compacted(), fastrand::Rng::with_seed(seed));
+        let mut open = None;
+        for _ in 0..60 {
+            let records: Vec<_> = (0..random.usize(1..5))
+                .map(|_| record(&random.u8(..12).to_string(), (random.u8(..4) > 0).then_some("v")))
+                .collect();
+            match random.u8(..4) {
+                0 => replica.append(&records, Codec::ALL[random.usize(..5)]),
+                1 | 2 => match open.take() {
+                    Some(by) => replica.end(by, random.bool()),
+                    None => open = Some(replica.begin("t", &records)),
+                },
+                _ => {
+                    replica.pass(random.u64(..8_000));
+                    let before = replica.records();
+                    replica.fail_after(random.usize(..24));
+                    let result = done(compact(&replica, &stream, 0, random.usize(1..12)));
+                    replica.fail_after(usize::MAX);
+                    assert!(matches!(result, Ok(_) | Err(Refusal::OtherTerm)), "seed {seed}: {result:?}");
+                    let after = replica.records();
+                    assert_eq!(table(&after), table(&before), "seed {seed}");
+                    assert!(after.iter().all(|record| before.contains(record)), "seed {seed}");
+
+                    let clean =
+                        segments(&replica).into_iter().rfind(|segment| segment.compacted_for_ms.is_some());
+                    let clean =
+                        after.iter().filter(|record| clean.is_some_and(|clean| record.offset < clean.end));
+                    let mut keys: Vec<_> = clean.map(|record| &record.key).collect();
+                    keys.sort();
+                    assert!(keys.is_sorted_by(|one, next| one < next), "seed {seed}: {keys:?}");
+                }
+            }
+        }
+        assert!(segments(&replica)[0].compacted_for_ms.is_some(), "seed {seed}");
+    }
+}
+
+#[test]
+fn tombstones_and_markers_stay_for_their_retention_and_leave_an_empty_batch() {
+    let (replica, stream) = compacted();
+    let compact_after = |ms| {
+        replica.pass(ms);
+        (done(compact(&replica, &stream, 0, KEYS_MAX)).unwrap(), replica.records().len())
+    };
+    replica.end(replica.begin("t", &[record("k", Some("old"))]), true);
+    replica.append(&[record("k", None)], Codec::Gzip);
+    replica.end(replica.begin("t", &[record("k", Some("aborted"))]), false);
+    assert_eq!(
+        [0, 1_000, 9_999, 1, 60_000].map(compact_after),
+        [(false, 2), (true, 1), (false, 1), (true, 0), (false, 0)]
+    );
+    let [only] = segments(&replica)[..] else { panic!("not one segment") };
+    assert_eq!((only.end, only.bytes, only.purged), (5, HEADER_BYTES as u64, true));
+}
+
+#[test]
+fn merges_postpone_no_expiry_and_an_unchanged_segment_is_not_copied() {
+    let (replica, stream) = compacted();
+    replica.append(&[record("deleted", None)], Codec::None);
+    replica.pass(1_000);
+    let file = segments(&replica)[0].file;
+    for second in 0..=10 {
+        assert_eq!(segments(&replica)[0].file, file, "second {second}");
+        assert!(done(compact(&replica, &stream, 0, KEYS_MAX)).unwrap());
+        replica.append(&vec![record("busy", Some("v")); 30], Codec::None);
+        replica.pass(1_000);
+    }
+    assert!(replica.records().iter().all(|record| record.value.is_some()));
+    assert_eq!(segments(&replica).len(), 2);
+}

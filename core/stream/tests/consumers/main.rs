@@ -1,0 +1,5 @@
+//! Readers and the compactor on the real state machine and store.
+
+mod compaction;
+mod reading;
+mod replica;

@@ -1,0 +1,63 @@
+//! Pages, searches by time, and polls.
+
+use stream::batch::Codec;
+use stream::consume::{self, Page, Poll, Streams, Wanted};
+use stream::{Change, Contract, NewRecord};
+
+use crate::replica::{ALL, Replica, at, done, record};
+
+fn offsets(page: Page) -> (Vec<u64>, u64) {
+    (page.records.iter().map(|record| record.offset).collect(), page.next)
+}
+
+#[test]
+fn a_page_has_only_committed_records_within_its_limits() {
+    let (replica, _) = Replica::with(Contract::default());
+    let read = |from, wanted| offsets(done(consume::read(&replica, &at(), from, wanted)).unwrap());
+    let one = [record("k", Some("v"))];
+    let open = replica.begin("t", &one);
+    replica.append(&vec![record("k", Some(&"v".repeat(1_000))); 3], Codec::Zstd);
+    assert_eq!(read(0, ALL), (vec![], 0));
+    replica.end(open, false);
+    replica.end(replica.begin("t", &one), true);
+    assert_eq!(read(0, ALL), (vec![1, 2, 3, 5], 7));
+    assert_eq!(read(0, Wanted { bytes: 2_500, ..ALL }), (vec![1, 2], 3));
+    assert_eq!(read(2, Wanted { bytes: 1, ..ALL }), (vec![2], 3));
+    assert_eq!(read(3, Wanted { records: 1, ..ALL }), (vec![3], 5));
+}
+
+#[test]
+fn a_search_finds_the_exact_record_above_the_start() {
+    let (replica, _) = Replica::with(Contract::default());
+    let seek =
+        |time_ms| done(consume::seek(&replica, &at(), time_ms, true)).unwrap().map(|found| found.offset);
+    for times in [[10, 90, 20], [30, 50, 50]] {
+        replica.append(
+            &times.map(|ms| NewRecord { timestamp_ms: Some(ms), ..NewRecord::default() }),
+            Codec::Lz4,
+        );
+    }
+    let times = [Some(10), Some(11), Some(31), Some(90), Some(91), None];
+    assert_eq!(times.map(seek), [Some(0), Some(1), Some(1), Some(1), None, Some(1)]);
+    replica.change(Change::Trim { at: at(), before: Some(2) });
+    assert_eq!(times.map(seek), [Some(2), Some(2), Some(4), None, None, Some(4)]);
+}
+
+#[test]
+fn a_poll_skips_aborted_records_and_waits_for_the_end_of_a_lease() {
+    let (replica, _) = Replica::with(Contract::default());
+    let poll = |member: &str, wait_ms| {
+        let wanted = Wanted { wait_ms, ..ALL };
+        let poll =
+            Poll { group: "g".into(), stream: at().stream, member: member.into(), lease_ms: 500, wanted };
+        let claim = done(consume::poll(&replica, &poll)).unwrap().claim;
+        claim.map(|claim| (claim.committed, claim.attempt, offsets(claim.page)))
+    };
+    replica.end(replica.begin("t", &[record("k", None)]), false);
+    assert_eq!((poll("a", 5_000), replica.now_ms()), (None, 5_000));
+    replica.append(&[record("k", None)], Codec::None);
+    assert_eq!(poll("a", 0), Some((2, 1, (vec![2], 3))));
+    assert_eq!(poll("b", 0), None);
+    assert_eq!(poll("b", 60_000), Some((2, 2, (vec![2], 3))));
+    assert!(replica.now_ms() <= 5_600);
+}

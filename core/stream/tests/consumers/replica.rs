@@ -1,0 +1,143 @@
+//! One replica that answers every request at once.
+
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use storage::{MemFiles, Row, Store, StoreOptions, WriteRows};
+use stream::batch::{self, Codec, Record, Unpacked};
+use stream::consume::{self, Streams, Wanted};
+use stream::*;
+use types::{GroupId, Now};
+
+const GROUP: GroupId = GroupId(64);
+pub const ALL: Wanted = Wanted { records: 1_000, bytes: 1 << 20, wait_ms: 0 };
+
+pub struct Replica {
+    store: RefCell<Store>,
+    now_ms: Cell<u64>,
+    /// Commands that succeed before the leadership is lost.
+    commands_left: Cell<usize>,
+}
+
+pub fn done<T>(future: impl Future<Output = T>) -> T {
+    future.now_or_never().expect("a replica never waits")
+}
+
+pub fn at() -> Partition {
+    Partition::new("s", 0)
+}
+
+pub fn record(key: &str, value: Option<&str>) -> NewRecord {
+    NewRecord {
+        key: Some(key.to_owned().into()),
+        value: value.map(|value| value.to_owned().into()),
+        ..NewRecord::default()
+    }
+}
+
+impl Replica {
+    /// A replica with the stream of [`at`].
+    pub fn with(contract: Contract) -> (Replica, Stream) {
+        let store = Store::open(Arc::new(MemFiles::new()), StoreOptions { cache_bytes: 1 << 20 }).unwrap();
+        let replica = Replica { store: store.into(), now_ms: 0.into(), commands_left: usize::MAX.into() };
+        let Changed::Stream(stream) =
+            replica.change(Change::Create { stream: at().stream, contract: contract.into() })
+        else {
+            panic!("not a stream")
+        };
+        (replica, *stream)
+    }
+
+    pub fn change(&self, change: Change) -> Changed {
+        done(self.command(change.into())).unwrap().unwrap()
+    }
+
+    pub fn pass(&self, ms: u64) {
+        self.now_ms.update(|now_ms| now_ms + ms);
+        self.change(Change::Tick);
+    }
+
+    pub fn fail_after(&self, commands: usize) {
+        self.commands_left.set(commands);
+    }
+
+    pub fn append(&self, records: &[NewRecord], codec: Codec) {
+        let plain = batch::encode(&Vec::from_iter(records), 0).into();
+        self.produce(Unpacked::new(&plain).unwrap().repack(codec, |_| true).unwrap());
+    }
+
+    /// Opens a transaction with these records. All transactions of an ID have the same producer ID.
+    pub fn begin(&self, id: &str, records: &[NewRecord]) -> Transactional {
+        let init =
+            Change::InitTransactions { id: id.into(), timeout_ms: limits::TRANSACTION_MS_MAX, current: None };
+        let Changed::Producer(producer) = self.change(init) else { panic!("not a producer") };
+        self.produce(batch::encode_from(producer, 0, true, &Vec::from_iter(records), 0));
+        Transactional { id: id.into(), producer, connection: 1 }
+    }
+
+    pub fn end(&self, by: Transactional, commit: bool) {
+        self.change(Change::End { by, commit, bumps: true });
+    }
+
+    fn produce(&self, batch: Vec<u8>) {
+        let produced = self.change(Change::Produce { batches: vec![(at(), batch.into())], joins: true });
+        assert!(matches!(&produced, Changed::Produced(each) if each[0].is_ok()), "{produced:?}");
+    }
+
+    /// All committed records, read in small pages.
+    pub fn records(&self) -> Vec<Record> {
+        let (mut records, mut from) = (Vec::new(), 0);
+        loop {
+            let page = done(consume::read(self, &at(), from, Wanted { bytes: 600, ..ALL })).unwrap();
+            records.extend(page.records);
+            if page.next == page.bounds.stable {
+                return records;
+            }
+            assert!(page.next > from, "the reader is stuck at {from}");
+            from = page.next;
+        }
+    }
+}
+
+impl Streams for Replica {
+    type Error = Refusal;
+
+    async fn command(&self, command: Command) -> Result<Result<Changed, Refusal>, Refusal> {
+        self.commands_left.set(self.commands_left.get().checked_sub(1).ok_or(Refusal::OtherTerm)?);
+        command.validate()?;
+        let mut store = self.store.borrow_mut();
+        let now = Now { mono_ms: self.now_ms(), wall_ms: self.now_ms() };
+        let result = Machine::begin(&*store, GROUP, 1, now).unwrap().run(command).unwrap();
+        Ok(result.map(|(changed, writes)| {
+            for (key, value) in writes.rows {
+                match value {
+                    Some(value) => store.put(
+                        GROUP,
+                        &key,
+                        Row { create_revision: 0, mod_revision: 0, version: 1, lease: None, value },
+                    ),
+                    None => store.delete(GROUP, &key),
+                }
+            }
+            writes.segments.into_iter().for_each(|change| store.change_segments(GROUP, change));
+            changed
+        }))
+    }
+
+    async fn query(&self, query: Query) -> Result<Answer, Refusal> {
+        answer(&*self.store.borrow(), GROUP, &query).unwrap()
+    }
+
+    async fn fetch(&self, fetch: Fetch) -> Result<FetchResults, Refusal> {
+        let located = locate(&self.store.borrow(), GROUP, &fetch).unwrap();
+        if fetch.wait_ms > 0 && !located.ends_wait(fetch.min_bytes) {
+            self.pass(fetch.wait_ms);
+        }
+        Ok(located.load())
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.now_ms.get()
+    }
+}
