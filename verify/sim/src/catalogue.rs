@@ -174,7 +174,8 @@ pub struct Found {
 pub fn options(like: Planted, bug: Option<Planted>, left_out: LeftOut) -> Result<Options, String> {
     let looks = search(like);
     let file = |name: &str| {
-        let folder = if name.starts_with("degrade_") { "degrade" } else { "fast" };
+        let folder =
+            ["degrade", "streams"].into_iter().find(|folder| name.starts_with(folder)).unwrap_or("fast");
         Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("scenarios/{folder}/{name}.toml"))
     };
     let scenarios = looks.scenario().map(|name| Constraints::load(&file(name)).map(Arc::new)).transpose()?;

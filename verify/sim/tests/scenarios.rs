@@ -34,6 +34,11 @@ fn degrade_scenarios_run() {
 }
 
 #[test]
+fn stream_scenarios_run() {
+    run_each("streams", 1_000);
+}
+
+#[test]
 fn slow_scenarios_run() {
     assert!(folder("slow").len() >= 6);
     run_each("slow", 1_000);

@@ -75,6 +75,7 @@ impl Effects {
         // transactions; their logs are replayed to the end.
         let is_read = |command: &Command| match command {
             Command::Txn(txn) => Tenure::left(txn).is_some() || Tenure::kept(txn).is_some(),
+            Command::StreamTxn { .. } => false,
             _ => true,
         };
         if decode_entry(data).is_ok_and(|entry| !is_read(&entry.command)) {

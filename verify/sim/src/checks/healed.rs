@@ -73,6 +73,7 @@ impl World {
             || self.deciders.are_busy()
             || self.mergers.are_busy()
             || self.degraders.are_busy(self.now_us)
+            || self.streams.are_busy()
             || self.awaits_outcomes()
             || !self.copies_agree();
         let (by_us, missing) = match self.stage {
@@ -198,7 +199,11 @@ impl World {
                 return Err(format!("node {} lists {item:?} of a deleted keyspace", host.id));
             }
             let briefs = self.oracle.briefs.settled(host, &process.node)?;
-            let usual = if self.plan.has_usual_keyspaces() { KEYSPACES.len() + SHARDS as usize } else { 1 };
+            let usual = if self.plan.has_usual_keyspaces() {
+                KEYSPACES.len() + SHARDS as usize
+            } else {
+                1 + self.plan.configured()
+            };
             if states.len() != usual + briefs + self.degraders.groups() {
                 return Err(format!("node {} runs {states:?}", host.id));
             }

@@ -85,6 +85,22 @@ pub const FAMILIES: &[Family] = &[
         ],
     ),
     (
+        "streams",
+        &[
+            "stream_kept",
+            "stream_once",
+            "stream_offsets",
+            "stream_committed",
+            "group_all",
+            "group_forward",
+            "effects_once",
+            "segments_agree",
+            "segments_are_durable",
+            "stable_offset_holds",
+            "delays_hold",
+        ],
+    ),
+    (
         "consensus",
         &[
             "one_leader_per_term",
@@ -148,6 +164,9 @@ pub const FAMILIES: &[Family] = &[
             "no_watch_waits_in_silence",
             "what_frees_space_gets_through",
             "cut_off_replicas_degrade",
+            "transactions_end",
+            "groups_catch_up",
+            "every_replica_serves_records",
         ],
     ),
     (

@@ -13,4 +13,5 @@ pub(crate) mod past;
 pub(crate) mod promises;
 pub(crate) mod read_leases;
 pub(crate) mod receipts;
+pub(crate) mod streams;
 pub(crate) mod times;

@@ -11,6 +11,7 @@ pub(crate) mod operations;
 pub(crate) mod paxos;
 pub(crate) mod sessions;
 pub(crate) mod silence;
+pub(crate) mod streams;
 pub(crate) mod transactions;
 pub(crate) mod transfers;
 pub(crate) mod typed_values;

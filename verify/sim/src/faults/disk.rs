@@ -7,7 +7,7 @@ use types::{ErrorCode, NodeId, Problem};
 use super::{
     End,
     kinds::FaultKind,
-    rot::{Rot, rot_store, truncate},
+    rot::{Rot, damage_segment, rot_store, truncate},
 };
 use crate::{
     machine::process::Stop,
@@ -80,6 +80,14 @@ impl World {
                     return host.rot.is_some();
                 }
                 false
+            }
+            FaultKind::SegmentDamage if self.plan.nodes < 3 => false,
+            FaultKind::SegmentDamage => {
+                let number = self.hosts.iter().position(|host| host.has_damaged_segments).unwrap_or(number);
+                let damaged = damage_segment(&self.hosts[number].files, &mut self.dice);
+                self.note(format_args!("damaged on node {number}: {damaged:?}"));
+                self.hosts[number].has_damaged_segments |= damaged.is_some();
+                damaged.is_some()
             }
             FaultKind::ForeignRow => self.write_foreign_row(node),
             FaultKind::StoreRot | FaultKind::TruncatedFile => {

@@ -178,6 +178,10 @@ kinds! {
     DisksShort "disks_short" Disk,
     /// A node continues with the next or previous release. All nodes begin with the older release.
     Release "release" Process,
+    /// Power is lost in the store's next job: before, between or after the syncs of segments and rows.
+    PowerLossInCheckpoint "power_loss_in_checkpoint" Process,
+    /// A segment of a stream is damaged while its node runs. All such faults of a world hit one node.
+    SegmentDamage "segment_damage" Disk,
 }
 
 impl FaultKind {

@@ -183,6 +183,7 @@ impl World {
             host.files.set_capacity(None);
             host.slowness = 1;
             host.stalled_until_us = 0;
+            host.halt_in_job = None;
             let (node, running) = (host.id, host.process.is_some());
             self.resume(node);
             if !running {

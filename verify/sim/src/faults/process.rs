@@ -5,7 +5,7 @@ use types::{Applied, NodeId};
 use super::kinds::FaultKind;
 use crate::world::{
     World,
-    event::{Event, Recovery},
+    event::{Event, ProcessEvent, Recovery},
     plan::{MS, SECOND},
 };
 
@@ -48,6 +48,10 @@ impl World {
                 let operations = if self.dice.chance(700) { 1 } else { self.dice.below(40) };
                 self.hosts[number].halt_in_work = Some(operations);
                 running
+            }
+            FaultKind::PowerLossInCheckpoint => {
+                self.hosts[number].halt_in_job = Some(self.dice.below(24));
+                true
             }
             FaultKind::PowerLossOfRack => {
                 let rack: Vec<bool> = self.hosts.iter().map(|_| self.dice.chance(500)).collect();
@@ -159,8 +163,10 @@ impl World {
     }
 
     /// Whether the machine loses power in the middle of the disk work that is about to end.
-    pub(crate) fn halts_in_work(&mut self, node: NodeId) -> bool {
-        let halt = self.hosts[node.0 as usize].halt_in_work.take();
+    pub(crate) fn halts_in_work(&mut self, node: NodeId, work: ProcessEvent) -> bool {
+        let host = &mut self.hosts[node.0 as usize];
+        let halt =
+            host.halt_in_work.take().or_else(|| host.halt_in_job.take_if(|_| work == ProcessEvent::JobDone));
         halt.is_some_and(|operations| self.end_and_restart(node, End::PowerInWrite(operations)))
     }
 
@@ -186,6 +192,7 @@ impl World {
         lost.extend(self.deciders.waiting_at(node, boot));
         lost.extend(self.mergers.waiting_at(node, boot));
         lost.extend(self.degraders.waiting_at(node, boot));
+        lost.extend(self.streams.waiting_at(node, boot));
         for token in lost {
             self.lose(token, Applied::Unknown);
         }

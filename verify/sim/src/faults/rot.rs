@@ -125,3 +125,20 @@ fn frames(segment: &[u8]) -> Vec<(u64, u64)> {
     }
     frames
 }
+
+/// Damages a segment of a stream: flips a bit, cuts off its end, or puts bytes of any segment in a wrong place.
+pub(super) fn damage_segment(files: &MemFiles, dice: &mut Dice) -> Option<String> {
+    let names = files.list().ok()?.into_iter().filter(|name| name.starts_with("seg-"));
+    let all: Vec<_> = names.filter_map(|name| Some((files.contents(&name)?, name))).collect();
+    let mut any = || all.get(dice.below(all.len() as u64) as usize);
+    let ((mut bytes, name), (misplaced, _)) = (any()?.clone(), any()?);
+    let at = dice.below(bytes.len() as u64) as usize;
+    match dice.below(3) {
+        0 => *bytes.get_mut(at)? ^= 1 << dice.below(8),
+        1 => bytes.truncate(at),
+        // At position 0, the misplaced bytes are batches with valid checksums.
+        _ => bytes[dice.pick(&[0, at])..].iter_mut().zip(misplaced).for_each(|(byte, other)| *byte = *other),
+    }
+    files.set_contents(&name, bytes);
+    Some(name)
+}

@@ -321,6 +321,7 @@ fn quiet(nodes: u64) -> Plan {
         copies: None,
         by_majority: false,
         degraders: 0,
+        streams: false,
         keys: 1,
         think_us: 0,
         transactions: true,

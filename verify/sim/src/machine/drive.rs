@@ -22,6 +22,7 @@ use crate::{
         leaderless::LeaderlessClients,
         paxos::PaxosClients,
         sessions,
+        streams::StreamClients,
         watches::Watchers,
     },
     machine::{
@@ -56,7 +57,7 @@ impl World {
             return Ok(());
         }
         let worked = match what {
-            _ if disk_work && self.halts_in_work(node) => Ok(()),
+            _ if disk_work && self.halts_in_work(node, what) => Ok(()),
             ProcessEvent::Tick => {
                 let tick_us = self.hosts[node.0 as usize].clock.virtual_us(self.plan.timing.tick_ms * MS);
                 self.schedule(node, ProcessEvent::Tick, tick_us);
@@ -100,6 +101,9 @@ impl World {
         }
         if DegradeClients::owns(token) {
             return self.on_degrader_request(node, token);
+        }
+        if StreamClients::owns(token) {
+            return self.on_stream_request(node, token);
         }
         let now = self.now(node);
         let host = &self.hosts[node.0 as usize];
@@ -382,6 +386,9 @@ impl World {
         }
         if DegradeClients::owns(token) {
             return self.on_degrader_reply(token, &result);
+        }
+        if StreamClients::owns(token) {
+            return self.on_stream_reply(node, token, result);
         }
         if Watchers::owns(token) {
             return self.on_watcher_reply(token, &result);

@@ -94,6 +94,10 @@ pub struct Host {
     pub halt_in_install: Option<u64>,
     /// Number of operations after which the next disk work loses power.
     pub halt_in_work: Option<u64>,
+    /// Number of operations after which the next job of the store loses power.
+    pub halt_in_job: Option<u64>,
+    /// Whether a fault has damaged a segment of a stream.
+    pub has_damaged_segments: bool,
 }
 
 impl Host {
@@ -131,6 +135,8 @@ impl Host {
             halt_in_start: None,
             halt_in_install: None,
             halt_in_work: None,
+            halt_in_job: None,
+            has_damaged_segments: false,
         }
     }
 

@@ -179,6 +179,7 @@ impl Constraints {
         plan.deciders = if wanted(Kind::Paxos) { dice.between(2, 4) } else { 0 };
         plan.mergers = if wanted(Kind::Leaderless) { dice.between(2, 4) } else { 0 };
         plan.degraders = if wanted(Kind::Degrade) { dice.between(3, 4) } else { 0 };
+        plan.streams = wanted(Kind::Streams);
         if plan.mergers > 0 {
             // With so little space for missed changes, nodes that were away for a second must compare their data.
             plan.limits.handoff_bytes_max = dice.pick(&[1, 8, 1_024]) as usize * 1_024;
@@ -197,6 +198,7 @@ impl Cut {
         plan.clients = plan.clients.min(self.clients_max.unwrap_or(u64::MAX));
         plan.chaos_us = plan.chaos_us.min(self.chaos_us_max.unwrap_or(u64::MAX));
         plan.idle.extend(&self.idle);
+        plan.streams &= !plan.idle.contains(&Kind::Streams);
         plan.transactions &= !plan.idle.contains(&Kind::Transactions);
         if plan.idle.contains(&Kind::Locks) {
             plan.holders = 0;

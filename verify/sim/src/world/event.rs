@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use types::NodeId;
 
 use crate::{
-    clients::watches::WatchInput,
+    clients::{streams::Delivered, watches::WatchInput},
     faults::kinds::FaultKind,
     machine::network::{Frame, Lost},
 };
@@ -57,6 +57,8 @@ pub enum Event {
     MergerTurn(usize),
     /// The next turn is due of this client of a keyspace that degrades.
     DegraderTurn(usize),
+    /// The pause of this client of streams is over, or its request has ended.
+    StreamTurn(usize, Option<Box<Delivered>>),
     /// The time limit of a request has passed.
     Overdue {
         /// The node asked.

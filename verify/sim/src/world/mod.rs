@@ -28,7 +28,7 @@ use crate::{
     },
     clients::{
         Clients, degrade::DegradeClients, early_acks::EarlyWrites, leaderless::LeaderlessClients,
-        paxos::PaxosClients, silence::Silence, watches::Watchers,
+        paxos::PaxosClients, silence::Silence, streams::StreamClients, watches::Watchers,
     },
     faults::{Injector, load::Load},
     lab::Book,
@@ -45,7 +45,7 @@ use crate::{
         event::{Event, ProcessEvent, Queue, Recovery},
         failure::{Broken, Failure, Verdict},
         injection::{Injected, Numbers},
-        plan::{CONFIGURED, FaultKind, KEYSPACES, MS, Plan, SECOND},
+        plan::{FaultKind, KEYSPACES, MS, Plan, SECOND},
         trace::Trace,
     },
 };
@@ -160,6 +160,7 @@ pub struct World {
     pub(crate) degraders: DegradeClients,
     /// The shards of the keyspace that degrades, once a node runs them.
     pub(crate) degradable: Vec<degrade::Shard>,
+    pub(crate) streams: StreamClients,
     pub(crate) early: EarlyWrites,
     pub(crate) silence: Silence,
     pub(crate) times: Times,
@@ -255,6 +256,7 @@ impl World {
             mergers: LeaderlessClients::new(Dice::new(seed ^ 0x3e26e), &plan),
             degraders: DegradeClients::new(Dice::new(seed ^ 0xde62ade), &plan),
             degradable: Vec::new(),
+            streams: StreamClients::new(Dice::new(seed ^ 0x5742ea), &plan),
             early: EarlyWrites::default(),
             silence: Silence::default(),
             times: Times::default(),
@@ -293,6 +295,7 @@ impl World {
             self.wake_merger(client, SECOND);
         }
         self.start_degraders();
+        self.start_stream_clients();
         for watcher in 0..self.watchers.count() {
             self.wake_watcher(watcher);
         }
@@ -314,9 +317,9 @@ impl World {
             self.happen(at_us, event).unless_left_out()?;
         }
         self.counts.add("operations_judged", self.deciders.operations() + self.mergers.operations());
-        let decided = self.deciders.judge()?;
-        let verdict = judge::judge(&self.clients, &mut self.counts)?;
-        Ok(if verdict == Verdict::Passed { decided } else { verdict })
+        let verdicts =
+            [self.deciders.judge()?, self.judge_streams()?, judge::judge(&self.clients, &mut self.counts)?];
+        Ok(verdicts.into_iter().rfind(|verdict| *verdict != Verdict::Passed).unwrap_or(Verdict::Passed))
     }
 
     /// Handles an event that is due.
@@ -364,6 +367,7 @@ impl World {
                 self.on_degrader_turn(client);
                 Ok(())
             }
+            Event::StreamTurn(client, response) => self.on_stream_turn(client, response),
             Event::Overdue { node, token } => self.on_overdue(node, token),
             Event::Fault => self.on_fault(),
             Event::Recover(recovery) => self.on_recover(recovery),
@@ -434,6 +438,7 @@ impl World {
             true => self.decider_overdue(node, token),
             false if LeaderlessClients::owns(token) => self.merger_overdue(node, token),
             false if DegradeClients::owns(token) => self.degraders.overdue(token),
+            false if StreamClients::owns(token) => self.streams.overdue(token),
             false => {
                 self.clients.waiting(token).and_then(|waiting| Some((waiting.delivered?, waiting.timeout_ms)))
             }
@@ -490,6 +495,9 @@ impl World {
         if DegradeClients::owns(token) {
             return self.lose_degrader(token, applied);
         }
+        if StreamClients::owns(token) {
+            return self.end_stream_request(token, Err(applied));
+        }
         if let Some(ended) = self.clients.lose(self.now_us, token, applied) {
             self.note(format_args!("client {} loses request {token}: {applied:?}", ended.client));
             self.wake(ended.client, self.plan.think_us + 10 * MS);
@@ -510,12 +518,11 @@ impl World {
             self.start_later(node, 100 * MS);
             return Ok(());
         };
-        let configured = if self.plan.has_usual_keyspaces() { CONFIGURED } else { 0 };
         let config = NodeConfig {
             cluster: self.cluster,
             node,
             members,
-            keyspaces: KEYSPACES[..configured].iter().map(|name| name.to_string()).collect(),
+            keyspaces: KEYSPACES[..self.plan.configured()].iter().map(|name| name.to_string()).collect(),
             timing: self.plan.timing,
             limits: self.plan.limits,
             newest_version: self.hosts[number].release.newest,

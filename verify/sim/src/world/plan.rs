@@ -39,7 +39,9 @@ pub const PROGRESS_US: u64 = 20 * SECOND;
 /// Kinds of fault that were added after the first seeds were recorded: see [`Plan::draw`].
 const LATER: [FaultKind; 2] = [FaultKind::VoterCrash, FaultKind::SnapshotCut];
 /// Kinds of fault that occur only if a scenario names them.
-const NAMED: [FaultKind; 6] = [
+const NAMED: [FaultKind; 8] = [
+    FaultKind::SegmentDamage,
+    FaultKind::PowerLossInCheckpoint,
     FaultKind::SplitInThree,
     FaultKind::Release,
     FaultKind::Restart,
@@ -133,6 +135,8 @@ pub struct Plan {
     pub by_majority: bool,
     /// Number of further clients, which use a keyspace that degrades. 0 without a scenario that demands them.
     pub degraders: u64,
+    /// Whether further clients use streams. Only a scenario can demand them.
+    pub streams: bool,
     /// Number of keys in a keyspace.
     pub keys: u64,
     /// Mean pause of a client between two operations, in microseconds.
@@ -173,9 +177,15 @@ impl Plan {
         plan
     }
 
-    /// Whether the world has the [`KEYSPACES`]. It saves their cost if its only clients use the keyspace that degrades.
+    /// Whether the world has the [`KEYSPACES`]. It saves their cost if its only clients use streams, or the
+    /// keyspace that degrades.
     pub fn has_usual_keyspaces(&self) -> bool {
-        self.degraders == 0 || self.idle.len() + 1 < Kind::ALL.len()
+        (self.degraders == 0 && !self.streams) || self.idle.len() + 1 < Kind::ALL.len()
+    }
+
+    /// Returns the number of keyspaces in the configuration.
+    pub fn configured(&self) -> usize {
+        if self.has_usual_keyspaces() { CONFIGURED } else { self.streams.into() }
     }
 
     /// Returns the virtual time at which all faults end, in microseconds.
@@ -247,6 +257,7 @@ impl Plan {
             copies: None,
             by_majority: false,
             degraders: 0,
+            streams: false,
             keys: dice.between(1, 6),
             think_us: dice.between(5, 40) * MS,
             clock_drift_ppm,

@@ -1,0 +1,83 @@
+//! Checks of streams: the checkers of their history, and comparisons with the batches that the replicas store.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use check::{Checker, DeliveryHistory, Judgement, LogForm, StreamRule, check_stream};
+use stream::{Fetched, Partition, batch::Header};
+use types::NodeId;
+
+use crate::{
+    checks::invariants::Judged,
+    world::failure::{Broken, Verdict},
+};
+
+/// Runs the checkers of streams.
+pub fn judge(history: &DeliveryHistory) -> Result<Verdict, Broken> {
+    let mut verdict = Verdict::Passed;
+    for checker in Checker::STREAMS {
+        let Checker::Stream(rule) = *checker else { continue };
+        match check_stream(history, rule) {
+            Judgement::Valid => {}
+            Judgement::Unknown { reason } => verdict = Verdict::Unknown(reason),
+            Judgement::Invalid(found) => Err(violation(rule, found.explanation)).unless_left_out()?,
+        }
+    }
+    Ok(verdict)
+}
+
+fn violation(rule: StreamRule, message: String) -> Broken {
+    match rule {
+        StreamRule::Kept => Broken::safety("stream_kept", message),
+        StreamRule::Once => Broken::safety("stream_once", message),
+        StreamRule::Offsets => Broken::safety("stream_offsets", message),
+        StreamRule::Committed => Broken::safety("stream_committed", message),
+        StreamRule::GroupAll => Broken::safety("group_all", message),
+        StreamRule::GroupForward => Broken::safety("group_forward", message),
+        StreamRule::EffectsOnce => Broken::safety("effects_once", message),
+    }
+}
+
+/// Checks that replicas have the same bytes. Retention may remove batches between their reads.
+pub fn check_copies(at: &Partition, copies: &[(NodeId, Fetched)]) -> Result<(), Broken> {
+    for ((first, earlier), (second, later)) in copies.iter().zip(&copies[1..]) {
+        let is_as_long =
+            earlier.bounds.start < later.bounds.start || earlier.batches.len() == later.batches.len();
+        if !is_as_long || !earlier.batches.ends_with(&later.batches) {
+            let message = format!("{at:?}: nodes {first} and {second} have different batches");
+            return Err(Broken::safety("segments_agree", message));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no reported last stable offset was above a batch whose marker came after the report.
+pub fn check_stable(at: &Partition, log: &Fetched, reported: &BTreeSet<(u64, u64)>) -> Result<(), Broken> {
+    let mut open = BTreeMap::new();
+    for header in log.batches.iter().flat_map(|batch| Header::parse(batch)).filter(Header::is_transactional) {
+        if !header.is_control() {
+            open.entry(header.producer_id).or_insert(header.base_offset);
+        } else if let Some(first) = open.remove(&header.producer_id)
+            && let Some((stable, end)) =
+                reported.range((first + 1, 0)..).find(|(_, end)| *end <= header.base_offset)
+        {
+            let message =
+                format!("{at:?} was stable up to {stable} of {end}, with a transaction open from {first}");
+            return Err(Broken::safety("stable_offset_holds", message));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no client received a delayed record before it was due.
+pub fn check_delays(history: &DeliveryHistory, due_us: &BTreeMap<String, u64>) -> Result<(), Broken> {
+    for entry in history.entries() {
+        let (LogForm::Poll { messages, .. }, Some(read)) = (&entry.form, entry.ok()) else { continue };
+        if let Some((_, value)) = messages.iter().find(|(_, value)| due_us.get(value) > Some(&read.time_us)) {
+            return Err(Broken::safety(
+                "delays_hold",
+                format!("{value:?} is due at {} us: {entry}", due_us[value]),
+            ));
+        }
+    }
+    Ok(())
+}
