@@ -79,6 +79,7 @@ impl Node {
     /// # Errors
     /// When the log and the state store do not fit together. Nothing on disk is changed.
     pub fn recover(now: Now, config: NodeConfig, log: Recovered, store: Store) -> Result<Node, Fatal> {
+        types::planted!(storage::planted::plant(config.planted.map(|bug| format!("{bug:?}")).as_deref()));
         let boot = ChaCha8Rng::seed_from_u64(config.seed).next_u64();
         let batch_bytes_max = (config.limits.segment_bytes / 4).clamp(1, 8 * 1024 * 1024);
         let differing = storage::differing::list(&*store.files()).map_err(StoreError::from)?;

@@ -235,6 +235,32 @@ catalogue! {
     ForgottenKeyApplied,
     /// A node does not subtract its pending spends from its reservation.
     ReservationSpentTwice,
+    /// A checkpoint frees the log without syncing its segments.
+    SegmentsUnsynced,
+    /// A repeated batch is refused as out of order, so its producer sends it again in a new epoch.
+    DuplicateIsAGap,
+    /// Readers of committed records also get the batch at the last stable offset.
+    LastStableOffsetIncluded,
+    /// A delayed commit or abort ends its producer's next transaction.
+    LateEndEndsNext,
+    /// A batch that arrives after its abort opens a transaction in its partition.
+    LateBatchBegins,
+    /// Compaction removes an abort marker before the records that it aborts.
+    MarkersFirst,
+    /// A trim shifts the offsets of the remaining records.
+    OffsetsFromIndexes,
+    /// A staged offset is committed even if its transaction aborts.
+    StagedOffsetWins,
+    /// A new leader drops the active segment, and keeps the offsets that groups committed in it.
+    OffsetOutlivesData,
+    /// A new leader reports committed offset 0 until it has appended to the partition.
+    OffsetZero,
+    /// Retention counts from the producers' timestamps.
+    AgeByProducer,
+    /// A replica reports a damaged block as the end of its partition.
+    DamageEndsSegment,
+    /// A poll commits its records whatever the contract says.
+    CommittedAtDelivery,
 }
 
 impl RaftGroup {

@@ -10,6 +10,8 @@ pub mod identity;
 pub mod mem_files;
 pub mod own_disk;
 pub mod peer_records;
+#[cfg(feature = "planted")]
+pub mod planted;
 pub mod records;
 pub mod rows;
 pub mod segments;

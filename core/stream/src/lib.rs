@@ -1,5 +1,15 @@
 //! Ordered streams in a Raft group. `docs/internals/streams.md` has the method and the formats.
 
+#[cfg(all(feature = "planted", not(debug_assertions)))]
+compile_error!("feature `planted` contains deliberate bugs: it needs debug assertions");
+
+/// Whether a deliberate bug acts: `false` in builds without bugs.
+macro_rules! has_bug {
+    ($bug:ident) => {
+        types::has_bug!(storage::planted::StreamBug::$bug.is_planted())
+    };
+}
+
 mod api;
 pub mod batch;
 mod codec;
@@ -7,6 +17,8 @@ pub mod compact;
 pub mod consume;
 pub mod limits;
 mod machine;
+#[cfg(feature = "planted")]
+mod planted;
 mod validate;
 
 pub use api::*;

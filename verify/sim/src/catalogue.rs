@@ -127,6 +127,19 @@ pub fn search(bug: Planted) -> Search {
         Planted::DegradesBesideAMajority => Worlds("degrade_partial"),
         Planted::ForgottenKeyApplied => Worlds("degrade_keys"),
         Planted::TooMuchToReturn => Breach(Promise::Liveness, "degrade_sides"),
+        Planted::SegmentsUnsynced | Planted::OffsetOutlivesData | Planted::OffsetZero => {
+            Outcomes("streams_power_cuts")
+        }
+        Planted::DuplicateIsAGap
+        | Planted::LastStableOffsetIncluded
+        | Planted::LateEndEndsNext
+        | Planted::LateBatchBegins
+        | Planted::MarkersFirst
+        | Planted::OffsetsFromIndexes
+        | Planted::StagedOffsetWins
+        | Planted::CommittedAtDelivery => Outcomes("streams_late_requests"),
+        Planted::AgeByProducer => Outcomes("streams_clocks"),
+        Planted::DamageEndsSegment => Outcomes("streams_damage"),
         Planted::MembersNotCompared => Outcomes("edited_lists"),
         Planted::OtherDiskAccepted | Planted::OldCopyAccepted | Planted::EmptyVotesAtOnce => {
             Directed("core/node/tests/scenarios/disks.rs")

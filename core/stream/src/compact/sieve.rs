@@ -73,7 +73,7 @@ impl Sieve {
             self.survey.expires |= !is_needed && !self.expired;
             kept = u32::from(is_needed || !self.expired);
             self.survey.ends_abort |= kept == 0 && unpacked.aborts();
-        } else if !batch.aborted {
+        } else if !batch.aborted || has_bug!(MarkersFirst) {
             for record in unpacked.records() {
                 let record = record?;
                 if self.keeps(&record) {

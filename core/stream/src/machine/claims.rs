@@ -69,6 +69,7 @@ impl Machine<'_> {
         require(offer.token == stamp && offer.from < until && until <= offer.until, Refusal::Taken)?;
         let token = self.next_id();
         progress.claim = Some((token, until));
+        types::planted!(let purpose = if has_bug!(CommittedAtDelivery) { Purpose::Skip } else { purpose });
         match purpose {
             Purpose::Deliver { member, lease_ms } if stream.contract.delivery != Delivery::AtMostOnce => {
                 progress.deliveries.retain(|(end, _)| *end > until);

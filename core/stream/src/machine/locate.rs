@@ -85,6 +85,7 @@ impl Search<'_> {
         )?;
         let fetched = Fetched { id, bounds, batches: Vec::new(), aborted: Vec::new(), appended_ms: None };
         let until = if committed { bounds.stable } else { bounds.end };
+        types::planted!(let until = bounds.end.min(until + u64::from(has_bug!(LastStableOffsetIncluded))));
         let mut part =
             Part { fetched, partition: at.partition, from: offset, until, max_bytes, sources: Vec::new() };
         let useful_max = self.located.useful_bytes.saturating_add(max_bytes).min(self.located.max_bytes);
@@ -189,6 +190,10 @@ impl Part {
                 Source::Memory(batches) => batches,
                 Source::Disk(read) => match read.load() {
                     Ok(pieces) => pieces,
+                    #[cfg(feature = "planted")]
+                    Err(_) if has_bug!(DamageEndsSegment) => {
+                        return Ok(crate::planted::cut_off(fetched, self.from));
+                    }
                     Err(place) if fetched.batches.is_empty() => return Err(Refusal::Damaged(place)),
                     Err(_) => break,
                 },
@@ -207,6 +212,7 @@ impl Part {
                         return Ok(fetched);
                     }
                     *taken += batch.len() as u64;
+                    types::planted!(let batch = crate::planted::shifted(batch, &header, fetched.bounds.start));
                     fetched.batches.push(batch);
                 }
             }

@@ -67,6 +67,10 @@ impl Machine<'_> {
         log: &mut Log,
         mut batch: Vec<u8>,
     ) -> Step<Produced> {
+        if has_bug!(OffsetOutlivesData) && log.term != self.head.term && log.open.is_empty() {
+            log.end =
+                log.active.take_if(|active| active.start >= log.start).map_or(log.end, |lost| lost.start);
+        }
         let (offset, term) = (log.end, self.head.term);
         let append_ms = (contract.timestamps == Timestamps::Append).then_some(self.wall_ms);
         if let Some(append_ms) = append_ms {

@@ -93,6 +93,7 @@ impl Machine<'_> {
         };
         if let Some(&Sent { offset, append_ms, .. }) =
             recent.iter().find(|sent| (sent.first, sent.next) == (first, next))
+            && !has_bug!(DuplicateIsAGap)
         {
             types::mark!("batch_repeated");
             return Ok(Produced { offset, start: log.start, append_ms, duplicate: true });

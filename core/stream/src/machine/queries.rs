@@ -121,6 +121,13 @@ impl Rows<'_> {
                     lag: log.end.saturating_sub(from),
                     oldest_ms: self.appended_ms(&log, from)?,
                 };
+                #[cfg(feature = "planted")]
+                let offset = match has_bug!(OffsetZero)
+                    && self.get(&key::head())?.is_some_and(|head| head.term != log.term)
+                {
+                    true => GroupOffset { committed: Some(Committed::default()), ..offset },
+                    false => offset,
+                };
                 if !page.add(offset) {
                     break 'streams;
                 }

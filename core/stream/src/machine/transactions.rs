@@ -120,7 +120,9 @@ impl Machine<'_> {
             return Ok(());
         }
         within(log.open.len() as u64 + 1, PARTS_MAX, "open transactions of a partition")?;
-        if !row.open.as_ref().is_some_and(|open| open.partitions.contains(&log.place)) {
+        if !row.open.as_ref().is_some_and(|open| open.partitions.contains(&log.place))
+            && (joins || !has_bug!(LateBatchBegins))
+        {
             require(joins, Refusal::TransactionState)?;
             self.add_partition(row, log.place)?;
             self.save_producer(row);
@@ -164,7 +166,7 @@ impl Machine<'_> {
             return Ok(row.producer);
         }
         row.check(by.producer)?;
-        if !bumps {
+        if !bumps && !has_bug!(LateEndEndsNext) {
             self.check_connection(&mut row, by)?;
         }
         // A client of version 2 aborts without knowing whether a batch has opened the transaction.
@@ -206,6 +208,7 @@ impl Machine<'_> {
                     .put(key::aborted(place, marker), &Aborted { producer, first, stable: log.stable() });
             }
         }
+        types::planted!(let commit = commit || has_bug!(StagedOffsetWins));
         for (group, place) in open.offsets {
             let Some(mut progress) = self.rows.get(&key::progress(group, place))? else { continue };
             let staged = progress.staged.extract_if(.., |(id, _)| *id == producer).next();

@@ -26,7 +26,7 @@ pub async fn native(client: Client) -> Result<(), Broken> {
             let due_us = (shared.now_us / MS + delay_ms) * MS;
             shared.due_us.insert(draft.number.to_string(), due_us);
         }
-        let key = IdempotencyKey::new(format!("append-{}", drafts[0].number)).expect("it is short");
+        let key = IdempotencyKey::new(format!("append-{}", drafts[0].number).into()).expect("it is short");
         let records = drafts.iter().map(|draft| draft.record.clone()).collect();
         let append = Change::Append { stream: ORDERS.into(), records };
         let op = Op::Once(key, keyspace::Command::Stream(append.into()));

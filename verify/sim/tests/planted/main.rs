@@ -4,6 +4,8 @@
 //! `cargo test --profile sim -p sim --features planted --test planted`
 #![cfg(feature = "planted")]
 
+mod by_one_invariant;
+
 use std::{path::Path, sync::Arc};
 
 use raft_group::Planted;
@@ -158,33 +160,6 @@ fn bugs_of_replicas_without_a_leader_are_caught() {
     ] {
         let (seed, _) = catch(bug);
         passes_without(bug, seed);
-    }
-}
-
-/// Each bug of keyspaces that degrade is caught by its own invariant, with all others left out.
-#[test]
-fn bugs_of_degradation_and_reconciliation_are_caught() {
-    for (bug, by) in [
-        (Planted::ProvisionalLogDropped, "one_outcome"),
-        (Planted::ProvisionalLogInMemory, "one_outcome"),
-        (Planted::TooMuchToReturn, "healed_cluster_comes_together"),
-        (Planted::StrongShowsProvisional, "provisional_stays_apart"),
-        (Planted::LockOnBothSides, "nothing_granted"),
-        (Planted::DegradesBesideAMajority, "degraded_only_without_a_leader"),
-        (Planted::ReconciledTwice, "outcomes_follow_the_rule"),
-        (Planted::LaterClockWins, "outcomes_follow_the_rule"),
-        (Planted::OrderLost, "outcomes_follow_the_rule"),
-        (Planted::DeletionAlwaysWins, "outcomes_follow_the_rule"),
-        (Planted::SuccessorOfRefusedApplied, "outcomes_follow_the_rule"),
-        (Planted::OverwrittenInSilence, "differences_are_complete"),
-        (Planted::ForgottenKeyApplied, "one_effect_per_request"),
-        (Planted::ReservationSpentTwice, "reservations_are_kept"),
-    ] {
-        let left_out = LeftOut::all_but(&[by.into()]).expect("there is one");
-        let found = find(bug, 0..SEEDS_MAX, left_out).expect("there is such a scenario");
-        let found = found.unwrap_or_else(|| panic!("{bug:?} was not caught"));
-        assert_eq!(found.invariant, by, "{bug:?}");
-        passes_without(bug, found.seed);
     }
 }
 
@@ -487,7 +462,7 @@ fn counting_in_the_process_is_caught() {
 }
 
 /// For each family of invariants, a bug that only this family finds in the given seeds.
-const ALONE: [(&str, Planted); 18] = [
+const ALONE: [(&str, Planted); 19] = [
     ("linearizability", Planted::ReadUnconfirmed),
     ("transactions", Planted::TxnAppliedInPart),
     ("sessions", Planted::SessionIgnored),
@@ -499,6 +474,7 @@ const ALONE: [(&str, Planted); 18] = [
     ("delivery", Planted::WatchSkipsCompacted),
     ("degradation", Planted::DegradesBesideAMajority),
     ("reconciliation", Planted::OverwrittenInSilence),
+    ("streams", Planted::DuplicateIsAGap),
     ("consensus", Planted::LeaseOutlastsRefusal),
     ("durability", Planted::VoteNotPersisted),
     ("damage", Planted::RefusalLeavesNote),

@@ -1,0 +1,27 @@
+//! The longer ones of the deliberate bugs in [`storage::planted`].
+
+use bytes::Bytes;
+use storage::planted::StreamBug;
+
+use crate::{
+    Fetched,
+    batch::{self, Header},
+};
+
+/// The batch as a reader gets it.
+pub fn shifted(batch: Bytes, header: &Header, start: u64) -> Bytes {
+    if start == 0 || !StreamBug::OffsetsFromIndexes.is_planted() {
+        return batch;
+    }
+    let mut batch = batch.to_vec();
+    batch::set_position(&mut batch, header.base_offset + 1, header.leader_epoch);
+    batch.into()
+}
+
+/// Claims that the partition ends after the batches.
+pub fn cut_off(mut fetched: Fetched, from: u64) -> Fetched {
+    let last = fetched.batches.last().and_then(|batch| Header::parse(batch).ok());
+    fetched.bounds.end = last.map_or(from, |header| header.end());
+    fetched.bounds.stable = fetched.bounds.end;
+    fetched
+}

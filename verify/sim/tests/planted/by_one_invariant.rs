@@ -1,0 +1,58 @@
+//! Bugs that are each caught by one named invariant, with all others left out.
+
+use raft_group::Planted;
+use sim::{
+    catalogue::{SEEDS_MAX, find},
+    invariants::LeftOut,
+};
+
+use super::passes_without;
+
+fn are_caught(bugs: &[(Planted, &str)]) {
+    for &(bug, by) in bugs {
+        let left_out = LeftOut::all_but(&[by.into()]).expect("there is one");
+        let found = find(bug, 0..SEEDS_MAX, left_out).expect("there is such a scenario");
+        let found = found.unwrap_or_else(|| panic!("{bug:?} was not caught"));
+        assert_eq!(found.invariant, by, "{bug:?}");
+        passes_without(bug, found.seed);
+    }
+}
+
+#[test]
+fn bugs_of_degradation_and_reconciliation_are_caught() {
+    are_caught(&[
+        (Planted::ProvisionalLogDropped, "one_outcome"),
+        (Planted::ProvisionalLogInMemory, "one_outcome"),
+        (Planted::TooMuchToReturn, "healed_cluster_comes_together"),
+        (Planted::StrongShowsProvisional, "provisional_stays_apart"),
+        (Planted::LockOnBothSides, "nothing_granted"),
+        (Planted::DegradesBesideAMajority, "degraded_only_without_a_leader"),
+        (Planted::ReconciledTwice, "outcomes_follow_the_rule"),
+        (Planted::LaterClockWins, "outcomes_follow_the_rule"),
+        (Planted::OrderLost, "outcomes_follow_the_rule"),
+        (Planted::DeletionAlwaysWins, "outcomes_follow_the_rule"),
+        (Planted::SuccessorOfRefusedApplied, "outcomes_follow_the_rule"),
+        (Planted::OverwrittenInSilence, "differences_are_complete"),
+        (Planted::ForgottenKeyApplied, "one_effect_per_request"),
+        (Planted::ReservationSpentTwice, "reservations_are_kept"),
+    ]);
+}
+
+#[test]
+fn bugs_of_streams_are_caught() {
+    are_caught(&[
+        (Planted::SegmentsUnsynced, "segments_are_durable"),
+        (Planted::DuplicateIsAGap, "stream_once"),
+        (Planted::LastStableOffsetIncluded, "stream_committed"),
+        (Planted::LateEndEndsNext, "stream_committed"),
+        (Planted::LateBatchBegins, "stream_committed"),
+        (Planted::MarkersFirst, "stream_committed"),
+        (Planted::OffsetsFromIndexes, "stream_offsets"),
+        (Planted::StagedOffsetWins, "effects_once"),
+        (Planted::OffsetOutlivesData, "group_forward"),
+        (Planted::OffsetZero, "group_forward"),
+        (Planted::AgeByProducer, "stream_kept"),
+        (Planted::DamageEndsSegment, "stream_kept"),
+        (Planted::CommittedAtDelivery, "group_all"),
+    ]);
+}
