@@ -234,7 +234,7 @@ pub struct Transactional {
     pub producer: Producer,
     /// Number of the connection, which grows on the leader. [`Command::term`] must be the term in which the connection
     /// was accepted. An `End` without `bumps` names no transaction, so it is refused with `StaleConnection` if a newer
-    /// connection has used the ID.
+    /// connection has used the ID. So is a `Stage` without `joins`, if a newer connection has staged offsets.
     pub connection: u64,
 }
 

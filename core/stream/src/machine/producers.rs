@@ -27,6 +27,7 @@ impl ProducerRow {
             previous: None,
             timed_out: false,
             connection: (0, 0),
+            group_connection: (0, 0),
         }
     }
 }

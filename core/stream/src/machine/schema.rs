@@ -230,6 +230,8 @@ pub struct ProducerRow {
     pub timed_out: bool,
     /// Term and number of the newest connection that has used the transactional ID.
     pub connection: (u64, u64),
+    /// The same for staged offsets, which clients send by their connection to the group's coordinator.
+    pub group_connection: (u64, u64),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

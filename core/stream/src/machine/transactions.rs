@@ -38,10 +38,10 @@ impl Machine<'_> {
     }
 
     /// Refuses a request that may be a delayed copy from an abandoned connection.
-    fn check_connection(&self, row: &mut ProducerRow, by: &Transactional) -> Step {
+    fn check_connection(&self, newest: &mut (u64, u64), by: &Transactional) -> Step {
         let connection = (self.head.term, by.connection);
-        require(connection >= row.connection, Refusal::StaleConnection)?;
-        row.connection = connection;
+        require(connection >= *newest, Refusal::StaleConnection)?;
+        *newest = connection;
         Ok(())
     }
 
@@ -57,7 +57,7 @@ impl Machine<'_> {
                 require(current.is_none_or(|current| current == row.producer), Refusal::ProducerFenced)?;
                 self.finish_transaction(&mut row, false)?;
                 self.bump(&mut row);
-                ProducerRow { previous: current, connection: (0, 0), ..row }
+                ProducerRow { previous: current, connection: (0, 0), group_connection: (0, 0), ..row }
             }
             None => {
                 let row = self.new_producer()?;
@@ -104,7 +104,7 @@ impl Machine<'_> {
     pub(super) fn join(&mut self, by: &Transactional, partitions: &[Partition]) -> Step {
         let mut row = self.sender(by)?;
         row.check(by.producer)?;
-        self.check_connection(&mut row, by)?;
+        self.check_connection(&mut row.connection, by)?;
         self.open(&mut row);
         for at in partitions {
             let (_, log) = self.rows.partition(at)?;
@@ -140,6 +140,9 @@ impl Machine<'_> {
     ) -> Step<Changed> {
         let mut row = self.sender(by)?;
         row.check(by.producer)?;
+        if !joins {
+            self.check_connection(&mut row.group_connection, by)?;
+        }
         require(joins || row.open.is_some(), Refusal::TransactionState)?;
         let open = self.open(&mut row);
         let results = self.each(offsets, |machine, Commit { at, offset }| {
@@ -167,7 +170,7 @@ impl Machine<'_> {
         }
         row.check(by.producer)?;
         if !bumps && !has_bug!(LateEndEndsNext) {
-            self.check_connection(&mut row, by)?;
+            self.check_connection(&mut row.connection, by)?;
         }
         // A client of version 2 aborts without knowing whether a batch has opened the transaction.
         require(row.open.is_some() || bumps && !commit, Refusal::TransactionState)?;
