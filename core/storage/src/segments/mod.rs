@@ -3,6 +3,8 @@
 //! Appended bytes stay in the memtable until a checkpoint writes and syncs them, before it commits its rows. A row
 //! describes each [`Block`] with its checksum. Bytes that no row describes mean nothing, so a crash needs no cleanup:
 //! the log's entries write the same bytes to the same positions again. A file without rows is removed.
+//!
+//! Guarantee G-SEGMENT: checkpointed blocks survive a power cut, and a damaged block is never served.
 
 mod block;
 mod directory;

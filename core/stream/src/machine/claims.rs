@@ -1,5 +1,7 @@
 //! Deliveries to members of a native group. A member reads an offer and its records, and then claims them. The claim
 //! leases the partition, so that one member at a time processes its records, in order.
+//!
+//! Guarantee G-DELIVERY: a group passes no record undelivered, or with `at_most_once` gets none twice.
 
 use super::{
     Machine, Step, require,

@@ -1,4 +1,6 @@
 //! Consumer groups and their committed offsets. An offset is never above its partition's high watermark.
+//!
+//! Guarantee G-OFFSET: a committed offset goes back only on request.
 
 use bytes::Bytes;
 

@@ -1,4 +1,6 @@
 //! A partition's log: batches get their offsets, and go into segments and blocks.
+//!
+//! Guarantee G-STREAM-ORDER: an offset has one record, on every replica and for good.
 
 use bytes::Bytes;
 use storage::segments::{Block, SegmentChange};

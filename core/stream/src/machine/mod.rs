@@ -2,6 +2,8 @@
 //!
 //! A command reads rows, and stages its changes in a [`Machine`]. The caller writes them only if the command
 //! succeeds, so a refusal changes nothing. The effect depends on nothing but the rows and the entry.
+//!
+//! Guarantee G-EFFECT: a transaction's offsets are committed if and only if its other effects are.
 
 mod append;
 mod catalog;

@@ -1,4 +1,6 @@
 //! Batches of Kafka producers. Sequence numbers make a retry harmless, and keep a producer's batches in order.
+//!
+//! Guarantee G-STREAM-ONCE: a repeated batch is stored once.
 
 use bytes::Bytes;
 

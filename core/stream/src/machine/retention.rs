@@ -1,6 +1,8 @@
 //! Removal of records from the start of a partition: by age, by size, once consumed, or on request.
 //!
 //! The log start offset never passes the last stable offset, and offsets never change.
+//!
+//! Guarantee G-STREAM-KEPT: a record is removed only by a trim, or as its contract says.
 
 use super::{
     Machine, Step,

@@ -1,5 +1,7 @@
 //! Transactions of Kafka producers. One entry writes all markers and commits all offsets, so there is no prepared
 //! state, and a transaction cannot end in only some of its partitions.
+//!
+//! Guarantee G-STREAM-TXN: readers of committed records get all of a transaction or nothing.
 
 use super::{
     Machine, Step, require,
