@@ -245,7 +245,7 @@ catalogue! {
     LateEndEndsNext,
     /// A batch that arrives after its abort opens a transaction in its partition.
     LateBatchBegins,
-    /// Compaction forgets an abort, and keeps the aborted records.
+    /// Compaction removes an abort marker before the records that it aborts.
     MarkersFirst,
     /// A trim shifts the offsets of the remaining records.
     OffsetsFromIndexes,

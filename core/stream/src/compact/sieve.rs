@@ -69,7 +69,7 @@ impl Sieve {
     fn count(&mut self, batch: &Stored, unpacked: &Unpacked) -> Result<u32, BatchError> {
         let (header, mut kept) = (&batch.header, 0);
         if header.is_control() {
-            let is_needed = self.unmarked.remove(&header.producer_id);
+            let is_needed = self.unmarked.remove(&header.producer_id) && !has_bug!(MarkersFirst);
             self.survey.expires |= !is_needed && !self.expired;
             kept = u32::from(is_needed || !self.expired);
             self.survey.ends_abort |= kept == 0 && unpacked.aborts();

@@ -155,7 +155,7 @@ impl Client {
     pub async fn call(&self, op: Op) -> Result<Response, Failed> {
         let is_command = matches!(op, Op::Command(_) | Op::Once(..));
         let gives_up = is_command && self.in_chaos() && self.chance(self.setup.abandoned_per_mille);
-        let late_us = if gives_up { self.below(4 * self.setup.think_us) >> (2 * self.below(3)) } else { 0 };
+        let late_us = if gives_up && self.chance(650) { self.below(3 * self.setup.think_us) } else { 0 };
         let wait_ms = if let Op::Fetch(fetch) = &op { fetch.wait_ms } else { 0 };
         let timeout_ms = wait_ms + if self.in_chaos() { 100 + self.below(500) } else { 2_000 };
         let mut request = Request::new(KEYSPACE, op);
