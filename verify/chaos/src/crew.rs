@@ -186,7 +186,11 @@ impl Crew {
         let registers = self.history(name_of(Kind::Registers), 0)?;
         let mut asked = JoinSet::new();
         for (number, node) in self.kit.doors.clone().into_iter().enumerate() {
-            let client = self.client(&registers, finale::LAST_PROCESSES + number as u64);
+            let process = finale::LAST_PROCESSES + number as u64;
+            if let Some(client) = self.client_of(Kind::Streams, process).and_then(Streams::new) {
+                asked.spawn(async move { (number, client.progress(node, within).await) });
+            }
+            let client = self.client(&registers, process);
             asked.spawn(async move { (number, finale::progress(client, node, within).await) });
         }
         let mut findings = Vec::new();

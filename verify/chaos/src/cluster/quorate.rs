@@ -21,6 +21,8 @@ const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
 const LOG_CACHE_BYTES: u64 = 256 * 1024;
 const CHECKPOINT_BYTES: u64 = 2 * 1024 * 1024;
 const OVERLAY_BYTES: u64 = 1024 * 1024;
+/// Appends to streams need four times as much free space, which the small disks must have.
+const DISK_FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
 /// Creates and starts a cluster with this `quorate` binary.
 ///
@@ -64,6 +66,7 @@ pub async fn start(
         config.limits.log_cache_bytes_max = Some(LOG_CACHE_BYTES);
         config.limits.log_bytes_per_checkpoint = Some(CHECKPOINT_BYTES);
         config.limits.overlay_bytes = Some(OVERLAY_BYTES);
+        config.limits.disk_free_bytes_min = Some(DISK_FREE_BYTES_MIN);
         for member in 0..nodes {
             let peer = if member == node || nodes == 1 {
                 peers[member]

@@ -1,13 +1,13 @@
 //! Workload for streams: one stream and one group for each kind of delivery. Clients append under idempotency keys, read,
 //! poll, commit, and ask for committed offsets. With `exactly_once`, the transaction that commits also counts.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, time::Duration};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use check::{LogForm, ledger::Form};
 use http::Method;
 use serde_json::{Value, json};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::Client;
 use crate::{
@@ -57,7 +57,7 @@ impl Streams {
             let (node, stream) = (self.client.any_node(), DELIVERIES[number]);
             created[number] = created[number] || self.create(node, stream).await;
             match self.client.dice.u8(..10) {
-                0..4 => self.append(stream, partition).await,
+                0..4 => _ = self.append(stream, partition).await,
                 4..8 => _ = self.consume(node, stream).await,
                 8 => self.inspect(node, stream, partition).await,
                 _ => _ = self.read(node, stream, partition, &mut positions[number][partition]).await,
@@ -65,10 +65,24 @@ impl Streams {
         }
     }
 
+    /// Waits until every stream has accepted a record through a node. A history without records would prove nothing.
+    pub async fn progress(mut self, node: SocketAddr, within: Duration) -> Result<Duration, String> {
+        let began = Instant::now();
+        self.client.nodes = vec![node];
+        for stream in DELIVERIES {
+            while !(self.create(node, stream).await && self.append(stream, 0).await) {
+                if began.elapsed() > within {
+                    return Err(format!("no append to stream {stream} succeeded within {within:?}"));
+                }
+                sleep(Duration::from_millis(50)).await;
+            }
+        }
+        Ok(began.elapsed())
+    }
+
     /// Reads all offsets, sums and records through one node.
     pub async fn read_all(self, node: SocketAddr) {
         for stream in DELIVERIES {
-            self.create(node, stream).await;
             for partition in 0..PARTITIONS {
                 self.inspect(node, stream, partition).await;
                 let mut position = 0;
@@ -82,7 +96,8 @@ impl Streams {
         self.ask(node, Method::PUT, &format!("streams/{stream}"), &[], contract.to_string()).await.is_ok()
     }
 
-    async fn append(&mut self, stream: &str, partition: usize) {
+    /// Returns whether the record was acknowledged.
+    async fn append(&mut self, stream: &str, partition: usize) -> bool {
         self.appended += 1;
         let value = format!("{}.{}", self.client.process, self.appended);
         let op =
@@ -94,9 +109,10 @@ impl Streams {
             let answer = self.ask(node, Method::POST, &path, &once, value.clone()).await;
             let answer = answer.map(|answer| json!({"offset": answer["offset"]}));
             if self.complete(began, op.clone(), answer) {
-                return;
+                return true;
             }
         }
+        false
     }
 
     /// Reads a page, and advances the position. Returns whether more records follow.
