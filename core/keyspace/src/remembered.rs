@@ -329,6 +329,8 @@ pub(crate) fn read(
             })
         };
         let goes_on = match read() {
+            // A backup has no records, so a retried append must run again after a restore.
+            Ok(once) if once.outcome.get(1) == Some(&crate::codec::kind::OUTCOME_STREAM) => true,
             Ok(once) => visit(once),
             Err(error) => {
                 failed = Some(error);

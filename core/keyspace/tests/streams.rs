@@ -87,6 +87,7 @@ impl Shard {
                 self.pass(number(0) * 1_000, 0)
             }
             "checkpoint" => self.checkpoint(),
+            "repeat" => (0..number(0)).fold(String::new(), |_, _| self.step(rest.split_once(' ').unwrap().1)),
             "crash" => self.crash(),
             "digest" => {
                 let entries: Vec<u8> = self.log.iter().flat_map(|(_, entry)| entry.clone()).collect();

@@ -24,6 +24,8 @@ pub const FETCHES_WAITING_MAX: usize = 8_192;
 pub const PRODUCERS_MAX: u64 = 100_000;
 /// Time after which an idle producer is forgotten, in milliseconds.
 pub const PRODUCER_IDLE_MS: u64 = 24 * 60 * 60 * 1_000;
+/// Idle time after which a producer makes room for a new one at the limit, in milliseconds.
+pub const PRODUCER_EVICTED_MS: u64 = 15 * 60 * 1_000;
 /// Time after which an idle transactional ID is forgotten, in milliseconds.
 pub const TRANSACTIONAL_IDLE_MS: u64 = 7 * PRODUCER_IDLE_MS;
 /// Longest timeout of a producer's transaction, in milliseconds.
@@ -35,6 +37,8 @@ pub const GROUPS_MAX: u64 = 10_000;
 /// Time after which a group without members and commits is deleted, in milliseconds, unless one of its offsets
 /// is still within its partition.
 pub const GROUP_IDLE_MS: u64 = 7 * 24 * 60 * 60 * 1_000;
+/// Time after which a group without members and offsets is deleted, in milliseconds.
+pub const GROUP_EMPTY_MS: u64 = 10 * 60 * 1_000;
 /// Largest stored membership of a group, in bytes.
 pub const MEMBERSHIP_BYTES_MAX: usize = 1024 * 1024;
 /// Longest metadata of a committed offset, in bytes, as in Kafka.
@@ -49,5 +53,7 @@ pub const DELAYED_BYTES_MAX: usize = 1024 * 1024;
 pub const DELAY_MS_MAX: u64 = 366 * 24 * 60 * 60 * 1_000;
 /// Most segments that one rewrite replaces.
 pub const REWRITE_SEGMENTS_MAX: usize = 256;
+/// Most partitions of one query for committed offsets.
+pub const COMMITTED_PARTITIONS_MAX: usize = 256;
 /// Size at which a page of a list ends, in bytes.
 pub const PAGE_BYTES_MAX: usize = 1024 * 1024;

@@ -168,6 +168,10 @@ impl TxnPart {
 impl Query {
     /// Checks the limits.
     pub fn validate(&self) -> Checked {
+        if let Query::Committed { partitions, .. } = self {
+            range("the number of partitions", partitions.len(), 0..=COMMITTED_PARTITIONS_MAX)?;
+            return size(encoded_bytes(self), PAGE_BYTES_MAX);
+        }
         if let Query::Offer { group, member, .. } = self {
             group_name(group).and(member_name(member))?;
         }

@@ -43,7 +43,9 @@ impl RaftGroups {
                 _ => unreachable!("only commands are proposed"),
             };
             let is_bulk = appends::is_bulk(command);
-            if is_bulk && (overlay_full || !appends::has_room(host, group, bytes)) {
+            if is_bulk && (overlay_full || !appends::has_room(host, group, bytes))
+                || !passed.is_empty() && appends::follows_appends(command)
+            {
                 passed.extend(group.proposing.pop_front());
                 continue;
             }
@@ -107,7 +109,11 @@ impl RaftGroups {
             Err(ProposeError::NotLeader { .. } | ProposeError::Transferring) => {
                 // The waiting appends too, so that none overtakes an earlier one.
                 for id in ids.into_iter().map(|(id, _)| id).chain(group.proposing.drain(..passed.len())) {
-                    self.retry(host, id);
+                    if self.requests.get(id).is_some_and(|taken| appends::is_ordered(&taken.request.op)) {
+                        self.refuse(host, id, problems::not_leader(None));
+                    } else {
+                        self.retry(host, id);
+                    }
                 }
             }
         }

@@ -161,3 +161,19 @@ fn streams_wait_for_the_upgrade() {
         assert_eq!(cluster.call(leader, op).unwrap_err().code, ErrorCode::UnsupportedVersion);
     }
 }
+
+#[test]
+fn a_block_that_no_running_node_has_does_not_cost_the_majority() {
+    let (mut cluster, leader, follower) = with_stream(None);
+    let (lagging, third) = (cluster.kill(follower), NodeId((leader.0 + 2) % 3));
+    fill(&mut cluster, leader);
+    let (intact, files) = (cluster.kill(third), &cluster.machines[&leader].files);
+    files.flip(&segments(files)[0], 100, 1);
+    cluster.boot(follower, lagging);
+    cluster.run_ms(8_000);
+    cluster.call(leader, put("k", "v")).unwrap();
+    cluster.boot(third, intact);
+    assert!(matches!(batches(&cluster.call(follower, fetch(0, 0))), Err(Refusal::Damaged(_))));
+    cluster.run_ms(2_000);
+    assert_eq!(batches(&cluster.call(follower, fetch(0, 0))).unwrap().len(), 20);
+}

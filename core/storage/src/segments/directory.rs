@@ -13,7 +13,7 @@ use crate::{DiskError, File, Files, StoreError, store::view::View};
 
 /// Most files that a checkpoint has open. It writes them all before it syncs the first, so that they share commits of
 /// the file system's journal.
-const OPEN_FILES_MAX: usize = 128;
+const OPEN_FILES_MAX: usize = 64;
 /// Batches below this size are joined into writes of this size.
 const WRITE_BYTES: usize = 128 * 1024;
 /// Most damaged blocks that wait for the node. Further ones are reported by their next read.

@@ -51,6 +51,11 @@ pub enum Query {
         at: Partition,
         after: u64,
     },
+    /// Like `Offsets`, and answered so, for some partitions. It leaves out streams that the group has not used.
+    Committed {
+        group: String,
+        partitions: Vec<Partition>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,7 +135,7 @@ pub struct GroupOffset {
     pub owner: Option<String>,
     /// Deliveries of the next record so far.
     pub attempts: u32,
-    /// Offsets that the group has yet to commit.
+    /// Offsets that the group has yet to commit, without markers after the last record.
     pub lag: u64,
     /// Wall time at which the first of them was appended, to within ten seconds.
     pub oldest_ms: Option<u64>,

@@ -59,7 +59,10 @@ impl From<Refusal> for Problem {
         use ErrorCode::{Compacted, Conflict, Fenced, InvalidArgument};
         let (code, next_step) = match refusal {
             Refusal::OtherTerm => (ErrorCode::NotLeader, "send the request to the new leader"),
-            Refusal::NoStream(_) => (ErrorCode::StreamNotFound, "create it: quorate stream create NAME"),
+            Refusal::NoStream(_) => (
+                ErrorCode::StreamNotFound,
+                "check the name with quorate stream list; quorate stream create adds one",
+            ),
             Refusal::NoGroup(_) => (ErrorCode::GroupNotFound, "list the groups: quorate stream groups"),
             Refusal::NoPartition { .. } => (InvalidArgument, "use an existing partition"),
             Refusal::Exists(_) => (Conflict, "use another name, or change it: quorate stream alter NAME"),
@@ -84,9 +87,10 @@ impl From<Refusal> for Problem {
             Refusal::GroupBusy => (Conflict, "stop the group's Kafka clients first, or use another group"),
             Refusal::Taken => (Conflict, "send the request again"),
             Refusal::Fenced => (Fenced, "poll again: another member may have got these records"),
-            Refusal::Backwards { .. } => {
-                (Conflict, "poll again; to go back: quorate stream reset GROUP STREAM --backwards")
-            }
+            Refusal::Backwards { .. } => (
+                Conflict,
+                "continue from that offset; to go back: quorate stream reset GROUP STREAM --backwards",
+            ),
             Refusal::NeedsTransaction => (
                 InvalidArgument,
                 "compare committed_offset for equality, and use commit_offset, in the transaction with the effect",

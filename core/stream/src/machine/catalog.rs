@@ -67,9 +67,12 @@ impl Machine<'_> {
 
     fn record(&mut self, stream: Stream, partitions_before: u32) -> Step<Changed> {
         if let Some(name) = &stream.contract.dead_letter {
-            let exists = *name != stream.name && self.rows.get(&key::stream(name))?.is_some();
-            let missing =
-                format!("dead_letter must name another stream of the keyspace; create {name:?} first");
+            require(
+                *name != stream.name,
+                Refusal::Invalid("dead_letter must name another stream".to_owned()),
+            )?;
+            let exists = self.rows.get(&key::stream(name))?.is_some();
+            let missing = format!("dead_letter must name a stream of the keyspace; create {name:?} first");
             require(exists, Refusal::Invalid(missing))?;
         }
         self.head.partitions += u64::from(stream.contract.partitions - partitions_before);

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     Changed, Cleanup, Commit, Committed, Delivery, GroupSummary, OffsetCompare, Partition, Refusal, Relation,
     Stream,
-    limits::{GROUP_IDLE_MS, GROUPS_MAX},
+    limits::{GROUP_EMPTY_MS, GROUP_IDLE_MS, GROUPS_MAX},
 };
 
 impl Rows<'_> {
@@ -76,7 +76,8 @@ impl Machine<'_> {
 
     /// Notes that a group uses a stream, and returns its progress in a partition.
     pub(super) fn use_group(&mut self, name: &str, stream: &Stream, place: Place) -> Step<Progress> {
-        let mut group = self.group_or_new(name)?;
+        let last = self.last_group.take().filter(|last| last.name == name);
+        let mut group = last.map_or_else(|| self.group_or_new(name), Ok)?;
         if let Err(at) = group.streams.binary_search_by_key(&stream.id, |(id, _)| *id) {
             group.streams.insert(at, (stream.id, stream.contract.partitions));
             // At each doubling, so that the cost per stream stays constant.
@@ -87,7 +88,7 @@ impl Machine<'_> {
         } else if self.head.clock_ms >= group.used_ms + USE_NOTED_MS {
             self.save_group(&mut group);
         }
-        self.rows.progress(group.id, place)
+        self.rows.progress(self.last_group.insert(group).id, place)
     }
 
     fn forget_deleted_streams(&mut self, group: &mut Group) -> Step {
@@ -192,6 +193,7 @@ impl Machine<'_> {
         let results = self.each(partitions, |machine, at| {
             let (stream, log) = machine.rows.partition(&at)?;
             let mut progress = machine.rows.progress(group.id, log.place)?;
+            require(progress.staged.is_empty(), Refusal::GroupBusy)?;
             machine.end_lease(&mut progress);
             machine.rows.delete(key::progress(group.id, log.place));
             streams.insert((stream.id, stream.contract.partitions));
@@ -211,16 +213,26 @@ impl Machine<'_> {
     pub(super) fn store_group(&mut self, name: &str, summary: GroupSummary, membership: &Bytes) -> Step {
         let mut group = Group { summary, ..self.group_or_new(name)? };
         self.rows.put(key::membership(group.id), membership);
+        if group.streams.is_empty() && group.summary.members == 0 {
+            self.cancel(Some(group.expiry));
+            group.expiry = self.arm(USE_NOTED_MS + GROUP_EMPTY_MS, Timer::Group(name.to_owned()));
+        }
         self.save_group(&mut group);
         Ok(())
     }
 
     pub(super) fn delete_group(&mut self, name: &str) -> Step {
         let group = self.rows.group(name)?;
-        require(group.summary.members == 0, Refusal::GroupBusy)?;
+        let staged =
+            self.rows.find(key::progress(group.id, (0, 0)).onwards(1), |own| !own.staged.is_empty())?;
+        require(group.summary.members == 0 && staged.is_none(), Refusal::GroupBusy)?;
+        self.remove_group(&group)
+    }
+
+    fn remove_group(&mut self, group: &Group) -> Step {
         self.head.groups -= 1;
         self.cancel(Some(group.expiry));
-        self.rows.delete(key::group(name));
+        self.rows.delete(key::group(&group.name));
         self.rows.delete(key::membership(group.id));
         self.purge(key::progress(group.id, (0, 0)).onwards(1))
     }
@@ -228,9 +240,10 @@ impl Machine<'_> {
     /// Deletes an idle group, unless a record that it has committed could be delivered again.
     pub(super) fn expire_group(&mut self, name: &str) -> Step {
         let Some(mut group) = self.rows.get(&key::group(name))? else { return Ok(()) };
-        let left_ms = (group.used_ms + USE_NOTED_MS + GROUP_IDLE_MS).saturating_sub(self.head.clock_ms);
+        let idle_ms = if group.streams.is_empty() { GROUP_EMPTY_MS } else { GROUP_IDLE_MS };
+        let left_ms = (group.used_ms + USE_NOTED_MS + idle_ms).saturating_sub(self.head.clock_ms);
         if left_ms == 0 && group.summary.members == 0 && !self.has_offsets_in_data(&group)? {
-            return self.delete_group(name);
+            return self.remove_group(&group);
         }
         self.forget_deleted_streams(&mut group)?;
         group.expiry = self.arm(left_ms.max(GROUP_IDLE_MS / 7), Timer::Group(name.to_owned()));
@@ -240,7 +253,11 @@ impl Machine<'_> {
 
     fn has_offsets_in_data(&self, group: &Group) -> Step<bool> {
         for (_, progress) in self.rows.take(key::progress(group.id, (0, 0)).onwards(1), usize::MAX)? {
-            if self.rows.get(&key::log(progress.place))?.is_some_and(|log| log.start <= progress.next()) {
+            if self
+                .rows
+                .get(&key::log(progress.place))?
+                .is_some_and(|log| log.start <= progress.next() && log.start < log.end)
+            {
                 return Ok(true);
             }
         }

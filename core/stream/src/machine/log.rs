@@ -97,6 +97,9 @@ impl Machine<'_> {
         (log.end, log.bytes) = (header.end(), log.bytes + batch.len() as u64);
         self.write_batch(&mut active, &header, batch.into(), self.wall_ms)?;
         log.active = Some(active);
+        if !header.is_control() {
+            log.records_end = log.end;
+        }
         self.save_log(log);
         self.touched.insert(log.place);
         Ok(Produced { offset, start: log.start, append_ms, duplicate: false })

@@ -76,6 +76,8 @@ pub struct Machine<'a> {
     rows: Rows<'a>,
     head: Head,
     wall_ms: u64,
+    /// The group of the entry's last offset, as in its row. A group of many streams is costly to decode.
+    last_group: Option<schema::Group>,
     segments: Vec<SegmentChange>,
     touched: BTreeSet<(u64, u32)>,
 }
@@ -91,7 +93,14 @@ impl<'a> Machine<'a> {
         let rows = Rows::new(rows, group);
         let mut head = rows.get(&key::head())?.unwrap_or_else(|| Head::new(now.wall_ms));
         (head.clock_ms, head.term, head.mono_ms) = (head.clock_at(term, now), term, now.mono_ms);
-        Ok(Machine { rows, head, wall_ms: now.wall_ms, segments: Vec::new(), touched: BTreeSet::new() })
+        Ok(Machine {
+            rows,
+            head,
+            wall_ms: now.wall_ms,
+            last_group: None,
+            segments: Vec::new(),
+            touched: BTreeSet::new(),
+        })
     }
 
     /// Runs a command.

@@ -13,8 +13,11 @@ use super::{
 };
 use crate::{
     Partition, Produced, Producer, Refusal,
-    limits::{PRODUCER_IDLE_MS, PRODUCERS_MAX, TRANSACTIONAL_IDLE_MS},
+    limits::{PRODUCER_EVICTED_MS, PRODUCER_IDLE_MS, PRODUCERS_MAX, TRANSACTIONAL_IDLE_MS},
 };
+
+/// Producers that one search for an idle producer examines.
+const EXAMINED_MAX: usize = 256;
 
 impl ProducerRow {
     fn new(id: i64, returned: bool) -> ProducerRow {
@@ -46,6 +49,9 @@ impl Machine<'_> {
     }
 
     fn register(&mut self, row: &mut ProducerRow) -> Step {
+        if self.head.producers >= PRODUCERS_MAX {
+            self.evict_producer()?;
+        }
         within(self.head.producers + 1, PRODUCERS_MAX, "producers of a keyspace")?;
         self.head.producers += 1;
         self.arm(PRODUCER_IDLE_MS, Timer::Producer(row.producer.id));
@@ -128,6 +134,28 @@ impl Machine<'_> {
                 self.arm(left_ms.max(USE_NOTED_MS), Timer::Producer(id));
                 return Ok(());
             }
+        }
+        self.forget_producer(id)
+    }
+
+    /// Makes room for a new producer, so that short-lived clients do not lock out all others for a day.
+    fn evict_producer(&mut self) -> Step {
+        let is_idle = |row: &ProducerRow| {
+            row.open.is_none() && self.head.clock_ms >= row.used_ms + USE_NOTED_MS + PRODUCER_EVICTED_MS
+        };
+        // The oldest producers first. They may all be in use, so the second search begins anywhere.
+        let anywhere = self.head.clock_ms.wrapping_mul(0x9e37_79b9_7f4a_7c15) % self.head.last_id;
+        for from in [0, (self.head.producer_base + anywhere) as i64] {
+            let rows = self.rows.take(key::producer(from).onwards(0), EXAMINED_MAX)?;
+            if let Some((_, row)) = rows.iter().find(|(_, row)| is_idle(row)) {
+                return self.forget_producer(row.producer.id);
+            }
+        }
+        Ok(())
+    }
+
+    fn forget_producer(&mut self, id: i64) -> Step {
+        if let Some(row) = self.rows.get(&key::producer(id))? {
             self.head.producers -= 1;
             self.rows.delete(key::producer(id));
             if let Some(name) = &row.transactional_id {

@@ -11,7 +11,9 @@ use super::{
     schema::{Log, Place, Segment, key},
     split,
 };
-use crate::{Answer, Committed, GroupOffset, Partition, Query, Refusal, SegmentInfo, limits::PAGE_BYTES_MAX};
+use crate::{
+    Answer, Committed, GroupOffset, Partition, Query, Refusal, SegmentInfo, Stream, limits::PAGE_BYTES_MAX,
+};
 
 /// Most items of a page. It bounds the time for which a query occupies the node.
 const PAGE_ITEMS_MAX: usize = 1_024;
@@ -72,6 +74,9 @@ impl Rows<'_> {
                 Answer::Group { summary: group.summary, membership }
             }
             Query::Offsets { group, after } => self.offsets(group, after.unwrap_or_default())?,
+            Query::Committed { group, partitions } => {
+                Answer::Offsets { offsets: self.offsets_of(group, partitions)?, next: None }
+            }
             Query::Offer { group, stream, member } => self.offer(group, stream, member)?,
             Query::Seek { at, time_ms } => Answer::Seek(self.seek(&self.partition(at)?.1, *time_ms)?),
             Query::EpochEnd { at, epoch } => {
@@ -104,30 +109,7 @@ impl Rows<'_> {
             for place in
                 (0..stream.contract.partitions).map(|number| (id, number)).filter(|place| *place > after)
             {
-                let (log, progress) = (self.log(place)?, self.progress(group, place)?);
-                let from = progress.next().max(log.start);
-                // A consumer that starts at the end by default would miss the first records of an added partition.
-                let is_added = place.1 >= first_partitions && progress.claim.is_none();
-                let offset = GroupOffset {
-                    at: Partition::new(&stream.name, place.1),
-                    bounds: log.bounds(),
-                    attempts: progress.delivered(from).1,
-                    committed: progress
-                        .committed
-                        .or(is_added.then(|| Committed { next: from, ..Committed::default() })),
-                    committed_ms: progress.committed_wall_ms,
-                    staged: !progress.staged.is_empty(),
-                    owner: progress.lease.and_then(|lease| lease.member),
-                    lag: log.end.saturating_sub(from),
-                    oldest_ms: self.appended_ms(&log, from)?,
-                };
-                #[cfg(feature = "planted")]
-                let offset = match has_bug!(OffsetZero)
-                    && self.get(&key::head())?.is_some_and(|head| head.term != log.term)
-                {
-                    true => GroupOffset { committed: Some(Committed::default()), ..offset },
-                    false => offset,
-                };
+                let offset = self.offset((group, first_partitions), &stream, place)?;
                 if !page.add(offset) {
                     break 'streams;
                 }
@@ -135,6 +117,56 @@ impl Rows<'_> {
             }
         }
         Ok(Answer::Offsets { offsets: page.items, next: page.more.then_some(last) })
+    }
+
+    fn offsets_of(&self, name: &str, partitions: &[Partition]) -> Step<Vec<GroupOffset>> {
+        let mut offsets = Vec::new();
+        let Some(group) = self.get(&key::group(name))? else { return Ok(offsets) };
+        for at in partitions {
+            if let Some(stream) = self.get(&key::stream(&at.stream))?
+                && at.partition < stream.contract.partitions
+                && let Ok(used) = group.streams.binary_search_by_key(&stream.id, |(id, _)| *id)
+            {
+                offsets.push(self.offset(
+                    (group.id, group.streams[used].1),
+                    &stream,
+                    (stream.id, at.partition),
+                )?);
+            }
+        }
+        Ok(offsets)
+    }
+
+    fn offset(
+        &self,
+        (group, first_partitions): (u64, u32),
+        stream: &Stream,
+        place: Place,
+    ) -> Step<GroupOffset> {
+        let (log, progress) = (self.log(place)?, self.progress(group, place)?);
+        let from = progress.next().max(log.start);
+        // A consumer that starts at the end by default would miss the first records of an added partition.
+        let is_added = place.1 >= first_partitions && progress.claim.is_none();
+        let offset = GroupOffset {
+            at: Partition::new(&stream.name, place.1),
+            bounds: log.bounds(),
+            attempts: progress.delivered(from).1,
+            committed: progress
+                .committed
+                .or(is_added.then(|| Committed { next: from, ..Committed::default() })),
+            committed_ms: progress.committed_wall_ms,
+            staged: !progress.staged.is_empty(),
+            owner: progress.lease.and_then(|lease| lease.member),
+            lag: log.records_end.saturating_sub(from),
+            oldest_ms: if from < log.records_end { self.appended_ms(&log, from)? } else { None },
+        };
+        #[cfg(feature = "planted")]
+        let offset =
+            match has_bug!(OffsetZero) && self.get(&key::head())?.is_some_and(|head| head.term != log.term) {
+                true => GroupOffset { committed: Some(Committed::default()), ..offset },
+                false => offset,
+            };
+        Ok(offset)
     }
 
     fn seek(&self, log: &Log, time_ms: Option<i64>) -> Step<Option<(u64, i64)>> {

@@ -102,6 +102,7 @@ pub struct Head {
     pub streams: u64,
     pub partitions: u64,
     pub producers: u64,
+
     pub groups: u64,
     pub delayed: u64,
     /// Lower bounds for the first timer and the first delayed record.
@@ -129,6 +130,8 @@ pub struct Log {
     pub start: u64,
     pub end: u64,
     pub bytes: u64,
+    /// End of the last batch that is not a marker.
+    pub records_end: u64,
     /// Term of the last append.
     pub term: u64,
     pub active: Option<Segment>,

@@ -166,7 +166,8 @@ impl Machine<'_> {
 
     pub(super) fn end(&mut self, by: &Transactional, commit: bool, bumps: bool) -> Step<Producer> {
         let mut row = self.sender(by)?;
-        if row.ended == Some((by.producer, commit)) {
+        let is_aborted = bumps && !commit && row.timed_out && row.previous == Some(by.producer);
+        if row.ended == Some((by.producer, commit)) || is_aborted {
             types::mark!("transaction_end_repeated");
             return Ok(row.producer);
         }

@@ -57,7 +57,17 @@ pub(in crate::raft) fn is_bulk(command: &Command) -> bool {
     }
 }
 
-/// Whether such a command may follow `bytes` of the current proposal.
+/// Whether a command must not pass waiting appends: they could land in its producer's next transaction.
+pub(in crate::raft) fn follows_appends(command: &Command) -> bool {
+    matches!(command, Command::Stream(stream::Command { change: Change::End { .. }, .. }))
+}
+
+/// Whether the sender of a request relies on the order of its commands, which a retry could change.
+pub(in crate::raft) fn is_ordered(op: &Op) -> bool {
+    matches!(op, Op::Command(Command::Stream(stream::Command { term: Some(_), .. })))
+}
+
+/// Whether a bulk command may follow `bytes` of the current proposal.
 pub(in crate::raft) fn has_room(host: &Host<'_>, group: &Group, bytes: usize) -> bool {
     let limits = &host.config.limits;
     group.raft.unapplied_bytes() + (bytes as u64) <= limits.unapplied_bytes_max / IN_FLIGHT_PART

@@ -9,7 +9,7 @@ use storage::{
     DiskError, StoreError,
     segments::{Block, file_name},
 };
-use types::{GroupId, NodeId};
+use types::{GroupId, NodeId, Role};
 use wire::{PeerBody, message::SegmentBlock};
 
 use crate::{
@@ -38,6 +38,8 @@ pub(crate) struct Wanted {
     requested: BTreeMap<Block, Requested>,
     /// The peer to ask first: the last that has sent a block.
     source: Option<NodeId>,
+    /// The sender of the snapshot that the blocks belong to.
+    sender: Option<NodeId>,
 }
 
 #[derive(Debug, Default)]
@@ -45,11 +47,13 @@ struct Requested {
     peer: Option<NodeId>,
     tries: usize,
     again_ms: u64,
+    /// Whether the snapshot's sender has answered that its own copy is damaged.
+    sender_lacks: bool,
 }
 
 impl Wanted {
     pub fn from(source: NodeId) -> Wanted {
-        Wanted { source: Some(source), ..Wanted::default() }
+        Wanted { source: Some(source), sender: Some(source), ..Wanted::default() }
     }
 
     /// Returns whether the block was not wanted yet.
@@ -65,7 +69,8 @@ impl Wanted {
         self.queued.len() >= WANTED_MAX
     }
 
-    /// Sends the requests that are due. Returns false if a block was given up.
+    /// Sends the requests that are due. Returns false if a block was given up. A block that the snapshot's sender lacks too
+    /// counts as damaged instead, since one lost block must not keep a replica out of the majority.
     pub fn request(&mut self, host: &mut Host<'_>, group: GroupId) -> bool {
         let mut bytes: u64 = self.requested.keys().map(|block| u64::from(block.bytes)).sum();
         for _ in self.requested.len()..IN_FLIGHT.0 {
@@ -75,14 +80,25 @@ impl Wanted {
                 self.requested.insert(block, Requested::default());
             }
         }
-        let (config, now_ms, before) = (host.config, host.now.mono_ms, self.requested.len());
+        let (config, now_ms, mut continues) = (host.config, host.now.mono_ms, true);
         self.requested.retain(|block, requested| {
             if requested.again_ms > now_ms {
                 return true;
             }
+            if requested.tries == ROUNDS * config.members.len() {
+                if requested.sender_lacks {
+                    host.event(NodeEvent::BlockDamaged {
+                        file: file_name(group, block.file),
+                        position: block.position,
+                    });
+                }
+                continues &= requested.sender_lacks;
+                return false;
+            }
             let next = requested.peer.map_or(self.source, |last| config.peers().find(|peer| *peer > last));
             let peer = next.or(config.peers().next());
-            *requested = Requested { peer, tries: requested.tries + 1, again_ms: now_ms + SILENCE_MS };
+            *requested =
+                Requested { peer, tries: requested.tries + 1, again_ms: now_ms + SILENCE_MS, ..*requested };
             if let Some(peer) = peer {
                 let Block { file, position, bytes, checksum } = *block;
                 host.send(
@@ -91,15 +107,16 @@ impl Wanted {
                     PeerBody::Block(SegmentBlock { file, position, bytes, checksum, data: None }),
                 );
             }
-            requested.tries <= ROUNDS * config.members.len()
+            true
         });
-        self.requested.len() == before
+        continues
     }
 
     /// Takes a peer's response. Returns whether it has a requested block.
     fn receive(&mut self, now_ms: u64, from: NodeId, block: Block, data: &[u8]) -> bool {
         let Some(requested) = self.requested.get_mut(&block) else { return false };
         if !block.matches(&[data]) {
+            requested.sender_lacks |= self.sender == Some(from);
             requested.again_ms = requested.again_ms.min(now_ms + LACKING_MS);
             return false;
         }
@@ -129,7 +146,9 @@ impl RaftGroups {
         }
         let (block, now_ms) = (Block { file, position, bytes, checksum }, host.now.mono_ms);
         let Some(data) = message.data else {
-            let data = host.store.block(id, block).try_load().unwrap_or_default().concat();
+            // A follower may just be behind, while a leader has to repair its copy.
+            let (read, leads) = (host.store.block(id, block), self.groups[&id].raft.role() == Role::Leader);
+            let data = if leads { read.load().ok() } else { read.try_load() }.unwrap_or_default().concat();
             host.send(id, from, PeerBody::Block(SegmentBlock { data: Some(data.into()), ..message }));
             return Ok(());
         };
