@@ -137,9 +137,15 @@ impl Keyspace {
         WatchedCache::begin(self, prefix.as_ref(), settings).await
     }
 
-    /// The same keyspace for the holder of a lock. Every write is rejected once another client has the lock.
-    pub(crate) fn fenced(&self, fence: &str) -> Keyspace {
-        Keyspace { fence: HeaderValue::from_str(fence).ok(), ..self.clone() }
+    /// The same keyspace for the holder of a lock. Every write is rejected once another client has the lock. `fence` is
+    /// `NAME:TOKEN`, which `quorate lock` passes to its command in `QUORATE_FENCE`.
+    ///
+    /// # Errors
+    /// If the fence has control characters.
+    pub fn fenced(&self, fence: &str) -> Result<Keyspace, crate::Error> {
+        let invalid =
+            |_| crate::Error::invalid("the fence has control characters", "percent-encode the lock's name");
+        Ok(Keyspace { fence: Some(HeaderValue::from_str(fence).map_err(invalid)?), ..self.clone() })
     }
 
     pub(crate) fn post<T>(&self, what: &str, document: &serde_json::Value, parse: Parse<T>) -> WriteCall<T> {

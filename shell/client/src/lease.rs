@@ -202,7 +202,7 @@ impl Lock {
         let (Some(token), Some(fence)) = (token, fence) else {
             return Err(Error::misread(Applied::Applied, "a lock without token"));
         };
-        Ok(Lock { keyspace: keyspace.fenced(fence), token, lease })
+        Ok(Lock { keyspace: keyspace.fenced(fence)?, token, lease })
     }
 
     /// The keyspace for writes under the lock.

@@ -60,7 +60,8 @@ impl Group {
     }
 
     /// Applies `effects` and commits a whole batch in one transaction, so that the records take effect exactly once.
-    /// If the group's offset has moved since the poll, nothing changes, and `succeeded` is false.
+    /// If the group's offset has moved since the poll, nothing changes, and `succeeded` is false. A transaction
+    /// has at most 128 operations, so [limit](PollRequest::max) the batch.
     pub fn transact(
         &self,
         batch: &Batch,
@@ -120,10 +121,11 @@ impl Group {
         self.keyspace.post(&self.path("/commit"), &document, answers::json)
     }
 
-    /// The request of a poll. The member's name makes it repeatable without an idempotency key.
+    /// The request of a poll. The member's name makes it repeatable without an idempotency key. A lock's fence
+    /// applies only to the commit.
     pub(super) fn poll_request(&self, document: &Value) -> Outgoing {
         let outgoing = self.keyspace.outgoing(Class::Consume, Method::POST, &self.path("/poll"));
-        Outgoing { idempotency_key: None, repeatable: true, ..outgoing }.json(document)
+        Outgoing { idempotency_key: None, repeatable: true, headers: Vec::new(), ..outgoing }.json(document)
     }
 
     fn path(&self, rest: &str) -> String {

@@ -65,7 +65,7 @@ impl IntoFuture for PollRequest {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Polled {
-    /// The records; `None` if no free partition has records for the group.
+    /// The records; `None` if the poll found none in a partition that is free.
     pub batch: Option<Batch>,
     /// Guarantees of the response.
     pub receipt: Receipt,

@@ -225,12 +225,7 @@ impl Reader {
         }
     }
 
-    fn on_described(&mut self, state: &StreamState) -> Result<(), Error> {
-        if state.stream.id != self.id {
-            let detail = format!("stream {:?} was deleted, and a new stream has its name", state.stream.name);
-            let next_step = "read the new stream from its start";
-            return Err(Error::new(Code::StreamNotFound, Applied::NotApplied, detail, next_step));
-        }
+    fn on_described(&mut self, state: &StreamState) {
         for bounds in &state.partitions {
             if let Some(cursor) = self.cursors.get_mut(&bounds.partition) {
                 cursor.end = bounds.stable;
@@ -243,17 +238,24 @@ impl Reader {
             }
         }
         self.describe_later();
-        Ok(())
     }
 
     /// Handles a response, and returns its page if that has records.
     fn on_response(&mut self, response: Response) -> Result<Option<Records>, Error> {
         let page = match response {
-            Response::Fetched(partition, page) => {
+            Response::Fetched(partition, page) if page.stream_id == self.id => {
                 self.on_fetched(partition, page.next);
                 Some(page).filter(|page| !page.records.is_empty())
             }
-            Response::Described(state) => self.on_described(&state).map(|()| None)?,
+            Response::Described(state) if state.stream.id == self.id => {
+                self.on_described(&state);
+                None
+            }
+            _ => {
+                let detail = "the stream was deleted, and a new stream has its name";
+                let next_step = "read the new stream from its start";
+                return Err(Error::new(Code::StreamNotFound, Applied::NotApplied, detail, next_step));
+            }
         };
         self.fetch_due();
         Ok(page)

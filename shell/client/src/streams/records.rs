@@ -35,8 +35,8 @@ impl NewRecord {
     }
 
     /// Adds a header. Names may repeat.
-    pub fn header(mut self, name: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> NewRecord {
-        let header = json!({"name_base64": encoded(name), "value_base64": encoded(value)});
+    pub fn header(mut self, name: &str, value: impl AsRef<[u8]>) -> NewRecord {
+        let header = json!({"name": name, "value_base64": encoded(value)});
         match &mut self.0["headers"] {
             Value::Array(headers) => headers.push(header),
             missing => *missing = json!([header]),
@@ -104,6 +104,8 @@ pub struct Header {
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
 pub struct Records {
+    /// The stream's [ID](super::StreamSummary::id). Offsets of a stream with another ID are unrelated.
+    pub stream_id: u64,
     /// The records, in order.
     pub records: Vec<Record>,
     /// Offset at which the next page begins.

@@ -48,7 +48,7 @@ impl Stream {
         })
     }
 
-    /// Changes the fields that are set in `changes`. With `if_version`, any other version of the contract is a conflict.
+    /// Changes the fields that are set in `changes`. With `if_version`, another version of the contract is a conflict.
     pub fn alter(&self, changes: &Contract, if_version: Option<u64>) -> WriteCall<Versioned> {
         let call = self.keyspace.change(Method::PATCH, &self.path, Some(&json!(changes)), answers::json);
         if_version.into_iter().fold(call, WriteCall::if_match)

@@ -10,6 +10,7 @@ mod overload;
 mod policies;
 #[path = "../../../server/tests/server/ports/mod.rs"]
 mod ports;
+mod streams;
 #[path = "../../../server/tests/server/support/mod.rs"]
 mod support;
 mod tls;
