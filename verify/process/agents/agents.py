@@ -34,6 +34,9 @@ def agents(options, scratch, _dice):
     run([os.path.join(folder, "bin", "pip"), "install", "--quiet", "mcp>=1.10,<3"])
     with Cluster(options.binary, os.path.join(scratch, "data")).start() as cluster:
         endpoints = [f"http://127.0.0.1:{cluster.base + node}" for node in range(cluster.nodes)]
+        stream = [options.binary, "--endpoints", ",".join(endpoints), "stream"]
+        run([*stream, "create", "tasks"])
+        run([*stream, "reset", "workers", "tasks", "--to", "earliest"])
         python = os.path.join(folder, "bin", "python")
         said = run([python, os.path.join(HERE, "with_python.py"), options.binary, ",".join(endpoints)])
         ledger = json.loads(run([options.binary, "ledger", "--json", "--endpoints", ",".join(endpoints)]))

@@ -26,7 +26,8 @@ async def call(session, tool, **arguments):
 
 async def tools(session):
     listed = {tool.name for tool in (await session.list_tools()).tools}
-    assert listed == {"read", "read_many", "list", "watch", "write", "outcome", "differences", "explain"}, listed
+    for_keys = {"read", "read_many", "list", "watch", "write", "outcome", "differences", "explain"}
+    assert listed == for_keys | {"list_streams", "read_stream", "append", "lag"}, listed
 
 
 async def write_and_read(session):
@@ -68,6 +69,30 @@ async def hints(session):
     assert "watch the key" in read.get("hint", ""), read
 
 
+async def streams(session):
+    listed = await call(session, "list_streams")
+    assert listed["streams"] == [{"name": "tasks", "partitions": 1, "delivery": "at_least_once"}], listed
+    records = [{"key": "ann", "value": "plan"}, {"value": "build"}]
+    for repeated in (False, True):
+        appended = await call(session, "append", stream="tasks", records=records, idempotency_key="tasks-1")
+        assert (appended["records"][1]["offset"], appended["done_before"]) == (1, repeated), appended
+    first = await call(session, "read_stream", stream="tasks", limit=1)
+    rest = await call(session, "read_stream", stream="tasks", **{"from": first["next"]})
+    assert [record["value"] for record in first["records"] + rest["records"]] == ["plan", "build"], (first, rest)
+    idle = await call(session, "read_stream", stream="tasks", wait_ms=100, **{"from": "latest"})
+    assert (idle["records"], idle["next"]) == ([], 2), idle
+    assert [group["name"] for group in (await call(session, "lag"))["groups"]] == ["workers"]
+    assert (await call(session, "lag", group="workers"))["lag"] == 2
+    _, why = await call(session, "append", stream="none", records=records)
+    assert why.startswith("STREAM_NOT_FOUND") and "[applied: no]" in why, why
+
+
+async def bytes_of_records(session):
+    assert (await call(session, "read_stream", stream="tasks"))["next"] == 2
+    _, why = await call(session, "append", stream="tasks", records=[{"value": "more"}])
+    assert "bytes-per-minute limit is reached" in why, why
+
+
 async def budget(session):
     answers = [await call(session, "read", key="price") for _ in range(CALLS_PER_MINUTE + 20)]
     refused = [answer[1] for answer in answers if isinstance(answer, tuple)]
@@ -77,13 +102,17 @@ async def budget(session):
 async def only_reads(session):
     refused, why = await call(session, "write", key="price", value="0")
     assert refused == "refused" and "read-only access" in why
+    refused, why = await call(session, "append", stream="tasks", records=[{"value": "more"}])
+    assert refused == "refused" and "read-only access" in why
+    assert (await call(session, "read_stream", stream="tasks"))["high_watermark"] == 2
 
 
 async def main():
     binary, endpoints = sys.argv[1:]
     few = ["--calls-per-minute", str(CALLS_PER_MINUTE)]
     for flags, checks in [
-        ([], [tools, write_and_read, read_what_is_named, watch, hints]),
+        ([], [tools, write_and_read, read_what_is_named, watch, hints, streams]),
+        (["--bytes-per-minute", "10"], [bytes_of_records]),
         (few, [budget]),
         (["--read-only"], [only_reads]),
     ]:

@@ -132,7 +132,7 @@ pub struct Writing {
 }
 
 /// Parses a fence, which must be valid in a header.
-fn fence(text: &str) -> Result<String, String> {
+pub(super) fn fence(text: &str) -> Result<String, String> {
     let token = text.rsplit_once(':').map(|(name, token)| (!name.is_empty(), token.parse::<u64>()));
     match token {
         Some((true, Ok(1..))) if text.bytes().all(|byte| byte.is_ascii_graphic()) => Ok(text.to_owned()),

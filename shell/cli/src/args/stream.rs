@@ -7,7 +7,10 @@ use quorate::streams::{Contract, Start};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::{Connection, data::idempotency_key};
+use super::{
+    Connection,
+    data::{fence, idempotency_key},
+};
 
 /// `quorate stream`.
 #[derive(Clone, Debug, Args)]
@@ -249,6 +252,9 @@ pub struct Put {
     /// Append only once, even if the whole command is run again with this key
     #[arg(long, value_name = "KEY", value_parser = idempotency_key)]
     pub idempotency_key: Option<String>,
+    /// Append only while the lock NAME is held with this fencing token, otherwise fail with FENCED
+    #[arg(long, value_name = "NAME:TOKEN", env = "QUORATE_FENCE", value_parser = fence)]
+    pub fence: Option<String>,
     /// Also print the receipt
     #[arg(long, conflicts_with = "file")]
     pub receipt: bool,

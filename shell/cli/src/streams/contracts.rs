@@ -9,7 +9,7 @@ use crate::{
         Connection,
         stream::{Alter, Create, Delete, Named, Trim},
     },
-    failure::Failure,
+    failure::{Failure, note},
     keyspaces::confirm,
     output::readable_bytes,
     tree::keys::readable,
@@ -17,7 +17,9 @@ use crate::{
 
 pub async fn create(args: &Create, json: bool) -> Result<(), Failure> {
     let (remote, stream) = Remote::with_stream(&args.named)?;
-    let result = remote.change(stream.create(&args.fields.contract())).await?;
+    let contract = args.fields.contract();
+    let result = remote.change(stream.create(&contract)).await?;
+    note_unused_retention(&contract, &result.stream.contract, json);
     let name = &result.stream.name;
     let text = match result.created {
         true => format!("created stream {name}"),
@@ -34,6 +36,7 @@ pub async fn alter(args: &Alter, json: bool) -> Result<(), Failure> {
     }
     let (remote, stream) = Remote::with_stream(&args.named)?;
     let result = remote.change(stream.alter(&changes, args.if_version)).await?;
+    note_unused_retention(&changes, &result.stream.contract, json);
     let text = format!("altered stream {}, contract version {}", result.stream.name, result.stream.version);
     print::result(json, &result, text);
     Ok(())
@@ -89,6 +92,15 @@ pub async fn trim(args: &Trim, json: bool) -> Result<(), Failure> {
     let result = remote.change(stream.trim(partition, args.before)).await?;
     print::result(json, &result, format!("partition {partition} starts at offset {}", result.start));
     Ok(())
+}
+
+/// Warns if the command gives a retention that the resulting contract does not apply.
+fn note_unused_retention(given: &Contract, contract: &Contract, json: bool) {
+    let is_given = ["retention_s", "retention_bytes"].iter().any(|field| !given.get(field).is_null());
+    let deletes = contract.get("cleanup").as_array().into_iter().flatten().any(|rule| rule == "delete");
+    if is_given && !deletes && !json {
+        note("the retention has no effect", Some("add `delete` to --cleanup with `quorate stream alter`"));
+    }
 }
 
 /// The value of a contract's field, as the flags spell it.

@@ -14,7 +14,7 @@ use crate::{
         Connection,
         stream::{DeleteGroup, NamedGroup, Reset},
     },
-    failure::{Exit, Failure},
+    failure::{Failure, note},
     keyspaces::confirm,
     output::readable_seconds,
     provisional::words,
@@ -25,11 +25,8 @@ pub async fn list(connection: &Connection, json: bool) -> Result<(), Failure> {
     let remote = Remote::of(connection)?;
     let (mut documents, mut rows) = (Vec::new(), Vec::new());
     for group in remote.list(Keyspace::groups).await? {
-        let state = match remote.read(remote.keyspace.group(&group.name).describe()).await {
-            // The group was deleted after it was listed.
-            Err(failure) if failure.exit == Exit::NotFound => continue,
-            state => state?,
-        };
+        // The group may have been deleted after it was listed.
+        let Some(state) = remote.group_state(&remote.keyspace.group(&group.name)).await? else { continue };
         let streams: BTreeSet<&str> = state.partitions.iter().map(|progress| &*progress.stream).collect();
         let mut document = with_lag(json!(group), &state);
         document["streams"] = json!(streams);
@@ -69,17 +66,11 @@ pub async fn reset(args: &Reset, json: bool) -> Result<(), Failure> {
     let (remote, stream) = Remote::with_stream(&args.named)?;
     let offsets = resolve(&remote, &stream, args).await?;
     let (group, name) = (remote.keyspace.group(&args.group), &args.named.stream);
+    let is_new = remote.group_state(&group).await?.is_none();
     let receipt = match (args.dry_run, args.backwards) {
         (true, _) => None,
         (false, true) => Some(remote.change(group.rewind(name, offsets.clone())).await?.receipt),
-        (false, false) => {
-            let advanced = remote.change(group.advance(name, offsets.clone())).await;
-            let advice = "stop the group's Kafka consumers, if any; add --backwards to process records again";
-            let advise = |failure: Failure| {
-                if failure.exit == Exit::Conflict { failure.next(advice) } else { failure }
-            };
-            Some(advanced.map_err(advise)?.receipt)
-        }
+        (false, false) => Some(remote.change(group.advance(name, offsets.clone())).await?.receipt),
     };
     let verb = if args.dry_run { "would continue" } else { "continues" };
     let (lines, offsets): (Vec<String>, Vec<Value>) = offsets
@@ -89,8 +80,15 @@ pub async fn reset(args: &Reset, json: bool) -> Result<(), Failure> {
             (line, json!({"stream": name, "partition": partition, "next": next}))
         })
         .unzip();
-    let document = json!({"offsets": offsets, "dry_run": args.dry_run, "receipt": receipt});
+    let document =
+        json!({"offsets": offsets, "new_group": is_new, "dry_run": args.dry_run, "receipt": receipt});
     print::result(json, &document, lines.join("\n"));
+    if is_new && !json {
+        note(
+            &format!("{:?} is a new group", args.group),
+            Some("if the name is wrong, see `quorate stream groups`"),
+        );
+    }
     Ok(())
 }
 

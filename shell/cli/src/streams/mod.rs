@@ -12,7 +12,7 @@ pub use omitted::Omitted;
 
 use quorate::{
     Applied, Keyspace, ReadCall,
-    streams::{Listing, Stream},
+    streams::{Group, GroupState, Listing, Stream},
 };
 
 use crate::{
@@ -21,7 +21,7 @@ use crate::{
         stream::{Named, StreamCommand},
     },
     client::{Client, Repeat},
-    failure::Failure,
+    failure::{Exit, Failure},
 };
 
 /// Runs `quorate stream`.
@@ -95,6 +95,14 @@ impl Remote {
             if after.is_none() {
                 return Ok(items);
             }
+        }
+    }
+
+    /// The group's progress; `None` if the group does not exist.
+    async fn group_state(&self, group: &Group) -> Result<Option<GroupState>, Failure> {
+        match self.read(group.describe()).await {
+            Err(failure) if failure.exit == Exit::NotFound => Ok(None),
+            state => state.map(Some),
         }
     }
 

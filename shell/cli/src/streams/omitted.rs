@@ -58,7 +58,8 @@ impl Omitted {
                 (counted(names.len() as u64, "stream"), names[..names.len().min(NAMES_MAX)].join(", "));
             let more = if names.len() > NAMES_MAX { ", ..." } else { "" };
             let message = format!(
-                "the {copy} does not contain the {streams} of keyspace {keyspace} ({shown}{more}), nor its consumer groups"
+                "the {copy} does not contain the {streams} of keyspace {keyspace} ({shown}{more}), nor its \
+                 consumer groups"
             );
             note(
                 &message,

@@ -38,7 +38,11 @@ use crate::{
 const FRAMING_BYTES_MAX: usize = 32;
 
 pub async fn run(args: &Put, json: bool) -> Result<(), Failure> {
-    let (remote, stream) = Remote::with_stream(&args.named)?;
+    let mut remote = Remote::of(&args.named.connection)?;
+    if let Some(fence) = &args.fence {
+        remote.keyspace = remote.keyspace.fenced(fence).map_err(|error| Failure::usage(error.detail()))?;
+    }
+    let stream = remote.keyspace.stream(&args.named.stream);
     let idempotency_key =
         args.idempotency_key.clone().unwrap_or_else(|| format!("{:032x}", fastrand::u128(..)));
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
@@ -105,6 +109,9 @@ impl Producer<'_> {
             Some(offset) => format!("appended to partition {partition} at offset {offset}"),
             None => format!("scheduled for partition {partition}; the record gets its offset when it is due"),
         };
+        if appended.receipt.deduplicated && self.args.idempotency_key.is_some() {
+            text += " (by an earlier request with this idempotency key)";
+        }
         if self.args.receipt {
             text += &format!("\n{:#}", json!(appended.receipt));
         }

@@ -10,7 +10,7 @@ use types::contract::Read as Level;
 use super::{Remote, print::Format};
 use crate::{
     args::stream::Read,
-    failure::{Exit, Failure, note},
+    failure::{Failure, note},
     provisional::words::counted,
 };
 
@@ -102,7 +102,8 @@ impl Member {
             if let Ok(printed) = timeout(LEASE / 3, &mut printing).await {
                 break printed.expect("printing does not panic");
             }
-            self.remote.change(self.group.renew(&batch)).await?;
+            // The commit reports a lost lease. It succeeds unless another member has polled the records.
+            drop(self.group.renew(&batch).await);
         };
         let settle = if printed.is_ok() {
             self.group.commit(&batch)
@@ -118,15 +119,12 @@ impl Member {
         if matches!(self.format, Format::Json) {
             return Ok(());
         }
-        let state = match self.remote.read(self.group.describe()).await {
-            Err(failure) if failure.exit == Exit::NotFound => return Ok(()),
-            state => state?,
-        };
-        let busy =
-            state.partitions.iter().filter(|progress| progress.stream == stream && progress.attempts > 0);
+        let Some(state) = self.remote.group_state(&self.group).await? else { return Ok(()) };
+        let busy = state.partitions.iter().filter(|progress| progress.stream == stream && progress.lag > 0);
         if let count @ 1.. = busy.count() as u64 {
             let partitions = counted(count, "partition");
-            let message = format!("records of {partitions} are leased to other members, or wait for a retry");
+            let message =
+                format!("the group still lags in {partitions}, which other members may have leased");
             note(&message, Some("add --follow to wait; `quorate stream lag` shows the owners"));
         }
         Ok(())

@@ -5,3 +5,4 @@ mod degrade;
 mod limits;
 #[path = "../../../server/tests/server/ports/mod.rs"]
 mod ports;
+mod streams;
