@@ -4,17 +4,19 @@ upgrade.
 
 usage: upgrade.py BINARY --old BINARY [--seed N]
 
-`--old` is the binary of the first release (commit b7708da). Clients write all the time, and every acknowledged write
-must exist at the end. Before the upgrade is finalized, each node can return to the old release, and the upgrade
-cannot be finalized while a node runs that release. Afterwards the old release must refuse to start, and give the
-reason.
+`--old` is the binary of an earlier release, such as the first (commit b7708da). Clients write all the time, and every
+acknowledged write must exist at the end. Before the upgrade is finalized, streams are refused and each node can return
+to the old release. The upgrade cannot be finalized while a node runs that release. Afterwards streams must work, and
+the old release must refuse to start and give the reason.
 """
 
+import base64
 import collections
 import itertools
 import json
 import os
 import random
+import re
 import signal
 import subprocess
 import threading
@@ -24,9 +26,10 @@ import trial
 from servers import Client, Servers, key_path, wait_until
 
 NODES = 3
-# Message of the old release when it stops. The text comes from the row that records the cluster's version.
-NEWEST = 3
-REFUSAL = f"this cluster was upgraded: start a release that supports cluster version {NEWEST}"
+NEWEST = 4
+KEYSPACE = "/v1/keyspaces/default"
+# Message of the old release when it stops. The first release takes the text from the row with the cluster's version.
+REFUSAL = re.compile(f"cluster was upgraded.* cluster version {NEWEST}")
 
 
 class Writer(threading.Thread):
@@ -66,7 +69,7 @@ def restart(servers: Servers, node: int, binary: str) -> None:
 
 
 def upgrade_of(servers: Servers, node: int) -> dict:
-    """Returns the upgrade status of a node with the new release."""
+    """Returns the upgrade status of a node. The first release has none."""
     return servers.ask_json(node, "/v1/upgrade") or {}
 
 
@@ -80,6 +83,26 @@ def finalize(servers: Servers, node: int) -> tuple[int, dict]:
     return status, json.loads(body)
 
 
+def refuses_streams(servers: Servers, node: int) -> None:
+    """Checks that a node with the new release sends and logs nothing that the old release cannot decode."""
+    for method, path, body in [
+        ("PUT", "streams/events", None),
+        ("GET", "streams", None),
+        ("POST", "streams/events/records", "early"),
+        ("GET", "streams/events/records?read=eventual", None),
+        ("POST", "groups/readers/poll", json.dumps({"stream": "events", "member": "ann"})),
+        ("POST", "txn", json.dumps({"then": [{"append": {"stream": "events", "value": "early"}}]})),
+    ]:
+        said = json.loads(servers.ask(node, method, f"{KEYSPACE}/{path}", body)[2])
+        assert (said.get("code"), said.get("applied")) == ("UNSUPPORTED_VERSION", "not_applied"), (path, said)
+
+
+def start_stream(servers: Servers, node: int) -> None:
+    for method, path, body in [("PUT", "streams/events", None), ("POST", "streams/events/records", "first")]:
+        status, _, said = servers.ask(node, method, f"{KEYSPACE}/{path}", body)
+        assert status < 300, said
+
+
 def refuses_to_start(servers: Servers, node: int, old: str) -> None:
     """Checks that the old release stops by itself, whether it finds the version in the log or in a checkpoint."""
     servers.kill(node)
@@ -89,27 +112,29 @@ def refuses_to_start(servers: Servers, node: int, old: str) -> None:
         code = servers.processes[node].wait(30)
     except subprocess.TimeoutExpired:
         raise AssertionError("the old release goes on in a cluster that was finalized") from None
-    assert code != 0 and REFUSAL in servers.last_words(node), (code, servers.last_words(node))
+    assert code != 0 and REFUSAL.search(servers.last_words(node)), (code, servers.last_words(node))
 
 
 def upgrade(options, scratch: str, dice: random.Random) -> str:
     if not options.old:
-        raise trial.NotRun("--old names no binary of the first release")
+        raise trial.NotRun("--old names no binary of an earlier release")
     old, new = os.path.abspath(options.old), options.binary
     with Servers(old, scratch).start().wait_ready() as servers:
+        before = max(upgrade_of(servers, node).get("cluster_version", 1) for node in range(NODES))
         writer = Writer(servers, dice.randrange(1 << 32))
         writer.start()
         order = dice.sample(range(NODES), NODES)
         for node in order:
             restart(servers, node, new)
+            refuses_streams(servers, node)
         wait_until("all nodes know the new release of all", lambda: all_know(servers, NEWEST))
-        assert {upgrade_of(servers, node)["cluster_version"] for node in range(NODES)} == {1}
+        assert {upgrade_of(servers, node)["cluster_version"] for node in range(NODES)} == {before}
 
         back, asked = order[0], order[1]
         restart(servers, back, old)
         wait_until(
             "the others know of the old release",
-            lambda: upgrade_of(servers, asked)["members"][back]["newest_version"] == 1,
+            lambda: upgrade_of(servers, asked)["members"][back]["newest_version"] == before,
         )
         status, said = finalize(servers, asked)
         assert status == 409 and f"node {back}" in said["detail"], said
@@ -128,6 +153,8 @@ def upgrade(options, scratch: str, dice: random.Random) -> str:
         refuses_to_start(servers, back, old)
         servers.binary = new
         servers.start(back).wait_ready()
+        # Not earlier: the old release may apply the entry of a stream before the version, and stop with another error.
+        start_stream(servers, back)
 
         writer.stopping = True
         writer.join(20)
@@ -135,17 +162,20 @@ def upgrade(options, scratch: str, dice: random.Random) -> str:
         for key in writer.acknowledged:
             status, _, value = reader.request("GET", key_path(key))
             assert (status, value) == (200, key.encode()), (key, status, value)
+        for node in range(NODES):
+            page = servers.ask_json(node, f"{KEYSPACE}/streams/events/records", timeout=10)
+            assert [base64.b64decode(record["value_base64"]) for record in page["records"]] == [b"first"], page
         servers.wait_same_hash()
         assert len(writer.acknowledged) > 20, (
             f"hardly anything was written: {len(writer.acknowledged)}, {writer.failures}"
         )
         return (
             f"{len(writer.acknowledged)} writes over 10 restarts are all there; "
-            "the old release refuses to start afterwards"
+            f"version {before} refuses streams, and its release refuses to start at version {NEWEST}"
         )
 
 
 if __name__ == "__main__":
     trial.main(
-        "upgrade", __doc__, upgrade, lambda parser: parser.add_argument("--old", help="a binary of the first release")
+        "upgrade", __doc__, upgrade, lambda parser: parser.add_argument("--old", help="a binary of an earlier release")
     )
