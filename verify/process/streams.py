@@ -11,14 +11,16 @@ import argparse
 import os
 import re
 import signal
+import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 from random import Random
 from threading import Event
 
-from quorate import Client, NewRecord, Stream, UnavailableError
+from quorate import Client, NewRecord, RetryPolicy, Stream, UnavailableError
 
 import disks
 import streams_scale
@@ -27,6 +29,8 @@ from servers import Servers, wait_until
 
 KIB = 1024
 NODES = range(3)
+# The tests mostly wait for timers, so several clusters share them.
+CLUSTERS = 3
 LIMITS = f"[limits]\nlog_cache_bytes_max = {256 * KIB}\noverlay_bytes = {512 * KIB}\nsegment_bytes = {8192 * KIB}"
 VALUE_BYTES, BATCH_RECORDS, SEGMENT_RECORDS = 4 * KIB, 16, 64
 # The extra value leaves room for the headers, but not for another batch.
@@ -40,7 +44,8 @@ class Replicas(ExitStack):
         super().__init__()
         self.servers, self.dice = servers, dice
         endpoints = ["http://{}:{}".format(*servers.http_address(node)) for node in NODES]
-        self.client = self.enter_context(Client(endpoints, deadline_s=60))
+        # With longer pauses, the retry budget outlasts a restart of all nodes.
+        self.client = self.enter_context(Client(endpoints, deadline_s=60, retry=RetryPolicy(backoff_s_max=3)))
         self.at = [self.enter_context(Client(endpoint, deadline_s=30)) for endpoint in endpoints]
 
     def paths(self, node: int) -> list[Path]:
@@ -284,19 +289,30 @@ def crash(replicas: Replicas) -> None:
 TESTS = {test.__name__: test for test in (catch_up, repair, removal, deleted_keyspace, compaction, crash)}
 
 
+def run(servers: Servers, names: list[str], seed: int) -> None:
+    """Runs tests on one cluster. After each test, deleting the streams must remove all segment files."""
+    for name in names:
+        began = time.monotonic()
+        with Replicas(servers, Random(f"{seed}/{name}")) as replicas:
+            TESTS[name](replicas)
+            keyspace = replicas.client.keyspace()
+            for stream in keyspace.streams():
+                keyspace.stream(stream.name).delete()
+            replicas.wait_files(0)
+        print(f"      {name} [{time.monotonic() - began:.1f} s]", flush=True)
+
+
 def streams(options: argparse.Namespace, scratch: str, dice: Random) -> str:
     if options.scale:
         return streams_scale.measure(options.binary, scratch, options.scale, dice)
-    with Servers(options.binary, scratch, extra=LIMITS) as servers:
-        servers.start().wait_ready()
-        for name in options.only:
-            print(f"      {name}", flush=True)
-            with Replicas(servers, dice) as replicas:
-                TESTS[name](replicas)
-                keyspace = replicas.client.keyspace()
-                for stream in keyspace.streams():
-                    keyspace.stream(stream.name).delete()
-                replicas.wait_files(0)
+    shares = [options.only[first::CLUSTERS] for first in range(min(CLUSTERS, len(options.only)))]
+    with ExitStack() as running, ThreadPoolExecutor() as pool:
+        clusters = []
+        # No test begins yet: the next cluster could take the ports of a killed node.
+        for names in shares:
+            servers = Servers(options.binary, os.path.join(scratch, "-".join(names)), extra=LIMITS)
+            clusters.append(running.enter_context(servers).start().wait_ready())
+        list(pool.map(partial(run, seed=options.seed), clusters, shares))
     return f"{len(options.only)} tests passed, and deleting their streams left no segment file"
 
 
