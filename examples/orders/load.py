@@ -88,12 +88,18 @@ def main() -> int:
     given = fire.options(__doc__, "--without-transaction", "workers commit after the effect: customers pay twice")
     kind = WorkerWithoutTransaction if given.broken else Worker
     print(f"seed {given.seed}")
-    with fire.nodes(given) as nodes, Client(nodes, deadline_s=PATIENCE_S) as client:
-        shop = Shop(client.keyspace(), f"shop-{given.seed:08x}")
+    with fire.nodes(given) as nodes, contextlib.ExitStack() as clients:
+
+        def connect() -> Shop:
+            """Gives a customer or worker its own client and retry budget, as a separate process would have."""
+            client = clients.enter_context(Client(nodes, deadline_s=PATIENCE_S))
+            return Shop(client.keyspace(), f"shop-{given.seed:08x}")
+
+        shop = connect()
         # A stream with `exactly_once` would reject the separate commit.
         shop.create("at_least_once" if given.broken else "exactly_once")
-        customers = [Customer(shop, f"customer{number}") for number in range(given.clients)]
-        pairs = [(kind(shop, stage), kind(shop, stage)) for stage in shop.stages]
+        customers = [Customer(connect(), f"customer{number}") for number in range(given.clients)]
+        pairs = [(kind(connect(), stage), kind(connect(), stage)) for stage in shop.stages]
         customers[0].buy()
         for pair in pairs:
             overtake(*pair)
