@@ -150,3 +150,16 @@ fn several_nodes_need_certificates() {
     config.tls = None;
     assert!(config.check().unwrap_err().to_string().contains("certificates"));
 }
+
+#[test]
+fn each_kafka_broker_needs_an_address_of_its_own() {
+    let brokers = |text: &str| {
+        let config = ServerConfig::from_toml(&format!("{text}[kafka]\nlisten = \"0.0.0.0:9092\"")).ok()?;
+        let brokers = config.kafka.as_ref().unwrap().brokers(&config, 9092).unwrap();
+        Some(brokers.iter().map(|broker| format!("{} {}", broker.host, broker.port)).collect::<Vec<_>>())
+    };
+    let advertised = THREE.replace("http = \"a:7400\"", "kafka = \"[::1]:19092\"");
+    assert_eq!(brokers(&advertised).unwrap(), ["c 9092", "::1 19092", "b 9092"]);
+    assert_eq!(brokers(&THREE.replace("c:7502", "a:7502")), None);
+    assert_eq!(brokers(&minimal()), None);
+}

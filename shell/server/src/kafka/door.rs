@@ -7,7 +7,7 @@ use std::{
         atomic::{AtomicU64, Ordering},
     },
     thread::available_parallelism,
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use kafka::{messages::Broker, settings::Settings};
@@ -15,10 +15,11 @@ use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpListener,
     sync::Semaphore,
+    time::timeout,
 };
 
 use super::{
-    Close, call::Session, connection, frames::Frames, groups::Coordinator, keyspace::Keyspace,
+    Close, Leader, call::Session, connection, frames::Frames, groups::Coordinator, keyspace::Keyspace,
     workers::Workers,
 };
 use crate::{
@@ -38,6 +39,8 @@ const REQUESTS_BYTES_MAX: usize = 128 * 1024 * 1024;
 const VERIFIERS_MAX: usize = 8;
 /// Threads that check passwords.
 const HASHERS: usize = 2;
+/// Longest time from an election to the start of the coordinator, if no client starts it.
+const COORDINATE_AFTER: Duration = Duration::from_secs(1);
 
 /// A bound port. Its clients wait until the node runs.
 pub(crate) struct Listener {
@@ -72,8 +75,8 @@ impl Listener {
     pub(crate) fn serve(self, state: AppState, node: NodeHandle, connections_max: usize) -> Server {
         let Listener { socket, tls, config, brokers, .. } = self;
         Server::start(socket, tls, connections_max, |stopped| {
-            Arc::new(Door {
-                keyspace: Arc::new(Keyspace::new(&state, node, config.keyspace.clone(), stopped)),
+            let door = Arc::new(Door {
+                keyspace: Arc::new(Keyspace::new(&state, node, config.keyspace.clone(), stopped.clone())),
                 groups: Coordinator::new(config.initial_rebalance_delay_ms),
                 verifiers: Workers::new(available_parallelism().map_or(1, usize::from).min(VERIFIERS_MAX)),
                 hashers: Workers::new(HASHERS),
@@ -83,7 +86,9 @@ impl Listener {
                 state,
                 config,
                 brokers,
-            })
+            });
+            tokio::spawn(coordinate(door.clone(), stopped));
+            door
         })
     }
 }
@@ -138,6 +143,16 @@ impl Door {
 
     pub(super) fn settings(&self) -> Settings {
         Settings::new(self.brokers.len(), self.config.default_partitions)
+    }
+}
+
+/// Starts the coordinator in each term that this node leads, so that silent members expire even without requests.
+async fn coordinate(door: Arc<Door>, mut stopped: Stopped) {
+    while timeout(COORDINATE_AFTER, stopped.wait()).await.is_err() {
+        if let Ok(leader) = Leader::of(&door.keyspace).await {
+            door.groups.begin(&leader);
+            leader.lost().await;
+        }
     }
 }
 

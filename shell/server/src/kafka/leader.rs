@@ -31,6 +31,11 @@ impl Leader {
         self.lead.term
     }
 
+    /// Whether this term came before another. Terms start again if the keyspace is deleted and created.
+    pub(super) fn precedes(&self, other: &Leader) -> bool {
+        (self.lead.group, self.term()) < (other.lead.group, other.term())
+    }
+
     /// Checks the leader epoch that a client knows; -1 stands for none.
     pub(super) fn check_epoch(&self, epoch: i32) -> Result<(), Code> {
         match epoch.cmp(&epoch_of(self.term())) {

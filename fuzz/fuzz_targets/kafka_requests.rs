@@ -1,0 +1,86 @@
+//! Requests to the Kafka API, and the translations of their content.
+
+#![no_main]
+
+use std::fmt::Debug;
+
+use kafka::{
+    Api, Request,
+    codec::{Reader, Wire, Writer},
+    groups::messages as groups,
+    messages::*,
+    sasl::{Login, Users},
+    settings::Settings,
+};
+use libfuzzer_sys::fuzz_target;
+use stream::Contract;
+
+fuzz_target!(|frame: &[u8]| {
+    if let Ok(request) = Request::parse(frame.to_vec().into()) {
+        serve(&request);
+    }
+});
+
+fn round_trip<T: Wire + PartialEq + Debug>(request: &Request) -> Option<T> {
+    let message: T = request.decode().ok()?;
+    let (version, flexible) = (request.version(), request.api().is_flexible(request.version()));
+    let bytes = Writer::new(version, flexible).nested(&message);
+    assert_eq!(T::read(&mut Reader::new(bytes.into(), version, flexible)).as_ref(), Ok(&message));
+    Some(message)
+}
+
+fn serve(request: &Request) -> Option<()> {
+    let (settings, mut users) = (Settings::new(3, 1), Users::new([0; 32]));
+    match request.api() {
+        Api::ApiVersions => drop(request.respond(&ApiVersionsResponse::to(request.version()))),
+        Api::CreateTopics => {
+            let topic = round_trip::<CreateTopicsRequest>(request)?.topics.pop()?;
+            settings.describe(&settings.create(&topic).ok()?);
+        }
+        Api::IncrementalAlterConfigs => {
+            let topic = round_trip::<AlterConfigsRequest<ConfigChange>>(request)?.resources.pop()?;
+            settings.describe(&settings.change(Contract::default(), &topic.configs).ok()?);
+        }
+        Api::SaslAuthenticate => {
+            let bytes = round_trip::<SaslAuthenticateRequest>(request)?.auth_bytes;
+            let mut login = Login::new("SCRAM-SHA-256")?;
+            for message in bytes.split(|byte| *byte == 0) {
+                login = login.step(message, &users, &[])?.1.expect("there is no user to log in as");
+            }
+        }
+        Api::AlterUserScramCredentials => drop(users.alter(&round_trip(request)?)),
+        Api::AlterConfigs => drop(round_trip::<AlterConfigsRequest<Config>>(request)),
+        Api::DescribeAcls | Api::CreateAcls | Api::DeleteAcls => drop(round_trip::<AclsRequest>(request)),
+        Api::Produce => drop(round_trip::<ProduceRequest>(request)),
+        Api::Fetch => drop(round_trip::<FetchRequest>(request)),
+        Api::ListOffsets => drop(round_trip::<ListOffsetsRequest>(request)),
+        Api::Metadata => drop(round_trip::<MetadataRequest>(request)),
+        Api::OffsetCommit => drop(round_trip::<groups::OffsetCommitRequest>(request)),
+        Api::OffsetFetch => drop(round_trip::<groups::OffsetFetchRequest>(request)),
+        Api::FindCoordinator => drop(round_trip::<FindCoordinatorRequest>(request)),
+        Api::JoinGroup => drop(round_trip::<groups::JoinGroupRequest>(request)),
+        Api::Heartbeat => drop(round_trip::<groups::HeartbeatRequest>(request)),
+        Api::LeaveGroup => drop(round_trip::<groups::LeaveGroupRequest>(request)),
+        Api::SyncGroup => drop(round_trip::<groups::SyncGroupRequest>(request)),
+        Api::DescribeGroups => drop(round_trip::<groups::DescribeGroupsRequest>(request)),
+        Api::ListGroups => drop(round_trip::<groups::ListGroupsRequest>(request)),
+        Api::SaslHandshake => drop(round_trip::<SaslHandshakeRequest>(request)),
+        Api::DeleteTopics => drop(round_trip::<DeleteTopicsRequest>(request)),
+        Api::DeleteRecords => drop(round_trip::<DeleteRecordsRequest>(request)),
+        Api::InitProducerId => drop(round_trip::<InitProducerIdRequest>(request)),
+        Api::OffsetForLeaderEpoch => drop(round_trip::<OffsetForLeaderEpochRequest>(request)),
+        Api::AddPartitionsToTxn => drop(round_trip::<AddPartitionsToTxnRequest>(request)),
+        Api::AddOffsetsToTxn => drop(round_trip::<AddOffsetsToTxnRequest>(request)),
+        Api::EndTxn => drop(round_trip::<EndTxnRequest>(request)),
+        Api::TxnOffsetCommit => drop(round_trip::<groups::TxnOffsetCommitRequest>(request)),
+        Api::DescribeConfigs => drop(round_trip::<DescribeConfigsRequest>(request)),
+        Api::CreatePartitions => drop(round_trip::<CreatePartitionsRequest>(request)),
+        Api::DeleteGroups => drop(round_trip::<groups::DeleteGroupsRequest>(request)),
+        Api::OffsetDelete => drop(round_trip::<groups::OffsetDeleteRequest>(request)),
+        Api::DescribeUserScramCredentials => drop(round_trip::<DescribeUserScramCredentialsRequest>(request)),
+        Api::DescribeCluster => drop(round_trip::<DescribeClusterRequest>(request)),
+        Api::ConsumerGroupHeartbeat => drop(round_trip::<groups::ConsumerGroupHeartbeatRequest>(request)),
+        Api::ConsumerGroupDescribe => drop(round_trip::<groups::ConsumerGroupDescribeRequest>(request)),
+    }
+    Some(())
+}
