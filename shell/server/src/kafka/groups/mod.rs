@@ -36,7 +36,7 @@ impl Coordinator {
 
     fn newest_term(&self, leader: &Leader) -> Arc<Term> {
         let mut term = self.term.lock().unwrap_or_else(PoisonError::into_inner);
-        term.take_if(|term| term.leader().term() < leader.term());
+        term.take_if(|term| term.leader().precedes(leader));
         term.get_or_insert_with(|| Term::begin(leader.clone(), self.initial_delay_ms)).clone()
     }
 
