@@ -12,6 +12,7 @@ import signal
 import subprocess
 import threading
 import urllib.parse
+from typing import Any
 
 import namespaces
 from cluster import Timeout, free_base, wait_until
@@ -118,7 +119,7 @@ class Servers:
         self.binary, self.folder, self.nodes, self.network = os.path.abspath(binary), folder, nodes, network
         self.environment = environment or (lambda node: {})
         self.base = free_base(nodes)
-        self.processes = [None] * nodes
+        self.processes: list[Any] = [None] * nodes
         os.makedirs(folder, exist_ok=True)
         cluster = secrets.token_hex(16)
         make_certificates(folder, cluster, nodes)

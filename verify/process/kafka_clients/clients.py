@@ -1,0 +1,68 @@
+#!/usr/bin/env python3
+"""Tests that Kafka's clients work unchanged with the Kafka API of three nodes.
+
+The clients are confluent-kafka and aiokafka (see requirements.txt), kafkajs from npm, and kcat and Sarama from Debian.
+"""
+
+import argparse
+import os
+import subprocess
+import sys
+from random import Random
+
+HERE = os.path.dirname(os.path.abspath(__file__))
+sys.path.insert(1, os.path.join(HERE, ".."))
+
+import confluent_admin
+import confluent_groups
+import confluent_records
+import confluent_security
+import confluent_transactions
+import programs
+import trial
+import with_aiokafka
+import with_http
+import with_kcat
+from brokers import USER, Brokers
+from cluster import Cluster
+from parts import WAIT_S, Parts, add_arguments
+
+
+def run_program(brokers: Brokers, command: list[str]) -> None:
+    environment = {**os.environ, "KAFKA_PASSWORD": brokers.password}
+    command = [*command, brokers.bootstrap, brokers.authority, USER]
+    ran = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=2 * WAIT_S)
+    assert ran.returncode == 0, ran.stdout + ran.stderr
+
+
+def kafkajs(brokers: Brokers) -> None:
+    run_program(brokers, programs.javascript(f"{HERE}/javascript", f"{brokers.folder}/javascript"))
+
+
+def sarama(brokers: Brokers) -> None:
+    library, package = "github.com/Shopify/sarama", "golang-github-shopify-sarama-dev"
+    run_program(brokers, programs.go(f"{HERE}/go", f"{brokers.folder}/go", library, package))
+
+
+def run(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
+    parts = Parts(options)
+    with Cluster(options.binary, f"{scratch}/dev") as cluster:
+        parts.run(cluster.start(), [with_kcat.session])
+    with Brokers(options.binary, f"{scratch}/secure", secure=True) as brokers:
+        parts.run(brokers, [kafkajs, sarama, with_aiokafka.sasl, *confluent_security.PARTS])
+    with Brokers(options.binary, f"{scratch}/plain") as brokers:
+        modules = (
+            confluent_groups,
+            confluent_records,
+            confluent_transactions,
+            confluent_admin,
+            with_aiokafka,
+            with_http,
+        )
+        parts.run(brokers, [part for module in modules for part in module.PARTS])
+        parts.run(brokers, [confluent_groups.failover])
+    return parts.verdict()
+
+
+if __name__ == "__main__":
+    trial.main("kafka_clients", __doc__, run, add_arguments)

@@ -1,0 +1,50 @@
+"""SASL over TLS with confluent-kafka."""
+
+from confluent_kafka import KafkaError
+from confluent_kafka.admin import ScramCredentialInfo, ScramMechanism, UserScramCredentialUpsertion
+
+from brokers import MECHANISMS, Brokers
+from cluster import wait_until
+from parts import WAIT_S, equal
+from rdkafka import Kafka, Settings, result, send
+
+
+def rejected(kafka: Kafka, topic: str, settings: Settings, error: str) -> None:
+    """Expects that a producer with these settings reports the error, and delivers nothing."""
+    errors: list[KafkaError] = []
+    producer = kafka.producer({**settings, "error_cb": errors.append})
+    producer.produce(topic, b"rejected")
+    wait_until(error, lambda: not producer.flush(0.1) or any(each.name() == error for each in errors), WAIT_S)
+    assert b"rejected" not in kafka.values(topic)
+    producer.purge()
+
+
+def mechanisms(brokers: Brokers) -> None:
+    kafka = brokers.kafka
+    topic = kafka.create("mechanisms")
+    for mechanism in MECHANISMS:
+        chosen = {"sasl.mechanism": mechanism}
+        send(kafka.producer(chosen), topic, [mechanism.encode()])
+        for wrong in ("sasl.password", "sasl.username"):
+            rejected(kafka, topic, {**chosen, wrong: "wrong"}, "_AUTHENTICATION")
+    for protocol in ("SSL", "SASL_PLAINTEXT"):
+        rejected(kafka, topic, {"security.protocol": protocol}, "_ALL_BROKERS_DOWN")
+    equal(kafka.values(topic), [mechanism.encode() for mechanism in MECHANISMS])
+
+
+def users(brokers: Brokers) -> None:
+    """Kafka's admin calls and the command line manage the same users."""
+    kafka = brokers.kafka
+    topic, login = kafka.create("users"), {"sasl.username": "bob"}
+    credential = ScramCredentialInfo(ScramMechanism.SCRAM_SHA_256, 5000)
+    upsertion = UserScramCredentialUpsertion("bob", credential, brokers.password.encode())
+    result(kafka.admin.alter_user_scram_credentials([upsertion]))
+    described = kafka.admin.describe_user_scram_credentials(["bob"])
+    assert isinstance(described, dict)
+    equal([each.iterations for each in result(described).scram_credential_infos], [5000])
+    send(kafka.producer(login), topic, [b"accepted"])
+    brokers.cli("kafka", "user", "remove", "bob")
+    rejected(kafka, topic, login, "_AUTHENTICATION")
+
+
+PARTS = [mechanisms, users]

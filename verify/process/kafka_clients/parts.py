@@ -1,0 +1,54 @@
+"""Runs the independent parts of a test concurrently, since most of their time is waiting."""
+
+import argparse
+import time
+import traceback
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from typing import TypeVar
+
+# Deadline of every wait. Only a failing test reaches it, so it allows for a heavily loaded machine.
+WAIT_S = 60
+CONCURRENT_MAX = 8
+
+Target = TypeVar("Target")
+
+
+def equal(found: object, expected: object) -> None:
+    assert found == expected, f"found {found!r:.2000}, expected {expected!r:.2000}"
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--only", nargs="+", default=[""], help="run only parts whose names contain one of these words")
+
+
+class Parts:
+    """The outcomes of a test's parts. A failed part does not stop the other parts."""
+
+    def __init__(self, options: argparse.Namespace) -> None:
+        self._words = options.only
+        self._passed: list[str] = []
+        self._failed: list[str] = []
+
+    def run(self, target: Target, parts: Iterable[Callable[[Target], None]]) -> None:
+        with ThreadPoolExecutor(CONCURRENT_MAX) as pool:
+            list(pool.map(lambda part: self._run_one(target, part), parts))
+
+    def _run_one(self, target: Target, part: Callable[[Target], None]) -> None:
+        name = f"{part.__module__}.{part.__name__}".removeprefix("__main__.")
+        if not any(word in name for word in self._words):
+            return
+        began = time.monotonic()
+        try:
+            part(target)
+        except Exception:
+            self._failed.append(name)
+            print(f"  FAIL  {name}\n{traceback.format_exc()}", flush=True)
+        else:
+            self._passed.append(name)
+            print(f"  ok    {name} [{time.monotonic() - began:.1f} s]\n", end="", flush=True)
+
+    def verdict(self) -> str:
+        assert not self._failed, f"failed: {', '.join(self._failed)}"
+        assert self._passed, "--only matches no part"
+        return f"{len(self._passed)} parts passed"
