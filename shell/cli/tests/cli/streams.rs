@@ -102,6 +102,8 @@ async fn transactions(cluster: &Cluster) {
 
 async fn backups(cluster: &Cluster) {
     cluster.run(0, "keyspace create registers --replication paxos").await;
+    let put = "stream put odd again --idempotency-key refill";
+    cluster.run(0, put).await;
     let omitted = json!({"default": ["odd", "orders"]});
     assert_eq!(cluster.json(0, "backup all.qbk").await["streams_omitted"], omitted);
     assert!(
@@ -114,4 +116,10 @@ async fn backups(cluster: &Cluster) {
     cluster.run(0, "stream create kept --keyspace events").await;
     assert!(cluster.run(1, "restore all.qbk --keyspace default --as events").await.contains("has streams"));
     cluster.run(0, "stream show kept --keyspace events").await;
+
+    // A restored idempotency key would acknowledge a record that the backup does not contain.
+    cluster.run(0, "restore all.qbk --keyspace default --as copy").await;
+    cluster.run(0, "stream create odd --keyspace copy").await;
+    cluster.run(0, &format!("{put} --keyspace copy")).await;
+    assert_eq!(cluster.run(0, "stream read odd --values --keyspace copy").await, "again\n");
 }
