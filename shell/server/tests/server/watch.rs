@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::support::{Running, config, start};
 
-async fn node() -> (tempfile::TempDir, Running) {
+pub async fn node() -> (tempfile::TempDir, Running) {
     let directory = tempfile::tempdir().unwrap();
     let running = start(config(directory.path())).await.unwrap();
     (directory, running)
@@ -28,14 +28,14 @@ async fn compact(node: &Running, revision: u64) -> (StatusCode, Value) {
 
 /// One server-sent event.
 #[derive(Debug, PartialEq)]
-struct Event {
-    name: String,
-    id: Option<u64>,
-    data: Value,
+pub struct Event {
+    pub name: String,
+    pub id: Option<u64>,
+    pub data: Value,
 }
 
 /// A stream of events, without comments.
-struct Events {
+pub struct Events {
     response: Response,
     text: String,
 }
@@ -47,14 +47,14 @@ impl Events {
         Events::of(response.unwrap())
     }
 
-    fn of(response: Response) -> Events {
+    pub fn of(response: Response) -> Events {
         assert_eq!(response.status(), StatusCode::OK);
         assert_eq!(response.headers()["content-type"], "text/event-stream");
         Events { response, text: String::new() }
     }
 
     /// The next event; `None` at the end.
-    async fn next(&mut self) -> Option<Event> {
+    pub async fn next(&mut self) -> Option<Event> {
         loop {
             while let Some((block, rest)) = self.text.split_once("\n\n") {
                 let (block, rest) = (block.to_owned(), rest.to_owned());

@@ -56,11 +56,11 @@ fn answer(fields: &[Field]) -> Value {
 }
 
 fn stream() -> Field {
-    field("stream", stream_name(), "Name of the stream.")
+    field("stream", json!({"type": "string", "example": "orders"}), "Name of the stream.")
 }
 
 fn numbered() -> Field {
-    field("partition", partition(), "Number of the partition.")
+    field("partition", number(), "Number of the partition.")
 }
 
 fn start() -> Field {
@@ -221,7 +221,7 @@ fn new_record(required: &[Field]) -> Value {
             ),
             ("value_base64", nullable("string")),
             field("headers", list(header), "Headers, each with a name in UTF-8."),
-            or_null("partition", partition(), PARTITION_OF_RECORD),
+            or_null("partition", number(), PARTITION_OF_RECORD),
             or_null("timestamp_ms", number(), "Milliseconds since 1970; default: the time of the append."),
             or_null("deliver_at_ms", number(), DELIVER_AT),
         ],
@@ -373,7 +373,7 @@ fn of_deliveries() -> Vec<Field> {
 /// The compare of a committed offset, with the field `result` of all compares.
 pub(in crate::http::openapi) fn offset_compare(result: Field) -> Value {
     object(&[
-        ("committed_offset", object(&[("group", name()), stream(), numbered()])),
+        ("committed_offset", object(&[("group", text()), stream(), numbered()])),
         result,
         ("value", number()),
     ])
@@ -382,7 +382,7 @@ pub(in crate::http::openapi) fn offset_compare(result: Field) -> Value {
 pub(in crate::http::openapi) fn txn_ops() -> [Field; 2] {
     [
         ("append", new_record(&[stream()])),
-        ("commit_offset", object(&[("group", name()), stream(), numbered(), ("next", number())])),
+        ("commit_offset", object(&[("group", text()), stream(), numbered(), ("next", number())])),
     ]
 }
 
