@@ -57,9 +57,7 @@ impl Coordinator {
                 match api {
                     Api::OffsetCommit => call.respond(&offsets::commit(term, call.decode()?).await),
                     Api::TxnOffsetCommit => call.respond(&offsets::stage(term, call, call.decode()?).await?),
-                    Api::OffsetFetch => {
-                        call.respond(&offsets::fetch(term, call.version(), call.decode()?).await)
-                    }
+                    Api::OffsetFetch => call.respond(&offsets::fetch(term, call, call.decode()?).await?),
                     Api::OffsetDelete => call.respond(&offsets::delete(term, call.decode()?).await),
                     Api::ListGroups => call.respond(&admin::list(term, call.decode()?).await),
                     Api::DescribeGroups => call.respond(&admin::describe_classic(term, call.decode()?).await),

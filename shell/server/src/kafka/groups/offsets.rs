@@ -11,7 +11,11 @@ use kafka::{
         offsets::{Verdicts, answer, fetched},
     },
 };
-use stream::{Answer, Change, Changed, Commit, GroupOffset, Partition, Query, Refusal, Transactional};
+use stream::{
+    Answer, Change, Changed, Commit, GroupOffset, Partition, Query, Refusal, Transactional,
+    limits::COMMITTED_PARTITIONS_MAX,
+};
+use types::contract::Read;
 
 use super::{Call, Close, Leading, term::Term};
 
@@ -119,45 +123,81 @@ async fn try_stage(
     Ok(verdicts)
 }
 
-pub(super) async fn fetch(term: Leading, version: i16, request: OffsetFetchRequest) -> OffsetFetchResponse {
+pub(super) async fn fetch(
+    term: Leading,
+    call: &Call,
+    request: OffsetFetchRequest,
+) -> Result<OffsetFetchResponse, Close> {
     let OffsetFetchRequest { group_id, topics, groups, require_stable } = request;
     let mut response = OffsetFetchResponse::default();
-    if version < BATCHED_FETCH_VERSION {
+    if call.version() < BATCHED_FETCH_VERSION {
         let wanted = WantedOffsets { group_id, topics, ..Default::default() };
-        let stored = read(term, &wanted).await;
-        let FetchedOffsets { topics, error_code, .. } = fetched(wanted, require_stable, stored);
-        return OffsetFetchResponse { topics, error_code, ..response };
+        let FetchedOffsets { topics, error_code, .. } =
+            fetch_group(term, call, wanted, require_stable).await?;
+        return Ok(OffsetFetchResponse { topics, error_code, ..response });
     }
     let mut seen = BTreeSet::new();
     for wanted in groups {
-        let stored = if seen.insert(wanted.group_id.clone()) {
-            read(term.clone(), &wanted).await
+        response.groups.push(if seen.insert(wanted.group_id.clone()) {
+            fetch_group(term.clone(), call, wanted, require_stable).await?
         } else {
-            Err(Code::INVALID_REQUEST.because("name each group once"))
-        };
-        response.groups.push(fetched(wanted, require_stable, stored));
+            fetched(wanted, require_stable, Err(Code::INVALID_REQUEST.because("name each group once")))
+        });
     }
-    response
+    Ok(response)
 }
 
-async fn read(term: Leading, wanted: &WantedOffsets) -> Result<Vec<GroupOffset>, Failure> {
-    let term = term?;
-    if !wanted.member_id.is_empty() {
-        let check = |group: &mut Group| group.check_fetch(&wanted.member_id, wanted.member_epoch);
-        term.slot(&wanted.group_id)?.with(check).await?.map_err(fenced)?;
+/// A request without a member never gets a code that means a moved coordinator, because librdkafka's admin client
+/// crashes on these. Any node answers it, and a node that cannot read closes the connection.
+async fn fetch_group(
+    term: Leading,
+    call: &Call,
+    wanted: WantedOffsets,
+    stable: bool,
+) -> Result<FetchedOffsets, Close> {
+    if !wanted.member_id.is_empty()
+        && let Err(failure) = check_member(term, &wanted).await
+    {
+        return Ok(fetched(wanted, stable, Err(failure)));
     }
-    let (mut all, mut after) = (Vec::new(), None);
-    loop {
-        let query = Query::Offsets { group: wanted.group_id.clone(), after };
-        let Answer::Offsets { offsets, next } = term.leader().query(query).await? else {
+    let moved = [Code::NOT_COORDINATOR, Code::COORDINATOR_NOT_AVAILABLE];
+    match read(call, &wanted).await {
+        Err(failure) if moved.contains(&failure.code(Role::Coordinator)) => Err(Close::Failed(failure)),
+        stored => Ok(fetched(wanted, stable, stored)),
+    }
+}
+
+async fn check_member(term: Leading, wanted: &WantedOffsets) -> Result<(), Failure> {
+    let check = |group: &mut Group| group.check_fetch(&wanted.member_id, wanted.member_epoch);
+    term?.slot(&wanted.group_id)?.with(check).await?.map_err(fenced)
+}
+
+async fn read(call: &Call, wanted: &WantedOffsets) -> Result<Vec<GroupOffset>, Failure> {
+    let (group, mut all) = (&wanted.group_id, Vec::new());
+    let page = |after| Query::Offsets { group: group.clone(), after };
+    let mut queries = match &wanted.topics {
+        None => vec![page(None)],
+        Some(topics) => {
+            let mut named = BTreeSet::new();
+            for topic in topics.iter().filter(|topic| stream::validate_name(&topic.name).is_ok()) {
+                named.extend(
+                    topic.partitions.iter().map(|index| Partition::new(&topic.name, index.cast_unsigned())),
+                );
+            }
+            let query =
+                |some: &[Partition]| Query::Committed { group: group.clone(), partitions: some.to_vec() };
+            Vec::from_iter(named).chunks(COMMITTED_PARTITIONS_MAX).map(query).collect()
+        }
+    };
+    while let Some(query) = queries.pop() {
+        let Answer::Offsets { offsets, next } = call.door().keyspace().query(query, Read::Strong).await?
+        else {
             return Err(Failure::unexpected());
         };
         all.extend(offsets);
-        after = next;
-        if after.is_none() {
-            return Ok(all);
-        }
+        queries.extend(next.map(|after| page(Some(after))));
     }
+    Ok(all)
 }
 
 pub(super) async fn delete(term: Leading, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
