@@ -32,7 +32,7 @@ fn round_trip<T: Wire + PartialEq + Debug>(request: &Request) -> Option<T> {
 fn serve(request: &Request) -> Option<()> {
     let (settings, mut users) = (Settings::new(3, 1), Users::new([0; 32]));
     match request.api() {
-        Api::ApiVersions => drop(request.respond(&ApiVersionsResponse::to(request.version()))),
+        Api::ApiVersions => drop(round_trip::<ApiVersionsRequest>(request)),
         Api::CreateTopics => {
             let topic = round_trip::<CreateTopicsRequest>(request)?.topics.pop()?;
             settings.describe(&settings.create(&topic).ok()?);

@@ -6,6 +6,11 @@ use crate::{
 };
 
 messages! {
+    struct ApiVersionsRequest {
+        client_software_name: String [3..],
+        client_software_version: String [3..],
+    }
+
     struct ApiVersionsResponse {
         error_code: Code,
         api_keys: Vec<ApiVersion>,
@@ -126,6 +131,13 @@ messages! {
         controller_id: i32,
         brokers: Vec<Broker>,
         cluster_authorized_operations: i32 = i32::MIN,
+    }
+}
+
+impl ApiVersionsRequest {
+    /// Whether the client is librdkafka, or one of its bindings.
+    pub fn is_librdkafka(&self) -> bool {
+        ["rdkafka", "confluent-kafka"].iter().any(|name| self.client_software_name.contains(name))
     }
 }
 

@@ -36,7 +36,7 @@ fn messages_agree_with_the_oracle() {
         SaslAuthenticate: SaslAuthenticateRequest SaslAuthenticateResponse;
         DescribeUserScramCredentials: DescribeUserScramCredentialsRequest DescribeUserScramCredentialsResponse;
         AlterUserScramCredentials: AlterUserScramCredentialsRequest AlterUserScramCredentialsResponse;
-        ApiVersions: ApiVersionsResponse;
+        ApiVersions: ApiVersionsRequest ApiVersionsResponse;
         AlterConfigs: AlterConfigsResponse;
         DescribeAcls: DescribeAclsResponse;
     }

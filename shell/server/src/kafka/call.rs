@@ -1,9 +1,18 @@
 //! One request with its connection, and the two ways to end it: a response, or closing the connection.
 
-use std::{io, net::IpAddr, sync::Arc, time::Instant};
+use std::{
+    io,
+    net::IpAddr,
+    sync::{Arc, OnceLock},
+    time::Instant,
+};
 
 use bytes::Bytes;
-use kafka::{Api, Failure, Request, Unanswerable, codec::Wire};
+use kafka::{
+    Api, Failure, Request, Unanswerable,
+    codec::Wire,
+    messages::{ApiVersionsRequest, ApiVersionsResponse},
+};
 use stream::{Producer, Transactional};
 
 use super::{Leader, door::Door};
@@ -93,11 +102,19 @@ pub(super) struct Session {
     number: u64,
     /// The term in which the connection was accepted.
     term: Option<u64>,
+    /// Whether the client has introduced itself as librdkafka.
+    is_librdkafka: Arc<OnceLock<bool>>,
 }
 
 impl Session {
     pub(super) fn new(door: Arc<Door>, host: IpAddr, number: u64) -> Session {
-        Session { term: door.keyspace().lead().map(|lead| lead.term), door, host, number }
+        Session {
+            term: door.keyspace().lead().map(|lead| lead.term),
+            door,
+            host,
+            number,
+            is_librdkafka: Arc::default(),
+        }
     }
 
     pub(super) fn door(&self) -> &Door {
@@ -136,6 +153,20 @@ impl Call {
 
     pub(super) fn host(&self) -> IpAddr {
         self.session.host
+    }
+
+    pub(super) fn is_librdkafka(&self) -> bool {
+        self.session.is_librdkafka.get() == Some(&true)
+    }
+
+    /// Answers ApiVersions, and notes the client's software.
+    pub(super) fn negotiate(&self) -> Response {
+        if self.request.is_served()
+            && let Ok(request) = self.decode::<ApiVersionsRequest>()
+        {
+            self.session.is_librdkafka.get_or_init(|| request.is_librdkafka());
+        }
+        self.respond(&ApiVersionsResponse::to(self.version()))
     }
 
     pub(super) fn decode<T: Wire>(&self) -> Result<T, Close> {

@@ -7,7 +7,7 @@ use std::{convert::Infallible, iter};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesOrdered};
-use kafka::{Api, REQUEST_BYTES_MAX, messages::ApiVersionsResponse};
+use kafka::{Api, REQUEST_BYTES_MAX};
 
 use super::{
     Call, Close, Response, call::Session, configs, fetch, frames::Frames, login, metadata, offsets, produce,
@@ -84,7 +84,7 @@ impl Connection {
 async fn dispatch(call: &Call) -> Result<Response, Close> {
     match call.api() {
         Api::Produce => unreachable!("requests with key 0 go through the pipeline"),
-        Api::ApiVersions => Ok(call.respond(&ApiVersionsResponse::to(call.version()))),
+        Api::ApiVersions => Ok(call.negotiate()),
         Api::Metadata => metadata::describe_topics(call).await,
         Api::DescribeCluster => metadata::describe_cluster(call).await,
         Api::FindCoordinator => metadata::find_coordinator(call).await,

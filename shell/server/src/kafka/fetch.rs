@@ -81,18 +81,20 @@ async fn read(
             Ok(stream.id)
         }));
     }
+    let budget = call.door().state().fetch_budget();
+    let max_bytes = amount(request.max_bytes).min(budget.share_bytes().clamp(1, FETCH_BYTES_MAX));
     let fetch = Fetch {
         wait_ms: if parts.len() < ids.len() { 0 } else { amount(request.max_wait_ms).min(WAIT_MS_MAX) },
         parts,
-        min_bytes: amount(request.min_bytes),
-        max_bytes: amount(request.max_bytes).min(FETCH_BYTES_MAX),
+        min_bytes: amount(request.min_bytes).min(max_bytes.max(1)),
+        max_bytes,
         committed: request.isolation_level == READ_COMMITTED,
     };
     let located = tokio::select! {
         located = keyspace.locate(fetch) => located?,
         () = leader.lost() => return Err(Refusal::OtherTerm.into()),
     };
-    let (results, reserved) = call.door().state().fetch_budget().load(located).await;
+    let (results, reserved) = budget.load(located).await;
     // This error resets a consumer's position, so a deposed leader with a short log must not send it.
     if results.iter().any(|result| matches!(result, Err(Refusal::OutOfRange { .. }))) {
         leader.query(Query::Version).await?;

@@ -6,8 +6,7 @@ use bytes::Bytes;
 use kafka::{
     Api, Code,
     messages::{
-        ApiVersionsResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
-        SaslHandshakeResponse,
+        SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
     },
     sasl::{Login, MECHANISMS},
 };
@@ -44,7 +43,7 @@ async fn handshake(frames: &mut Frames, session: &Session) -> Result<(Login, boo
     let call = loop {
         let call = session.call(frames.next(REQUEST_BYTES_MAX).await?)?;
         match call.api() {
-            Api::ApiVersions => frames.send(call.respond(&ApiVersionsResponse::to(call.version()))).await?,
+            Api::ApiVersions => frames.send(call.negotiate()).await?,
             Api::SaslHandshake => break call,
             _ => return Err(Close::Denied(NOT_AUTHENTICATED)),
         }

@@ -28,6 +28,12 @@ pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
     let mut view = View::of(door).await;
     // Version 0 has no null, and asks for all topics with an empty list.
     let topics = match request.topics.filter(|wanted| call.version() > 0 || !wanted.is_empty()) {
+        // An empty list would end the subscriptions of consumers with a pattern.
+        None if view.leader.is_none() && view.topics.iter().next().is_none() => {
+            return Err(Close::Failed(
+                Code::LEADER_NOT_AVAILABLE.because("this node knows neither a leader nor any topic"),
+            ));
+        }
         None => view.topics.iter().map(|stream| view.describe(stream)).collect(),
         Some(wanted) => {
             let creates = door.config().auto_create_topics && request.allow_auto_topic_creation;
@@ -45,9 +51,11 @@ pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
             described.collect()
         }
     };
+    // librdkafka 2.16 blocks forever in a transaction if the coordinator in its cache has left the list.
+    let brokers = if call.is_librdkafka() { door.brokers().to_vec() } else { view.brokers };
     Ok(call.respond(&MetadataResponse {
         controller_id: view.partition.leader_id,
-        brokers: view.brokers.into_iter().map(Into::into).collect(),
+        brokers: brokers.into_iter().map(Into::into).collect(),
         cluster_id: cluster_id(door),
         topics,
         ..MetadataResponse::default()

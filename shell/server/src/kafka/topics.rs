@@ -14,7 +14,7 @@ use kafka::{
     },
     settings::Settings,
 };
-use stream::{Answer, Change, Changed, Contract, Query, Refusal, Stream, limits::STREAMS_MAX};
+use stream::{Answer, Change, Changed, Cleanup, Contract, Query, Refusal, Stream, limits::STREAMS_MAX};
 use types::contract::Read;
 
 use super::{Call, Close, Response, door::Door};
@@ -152,6 +152,11 @@ impl Admin<'_> {
     /// Returns the new log start offset.
     async fn trim(&self, topic: &str, part: &TrimPartition) -> Result<u64, Failure> {
         let at = self.topics()?.partition(topic, part.partition_index)?;
+        if self.topics()?.require(topic)?.contract.cleanup == [Cleanup::Compact] {
+            return Err(
+                Code::POLICY_VIOLATION.because("the topic keeps each key; add delete to its cleanup.policy")
+            );
+        }
         let before = (part.offset != -1).then_some(part.offset.cast_unsigned());
         match self.door.keyspace().change(Change::Trim { at, before }).await? {
             Changed::Trimmed { start } => Ok(start),

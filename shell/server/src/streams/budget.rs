@@ -12,6 +12,8 @@ use tokio::{
 const BYTES_MAX: u32 = 64 * 1024 * 1024;
 /// Most jobs that unpack batches at once. Each may need [`stream::batch::UNPACKED_BYTES_MAX`].
 const JOBS_MAX: usize = 4;
+/// Most fetches that read the disk at once. Each has a thread and an open file.
+const READS_MAX: usize = 32;
 
 /// Bytes of the budget. Dropping it returns them.
 pub(crate) type Reserved = OwnedSemaphorePermit;
@@ -21,6 +23,7 @@ pub(crate) type Reserved = OwnedSemaphorePermit;
 pub(crate) struct FetchBudget {
     bytes: Arc<Semaphore>,
     jobs: Arc<Semaphore>,
+    reads: Arc<Semaphore>,
 }
 
 impl Default for FetchBudget {
@@ -28,24 +31,36 @@ impl Default for FetchBudget {
         FetchBudget {
             bytes: Semaphore::new(BYTES_MAX as usize).into(),
             jobs: Semaphore::new(JOBS_MAX).into(),
+            reads: Semaphore::new(READS_MAX).into(),
         }
     }
 }
 
 impl FetchBudget {
+    /// The most that a new fetch should ask for: an eighth of the free bytes, so that a few clients that do not read
+    /// their responses cannot hold the whole budget.
+    pub(crate) fn share_bytes(&self) -> u64 {
+        self.bytes.available_permits() as u64 / 8
+    }
+
     /// Waits until the batches fit into the budget, and reads them. The caller must hold no other reservation.
     pub(crate) async fn load(&self, located: Located) -> (FetchResults, Reserved) {
         let reserved = acquire(&self.bytes, located.bytes().min(BYTES_MAX.into()) as u32).await;
         let reads_disk = located.reads_disk();
         let load = move || (located.load(), reserved);
-        if reads_disk { off_runtime(load).await } else { load() }
+        if reads_disk { limited(&self.reads, load).await } else { load() }
     }
 
     /// Runs a job that unpacks batches.
     pub(crate) async fn compute<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> T {
-        let permit = acquire(&self.jobs, 1).await;
-        off_runtime(move || (job(), permit).0).await
+        limited(&self.jobs, job).await
     }
+}
+
+/// The job keeps its permit even if the caller is gone.
+async fn limited<T: Send + 'static>(limit: &Arc<Semaphore>, job: impl FnOnce() -> T + Send + 'static) -> T {
+    let permit = acquire(limit, 1).await;
+    off_runtime(move || (job(), permit).0).await
 }
 
 async fn acquire(semaphore: &Arc<Semaphore>, permits: u32) -> OwnedSemaphorePermit {
