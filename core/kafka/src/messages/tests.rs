@@ -1,3 +1,5 @@
+//! The codec against its oracle, and its limits.
+
 use bytes::{Buf, Bytes};
 use kafka_protocol::{
     messages as theirs,

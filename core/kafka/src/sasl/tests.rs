@@ -1,3 +1,5 @@
+//! Logins, and changes of users.
+
 use super::*;
 use crate::{
     Code,

@@ -1,3 +1,5 @@
+//! Topic settings, and the tables in the manual.
+
 use stream::{Cleanup, Delivery};
 
 use super::*;
