@@ -203,8 +203,9 @@ pub fn options(like: Planted, bug: Option<Planted>, left_out: LeftOut) -> Result
 /// # Errors
 /// If the scenario cannot be read.
 pub fn find(bug: Planted, seeds: Range<u64>, left_out: LeftOut) -> Result<Option<Found>, String> {
-    let options = options(bug, Some(bug), left_out)?;
     let looks = search(bug);
+    let options =
+        Options { untraced: !matches!(looks, Search::Twice(_)), ..options(bug, Some(bug), left_out)? };
     let promise = match looks {
         Search::Directed(_) => return Ok(None),
         Search::Breach(promise, _) => promise,

@@ -1,15 +1,24 @@
 //! A machine's disk as its process sees it: [`MemFiles`], which keeps the contract, with faults on top that break
 //! it. Reads and writes fail, a write lands at a wrong place, and syncs report success without being done.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::{
+    fmt,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
 
 use storage::{DiskError, File, Files, MemFiles};
 
 /// A simulated disk with faults. All handles to a file share the faults.
-#[derive(Debug)]
 pub struct Disk {
     files: MemFiles,
     troubles: Troubles,
+}
+
+/// Omits the files: the response to a fetch refers to its disk, and traces show responses.
+impl fmt::Debug for Disk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Disk").finish_non_exhaustive()
+    }
 }
 
 /// The faults of a disk. Clones share them.

@@ -59,9 +59,10 @@ impl Session<'_> {
     async fn transact(&mut self, source: Option<&Partition>) -> Result<(), Failed> {
         let (client, transaction) = (self.client, format!("t{}", self.client.unique()));
         let written = self.write(&transaction, source).await;
-        client
-            .pause(client.below(if client.chance(30) { 2 * TIMEOUT_MS * MS } else { client.setup.think_us }))
-            .await;
+        if written.is_ok() {
+            let longest_us = if client.chance(30) { 2 * TIMEOUT_MS * MS } else { client.setup.think_us };
+            client.pause(client.below(longest_us)).await;
+        }
         let (commit, bumps) = (written.is_ok() && client.chance(700), self.is_version_2);
         let form = match commit {
             true => LogForm::CommitTransaction { transaction },
