@@ -30,7 +30,7 @@ from brokers import Brokers
 from cluster import wait_until
 from parts import WAIT_S, Parts, add_arguments, equal
 from rdkafka import EAGER, checked, numbered
-from wire import Connection, batch, encode, error_name, frame, only_partition, produce_request
+from wire import Connection, batch, closes, encode, error_name, frame, only_partition, produce_request
 
 # Deadline of each response. It is shorter than the timeouts of requests and connections, so none of them may answer.
 ANSWER_S = 9
@@ -43,16 +43,6 @@ LENGTH, MAGIC, CHECKSUM, ATTRIBUTES, LAST_OFFSET_DELTA, COUNT = 8, 16, 17, 21, 2
 
 def connect(brokers: Brokers) -> Connection:
     return Connection(brokers.address(brokers.wait_leader()), ANSWER_S)
-
-
-def closes(connection: Connection, data: bytes) -> None:
-    """Expects that the broker closes the connection without a response."""
-    try:
-        connection.send(data)
-        response = connection.receive()
-    except ConnectionError:
-        return
-    raise AssertionError(f"{data[:60]!r} was answered with {response!r}")
 
 
 def altered(records: bytes, position: int, layout: str, value: int) -> bytes:

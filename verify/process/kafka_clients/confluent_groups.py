@@ -150,9 +150,15 @@ def failover(brokers: Brokers) -> None:
         topic, producer = kafka.create("failover"), kafka.transactional("failover")
         producer.begin_transaction()
         send(producer, topic, [b"before"])
+        with kafka.consumer(topic) as consumer:
+            copier = consumer.consumer_group_metadata()
+        producer.send_offsets_to_transaction([TopicPartition(topic, 0, 1)], copier, WAIT_S)
         brokers.kill(brokers.wait_leader())
         send(producer, topic, [b"after"])
+        # This call never returns if the metadata omits the dead node, which librdkafka has cached as coordinator.
+        producer.send_offsets_to_transaction([TopicPartition(topic, 0, 2)], copier, WAIT_S)
         producer.commit_transaction(WAIT_S)
+        equal(kafka.committed(topic, topic), 2)
         equal(kafka.values(topic), [b"before", b"after"])
         for group in groups:
             group.work(2, 2)

@@ -7,15 +7,20 @@ from brokers import MECHANISMS, Brokers
 from cluster import wait_until
 from parts import WAIT_S, equal
 from rdkafka import Kafka, Settings, result, send
+from wire import Connection, batch, closes, encode, produce_request
 
 
-def rejected(kafka: Kafka, topic: str, settings: Settings, error: str) -> None:
-    """Expects that a producer with these settings reports the error, and delivers nothing."""
+def rejected(kafka: Kafka, topic: str, settings: Settings) -> None:
+    """Expects that a producer with these settings cannot log in."""
     errors: list[KafkaError] = []
     producer = kafka.producer({**settings, "error_cb": errors.append})
     producer.produce(topic, b"rejected")
-    wait_until(error, lambda: not producer.flush(0.1) or any(each.name() == error for each in errors), WAIT_S)
-    assert b"rejected" not in kafka.values(topic)
+
+    def failed() -> bool:
+        assert producer.flush(0.1), "the record was sent"
+        return any(error.name() == "_AUTHENTICATION" for error in errors)
+
+    wait_until("a failed login", failed, WAIT_S)
     producer.purge()
 
 
@@ -26,9 +31,9 @@ def mechanisms(brokers: Brokers) -> None:
         chosen = {"sasl.mechanism": mechanism}
         send(kafka.producer(chosen), topic, [mechanism.encode()])
         for wrong in ("sasl.password", "sasl.username"):
-            rejected(kafka, topic, {**chosen, wrong: "wrong"}, "_AUTHENTICATION")
-    for protocol in ("SSL", "SASL_PLAINTEXT"):
-        rejected(kafka, topic, {"security.protocol": protocol}, "_ALL_BROKERS_DOWN")
+            rejected(kafka, topic, {**chosen, wrong: "wrong"})
+    with Connection(brokers.address(brokers.wait_leader()), authority=brokers.authority) as anonymous:
+        closes(anonymous, encode(produce_request(topic, batch([b"anonymous"]))))
     equal(kafka.values(topic), [mechanism.encode() for mechanism in MECHANISMS])
 
 
@@ -44,7 +49,7 @@ def users(brokers: Brokers) -> None:
     equal([each.iterations for each in result(described).scram_credential_infos], [5000])
     send(kafka.producer(login), topic, [b"accepted"])
     brokers.cli("kafka", "user", "remove", "bob")
-    rejected(kafka, topic, login, "_AUTHENTICATION")
+    rejected(kafka, topic, login)
 
 
 PARTS = [mechanisms, users]

@@ -9,7 +9,6 @@ import argparse
 import os
 import signal
 import sys
-import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -21,11 +20,11 @@ import trial
 from brokers import Brokers
 from cluster import wait_until
 from history import History
-from parts import WAIT_S
+from parts import WAIT_S, start
 from relays import Relays
 from workload import GROUPS, INVOICES, ORDERS, PARTITIONS, Workload, offsets_after
 
-# Checkpoints are frequent, and a node that was away needs a snapshot.
+# Checkpoints are frequent, and a node that was away may need a snapshot.
 LIMITS = "[limits]\nlog_bytes_per_checkpoint = 262144\nlog_cache_bytes_max = 65536"
 SEGMENT_BYTES = 128 * 1024
 FAULTS = ("kill the leader", "pause the leader", "disconnect the leader", "kill all nodes")
@@ -46,21 +45,6 @@ def inject(fault: str, brokers: Brokers, relays: Relays) -> Callable[[], object]
     for node in nodes:
         brokers.kill(node)
     return lambda: brokers.start(*nodes)
-
-
-def start(client: Callable[..., None], argument: object) -> Future[None]:
-    """Runs a client. Unlike a pool, the test does not wait forever for a client that hangs."""
-    outcome: Future[None] = Future()
-
-    def work() -> None:
-        try:
-            client(argument)
-            outcome.set_result(None)
-        except Exception as error:
-            outcome.set_exception(error)
-
-    threading.Thread(target=work, daemon=True).start()
-    return outcome
 
 
 def wait_for(what: str, condition: Callable[[], bool], clients: list[Future[None]]) -> None:

@@ -1,10 +1,11 @@
 """Runs the independent parts of a test concurrently, since most of their time is waiting."""
 
 import argparse
+import threading
 import time
 import traceback
 from collections.abc import Callable, Iterable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TypeVar
 
 # Deadline of every wait. Only a failing test reaches it, so it allows for a heavily loaded machine.
@@ -16,6 +17,21 @@ Target = TypeVar("Target")
 
 def equal(found: object, expected: object) -> None:
     assert found == expected, f"found {found!r:.2000}, expected {expected!r:.2000}"
+
+
+def start(client: Callable[..., None], argument: object) -> Future[None]:
+    """Runs a client on a thread that the test can abandon: some calls of librdkafka ignore their timeout."""
+    outcome: Future[None] = Future()
+
+    def work() -> None:
+        try:
+            client(argument)
+            outcome.set_result(None)
+        except Exception as error:
+            outcome.set_exception(error)
+
+    threading.Thread(target=work, daemon=True).start()
+    return outcome
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -40,7 +56,7 @@ class Parts:
             return
         began = time.monotonic()
         try:
-            part(target)
+            start(part, target).result(4 * WAIT_S)
         except Exception:
             self._failed.append(name)
             print(f"  FAIL  {name}\n{traceback.format_exc()}", flush=True)

@@ -1,6 +1,7 @@
 """Single requests of Kafka's protocol without a client's retries and checks. aiokafka encodes them."""
 
 import socket
+import ssl
 import struct
 import time
 from collections.abc import Iterable
@@ -51,11 +52,14 @@ def only_partition(topics: Any) -> Any:
 
 
 class Connection:
-    """A connection to one broker. Raises `ConnectionError` once the broker has closed it."""
+    """A connection to one broker, with TLS if it has an `authority`. Raises `ConnectionError` once closed."""
 
-    def __init__(self, address: tuple[str, int], timeout_s: float = WAIT_S) -> None:
+    def __init__(self, address: tuple[str, int], timeout_s: float = WAIT_S, authority: str | None = None) -> None:
         self._socket = socket.create_connection(address, timeout_s)
         self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if authority:
+            tls = ssl.create_default_context(cafile=authority)
+            self._socket = tls.wrap_socket(self._socket, server_hostname=address[0])
         self._reader = self._socket.makefile("rb")
 
     def __enter__(self) -> Self:
@@ -82,3 +86,13 @@ class Connection:
         """Returns the batch's offset, or the name of the error."""
         code, offset, *_ = only_partition(self.ask(produce_request(topic, records, partition, transaction)).topics)
         return error_name(code) if code else int(offset)
+
+
+def closes(connection: Connection, data: bytes) -> None:
+    """Expects that the broker closes the connection without a response."""
+    try:
+        connection.send(data)
+        response = connection.receive()
+    except ConnectionError:
+        return
+    raise AssertionError(f"{data[:60]!r} was answered with {response!r}")

@@ -40,6 +40,8 @@ QUEUED_MAX = 50
 ABORTED_SHARE = 0.25
 # Requests time out during a fault and are repeated on new connections, while the first copies may still arrive.
 IMPATIENT: Settings = {"socket.timeout.ms": 2000, "retry.backoff.max.ms": 300}
+# After a new bootstrap, librdkafka 2.16 hangs in `send_offsets_to_transaction` on a coordinator that it has discarded.
+NO_REBOOTSTRAP: Settings = {"metadata.recovery.strategy": "none"}
 # Makes records large enough to cause checkpoints and new segments.
 PADDING = bytes(1024)
 
@@ -166,7 +168,7 @@ class Workload:
 
     def billing(self, dice: Random) -> None:
         name = f"billing-{next(self._numbers)}"
-        producer = self._kafka.transactional(name, IMPATIENT)
+        producer = self._kafka.transactional(name, {**IMPATIENT, **NO_REBOOTSTRAP})
 
         def process(consumer: Consumer, pending: Pending) -> bool:
             transaction, offsets = self._begin(producer), offsets_after(pending)
@@ -184,7 +186,7 @@ class Workload:
         self, group: str, protocol: Settings, process: Callable[[Consumer, Pending], bool], commits: float
     ) -> None:
         """Runs one member, which leaves after so many commits. `process` returns whether it committed."""
-        name = next(self._numbers)
+        name = f"member-{next(self._numbers)}"
         pending: Pending = collections.defaultdict(list)
         positions: dict[int, int] = {}
 
@@ -210,10 +212,7 @@ class Workload:
                     commits -= 1
 
     def monitor(self, node: tuple[str, int]) -> None:
-        """Requests the groups' offsets from one node, also just after it has won or lost the leadership.
-
-        The admin client of librdkafka 2.16 cannot do this: it crashes when the coordinator has moved.
-        """
+        """Requests the groups' offsets from one node, also just after it has won or lost the leadership."""
         while not self.stop_members.wait(2 * ROUND_S):
             for group in GROUPS:
                 ends = [self._invoke("assign", group=group, log=f"{ORDERS}/{at}") for at in range(PARTITIONS)]
