@@ -103,7 +103,8 @@ pub async fn member(client: Client, name: &str) -> Result<(), Broken> {
 }
 
 /// Polls once. During the faults, the member may drop its records, outstay its lease, commit a part, or commit twice.
-pub async fn work(client: &Client, member: &str) -> Result<(), Failed> {
+/// Returns whether it received records.
+pub async fn work(client: &Client, member: &str) -> Result<bool, Failed> {
     let wanted = wanted(client, client.below(2) * 100);
     let poll = Poll {
         group: WORKERS.into(),
@@ -113,12 +114,12 @@ pub async fn work(client: &Client, member: &str) -> Result<(), Failed> {
         wanted,
     };
     let polled = consume::poll(client, &poll).await?;
-    let Some(Claim { partition, token, committed, page, .. }) = polled.claim else { return Ok(()) };
+    let Some(Claim { partition, token, committed, page, .. }) = polled.claim else { return Ok(false) };
     let at = Partition::new(ORDERS, partition);
     client.observed(records::poll(&at, Some(WORKERS), committed, &page, false));
     let errs = |per_mille| client.in_chaos() && client.chance(per_mille);
     if polled.delivery == Delivery::AtMostOnce || errs(80) {
-        return Ok(());
+        return Ok(true);
     }
     if errs(100) {
         client.pause(client.below(3 * LEASE_MS * MS)).await;
@@ -141,7 +142,7 @@ pub async fn work(client: &Client, member: &str) -> Result<(), Failed> {
             client.record(vec![form], client.change(settle), |_, _| ()).await?;
         }
     }
-    Ok(())
+    Ok(true)
 }
 
 /// Adds orders to a counter, appends their invoice, and commits their offsets, all in one transaction.

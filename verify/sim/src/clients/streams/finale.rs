@@ -55,6 +55,10 @@ pub async fn run(client: &Client) -> Result<(), Broken> {
     streams::check_delays(&shared.history, &shared.due_us)
 }
 
+fn has_time(client: &Client) -> bool {
+    client.now_ms() * MS < client.setup.done_by_us
+}
+
 fn unreadable(reason: String) -> Broken {
     Broken::liveness("every_replica_serves_records", reason)
 }
@@ -67,7 +71,7 @@ async fn eventually<T>(
     loop {
         match attempt().await {
             Ok(Some(result)) => return Ok(result),
-            _ if client.now_ms() * MS < client.setup.done_by_us => client.pause(100 * MS).await,
+            _ if has_time(client) => client.pause(100 * MS).await,
             Ok(None) => return Err("the time after the last fault is over".to_owned()),
             Err(failed) => return Err(format!("the last attempt ended with {failed:?}")),
         }
@@ -76,8 +80,8 @@ async fn eventually<T>(
 
 /// Consumes records. Has a result if the native group has no lag.
 async fn drain(client: &Client) -> Result<Option<()>, Failed> {
+    while work(client, "ann").await? && has_time(client) {}
     for (at, bounds) in client.setup.partitions().zip(describe(client, ORDERS).await?.1) {
-        work(client, "ann").await?;
         if assign(client, WORKERS, &at).await?.max(bounds.start) < bounds.stable {
             return Ok(None);
         }

@@ -69,7 +69,7 @@ impl Setup {
         }
         // The history explains the removal of consumed records by the commits of clients alone.
         if contract.delivery != Delivery::AtMostOnce && contract.groups.is_empty() && dice.chance(500) {
-            (contract.attempts_max, contract.dead_letter) = (Some(dice.pick(&[1, 2])), Some(DEAD.into()));
+            (contract.attempts_max, contract.dead_letter) = (Some(dice.pick(&[2, 3])), Some(DEAD.into()));
         }
         Setup {
             contract,
