@@ -27,3 +27,7 @@ pub use world::{
     runner::{self, Summary, run_seed, run_seeds},
     shrink,
 };
+
+/// Simulated nodes allocate for every message, so the allocator matters for the time of a seed.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
