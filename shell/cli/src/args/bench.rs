@@ -187,6 +187,6 @@ pub struct Failover {
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
     /// HTTP port of node 0 [default: one that is free, from 17400 up]
-    #[arg(long, value_name = "BASE", value_parser = clap::value_parser!(u16).range(1..=65_036))]
+    #[arg(long, value_name = "BASE", value_parser = clap::value_parser!(u16).range(1..=65_236))]
     pub http_port: Option<u16>,
 }

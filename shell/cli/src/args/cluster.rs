@@ -40,7 +40,7 @@ pub struct Dev {
     #[arg(long, value_name = "DIR", default_value = "quorate-data")]
     pub data_dir: PathBuf,
     /// HTTP port of node 0
-    #[arg(long, value_name = "BASE", default_value_t = DEV_HTTP_PORT, value_parser = clap::value_parser!(u16).range(1..=65_036))]
+    #[arg(long, value_name = "BASE", default_value_t = DEV_HTTP_PORT, value_parser = clap::value_parser!(u16).range(1..=65_136))]
     pub http_port: u16,
     /// Keyspace of a Redis database; repeat for each [default: 0=default]
     #[arg(long = "redis-database", value_name = "N=KEYSPACE", action = ArgAction::Append, value_parser = parse_database)]

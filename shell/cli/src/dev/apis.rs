@@ -41,7 +41,8 @@ impl Apis {
             .databases
             .extend(self.redis_databases.iter().map(|(number, name)| (number.to_string(), name.clone())));
         config.redis = Some(redis);
-        config.kafka = Some(KafkaDoor { listen: ports.kafka(node).to_string(), ..self.kafka.clone() });
+        config.kafka =
+            ports.kafka(node).map(|listen| KafkaDoor { listen: listen.to_string(), ..self.kafka.clone() });
     }
 }
 

@@ -103,10 +103,9 @@ fn how_to_try(supervisor: &Supervisor, base: u16) -> String {
     text += "  quorate put greeting hello\n  quorate get greeting\n  quorate status\n";
     let port = supervisor.ports().redis(0).port();
     text += &format!("  redis-cli -p {port}     Redis and etcd clients work, too (see --help)\n");
-    text += &format!(
-        "  kcat -b {} -L     Kafka clients use this bootstrap server\n",
-        supervisor.ports().kafka(0)
-    );
+    if let Some(kafka) = supervisor.ports().kafka(0) {
+        text += &format!("  kcat -b {kafka} -L     Kafka clients use this bootstrap server\n");
+    }
     if nodes >= 3 {
         text += "  kill -9 PID        of any node above: reads and writes continue\n";
     }

@@ -7,7 +7,7 @@ use std::{
 };
 
 use crate::{
-    args::{ETCD_PORT_OFFSET, KAFKA_PORT_OFFSET, PEER_PORT_OFFSET, REDIS_PORT_OFFSET},
+    args::{DEV_NODES_MAX, ETCD_PORT_OFFSET, KAFKA_PORT_OFFSET, PEER_PORT_OFFSET, REDIS_PORT_OFFSET},
     failure::Failure,
 };
 
@@ -47,9 +47,10 @@ impl Ports {
         (Ipv4Addr::LOCALHOST, self.base + REDIS_PORT_OFFSET + node).into()
     }
 
-    /// Address of a node's Kafka API.
-    pub fn kafka(self, node: u16) -> SocketAddr {
-        (Ipv4Addr::LOCALHOST, self.base + KAFKA_PORT_OFFSET + node).into()
+    /// Address of a node's Kafka API. The highest bases leave no room for it.
+    pub fn kafka(self, node: u16) -> Option<SocketAddr> {
+        self.base.checked_add(KAFKA_PORT_OFFSET + DEV_NODES_MAX - 1)?;
+        Some((Ipv4Addr::LOCALHOST, self.base + KAFKA_PORT_OFFSET + node).into())
     }
 
     /// Checks that all ports of `nodes` nodes are free, and waits for them for a moment.
@@ -78,8 +79,9 @@ impl Ports {
     /// The first address that cannot be bound, with the reason.
     pub fn free(self, nodes: u16) -> Result<(), (SocketAddr, io::Error)> {
         let peers = if nodes > 1 { nodes } else { 0 };
-        let doors = (0..nodes)
-            .flat_map(|node| [self.http(node), self.etcd(node), self.redis(node), self.kafka(node)]);
+        let doors = (0..nodes).flat_map(|node| {
+            [self.http(node), self.etcd(node), self.redis(node)].into_iter().chain(self.kafka(node))
+        });
         let addresses = doors.chain((0..peers).map(|node| self.peer(node)));
         for address in addresses {
             TcpListener::bind(address).map_err(|error| (address, error))?;
@@ -100,7 +102,7 @@ mod tests {
         assert!(ports.http(last).port() < ports.peer(0).port());
         assert!(ports.peer(last).port() < ports.etcd(0).port());
         assert!(ports.etcd(last).port() < ports.redis(0).port());
-        assert!(ports.redis(last).port() < ports.kafka(0).port());
+        assert!(ports.redis(last).port() < ports.kafka(0).unwrap().port());
     }
 
     #[test]

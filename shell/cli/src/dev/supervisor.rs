@@ -236,7 +236,7 @@ fn write_config(layout: &Layout, ports: Ports, node: u16, apis: &Apis, path: &Pa
             peer: Some(ports.peer(node).to_string()),
             http: Some(ports.http(node).to_string()),
             etcd: Some(ports.etcd(node).to_string()),
-            kafka: Some(ports.kafka(node).to_string()),
+            kafka: ports.kafka(node).map(|address| address.to_string()),
             zone: None,
         });
         config.members = members.collect();
