@@ -48,7 +48,8 @@ struct Part {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Source {
     Memory(Vec<Bytes>),
-    Disk(BlockRead),
+    /// A block, and the offset at which it ends.
+    Disk(BlockRead, u64),
 }
 
 /// Finds the blocks of a fetch, without reading segments.
@@ -128,7 +129,11 @@ impl Search<'_> {
                     0,
                 )
             }
-            None => (Source::Disk(read), block.bytes.into(), span.before(from, u64::from(block.bytes) - 1)),
+            None => (
+                Source::Disk(read, span.end),
+                block.bytes.into(),
+                span.before(from, u64::from(block.bytes) - 1),
+            ),
         };
         part.sources.push(source);
         self.located.blocks += 1;
@@ -161,7 +166,7 @@ impl Located {
             .iter()
             .flatten()
             .flat_map(|part| &part.sources)
-            .any(|source| matches!(source, Source::Disk(_)))
+            .any(|source| matches!(source, Source::Disk(..)))
     }
 
     /// Whether a fetch that waits for so many bytes is to be answered.
@@ -188,13 +193,15 @@ impl Part {
         for source in self.sources {
             let pieces = match source {
                 Source::Memory(batches) => batches,
-                Source::Disk(read) => match read.load() {
+                Source::Disk(read, end) => match read.load() {
                     Ok(pieces) => pieces,
                     #[cfg(feature = "planted")]
                     Err(_) if has_bug!(DamageEndsSegment) => {
                         return Ok(crate::planted::cut_off(fetched, self.from));
                     }
-                    Err(place) if fetched.batches.is_empty() => return Err(Refusal::Damaged(place)),
+                    Err(place) if fetched.batches.is_empty() => {
+                        return Err(Refusal::Damaged(format!("{place}, with the offsets below {end},")));
+                    }
                     Err(_) => break,
                 },
             };

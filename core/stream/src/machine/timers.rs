@@ -10,7 +10,7 @@ use super::{
     schema::{Timer, TimerId, key},
 };
 
-/// Longest time between ticks while a timer is armed. A failover stops the clock for at most so much longer.
+/// Longest time between ticks while there are streams or timers. A failover stops the clock for at most so much longer.
 const TICK_EVERY_MS: u64 = 10_000;
 /// Number of changed rows after which a tick runs no further timer.
 const TICK_ROWS: usize = 1_024;
@@ -22,7 +22,8 @@ pub fn wants_tick(rows: &dyn ReadRows, group: GroupId, term: u64, now: Now) -> R
     let Some(head) = Rows::new(rows, group).get(&key::head())? else { return Ok(false) };
     let is_due =
         head.term != term || head.clock_at(term, now) >= head.due_ms.min(head.clock_ms + TICK_EVERY_MS);
-    Ok(head.due_ms < u64::MAX && is_due || head.due_wall_ms <= now.wall_ms)
+    // Tombstones age by the clock, without a timer.
+    Ok((head.streams > 0 || head.due_ms < u64::MAX) && is_due || head.due_wall_ms <= now.wall_ms)
 }
 
 impl Machine<'_> {
