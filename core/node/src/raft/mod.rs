@@ -65,6 +65,7 @@ pub(crate) struct RaftGroups {
     /// Replicas that were found to differ before the last stop, with the index, until their groups start.
     differing: BTreeMap<GroupId, u64>,
     slow_log: HandOvers,
+    appends: streams::appends::Window,
     /// While the disk is full: when this node next tries to hand over what it leads.
     hand_over_not_before_ms: u64,
 }
@@ -112,6 +113,7 @@ impl RaftGroups {
             read_index_answers: Vec::new(),
             differing,
             slow_log: HandOvers::default(),
+            appends: streams::appends::Window::default(),
             hand_over_not_before_ms: 0,
         }
     }
@@ -187,6 +189,9 @@ impl RaftGroups {
         types::planted!(if planted::keep_alive(self, host, group_id, id, asked)? {
             return Ok(Next::Done);
         });
+        if group_id != GroupId::META {
+            self.appends.note(host.now.mono_ms, &asked.request.op);
+        }
         if let Op::Fetch(fetch) = &asked.request.op {
             return Ok(self.take_fetch(host, group_id, id, asked, fetch.wait_ms));
         }

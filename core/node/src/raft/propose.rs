@@ -23,7 +23,7 @@ impl RaftGroups {
         let late_ms = host.late_ms();
         let mut ids = Vec::new();
         let mut commands = Vec::new();
-        let mut bytes = 0;
+        let (mut bytes, mut bulk_bytes) = (0, 0);
         // Appends that other commands pass.
         let mut passed = Vec::new();
         // Whether a command of this proposal has told the time.
@@ -43,7 +43,7 @@ impl RaftGroups {
                 _ => unreachable!("only commands are proposed"),
             };
             let is_bulk = appends::is_bulk(command);
-            if is_bulk && (overlay_full || !appends::has_room(host, group, bytes))
+            if is_bulk && (overlay_full || !self.appends.has_room(host, group, bulk_bytes))
                 || !passed.is_empty() && appends::follows_appends(command)
             {
                 passed.extend(group.proposing.pop_front());
@@ -79,6 +79,7 @@ impl RaftGroups {
                 break;
             }
             bytes += command.len();
+            bulk_bytes += if is_bulk { command.len() } else { 0 };
             commands.push(command.into());
             ids.push((id, early));
             group.proposing.pop_front();
@@ -89,6 +90,9 @@ impl RaftGroups {
         }
         match group.raft.propose(commands) {
             Ok(proposed) => {
+                if bulk_bytes > 0 {
+                    group.last_append = (proposed.term, group.raft.last_index());
+                }
                 if stamped {
                     group.once_stamped = Some((proposed.term, host.now.mono_ms));
                 }

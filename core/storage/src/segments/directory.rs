@@ -14,6 +14,8 @@ use crate::{DiskError, File, Files, StoreError, store::view::View};
 /// Most files that a checkpoint has open. It writes them all before it syncs the first, so that they share commits of
 /// the file system's journal.
 const OPEN_FILES_MAX: usize = 64;
+/// Bytes after which a checkpoint syncs. A sync of the log may have to wait for them.
+const SYNC_BYTES: usize = 2 * 1024 * 1024;
 /// Batches below this size are joined into writes of this size.
 const WRITE_BYTES: usize = 128 * 1024;
 /// Most damaged blocks that wait for the node. Further ones are reported by their next read.
@@ -149,10 +151,15 @@ impl SegmentFiles {
         &self,
         tails: impl Iterator<Item = (GroupId, u64, &'a [(u64, Bytes)])>,
     ) -> Result<(), DiskError> {
-        let (mut written, mut joined) = (Vec::new(), Vec::new());
+        let (mut written, mut joined, mut unsynced_bytes) = (Vec::new(), Vec::new(), 0);
         for (group, number, batches) in tails {
             let file = self.open_or_create(group, number)?;
             for (at, (position, batch)) in batches.iter().enumerate() {
+                if unsynced_bytes >= SYNC_BYTES {
+                    written.drain(..).chain([file.clone()]).try_for_each(sync)?;
+                    unsynced_bytes = 0;
+                }
+                unsynced_bytes += batch.len();
                 if joined.is_empty() && batch.len() >= WRITE_BYTES {
                     file.write_at(*position, batch)?;
                     continue;

@@ -5,6 +5,13 @@ use crate::{DiskError, Files};
 
 /// Most spares that are kept. A new segment takes one, and freed segments replace it.
 pub const SPARES_MAX: usize = 2;
+/// Most spares that are kept if they are costly and the disk has room. A busy stream frees several segments with each
+/// checkpoint and soon needs them again, and all writes wait while a spare is filled.
+const BUSY_SPARES_MAX: usize = 6;
+/// Length from which a spare is costly to fill.
+const COSTLY_BYTES: u64 = 16 * 1024 * 1024;
+/// Free space, in segments, from which the disk has room for further spares.
+const ROOMY_SEGMENTS: u64 = 64;
 
 const FILL_BYTES: usize = 256 * 1024;
 
@@ -85,7 +92,10 @@ impl Spares {
     /// Turns the obsolete segment file `name`, of `file_bytes`, into a spare if one is needed and the length is
     /// right; otherwise removes it.
     pub fn recycle(&mut self, files: &dyn Files, name: &str, file_bytes: u64) -> Result<(), DiskError> {
-        if self.ready.len() < SPARES_MAX && file_bytes == self.segment_bytes {
+        let keeps_more =
+            self.segment_bytes >= COSTLY_BYTES && files.free_bytes()? / self.segment_bytes >= ROOMY_SEGMENTS;
+        let spares_max = if keeps_more { BUSY_SPARES_MAX } else { SPARES_MAX };
+        if self.ready.len() < spares_max && file_bytes == self.segment_bytes {
             let number = self.next_number();
             self.add(files, name, number)
         } else {
