@@ -142,6 +142,7 @@ impl Command {
                 range("the number of segments", replaces.len(), 1..=REWRITE_SEGMENTS_MAX)
             }
             Change::Tick
+            | Change::Expire
             | Change::Delete { .. }
             | Change::Trim { .. }
             | Change::NewProducer

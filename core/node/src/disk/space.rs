@@ -12,7 +12,7 @@ use keyspace::{Command, LeaseCommand, Txn, TxnOp, entry::decode_entry, provision
 use raft_group::RaftGroup;
 use serde::Serialize;
 use storage::Store;
-use stream::Change;
+use stream::{Change, TxnStep};
 use types::{GroupId, Limits, NodeId, Now, Problem};
 use wire::message::{RaftKind, RaftMessage};
 
@@ -31,6 +31,8 @@ const RESEND_MS: (u64, u64) = (200, 30_000);
 /// Appends to streams need this multiple of `disk_free_bytes_min` more than puts, so that keys can still be written
 /// and consumers can still commit when streams have filled the disk.
 const APPEND_MARGIN: u64 = 3;
+/// The same for transactions that commit an offset. Their consumers may be what frees the disk.
+const CONSUMER_MARGIN: u64 = 1;
 
 /// Log entries that a disk has room for. Each level includes those before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -170,6 +172,7 @@ fn frees(group: GroupId, command: &Command) -> bool {
         Command::Stream(command) => matches!(
             command.change,
             Change::Tick
+                | Change::Expire
                 | Change::Alter { .. }
                 | Change::Delete { .. }
                 | Change::Trim { .. }
@@ -317,9 +320,13 @@ impl Host<'_> {
 
     fn refuse_append(&self, command: &Command) -> Option<Problem> {
         appends::streams_of(command).first()?;
+        let commits = |step| matches!(step, &TxnStep::CommitOffset { .. });
+        let consumes =
+            matches!(command, Command::StreamTxn { streams, .. } if streams.then.iter().any(commits));
+        let margin = if consumes { CONSUMER_MARGIN } else { APPEND_MARGIN };
         let limits = &self.config.limits;
         let required = required_bytes(self.store, limits)
-            .saturating_add(limits.disk_free_bytes_min.saturating_mul(APPEND_MARGIN));
+            .saturating_add(limits.disk_free_bytes_min.saturating_mul(margin));
         (self.space.free_bytes? < required)
             .then(|| problems::no_space_for_records(self.config.node, required))
     }

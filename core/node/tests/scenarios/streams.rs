@@ -1,10 +1,10 @@
 //! Streams on whole nodes: waiting fetches, catching up, repair, and the share of keys.
 
 use bytes::Bytes;
-use keyspace::{Command, Query};
+use keyspace::{Command, Query, Txn};
 use node::{Op, ReplyBody, Request};
 use storage::{Files, MemFiles};
-use stream::{Ack, Change, Contract, Fetch, FetchPart, NewRecord, Partition, Refusal};
+use stream::{Ack, Change, Contract, Fetch, FetchPart, NewRecord, Partition, Refusal, TxnPart, TxnStep};
 use types::{Applied, ErrorCode, Limits, NodeId};
 use wire::PeerBody;
 
@@ -138,9 +138,22 @@ fn a_put_passes_waiting_appends_which_stay_in_order() {
 }
 
 #[test]
-fn a_filling_disk_refuses_appends_before_puts() {
+fn a_filling_disk_refuses_appends_before_puts_and_consumers() {
     let (mut cluster, leader, _) = with_stream(None);
-    cluster.disk_free(leader, 400 << 20);
+    let record = NewRecord { deliver_at_ms: Some(cluster.now.wall_ms + 500), ..NewRecord::default() };
+    cluster.call(leader, change(Change::Append { stream: "s".into(), records: vec![record] })).unwrap();
+    (0..3).for_each(|node| cluster.disk_free(NodeId(node), 100 << 20));
+    cluster.run_ms(1_000);
+    assert_eq!(batches(&cluster.call(leader, fetch(0, 0))), Ok(Vec::new()), "the delayed record waits");
+    (0..3).for_each(|node| cluster.disk_free(NodeId(node), 400 << 20));
+    assert_eq!(batches(&cluster.call(leader, fetch(0, 500))).unwrap().len(), 1);
+    let leader = cluster.elect();
+    let then = vec![
+        TxnStep::Append { stream: "s".into(), record: NewRecord::default() },
+        TxnStep::CommitOffset { group: "g".into(), at: Partition::new("s", 0), next: 1 },
+    ];
+    let streams = TxnPart { then, ..TxnPart::default() };
+    cluster.call(leader, Op::Command(Command::StreamTxn { txn: Txn::default(), streams })).unwrap();
     assert_eq!(cluster.call(leader, append(1)).unwrap_err().code, ErrorCode::NoSpace);
     cluster.call(leader, put("k", "v")).unwrap();
 }

@@ -149,6 +149,8 @@ pub enum Change {
         replaces: Vec<(u64, u64)>,
         purged: bool,
     },
+    /// A `Tick` that appends no delayed records, for a disk without room for them.
+    Expire,
 }
 
 /// The result of a change.

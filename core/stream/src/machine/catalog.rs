@@ -99,7 +99,8 @@ impl Machine<'_> {
         self.head.streams -= 1;
         self.head.partitions -= u64::from(stream.contract.partitions);
         self.head.version += 1;
-        self.head.deleted_at = self.next_id();
+        let deleted_at = self.next_id();
+        self.rows.put(key::deleted(name), &deleted_at);
         self.touched.extend((0..stream.contract.partitions).map(|partition| (stream.id, partition)));
         self.purge(key::aborted((stream.id, 0), 0).onwards(1))?;
         self.purge(key::epoch((stream.id, 0), 0).onwards(1))?;

@@ -20,7 +20,9 @@ fn offer_of(log: &Log, progress: &Progress) -> Offer {
     let from = progress.next().max(log.start);
     let (end, attempts) = progress.delivered(from);
     let (partition, until) = (log.place.1, end.min(log.stable()));
-    Offer { partition, token: progress.stamp, committed: progress.next(), from, until, attempts }
+    // Before the first claim, the stream's ID tells it from a deleted stream of the same name.
+    let token = progress.stamp.max(log.place.0);
+    Offer { partition, token, committed: progress.next(), from, until, attempts }
 }
 
 impl Rows<'_> {

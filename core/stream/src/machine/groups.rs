@@ -160,6 +160,8 @@ impl Machine<'_> {
         let (stream, log) = self.rows.committable(at, next)?;
         let mut progress = self.use_group(group, &stream, log.place)?;
         let committed = progress.next();
+        // The end of that Kafka transaction would set the offset back.
+        require(progress.staged.is_empty(), Refusal::GroupBusy)?;
         let once = stream.contract.delivery == Delivery::ExactlyOnce;
         require(is_guarded || !once, Refusal::NeedsTransaction)?;
         let least = committed + u64::from(once);

@@ -146,7 +146,8 @@ impl<'a> Machine<'a> {
     fn change(&mut self, change: Change) -> Step<Changed> {
         let done = |()| Changed::Done;
         match change {
-            Change::Tick => self.tick().map(done),
+            Change::Tick => self.run_timers().and_then(|()| self.release_delayed()).map(done),
+            Change::Expire => self.run_timers().map(done),
             Change::Create { stream, contract } => self.create(stream, *contract),
             Change::Alter { stream, id, version, contract } => self.alter(&stream, (id, version), *contract),
             Change::Delete { stream, version } => self.delete(&stream, version).map(done),

@@ -97,7 +97,11 @@ impl Machine<'_> {
                 (recent, expected)
             }
             // The producer may continue the numbers of a deleted stream with the same name.
-            None if row.returned || number < self.head.deleted_at.min(stream.id) => (Vec::new(), first),
+            None if row.returned
+                || number < self.rows.get(&key::deleted(&at.stream))?.unwrap_or(0).min(stream.id) =>
+            {
+                (Vec::new(), first)
+            }
             _ => (Vec::new(), 0),
         };
         if let Some(&Sent { offset, append_ms, .. }) =

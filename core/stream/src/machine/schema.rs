@@ -39,6 +39,10 @@ pub mod key {
     pub fn stream_name(id: u64) -> Key<String> {
         Key::new(b'n', &[id], &[])
     }
+    /// [`Head::last_id`] at the last deletion of a stream whose name has the same hash.
+    pub fn deleted(name: &str) -> Key<u64> {
+        Key::new(b'r', &[crate::batch::partition_of(name.as_bytes(), 1 << 16).into()], &[])
+    }
     pub fn log((stream, partition): Place) -> Key<Log> {
         Key::new(b'l', &[stream, partition.into()], &[])
     }
@@ -97,8 +101,7 @@ pub struct Head {
     pub producer_base: u64,
     /// Changes of the list of streams.
     pub version: u64,
-    /// `last_id` when a stream was last deleted.
-    pub deleted_at: u64,
+
     pub streams: u64,
     pub partitions: u64,
     pub producers: u64,

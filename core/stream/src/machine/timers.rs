@@ -40,7 +40,7 @@ impl Machine<'_> {
         }
     }
 
-    pub(super) fn tick(&mut self) -> Step {
+    pub(super) fn run_timers(&mut self) -> Step {
         let mut from = TimerId { due_ms: self.head.due_ms, id: 0 };
         while self.head.due_ms <= self.head.clock_ms && self.rows.changes() < TICK_ROWS {
             let first = self.rows.first(key::timer(from).onwards(0))?;
@@ -58,7 +58,7 @@ impl Machine<'_> {
                 Timer::Purge { start, end, blocks } => self.purge_step(start, end, blocks)?,
             }
         }
-        self.release_delayed()
+        Ok(())
     }
 
     /// Removes rows that nothing refers to, in later entries.

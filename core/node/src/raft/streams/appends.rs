@@ -3,7 +3,7 @@
 use keyspace::{Command, Query, Terms, Txn, entry::encode_entry};
 use storage::{ReadRows, StoreError};
 use stream::{Change, Purpose, TxnStep};
-use types::{GroupId, Role};
+use types::{GroupId, Now, Role};
 
 use crate::{
     api::Op,
@@ -136,9 +136,14 @@ impl RaftGroups {
         }
         let has_room =
             host.room() >= Room::Freeing && !host.is_memory_full() && !is_tail_full(host, group.id);
-        if has_room && stream::wants_tick(host.store, group.id, term, host.now)? {
+        // At wall time 0 no delayed record is due.
+        let (change, now) = match host.room() {
+            Room::Everything => (Change::Tick, host.now),
+            _ => (Change::Expire, Now { wall_ms: 0, ..host.now }),
+        };
+        if has_room && stream::wants_tick(host.store, group.id, term, now)? {
             let terms = Terms { now: Some(host.now), ..Terms::default() };
-            let entry = encode_entry(&terms, &Command::Stream(Change::Tick.into()));
+            let entry = encode_entry(&terms, &Command::Stream(change.into()));
             ticks.proposed = group.raft.propose(vec![entry.into()]).ok().map(|at| (at.term, at.first_index));
         }
         Ok(())
