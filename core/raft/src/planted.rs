@@ -254,7 +254,7 @@ catalogue! {
     /// A new leader drops the active segment, and keeps the offsets that groups committed in it.
     OffsetOutlivesData,
     /// A new leader reports committed offset 0 until it has appended to the partition.
-    OffsetZero,
+    OffsetUnloaded,
     /// Retention counts from the producers' timestamps.
     AgeByProducer,
     /// A replica reports a damaged block as the end of its partition.

@@ -33,7 +33,7 @@ catalogue! {
     OffsetsFromIndexes,
     StagedOffsetWins,
     OffsetOutlivesData,
-    OffsetZero,
+    OffsetUnloaded,
     AgeByProducer,
     DamageEndsSegment,
     CommittedAtDelivery,

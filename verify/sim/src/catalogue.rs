@@ -127,7 +127,7 @@ pub fn search(bug: Planted) -> Search {
         Planted::DegradesBesideAMajority => Worlds("degrade_partial"),
         Planted::ForgottenKeyApplied => Worlds("degrade_keys"),
         Planted::TooMuchToReturn => Breach(Promise::Liveness, "degrade_sides"),
-        Planted::SegmentsUnsynced | Planted::OffsetOutlivesData | Planted::OffsetZero => {
+        Planted::SegmentsUnsynced | Planted::OffsetOutlivesData | Planted::OffsetUnloaded => {
             Outcomes("streams_power_cuts")
         }
         Planted::DuplicateIsAGap

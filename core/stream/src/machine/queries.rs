@@ -161,11 +161,12 @@ impl Rows<'_> {
             oldest_ms: if from < log.records_end { self.appended_ms(&log, from)? } else { None },
         };
         #[cfg(feature = "planted")]
-        let offset =
-            match has_bug!(OffsetZero) && self.get(&key::head())?.is_some_and(|head| head.term != log.term) {
-                true => GroupOffset { committed: Some(Committed::default()), ..offset },
-                false => offset,
-            };
+        let offset = match has_bug!(OffsetUnloaded)
+            && self.get(&key::head())?.is_some_and(|head| head.term != log.term)
+        {
+            true => GroupOffset { committed: Some(Committed::default()), ..offset },
+            false => offset,
+        };
         Ok(offset)
     }
 

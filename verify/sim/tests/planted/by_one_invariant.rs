@@ -50,7 +50,7 @@ fn bugs_of_streams_are_caught() {
         (Planted::OffsetsFromIndexes, "stream_offsets"),
         (Planted::StagedOffsetWins, "effects_once"),
         (Planted::OffsetOutlivesData, "group_forward"),
-        (Planted::OffsetZero, "group_forward"),
+        (Planted::OffsetUnloaded, "group_forward"),
         (Planted::AgeByProducer, "stream_kept"),
         (Planted::DamageEndsSegment, "stream_kept"),
         (Planted::CommittedAtDelivery, "group_all"),
