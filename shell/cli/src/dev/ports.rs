@@ -19,12 +19,13 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ports {
     base: u16,
+    has_kafka: bool,
 }
 
 impl Ports {
     /// Ports from `base` on. The command line limits `base` and the number of nodes.
     pub fn new(base: u16) -> Ports {
-        Ports { base }
+        Ports { base, has_kafka: base.checked_add(KAFKA_PORT_OFFSET + DEV_NODES_MAX - 1).is_some() }
     }
 
     /// Address of a node's HTTP API.
@@ -47,17 +48,17 @@ impl Ports {
         (Ipv4Addr::LOCALHOST, self.base + REDIS_PORT_OFFSET + node).into()
     }
 
-    /// Address of a node's Kafka API. The highest bases leave no room for it.
+    /// Address of a node's Kafka API; `None` if its ports are taken, or above the highest port.
     pub fn kafka(self, node: u16) -> Option<SocketAddr> {
-        self.base.checked_add(KAFKA_PORT_OFFSET + DEV_NODES_MAX - 1)?;
-        Some((Ipv4Addr::LOCALHOST, self.base + KAFKA_PORT_OFFSET + node).into())
+        self.has_kafka.then(|| (Ipv4Addr::LOCALHOST, self.base + KAFKA_PORT_OFFSET + node).into())
     }
 
-    /// Checks that all ports of `nodes` nodes are free, and waits for them for a moment.
+    /// Checks that all ports of `nodes` nodes are free, and waits for them for a moment. Returns the ports to use: a
+    /// cluster starts without the Kafka API if only those ports are taken.
     ///
     /// # Errors
     /// The first port in use.
-    pub async fn check(self, nodes: u16) -> Result<(), Failure> {
+    pub async fn check(self, nodes: u16) -> Result<Ports, Failure> {
         let until = Instant::now() + GOING_AWAY;
         while let Err((address, error)) = self.free(nodes) {
             if error.kind() != ErrorKind::AddrInUse {
@@ -65,12 +66,20 @@ impl Ports {
                     .next("choose other ports, for example --http-port 17400"));
             }
             if Instant::now() >= until {
+                let without_kafka = Ports { has_kafka: false, ..self };
+                if without_kafka.free(nodes).is_ok() {
+                    eprintln!(
+                        "warning: port {} is in use, so the Kafka API is off; free it, or change --http-port",
+                        address.port()
+                    );
+                    return Ok(without_kafka);
+                }
                 return Err(Failure::error(format!("port {} is in use by another process", address.port()))
                     .next("stop that process (ss -ltnp shows it), or choose other ports, for example --http-port 17400"));
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
-        Ok(())
+        Ok(self)
     }
 
     /// Tries to bind every port, and releases it.

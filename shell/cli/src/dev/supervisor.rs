@@ -76,7 +76,7 @@ impl Supervisor {
         restart: bool,
         apis: &Apis,
     ) -> Result<(Supervisor, mpsc::UnboundedReceiver<Event>), Failure> {
-        ports.check(layout.nodes()).await?;
+        let ports = ports.check(layout.nodes()).await?;
         let (order, orders) = watch::channel(Order::Run);
         let (events, happened) = mpsc::unbounded_channel();
         let mut keepers = Vec::new();
