@@ -2,7 +2,7 @@
 //!
 //! | module | work |
 //! |---|---|
-//! | `appends` | the leader limits the records in flight, so that keys keep their latency, and proposes ticks |
+//! | `appends` | the leader limits the records in flight, lets writes of keys pass them, and proposes ticks |
 //! | `fetches` | every replica answers fetches, and keeps those that wait for records |
 //! | `copies` | blocks travel between replicas, for a snapshot or a repair |
 
