@@ -124,6 +124,12 @@ def port_in_use(options, scratch):
         )
     said = ran.stdout + ran.stderr
     assert ran.returncode != 0 and str(base + 1) in said and "--http-port" in said, (ran.returncode, said)
+    # A taken Kafka port turns off only that API.
+    with (
+        socket.create_server(("127.0.0.1", base + 400)),
+        Cluster(options.binary, os.path.join(scratch, "alone"), nodes=1, base=base).start() as cluster,
+    ):
+        assert cluster.put(0, "k", b"v")[0] == 201
     return said.strip().splitlines()[-1][:160]
 
 
