@@ -4,22 +4,12 @@
 //! it includes all changes on which its values depend, unless the replica was taking values from another one at that
 //! moment.
 
-use keyspace::Command;
 use leaderless::{Failed, beside};
-use storage::{Checkpoint, ReadRows, StoreError};
-use types::{
-    Contract, ErrorCode, GroupId, NodeId, Problem, SessionToken, contract::Replication,
-    limits::RESERVED_KEY_PREFIX, versions,
-};
+use storage::{Checkpoint, ReadRows, Store, StoreError};
+use types::{Contract, ErrorCode, GroupId, NodeId, Problem, SessionToken, limits::RESERVED_KEY_PREFIX};
 use values::codec::decode_value;
 
-use crate::{
-    api::{Op, Request},
-    leaderless::OnlyRead,
-    members::roster::Standing,
-    node::Node,
-    problems,
-};
+use crate::{api::NodeConfig, directory::Directory, engines::Engines, leaderless::OnlyRead, problems};
 
 /// A shard as of a checkpoint.
 #[derive(Clone, Debug)]
@@ -45,58 +35,33 @@ pub enum Viewed {
     Later(u64),
 }
 
-impl Node {
-    /// A shard as of a checkpoint that has all that a session has seen, and this entry of its group; without one, all that is applied here
-    /// now.
-    ///
-    /// # Errors
-    /// When there is no such keyspace or shard, or no copy of it here.
-    pub fn view_shard(
-        &mut self,
-        name: &str,
-        shard: u32,
-        session: &SessionToken,
-        index: Option<u64>,
-    ) -> Result<Viewed, Problem> {
-        if self.standing == Standing::Refused {
-            return Err(problems::disk_refused(self.config.node));
-        }
-        let keyspace = self.router.directory.get(name).ok_or_else(|| problems::keyspace_not_found(name))?;
-        let contract = keyspace.contract;
-        let group = keyspace.group.shard(keyspace::checked_shard(Some(shard), contract.shards)?);
-        let is_here = self.raft.get(group).is_some()
-            || self.paxos.log(group).is_some()
-            || self.leaderless.replica(group).is_some();
-        if !is_here {
-            return Err(problems::no_copy_here(shard, &self.config.holders(group, contract.replicas)));
-        }
-        if self.raft.get(group).is_some_and(|group| group.differs().is_some()) {
-            return Err(problems::replica_differs(name, self.config.node));
-        }
-        let applied = || self.disk.store.state(group).applied_index;
-        let index = index.unwrap_or_else(applied).max(session.seen(group));
-        if self.disk.store.checkpointed(group).applied_index < index {
-            // Any group's wish is one for a checkpoint of all.
-            self.raft.request_checkpoint();
-            return Ok(Viewed::Later(index));
-        }
-        let (nodes, node, rows) = (self.config.nodes(), self.config.node, self.disk.store.checkpoint());
-        Ok(Viewed::Now(Box::new(ShardView { group, contract, nodes, node, rows })))
+/// A shard as of the last checkpoint. Requests a new checkpoint if the last lacks `index` or the session's state.
+pub(crate) fn view(
+    config: &NodeConfig,
+    directory: &Directory,
+    store: &Store,
+    engines: &mut Engines,
+    (name, shard): (&str, u32),
+    session: &SessionToken,
+    index: Option<u64>,
+) -> Result<Viewed, Problem> {
+    let keyspace = directory.get(name).ok_or_else(|| problems::keyspace_not_found(name))?;
+    let contract = keyspace.contract;
+    let group = keyspace.group.shard(keyspace::checked_shard(Some(shard), contract.shards)?);
+    if !engines.runs(group) {
+        return Err(problems::no_copy_here(shard, &config.holders(group, contract.replicas)));
     }
-
-    /// The refusal of a step of a restore that would be in a log which nodes of an earlier release may have to read.
-    pub(crate) fn refuse_restore(&self, request: &Request) -> Option<Problem> {
-        let Op::Command(Command::Restore { .. }) = request.op else { return None };
-        let replication = self.router.directory.get(&request.keyspace)?.contract.replication;
-        let version = self.cluster_version();
-        (replication == Replication::Raft && version < versions::SECOND).then(|| {
-            Problem::not_applied(
-                ErrorCode::UnsupportedVersion,
-                format!("restoring into a raft keyspace needs cluster version {}, and the cluster is at {version}", versions::SECOND),
-                "finalize the upgrade with `quorate upgrade finalize`, then restore again",
-            )
-        })
+    if engines.raft.get(group).is_some_and(|group| group.differs().is_some()) {
+        return Err(problems::replica_differs(name, config.node));
     }
+    let applied = || store.state(group).applied_index;
+    let index = index.unwrap_or_else(applied).max(session.seen(group));
+    if store.checkpointed(group).applied_index < index {
+        engines.raft.request_checkpoint();
+        return Ok(Viewed::Later(index));
+    }
+    let (nodes, node, rows) = (config.nodes(), config.node, store.checkpoint());
+    Ok(Viewed::Now(Box::new(ShardView { group, contract, nodes, node, rows })))
 }
 
 impl ShardView {

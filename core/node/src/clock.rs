@@ -6,7 +6,7 @@
 
 use types::{Hlc, HybridClock, Now};
 
-use crate::{api::Output, node::Node};
+use crate::api::NodeConfig;
 
 /// The node's hybrid logical clock, with its last reading of the wall clock.
 #[derive(Debug, Default)]
@@ -17,8 +17,8 @@ pub(crate) struct NodeClock {
 }
 
 impl NodeClock {
-    /// What the wall clock says from now on. Set back it counts as standing still, also if nothing happened here
-    /// while it was ahead: what others did then was within the bound of what it said.
+    /// Records a reading of the wall clock. A wall clock that is set back counts as paused, because peers may have
+    /// issued timestamps near its highest reading.
     pub(crate) fn set_wall(&mut self, now: Now) {
         self.wall_ms = self.wall_ms.max(now.wall_ms);
     }
@@ -28,7 +28,15 @@ impl NodeClock {
         self.clock.tick(self.wall_ms)
     }
 
-    /// Takes in what a peer or a session says; [`Hlc::ZERO`] says nothing.
+    /// The timestamp of an answer.
+    pub(crate) fn answer_hlc(&mut self, _config: &NodeConfig) -> Hlc {
+        types::planted!(if _config.has_bug(raft_group::Planted::HlcIsWallClock) {
+            return Hlc::at_ms(self.wall_ms);
+        });
+        self.tick()
+    }
+
+    /// Advances the clock to the timestamp of a peer or a session. [`Hlc::ZERO`] is ignored.
     pub(crate) fn observe(&mut self, remote: Hlc) {
         if remote != Hlc::ZERO && self.clock.observe(remote, self.wall_ms).is_err() {
             self.refused = self.refused.saturating_add(1);
@@ -43,28 +51,5 @@ impl NodeClock {
     /// Number of timestamps that were too far ahead to be followed.
     pub(crate) fn refused(&self) -> u64 {
         self.refused
-    }
-}
-
-impl Node {
-    /// The timestamp of an answer.
-    pub(crate) fn answer_hlc(&mut self) -> Hlc {
-        types::planted!(if self.config.planted == Some(raft_group::Planted::HlcIsWallClock) {
-            return Hlc::at_ms(self.clock.wall_ms);
-        });
-        self.clock.tick()
-    }
-
-    /// Messages about to leave say the time; those of one poll the same.
-    pub(crate) fn stamp_messages(&mut self) {
-        let sends = self.outbox.iter_mut().filter_map(|output| match output {
-            Output::Send { message, .. } => Some(message),
-            _ => None,
-        });
-        let mut sends = sends.peekable();
-        if sends.peek().is_some() {
-            let hlc = self.clock.tick();
-            sends.for_each(|message| message.hlc = hlc.0);
-        }
     }
 }

@@ -14,19 +14,17 @@
 //! Engines share nothing but what [`Host`] lends them for one call, and never call each other. Groups can therefore be
 //! divided among several threads, each with its own engines, store and log, behind one router.
 
+use storage::Store;
 use types::{Acks, Degraded, GroupId, Guarantee, NodeId, Now, Problem, ReadLease, Role, SessionToken};
 use wire::{PeerBody, PeerMessage};
 
 use crate::{
     api::{NodeConfig, NodeEvent, Output, ReplyBody, Request},
+    directory::Directory,
     disk::{log_writes::LogWrites, space::Space},
     members::Peers,
-    router::{
-        directory::Directory,
-        waiting::{Origin, RequestIds},
-    },
+    request::{Origin, RequestIds},
 };
-use storage::Store;
 
 /// Parts of a node that an engine may use during one call.
 pub(crate) struct Host<'a> {
@@ -151,6 +149,11 @@ impl Host<'_> {
         self.config.late_ms(self.now)
     }
 
+    /// Whether a group belongs to a deleted keyspace.
+    pub fn is_deleted(&self, group: GroupId) -> bool {
+        self.directory.is_deleted(self.store, group)
+    }
+
     /// Whether memory has no room for more changes before a checkpoint ends.
     pub fn is_memory_full(&self) -> bool {
         self.store.overlay_bytes() >= 2 * self.config.limits.overlay_bytes
@@ -159,6 +162,6 @@ impl Host<'_> {
     /// Whether the node runs with this bug.
     #[cfg(feature = "planted")]
     pub fn has_bug(&self, bug: raft_group::Planted) -> bool {
-        self.config.planted == Some(bug)
+        self.config.has_bug(bug)
     }
 }

@@ -22,17 +22,22 @@
 //!
 //! # Parts
 //!
+//! Each part keeps its state private, borrows what it needs for one call, and returns results. Only `node` knows all parts.
+//!
 //! | module | content |
 //! |---|---|
-//! | `node`, [`api`] | the two calls, and everything that goes in and comes out |
-//! | `router` | the keyspaces, requests that wait, forwarding, and receipts |
-//! | `engine` | what the three engines below have in common: `take`, `step`, `written`, `poll` |
+//! | `node` | the coordinator: the driver's calls, and the way of a request through the parts |
+//! | [`watch`], [`backup`], [`status`] | watches, views for backups, and the types of the status |
+//! | `router` | requests that wait: admission, forwarding, deadlines and receipts |
+//! | [`catalog`] | the meta group: keyspaces and their contracts, the cluster's version |
+//! | `engines` | all engines of a node, and the choice among them |
 //! | `raft`, [`paxos`], [`leaderless`] | an engine for each kind of replication; a write's way is described at the head of each |
 //! | [`degrade`] | the fallback of a Raft shard without a majority: old reads and provisional writes |
-//! | `disk` | batches for the log, checkpoints, space |
-//! | [`catalog`] | the meta group: keyspaces and their contracts, the cluster's version |
+//! | `engine` | the interface of an engine: `take`, `step`, `written`, `poll` |
+//! | `disk` | batches for the log, checkpoints, space, and removal of deleted keyspaces |
 //! | `members` | disks of the other members, and whether they can be reached |
-//! | [`watch`], [`backup`], [`status`], `operations` | watches, views for backups, status, and requests of operators |
+//! | `directory`, `clock`, `outbox` | known keyspaces, the hybrid logical clock, and outputs that wait for the poll |
+//! | [`api`], `request`, `problems` | inputs and outputs, origins and checks of requests, and error messages |
 
 #[cfg(all(feature = "planted", not(debug_assertions)))]
 compile_error!("feature `planted` contains deliberate bugs: it needs debug assertions");
@@ -42,40 +47,43 @@ pub mod backup;
 pub mod catalog;
 mod clock;
 pub mod degrade;
+mod directory;
 mod disk;
 mod engine;
+mod engines;
 pub mod leaderless;
 mod members;
 mod node;
-mod operations;
+mod outbox;
 pub mod paxos;
 #[cfg(feature = "planted")]
 mod planted;
 mod problems;
 mod raft;
+mod request;
 mod router;
 pub mod status;
 pub mod watch;
 
 pub use api::{
     CLIENT_BYTES_MAX, Fatal, Input, NodeConfig, NodeEvent, Op, Options, Output, Reply, ReplyBody, Request,
+    locks::{Acquire, Acquired, Under},
+    room::Room,
 };
 pub use catalog::{
     Altered, CatalogAnswer, CatalogOp, KeyspaceInfo,
     cluster_version::{MemberRelease, UpgradeOp, UpgradeStatus},
     facts::{Fact, FactOp},
 };
-pub use disk::{
-    own_log,
-    space::{DiskStatus, Room},
-};
+pub use directory::META_NAME;
+pub use disk::{own_log, space::DiskStatus};
 pub use members::{
     roster::{self, Mismatch, Roster, Standing},
     suspicion,
 };
-pub use node::{META_NAME, Node};
+pub use node::Node;
 pub use raft::{compare::Compared, early_acks::is_unconditional, lost_writes, slow_log};
-pub use router::acquire::{Acquire, Acquired, Under, leave, proclaim};
+pub use router::acquire::{leave, proclaim};
 pub use status::{GroupStatus, LeaderlessStatus, NodeStatus, PaxosStatus, PeerReplica, ReplicaStatus};
 pub use types::Timing;
 pub use watch::{WatchEvent, WatchRequest};

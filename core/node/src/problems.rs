@@ -328,3 +328,18 @@ pub(crate) fn not_started(name: &str) -> Problem {
     let problem = Problem::not_applied(ErrorCode::DeadlineExceeded, message, next_step);
     Problem { applied: Applied::Applied, ..problem }
 }
+
+pub(crate) fn not_understood(reason: String) -> Problem {
+    Problem::not_applied(
+        ErrorCode::UnsupportedVersion,
+        format!("this release cannot read the record of a keyspace: {reason}"),
+        "use a node that runs the release that wrote it",
+    )
+}
+
+/// The refusal of a request whose keyspace was deleted before the request ended.
+pub(crate) fn keyspace_deleted(name: &str, applied: Applied) -> Problem {
+    let message = format!("keyspace {name:?} was deleted while the request waited");
+    let next_step = "its data is gone, whether or not the request was applied; create the keyspace again if you still need it";
+    Problem { applied, ..Problem::not_applied(ErrorCode::KeyspaceNotFound, message, next_step) }
+}

@@ -1,20 +1,15 @@
 //! Status of a node, for `status`, metrics and the simulator's checks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::Serialize;
-use storage::ReadRows;
-use types::{GroupId, Hlc, NodeId, Now, Problem, Role, Timing, contract::Replication};
+use types::{GroupId, Hlc, NodeId, Role, Timing};
 
 use crate::{
-    api::Fatal,
+    api::provisional::ProvisionalStatus,
     catalog::cluster_version::UpgradeStatus,
-    degrade::ProvisionalStatus,
-    disk::space::{DiskStatus, Room},
-    leaderless::SupersededPage,
+    disk::space::DiskStatus,
     members::suspicion::PeerStatus,
-    node::Node,
-    problems,
     raft::{compare::Compared, slow_log::LogStatus},
 };
 
@@ -187,184 +182,4 @@ pub struct PaxosStatus {
     pub last_index: u64,
     /// Whether a majority can be asked, as far as this node knows: without one every request is refused.
     pub majority: bool,
-}
-
-impl Node {
-    /// Everything that this node knows of itself.
-    pub fn status(&self, now: Now) -> NodeStatus {
-        NodeStatus {
-            node: self.config.node,
-            members: self.config.members.clone(),
-            timing: self.config.timing,
-            groups: self.raft.ids().into_iter().map(|id| self.group_status(now, id)).collect(),
-            leaderless: self.leaderless_status(now),
-            paxos: self.paxos_status(),
-            pending_requests: self.router.requests.len() as u64,
-            disk_has_space: self.room() == Room::Everything,
-            disk: self.disk_status(),
-            lost_writes: self.raft.lost_writes(),
-            hlc: self.clock.last(),
-            hlc_refused: self.clock.refused(),
-            peers: self.peers_heard(now),
-            log: self.log_status(now),
-            upgrade: self.upgrade_status(now),
-            decided_anew: self.paxos.decided_anew(),
-        }
-    }
-
-    fn group_status(&self, now: Now, id: GroupId) -> GroupStatus {
-        let (group, state) = (self.raft.get(id).expect("its id was just listed"), self.disk.store.state(id));
-        let raft = group.raft().status();
-        let election_ms = self.config.timing.election_min_ms();
-        let replica = |progress: &raft_group::Progress| ReplicaStatus {
-            node: progress.node,
-            matched_index: progress.matched,
-            lag_entries: raft.last_index.saturating_sub(progress.matched),
-            lag_ms: group.lag_ms(progress.matched, now),
-            state: progress.state.to_string(),
-            // The engine forgets who answered each time it checks its quorum.
-            recent_active: progress.recent_active
-                || self.peers.suspicion.has_heard_within(now, progress.node, election_ms),
-        };
-        let keyspace = self.router.directory.get(group.name());
-        GroupStatus {
-            group: id,
-            keyspace: group.name().to_owned(),
-            shard: keyspace.map_or(0, |keyspace| id.0.saturating_sub(keyspace.group.0) as u32),
-            role: raft.role,
-            term: raft.term,
-            leader: raft.leader,
-            commit_index: raft.commit,
-            applied_index: state.applied_index,
-            last_index: raft.last_index,
-            first_index: raft.first_index,
-            revision: state.revision,
-            state_hash: format!("{:032x}", state.state_hash),
-            keys: state.keys,
-            bytes: state.bytes,
-            quota_bytes: keyspace.and_then(|keyspace| keyspace.contract.quota_bytes),
-            staleness_ms: group.staleness_ms(state.applied_index, now),
-            compared: self.compared(now, id),
-            differs_at_index: group.differs(),
-            rebuilding: group.is_replaced(),
-            provisional: self.fallbacks.get(&id).map(|fallback| fallback.status(now)),
-            replicas: raft.progress.iter().map(replica).collect(),
-        }
-    }
-
-    /// The last comparison of a group's replicas.
-    pub fn compared(&self, now: Now, group: GroupId) -> Option<Compared> {
-        self.raft.compared(now, &self.config, group)
-    }
-
-    /// Status of this node's log.
-    pub fn log_status(&self, now: Now) -> LogStatus {
-        let hand_overs = self.raft.hand_overs();
-        LogStatus {
-            sync_us: self.log_sync_us(now),
-            hand_overs: hand_overs.count,
-            last_hand_over_ms: hand_overs.last_ms.map(|at_ms| now.mono_ms.saturating_sub(at_ms)),
-        }
-    }
-
-    /// Typical time of a sync of the log, in microseconds. A write that has waited for a second or more counts as if
-    /// it ended now.
-    pub(crate) fn log_sync_us(&self, now: Now) -> Option<u64> {
-        let waits_ms = self.disk.log.waits_ticks() * self.config.timing.tick_ms;
-        if waits_ms < 1_000 {
-            return self.disk.log_speed.typical_us(now);
-        }
-        let mut speed = self.disk.log_speed.clone();
-        speed.on_synced(now, waits_ms * 1_000);
-        speed.typical_us(now)
-    }
-
-    /// Keyspaces of which a shard has had no leader for so long that clients must not wait in silence.
-    pub fn without_leader(&self, now: Now) -> BTreeSet<String> {
-        types::planted!(if self.planted_forgets(raft_group::Planted::NoLeaderUnsaid) {
-            return BTreeSet::new();
-        });
-        self.raft.without_leader(now, self.config.timing.no_quorum_after_ms)
-    }
-
-    /// The list of superseded writes after a place, as this node has it: perhaps without what it has not heard of yet.
-    ///
-    /// # Errors
-    /// When the store cannot be read: the node must stop. Inside that, when the keyspace has no such list here.
-    pub fn known_superseded(
-        &self,
-        name: &str,
-        after: &[u8],
-    ) -> Result<Result<SupersededPage, Problem>, Fatal> {
-        match self.router.directory.get(name) {
-            Some(keyspace) => self.leaderless.superseded(&self.disk.store, &self.config, keyspace, after),
-            None => Ok(Err(problems::keyspace_not_found(name))),
-        }
-    }
-
-    /// Whether a majority of a Paxos group can be asked, as far as is known.
-    fn may_reach_majority(&self, group: GroupId) -> bool {
-        // Silence may have ended since it was last noticed: a node that knows a leader hears one that a majority hears.
-        let led = self.raft.meta().raft().leader().is_some();
-        let members = self.config.members.iter();
-        let reached = members.filter(|node| !self.peers.unreachable.contains(node)).count();
-        (led || !self.paxos.is_silent(group)) && reached as u32 >= self.config.quorum()
-    }
-
-    /// Replicas of leaderless keyspaces.
-    pub(crate) fn leaderless_status(&self, now: Now) -> Vec<LeaderlessStatus> {
-        let status = |(keyspace, shard, group): (&str, u32, GroupId)| {
-            let replica = self.leaderless.replica(group)?;
-            let (own, convergence) = (replica.status(), replica.convergence(now.mono_ms));
-            let peers = replica.peers(now.mono_ms).into_iter().map(|peer| PeerReplica {
-                node: peer.node,
-                silent_ms: peer.silent_ms,
-                lacks_changes: peer.lacks_changes,
-                ahead_changes: peer.ahead_changes,
-            });
-            let peers: Vec<PeerReplica> = peers.collect();
-            Some(LeaderlessStatus {
-                group,
-                keyspace: keyspace.to_owned(),
-                shard,
-                state_hash: format!("{:032x}", own.hash),
-                keys: own.keys,
-                siblings: own.siblings,
-                bytes: self.group_state(group).bytes,
-                changes: own.seen.dots().map(|dot| dot.counter).sum(),
-                seen: own.seen.dots().map(|dot| (dot.actor, dot.counter)).collect(),
-                behind_changes: peers.iter().map(|peer| peer.ahead_changes).max().unwrap_or(0),
-                converging_ms: convergence.converging_ms,
-                converged_in_ms: convergence.converged_in_ms,
-                peers,
-            })
-        };
-        self.shards_with(Replication::Leaderless).filter_map(status).collect()
-    }
-
-    /// Replicas of Paxos keyspaces.
-    pub(crate) fn paxos_status(&self) -> Vec<PaxosStatus> {
-        let status = |(keyspace, shard, group): (&str, u32, GroupId)| {
-            let (log, state) = (self.paxos.log(group)?, self.group_state(group));
-            Some(PaxosStatus {
-                group,
-                keyspace: keyspace.to_owned(),
-                shard,
-                state_hash: format!("{:032x}", log.content_hash()),
-                keys: state.keys,
-                bytes: state.bytes,
-                last_index: log.last_index(),
-                majority: self.may_reach_majority(group),
-            })
-        };
-        self.shards_with(Replication::Paxos).filter_map(status).collect()
-    }
-
-    /// The shards of all keyspaces that are replicated so: keyspace, number and group.
-    fn shards_with(&self, replication: Replication) -> impl Iterator<Item = (&str, u32, GroupId)> {
-        let keyspaces =
-            self.router.directory.iter().filter(move |(_, own)| own.contract.replication == replication);
-        keyspaces
-            .flat_map(|(name, own)| (0..).zip(own.groups()).map(move |(shard, group)| (name, shard, group)))
-    }
 }

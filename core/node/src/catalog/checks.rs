@@ -1,7 +1,7 @@
 //! Checks of changes to the list of keyspaces, against the limits and the configuration.
 
 use keyspace::Command;
-use storage::ReadRows;
+use storage::{ReadRows, Store};
 use types::{
     Contract, ErrorCode, GroupId, Now, Problem, Role,
     contract::check_name,
@@ -9,23 +9,37 @@ use types::{
 };
 
 use super::{
-    facts, records,
+    Catalog, facts, records,
     refusals::{configured, not_a_change},
 };
-use crate::{node::Node, problems, raft::lost_writes, router::refuse_version};
+use crate::{
+    api::NodeConfig,
+    directory::Directory,
+    problems,
+    raft::{RaftGroups, lost_writes},
+    request::versions::refuse_version,
+};
 
-impl Node {
+impl Catalog {
     /// The refusal of a change to the meta group. Except for the cluster's version, only the leader refuses. An entry of its log
     /// creates one keyspace at most, so each entry that is not applied yet counts as one towards the limit.
-    pub(crate) fn refuse_change(&self, now: Now, command: &Command) -> Option<Problem> {
-        if let Some(verdict) = self.refuse_raise(now, command) {
+    pub(crate) fn refuse_change(
+        &self,
+        now: Now,
+        config: &NodeConfig,
+        directory: &Directory,
+        store: &Store,
+        raft: &RaftGroups,
+        command: &Command,
+    ) -> Option<Problem> {
+        if let Some(verdict) = self.refuse_raise(now, config, command) {
             return verdict;
         }
-        if self.raft.meta().raft().role() != Role::Leader {
+        if raft.meta().raft().role() != Role::Leader {
             return None;
         }
         if let Some(name) = records::deletes(command)
-            && self.config.keyspaces.iter().any(|configured| configured == name)
+            && config.keyspaces.iter().any(|configured| configured == name)
         {
             return Some(configured(name));
         }
@@ -36,14 +50,14 @@ impl Node {
         if !records::creates(command) {
             return Some(not_a_change());
         }
-        if self.router.directory.iter().any(|(name, _)| records::keyspace_key(name) == *key) {
+        if directory.iter().any(|(name, _)| records::keyspace_key(name) == *key) {
             return None;
         }
-        let meta = self.raft.meta();
-        let (state, raft) = (self.disk.store.state(GroupId::META), meta.raft().status());
+        let meta = raft.meta();
+        let (state, raft) = (store.state(GroupId::META), meta.raft().status());
         let unapplied = raft.last_index.saturating_sub(state.applied_index) + meta.commands_waiting() as u64;
         let limit = KEYSPACES_MAX as u64;
-        let keyspaces = self.router.directory.len() as u64;
+        let keyspaces = directory.len() as u64;
         if keyspaces >= limit {
             let message = format!("the cluster has {limit} keyspaces, which is the limit");
             let next_step = "use a key prefix in an existing keyspace";
@@ -52,22 +66,20 @@ impl Node {
         if keyspaces + unapplied >= limit {
             return Some(problems::overloaded("keyspaces, with those being created,", limit));
         }
-        self.refuse_groups(records::shards(command), unapplied)
+        refuse_groups(directory, records::shards(command), unapplied)
     }
+}
 
-    /// Why a keyspace of so many shards cannot be created beside those there are and those under way.
-    fn refuse_groups(&self, shards: u32, unapplied: u64) -> Option<Problem> {
-        let groups: u64 =
-            self.router.directory.values().map(|keyspace| u64::from(keyspace.contract.shards)).sum();
-        let wanted = groups + u64::from(shards);
-        if wanted > GROUPS_MAX {
-            let message =
-                format!("the cluster's keyspaces would have {wanted} shards, more than {GROUPS_MAX}");
-            return Some(Problem::not_applied(ErrorCode::InvalidArgument, message, "use fewer shards"));
-        }
-        let reached = wanted + unapplied * u64::from(SHARDS_MAX) > GROUPS_MAX;
-        reached.then(|| problems::overloaded("shards, with those being created,", GROUPS_MAX))
+/// Why a keyspace of so many shards cannot be created beside those there are and those under way.
+fn refuse_groups(directory: &Directory, shards: u32, unapplied: u64) -> Option<Problem> {
+    let groups: u64 = directory.values().map(|keyspace| u64::from(keyspace.contract.shards)).sum();
+    let wanted = groups + u64::from(shards);
+    if wanted > GROUPS_MAX {
+        let message = format!("the cluster's keyspaces would have {wanted} shards, more than {GROUPS_MAX}");
+        return Some(Problem::not_applied(ErrorCode::InvalidArgument, message, "use fewer shards"));
     }
+    let reached = wanted + unapplied * u64::from(SHARDS_MAX) > GROUPS_MAX;
+    reached.then(|| problems::overloaded("shards, with those being created,", GROUPS_MAX))
 }
 
 /// Why a keyspace cannot be created under this name and contract, in a cluster of this size and version.

@@ -8,7 +8,7 @@
 //! stop with [`Fatal::ClusterVersion`] where the version is above theirs.
 //!
 //! Once a second every node tells its peers its release, and the newest version that it knows. Once all members have
-//! run a newer version for [`NodeConfig::finalize_after_s`](crate::NodeConfig), the meta group's leader raises the
+//! run a newer version for [`NodeConfig::finalize_after_s`], the meta group's leader raises the
 //! cluster's version. The leader measures this time itself and records it now and then, so that neither a change of
 //! leaders nor a change of the clock matters. It starts again when a member reports an older version. Two rows have the
 //! time and whether an operator holds the upgrade. They are facts ([`crate::catalog::facts`]), which leaders of version
@@ -19,18 +19,21 @@ use std::collections::BTreeMap;
 use keyspace::Command;
 use prost::Message;
 use serde::Serialize;
-use storage::{ReadRows, Row};
+use storage::{ReadRows, Row, Store};
 use types::{ErrorCode, GroupId, NodeId, Now, Problem, Role, versions};
 use wire::message::Pulse;
 
+use super::{Catalog, facts, records};
 use crate::{
-    api::{Fatal, Op, Request},
-    catalog::{facts, records},
-    node::{META_NAME, Node},
-    router::waiting::Origin,
+    api::{Fatal, NodeConfig, Op, Request},
+    directory::META_NAME,
+    raft::RaftGroups,
+    request::{Origin, Submission},
 };
 
-/// The release that this node is.
+pub use crate::api::catalog::UpgradeOp;
+
+/// This node's release.
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 /// Longest name of a release that is kept, in bytes.
 const RELEASE_BYTES_MAX: usize = 64;
@@ -46,15 +49,6 @@ const CHANGE_TIMEOUT_MS: u64 = 3_000;
 const HELD: &str = "upgrade/held";
 /// The fact that says for how long all members have run a version.
 const RAN: &str = "upgrade/ran";
-
-/// An operator's request about an upgrade.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum UpgradeOp {
-    /// Raise the cluster's version to the newest that the node asked knows, now.
-    Finalize,
-    /// Do not finalize until this is taken back, or an operator finalizes.
-    Hold(bool),
-}
 
 /// The cluster's version, and what is known of the members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -103,8 +97,8 @@ struct Report {
 
 /// The cluster's version, and how far the next upgrade is.
 #[derive(Debug)]
-pub(crate) struct Upgrade {
-    /// See [`Node::cluster_version`].
+pub(super) struct Upgrade {
+    /// The version in this node's replica of the meta group.
     version: u32,
     /// Revision of the row that has it, 0 if there is none.
     version_revision: u64,
@@ -136,64 +130,53 @@ impl Default for Upgrade {
     }
 }
 
-impl Upgrade {
-    /// See [`Node::cluster_version`].
-    pub fn version(&self) -> u32 {
-        self.version
+impl Catalog {
+    /// Formats up to this version may be written.
+    pub fn cluster_version(&self) -> u32 {
+        self.upgrade.version
     }
 
-    /// A peer tells its release. Those of version 1 do not.
+    /// Records the release in a peer's pulse. Releases of version 1 send none.
     pub fn on_pulse(&mut self, now: Now, from: NodeId, pulse: &Pulse) {
         let newest_version = pulse.newest_version.max(versions::FIRST);
         let release =
             if pulse.release.len() <= RELEASE_BYTES_MAX { pulse.release.clone() } else { String::new() };
-        self.reports.insert(from, Report { newest_version, release, heard_ms: now.mono_ms });
-    }
-}
-
-impl Node {
-    /// The formats that may be written now. Follows this node's replica of the meta group, so it may be lower than that of other
-    /// nodes, never higher than the cluster's.
-    pub fn cluster_version(&self) -> u32 {
-        self.catalog.upgrade.version
-    }
-
-    /// Adds this node's release and newest version to a pulse.
-    pub(crate) fn reported(&self, pulse: Pulse) -> Pulse {
-        match self.config.newest_version {
-            versions::FIRST => pulse,
-            newest_version => Pulse { newest_version, release: RELEASE.into(), ..pulse },
-        }
+        self.upgrade.reports.insert(from, Report { newest_version, release, heard_ms: now.mono_ms });
     }
 
     /// Follows the cluster's version in the meta group.
-    pub(crate) fn follow_version(&mut self) -> Result<(), Fatal> {
-        let row = self.disk.store.get(GroupId::META, &records::version_key())?;
+    pub(crate) fn follow_version(&mut self, config: &NodeConfig, store: &Store) -> Result<(), Fatal> {
+        let row = store.get(GroupId::META, &records::version_key())?;
         let recorded = row.as_ref().map_or(Ok(versions::FIRST), |row| records::decode_version(&row.value));
         let found = recorded.map_err(|reason| Fatal::Recover { group: GroupId::META, reason })?;
-        let newest = self.config.newest_version;
+        let newest = config.newest_version;
         if found > newest {
             return Err(Fatal::ClusterVersion { found, newest });
         }
-        let held = self.disk.store.get(GroupId::META, &facts::key(HELD))?;
-        let ran = self.disk.store.get(GroupId::META, &facts::key(RAN))?;
-        self.catalog.upgrade.version = found;
-        self.catalog.upgrade.version_revision = revision_of(row.as_ref());
-        self.catalog.upgrade.held = read(held.as_ref());
-        self.catalog.upgrade.ran = read(ran.as_ref());
-        self.catalog.upgrade.ran_revision = revision_of(ran.as_ref());
+        let held = store.get(GroupId::META, &facts::key(HELD))?;
+        let ran = store.get(GroupId::META, &facts::key(RAN))?;
+        self.upgrade.version = found;
+        self.upgrade.version_revision = revision_of(row.as_ref());
+        self.upgrade.held = read(held.as_ref());
+        self.upgrade.ran = read(ran.as_ref());
+        self.upgrade.ran_revision = revision_of(ran.as_ref());
         Ok(())
     }
 
     /// The first leader of a new cluster's meta group records the newest version, before anything else is in its log. False: it
     /// could not yet, and nothing else may be recorded before.
-    pub(crate) fn record_first_version(&mut self) -> bool {
-        let newest = self.config.newest_version;
-        let older = self.catalog.upgrade.reports.values().any(|report| report.newest_version < newest);
-        if newest == versions::FIRST || older || self.disk.store.state(GroupId::META).revision > 0 {
+    pub(super) fn record_first_version(
+        &self,
+        config: &NodeConfig,
+        store: &Store,
+        raft: &mut RaftGroups,
+    ) -> bool {
+        let newest = config.newest_version;
+        let older = self.upgrade.reports.values().any(|report| report.newest_version < newest);
+        if newest == versions::FIRST || older || store.state(GroupId::META).revision > 0 {
             return true;
         }
-        let meta = self.raft.meta().raft();
+        let meta = raft.meta().raft();
         if meta.role() != Role::Leader {
             return true;
         }
@@ -201,15 +184,15 @@ impl Node {
         if !(1..=last).all(|index| meta.entry(index).is_some_and(|entry| entry.data.is_empty())) {
             return true;
         }
-        self.raft.propose_own(GroupId::META, &records::raise_version(newest, 0))
+        raft.propose_own(GroupId::META, &records::raise_version(newest, 0))
     }
 
     /// Status of the cluster's version and its members.
-    pub(crate) fn upgrade_status(&self, now: Now) -> UpgradeStatus {
-        let Upgrade { version, held, ran, reports, counted_ms, .. } = &self.catalog.upgrade;
-        let newest = self.config.newest_version;
+    pub(crate) fn upgrade_status(&self, now: Now, config: &NodeConfig) -> UpgradeStatus {
+        let Upgrade { version, held, ran, reports, counted_ms, .. } = &self.upgrade;
+        let newest = config.newest_version;
         let member = |node: &NodeId| {
-            if *node == self.config.node {
+            if *node == config.node {
                 let release = Some(RELEASE.to_owned());
                 return MemberRelease {
                     node: *node,
@@ -230,40 +213,40 @@ impl Node {
         let held = held.version == newest && *version < newest;
         let recorded_s = if ran.version == newest { ran.ran_s } else { 0 };
         let ran_s = recorded_s + counted_ms / 1_000;
-        let pending = *version < newest && !held && !self.runs_older();
+        let pending = *version < newest && !held && !self.runs_older(config);
         UpgradeStatus {
             cluster_version: *version,
             newest_version: newest,
             held,
-            finalizes_in_s: pending.then(|| self.config.finalize_after_s.saturating_sub(ran_s)),
-            members: self.config.members.iter().map(member).collect(),
+            finalizes_in_s: pending.then(|| config.finalize_after_s.saturating_sub(ran_s)),
+            members: config.members.iter().map(member).collect(),
         }
     }
 
     /// Whether a member's last report is of an older version than this node knows.
-    fn runs_older(&self) -> bool {
-        types::planted!(if self.planted_forgets(raft_group::Planted::FinalizedUnasked) {
+    fn runs_older(&self, config: &NodeConfig) -> bool {
+        types::planted!(if config.has_bug(raft_group::Planted::FinalizedUnasked) {
             return false;
         });
-        let newest = self.config.newest_version;
-        let report = |node: &NodeId| self.catalog.upgrade.reports.get(node);
-        self.config.members.iter().filter_map(report).any(|report| report.newest_version < newest)
+        let newest = config.newest_version;
+        let report = |node: &NodeId| self.upgrade.reports.get(node);
+        config.members.iter().filter_map(report).any(|report| report.newest_version < newest)
     }
 
     /// Why the cluster's version cannot be raised to this one now.
-    fn refuse_version(&self, now: Now, version: u32) -> Option<Problem> {
-        types::planted!(if self.planted_forgets(raft_group::Planted::FinalizedUnasked) {
+    fn refuse_version(&self, now: Now, config: &NodeConfig, version: u32) -> Option<Problem> {
+        types::planted!(if config.has_bug(raft_group::Planted::FinalizedUnasked) {
             return None;
         });
         let refused = |message: String, next_step: &str| {
             Some(Problem::not_applied(ErrorCode::UnsupportedVersion, message, next_step))
         };
-        if version > self.config.newest_version {
-            let message = format!("this node supports cluster versions up to {}", self.config.newest_version);
+        if version > config.newest_version {
+            let message = format!("this node supports cluster versions up to {}", config.newest_version);
             return refused(message, "upgrade every node first: quorate upgrade status shows them");
         }
-        for node in self.config.members.iter().filter(|node| **node != self.config.node) {
-            let report = self.catalog.upgrade.reports.get(node);
+        for node in config.members.iter().filter(|node| **node != config.node) {
+            let report = self.upgrade.reports.get(node);
             if let Some(Report { newest_version, .. }) =
                 report.filter(|report| report.newest_version < version)
             {
@@ -281,71 +264,75 @@ impl Node {
     }
 
     /// Whether a change to the meta group raises the cluster's version, and if so, why it cannot be done now.
-    pub(crate) fn refuse_raise(&self, now: Now, command: &Command) -> Option<Option<Problem>> {
+    pub(super) fn refuse_raise(
+        &self,
+        now: Now,
+        config: &NodeConfig,
+        command: &Command,
+    ) -> Option<Option<Problem>> {
         let version = records::raises_version(command)?;
         Some(match version {
-            Ok(version) if version > self.catalog.upgrade.version => self.refuse_version(now, version),
+            Ok(version) if version > self.upgrade.version => self.refuse_version(now, config, version),
             _ => Some(Problem::not_applied(
                 ErrorCode::InvalidArgument,
-                format!("the cluster's version is {}, and cannot be lowered", self.catalog.upgrade.version),
+                format!("the cluster's version is {}, and cannot be lowered", self.upgrade.version),
                 "check the pending upgrade with quorate upgrade status",
             )),
         })
     }
 
-    /// Once a second, while an upgrade is pending: counts for how long all members have run it, and finalizes it in time.
-    pub(crate) fn tick_upgrade(&mut self, now: Now) {
-        let newest = self.config.newest_version;
-        if self.catalog.upgrade.version >= newest
-            || now.mono_ms < self.catalog.upgrade.looked_ms + LOOK_EVERY_MS
-        {
-            return;
+    /// Counts for how long all members have run a pending upgrade. Returns the request that records this time, or that
+    /// finalizes the upgrade.
+    pub fn tick_upgrade(&mut self, now: Now, config: &NodeConfig, raft: &RaftGroups) -> Option<Submission> {
+        let newest = config.newest_version;
+        if self.upgrade.version >= newest || now.mono_ms < self.upgrade.looked_ms + LOOK_EVERY_MS {
+            return None;
         }
         // Time in which this node was paused is not counted.
-        let passed_ms = (now.mono_ms - self.catalog.upgrade.looked_ms).min(2 * LOOK_EVERY_MS);
-        self.catalog.upgrade.looked_ms = now.mono_ms;
-        if self.catalog.upgrade.changing {
-            return;
+        let passed_ms = (now.mono_ms - self.upgrade.looked_ms).min(2 * LOOK_EVERY_MS);
+        self.upgrade.looked_ms = now.mono_ms;
+        if self.upgrade.changing {
+            return None;
         }
-        let ran = Some(self.catalog.upgrade.ran).filter(|ran| ran.version == newest).unwrap_or_default();
-        if self.runs_older() {
-            self.catalog.upgrade.counted_ms = 0;
+        let ran = Some(self.upgrade.ran).filter(|ran| ran.version == newest).unwrap_or_default();
+        if self.runs_older(config) {
+            self.upgrade.counted_ms = 0;
             if ran.ran_s > 0 {
-                self.change_upgrade(now, record(RAN, newest, 0, self.catalog.upgrade.ran_revision));
+                return Some(self.change_upgrade(now, record(RAN, newest, 0, self.upgrade.ran_revision)));
             }
-            return;
+            return None;
         }
-        if self.raft.meta().raft().role() != Role::Leader {
-            self.catalog.upgrade.counted_ms = 0;
-            return;
+        if raft.meta().raft().role() != Role::Leader {
+            self.upgrade.counted_ms = 0;
+            return None;
         }
-        if self.refuse_version(now, newest).is_some() {
-            return;
+        if self.refuse_version(now, config, newest).is_some() {
+            return None;
         }
-        self.catalog.upgrade.counted_ms += passed_ms;
-        let ran_s = ran.ran_s + self.catalog.upgrade.counted_ms / 1_000;
-        if ran_s >= self.config.finalize_after_s {
-            if self.catalog.upgrade.held.version != newest {
-                self.change_upgrade(
-                    now,
-                    records::raise_version(newest, self.catalog.upgrade.version_revision),
+        self.upgrade.counted_ms += passed_ms;
+        let ran_s = ran.ran_s + self.upgrade.counted_ms / 1_000;
+        if ran_s >= config.finalize_after_s {
+            if self.upgrade.held.version != newest {
+                return Some(
+                    self.change_upgrade(now, records::raise_version(newest, self.upgrade.version_revision)),
                 );
             }
-        } else if self.catalog.upgrade.counted_ms >= 1_000 * self.config.finalize_after_s / RECORDS {
-            self.catalog.upgrade.counted_ms = 0;
-            self.change_upgrade(now, record(RAN, newest, ran_s, self.catalog.upgrade.ran_revision));
+        } else if self.upgrade.counted_ms >= 1_000 * config.finalize_after_s / RECORDS {
+            self.upgrade.counted_ms = 0;
+            return Some(self.change_upgrade(now, record(RAN, newest, ran_s, self.upgrade.ran_revision)));
         }
+        None
     }
 
-    fn change_upgrade(&mut self, now: Now, command: Command) {
-        self.catalog.upgrade.changing = true;
+    fn change_upgrade(&mut self, now: Now, command: Command) -> Submission {
+        self.upgrade.changing = true;
         let request = Request::new(META_NAME, Op::Command(command));
-        self.take_request(Origin::Upgrade, request, None, now.mono_ms + CHANGE_TIMEOUT_MS, 1);
+        Submission::new(Origin::Upgrade, request, now.mono_ms + CHANGE_TIMEOUT_MS)
     }
 
-    /// The meta group took a change of this node's own, or did not: then it is made again in time.
+    /// Notes that the request from [`Catalog::tick_upgrade`] ended. A later tick repeats a failed change.
     pub(crate) fn on_upgrade_changed(&mut self) {
-        self.catalog.upgrade.changing = false;
+        self.upgrade.changing = false;
     }
 }
 
@@ -387,4 +374,12 @@ fn revision_of(row: Option<&Row>) -> u64 {
 /// Decodes a fact; the default if there is none, or none that can be read.
 fn read(row: Option<&Row>) -> Record {
     row.and_then(|row| Record::decode(row.value.as_slice()).ok()).unwrap_or_default()
+}
+
+/// Adds this node's release and newest version to a pulse.
+pub(crate) fn with_release(config: &NodeConfig, pulse: Pulse) -> Pulse {
+    match config.newest_version {
+        versions::FIRST => pulse,
+        newest_version => Pulse { newest_version, release: RELEASE.into(), ..pulse },
+    }
 }

@@ -1,34 +1,42 @@
 //! Keyspaces of the configuration, which the meta group's first leader creates.
 
+use storage::Store;
 use types::{Contract, GroupId, Role};
 
-use super::records;
-use crate::node::Node;
+use super::{Catalog, records};
+use crate::{api::NodeConfig, clock::NodeClock, directory::Directory, raft::RaftGroups};
 
-impl Node {
+impl Catalog {
     /// Creates the keyspaces of the configuration that do not exist yet, if this node leads the meta group.
-    pub(crate) fn create_configured_keyspaces(&mut self) {
-        if !self.record_first_version() {
+    pub(crate) fn create_configured_keyspaces(
+        &mut self,
+        config: &NodeConfig,
+        directory: &Directory,
+        store: &Store,
+        raft: &mut RaftGroups,
+        clock: &mut NodeClock,
+    ) {
+        if !self.record_first_version(config, store, raft) {
             return;
         }
-        if self.config.keyspaces.iter().all(|name| self.router.directory.contains(name)) {
+        if config.keyspaces.iter().all(|name| directory.contains(name)) {
             return;
         }
-        let from = self.revisions_from_now();
-        let meta = self.raft.meta().raft();
+        let from = self.revisions_from_now(config, clock);
+        let meta = raft.meta().raft();
         if meta.role() != Role::Leader {
             return;
         }
         let term = meta.term();
-        for name in &self.config.keyspaces {
+        for name in &config.keyspaces {
             let proposed = (term, name.clone());
-            if self.router.directory.contains(name) || self.catalog.proposed.contains(&proposed) {
+            if directory.contains(name) || self.proposed.contains(&proposed) {
                 continue;
             }
-            let contract = Contract::default().resolved(self.config.nodes());
-            if self.raft.propose_own(GroupId::META, &records::create(name, &contract, from)) {
-                self.catalog.proposed.retain(|(of_term, _)| *of_term == term);
-                self.catalog.proposed.insert(proposed);
+            let contract = Contract::default().resolved(config.nodes());
+            if raft.propose_own(GroupId::META, &records::create(name, &contract, from)) {
+                self.proposed.retain(|(of_term, _)| *of_term == term);
+                self.proposed.insert(proposed);
             }
         }
     }

@@ -2,67 +2,33 @@
 //! same on every node, each replaced whole as a compare-and-set on its revision.
 //!
 //! A request about one is a [`CatalogOp::Fact`]; no client of the HTTP door can make one. Every node also has them in its
-//! replica of the meta group ([`Node::facts`]), perhaps not the newest.
+//! replica of the meta group ([`crate::Node::facts`]), perhaps not the newest.
 
 use std::collections::BTreeMap;
 
 use keyspace::{Command, Expect, KeyRange, Outcome, Query, QueryAnswer, prefix_range};
-use storage::ReadRows;
+use storage::{ReadRows, Store};
 use types::{ErrorCode, GroupId, Problem};
 
-use crate::{
-    api::{Fatal, Op, ReplyBody},
+use crate::api::{
+    Fatal, Op, ReplyBody,
     catalog::{CatalogAnswer, CatalogOp},
-    node::Node,
 };
+
+pub use crate::api::catalog::{Fact, FactOp};
 
 const FACTS: &[u8] = b"doors/";
 
-/// An operation on a fact; the request's keyspace is the fact's name.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum FactOp {
-    /// The newest.
-    Get,
-    /// The revision of the newest.
-    Revision,
-    /// Records it.
-    Put {
-        /// The new value.
-        value: Vec<u8>,
-        /// Revision that the fact must have; 0 if there must be none.
-        revision: u64,
-    },
-}
-
-/// A fact, and the meta group's revision that recorded it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Fact {
-    /// 0: there is none.
-    pub revision: u64,
-    /// The value; empty where only its revision was requested.
-    pub value: Vec<u8>,
-}
-
-impl Node {
-    /// Every fact, by name, as this node's replica of the meta group has it now.
-    ///
-    /// # Errors
-    /// When the replica cannot be read.
-    pub fn facts(&self) -> Result<BTreeMap<String, Fact>, Fatal> {
-        let KeyRange { start, end } = prefix_range(FACTS);
-        let mut facts = BTreeMap::new();
-        self.disk.store.scan(GroupId::META, &start, end.as_deref(), &mut |key, row| {
-            let name = String::from_utf8_lossy(&key[FACTS.len()..]).into_owned();
-            facts.insert(name, Fact { revision: row.mod_revision, value: row.value });
-            true
-        })?;
-        Ok(facts)
-    }
-
-    /// Changes whenever [`Node::facts`] may have.
-    pub fn facts_revision(&self) -> u64 {
-        self.disk.store.state(GroupId::META).revision
-    }
+/// Reads every fact from this node's replica of the meta group.
+pub(crate) fn all(store: &Store) -> Result<BTreeMap<String, Fact>, Fatal> {
+    let KeyRange { start, end } = prefix_range(FACTS);
+    let mut facts = BTreeMap::new();
+    store.scan(GroupId::META, &start, end.as_deref(), &mut |key, row| {
+        let name = String::from_utf8_lossy(&key[FACTS.len()..]).into_owned();
+        facts.insert(name, Fact { revision: row.mod_revision, value: row.value });
+        true
+    })?;
+    Ok(facts)
 }
 
 /// The row of a fact.
@@ -70,7 +36,7 @@ pub(crate) fn key(name: &str) -> Vec<u8> {
     [FACTS, name.as_bytes()].concat()
 }
 
-/// That a row is of this revision; 0: that there is none.
+/// The condition that a row has this revision; for 0, that the row is absent.
 pub(crate) fn expect(revision: u64) -> Expect {
     if revision == 0 { Expect::Absent } else { Expect::Revision(revision) }
 }

@@ -6,7 +6,7 @@ use prost::Message;
 use storage::Row;
 use types::{Contract, GroupId, versions};
 
-use crate::catalog::{KeyspaceInfo, facts};
+use crate::{api::catalog::KeyspaceInfo, catalog::facts};
 
 const KEYSPACES: &[u8] = b"keyspaces/";
 /// Where the cluster's version is, among the keyspaces, none of which can have this name: releases of version 1 stop at a keyspace that they cannot read.

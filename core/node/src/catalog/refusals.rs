@@ -2,7 +2,7 @@
 
 use types::{Contract, ErrorCode, Problem};
 
-use super::KeyspaceInfo;
+use crate::api::catalog::KeyspaceInfo;
 
 pub(super) fn configured(name: &str) -> Problem {
     Problem::not_applied(
@@ -55,14 +55,6 @@ pub(super) fn other_contract(existing: &KeyspaceInfo, asked: &Contract, revision
         "alter it (quorate keyspace alter), use another name, or create it with its current contract";
     let problem = Problem::not_applied(ErrorCode::Conflict, message, next_step);
     Problem { current_revision: Some(revision), ..problem }
-}
-
-pub(crate) fn not_understood(reason: String) -> Problem {
-    Problem::not_applied(
-        ErrorCode::UnsupportedVersion,
-        format!("this release cannot read the record of a keyspace: {reason}"),
-        "use a node that runs the release that wrote it",
-    )
 }
 
 pub(super) fn not_a_change() -> Problem {

@@ -7,23 +7,26 @@
 //! outcome is unknown can be repeated.
 
 use keyspace::{Command, Outcome, Query, QueryAnswer};
-use storage::{ReadRows, Row};
+use storage::{ReadRows, Row, Store};
 use types::{Applied, GroupId, Now, Problem, Receipt, contract::Read, limits::RANGE_ITEMS_MAX};
 
 use super::{
-    Altered, Catalog, CatalogAnswer, CatalogOp, KeyspaceInfo,
+    Catalog,
     checks::refuse_contract,
-    cluster_version, deleted, facts, records,
-    refusals::{
-        changed_meanwhile, configured, fixed, not_understood, other_contract, other_version,
-        upgraded_meanwhile,
-    },
+    cluster_version, facts, records,
+    refusals::{changed_meanwhile, configured, fixed, other_contract, other_version, upgraded_meanwhile},
 };
 use crate::{
-    api::{Op, Options, Output, Reply, ReplyBody, Request},
-    node::{META_NAME, Node},
-    problems,
-    router::waiting::Origin,
+    api::{
+        NodeConfig, Op, Options, Reply, ReplyBody, Request,
+        catalog::{Altered, CatalogAnswer, CatalogOp, KeyspaceInfo},
+    },
+    clock::NodeClock,
+    directory::{Directory, META_NAME},
+    outbox::Outbox,
+    problems::{self, not_understood},
+    raft::RaftGroups,
+    request::{Origin, Submission},
 };
 
 /// Request that waits for the meta group, or for this node to follow its change.
@@ -45,57 +48,52 @@ pub(super) struct Task {
 
 /// Whether this node follows a change that is done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kept {
+enum Followed {
     Yes,
     NotYet,
     /// The keyspace was deleted since.
-    Gone,
+    Deleted,
 }
 
 impl Catalog {
-    fn insert(&mut self, task: Task) -> u64 {
-        self.last_id += 1;
-        self.tasks.insert(self.last_id, task);
-        self.last_id
-    }
-}
-
-impl Node {
-    /// Takes in a client's request, or refuses it at once.
-    pub(crate) fn take_catalog(
+    /// Accepts a client's [`Op::Catalog`]. Returns the first request to the meta group.
+    pub fn take(
         &mut self,
+        config: &NodeConfig,
+        clock: &mut NodeClock,
         token: u64,
-        name: String,
-        op: CatalogOp,
-        read: Option<Read>,
+        request: Request,
         deadline_ms: u64,
-    ) {
-        let nodes = self.config.nodes();
+    ) -> Result<Submission, Problem> {
+        let Request { keyspace: name, op: Op::Catalog(op), options } = request else {
+            unreachable!("the caller matched the operation")
+        };
+        let nodes = config.nodes();
         let op = match op {
             CatalogOp::Create(contract) => {
                 match refuse_contract(&name, &contract, nodes, self.cluster_version()) {
-                    Some(problem) => return self.reply_catalog(token, Err(problem)),
+                    Some(problem) => return Err(problem),
                     None => CatalogOp::Create(contract.resolved(nodes)),
                 }
             }
             CatalogOp::Show | CatalogOp::Alter { .. } | CatalogOp::Delete { .. }
                 if name == records::VERSION_NAME =>
             {
-                return self.reply_catalog(token, Err(problems::keyspace_not_found(&name)));
+                return Err(problems::keyspace_not_found(&name));
             }
-            CatalogOp::Delete { .. } if self.config.keyspaces.contains(&name) => {
-                return self.reply_catalog(token, Err(configured(&name)));
+            CatalogOp::Delete { .. } if config.keyspaces.contains(&name) => {
+                return Err(configured(&name));
             }
             op => op,
         };
-        let limit = self.config.limits.pending_requests_max;
-        if self.catalog.tasks.len() >= limit {
+        let limit = config.limits.pending_requests_max;
+        if self.tasks.len() >= limit {
             let problem = problems::overloaded("requests waiting on this node", limit);
-            return self.reply_catalog(token, Err(problem));
+            return Err(problem);
         }
         let asked = match &op {
             CatalogOp::Create(contract) => {
-                Op::Command(records::create(&name, contract, self.revisions_from_now()))
+                Op::Command(records::create(&name, contract, self.revisions_from_now(config, clock)))
             }
             CatalogOp::Show | CatalogOp::Alter { .. } | CatalogOp::Delete { .. } => {
                 Op::Query(Query::Get { key: records::keyspace_key(&name) })
@@ -107,34 +105,48 @@ impl Node {
             CatalogOp::Fact(op) => facts::asked(&name, op),
             CatalogOp::Upgrade(op) => Op::Query(Query::Get { key: cluster_version::key_of(*op) }),
         };
-        let read =
-            read.filter(|read| *read == Read::Eventual && matches!(op, CatalogOp::Show | CatalogOp::List));
-        self.ask_meta(
-            Task { token, name, op, read, deadline_ms, found: None, noted: false, done: None },
-            asked,
-        );
+        let read = options
+            .read
+            .filter(|read| *read == Read::Eventual && matches!(op, CatalogOp::Show | CatalogOp::List));
+        let task = Task { token, name, op, read, deadline_ms, found: None, noted: false, done: None };
+        Ok(self.ask_meta(task, asked))
     }
 
-    fn ask_meta(&mut self, task: Task, op: Op) {
+    fn insert(&mut self, task: Task) -> u64 {
+        self.last_id += 1;
+        self.tasks.insert(self.last_id, task);
+        self.last_id
+    }
+
+    fn ask_meta(&mut self, task: Task, op: Op) -> Submission {
         let (deadline_ms, options) = (task.deadline_ms, Options { read: task.read, ..Options::default() });
-        let id = self.catalog.insert(task);
+        let id = self.insert(task);
         let request = Request { options, ..Request::new(META_NAME, op) };
-        self.take_request(Origin::Catalog { id }, request, None, deadline_ms, 1);
+        Submission::new(Origin::Catalog { id }, request, deadline_ms)
     }
 
-    /// The meta group's leader answered, or nobody will.
-    pub(crate) fn on_catalog_answer(&mut self, id: u64, result: Result<Reply, Problem>) {
-        let Some(mut task) = self.catalog.tasks.remove(&id) else { return };
+    /// Takes the result of a task's request to the meta group. Returns the task's next request, if it needs one.
+    pub fn on_answer(
+        &mut self,
+        config: &NodeConfig,
+        store: &Store,
+        id: u64,
+        result: Result<Reply, Problem>,
+        out: &mut Outbox,
+    ) -> Option<Submission> {
+        let mut task = self.tasks.remove(&id)?;
         let Reply { body, receipt } = match result {
             Ok(reply) => reply,
             Err(problem) => {
                 let problem = of_change(&task.op, problem);
-                return self.reply_catalog(task.token, Err(problem));
+                out.reply(task.token, Err(problem));
+                return None;
             }
         };
         if let Some(answer) = facts::answered(&task.op, &body) {
             let reply = answer.map(|answer| Reply { body: ReplyBody::Catalog(answer), receipt });
-            return self.reply_catalog(task.token, reply);
+            out.reply(task.token, reply);
+            return None;
         }
         let answer = match (&task.op, body) {
             (
@@ -144,26 +156,26 @@ impl Node {
                 let group = GroupId::of_keyspace(create_revision);
                 let keyspace = KeyspaceInfo { name: task.name.clone(), group, version, contract: *contract };
                 task.done = Some((CatalogAnswer::Created { keyspace, created: true }, receipt));
-                self.catalog.insert(task);
-                return;
+                self.insert(task);
+                return None;
             }
             (
                 CatalogOp::Alter { .. } | CatalogOp::Delete { .. },
                 ReplyBody::Answer(QueryAnswer::Get { row: Some(row), .. }),
-            ) => match self.begin_change(&mut task, &row) {
+            ) => match self.begin_change(config, &mut task, &row) {
                 Ok(Some(command)) => {
                     // Noted first, and only then deleted.
                     let note = if records::deletes(&command).is_some() && !task.noted {
-                        self.note_deletion()
+                        self.note_deletion(store)
                     } else {
                         None
                     };
                     let task = if note.is_some() { Task { found: None, noted: true, ..task } } else { task };
-                    return self.ask_meta(task, note.unwrap_or(Op::Command(command)));
+                    return Some(self.ask_meta(task, note.unwrap_or(Op::Command(command))));
                 }
                 Ok(None) => {
-                    self.catalog.insert(Task { done: unchanged(&task, receipt), ..task });
-                    return;
+                    self.insert(Task { done: unchanged(&task, receipt), ..task });
+                    return None;
                 }
                 Err(problem) => Err(problem),
             },
@@ -172,20 +184,20 @@ impl Node {
                 ReplyBody::Outcome(Outcome::Put { .. } | Outcome::Conflict { .. }),
             ) if task.noted && task.found.is_none() => {
                 let key = records::keyspace_key(&task.name);
-                return self.ask_meta(task, Op::Query(Query::Get { key }));
+                return Some(self.ask_meta(task, Op::Query(Query::Get { key })));
             }
             (CatalogOp::Alter { .. }, ReplyBody::Outcome(Outcome::Put { version, .. })) => {
                 let (keyspace, changes) = task.found.take().expect("its record was read first");
                 let keyspace = KeyspaceInfo { version, ..keyspace };
                 task.done = Some((CatalogAnswer::Altered { keyspace, changes }, receipt));
-                self.catalog.insert(task);
-                return;
+                self.insert(task);
+                return None;
             }
             (CatalogOp::Delete { .. }, ReplyBody::Outcome(Outcome::Deleted { .. })) => {
                 let (keyspace, _) = task.found.take().expect("its record was read first");
                 task.done = Some((CatalogAnswer::Deleted(keyspace), receipt));
-                self.catalog.insert(task);
-                return;
+                self.insert(task);
+                return None;
             }
             (
                 CatalogOp::Alter { .. } | CatalogOp::Delete { .. },
@@ -197,51 +209,51 @@ impl Node {
             ) => Err(problems::keyspace_not_found(&task.name)),
             (CatalogOp::Create(_), ReplyBody::Outcome(Outcome::Conflict { .. })) => {
                 let key = records::keyspace_key(&task.name);
-                return self.ask_meta(task, Op::Query(Query::Get { key }));
+                return Some(self.ask_meta(task, Op::Query(Query::Get { key })));
             }
             (CatalogOp::Create(contract), ReplyBody::Answer(QueryAnswer::Get { row: Some(row), .. })) => {
-                match self.info_of(&task.name, &row) {
+                match info_of(config, &task.name, &row) {
                     Ok(existing) if existing.contract == *contract => {
                         let answer = CatalogAnswer::Created { keyspace: existing, created: false };
                         task.done = Some((answer, receipt));
-                        self.catalog.insert(task);
-                        return;
+                        self.insert(task);
+                        return None;
                     }
                     Ok(existing) => Err(other_contract(&existing, contract, row.mod_revision)),
                     Err(problem) => Err(problem),
                 }
             }
             (CatalogOp::Upgrade(op), ReplyBody::Answer(QueryAnswer::Get { row, .. })) => {
-                match cluster_version::change_of(*op, row.as_ref(), self.config.newest_version) {
-                    Ok(Some(command)) => return self.ask_meta(task, Op::Command(command)),
+                match cluster_version::change_of(*op, row.as_ref(), config.newest_version) {
+                    Ok(Some(command)) => return Some(self.ask_meta(task, Op::Command(command))),
                     Ok(None) => {
                         let revision = row.map_or(0, |row| row.mod_revision);
                         task.done = Some((CatalogAnswer::Upgraded(revision), receipt));
-                        self.catalog.insert(task);
-                        return;
+                        self.insert(task);
+                        return None;
                     }
                     Err(reason) => Err(not_understood(reason)),
                 }
             }
             (CatalogOp::Upgrade(_), ReplyBody::Outcome(Outcome::Put { revision, .. })) => {
                 task.done = Some((CatalogAnswer::Upgraded(revision), receipt));
-                self.catalog.insert(task);
-                return;
+                self.insert(task);
+                return None;
             }
             (CatalogOp::Upgrade(_), ReplyBody::Outcome(Outcome::Conflict { current, .. })) => {
                 Err(upgraded_meanwhile(current))
             }
             (CatalogOp::Show, ReplyBody::Answer(QueryAnswer::Get { row, .. })) => match row {
-                Some(row) => self.info_of(&task.name, &row).map(CatalogAnswer::Shown),
+                Some(row) => info_of(config, &task.name, &row).map(CatalogAnswer::Shown),
                 // Only a majority can tell that a keyspace does not exist.
                 None if task.read.is_some() => {
                     let key = records::keyspace_key(&task.name);
-                    return self.ask_meta(Task { read: None, ..task }, Op::Query(Query::Get { key }));
+                    return Some(self.ask_meta(Task { read: None, ..task }, Op::Query(Query::Get { key })));
                 }
                 None => Err(problems::keyspace_not_found(&task.name)),
             },
             (CatalogOp::List, ReplyBody::Answer(QueryAnswer::Range { items, .. })) => {
-                let nodes = self.config.nodes();
+                let nodes = config.nodes();
                 let keyspaces = items.iter().filter(|item| item.key != records::version_key());
                 let found = keyspaces.map(|item| records::info(&item.key, &item.row, nodes));
                 found.collect::<Result<_, _>>().map(CatalogAnswer::Listed).map_err(not_understood)
@@ -249,12 +261,18 @@ impl Node {
             _ => Err(not_understood("the meta group's answer is to another question".into())),
         };
         let reply = answer.map(|answer| Reply { body: ReplyBody::Catalog(answer), receipt });
-        self.reply_catalog(task.token, reply);
+        out.reply(task.token, reply);
+        None
     }
 
     /// The command that carries out a change of this record; `None` if there is nothing to change.
-    fn begin_change(&self, task: &mut Task, row: &Row) -> Result<Option<Command>, Problem> {
-        let found = self.info_of(&task.name, row)?;
+    fn begin_change(
+        &self,
+        config: &NodeConfig,
+        task: &mut Task,
+        row: &Row,
+    ) -> Result<Option<Command>, Problem> {
+        let found = info_of(config, &task.name, row)?;
         let (CatalogOp::Alter { version, .. } | CatalogOp::Delete { version }) = &task.op else {
             unreachable!("only changes begin")
         };
@@ -266,7 +284,7 @@ impl Node {
             task.found = Some((found, Vec::new()));
             return Ok(Some(command));
         };
-        let nodes = self.config.nodes();
+        let nodes = config.nodes();
         let wanted = match to {
             Altered::But(changes) => changes.apply(found.contract),
             Altered::Whole(contract) => *contract,
@@ -285,61 +303,65 @@ impl Node {
         Ok(changed.then_some(command))
     }
 
-    /// Answers the changes that this node goes by, and those whose time is up.
-    pub(crate) fn answer_catalog(&mut self, now: Now) {
-        let late_ms = self.config.late_ms(now);
+    /// Answers the changes that this node follows by now, and those whose deadline has come.
+    pub fn poll(
+        &mut self,
+        now: Now,
+        config: &NodeConfig,
+        directory: &Directory,
+        store: &Store,
+        raft: &RaftGroups,
+        out: &mut Outbox,
+    ) {
+        let late_ms = config.late_ms(now);
         let mut over = Vec::new();
-        for (id, task) in &self.catalog.tasks {
+        for (id, task) in &self.tasks {
             let Some((answer, _)) = &task.done else { continue };
-            let kept = self.goes_by(answer);
-            if kept != Kept::NotYet || task.deadline_ms <= late_ms {
-                over.push((*id, kept));
+            let followed = follows(directory, store, raft, answer);
+            if followed != Followed::NotYet || task.deadline_ms <= late_ms {
+                over.push((*id, followed));
             }
         }
-        for (id, kept) in over {
-            let task = self.catalog.tasks.remove(&id).expect("its number was just listed");
+        for (id, followed) in over {
+            let task = self.tasks.remove(&id).expect("its number was just listed");
             let (answer, receipt) = task.done.expect("only those that are done were listed");
-            let result = match (kept, answer) {
-                (Kept::Yes, answer) => Ok(Reply { body: ReplyBody::Catalog(answer), receipt }),
-                (Kept::Gone, _) => Err(deleted::deleted(&task.name, Applied::Applied)),
-                (Kept::NotYet, CatalogAnswer::Created { .. }) => Err(problems::not_started(&task.name)),
-                (Kept::NotYet, _) => Err(problems::not_followed(&task.name)),
+            let result = match (followed, answer) {
+                (Followed::Yes, answer) => Ok(Reply { body: ReplyBody::Catalog(answer), receipt }),
+                (Followed::Deleted, _) => Err(problems::keyspace_deleted(&task.name, Applied::Applied)),
+                (Followed::NotYet, CatalogAnswer::Created { .. }) => Err(problems::not_started(&task.name)),
+                (Followed::NotYet, _) => Err(problems::not_followed(&task.name)),
             };
-            self.reply_catalog(task.token, result);
+            out.reply(task.token, result);
         }
     }
+}
 
-    fn goes_by(&self, answer: &CatalogAnswer) -> Kept {
-        let (wanted, leaders) = match answer {
-            CatalogAnswer::Created { keyspace, .. } => (keyspace, true),
-            CatalogAnswer::Altered { keyspace, .. } => (keyspace, false),
-            CatalogAnswer::Deleted(keyspace) if self.is_deleted(keyspace.group) => return Kept::Yes,
-            CatalogAnswer::Upgraded(revision)
-                if self.disk.store.state(GroupId::META).revision >= *revision =>
-            {
-                return Kept::Yes;
-            }
-            _ => return Kept::NotYet,
-        };
-        // Other groups need no leader, or are kept elsewhere.
-        let led = |group| self.raft.get(group).is_none_or(|group| group.raft().leader().is_some());
-        match self.router.directory.get(&wanted.name) {
-            Some(own) if own.group == wanted.group => {
-                let kept = own.version >= wanted.version && (!leaders || own.groups().all(led));
-                if kept { Kept::Yes } else { Kept::NotYet }
-            }
-            _ if self.is_deleted(wanted.group) => Kept::Gone,
-            _ => Kept::NotYet,
+fn follows(directory: &Directory, store: &Store, raft: &RaftGroups, answer: &CatalogAnswer) -> Followed {
+    let (wanted, leaders) = match answer {
+        CatalogAnswer::Created { keyspace, .. } => (keyspace, true),
+        CatalogAnswer::Altered { keyspace, .. } => (keyspace, false),
+        CatalogAnswer::Deleted(keyspace) if directory.is_deleted(store, keyspace.group) => {
+            return Followed::Yes;
         }
+        CatalogAnswer::Upgraded(revision) if store.state(GroupId::META).revision >= *revision => {
+            return Followed::Yes;
+        }
+        _ => return Followed::NotYet,
+    };
+    // Other groups need no leader, or are on other nodes.
+    let led = |group| raft.get(group).is_none_or(|group| group.raft().leader().is_some());
+    match directory.get(&wanted.name) {
+        Some(own) if own.group == wanted.group => {
+            let followed = own.version >= wanted.version && (!leaders || own.groups().all(led));
+            if followed { Followed::Yes } else { Followed::NotYet }
+        }
+        _ if directory.is_deleted(store, wanted.group) => Followed::Deleted,
+        _ => Followed::NotYet,
     }
+}
 
-    fn info_of(&self, name: &str, row: &Row) -> Result<KeyspaceInfo, Problem> {
-        records::info(&records::keyspace_key(name), row, self.config.nodes()).map_err(not_understood)
-    }
-
-    fn reply_catalog(&mut self, token: u64, result: Result<Reply, Problem>) {
-        self.outbox.push(Output::Reply { token, result });
-    }
+fn info_of(config: &NodeConfig, name: &str, row: &Row) -> Result<KeyspaceInfo, Problem> {
+    records::info(&records::keyspace_key(name), row, config.nodes()).map_err(not_understood)
 }
 
 /// The answer to an alteration that changes nothing.

@@ -16,7 +16,10 @@ use types::{
 use wire::{PeerBody, message::ProvisionalSync};
 
 use super::{Fallback, Replica, log::vector_of};
-use crate::{api::Fatal, disk::space::Room, engine::Host};
+use crate::{
+    api::{Fatal, room::Room},
+    engine::Host,
+};
 
 /// Interval at which a peer is asked for its state, in milliseconds.
 const ASK_EVERY_MS: u64 = 200;

@@ -24,11 +24,8 @@ use types::{
 };
 
 use crate::{
-    api::Fatal,
-    disk::{
-        own_log::{OwnLog, RowChange},
-        space::Room,
-    },
+    api::{Fatal, room::Room},
+    disk::own_log::{OwnLog, RowChange},
     engine::Host,
 };
 

@@ -13,7 +13,6 @@
 //! | `reconcile` | proposes them at the leader; [`keyspace::provisional`] decides each |
 //! | `lookup` | reads outcomes, differences and reservations |
 
-mod api;
 mod exchange;
 mod isolation;
 mod log;
@@ -33,7 +32,7 @@ use storage::{ReadRows, wal::RecoveredGroup};
 use types::{Contract, Degraded, GroupId, NodeId, Now, Role};
 use wire::message::ProvisionalSync;
 
-pub use api::{Absent, Accepted, Lookup, LookupAnswer, ProvisionalStatus, WriteState};
+pub use crate::api::provisional::{Absent, Accepted, Lookup, LookupAnswer, ProvisionalStatus, WriteState};
 pub(crate) use refusals::refuse_by_contract;
 pub(crate) use requests::{Step, may_degrade};
 

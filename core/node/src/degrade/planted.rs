@@ -17,21 +17,17 @@ use super::{Fallback, Replica};
 use crate::{
     api::{Op, ReplyBody, Request},
     engine::{Host, ReceiptFacts},
-    node::Node,
 };
 
 /// Most pending writes with which a node with a bug can rejoin.
 const RETURNING_WRITES_MAX: u64 = 8;
 
-impl Node {
-    /// Whether a node with a bug ignores a group's Raft messages, because it has too many pending writes.
-    pub(crate) fn planted_cannot_return(&self, group: GroupId) -> bool {
-        self.config.planted == Some(Planted::TooMuchToReturn)
-            && self.fallbacks.get(&group).is_some_and(|fallback| fallback.log.len() > RETURNING_WRITES_MAX)
-    }
-}
-
 impl Fallback {
+    /// Whether a node with a bug ignores the shard's Raft messages, because it has too many pending writes.
+    pub(crate) fn planted_cannot_return(&self, host: &Host<'_>) -> bool {
+        host.has_bug(Planted::TooMuchToReturn) && self.log.len() > RETURNING_WRITES_MAX
+    }
+
     /// A node with a bug answers a strong read from its pending writes. Returns whether it did.
     pub(super) fn planted_dirty_read(
         &mut self,

@@ -15,7 +15,7 @@ use super::Fallback;
 use crate::{
     api::{Op, Options, Request},
     engine::{Effect, Host},
-    router::waiting::Origin,
+    request::Origin,
 };
 
 /// Most writes of a batch.

@@ -16,8 +16,7 @@ use values::codec::encode_operations;
 
 use super::Fallback;
 use crate::{
-    api::{Op, Request},
-    disk::space::Room,
+    api::{Op, Request, room::Room},
     engine::Host,
     problems,
 };

@@ -8,8 +8,7 @@ use types::Guarantee;
 
 use super::{Fallback, Replica, refusals};
 use crate::{
-    api::{Fatal, Op, ReplyBody, Request},
-    disk::space::Room,
+    api::{Fatal, Op, ReplyBody, Request, room::Room},
     engine::{Host, ReceiptFacts},
     problems,
 };

@@ -4,39 +4,44 @@
 //! [`log_writes`] gathers the entries of all groups into batches, each of which takes one sync. [`checkpoints`] writes rows to
 //! the state file, so that the log before them may go.
 
-pub mod checkpoints;
+mod checkpoints;
+mod deleted;
+pub mod log_speed;
 pub mod log_writes;
 pub mod own_log;
-pub mod shrink;
+mod shrink;
 pub mod space;
 
 use std::collections::BTreeMap;
 
-use storage::{Store, wal::RecoveredGroup};
-use types::GroupId;
+use keyspace::provisional::Records;
+use storage::{ReadRows, Store, StoreError, wal::RecoveredGroup};
+use types::{GroupId, Limits, Now, WriteBatch, WriteSeq};
 
-use crate::raft::slow_log::LogSpeed;
+use self::log_speed::LogSpeed;
+use crate::api::NodeConfig;
 
 /// Log, store and space of a node.
 #[derive(Debug)]
 pub(crate) struct Disk {
-    pub store: Store,
-    pub log: log_writes::LogWrites,
+    store: Store,
+    log: log_writes::LogWrites,
     /// Time that the log's syncs take.
-    pub log_speed: LogSpeed,
-    pub space: space::Space,
-    pub shrinking: shrink::Shrinking,
+    log_speed: LogSpeed,
+    space: space::Space,
+    shrinking: shrink::Shrinking,
     /// The next checkpoint begins no earlier: the last one found no space.
-    pub checkpoint_not_before_ms: u64,
+    checkpoint_not_before_ms: u64,
     /// Time of the next check for segment files that a checkpoint would remove.
-    pub sweep_at_ms: u64,
-    /// Logs of groups that have not started yet, since the meta group has not told of them.
-    pub unclaimed: BTreeMap<GroupId, RecoveredGroup>,
+    sweep_at_ms: u64,
+    /// Logs of groups that have not started yet, since the meta group does not list them yet.
+    unclaimed: BTreeMap<GroupId, RecoveredGroup>,
+    deleted: deleted::DeletedGroups,
 }
 
 impl Disk {
-    /// `batch_bytes_max` bounds the entry bytes of one batch of the log.
-    pub fn new(store: Store, logs: BTreeMap<GroupId, RecoveredGroup>, batch_bytes_max: u64) -> Disk {
+    pub fn new(store: Store, logs: BTreeMap<GroupId, RecoveredGroup>, limits: &Limits) -> Disk {
+        let batch_bytes_max = (limits.segment_bytes / 4).clamp(1, 8 * 1024 * 1024);
         Disk {
             store,
             log: log_writes::LogWrites::new(batch_bytes_max),
@@ -46,6 +51,55 @@ impl Disk {
             checkpoint_not_before_ms: 0,
             sweep_at_ms: 0,
             unclaimed: logs,
+            deleted: deleted::DeletedGroups::default(),
         }
+    }
+
+    pub fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// Lends the store, the log and the space to an engine for one call.
+    pub fn lend(&mut self) -> (&mut Store, &mut log_writes::LogWrites, &mut space::Space) {
+        (&mut self.store, &mut self.log, &mut self.space)
+    }
+
+    /// Takes the recovered log of a group that starts.
+    pub fn claim_log(&mut self, group: GroupId) -> Option<RecoveredGroup> {
+        self.unclaimed.remove(&group)
+    }
+
+    /// Whether a Raft shard has a provisional log on this disk, or records of provisional writes.
+    pub fn has_provisional_writes(&self, shard: GroupId) -> Result<bool, StoreError> {
+        let log = shard.provisional_log();
+        let has_log = self.unclaimed.contains_key(&log) || self.store.state(log).applied_index > 0;
+        Ok(has_log || Records::of(&self.store, shard).is_open()?)
+    }
+
+    pub fn on_tick(&mut self) {
+        self.log.on_tick();
+    }
+
+    /// Takes the batches that the driver must append to the log.
+    pub fn take_batches(&mut self) -> Vec<WriteBatch> {
+        self.log.drain()
+    }
+
+    /// Notes that the log is durable up to `seq`. Returns the last durable write of each group in those batches.
+    pub fn on_written(&mut self, now: Now, seq: WriteSeq, took_us: u64) -> BTreeMap<GroupId, u64> {
+        self.log_speed.on_synced(now, took_us);
+        self.log.written(seq)
+    }
+
+    /// Typical time of a sync of the log, in microseconds. A write that has waited for a second or more counts as if
+    /// it ended now.
+    pub fn log_sync_us(&self, now: Now, config: &NodeConfig) -> Option<u64> {
+        let waits_ms = self.log.waits_ticks() * config.timing.tick_ms;
+        if waits_ms < 1_000 {
+            return self.log_speed.typical_us(now);
+        }
+        let mut speed = self.log_speed.clone();
+        speed.on_synced(now, waits_ms * 1_000);
+        speed.typical_us(now)
     }
 }

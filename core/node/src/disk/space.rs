@@ -14,13 +14,15 @@ use serde::Serialize;
 use storage::Store;
 use stream::{Change, TxnStep};
 use types::{GroupId, Limits, NodeId, Now, Problem};
-use wire::message::{RaftKind, RaftMessage};
+use wire::message::{Pulse, RaftKind, RaftMessage};
 
+use super::Disk;
 use crate::{
-    api::{NodeEvent, Op, Output},
+    api::{NodeConfig, NodeEvent, Op, room::Room},
     catalog::records,
     engine::Host,
-    node::Node,
+    members::Peers,
+    outbox::Outbox,
     problems,
     raft::streams::appends,
 };
@@ -33,38 +35,6 @@ const RESEND_MS: (u64, u64) = (200, 30_000);
 const APPEND_MARGIN: u64 = 3;
 /// The same for transactions that commit an offset. Their consumers may be what frees the disk.
 const CONSUMER_MARGIN: u64 = 1;
-
-/// Log entries that a disk has room for. Each level includes those before it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Room {
-    /// None: the disk is about to be full.
-    Nothing,
-    /// Entries that free space.
-    Freeing,
-    /// Whatever a leader sends; clients' puts are refused.
-    Following,
-    /// All.
-    #[default]
-    Everything,
-}
-
-impl Room {
-    /// Number of the level in a pulse. 0 is left to releases that do not report it.
-    pub(crate) fn to_wire(self) -> u32 {
-        self as u32 + 1
-    }
-
-    /// Reads a pulse. Levels that this release does not know, or none, count as room: entries are then sent as ever.
-    pub(crate) fn from_wire(number: u32) -> Room {
-        match number {
-            1 => Room::Nothing,
-            2 => Room::Freeing,
-            3 => Room::Following,
-            _ => Room::Everything,
-        }
-    }
-}
 
 /// Free space of a node's disk, and what it suffices for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -199,92 +169,90 @@ fn entry_frees(group: GroupId, data: &[u8]) -> bool {
     data.is_empty() || decode_entry(data).is_ok_and(|entry| frees(group, &entry.command))
 }
 
-impl Node {
+impl Disk {
     /// Writes that this node's own disk has room for.
-    pub(crate) fn room(&self) -> Room {
-        self.disk.space.room
+    pub fn room(&self) -> Room {
+        self.space.room
     }
 
-    /// The log's thread looked at the disk.
-    pub(crate) fn on_space(&mut self, now: Now, free_bytes: u64, log_is_full: bool) {
-        types::planted!(if self.room() == Room::Nothing
-            && self.planted_forgets(raft_group::Planted::RoomNeverNoticed)
-        {
-            return;
-        });
-        (self.disk.space.free_bytes, self.disk.space.log_is_full) = (Some(free_bytes), log_is_full);
-        self.follow_space(now);
+    /// Records the driver's measurement of free space. [`Disk::follow_space`] acts on it.
+    pub fn on_space(&mut self, free_bytes: u64, log_is_full: bool) {
+        (self.space.free_bytes, self.space.log_is_full) = (Some(free_bytes), log_is_full);
     }
 
-    /// Works out the room anew, and tells of it if it changed. More room counts only with a sixteenth to spare.
-    pub(crate) fn follow_space(&mut self, now: Now) {
-        let Some(free_bytes) = self.disk.space.free_bytes else { return };
-        let (before, store, limits) = (self.disk.space.room, &self.disk.store, &self.config.limits);
-        let mut room = self.disk.space.room_of(free_bytes, store, limits);
+    /// Recomputes the room, and announces a change. Returns whether the room changed. More room counts only with a
+    /// sixteenth to spare.
+    pub fn follow_space(&mut self, config: &NodeConfig, peers: &mut Peers, out: &mut Outbox) -> bool {
+        let Some(free_bytes) = self.space.free_bytes else { return false };
+        let (before, store, limits) = (self.space.room, &self.store, &config.limits);
+        let mut room = self.space.room_of(free_bytes, store, limits);
         if room > before {
-            room = self.disk.space.room_of(free_bytes - free_bytes / 16, store, limits).max(before);
+            room = self.space.room_of(free_bytes - free_bytes / 16, store, limits).max(before);
         }
-        let wanted = self.disk.space.wanted_bytes;
+        let wanted = self.space.wanted_bytes;
         let news = room >= Room::Freeing && wanted.is_some_and(|wanted| free_bytes >= wanted);
         if news {
-            self.disk.space.wanted_bytes = None;
-            self.disk.space.news = self.disk.space.news.wrapping_add(1);
+            self.space.wanted_bytes = None;
+            self.space.news = self.space.news.wrapping_add(1);
         }
-        self.disk.space.room = room;
+        self.space.room = room;
         if room == before && !news {
-            return;
+            return false;
         }
-        for peer in self.config.members.clone() {
-            self.peers.suspicion.on_back(peer);
-        }
+        peers.hasten_pulses(config);
         if room != before {
-            self.raft.room_changed(now);
-            self.outbox.push(Output::Event(NodeEvent::Room { room, free_bytes }));
+            out.event(NodeEvent::Room { room, free_bytes });
         }
+        room != before
     }
 
-    /// Room and news of this node's disk, for its pulses.
-    pub(crate) fn space_told(&self) -> (u32, u32) {
-        (self.disk.space.room.to_wire(), self.disk.space.news)
+    /// A pulse with the fields that describe this disk.
+    pub fn pulse(&self, now: Now, config: &NodeConfig) -> Pulse {
+        let log_sync_us = self.log_sync_us(now, config).map_or(0, |sync_us| sync_us.max(1));
+        Pulse {
+            log_sync_us,
+            room: self.space.room.to_wire(),
+            space_news: self.space.news,
+            ..Pulse::default()
+        }
     }
 
     /// A peer says what it has room for. If that is more than before, it is sent what it lacks at once.
-    pub(crate) fn on_peer_room(&mut self, from: NodeId, room: u32, news: u32) {
+    pub fn on_peer_room(&mut self, from: NodeId, room: u32, news: u32) {
         let now = PeerRoom { room: Room::from_wire(room), news };
-        let before = self.disk.space.peers.insert(from, now).unwrap_or_default();
+        let before = self.space.peers.insert(from, now).unwrap_or_default();
         if now.room > before.room || now.news != before.news {
-            self.disk.space.entries.retain(|(_, peer), _| *peer != from);
-            self.disk.space.snapshots.retain(|(_, peer), _| *peer != from);
+            self.space.entries.retain(|(_, peer), _| *peer != from);
+            self.space.snapshots.retain(|(_, peer), _| *peer != from);
         }
     }
 
     /// Whether memory holds so much that its checkpoint would soon not fit the disk.
-    pub(crate) fn checkpoint_grows_too_long(&self) -> bool {
-        let Some(free_bytes) = self.disk.space.free_bytes else { return false };
-        let (always, all) =
-            (self.disk.store.checkpoint_bytes_least(), self.disk.store.checkpoint_bytes_required());
-        self.disk.store.overlay_bytes() > 0 && (all - always) >= free_bytes.saturating_sub(always) / 4
+    pub(super) fn checkpoint_grows_too_long(&self) -> bool {
+        let Some(free_bytes) = self.space.free_bytes else { return false };
+        let (always, all) = (self.store.checkpoint_bytes_least(), self.store.checkpoint_bytes_required());
+        self.store.overlay_bytes() > 0 && (all - always) >= free_bytes.saturating_sub(always) / 4
     }
 
     /// Free space that a copy of the state file leaves, in bytes. Deletes continue meanwhile, and so do puts, unless they are
     /// refused already or an operator requested the copy.
-    pub(crate) fn copy_leaves_bytes(&self, asked: bool) -> u64 {
-        let limits = &self.config.limits;
+    pub(super) fn copy_leaves_bytes(&self, config: &NodeConfig, asked: bool) -> u64 {
+        let limits = &config.limits;
         if asked || self.room() < Room::Everything {
-            following_bytes(&self.disk.store, limits)
+            following_bytes(&self.store, limits)
         } else {
-            required_bytes(&self.disk.store, limits)
+            required_bytes(&self.store, limits)
         }
     }
 
     /// Status of this node's disk.
-    pub(crate) fn disk_status(&self) -> DiskStatus {
-        let lacks_room = self.disk.shrinking.last.and_then(|last| last.lacks_room);
+    pub fn status(&self, config: &NodeConfig) -> DiskStatus {
+        let lacks_room = self.shrinking.last.and_then(|last| last.lacks_room);
         DiskStatus {
-            free_bytes: self.disk.space.free_bytes,
-            required_bytes: required_bytes(&self.disk.store, &self.config.limits),
+            free_bytes: self.space.free_bytes,
+            required_bytes: required_bytes(&self.store, &config.limits),
             room: self.room(),
-            state_file_bytes: self.disk.store.file_bytes(),
+            state_file_bytes: self.store.file_bytes(),
             shrink_lacks_bytes: lacks_room.map(|lacks| lacks.required_bytes),
         }
     }
@@ -340,8 +308,7 @@ impl Host<'_> {
         if short.is_empty() {
             return None;
         }
-        let there =
-            |peer: NodeId| self.peers.suspicion.has_heard(peer) && self.peers.seems_there(self.now, peer);
+        let there = |peer: NodeId| self.peers.has_heard(peer) && self.peers.seems_there(self.now, peer);
         short.retain(|node| *node == own || there(*node));
         let has_room = |node: &&NodeId| room(**node) == Room::Everything && (**node == own || there(**node));
         let with_room = self.config.members.iter().filter(has_room).count() as u32;

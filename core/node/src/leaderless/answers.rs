@@ -48,7 +48,7 @@ impl AckSummary {
 }
 
 /// A replica's response to a request.
-pub(super) type Told = Result<Reply, Refused>;
+pub(super) type ReplicaResult = Result<Reply, Refused>;
 
 /// Why there is no answer to show.
 pub(super) enum Failed {

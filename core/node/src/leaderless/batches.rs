@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use keyspace::{Command, Query, QueryAnswer};
-use leaderless::Reply as Told;
+use leaderless::Reply as ReplicaReply;
 use types::{
     ErrorCode, GroupId, Problem,
     clock::VersionVector,
@@ -20,7 +20,7 @@ use super::{
 use crate::{
     api::{Fatal, Op, ReplyBody, Request},
     engine::Host,
-    router::refuse_newer,
+    request::versions::refuse_newer,
 };
 
 /// Batches that are at the replicas, by the number of the first part.
@@ -100,7 +100,7 @@ impl LeaderlessGroups {
         host: &mut Host<'_>,
         group: GroupId,
         part: u64,
-        told: Result<Told, Failed>,
+        told: Result<ReplicaReply, Failed>,
     ) {
         let Some((_, batch, place)) = self.batches.find(part) else { return };
         let Op::Each(ops) = &batch.request.op else { unreachable!("only batches have parts") };

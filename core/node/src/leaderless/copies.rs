@@ -68,7 +68,7 @@ pub(super) fn refuse_side(host: &Host<'_>, group: GroupId, request: &Request, op
         Op::Query(Query::Range { .. } | Query::Count { .. }) if read != Read::Eventual => copies.majority(),
         _ => copies.read().unwrap_or(1),
     };
-    let is_heard = |node| host.peers.suspicion.has_heard(node) && host.peers.seems_there(host.now, node);
+    let is_heard = |node| host.peers.has_heard(node) && host.peers.seems_there(host.now, node);
     let is_there = |node| node == host.config.node || is_heard(node);
     let holders = host.config.holders(group, contract.replicas);
     let there = holders.into_iter().filter(|node| is_there(*node)).count();

@@ -28,6 +28,7 @@ use wire::{
     message::{MergeAsk, MergeTold},
 };
 
+pub use crate::api::superseded::{SupersededPage, SupersededWrite};
 use crate::{
     api::{Fatal, Op, Request},
     engine::Host,
@@ -37,7 +38,6 @@ pub(crate) use batches::validate;
 use log::{ReplicaError, Replicas, Work};
 pub(crate) use requests::cannot;
 pub(crate) use rows::OnlyRead;
-pub use superseded::{SupersededPage, SupersededWrite};
 
 /// Ticks before a request's deadline at which its replica says how far the request came.
 const TICKS_BEFORE_DEADLINE: u64 = 4;

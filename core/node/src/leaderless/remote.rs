@@ -16,14 +16,14 @@ use wire::{
 
 use super::{
     LeaderlessGroups,
-    answers::{Failed, Told},
+    answers::{Failed, ReplicaResult},
     requests::refuse_for_space,
 };
 use crate::{
     api::Fatal,
     engine::Host,
     problems,
-    router::{FORWARD_TIMEOUT_MS_MAX, forwards_seen::ForwardsSeen},
+    request::{FORWARD_TIMEOUT_MS_MAX, forwards_seen::ForwardsSeen},
 };
 
 /// Requests to replicas on other nodes, and requests of other nodes to replicas here.
@@ -225,7 +225,13 @@ impl LeaderlessGroups {
     }
 
     /// Tells a peer what the replica here said to its request. Answers whether it was one of a peer's.
-    pub(super) fn tell_peer(&mut self, host: &mut Host<'_>, group: GroupId, id: u64, told: &Told) -> bool {
+    pub(super) fn tell_peer(
+        &mut self,
+        host: &mut Host<'_>,
+        group: GroupId,
+        id: u64,
+        told: &ReplicaResult,
+    ) -> bool {
         let Some(Taken { from, boot, id, .. }) = self.remote.taken.remove(&id) else { return false };
         let told = MergeTold { id, boot, told: Some(encode_reply(told).into()), no_space: false };
         host.send(group, from, PeerBody::MergeTold(told));

@@ -16,11 +16,10 @@ use super::{
     copies::{CopiesNeeded, refuse_side},
 };
 use crate::{
-    api::{Op, Request},
-    disk::space::Room,
+    api::{Op, Request, room::Room},
     engine::Host,
     problems,
-    router::value_kinds::refuse_op,
+    request::value_kinds::refuse_op,
 };
 
 /// Longest key, in bytes: rows of the store repeat it behind a prefix of 4 bytes.

@@ -1,43 +1,23 @@
 //! The list of superseded writes of a keyspace without a leader, as this node has it: all nodes that meet come to have the same
 //! (guarantee G-SUPERSEDED, [`leaderless::Superseded`]).
 
-use leaderless::Superseded;
 use storage::Store;
-use types::{NodeId, Problem, contract::Replication};
+use types::{Problem, contract::Replication};
 
 use super::{LeaderlessGroups, fatal, rows::OnlyRead};
 use crate::{
-    api::{Fatal, NodeConfig},
+    api::{
+        Fatal, NodeConfig,
+        superseded::{SupersededPage, SupersededWrite},
+    },
+    directory::Keyspace,
     problems,
-    router::directory::Keyspace,
 };
 
 /// Bytes of writes on a page of the list.
 const PAGE_BYTES: usize = 256 * 1024;
 /// Bytes of a shard's number in a place on the list.
 const SHARD_BYTES: usize = 4;
-
-/// A page of the list: shard by shard, the earliest writes first.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SupersededPage {
-    /// The writes.
-    pub writes: Vec<SupersededWrite>,
-    /// Where the next page begins; `None` after the last.
-    pub next: Option<Vec<u8>>,
-    /// Number of further writes, for which the list has no room.
-    pub dropped: u64,
-}
-
-/// A write on the list, with the nodes that this one knows the writers to be on.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SupersededWrite {
-    /// The write.
-    pub write: Superseded,
-    /// Node that made it; `None`: its disk was lost since, or it was not heard of.
-    pub node: Option<NodeId>,
-    /// Node that made the write which is read instead.
-    pub by_node: Option<NodeId>,
-}
 
 impl LeaderlessGroups {
     /// The list after a place, as this node has it: perhaps without what it has not heard of yet.

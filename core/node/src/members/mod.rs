@@ -5,22 +5,90 @@ pub mod suspicion;
 
 use std::collections::BTreeSet;
 
-use types::{NodeId, Now, Timing};
+use types::{GroupId, NodeId, Now, Timing};
+use wire::{PeerBody, message::Pulse};
 
-use crate::api::NodeConfig;
+use crate::{api::NodeConfig, outbox::Outbox};
 use suspicion::{PeerStatus, Suspicion};
 
 /// Members that can be reached.
 #[derive(Debug)]
 pub(crate) struct Peers {
-    pub suspicion: Suspicion,
+    suspicion: Suspicion,
     /// Members whose connection was lost and that have not been heard since.
-    pub unreachable: BTreeSet<NodeId>,
+    unreachable: BTreeSet<NodeId>,
 }
 
 impl Peers {
     pub fn new(timing: &Timing) -> Peers {
         Peers { suspicion: Suspicion::new(timing), unreachable: BTreeSet::new() }
+    }
+
+    pub fn on_tick(&mut self, now: Now) {
+        self.suspicion.on_tick(now);
+    }
+
+    /// Notes a message from a peer. Returns whether it is the first since the start, or since a lost connection.
+    pub fn on_message(&mut self, now: Now, _config: &NodeConfig, from: NodeId) -> bool {
+        let is_back = self.unreachable.remove(&from) || !self.suspicion.has_heard(from);
+        if is_back {
+            self.suspicion.on_back(from);
+        }
+        types::planted!(if _config.has_bug(raft_group::Planted::SuspicionStays)
+            && self.suspicion.suspects(now, from)
+        {
+            return is_back;
+        });
+        self.suspicion.on_message(now, from);
+        is_back
+    }
+
+    pub fn on_pulse(&mut self, from: NodeId, pulse: &Pulse) {
+        self.suspicion.on_pulse(from, pulse.log_sync_us);
+    }
+
+    /// Notes that the connection to a peer was lost.
+    pub fn on_down(&mut self, peer: NodeId) {
+        self.unreachable.insert(peer);
+    }
+
+    /// Makes a pulse to every peer due, because its content changed.
+    pub fn hasten_pulses(&mut self, config: &NodeConfig) {
+        config.peers().for_each(|peer| self.suspicion.on_back(peer));
+    }
+
+    /// Sends the pulses that are due. All other messages of this poll must be in `out`, since they can replace a pulse.
+    pub fn send_pulses(
+        &mut self,
+        now: Now,
+        config: &NodeConfig,
+        pulse: impl Fn() -> Pulse,
+        out: &mut Outbox,
+    ) {
+        out.receivers().for_each(|peer| self.suspicion.on_said(now, peer));
+        for peer in config.peers() {
+            if self.suspicion.owes_pulse(now, peer) {
+                out.send(GroupId::META, peer, PeerBody::Pulse(pulse()));
+            }
+        }
+    }
+
+    /// Whether a peer sent a message since this node started.
+    pub fn has_heard(&self, peer: NodeId) -> bool {
+        self.suspicion.has_heard(peer)
+    }
+
+    pub fn has_heard_within(&self, now: Now, peer: NodeId, within_ms: u64) -> bool {
+        self.suspicion.has_heard_within(now, peer, within_ms)
+    }
+
+    /// Whether the connection to a peer was lost, and the peer has not been heard since.
+    pub fn is_down(&self, peer: NodeId) -> bool {
+        self.unreachable.contains(&peer)
+    }
+
+    pub fn is_any_down(&self) -> bool {
+        !self.unreachable.is_empty()
     }
 
     /// Other members, as this node hears them.

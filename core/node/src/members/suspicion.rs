@@ -14,16 +14,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Serialize, Serializer};
-use types::{GroupId, NodeId, Now, Timing};
-use wire::{PeerBody, message::Pulse};
-
-use crate::{api::Output, node::Node};
+use types::{NodeId, Now, Timing};
 
 /// Intervals that are remembered of each peer: 4 seconds at the default speed.
 const INTERVALS_MAX: usize = 64;
-/// Fewer say nothing of how regularly a peer speaks.
+/// Fewest intervals from which phi is computed.
 const INTERVALS_MIN: usize = 8;
-/// An interval counts for no more heartbeats than this: a night without a network says nothing of the next morning.
+/// Longest counted interval, in heartbeats, so that an outage does not distort the mean.
 const HEARTBEATS_MAX: u64 = 10;
 /// Pulses also say how fast the sender's log is: they come at least so often, in milliseconds.
 const PULSE_EVERY_MS: u64 = 1_000;
@@ -90,25 +87,25 @@ pub struct Suspicion {
 }
 
 impl Suspicion {
-    /// Knows nothing yet.
+    /// Detectors that have heard no peer yet.
     pub fn new(timing: &Timing) -> Suspicion {
         let heartbeat_ms = (timing.tick_ms * timing.heartbeat_ticks).max(1);
         Suspicion { heartbeat_ms, ticked_ms: None, heard: BTreeMap::new(), said_ms: BTreeMap::new() }
     }
 
-    /// A tick. If the last one was long ago this node stood still itself, and heard nobody: that time is no peer's silence.
+    /// Notes a tick. A long gap since the last tick means that this node was paused, which is not a peer's silence.
     pub fn on_tick(&mut self, now: Now) {
         let before_ms = self.ticked_ms.replace(now.mono_ms).unwrap_or(now.mono_ms);
-        let stood_still_ms = now.mono_ms.saturating_sub(before_ms);
-        if stood_still_ms > self.heartbeat_ms {
+        let paused_ms = now.mono_ms.saturating_sub(before_ms);
+        if paused_ms > self.heartbeat_ms {
             for heard in self.heard.values_mut() {
-                heard.last_ms = (heard.last_ms + stood_still_ms).min(now.mono_ms);
-                heard.noted_ms = (heard.noted_ms + stood_still_ms).min(now.mono_ms);
+                heard.last_ms = (heard.last_ms + paused_ms).min(now.mono_ms);
+                heard.noted_ms = (heard.noted_ms + paused_ms).min(now.mono_ms);
             }
         }
     }
 
-    /// This node says something to a peer.
+    /// Notes a message to a peer.
     pub fn on_said(&mut self, now: Now, to: NodeId) {
         self.said_ms.entry(to).or_default().0 = now.mono_ms;
     }
@@ -136,7 +133,7 @@ impl Suspicion {
         self.said_ms.remove(&from);
     }
 
-    /// A peer said something. What it says within a heartbeat counts as one word: it is as regular when it is busy as when it is idle.
+    /// Notes a message from a peer. Messages within one heartbeat count once, so load does not change the intervals.
     pub fn on_message(&mut self, now: Now, from: NodeId) {
         let new = || Heard {
             last_ms: now.mono_ms,
@@ -211,45 +208,5 @@ impl Heard {
         let [.., most] = PHI_BY_HALF_DEVIATIONS;
         let at = |step: u64| PHI_BY_HALF_DEVIATIONS.get(step as usize).copied().unwrap_or(most);
         Some(Phi(at(step) + (at(step + 1) - at(step)) * part / deviation_ms))
-    }
-}
-
-impl Node {
-    /// Status of the other members.
-    pub fn peers_heard(&self, now: Now) -> Vec<PeerStatus> {
-        self.peers.status(now, &self.config)
-    }
-
-    /// A peer said something: it is there.
-    pub(crate) fn hear(&mut self, now: Now, from: NodeId) {
-        if self.peers.unreachable.remove(&from) || !self.peers.suspicion.has_heard(from) {
-            self.peers.suspicion.on_back(from);
-            self.raft.compare_anew();
-        }
-        types::planted!(if self.planted_forgets(raft_group::Planted::SuspicionStays)
-            && self.peers.suspicion.suspects(now, from)
-        {
-            return;
-        });
-        self.peers.suspicion.on_message(now, from);
-    }
-
-    /// Sends the pulses that are owed. To be called when all else that leaves now is in the outbox.
-    pub(crate) fn send_pulses(&mut self, now: Now) {
-        for output in &self.outbox {
-            if let Output::Send { to, .. } = output {
-                self.peers.suspicion.on_said(now, *to);
-            }
-        }
-        for at in 0..self.config.members.len() {
-            let peer = self.config.members[at];
-            if peer != self.config.node && self.peers.suspicion.owes_pulse(now, peer) {
-                let log_sync_us = self.log_sync_us(now).map_or(0, |sync_us| sync_us.max(1));
-                let (room, space_news) = self.space_told();
-                let pulse = Pulse { log_sync_us, boot: self.boot, room, space_news, ..Default::default() };
-                let pulse = self.reported(pulse);
-                self.send(GroupId::META, peer, PeerBody::Pulse(pulse));
-            }
-        }
     }
 }

@@ -14,7 +14,11 @@ use types::{
 use wire::message::PaxosAsk;
 
 use super::{AcceptorError, PaxosGroups, messages};
-use crate::{api::Fatal, disk::own_log::RowChange, disk::space::Room, engine::Host};
+use crate::{
+    api::{Fatal, room::Room},
+    disk::own_log::RowChange,
+    engine::Host,
+};
 
 /// Replies that wait for the log, per group. Beyond, none is given: the proposer repeats its question.
 const UNSENT_MAX: usize = 16_384;

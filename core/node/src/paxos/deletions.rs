@@ -48,7 +48,7 @@ impl PaxosGroups {
         }
         deletions.looked_ms = host.now.mono_ms;
         deletions.settling.clear();
-        if !host.peers.unreachable.is_empty() {
+        if host.peers.is_any_down() {
             return Ok(());
         }
         let deleted = self.deleted_here(host, group).map_err(|error| error.fatal(group))?;

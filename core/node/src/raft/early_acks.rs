@@ -16,9 +16,9 @@ use types::{Acks, ErrorCode, Guarantee, Problem, Role, contract::Ack};
 use super::planted;
 use crate::{
     api::{Op, ReplyBody, Request},
+    directory::Directory,
     engine::{Host, ReceiptFacts},
     raft::{RaftGroups, group::Group},
-    router::directory::Directory,
 };
 
 /// A group's writes of `ack = leader` that are not applied yet.

@@ -20,7 +20,7 @@ use crate::{
         blocked_reads::is_leaders,
         group::{Confirmed, Group, ReadBacking},
     },
-    router::waiting::Origin,
+    request::Origin,
 };
 
 /// ReadIndex requests under way per group. Reads that come meanwhile share the next.

@@ -12,7 +12,7 @@ use crate::{
         history_retention::HistoryRetention, lag::Appended, leases::Leases, lost_writes::LostOfGroup,
         pending_acks::PendingAck, snapshots::Receiving, staleness::Staleness, streams::Streams,
     },
-    router::forwards_seen::ForwardsSeen,
+    request::forwards_seen::ForwardsSeen,
 };
 
 /// A group and what waits on it.

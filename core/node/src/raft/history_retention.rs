@@ -12,8 +12,7 @@ use storage::ReadRows;
 use types::{GroupId, Role};
 
 use crate::{
-    api::Fatal,
-    disk::space::Room,
+    api::{Fatal, room::Room},
     engine::Host,
     raft::{RaftGroups, group::Group},
 };

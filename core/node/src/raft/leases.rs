@@ -38,7 +38,7 @@ use types::{LeaseId, Now, Role, limits::LEASE_KEYS_MAX};
 #[cfg(feature = "planted")]
 use super::planted;
 use crate::{
-    disk::space::Room,
+    api::room::Room,
     engine::Host,
     raft::{RaftGroups, group::Group},
 };

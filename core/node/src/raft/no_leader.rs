@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use types::{GroupId, Now};
 
 use crate::{
-    node::META_NAME,
+    directory::META_NAME,
     raft::{RaftGroups, group::Group},
 };
 

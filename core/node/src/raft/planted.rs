@@ -20,7 +20,7 @@ use super::{
 use crate::{
     api::{Fatal, NodeConfig, Op, ReplyBody, Request},
     engine::{Effect, Host},
-    router::waiting::Origin,
+    request::Origin,
 };
 
 /// The applied index and the age that a node with a bug believes its replica to have.

@@ -12,7 +12,7 @@ use super::{
     requests::{Stage, Taken},
     streams::appends,
 };
-use crate::{api::Op, engine::Host, problems, router::value_kinds::typed_contract};
+use crate::{api::Op, engine::Host, problems, request::value_kinds::typed_contract};
 
 /// Command bytes proposed per group and poll: bounds a batch, and so the time until the next poll.
 const PROPOSE_BYTES_MAX: usize = 2 * 1024 * 1024;

@@ -19,7 +19,7 @@ use super::{Asked, RaftGroups, group::Group, staleness::PROOF_EVERY_MS};
 use crate::{
     api::{Fatal, Op, ReplyBody, Request},
     engine::{Effect, Host, ReceiptFacts},
-    router::waiting::Origin,
+    request::Origin,
 };
 
 /// Where a read is answered.

@@ -16,52 +16,22 @@ use std::collections::BTreeMap;
 
 use raft_group::RaftGroup;
 use serde::Serialize;
-use types::{GroupId, NodeId, Now, Role};
+use types::{GroupId, NodeId, Role};
 
-use crate::{api::NodeEvent, disk::space::Room, engine::Host, raft::RaftGroups};
+use super::RaftGroups;
+use crate::{
+    api::{NodeEvent, room::Room},
+    engine::Host,
+};
 
-/// Seconds over which the typical time of a sync is taken.
-pub const SECONDS: u64 = 10;
-/// Seconds among them in which something was synced, or waited for it: fewer say nothing.
-const SECONDS_MIN: usize = SECONDS as usize / 2;
+pub use crate::disk::log_speed::{LogSpeed, SECONDS};
+
 /// A log is slow from here on, in microseconds a sync; nobody is in a hurry to get rid of less.
 pub const SLOW_US: u64 = 10_000;
 /// Factor by which another node's log must be faster to be worth a change of leaders.
 pub const TIMES: u64 = 4;
 /// A node leads a group for so long, in milliseconds, before it hands over for this; and so long it waits before it tries again.
 pub const SETTLED_MS: u64 = 30_000;
-
-/// Time that one node's log takes to sync. A sync counts in every second that it touches, so that a single one that
-/// hangs is seen as well as thousands that crawl.
-#[derive(Clone, Debug, Default)]
-pub struct LogSpeed {
-    /// Number and total time, in microseconds, of the syncs that touched each second. At most [`SECONDS`] and the
-    /// present one.
-    seconds: BTreeMap<u64, (u64, u64)>,
-}
-
-impl LogSpeed {
-    /// A sync that took so long has ended.
-    pub fn on_synced(&mut self, now: Now, took_us: u64) {
-        let last = now.mono_ms / 1_000;
-        self.seconds.retain(|second, _| second + SECONDS >= last);
-        let first = (now.mono_ms.saturating_sub(took_us / 1_000) / 1_000).max(last.saturating_sub(SECONDS));
-        for second in first..=last {
-            let (syncs, together_us) = self.seconds.entry(second).or_default();
-            *syncs += 1;
-            *together_us = together_us.saturating_add(took_us);
-        }
-    }
-
-    /// Typical time of a sync, in microseconds: the median of the last seconds' means. `None` when too little was
-    /// synced to tell.
-    pub fn typical_us(&self, now: Now) -> Option<u64> {
-        let recent = self.seconds.range((now.mono_ms / 1_000).saturating_sub(SECONDS)..);
-        let mut means: Vec<u64> = recent.map(|(_, (syncs, together_us))| together_us / syncs).collect();
-        means.sort_unstable();
-        (means.len() >= SECONDS_MIN).then(|| means[means.len() / 2])
-    }
-}
 
 /// Status of a node's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]

@@ -5,7 +5,12 @@ use raft_group::RaftGroup;
 use types::{GroupId, NodeId, Now, Problem, Role};
 
 use super::{RaftGroups, group::Group};
-use crate::{api::NodeConfig, disk::space::Room, engine::Host, members::Peers, problems};
+use crate::{
+    api::{NodeConfig, room::Room},
+    engine::Host,
+    members::Peers,
+    problems,
+};
 
 /// Pause between attempts, so that nodes that are all full do not keep changing leaders.
 const HAND_OVER_EVERY_MS: u64 = 60_000;

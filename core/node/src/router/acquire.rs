@@ -14,11 +14,15 @@ use keyspace::{
 };
 use types::{Applied, ErrorCode, LeaseId, Now, Problem};
 
+use super::Router;
 use crate::{
-    api::{Op, Options, Output, Reply, ReplyBody, Request},
-    node::Node,
+    api::{
+        NodeConfig, Op, Options, Reply, ReplyBody, Request,
+        locks::{Acquire, Acquired, Under},
+    },
+    outbox::Outbox,
     problems,
-    router::waiting::Origin,
+    request::{Origin, Submission},
 };
 
 /// Timeout of giving up a place in the queue, in milliseconds; its lease ends anyway.
@@ -26,40 +30,9 @@ const GIVE_UP_TIMEOUT_MS: u64 = 5_000;
 /// A lease that waits is kept alive so many times in its time to live.
 const KEEP_ALIVES_PER_TTL: u64 = 3;
 
-/// A lock that is asked for.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Acquire {
-    /// The lock, or the election.
-    pub name: Vec<u8>,
-    /// Lease of the lock.
-    pub under: Under,
-    /// The value of the key; `None`: as it is, or empty.
-    pub value: Option<Vec<u8>>,
-    /// Whether the place in the queue stays after the deadline, for a client that asks again under its own lease.
-    pub keep_place: bool,
-}
-
-/// The lease of a lock that is asked for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Under {
-    /// The client's.
-    Lease(LeaseId),
-    /// A new one that lives so long.
-    Ttl(u64),
-}
-
-/// A lock that is held.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Acquired {
-    /// The lease that it is held under.
-    pub lease: LeaseId,
-    /// The fencing token.
-    pub token: u64,
-}
-
 /// The requests of this node's clients that are under way.
 #[derive(Debug, Default)]
-pub(crate) struct Acquires {
+pub(super) struct Acquires {
     last_id: u64,
     tasks: BTreeMap<u64, Task>,
 }
@@ -85,21 +58,21 @@ impl Task {
     }
 }
 
-impl Node {
-    /// Takes in a client's request, or refuses it at once.
-    pub(crate) fn take_acquire(
+impl Router {
+    /// Accepts a client's [`Op::Acquire`]. Returns its first step.
+    pub fn take_acquire(
         &mut self,
+        config: &NodeConfig,
         token: u64,
-        keyspace: String,
-        acquire: Acquire,
-        options: Options,
+        request: Request,
         deadline_ms: u64,
-    ) {
-        let limit = self.config.limits.pending_requests_max;
-        if self.router.acquires.tasks.len() >= limit {
-            let result = Err(problems::overloaded("requests waiting on this node", limit));
-            self.outbox.push(Output::Reply { token, result });
-            return;
+    ) -> Result<Submission, Problem> {
+        let Request { keyspace, op: Op::Acquire(acquire), options } = request else {
+            unreachable!("the caller matched the operation")
+        };
+        let limit = config.limits.pending_requests_max;
+        if self.acquires.tasks.len() >= limit {
+            return Err(problems::overloaded("requests waiting on this node", limit));
         }
         let (lease, op) = match acquire.under {
             Under::Lease(lease) => (Some(lease), enter(&acquire, lease)),
@@ -110,80 +83,83 @@ impl Node {
         };
         let (place, keep_alive_ms) = (None, 0);
         let task = Task { token, keyspace, acquire, options, deadline_ms, lease, place, keep_alive_ms };
-        self.ask(task, op);
+        Ok(self.acquire_step(task, op))
     }
 
-    fn ask(&mut self, task: Task, op: Op) {
-        self.router.acquires.last_id += 1;
-        let id = self.router.acquires.last_id;
+    fn acquire_step(&mut self, task: Task, op: Op) -> Submission {
+        self.acquires.last_id += 1;
+        let id = self.acquires.last_id;
         let request = Request { keyspace: task.keyspace.clone(), op, options: task.options.clone() };
         let deadline_ms = task.deadline_ms;
-        self.router.acquires.tasks.insert(id, task);
-        self.take_request(Origin::Acquire { id }, request, None, deadline_ms, 1);
-        self.router.more_to_do = true;
+        self.acquires.tasks.insert(id, task);
+        self.more_to_do = true;
+        Submission::new(Origin::Acquire { id }, request, deadline_ms)
     }
 
-    /// A step is done, or will not be.
-    pub(crate) fn on_acquire_answer(&mut self, id: u64, result: Result<Reply, Problem>) {
-        let Some(mut task) = self.router.acquires.tasks.remove(&id) else { return };
+    /// Takes the result of a step. Returns the next step, or the request that undoes the earlier steps.
+    pub fn on_acquire_answer(
+        &mut self,
+        id: u64,
+        result: Result<Reply, Problem>,
+        out: &mut Outbox,
+    ) -> Option<Submission> {
+        let mut task = self.acquires.tasks.remove(&id)?;
         let reply = match result {
             Ok(reply) => reply,
-            Err(problem) => return self.give_up(task, problem),
+            Err(problem) => return self.fail_acquire(task, problem, out),
         };
         match (&reply.body, task.lease) {
             (ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Granted { id, .. })), None) => {
                 task.lease = Some(*id);
                 let op = enter(&task.acquire, *id);
                 task.options.session = reply.receipt.session;
-                self.ask(task, op);
+                Some(self.acquire_step(task, op))
             }
             (ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Entered { token, held, .. })), Some(lease)) => {
                 let token = *token;
                 if *held {
-                    return self.acquired(task, Acquired { lease, token }, reply);
+                    out.reply(task.token, Ok(acquired(lease, token, reply)));
+                    return None;
                 }
                 task.place = Some(token);
                 task.options.session = reply.receipt.session;
                 let (name, wait) = (task.acquire.name.clone(), LockWait::Turn { token });
-                self.ask(task, Op::Query(Query::Lease(LeaseQuery::Lock { name, wait })));
+                Some(self.acquire_step(task, Op::Query(Query::Lease(LeaseQuery::Lock { name, wait }))))
             }
             (ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lock { holder, .. })), Some(lease)) => {
                 match (holder, task.place) {
                     (Some(holder), Some(token)) if holder.token == token => {
-                        self.acquired(task, Acquired { lease, token }, reply);
+                        out.reply(task.token, Ok(acquired(lease, token, reply)));
+                        None
                     }
-                    _ => self.give_up(task, place_lost(lease)),
+                    _ => self.fail_acquire(task, place_lost(lease), out),
                 }
             }
-            // What was refused is told as it is, with its receipt.
+            // The client gets the outcome of a refused step unchanged, with its receipt.
             (ReplyBody::Outcome(_), _) => {
-                self.clean_up(&task);
-                self.outbox.push(Output::Reply { token: task.token, result: Ok(reply) });
+                out.reply(task.token, Ok(reply));
+                self.undo_acquire(&task)
             }
-            _ => self.give_up(task, not_understood()),
+            _ => self.fail_acquire(task, not_understood(), out),
         }
     }
 
-    fn acquired(&mut self, task: Task, acquired: Acquired, reply: Reply) {
-        let result = Ok(Reply { body: ReplyBody::Acquired(acquired), ..reply });
-        self.outbox.push(Output::Reply { token: task.token, result });
-    }
-
-    /// The lock is not to be had. What was done for it is undone.
-    fn give_up(&mut self, task: Task, problem: Problem) {
-        let undone = self.clean_up(&task);
+    /// Refuses the client. Returns the request that undoes the earlier steps.
+    fn fail_acquire(&mut self, task: Task, problem: Problem, out: &mut Outbox) -> Option<Submission> {
+        let undo = self.undo_acquire(&task);
         let problem = match problem.applied {
             Applied::NotApplied => problem,
-            _ if undone => Problem { applied: Applied::NotApplied, ..problem },
+            _ if undo.is_some() => Problem { applied: Applied::NotApplied, ..problem },
             _ => {
                 Problem { next_step: "acquire it again with the same lease, or release it".into(), ..problem }
             }
         };
-        self.outbox.push(Output::Reply { token: task.token, result: Err(problem) });
+        out.reply(task.token, Err(problem));
+        undo
     }
 
-    /// Gives up a place, or the lease that was granted for it. Answers whether there was anything to undo.
-    fn clean_up(&mut self, task: &Task) -> bool {
+    /// The request that gives up a task's place, or the lease granted for it; `None` if there is nothing to undo.
+    fn undo_acquire(&mut self, task: &Task) -> Option<Submission> {
         let command = match (task.granted(), task.lease, task.place) {
             (Some(id), ..) => Command::Lease(LeaseCommand::Revoke { id }),
             (None, Some(lease), Some(token)) if !task.acquire.keep_place => {
@@ -191,31 +167,35 @@ impl Node {
                 let name = task.acquire.name.clone();
                 Command::Lease(LeaseCommand::StopWaiting { name, lease, token: Some(token) })
             }
-            _ => return false,
+            _ => return None,
         };
         types::mark!("acquire_undone");
         let request = Request::new(task.keyspace.clone(), Op::Command(command));
         let deadline_ms = task.deadline_ms + GIVE_UP_TIMEOUT_MS;
-        self.take_request(Origin::Nobody, request, None, deadline_ms, 1);
-        self.router.more_to_do = true;
-        true
+        self.more_to_do = true;
+        Some(Submission::new(Origin::Nobody, request, deadline_ms))
     }
 
-    /// Keeps the leases alive whose clients wait and cannot do it themselves.
-    pub(crate) fn keep_waiting_leases(&mut self, now: Now) {
+    /// Requests that keep leases alive whose clients wait for a lock and do not know the lease yet.
+    pub fn due_keep_alives(&mut self, now: Now) -> Vec<Submission> {
         let mut kept = Vec::new();
-        for task in self.router.acquires.tasks.values_mut() {
+        for task in self.acquires.tasks.values_mut() {
             let (Some(id), Under::Ttl(ttl_ms)) = (task.lease, task.acquire.under) else { continue };
             if task.place.is_some() && now.mono_ms >= task.keep_alive_ms {
                 task.keep_alive_ms = now.mono_ms + ttl_ms / KEEP_ALIVES_PER_TTL;
-                kept.push((task.keyspace.clone(), id, now.mono_ms + ttl_ms));
+                let request = Request::new(
+                    task.keyspace.clone(),
+                    Op::Query(Query::Lease(LeaseQuery::KeepAlive { id })),
+                );
+                kept.push(Submission::new(Origin::Nobody, request, now.mono_ms + ttl_ms));
             }
         }
-        for (keyspace, id, deadline_ms) in kept {
-            let request = Request::new(keyspace, Op::Query(Query::Lease(LeaseQuery::KeepAlive { id })));
-            self.take_request(Origin::Nobody, request, None, deadline_ms, 1);
-        }
+        kept
     }
+}
+
+fn acquired(lease: LeaseId, token: u64, reply: Reply) -> Reply {
+    Reply { body: ReplyBody::Acquired(Acquired { lease, token }), ..reply }
 }
 
 fn enter(acquire: &Acquire, lease: LeaseId) -> Op {

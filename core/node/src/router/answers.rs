@@ -1,67 +1,57 @@
-//! Answers on their way back: to the client, the peer or the part of this node that asked.
+//! The end of a waiting request, and what its error says about earlier tries.
 
-use types::{Applied, GroupId, Problem};
-use wire::{PeerBody, message::ForwardReply};
+use types::{Applied, Problem};
 
-use super::{
-    codec,
-    waiting::{Origin, Place},
-};
-use crate::{
-    api::{Output, Reply},
-    node::Node,
-    problems,
-};
+use super::{Router, waiting::Place};
+use crate::{api::Reply, directory::Keyspace, engines::Engines, problems, raft::RaftGroups, request::Origin};
 
-impl Node {
-    /// Ends a request, wherever it waits.
-    pub(crate) fn answer(&mut self, id: u64, result: Result<Reply, Problem>) {
-        if let Some(waiting) = self.router.requests.remove(id) {
-            match waiting.place {
-                Place::Raft(_) => self.raft.forget(id),
-                Place::Proposing(group) => self.paxos.forget(group, id),
-                Place::Leaderless(_) => self.leaderless.forget(id),
-                Place::Provisional(group) => {
-                    if let Some(fallback) = self.fallbacks.get_mut(&group) {
-                        fallback.forget(id);
-                    }
-                }
-                _ => {}
-            }
-            let under_key = waiting.is_once();
-            let result = result.map_err(|problem| match waiting.maybe_applied {
-                true => problems::after_a_try(problem),
-                false if under_key && problem.applied == Applied::Unknown => problems::under_key(problem),
-                false => problem,
-            });
-            self.reply(waiting.origin, result);
+impl Router {
+    /// Ends a request, here and in its engine. Returns its origin and final result, unless it had ended before.
+    pub fn finish(
+        &mut self,
+        engines: &mut Engines,
+        id: u64,
+        result: Result<Reply, Problem>,
+    ) -> Option<(Origin, Result<Reply, Problem>)> {
+        let waiting = self.remove(id)?;
+        match waiting.place {
+            Place::Raft(_) => engines.raft.forget(id),
+            Place::Proposing(group) => engines.paxos.forget(group, id),
+            Place::Leaderless(_) => engines.leaderless.forget(id),
+            Place::Provisional(group) => engines.forget_provisional(group, id),
+            Place::Unrouted | Place::Forwarded(..) => {}
         }
+        let under_key = waiting.is_once();
+        let result = result.map_err(|problem| match waiting.maybe_applied {
+            true => problems::after_a_try(problem),
+            false if under_key && problem.applied == Applied::Unknown => problems::under_key(problem),
+            false => problem,
+        });
+        Some((waiting.origin, result))
     }
 
-    /// Gives an answer to the client, the peer or the part of this node that asked.
-    pub(crate) fn reply(&mut self, origin: Origin, result: Result<Reply, Problem>) {
-        match origin {
-            Origin::Client { token } => self.outbox.push(Output::Reply { token, result }),
-            Origin::Catalog { id } => self.on_catalog_answer(id, result),
-            Origin::KeyspaceList { asked_ms } => self.on_keyspace_list(asked_ms, &result),
-            // It has taught what it could.
-            Origin::Probe { .. } | Origin::Nobody => {}
-            Origin::ReadIndex { group, number } => self.raft.on_read_index_answer(group, number, result),
-            Origin::Reconcile { group } => {
-                if let Some(fallback) = self.fallbacks.get_mut(&group) {
-                    fallback.on_proposal_ended();
-                }
+    /// Requests that name a keyspace or one of its groups.
+    pub fn of_keyspace(&self, name: &str, keyspace: &Keyspace) -> Vec<u64> {
+        self.which(|waiting| {
+            waiting.request.keyspace == name
+                || waiting.group.is_some_and(|group| keyspace.groups().any(|own| own == group))
+        })
+    }
+
+    /// Effect that a waiting request may have had so far.
+    pub fn effect_of(&self, raft: &RaftGroups, id: u64) -> Option<Applied> {
+        let waiting = self.get(id)?;
+        let effect = match waiting.place {
+            Place::Raft(_) => raft.effect_of(id),
+            Place::Forwarded(..) | Place::Proposing(_) | Place::Leaderless(_) | Place::Provisional(_)
+                if !waiting.is_query() =>
+            {
+                Applied::Unknown
             }
-            Origin::Upgrade => self.on_upgrade_changed(),
-            Origin::LostTask { token } => self.on_lost_task(token, result),
-            Origin::LostReport { group } => self.raft.on_lost_report(group, result.is_ok()),
-            Origin::LostBound { group } => self.raft.on_lost_bound(group, result.is_ok()),
-            Origin::Acquire { id } => self.on_acquire_answer(id, result),
-            Origin::Gather { id, shard } => self.on_gather_answer(id, shard, result),
-            Origin::Peer { from, boot, id } => {
-                let reply = ForwardReply { id, boot, reply: codec::encode_reply(&result).into() };
-                self.send(GroupId::META, from, PeerBody::ForwardReply(reply));
-            }
-        }
+            _ => Applied::NotApplied,
+        };
+        // A peer that forwards a request accounts for its earlier tries itself.
+        let tried = waiting.maybe_applied && !matches!(waiting.origin, Origin::Peer { .. });
+        Some(if effect == Applied::NotApplied && tried { Applied::Unknown } else { effect })
     }
 }

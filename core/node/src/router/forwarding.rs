@@ -1,31 +1,37 @@
 //! Requests that another node leads: sent there, repeated, and answered from what it says.
 
+use storage::Store;
 use types::{Applied, ErrorCode, FORWARD_SILENCE_MS, GroupId, Guarantee, NodeId, Now, Problem};
 use wire::{
     PeerBody,
     message::{Forward, ForwardReply},
 };
 
-use super::{
-    Router, codec,
-    waiting::{Origin, Place},
-};
+use super::{Router, codec, routing::may_come_by, waiting::Place};
 use crate::{
-    api::{Op, Options, Request},
-    catalog::deleted,
-    node::{META_NAME, Node},
+    api::{NodeConfig, Op, Options, Reply, Request},
+    directory::{Directory, META_NAME},
+    outbox::Outbox,
+    problems,
+    raft::RaftGroups,
+    request::{FORWARD_TIMEOUT_MS_MAX, Origin, Submission},
 };
 
-/// Longest time that a forwarded request may wait here, whatever its sender says.
-pub(crate) const FORWARD_TIMEOUT_MS_MAX: u64 = 60_000;
-
-impl Node {
+impl Router {
     /// Sends a request to the leader of its group.
-    pub(crate) fn forward(&mut self, now: Now, id: u64, group_id: GroupId, leader: NodeId) {
+    pub fn forward(
+        &mut self,
+        now: Now,
+        raft: &RaftGroups,
+        id: u64,
+        group_id: GroupId,
+        leader: NodeId,
+        out: &mut Outbox,
+    ) {
         // A number of its own for every try: a late or repeated answer to an earlier one says nothing of it.
-        let retried = self.router.requests.get(id).is_some_and(|waiting| waiting.attempts > 1);
-        let id = if retried { self.router.requests.renumber(id).unwrap_or(id) } else { id };
-        let Some(waiting) = self.router.requests.get(id) else { return };
+        let retried = self.get(id).is_some_and(|waiting| waiting.attempts > 1);
+        let id = if retried { self.renumber(id).unwrap_or(id) } else { id };
+        let Some(waiting) = self.get(id) else { return };
         let left_ms = waiting.deadline_ms.saturating_sub(now.mono_ms);
         let forward = Forward {
             id,
@@ -33,88 +39,46 @@ impl Node {
             timeout_ms: left_ms - (left_ms / 8).min(100),
             request: codec::encode_request(&without_own(&waiting.request, group_id)).into(),
             attempt: waiting.attempts,
-            term: self.raft.get(group_id).map_or(0, |group| group.raft().term()),
+            term: raft.get(group_id).map_or(0, |group| group.raft().term()),
             boot: self.boot,
         };
         if waiting.is_query() || waiting.is_once() {
             let patience_ms = FORWARD_SILENCE_MS << (waiting.attempts.saturating_sub(1)).min(5);
-            self.router.forwarded.insert((now.mono_ms + patience_ms, id));
+            self.forwarded.insert((now.mono_ms + patience_ms, id));
         }
-        self.router.requests.place(id, Place::Forwarded(group_id, leader));
-        self.router.requests.sent(id, now.mono_ms);
-        self.send(group_id, leader, PeerBody::Forward(forward));
+        self.place(id, Place::Forwarded(group_id, leader));
+        self.sent(id, now.mono_ms);
+        out.send(group_id, leader, PeerBody::Forward(forward));
     }
 
-    /// Takes a request that a peer forwarded, if its group runs here.
-    pub(super) fn on_forward(&mut self, now: Now, from: NodeId, id: GroupId, forward: &Forward) {
-        if self.raft.get(id).is_none() {
-            if self.is_deleted(id) {
-                self.refuse_forward_to_deleted(from, id, forward);
-            }
-            return;
-        }
-        let request = match codec::decode_request(&forward.request) {
-            Ok(request) => request,
-            Err(error) => {
-                return self.disconnect(from, format!("a forwarded request cannot be decoded: {error}"));
-            }
-        };
-        let own = request.keyspace == META_NAME && id != GroupId::META;
-        if own || !self.may_come_by(&request, id) {
-            return self.disconnect(from, "a forwarded request came by another keyspace's group");
-        }
-        let is_command = !matches!(request.op, Op::Query(_));
-        let origin = Origin::Peer { from, boot: forward.boot, id: forward.id };
-        match self.raft.admit_forward(self.config.node, id, from, forward, is_command) {
-            None => {}
-            Some(Ok(())) => {
-                let deadline_ms = now.mono_ms + forward.timeout_ms.min(FORWARD_TIMEOUT_MS_MAX);
-                self.take_request(origin, request, Some(id), deadline_ms, forward.attempt.max(1));
-            }
-            Some(Err(problem)) => self.reply(origin, Err(problem)),
-        }
-    }
-
-    /// Refuses a request of a peer that does not know yet that the keyspace was deleted.
-    fn refuse_forward_to_deleted(&mut self, from: NodeId, id: GroupId, forward: &Forward) {
-        match codec::decode_request(&forward.request) {
-            Ok(request) => {
-                // A copy of it may have come while the group ran.
-                let applied =
-                    if matches!(request.op, Op::Query(_)) { Applied::NotApplied } else { Applied::Unknown };
-                let origin = Origin::Peer { from, boot: forward.boot, id: forward.id };
-                self.reply(origin, Err(deleted::deleted(&request.keyspace, applied)));
-            }
-            Err(error) => {
-                self.disconnect(
-                    from,
-                    format!("a forwarded request to group {id} cannot be decoded: {error}"),
-                );
-            }
-        }
-    }
-
-    /// Takes the answer to a request that this node forwarded.
-    pub(super) fn on_forward_reply(&mut self, now: Now, from: NodeId, reply: &ForwardReply) {
+    /// Takes the leader's answer to a forwarded request. Returns the result, unless the answer is stale or the request
+    /// is tried again.
+    pub fn on_forward_reply(
+        &mut self,
+        now: Now,
+        config: &NodeConfig,
+        store: &Store,
+        raft: &mut RaftGroups,
+        (from, reply): (NodeId, &ForwardReply),
+        out: &mut Outbox,
+    ) -> Option<Result<Reply, Problem>> {
         types::planted!(assert!(
-            self.router.requests.get(reply.id).is_some()
-                || !self.planted_forgets(raft_group::Planted::LateReplyPanics),
+            self.get(reply.id).is_some() || !config.has_bug(raft_group::Planted::LateReplyPanics),
             "an answer to nothing"
         ));
-        let Some(waiting) = self.router.requests.get(reply.id) else { return };
+        let waiting = self.get(reply.id)?;
         let expected = matches!(waiting.place, Place::Forwarded(_, leader) if leader == from);
         if reply.boot != self.boot || !expected {
-            return;
+            return None;
         }
-        let again_ms = now.mono_ms + 2 * self.config.timing.tick_ms;
+        let again_ms = now.mono_ms + 2 * config.timing.tick_ms;
         match codec::decode_reply(&reply.reply) {
             Ok(Err(problem)) if is_misrouted(&problem) => {
-                self.router.requests.retry(reply.id, again_ms);
+                self.retry(reply.id, again_ms);
+                None
             }
             Ok(Err(problem)) if problem.applied == Applied::Unknown => {
-                if !self.router.requests.retry_repeatable(reply.id, again_ms) {
-                    self.answer(reply.id, Err(problem));
-                }
+                (!self.retry_repeatable(reply.id, again_ms)).then_some(Err(problem))
             }
             Ok(mut result) => {
                 if let (Ok(answered), Place::Forwarded(group, _)) = (&mut result, waiting.place) {
@@ -123,25 +87,96 @@ impl Node {
                     answered.receipt.session.join(&waiting.request.options.session);
                     if answered.receipt.delivered == Guarantee::Linearizable {
                         let read_sent_ms = is_query.then_some(sent_ms);
-                        self.raft.learn(&self.disk.store, group, read_sent_ms, &proved);
+                        raft.learn(store, group, read_sent_ms, &proved);
                     }
                 }
-                self.answer(reply.id, result);
+                Some(result)
             }
-            Err(error) => self.disconnect(from, format!("a response cannot be decoded: {error}")),
+            Err(error) => {
+                out.disconnect(from, format!("a response cannot be decoded: {error}"));
+                None
+            }
         }
+    }
+
+    /// Requests that were forwarded to a peer and wait for its answer.
+    pub fn forwarded_to(&self, peer: NodeId) -> Vec<u64> {
+        self.at(|place| matches!(place, Place::Forwarded(_, leader) if leader == peer))
     }
 
     /// Repeats requests that were not answered for long, if they may be: a message may have been lost.
     pub(crate) fn repeat_unanswered(&mut self, now: Now) {
-        let Router { forwarded, requests, .. } = &mut self.router;
-        while let Some(&(at_ms, id)) = forwarded.first().filter(|(at_ms, _)| *at_ms <= now.mono_ms) {
-            forwarded.remove(&(at_ms, id));
-            if requests.get(id).is_some_and(|waiting| matches!(waiting.place, Place::Forwarded(..))) {
-                requests.retry_repeatable(id, now.mono_ms);
+        while let Some(&(at_ms, id)) = self.forwarded.first().filter(|(at_ms, _)| *at_ms <= now.mono_ms) {
+            self.forwarded.remove(&(at_ms, id));
+            if self.get(id).is_some_and(|waiting| matches!(waiting.place, Place::Forwarded(..))) {
+                self.retry_repeatable(id, now.mono_ms);
             }
         }
     }
+}
+
+/// Decodes a peer's request to a group that runs here. Returns the request unless it is refused or a duplicate.
+pub(crate) fn admit(
+    now: Now,
+    config: &NodeConfig,
+    directory: &Directory,
+    raft: &mut RaftGroups,
+    (from, id): (NodeId, GroupId),
+    forward: &Forward,
+    out: &mut Outbox,
+) -> Option<Submission> {
+    let request = match codec::decode_request(&forward.request) {
+        Ok(request) => request,
+        Err(error) => {
+            out.disconnect(from, format!("a forwarded request cannot be decoded: {error}"));
+            return None;
+        }
+    };
+    let own = request.keyspace == META_NAME && id != GroupId::META;
+    if own || !may_come_by(directory, &request, id) {
+        out.disconnect(from, "a forwarded request came by another keyspace's group");
+        return None;
+    }
+    let is_command = !matches!(request.op, Op::Query(_));
+    let origin = Origin::Peer { from, boot: forward.boot, id: forward.id };
+    match raft.admit_forward(config.node, id, from, forward, is_command)? {
+        Ok(()) => {
+            let deadline_ms = now.mono_ms + forward.timeout_ms.min(FORWARD_TIMEOUT_MS_MAX);
+            Some(Submission {
+                origin,
+                request,
+                group: Some(id),
+                deadline_ms,
+                attempts: forward.attempt.max(1),
+            })
+        }
+        Err(problem) => {
+            reply(from, forward.boot, forward.id, &Err(problem), out);
+            None
+        }
+    }
+}
+
+/// Refuses a request of a peer that does not know yet that the keyspace was deleted.
+pub(crate) fn refuse_deleted(from: NodeId, id: GroupId, forward: &Forward, out: &mut Outbox) {
+    match codec::decode_request(&forward.request) {
+        Ok(request) => {
+            // A copy of it may have come while the group ran.
+            let applied =
+                if matches!(request.op, Op::Query(_)) { Applied::NotApplied } else { Applied::Unknown };
+            let problem = problems::keyspace_deleted(&request.keyspace, applied);
+            reply(from, forward.boot, forward.id, &Err(problem), out);
+        }
+        Err(error) => {
+            out.disconnect(from, format!("a forwarded request to group {id} cannot be decoded: {error}"));
+        }
+    }
+}
+
+/// Sends a peer the result of the request that it forwarded under `boot` and `id`.
+pub(crate) fn reply(to: NodeId, boot: u64, id: u64, result: &Result<Reply, Problem>, out: &mut Outbox) {
+    let reply = ForwardReply { id, boot, reply: codec::encode_reply(result).into() };
+    out.send(GroupId::META, to, PeerBody::ForwardReply(reply));
 }
 
 /// The request without the session's position in the group itself: the leader has reached it, and its answer has the leader's

@@ -1,45 +1,63 @@
-//! Requests, from their arrival to their answer, and the directory of keyspaces.
+//! Requests, from their arrival to their answer.
 //!
 //! A request is checked (`admission`), waits in `waiting`, goes to the engine of its group or to the node that leads it
 //! (`routing`, `forwarding`), and is answered (`answers`) with a receipt (`receipts`), at its deadline at the latest
 //! (`deadlines`).
+//!
+//! The router decides and keeps the state. It returns answers and follow-up requests to the node, which passes them on.
 
-mod ack_none;
+pub mod ack_none;
 pub mod acquire;
 mod admission;
 mod answers;
-pub mod codec;
+mod codec;
 mod deadlines;
-pub mod directory;
-mod fallback;
-mod forwarding;
-pub mod forwards_seen;
-pub mod gather;
-mod peer_messages;
-mod receipts;
-mod routing;
+pub mod forwarding;
+mod gather;
+pub mod receipts;
+pub mod routing;
 pub mod unknown_keyspaces;
-pub mod value_kinds;
 pub mod waiting;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-pub(crate) use admission::{refuse_newer, refuse_version};
-pub(crate) use forwarding::FORWARD_TIMEOUT_MS_MAX;
+use self::waiting::Waiting;
+use crate::request::RequestIds;
 
-/// The keyspaces, and the requests that wait.
+/// The requests that wait on this node.
 #[derive(Debug, Default)]
 pub(crate) struct Router {
-    pub directory: directory::Directory,
-    pub requests: waiting::Requests,
+    /// Random number of this start of the node. Answers to forwarded requests must repeat it.
+    boot: u64,
+    ids: RequestIds,
+    /// All waiting requests, by number.
+    waiting: BTreeMap<u64, Waiting>,
+    /// Deadline and number of each waiting request.
+    deadlines: BTreeSet<(u64, u64)>,
+    /// Requests that are neither with an engine nor forwarded.
+    unrouted: BTreeSet<u64>,
     /// Forwarded requests that may be repeated, by the time to do so.
-    pub forwarded: BTreeSet<(u64, u64)>,
-    /// Requests for keyspaces that this node does not know.
-    pub unknown: unknown_keyspaces::UnknownKeyspaces,
+    forwarded: BTreeSet<(u64, u64)>,
     /// Reads of several shards.
-    pub gathers: gather::Gathers,
+    gathers: gather::Gathers,
     /// Requests for locks.
-    pub acquires: acquire::Acquires,
-    /// A step of this poll made another possible, which need not wait for the next.
-    pub more_to_do: bool,
+    acquires: acquire::Acquires,
+    /// A request for a lock began a further step, which need not wait for the next poll.
+    more_to_do: bool,
+}
+
+impl Router {
+    pub fn new(boot: u64) -> Router {
+        Router { boot, ..Router::default() }
+    }
+
+    /// Lends the source of request numbers to an engine for one call.
+    pub fn lend_ids(&mut self) -> &mut RequestIds {
+        &mut self.ids
+    }
+
+    /// Whether a request for a lock began a further step since the last call.
+    pub fn take_more_to_do(&mut self) -> bool {
+        std::mem::take(&mut self.more_to_do)
+    }
 }

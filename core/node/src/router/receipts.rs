@@ -1,46 +1,29 @@
 //! Receipts: from what an engine knows of an answer, and what the router knows of its request.
 
-use types::{Acks, Guarantee, Receipt, SessionToken};
+use keyspace::provisional::Records;
+use storage::Store;
+use types::{GroupId, Hlc, Receipt, SessionToken};
 
-use crate::{
-    api::{Fatal, Op, Reply, ReplyBody, Request},
-    engine::ReceiptFacts,
-    node::Node,
-};
+use crate::{api::NodeConfig, engine::ReceiptFacts, raft::RaftGroups};
 
-impl Node {
-    /// Answers a request with its receipt, if it still waits.
-    pub(crate) fn answer_with(&mut self, id: u64, body: ReplyBody, facts: ReceiptFacts) {
-        let Some(waiting) = self.router.requests.get(id) else { return };
-        let (request, attempts) = (waiting.request.clone(), waiting.attempts);
-        let receipt = self.receipt(&request.keyspace, &request.options.session, attempts, facts);
-        self.answer(id, Ok(Reply { body, receipt }));
-    }
+/// Read access to this node's Raft replicas, which is all that a receipt needs of the node.
+#[derive(Clone, Copy)]
+pub(crate) struct Replicas<'a> {
+    pub config: &'a NodeConfig,
+    pub store: &'a Store,
+    pub raft: &'a RaftGroups,
+}
 
-    /// Answers a request for the list of superseded writes.
-    pub(crate) fn answer_superseded(&mut self, id: u64, request: &Request) -> Result<(), Fatal> {
-        let Op::Superseded { after } = &request.op else { unreachable!("the caller saw it") };
-        match self.known_superseded(&request.keyspace, after)? {
-            Ok(page) => {
-                let of = self.router.directory.contract_of(request).replicas.unwrap_or(self.config.nodes());
-                let acks = Acks { required: 0, got: 0, of, durable: 0 };
-                let facts = ReceiptFacts::new(Guarantee::Eventual, Guarantee::Eventual, acks);
-                self.answer_with(id, ReplyBody::Superseded(page), facts);
-            }
-            Err(problem) => self.answer(id, Err(problem)),
-        }
-        Ok(())
-    }
-
-    /// The receipt of an answer that leaves now. `session` is what the client had seen before.
-    pub(crate) fn receipt(
-        &mut self,
+impl Replicas<'_> {
+    /// The receipt of an answer with the timestamp `hlc`. `session` is the state that the client had seen before.
+    pub fn receipt(
+        &self,
+        hlc: Hlc,
         keyspace: &str,
         session: &SessionToken,
         attempts: u32,
         facts: ReceiptFacts,
     ) -> Receipt {
-        let hlc = self.answer_hlc();
         // A degraded replica shows the session's provisional writes.
         let pending = self.pending_of(keyspace, session, &facts.seen).filter(|_| facts.degraded.is_none());
         let mut session = session.clone();
@@ -67,5 +50,22 @@ impl Node {
             read_lease: facts.read_lease,
             hint: None,
         }
+    }
+
+    /// Number of a session's provisional writes that have no outcome in the state behind a response, if there are any.
+    /// `seen` names that state. A record that cannot be read counts as pending.
+    fn pending_of(&self, keyspace: &str, session: &SessionToken, seen: &SessionToken) -> Option<u64> {
+        let mut pending = 0_u64;
+        for (log, writes) in session.vectors() {
+            let is_read = |group: &GroupId| {
+                seen.seen(*group) > 0 && self.raft.get(*group).is_some_and(|own| own.name() == keyspace)
+            };
+            let Some(group) = log.provisional_log_of().filter(is_read) else { continue };
+            for last in writes.dots() {
+                let reconciled = Records::of(self.store, group).reconciled(last.actor).unwrap_or(0);
+                pending = pending.saturating_add(last.counter.saturating_sub(reconciled));
+            }
+        }
+        (pending > 0).then_some(pending)
     }
 }

@@ -1,114 +1,117 @@
-//! Requests on their way to the engine of their group, or to the node that leads it.
+//! The group of a request, and the terms on which an engine gets the request.
 
-use types::{GroupId, Now, Problem};
+use keyspace::Placement;
+use types::{GroupId, Problem};
 
-use super::{
-    value_kinds,
-    waiting::{Origin, Place, Waiting},
-};
+use super::waiting::Waiting;
 use crate::{
-    api::{Fatal, Op},
+    api::{NodeConfig, Op, Request},
     degrade,
-    node::{META_NAME, Node},
+    directory::{Directory, META_NAME},
+    engines::Engines,
+    leaderless::cannot,
     problems,
-    raft::{Asked, Next, RaftGroups},
+    raft::Asked,
+    request::{Origin, value_kinds, versions::refuse_restore},
 };
 
-impl Node {
-    /// Gives each request that is due to its engine or to the leader of its group.
-    pub(crate) fn route(&mut self, now: Now) -> Result<(), Fatal> {
-        for id in self.router.requests.routable(now.mono_ms, self.config.late_ms(now)) {
-            self.route_one(now, id)?;
-        }
-        self.with_raft(now, RaftGroups::send_read_index);
-        Ok(())
-    }
-
-    fn route_one(&mut self, now: Now, id: u64) -> Result<(), Fatal> {
-        let Some(waiting) = self.router.requests.get(id) else { return Ok(()) };
-        let name = waiting.request.keyspace.as_str();
-        let own = name == META_NAME && !matches!(waiting.origin, Origin::Client { .. });
-        let group = match if own { Some(Ok(GroupId::META)) } else { self.group_of(waiting) } {
-            Some(Ok(group)) => group,
-            Some(Err(problem)) => {
-                self.answer(id, Err(problem));
-                return Ok(());
-            }
-            // A keyspace of the configuration is about to be created; any other does not exist.
-            None if name != META_NAME
-                && self.config.keyspaces.iter().any(|configured| configured == name) =>
-            {
-                self.refuse_if_no_leader(now, id, GroupId::META);
-                return Ok(());
-            }
-            None => {
-                let problem = problems::keyspace_not_found(name);
-                self.answer(id, Err(problem));
-                return Ok(());
-            }
+impl Waiting {
+    /// The request's group; `None` while its keyspace is in the configuration and not yet created. Refuses a request that
+    /// the group cannot carry out in any state.
+    pub fn destination(
+        &self,
+        config: &NodeConfig,
+        directory: &Directory,
+        cluster_version: u32,
+    ) -> Result<Option<GroupId>, Problem> {
+        let (request, name) = (&self.request, &self.request.keyspace);
+        let own = name == META_NAME && !matches!(self.origin, Origin::Client { .. });
+        let group = match if own { Some(Ok(GroupId::META)) } else { group_of(directory, self) } {
+            Some(group) => group?,
+            None if name != META_NAME && config.keyspaces.contains(name) => return Ok(None),
+            None => return Err(problems::keyspace_not_found(name)),
         };
-        if let Some(problem) = self.refuse_at_group(now, group, waiting) {
-            self.answer(id, Err(problem));
-            return Ok(());
-        }
-        let request = waiting.request.clone();
-        if let Op::Superseded { .. } = request.op {
-            return self.answer_superseded(id, &request);
-        }
-        if self.paxos.log(group).is_some() {
-            self.router.requests.place(id, Place::Proposing(group));
-            self.with_paxos(now, |engine, host| engine.take(host, group, id, request));
-            return Ok(());
-        }
-        if self.router.directory.is_leaderless(&request.keyspace) {
-            let deadline_ms = waiting.deadline_ms;
-            self.router.requests.place(id, Place::Leaderless(group));
-            return self
-                .with_leaderless(now, |engine, host| engine.take(host, group, id, request, deadline_ms));
-        }
-        if let Op::Each(_) | Op::Copies(_) = request.op {
-            self.answer(id, Err(problems::only_without_leader()));
-            return Ok(());
-        }
-        if self.route_to_fallback(now, id, group)? { self.route_to_raft(now, id, group) } else { Ok(()) }
+        let contract = directory.contract_of(request);
+        value_kinds::refuse_other_kind(directory, request)
+            .or_else(|| value_kinds::refuse_copies(&contract, request))
+            .or_else(|| degrade::refuse_by_contract(&contract, request))
+            .or_else(|| refuse_restore(directory, request, cluster_version))
+            .map_or(Ok(Some(group)), Err)
     }
 
-    fn route_to_raft(&mut self, now: Now, id: u64, group: GroupId) -> Result<(), Fatal> {
-        let Some(waiting) = self.router.requests.get(id) else { return Ok(()) };
-        let asked = Asked {
-            request: waiting.request.clone(),
-            deadline_ms: waiting.deadline_ms,
-            from_peer: matches!(waiting.origin, Origin::Peer { .. }),
+    /// Whether the fallback of a Raft shard sees the request before the Raft engine does.
+    pub fn is_for_fallback(&self, engines: &Engines, group: GroupId) -> bool {
+        let is_clients = matches!(self.origin, Origin::Client { .. } | Origin::Gather { .. });
+        let may_degrade = self.request.options.may_degrade && engines.has_fallback(group);
+        is_clients && (may_degrade || self.request.op.is_for_fallback())
+    }
+
+    /// The request as the Raft engine takes it.
+    pub fn for_raft(&self) -> Asked {
+        Asked {
+            request: self.request.clone(),
+            deadline_ms: self.deadline_ms,
+            from_peer: matches!(self.origin, Origin::Peer { .. }),
             may_read_here: !matches!(
-                waiting.origin,
+                self.origin,
                 Origin::Peer { .. }
                     | Origin::KeyspaceList { .. }
                     | Origin::Probe { .. }
                     | Origin::ReadIndex { .. }
             ),
-            is_first: waiting.attempts == 1 && matches!(waiting.origin, Origin::Client { .. }),
-        };
-        match self.with_raft(now, |engine, host| engine.take(host, group, id, &asked))? {
-            Next::Kept => self.router.requests.place(id, Place::Raft(group)),
-            Next::Done => {}
-            Next::Forward(leader) => self.forward(now, id, group, leader),
-            Next::NoLeader => self.refuse_if_no_leader(now, id, group),
+            is_first: self.attempts == 1 && matches!(self.origin, Origin::Client { .. }),
         }
-        Ok(())
     }
+}
 
-    /// The refusal of a request that its group cannot carry out, whatever its state.
-    fn refuse_at_group(&self, now: Now, group: GroupId, waiting: &Waiting) -> Option<Problem> {
-        let request = &waiting.request;
-        let contract = self.router.directory.contract_of(request);
-        let refused = self
-            .refuse_other_kind(request)
-            .or_else(|| value_kinds::refuse_copies(&contract, request))
-            .or_else(|| degrade::refuse_by_contract(&contract, request))
-            .or_else(|| self.refuse_restore(request));
-        refused.or_else(|| match &request.op {
-            Op::Command(command) if group == GroupId::META => self.refuse_change(now, command),
-            _ => None,
-        })
+/// The group that a waiting request concerns; `None` when this node knows no such keyspace.
+pub(super) fn group_of(directory: &Directory, waiting: &Waiting) -> Option<Result<GroupId, Problem>> {
+    let keyspace = directory.get(&waiting.request.keyspace)?;
+    if let Some(group) = waiting.group {
+        return Some(Ok(group));
     }
+    let shards = keyspace.contract.shards;
+    let shard = match &waiting.request.op {
+        Op::Command(command) | Op::Once(_, command) => command.shard(shards),
+        Op::Query(query) => query.placement(shards).map(|placement| match placement {
+            Placement::One(shard) => shard,
+            Placement::Any => 0,
+            Placement::All => unreachable!("it was taken apart when it came"),
+        }),
+        Op::Provisional(lookup) => lookup.shard(shards),
+        Op::Fetch(_) => keyspace::shard_of_streams(shards),
+        Op::Superseded { .. } => Ok(0),
+        Op::Copies(_) if shards > 1 => Err(cannot(
+            "count copies in several shards",
+            "use a keyspace with one shard; receipts state how many copies each write has",
+        )),
+        // Each part of it has its own.
+        Op::Copies(_) | Op::Each(_) => Ok(0),
+        Op::Catalog(_) | Op::Lost(_) | Op::Acquire(_) => {
+            unreachable!("it was turned into other requests")
+        }
+    };
+    let fenced = |shard| match &waiting.request.options.fence {
+        Some(fence) => fence.check_shard(shard, shards).map(|()| shard),
+        None => Ok(shard),
+    };
+    Some(shard.and_then(fenced).map(|shard| keyspace.group.shard(shard)))
+}
+
+/// Whether a request that a peer sent on concerns this group, as far as this node knows its keyspace.
+pub(super) fn may_come_by(directory: &Directory, request: &Request, group: GroupId) -> bool {
+    let Some(keyspace) = directory.get(&request.keyspace) else { return true };
+    let shards = keyspace.contract.shards;
+    let shard = match &request.op {
+        Op::Command(command) | Op::Once(_, command) => command.shard(shards).ok(),
+        Op::Query(query) => match query.placement(shards) {
+            Ok(Placement::One(shard)) => Some(shard),
+            Ok(Placement::All | Placement::Any) => {
+                return keyspace.groups().any(|of_shard| of_shard == group);
+            }
+            Err(_) => None,
+        },
+        _ => None,
+    };
+    shard.is_some_and(|shard| keyspace.group.shard(shard) == group)
 }

@@ -3,91 +3,15 @@
 //! Guarantee G-PROMPT: every request is answered once, by its deadline; without a majority it is refused sooner, with
 //! `NO_QUORUM`.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::sync::Arc;
 
 use types::{GroupId, NodeId};
 
-use crate::api::{Op, Request};
-
-/// Receiver of the answer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
-    /// A client of this node.
-    Client {
-        /// The driver's name for it.
-        token: u64,
-    },
-    /// A peer, on behalf of its client.
-    Peer {
-        /// The peer.
-        from: NodeId,
-        /// Random number of the peer's start.
-        boot: u64,
-        /// Number of the request at the peer.
-        id: u64,
-    },
-    /// This node, asking every shard of a keyspace.
-    Gather {
-        /// Number of the request that needs all shards.
-        id: u64,
-        /// This shard.
-        shard: u32,
-    },
-    /// This node, to know how old its replica is.
-    Probe {
-        /// The group.
-        group: GroupId,
-    },
-    /// This node, which needs the leader's index for strong reads that wait here.
-    ReadIndex {
-        /// The group.
-        group: GroupId,
-        /// Number of the ReadIndex request within the group.
-        number: u64,
-    },
-    /// This node, to raise the cluster's version or to note how far the upgrade is.
-    Upgrade,
-    /// This node, to reconcile a provisional write.
-    Reconcile {
-        /// The group.
-        group: GroupId,
-    },
-    /// Nobody: the client was answered before, or the node needs no answer.
-    Nobody,
-    /// A client of this node, about the list of lost writes.
-    LostTask {
-        /// The driver's name for it.
-        token: u64,
-    },
-    /// This node, to put what a group's log loses onto the list of lost writes; `None`: to decide what is on it.
-    LostReport {
-        /// The group.
-        group: Option<GroupId>,
-    },
-    /// This node, to say within which bounds writes of a group may be lost.
-    LostBound {
-        /// The group.
-        group: GroupId,
-    },
-    /// This node, working on a request for a lock.
-    Acquire {
-        /// Number of the request for the lock.
-        id: u64,
-    },
-    /// This node, to know whether its list of keyspaces is current.
-    KeyspaceList {
-        /// Time of the question.
-        asked_ms: u64,
-    },
-    /// This node, working on a request about the list of keyspaces.
-    Catalog {
-        /// Number of the request about the list.
-        id: u64,
-    },
-}
+use super::Router;
+use crate::{
+    api::{Op, Request},
+    request::{Origin, Submission},
+};
 
 /// Part of the node that has a request. Its possible effects follow from this alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,44 +62,14 @@ impl Waiting {
     }
 }
 
-/// Numbers of requests, of their parts and of tries: each is unique in this boot.
-#[derive(Debug, Default)]
-pub(crate) struct RequestIds {
-    last: u64,
-}
-
-impl RequestIds {
-    /// Takes so many numbers; answers the first.
-    pub fn take(&mut self, count: u64) -> u64 {
-        let first = self.last + 1;
-        self.last += count;
-        first
-    }
-}
-
-/// All waiting requests, by number.
-#[derive(Debug, Default)]
-pub(crate) struct Requests {
-    pub ids: RequestIds,
-    waiting: BTreeMap<u64, Waiting>,
-    deadlines: BTreeSet<(u64, u64)>,
-    unrouted: BTreeSet<u64>,
-}
-
-impl Requests {
+impl Router {
     pub(crate) fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Takes one in; answers its number.
-    pub(crate) fn insert(
-        &mut self,
-        origin: Origin,
-        request: Request,
-        group: Option<GroupId>,
-        deadline_ms: u64,
-        attempts: u32,
-    ) -> u64 {
+    /// Lets a request wait for routing. Returns its number.
+    pub fn insert(&mut self, submission: Submission) -> u64 {
+        let Submission { origin, request, group, deadline_ms, attempts } = submission;
         let id = self.ids.take(1);
         self.deadlines.insert((deadline_ms, id));
         self.unrouted.insert(id);
@@ -221,13 +115,13 @@ impl Requests {
     }
 
     /// Notes that a request is forwarded to the leader now.
-    pub(crate) fn sent(&mut self, id: u64, now_ms: u64) {
+    pub(super) fn sent(&mut self, id: u64, now_ms: u64) {
         if let Some(waiting) = self.waiting.get_mut(&id) {
             waiting.sent_ms = now_ms;
         }
     }
 
-    /// Back to looking for a leader, since nothing was done yet. Does nothing for an answered request.
+    /// Routes a request again that had no effect. Does nothing for an answered request.
     pub(crate) fn retry(&mut self, id: u64, not_before_ms: u64) {
         if let Some(waiting) = self.waiting.get_mut(&id) {
             waiting.place = Place::Unrouted;
@@ -237,8 +131,8 @@ impl Requests {
         }
     }
 
-    /// Back to looking for a leader, though this try may have been carried out, if the request allows
-    /// it: a read, or a write under an idempotency key. Answers whether it does.
+    /// Routes a request again that may have had its effect, if it is a read or has an idempotency key. Returns whether
+    /// the request may be repeated.
     pub(crate) fn retry_repeatable(&mut self, id: u64, not_before_ms: u64) -> bool {
         let Some(waiting) = self.waiting.get_mut(&id) else { return true };
         if !waiting.is_query() && !waiting.is_once() {
@@ -249,8 +143,8 @@ impl Requests {
         true
     }
 
-    /// Gives a request a new number, which it answers. Late answers to its old one then match nothing.
-    pub(crate) fn renumber(&mut self, id: u64) -> Option<u64> {
+    /// Gives a request a new number, and returns it. Late answers to its old one then match nothing.
+    pub(super) fn renumber(&mut self, id: u64) -> Option<u64> {
         let waiting = self.remove(id)?;
         let id = self.ids.take(1);
         self.deadlines.insert((waiting.deadline_ms, id));
@@ -272,8 +166,8 @@ impl Requests {
         self.deadlines.range(..=(by_ms, u64::MAX)).map(|(_, id)| *id).collect()
     }
 
-    /// Writes that a leader of the group was sent, and that nobody may be sent again.
-    pub(crate) fn forwarded_for_good(&self, group: GroupId) -> Vec<u64> {
+    /// Writes that were forwarded to a leader of the group, and may not be repeated.
+    pub(super) fn forwarded_for_good(&self, group: GroupId) -> Vec<u64> {
         let sent = |waiting: &Waiting| matches!(waiting.place, Place::Forwarded(of, _) if of == group);
         let again = |waiting: &Waiting| waiting.is_query() || waiting.is_once();
         let found = self.waiting.iter().filter(|(_, waiting)| sent(waiting) && !again(waiting));
@@ -281,7 +175,7 @@ impl Requests {
     }
 
     /// The parts of a read of all shards.
-    pub(crate) fn of_gather(&self, id: u64) -> Vec<u64> {
+    pub(super) fn of_gather(&self, id: u64) -> Vec<u64> {
         let part = |waiting: &Waiting| matches!(waiting.origin, Origin::Gather { id: of, .. } if of == id);
         self.waiting.iter().filter(|(_, waiting)| part(waiting)).map(|(id, _)| *id).collect()
     }
@@ -295,12 +189,12 @@ impl Requests {
     }
 
     /// Requests that `wanted` picks.
-    pub(crate) fn which(&self, wanted: impl Fn(&Waiting) -> bool) -> Vec<u64> {
+    pub(super) fn which(&self, wanted: impl Fn(&Waiting) -> bool) -> Vec<u64> {
         self.waiting.iter().filter(|(_, waiting)| wanted(waiting)).map(|(id, _)| *id).collect()
     }
 
     /// Requests at a place that `wanted` picks.
-    pub(crate) fn at(&self, wanted: impl Fn(Place) -> bool) -> Vec<u64> {
+    pub(super) fn at(&self, wanted: impl Fn(Place) -> bool) -> Vec<u64> {
         self.waiting.iter().filter(|(_, waiting)| wanted(waiting.place)).map(|(id, _)| *id).collect()
     }
 }

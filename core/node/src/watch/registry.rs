@@ -1,4 +1,4 @@
-//! The watches of a node, and what one of them is told next.
+//! The watches of a node, and the next events of each.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ pub(super) struct Watcher {
     asked: u32,
 }
 
-// What a limit of so many watches rests on; names, keys and the map's nodes come to it.
+// The limit on watches assumes this size. Names, keys and the map's nodes add to it.
 const _: () = assert!(size_of::<Watcher>() <= 320);
 
 /// Result of serving a watch.
@@ -92,7 +92,7 @@ impl Watches {
         }
     }
 
-    /// The group is no more: answers who watched it.
+    /// Removes the watches of a group, and returns their tokens.
     pub(super) fn end_group(&mut self, group: GroupId) -> Vec<u64> {
         let watched = self.groups.remove(&group);
         let tokens: Vec<u64> = watched.into_iter().flat_map(|watched| watched.watchers.into_keys()).collect();
@@ -115,7 +115,7 @@ impl Watches {
         watched.unfinished = true;
     }
 
-    /// Somebody wants to know how far a watch is.
+    /// Notes a client's request for the progress of a watch.
     pub(crate) fn ask(&mut self, token: u64) {
         let Some(watched) = self.tokens.get(&token).and_then(|group| self.groups.get_mut(group)) else {
             return;
@@ -126,7 +126,7 @@ impl Watches {
         }
     }
 
-    /// Some may have to be told of progress.
+    /// Marks all watches as due, since some may need a progress event.
     pub(crate) fn on_tick(&mut self) {
         self.groups.values_mut().for_each(|watched| watched.unfinished = true);
     }
@@ -237,8 +237,7 @@ impl Watcher {
         Ok(served)
     }
 
-    /// Answers whoever asked how far it is, once it was told all up to the replica's `revision`. One that begins in the
-    /// future was told all that it will be told of the revisions before.
+    /// Answers a request for progress, once the watch has received all changes up to the replica's `revision`.
     pub(super) fn reached(&mut self, now_ms: u64, revision: u64) -> Option<WatchEvent> {
         if self.asked == 0 || self.credit <= 0 || self.position? <= revision {
             return None;
@@ -256,7 +255,7 @@ impl Watcher {
         served.events.push(event);
     }
 
-    /// Notes what it was told at `now_ms`; answers what it should know if it has heard nothing for too long.
+    /// The progress event for a watch that has received nothing for `quiet_ms`.
     pub(super) fn progress(&mut self, now_ms: u64, quiet_ms: u64) -> Option<WatchEvent> {
         let complete = self.position? - 1;
         if complete <= self.known || self.credit <= 0 || now_ms < self.told_ms + quiet_ms {

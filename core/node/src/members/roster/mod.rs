@@ -21,20 +21,9 @@ use storage::{OwnDisk, PeerRecords};
 use types::{KnownStart, NodeId, Starts, disk::Contradiction, versions};
 use wire::{Hello, Introduction};
 
+pub use crate::api::standing::Standing;
 pub use mismatch::Mismatch;
 pub use replacement::{GroupReport, REFUSED_MS_MIN, Replacement, Report, Seen, Unmet};
-
-/// Whether a node takes part in elections and in replication.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Standing {
-    /// It takes part.
-    #[default]
-    Member,
-    /// It has no data, and waits to hear from all other members that they are new too.
-    Waiting,
-    /// A peer refused its disk: it answers nothing from it either.
-    Refused,
-}
 
 /// One peer's disk, as this node knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -7,14 +7,12 @@
 use keyspace::{Keys, Txn, TxnOp};
 use types::{GroupId, NodeId, Now, Role};
 
-use super::{
-    change_list,
-    records::{self, LostBound},
-};
+use super::{change_list, records};
 use crate::{
+    api::lost_writes::LostBound,
     engine::Host,
     raft::{RaftGroups, group::Group},
-    router::waiting::Origin,
+    request::Origin,
 };
 
 /// Time after an election in which nodes may rejoin before a bound is listed, in milliseconds.

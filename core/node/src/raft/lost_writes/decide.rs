@@ -5,11 +5,16 @@ use keyspace::{Compare, Keys, Relation, Target, TermOf, Txn, TxnOp};
 use storage::ReadRows;
 use types::{GroupId, Role};
 
-use super::{
-    change_list,
-    records::{self, LostItem, LostWrite},
+use super::{change_list, records};
+use crate::{
+    api::{
+        Fatal,
+        lost_writes::{LostItem, LostWrite},
+    },
+    engine::Host,
+    raft::RaftGroups,
+    request::Origin,
 };
-use crate::{api::Fatal, engine::Host, raft::RaftGroups, router::waiting::Origin};
 
 /// Writes decided at once.
 const DECISIONS_MAX: usize = 32;

@@ -20,19 +20,20 @@ mod report;
 use std::collections::BTreeSet;
 
 use keyspace::{Command, Outcome, Query, QueryAnswer, Txn, TxnOp, TxnOutcome, TxnResult};
-use storage::ReadRows;
+use storage::{ReadRows, Store};
 use types::{ErrorCode, GroupId, Problem, limits::TXN_OPS_MAX};
 
 use crate::{
     api::{Op, Reply, ReplyBody, Request},
-    catalog::not_understood,
+    directory::META_NAME,
     engine::{Effect, Host},
-    node::{META_NAME, Node},
+    problems::not_understood,
     raft::RaftGroups,
-    router::waiting::Origin,
+    request::{Origin, Submission},
 };
 
-pub use records::{LOST_WRITES_MAX, LostBound, LostItem, LostMore, LostWrite};
+pub use crate::api::lost_writes::{LostAnswer, LostBound, LostItem, LostMore, LostOp, LostWrite};
+pub use records::LOST_WRITES_MAX;
 
 /// Timeout of a report to the meta group, in milliseconds; then it is made again.
 const REPORT_TIMEOUT_MS: u64 = 3_000;
@@ -74,35 +75,6 @@ pub(crate) struct Lost {
     pub deciding: bool,
 }
 
-/// An operation on the list.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LostOp {
-    /// A page of it.
-    List {
-        /// Only what comes after the item of this name.
-        after: Option<String>,
-    },
-    /// Take these off: an operator has seen them.
-    Acknowledge {
-        /// Names of items.
-        ids: Vec<String>,
-    },
-}
-
-/// The answer to a [`LostOp`]. Its receipt is of the meta group.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum LostAnswer {
-    /// Answer to [`LostOp::List`].
-    Listed {
-        /// Bounds, then counts, then writes.
-        items: Vec<LostItem>,
-        /// More come after the last.
-        more: bool,
-    },
-    /// Answer to [`LostOp::Acknowledge`]: the number of items that were on the list.
-    Acknowledged(u64),
-}
-
 /// Whether a change to the meta group is about the list of lost writes and nothing else.
 pub(crate) fn is_about_lost(command: &Command) -> bool {
     let Command::Txn(txn) = command else { return false };
@@ -116,56 +88,41 @@ pub(crate) fn is_about_lost(command: &Command) -> bool {
     txn.otherwise.is_empty() && txn.then.iter().all(about)
 }
 
-impl Node {
-    /// Takes in a client's question about the list, or refuses it at once.
-    pub(crate) fn take_lost(&mut self, token: u64, op: &LostOp, deadline_ms: u64) {
-        let origin = Origin::LostTask { token };
-        match lost_request(op) {
-            Ok(op) => self.take_request(origin, Request::new(META_NAME, op), None, deadline_ms, 1),
-            Err(problem) => self.reply(Origin::Client { token }, Err(problem)),
-        }
-    }
+/// The request to the meta group that carries out a client's operation on the list.
+pub(crate) fn submission(token: u64, op: &LostOp, deadline_ms: u64) -> Result<Submission, Problem> {
+    let request = Request::new(META_NAME, lost_request(op)?);
+    Ok(Submission::new(Origin::LostTask { token }, request, deadline_ms))
+}
 
-    /// The meta group answered a client's question about the list.
-    pub(crate) fn on_lost_task(&mut self, token: u64, result: Result<Reply, Problem>) {
-        let answer = result.and_then(|Reply { body, receipt }| {
-            let answer = match body {
-                ReplyBody::Answer(QueryAnswer::Range { items, next, .. }) => LostAnswer::Listed {
-                    items: items
-                        .iter()
-                        .filter_map(|item| LostItem::decode(&item.key, &item.row.value))
-                        .collect(),
-                    more: next.is_some(),
-                },
-                ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { results, .. })) => {
-                    let removed = |result: &TxnResult| match result {
-                        TxnResult::Deleted { keys, .. } => *keys,
-                        _ => 0,
-                    };
-                    LostAnswer::Acknowledged(results.iter().map(removed).sum())
-                }
-                _ => return Err(not_understood("the meta group's answer is to another question".into())),
+/// Translates the meta group's answer to a [`submission`].
+pub(crate) fn client_reply(Reply { body, receipt }: Reply) -> Result<Reply, Problem> {
+    let answer = match body {
+        ReplyBody::Answer(QueryAnswer::Range { items, next, .. }) => LostAnswer::Listed {
+            items: items.iter().filter_map(|item| LostItem::decode(&item.key, &item.row.value)).collect(),
+            more: next.is_some(),
+        },
+        ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { results, .. })) => {
+            let removed = |result: &TxnResult| match result {
+                TxnResult::Deleted { keys, .. } => *keys,
+                _ => 0,
             };
-            Ok(Reply { body: ReplyBody::Lost(answer), receipt })
-        });
-        self.reply(Origin::Client { token }, answer);
-    }
+            LostAnswer::Acknowledged(results.iter().map(removed).sum())
+        }
+        _ => return Err(not_understood("the meta group's answer is to another question".into())),
+    };
+    Ok(Reply { body: ReplyBody::Lost(answer), receipt })
+}
 
-    /// The list, as this node's replica of the meta group has it now: perhaps not the newest.
-    ///
-    /// # Errors
-    /// When the replica cannot be read, with the reason.
-    pub fn known_lost(&self) -> Result<Vec<LostItem>, String> {
-        let range = records::everything();
-        let mut found = Vec::new();
-        let scanned =
-            self.disk.store.scan(GroupId::META, &range.start, range.end.as_deref(), &mut |key, row| {
-                found.extend(LostItem::decode(key, &row.value));
-                true
-            });
-        scanned.map_err(|error| error.to_string())?;
-        Ok(found)
-    }
+/// Reads the list from this node's replica of the meta group.
+pub(crate) fn list(store: &Store) -> Result<Vec<LostItem>, String> {
+    let range = records::everything();
+    let mut found = Vec::new();
+    let scanned = store.scan(GroupId::META, &range.start, range.end.as_deref(), &mut |key, row| {
+        found.extend(LostItem::decode(key, &row.value));
+        true
+    });
+    scanned.map_err(|error| error.to_string())?;
+    Ok(found)
 }
 
 impl RaftGroups {

@@ -8,14 +8,12 @@ use raft_group::RaftGroup;
 use types::{Entry, GroupId, NodeId};
 use wire::message::RaftMessage;
 
-use super::{
-    change_list,
-    records::{LOST_WRITES_MAX, LostMore, LostWrite},
-};
+use super::{change_list, records::LOST_WRITES_MAX};
 use crate::{
+    api::lost_writes::{LostMore, LostWrite},
     engine::Host,
     raft::{RaftGroups, group::Group},
-    router::waiting::Origin,
+    request::Origin,
 };
 
 /// Writes in one report.

@@ -6,8 +6,7 @@ use stream::{Change, Purpose, TxnStep};
 use types::{GroupId, Now, Role};
 
 use crate::{
-    api::Op,
-    disk::space::Room,
+    api::{Op, room::Room},
     engine::Host,
     raft::{RaftGroups, group::Group},
 };

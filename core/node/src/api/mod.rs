@@ -1,5 +1,14 @@
 //! Inputs and outputs of a node.
 
+pub(crate) mod catalog;
+pub(crate) mod locks;
+pub(crate) mod lost_writes;
+pub(crate) mod provisional;
+pub(crate) mod room;
+pub(crate) mod standing;
+pub(crate) mod superseded;
+pub(crate) mod watch;
+
 use std::collections::BTreeMap;
 
 use keyspace::{
@@ -17,14 +26,16 @@ use types::{
 };
 use wire::PeerMessage;
 
-use crate::catalog::{CatalogAnswer, CatalogOp};
-use crate::degrade::{Accepted, Lookup, LookupAnswer};
-use crate::disk::space::Room;
-use crate::leaderless::SupersededPage;
-use crate::members::roster::Standing;
-use crate::raft::lost_writes::{LostAnswer, LostOp};
-use crate::router::acquire::{Acquire, Acquired};
-use crate::watch::{WatchEvent, WatchRequest};
+use self::{
+    catalog::{CatalogAnswer, CatalogOp},
+    locks::{Acquire, Acquired},
+    lost_writes::{LostAnswer, LostOp},
+    provisional::{Accepted, Lookup, LookupAnswer},
+    room::Room,
+    standing::Standing,
+    superseded::SupersededPage,
+    watch::{WatchEvent, WatchRequest},
+};
 
 /// Identity, limits and speeds of a node.
 #[derive(Clone, Debug)]
@@ -70,6 +81,12 @@ impl NodeConfig {
             #[cfg(feature = "planted")]
             planted: None,
         }
+    }
+
+    /// Whether the node runs with this bug.
+    #[cfg(feature = "planted")]
+    pub(crate) fn has_bug(&self, bug: raft_group::Planted) -> bool {
+        self.planted == Some(bug)
     }
 
     /// Nodes of the cluster.

@@ -2,12 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use types::{Contract, GroupId, Guarantee, contract::Read, contract::Replication};
+use storage::{ReadRows, Store};
+use types::{
+    Contract, GroupId, Guarantee,
+    contract::{Read, Replication},
+};
 
 use crate::{
     api::{Op, Request},
     raft::blocked_reads::is_leaders,
 };
+
+/// Name under which the meta group appears in status; no keyspace may have it.
+pub const META_NAME: &str = "meta";
 
 /// A keyspace that runs on this node.
 #[derive(Clone, Debug)]
@@ -73,6 +80,20 @@ impl Directory {
     /// The keyspace of a group.
     pub fn of_group(&self, group: GroupId) -> Option<&Keyspace> {
         self.values().find(|keyspace| keyspace.groups().any(|own| own == group))
+    }
+
+    /// Whether a group belongs to a deleted keyspace, according to the meta group's state in `store`.
+    pub fn is_deleted(&self, store: &Store, group: GroupId) -> bool {
+        group != GroupId::META
+            && self.of_group(group).is_none()
+            && group.create_revision() <= store.state(GroupId::META).revision
+    }
+
+    /// Keyspace, number and group of each shard with this kind of replication.
+    pub fn shards_with(&self, replication: Replication) -> impl Iterator<Item = (&str, u32, GroupId)> {
+        let keyspaces = self.iter().filter(move |(_, own)| own.contract.replication == replication);
+        keyspaces
+            .flat_map(|(name, own)| (0..).zip(own.groups()).map(move |(shard, group)| (name, shard, group)))
     }
 
     /// The contract of a request's keyspace; the default one if the keyspace is not known.

@@ -1,15 +1,19 @@
-//! Operators' commands to a running node: transfer leadership, stop, verify a replica, rebuild it.
+//! Operators' commands to a running node: transfer leadership, stop, verify, rebuild, shrink and back up.
 
-use types::{ErrorCode, GroupId, NodeId, Now, Problem, contract::Replication};
+use types::{ErrorCode, GroupId, NodeId, Now, Problem, SessionToken, contract::Replication};
 
+use super::Node;
 use crate::{
-    node::{META_NAME, Node},
+    api::standing::Standing,
+    backup::{self, Viewed},
+    directory::META_NAME,
+    engines::Engines,
     problems,
 };
 
 impl Node {
-    /// Begins to hand over to `to` what this node leads of a keyspace. It is done when `to` leads; if that cannot be, this
-    /// node goes on leading after an election timeout, within which writes wait. Nothing is lost either way.
+    /// Begins to transfer leadership of a keyspace's groups to `to`. If the transfer fails, this node continues to lead
+    /// after an election timeout, during which writes wait. No write is lost either way.
     ///
     /// # Errors
     /// `KEYSPACE_NOT_FOUND`; `INVALID_ARGUMENT` if `to` is no member; `NOT_LEADER` if this node leads none of its groups.
@@ -20,24 +24,23 @@ impl Node {
             let next_step = "use a node that `quorate status` lists";
             return Err(Problem::not_applied(ErrorCode::InvalidArgument, message, next_step));
         }
-        self.raft.hand_over(&groups, to)
+        self.engines.raft.hand_over(&groups, to)
     }
 
     /// Transfers everything that this node leads to other nodes, from now on: the process is about to stop.
     pub fn prepare_stop(&mut self, now: Now) {
-        self.is_stopping = true;
-        self.with_raft(now, |engine, host| engine.hand_over_to_stop(host));
+        self.with_engines(now, Engines::prepare_stop);
     }
 
     /// Whether this node can stop without making clients wait for an election: other nodes lead what they can, and what this node
     /// took as a leader is answered.
     pub fn may_stop(&self, now: Now) -> bool {
-        self.raft.may_stop(now, &self.config, &self.peers)
+        self.engines.raft.may_stop(now, &self.config, &self.peers)
     }
 
     /// Requests a checkpoint of a group's present state, and a comparison of its replicas if the group has leaders.
     pub fn begin_verify(&mut self, now: Now, group: GroupId) {
-        self.with_raft(now, |engine, host| engine.begin_verify(host, group));
+        self.with_engines(now, |engines, host| engines.raft.begin_verify(host, group));
     }
 
     /// Replaces this node's replica of a keyspace by a snapshot from its leader. It is over once the replica was sent one; its log and its
@@ -46,7 +49,7 @@ impl Node {
     /// # Errors
     /// `KEYSPACE_NOT_FOUND`; `INVALID_ARGUMENT` where no leader has a state to send.
     pub fn rebuild(&mut self, keyspace: &str) -> Result<(), Problem> {
-        let groups: Vec<GroupId> = match self.router.directory.get(keyspace) {
+        let groups: Vec<GroupId> = match self.directory.get(keyspace) {
             _ if keyspace == META_NAME => vec![GroupId::META],
             Some(own) if own.contract.replication == Replication::Raft => own.groups().collect(),
             Some(own) => return Err(problems::no_snapshots(keyspace, own.contract.replication)),
@@ -55,7 +58,38 @@ impl Node {
         if self.config.members.len() == 1 {
             return Err(problems::no_other_replica(keyspace));
         }
-        self.raft.rebuild(&groups);
+        self.engines.raft.rebuild(&groups);
         Ok(())
+    }
+
+    /// Shortens the state file, however little space that frees. [`crate::NodeEvent::Shrunk`] reports the result.
+    pub fn shrink(&mut self, now: Now) {
+        self.disk.request_shrink(now);
+    }
+
+    /// A shard as of a checkpoint that has all that a session has seen, and this entry of its group; without one, all that is applied here
+    /// now.
+    ///
+    /// # Errors
+    /// When there is no such keyspace or shard, or no copy of it here.
+    pub fn view_shard(
+        &mut self,
+        name: &str,
+        shard: u32,
+        session: &SessionToken,
+        index: Option<u64>,
+    ) -> Result<Viewed, Problem> {
+        if self.standing == Standing::Refused {
+            return Err(problems::disk_refused(self.config.node));
+        }
+        backup::view(
+            &self.config,
+            &self.directory,
+            self.disk.store(),
+            &mut self.engines,
+            (name, shard),
+            session,
+            index,
+        )
     }
 }

@@ -9,8 +9,7 @@ use values::{Operation, Part};
 
 use crate::{
     api::{Op, Request},
-    node::Node,
-    router::directory::Directory,
+    directory::Directory,
 };
 
 /// The keyspace's contract, for a command whose entry has to state the kind and the minimum of values.
@@ -19,17 +18,15 @@ pub(crate) fn typed_contract(directory: &Directory, keyspace: &str, command: &Co
     directory.get(keyspace).map(|keyspace| keyspace.contract)
 }
 
-impl Node {
-    /// The refusal of a request that its keyspace's kind of values does not have. The leader decides; a node that
-    /// only passes it on says so sooner.
-    pub(crate) fn refuse_other_kind(&self, request: &Request) -> Option<Problem> {
-        let keyspace = self.router.directory.get(&request.keyspace)?;
-        let refused = || refuse_op(keyspace.contract.values, &request.op);
-        let replication = keyspace.contract.replication;
-        refuse_time(replication, &request.op)
-            .or_else(|| refuse_streams(replication, &request.op))
-            .or_else(refused)
-    }
+/// The refusal of a request that its keyspace's kind of values does not have. The leader decides; a node that
+/// only passes it on says so sooner.
+pub(crate) fn refuse_other_kind(directory: &Directory, request: &Request) -> Option<Problem> {
+    let keyspace = directory.get(&request.keyspace)?;
+    let refused = || refuse_op(keyspace.contract.values, &request.op);
+    let replication = keyspace.contract.replication;
+    refuse_time(replication, &request.op)
+        .or_else(|| refuse_streams(replication, &request.op))
+        .or_else(refused)
 }
 
 /// The refusal of `copies` where replicas do not take writes by themselves.

@@ -1,0 +1,115 @@
+//! Operations on the cluster's list of keyspaces, its facts and its version.
+
+use types::{Contract, GroupId, contract::Changes};
+
+/// An operation on the cluster's list of keyspaces; the request names the keyspace.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CatalogOp {
+    /// Create it under this contract.
+    Create(Contract),
+    /// Change its contract.
+    Alter {
+        /// New contract.
+        to: Altered,
+        /// Version that the contract must have, if given.
+        version: Option<u64>,
+    },
+    /// Delete it with all that is in it.
+    Delete {
+        /// Version that the contract must have, if given.
+        version: Option<u64>,
+    },
+    /// Show its contract.
+    Show,
+    /// Show the contracts of all keyspaces; the request's keyspace is ignored.
+    List,
+    /// Operation on a fact. The request names the fact instead of a keyspace.
+    Fact(FactOp),
+    /// Operation on the cluster's version.
+    Upgrade(UpgradeOp),
+}
+
+/// The new contract of a keyspace.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Altered {
+    /// The present contract with other values in these fields.
+    But(Changes),
+    /// This contract.
+    Whole(Contract),
+}
+
+/// The answer to a [`CatalogOp`]. Its receipt is of the meta group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CatalogAnswer {
+    /// The keyspace exists under the contract, and can be used on this node.
+    Created {
+        /// The keyspace.
+        keyspace: KeyspaceInfo,
+        /// False: it existed already.
+        created: bool,
+    },
+    /// The keyspace has this contract, and this node follows it.
+    Altered {
+        /// The keyspace.
+        keyspace: KeyspaceInfo,
+        /// Changed fields, each as `field: before -> now`; empty if nothing changed.
+        changes: Vec<String>,
+    },
+    /// The keyspace is deleted, and this node serves nothing of it any more.
+    Deleted(KeyspaceInfo),
+    /// Answer to [`CatalogOp::Show`].
+    Shown(KeyspaceInfo),
+    /// Answer to [`CatalogOp::List`], in name order.
+    Listed(Vec<KeyspaceInfo>),
+    /// Answer to [`CatalogOp::Fact`].
+    Fact(Fact),
+    /// Answer to [`CatalogOp::Upgrade`]: the change has this revision of the meta group, and this node follows it.
+    Upgraded(u64),
+}
+
+/// A keyspace as the meta group records it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeyspaceInfo {
+    /// Name of the keyspace.
+    pub name: String,
+    /// The group that replicates it.
+    pub group: GroupId,
+    /// Version of the contract, from 1.
+    pub version: u64,
+    /// The contract, with everything spelled out.
+    pub contract: Contract,
+}
+
+/// An operation on a fact; the request's keyspace is the fact's name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FactOp {
+    /// Read the fact.
+    Get,
+    /// Read only the fact's revision.
+    Revision,
+    /// Write the fact.
+    Put {
+        /// The new value.
+        value: Vec<u8>,
+        /// Revision that the fact must have; 0 if there must be none.
+        revision: u64,
+    },
+}
+
+/// A fact, and the meta group's revision that recorded it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Fact {
+    /// 0: there is none.
+    pub revision: u64,
+    /// The value; empty where only its revision was requested.
+    pub value: Vec<u8>,
+}
+
+/// An operator's request about an upgrade.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UpgradeOp {
+    /// Raise the cluster's version to the newest that the node asked knows, now.
+    Finalize,
+    /// Do not finalize until this is taken back, or an operator finalizes.
+    Hold(bool),
+}

@@ -1,0 +1,34 @@
+//! Requests for locks, and their results.
+
+use types::LeaseId;
+
+/// A request for a lock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Acquire {
+    /// The lock, or the election.
+    pub name: Vec<u8>,
+    /// Lease of the lock.
+    pub under: Under,
+    /// The value of the key; `None`: as it is, or empty.
+    pub value: Option<Vec<u8>>,
+    /// Whether the place in the queue stays after the deadline, for a client that asks again under its own lease.
+    pub keep_place: bool,
+}
+
+/// The lease of a requested lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Under {
+    /// A lease that the client has.
+    Lease(LeaseId),
+    /// A new lease with this time to live, in milliseconds.
+    Ttl(u64),
+}
+
+/// A lock that is held.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Acquired {
+    /// The lease that it is held under.
+    pub lease: LeaseId,
+    /// The fencing token.
+    pub token: u64,
+}

@@ -1,0 +1,13 @@
+//! A node's standing among the members.
+
+/// Whether a node takes part in elections and in replication.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Standing {
+    /// It takes part.
+    #[default]
+    Member,
+    /// It has no data, and waits to hear from all other members that they are new too.
+    Waiting,
+    /// A peer refused its disk: it answers nothing from it either.
+    Refused,
+}

@@ -1,0 +1,26 @@
+//! Pages of a leaderless keyspace's list of superseded writes.
+
+use leaderless::Superseded;
+use types::NodeId;
+
+/// A page of the list: shard by shard, the earliest writes first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SupersededPage {
+    /// The writes.
+    pub writes: Vec<SupersededWrite>,
+    /// Where the next page begins; `None` after the last.
+    pub next: Option<Vec<u8>>,
+    /// Number of further writes, for which the list has no room.
+    pub dropped: u64,
+}
+
+/// A write on the list, with the nodes that this one knows the writers to be on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SupersededWrite {
+    /// The write.
+    pub write: Superseded,
+    /// Node that made it; `None`: its disk was lost since, or it was not heard of.
+    pub node: Option<NodeId>,
+    /// Node that made the write which is read instead.
+    pub by_node: Option<NodeId>,
+}

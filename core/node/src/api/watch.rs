@@ -1,0 +1,101 @@
+//! Requests for watches, and their events.
+
+use keyspace::{KeyRange, Keys, Query, checked_shard, history};
+use types::{ErrorCode, Problem, Receipt, SessionToken, limits::WATCH_BUFFER_BYTES_MAX, shard_of};
+
+/// A client's request to watch keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WatchRequest {
+    /// The keyspace's name.
+    pub keyspace: String,
+    /// A key, or a range of keys.
+    pub keys: Keys,
+    /// The shard, which a range needs in a keyspace of several.
+    pub shard: Option<u32>,
+    /// The first revision to report; `None`: the one after all that this replica has applied, and this node has answered.
+    pub from: Option<u64>,
+    /// Whether events include the previous versions.
+    pub prev: bool,
+    /// Token of the session: the watch begins once this replica has the state that it names.
+    pub session: SessionToken,
+    /// Bytes that may be on their way to the client, 1 to [`WATCH_BUFFER_BYTES_MAX`].
+    pub buffer_bytes: u64,
+}
+
+/// An event of a watch.
+#[derive(Clone, Debug)]
+pub enum WatchEvent {
+    /// The watch has begun, and reports revisions from this one on. The first event, sent once.
+    Started {
+        /// First revision of the watch.
+        from: u64,
+        /// Guarantees of the replica that serves the watch.
+        receipt: Box<Receipt>,
+    },
+    /// A revision changed keys that are watched: these are all of its changes.
+    Changed(history::Revision),
+    /// Every change up to this revision, itself included, has been sent.
+    Progress(u64),
+    /// As [`WatchEvent::Progress`], for [`crate::Input::WatchAsk`]: of all that this replica had applied when it was asked, or more.
+    Reached(u64),
+    /// The watch is over. The last event.
+    Ended(Problem),
+}
+
+/// Bytes that an event counts for beside its changes.
+const EVENT_BYTES: u64 = 64;
+
+impl WatchEvent {
+    /// Approximate length in bytes, for [`crate::Input::WatchCredit`].
+    pub fn bytes(&self) -> u64 {
+        match self {
+            WatchEvent::Changed(revision) => EVENT_BYTES + revision.bytes as u64,
+            _ => EVENT_BYTES,
+        }
+    }
+}
+
+impl WatchRequest {
+    /// Validates the request.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` names what is wrong.
+    pub fn validate(&self) -> Result<(), Problem> {
+        self.session.validate()?;
+        if self.from == Some(0) {
+            return Err(Problem::not_applied(
+                ErrorCode::InvalidArgument,
+                "revision 0 does not exist",
+                "watch from revision 1 for the whole history, or omit the revision to start now",
+            ));
+        }
+        if !(1..=WATCH_BUFFER_BYTES_MAX).contains(&self.buffer_bytes) {
+            return Err(Problem::not_applied(
+                ErrorCode::InvalidArgument,
+                format!(
+                    "a buffer of {} bytes is not within 1 to {WATCH_BUFFER_BYTES_MAX}",
+                    self.buffer_bytes
+                ),
+                "use a size within these limits",
+            ));
+        }
+        match &self.keys {
+            Keys::One(key) => Query::Get { key: key.clone() }.validate(),
+            Keys::Range(range) => Query::Range { range: range.clone(), limit: 1, keys_only: true }.validate(),
+        }
+    }
+
+    pub(crate) fn range(&self) -> KeyRange {
+        match &self.keys {
+            Keys::One(key) => KeyRange { start: key.clone(), end: Some([&key[..], &[0]].concat()) },
+            Keys::Range(range) => range.clone(),
+        }
+    }
+
+    pub(crate) fn shard(&self, shards: u32) -> Result<u32, Problem> {
+        match &self.keys {
+            Keys::One(key) if self.shard.is_none() => Ok(shard_of(key, shards)),
+            _ => checked_shard(self.shard, shards),
+        }
+    }
+}

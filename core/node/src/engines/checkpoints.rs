@@ -1,0 +1,93 @@
+//! The engines' share in a checkpoint: log bytes that call for it, and log entries that it frees.
+
+use std::collections::BTreeMap;
+
+use storage::Store;
+use types::{GroupId, Limits};
+
+use super::Engines;
+use crate::degrade::Fallback;
+
+/// Divisor of the memory for log entries that is used while every follower has them. It helps a follower that falls
+/// behind as its leader changes, since the next leader does not know how far each follower is.
+const CAUGHT_UP_PART: u64 = 8;
+
+/// A log index for each group.
+type Indexes = BTreeMap<GroupId, u64>;
+
+impl Engines {
+    /// Entry bytes of all groups since the last checkpoint began.
+    pub fn logged_bytes(&self) -> u64 {
+        self.raft.bytes()
+            + self.paxos.bytes()
+            + self.leaderless.bytes()
+            + self.fallbacks.values().map(Fallback::bytes).sum::<u64>()
+    }
+
+    pub fn checkpoint_begins(&mut self) {
+        self.raft.checkpoint_begins();
+        self.paxos.checkpoint_begins();
+        self.leaderless.checkpoint_begins();
+        self.fallbacks.values_mut().for_each(Fallback::checkpoint_begins);
+    }
+
+    /// Follows a new checkpoint. Returns the applied indexes in it, and the first indexes that the log must keep.
+    pub fn checkpointed(&mut self, store: &Store, limits: &Limits) -> (Indexes, Indexes) {
+        let shares = self.log_cache_shares(limits);
+        self.raft.checkpointed(store, shares);
+        let (mut applied, mut needed) = (BTreeMap::new(), BTreeMap::new());
+        for id in self.raft.ids() {
+            let index = store.checkpointed(id).applied_index;
+            applied.insert(id, index);
+            // Until the log on disk begins at an installed snapshot, its old entries explain to a recovery
+            // why the two do not fit: they all stay.
+            if self.raft.get(id).is_some_and(|group| group.raft().log_follows_checkpoint()) {
+                needed.insert(id, index + 1);
+            }
+        }
+        let provisional_logs = self.fallbacks.keys().map(|group| group.provisional_log());
+        for group in self.paxos.groups().into_iter().chain(self.leaderless.groups()).chain(provisional_logs) {
+            let index = store.checkpointed(group).applied_index;
+            needed.insert(group, index + 1);
+            applied.insert(group, index);
+        }
+        (applied, needed)
+    }
+
+    /// Bytes of log entries that each group may keep in memory, and that it may keep while a follower lags.
+    fn log_cache_shares(&self, limits: &Limits) -> (u64, u64) {
+        let groups = self.raft.ids().into_iter().filter_map(|id| self.raft.get(id));
+        let bytes: Vec<u64> = groups.map(|group| group.raft().log_bytes()).collect();
+        let all = limits.log_cache_bytes_max;
+        (fair_share(all / CAUGHT_UP_PART, bytes.clone()), fair_share(all, bytes))
+    }
+}
+
+/// The limit for each group that keeps the sum within `bytes_max`. Groups below it leave the rest to the others.
+fn fair_share(bytes_max: u64, mut bytes: Vec<u64>) -> u64 {
+    bytes.sort_unstable();
+    let (mut left, mut sharing) = (bytes_max, bytes.len() as u64);
+    for bytes in bytes {
+        let share = left / sharing;
+        if bytes > share {
+            return share;
+        }
+        (left, sharing) = (left - bytes, sharing - 1);
+    }
+    bytes_max
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_some_leave_is_shared_by_the_others() {
+        assert_eq!(fair_share(100, vec![]), 100);
+        assert_eq!(fair_share(100, vec![500]), 100);
+        assert_eq!(fair_share(100, vec![10, 20, 70]), 100, "all fits");
+        assert_eq!(fair_share(100, vec![500, 10, 500]), 45);
+        assert_eq!(fair_share(100, vec![60, 60, 60, 60]), 25);
+        assert_eq!(fair_share(0, vec![1, 0]), 0);
+    }
+}

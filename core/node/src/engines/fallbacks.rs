@@ -1,0 +1,88 @@
+//! The [`Fallback`]s that run beside Raft shards.
+//!
+//! A shard has a fallback once its contract degrades, it has provisional writes or their records, or a request or a peer
+//! needs one. Other shards pay nothing for the feature.
+
+use storage::{ReadRows, wal::RecoveredGroup};
+use types::{Degraded, GroupId};
+
+use super::Engines;
+use crate::{
+    api::{Fatal, standing::Standing},
+    degrade::{self, Fallback},
+    directory::Directory,
+    engine::Host,
+};
+
+impl Engines {
+    pub fn has_fallback(&self, group: GroupId) -> bool {
+        self.fallbacks.contains_key(&group)
+    }
+
+    /// Shards that have a fallback.
+    pub fn fallback_groups(&self) -> Vec<GroupId> {
+        self.fallbacks.keys().copied().collect()
+    }
+
+    /// Time and reason of a shard's degradation, while it lasts.
+    pub fn degraded(&self, group: GroupId) -> Option<&Degraded> {
+        self.fallbacks.get(&group)?.degraded()
+    }
+
+    /// Keyspace, number and group of a shard, if it is a Raft shard on this node and has no fallback.
+    pub fn shard_without_fallback(
+        &self,
+        directory: &Directory,
+        group: GroupId,
+    ) -> Option<(String, u32, GroupId)> {
+        let name = self.raft.get(group).filter(|_| !self.has_fallback(group))?.name();
+        let first = directory.get(name)?.group;
+        Some((name.to_owned(), (group.0 - first.0) as u32, group))
+    }
+
+    /// Starts the fallback of a shard from its recovered provisional log.
+    pub fn start_fallback(
+        &mut self,
+        host: &mut Host<'_>,
+        shard: (String, u32, GroupId),
+        log: Option<RecoveredGroup>,
+    ) -> Result<(), Fatal> {
+        let (.., group) = shard;
+        self.fallbacks.insert(group, Fallback::start(host, shard, log)?);
+        Ok(())
+    }
+
+    /// Lets a running fallback catch up with its Raft replica, and then calls it.
+    pub fn with_fallback<T>(
+        &mut self,
+        host: &mut Host<'_>,
+        standing: Standing,
+        group: GroupId,
+        call: impl FnOnce(&mut Fallback, &mut Host<'_>, &degrade::Replica) -> Result<T, Fatal>,
+    ) -> Result<T, Fatal> {
+        let raft = self.raft.get(group).expect("a fallback runs beside its Raft group");
+        let replica = degrade::Replica {
+            leader: raft.raft().leader(),
+            is_sound: standing == Standing::Member && raft.differs().is_none(),
+            is_behind: raft.known_index() > host.store.state(group).applied_index,
+            facts: self.raft.watch_facts(host.store, host.config, host.now, group),
+        };
+        let fallback = self.fallbacks.get_mut(&group).expect("the caller started it");
+        fallback.follow(host, &replica)?;
+        call(fallback, host, &replica)
+    }
+
+    /// Notifies a shard's fallback that a request was answered.
+    pub fn forget_provisional(&mut self, group: GroupId, id: u64) {
+        if let Some(fallback) = self.fallbacks.get_mut(&group) {
+            fallback.forget(id);
+        }
+    }
+
+    /// Notifies a shard's fallback that its proposal to reconcile a write ended.
+    pub fn on_reconcile_ended(&mut self, group: GroupId) {
+        if let Some(fallback) = self.fallbacks.get_mut(&group) {
+            fallback.on_proposal_ended();
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! All engines of a node, and the calls that choose among them or concern them all.
+
+mod checkpoints;
+mod fallbacks;
+mod status;
+
+use std::collections::BTreeMap;
+
+use keyspace::history;
+use storage::{ReadRows, Store, StoreError, wal::RecoveredGroup};
+use types::{GroupId, NodeId, Now, contract::Replication};
+use wire::PeerBody;
+
+use crate::{
+    api::Fatal,
+    degrade::Fallback,
+    directory::Keyspace,
+    engine::Host,
+    leaderless::{self, LeaderlessGroups},
+    outbox::Outbox,
+    paxos::{self, PaxosGroups},
+    raft::{self, RaftGroups},
+};
+
+/// One engine for each kind of replication. Each keeps its own state private.
+#[derive(Debug)]
+pub(crate) struct Engines {
+    pub raft: RaftGroups,
+    pub paxos: PaxosGroups,
+    pub leaderless: LeaderlessGroups,
+    /// The fallbacks of Raft shards that have one.
+    fallbacks: BTreeMap<GroupId, Fallback>,
+    /// The process is about to stop, so other nodes are to lead.
+    is_stopping: bool,
+}
+
+impl Engines {
+    /// Engines in which no group runs yet.
+    pub fn new(now: Now, node: NodeId, boot: u64, store: &Store) -> Result<Engines, StoreError> {
+        Ok(Engines {
+            raft: RaftGroups::new(now, storage::differing::list(&*store.files())?),
+            paxos: PaxosGroups::new(node, boot),
+            leaderless: LeaderlessGroups::default(),
+            fallbacks: BTreeMap::new(),
+            is_stopping: false,
+        })
+    }
+
+    /// Starts a shard of a keyspace from its recovered log.
+    pub fn start(
+        &mut self,
+        host: &mut Host<'_>,
+        name: &str,
+        keyspace: &Keyspace,
+        group: GroupId,
+        log: Option<RecoveredGroup>,
+    ) -> Result<(), Fatal> {
+        let from = keyspace.revisions_from;
+        match keyspace.contract.replication {
+            Replication::Raft => {
+                let state = host.store.state(group);
+                if from > 0 && state.applied_index == 0 && state.revision == 0 {
+                    history::begin_above(host.store, group, from)?;
+                }
+                self.raft.start(host, name.to_owned(), group, log)
+            }
+            Replication::Paxos => self.paxos.start(host, group, log, from),
+            Replication::Leaderless => self.leaderless.start(host, group, log, &keyspace.contract),
+        }
+    }
+
+    /// Stops a group of a deleted keyspace. Returns whether the group ran here.
+    pub fn stop(&mut self, store: &Store, group: GroupId, out: &mut Outbox) -> Result<bool, Fatal> {
+        if let Some(dropped) = self.fallbacks.remove(&group).and_then(Fallback::stop) {
+            out.event(dropped);
+        }
+        Ok(self.raft.stop(store, group)? || self.paxos.stop(group) || self.leaderless.stop(group))
+    }
+
+    /// Whether this node has a replica of a group.
+    pub fn runs(&self, group: GroupId) -> bool {
+        self.raft.get(group).is_some()
+            || self.paxos.log(group).is_some()
+            || self.leaderless.replica(group).is_some()
+    }
+
+    /// Gives a peer's message to its engine.
+    pub fn step(
+        &mut self,
+        host: &mut Host<'_>,
+        from: NodeId,
+        group: GroupId,
+        body: PeerBody,
+    ) -> Result<(), Fatal> {
+        types::planted!(if matches!(body, PeerBody::Raft(_))
+            && self.fallbacks.get(&group).is_some_and(|fallback| fallback.planted_cannot_return(host))
+        {
+            return Ok(());
+        });
+        match body {
+            PeerBody::Raft(message) => self.step_raft(host, from, group, raft::Message::Raft(message)),
+            PeerBody::SnapshotChunk(chunk) => self.step_raft(host, from, group, raft::Message::Chunk(chunk)),
+            PeerBody::SnapshotAck(ack) => self.step_raft(host, from, group, raft::Message::Ack(ack)),
+            PeerBody::Block(block) => self.step_raft(host, from, group, raft::Message::Block(block)),
+            PeerBody::Compare(compare) => self.raft.on_compare(host, from, group, &compare),
+            PeerBody::PaxosAsk(ask) => self.paxos.step(host, from, group, paxos::Message::Ask(ask)),
+            PeerBody::PaxosReply(reply) => self.paxos.step(host, from, group, paxos::Message::Reply(reply)),
+            PeerBody::Merge(bytes) => {
+                self.leaderless.step(host, from, group, leaderless::Message::Merge(bytes))
+            }
+            PeerBody::MergeAsk(ask) => self.leaderless.step(host, from, group, leaderless::Message::Ask(ask)),
+            PeerBody::MergeTold(reply) => {
+                self.leaderless.step(host, from, group, leaderless::Message::Reply(reply))
+            }
+            // The node or its driver takes these messages.
+            PeerBody::Provisional(_)
+            | PeerBody::Forward(_)
+            | PeerBody::ForwardReply(_)
+            | PeerBody::Pulse(_)
+            | PeerBody::Published(_)
+            | PeerBody::Members(_) => Ok(()),
+        }
+    }
+
+    fn step_raft(
+        &mut self,
+        host: &mut Host<'_>,
+        from: NodeId,
+        group: GroupId,
+        message: raft::Message,
+    ) -> Result<(), Fatal> {
+        // The group may not have started here yet. The peer repeats the messages that matter.
+        if self.raft.get(group).is_none() {
+            return Ok(());
+        }
+        self.raft.step(host, from, group, message)
+    }
+
+    /// Notifies a group's engine that its writes up to `ready` are durable.
+    pub fn written(&mut self, host: &mut Host<'_>, group: GroupId, ready: u64) -> Result<(), Fatal> {
+        if self.raft.written(group, ready) {
+            return Ok(());
+        }
+        if let Some(fallback) = group.provisional_log_of().and_then(|shard| self.fallbacks.get_mut(&shard)) {
+            fallback.written(ready);
+        } else if self.leaderless.replica(group).is_some() {
+            self.leaderless.written(host, group, ready)?;
+        } else {
+            self.paxos.written(group, ready);
+        }
+        Ok(())
+    }
+
+    pub fn on_peer_down(&mut self, host: &mut Host<'_>, peer: NodeId) {
+        self.raft.on_peer_down(peer);
+        self.leaderless.on_peer_down(host, peer);
+    }
+
+    /// Transfers leadership to other nodes, now and at every later tick.
+    pub fn prepare_stop(&mut self, host: &mut Host<'_>) {
+        self.is_stopping = true;
+        self.raft.hand_over_to_stop(host);
+    }
+
+    /// Does the periodic upkeep of Raft groups: transfers of leadership, lost writes, and proofs of staleness.
+    pub fn maintain(&mut self, host: &mut Host<'_>, log_sync_us: Option<u64>) -> Result<(), Fatal> {
+        self.raft.hand_over_when_full(host);
+        if self.is_stopping {
+            self.raft.hand_over_to_stop(host);
+        }
+        self.raft.hand_over_when_slow(host, log_sync_us);
+        self.raft.decide_lost(host)?;
+        self.raft.bound_lost(host);
+        self.raft.keep_ages_known(host);
+        Ok(())
+    }
+}

@@ -1,0 +1,131 @@
+//! Status of the replicas on this node.
+
+use storage::{ReadRows, Store};
+use types::{GroupId, Now, contract::Replication};
+
+use super::Engines;
+use crate::{
+    api::NodeConfig,
+    directory::Directory,
+    members::Peers,
+    status::{GroupStatus, LeaderlessStatus, PaxosStatus, PeerReplica, ReplicaStatus},
+};
+
+impl Engines {
+    /// The replica of a Raft group that runs here.
+    pub fn group_status(
+        &self,
+        now: Now,
+        config: &NodeConfig,
+        directory: &Directory,
+        store: &Store,
+        peers: &Peers,
+        id: GroupId,
+    ) -> GroupStatus {
+        let (group, state) = (self.raft.get(id).expect("its id was just listed"), store.state(id));
+        let raft = group.raft().status();
+        let election_ms = config.timing.election_min_ms();
+        let replica = |progress: &raft_group::Progress| ReplicaStatus {
+            node: progress.node,
+            matched_index: progress.matched,
+            lag_entries: raft.last_index.saturating_sub(progress.matched),
+            lag_ms: group.lag_ms(progress.matched, now),
+            state: progress.state.to_string(),
+            // The engine forgets who answered each time it checks its quorum.
+            recent_active: progress.recent_active || peers.has_heard_within(now, progress.node, election_ms),
+        };
+        let keyspace = directory.get(group.name());
+        GroupStatus {
+            group: id,
+            keyspace: group.name().to_owned(),
+            shard: keyspace.map_or(0, |keyspace| id.0.saturating_sub(keyspace.group.0) as u32),
+            role: raft.role,
+            term: raft.term,
+            leader: raft.leader,
+            commit_index: raft.commit,
+            applied_index: state.applied_index,
+            last_index: raft.last_index,
+            first_index: raft.first_index,
+            revision: state.revision,
+            state_hash: format!("{:032x}", state.state_hash),
+            keys: state.keys,
+            bytes: state.bytes,
+            quota_bytes: keyspace.and_then(|keyspace| keyspace.contract.quota_bytes),
+            staleness_ms: group.staleness_ms(state.applied_index, now),
+            compared: self.raft.compared(now, config, id),
+            differs_at_index: group.differs(),
+            rebuilding: group.is_replaced(),
+            provisional: self.fallbacks.get(&id).map(|fallback| fallback.status(now)),
+            replicas: raft.progress.iter().map(replica).collect(),
+        }
+    }
+
+    /// Whether a majority of a Paxos group can be asked, as far as is known.
+    fn may_reach_majority(&self, config: &NodeConfig, peers: &Peers, group: GroupId) -> bool {
+        // Silence may have ended since it was last noticed: a node that knows a leader hears one that a majority hears.
+        let led = self.raft.meta().raft().leader().is_some();
+        let members = config.members.iter();
+        let reached = members.filter(|node| !peers.is_down(**node)).count();
+        (led || !self.paxos.is_silent(group)) && reached as u32 >= config.quorum()
+    }
+
+    /// Replicas of leaderless keyspaces.
+    pub(crate) fn leaderless_status(
+        &self,
+        now: Now,
+        directory: &Directory,
+        store: &Store,
+    ) -> Vec<LeaderlessStatus> {
+        let status = |(keyspace, shard, group): (&str, u32, GroupId)| {
+            let replica = self.leaderless.replica(group)?;
+            let (own, convergence) = (replica.status(), replica.convergence(now.mono_ms));
+            let peers = replica.peers(now.mono_ms).into_iter().map(|peer| PeerReplica {
+                node: peer.node,
+                silent_ms: peer.silent_ms,
+                lacks_changes: peer.lacks_changes,
+                ahead_changes: peer.ahead_changes,
+            });
+            let peers: Vec<PeerReplica> = peers.collect();
+            Some(LeaderlessStatus {
+                group,
+                keyspace: keyspace.to_owned(),
+                shard,
+                state_hash: format!("{:032x}", own.hash),
+                keys: own.keys,
+                siblings: own.siblings,
+                bytes: store.state(group).bytes,
+                changes: own.seen.dots().map(|dot| dot.counter).sum(),
+                seen: own.seen.dots().map(|dot| (dot.actor, dot.counter)).collect(),
+                behind_changes: peers.iter().map(|peer| peer.ahead_changes).max().unwrap_or(0),
+                converging_ms: convergence.converging_ms,
+                converged_in_ms: convergence.converged_in_ms,
+                peers,
+            })
+        };
+        directory.shards_with(Replication::Leaderless).filter_map(status).collect()
+    }
+
+    /// Replicas of Paxos keyspaces.
+    pub(crate) fn paxos_status(
+        &self,
+        config: &NodeConfig,
+        directory: &Directory,
+        store: &Store,
+        peers: &Peers,
+    ) -> Vec<PaxosStatus> {
+        let status = |(keyspace, shard, group): (&str, u32, GroupId)| {
+            let (log, state) = (self.paxos.log(group)?, store.state(group));
+            Some(PaxosStatus {
+                group,
+                keyspace: keyspace.to_owned(),
+                shard,
+                state_hash: format!("{:032x}", log.content_hash()),
+                keys: state.keys,
+                bytes: state.bytes,
+                last_index: log.last_index(),
+                majority: self.may_reach_majority(config, peers, group),
+            })
+        };
+        directory.shards_with(Replication::Paxos).filter_map(status).collect()
+    }
+}

@@ -1,0 +1,76 @@
+//! Clients' requests and watches, from their arrival until this node knows whether their keyspace exists.
+
+use types::Now;
+
+use super::Node;
+use crate::{
+    api::{
+        Op, Request,
+        watch::{WatchEvent, WatchRequest},
+    },
+    request::{Origin, Submission},
+    router::unknown_keyspaces::{Arrival, Arrived},
+};
+
+impl Node {
+    pub(super) fn receive_request(&mut self, now: Now, token: u64, request: Request, deadline_ms: u64) {
+        let needs_keyspace = !matches!(request.op, Op::Catalog(_) | Op::Lost(_));
+        if needs_keyspace && self.awaits_keyspace(now, &request.keyspace) {
+            self.unknown.hold_request(now, &self.config, token, request, deadline_ms, &mut self.outbox);
+        } else {
+            self.submit(Submission::new(Origin::Client { token }, request, deadline_ms));
+        }
+    }
+
+    pub(super) fn receive_watch(&mut self, now: Now, token: u64, request: WatchRequest) {
+        let waits = request.validate().is_ok() && self.awaits_keyspace(now, &request.keyspace);
+        if waits && self.unknown.len() < self.config.limits.watchers_max {
+            self.unknown.hold_watch(now, token, request);
+        } else {
+            self.admit_watch(token, request);
+        }
+    }
+
+    fn awaits_keyspace(&self, now: Now, name: &str) -> bool {
+        !self.directory.contains(name)
+            && self.unknown.must_wait(
+                now,
+                &self.config,
+                self.catalog.followed_revision(self.disk.store()),
+                name,
+            )
+    }
+
+    /// Continues the arrivals whose keyspace is known now, and refuses those that wait in vain.
+    pub(super) fn admit_known(&mut self, now: Now) {
+        if self.unknown.len() == 0 {
+            return;
+        }
+        let followed = self.catalog.followed_revision(self.disk.store());
+        let released = self.unknown.release(now, &self.config, &self.directory, &self.engines.raft, followed);
+        for (Arrival { token, deadline_ms, what, .. }, refusal) in released {
+            match (what, refusal) {
+                (Arrived::Request(request), None) => {
+                    self.submit(Submission::new(Origin::Client { token }, request, deadline_ms));
+                }
+                (Arrived::Watch(request, asks), None) => {
+                    self.admit_watch(token, request);
+                    (0..asks).for_each(|_| self.watches.ask(token));
+                }
+                (Arrived::Request(_), Some(problem)) => self.outbox.reply(token, Err(problem)),
+                (Arrived::Watch(..), Some(problem)) => self.outbox.notify(token, WatchEvent::Ended(problem)),
+            }
+        }
+        if let Some(submission) = self.unknown.request_proof(now, &self.config) {
+            self.router.insert(submission);
+        }
+    }
+
+    fn admit_watch(&mut self, token: u64, request: WatchRequest) {
+        self.clock.observe(request.session.hlc());
+        let (config, directory, raft) = (&self.config, &self.directory, &self.engines.raft);
+        if let Err(problem) = self.watches.admit(config, directory, raft, self.standing, token, request) {
+            self.outbox.notify(token, WatchEvent::Ended(problem));
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Inputs, each on its way to the parts that it concerns.
+
+use types::{GroupId, Hlc, NodeId, Now};
+use wire::{PeerBody, PeerMessage};
+
+use super::Node;
+use crate::{
+    api::{Fatal, Input, standing::Standing},
+    problems,
+    router::forwarding,
+};
+
+impl Node {
+    /// Takes in one event.
+    ///
+    /// # Errors
+    /// [`Fatal`]: stop the process and keep the files.
+    pub fn handle(&mut self, now: Now, input: Input) -> Result<(), Fatal> {
+        self.clock.set_wall(now);
+        match input {
+            Input::Tick => self.on_tick(now)?,
+            Input::Standing(standing) => self.standing = standing,
+            // An answer of this node could rest on a vote that it has forgotten.
+            Input::Peer { .. } if self.standing != Standing::Member => {}
+            Input::Peer { from, message } => {
+                self.clock.observe(Hlc(message.hlc));
+                self.on_peer(now, from, message)?;
+            }
+            Input::PeerDown(peer) => self.on_peer_down(now, peer),
+            Input::PeerReplaced(peer) => {
+                self.engines.raft.forget_acknowledged(peer);
+            }
+            Input::DecideAnew { run } => self.engines.paxos.decide_anew(run),
+            Input::Client { token, request, deadline_ms } => {
+                self.receive_request(now, token, request, deadline_ms);
+            }
+            Input::Watch { token, request } => self.receive_watch(now, token, request),
+            Input::WatchCredit { token, bytes } => self.watches.credit(token, bytes),
+            Input::WatchAsk { token } => {
+                if !self.unknown.ask(token) {
+                    self.watches.ask(token);
+                }
+            }
+            Input::Unwatch { token } => {
+                self.unknown.unwatch(token);
+                self.watches.remove(token);
+            }
+            Input::Written { seq, took_us } => {
+                for (group, ready) in self.disk.on_written(now, seq, took_us) {
+                    self.with_engines(now, |engines, host| engines.written(host, group, ready))?;
+                }
+            }
+            Input::Space { free_bytes, log_is_full } => self.on_space(now, free_bytes, log_is_full),
+            Input::CheckpointDone(Some(done)) => {
+                self.disk.finish_checkpoint(done);
+                self.on_checkpointed();
+            }
+            Input::CheckpointDone(None) => {
+                self.disk.abort_checkpoint(now);
+                self.engines.raft.checkpoint_failed();
+            }
+            Input::InstallDone(done) => {
+                if !self.with_engines(now, |engines, host| engines.raft.on_install_done(host, done))? {
+                    // Its keyspace was deleted meanwhile: only now there are rows to be removed.
+                    self.find_deleted();
+                }
+            }
+            Input::ReclaimDone(done) => self.disk.on_reclaim_done(now, done, &mut self.outbox),
+            Input::ShrinkDone(done) => self.disk.on_shrink_done(now, done, &mut self.outbox)?,
+        }
+        Ok(())
+    }
+
+    fn on_tick(&mut self, now: Now) -> Result<(), Fatal> {
+        self.peers.on_tick(now);
+        types::planted!(if self.config.has_bug(raft_group::Planted::SuspicionElects) {
+            for peer in self.peers_heard(now).into_iter().filter(|peer| peer.suspected) {
+                self.on_peer_down(now, peer.node);
+            }
+        });
+        self.disk.on_tick();
+        let log_sync_us = self.disk.log_sync_us(now, &self.config);
+        self.with_engines(now, |engines, host| engines.maintain(host, log_sync_us))?;
+        let upgrade = self.catalog.tick_upgrade(now, &self.config, &self.engines.raft);
+        self.submit_all(upgrade);
+        self.router.repeat_unanswered(now);
+        self.watches.on_tick();
+        self.engines.paxos.tick();
+        self.with_engines(now, |engines, host| engines.leaderless.tick(host))?;
+        let keep_alives = self.router.due_keep_alives(now);
+        self.submit_all(keep_alives);
+        let takes_part = self.standing == Standing::Member;
+        self.with_engines(now, |engines, host| engines.raft.tick(host, takes_part))
+    }
+
+    /// Takes a peer's message. A message that breaks the protocol closes the connection, and never stops this node.
+    fn on_peer(&mut self, now: Now, from: NodeId, message: PeerMessage) -> Result<(), Fatal> {
+        if self.peers.on_message(now, &self.config, from) {
+            self.engines.raft.compare_anew();
+        }
+        let group = GroupId(message.group);
+        let Some(body) = message.body else { return Ok(()) };
+        let Node { config, directory, engines, disk, outbox, .. } = self;
+        let (store, raft) = (disk.store(), &mut engines.raft);
+        match body {
+            PeerBody::Forward(forward) => {
+                if raft.get(group).is_some() {
+                    let admitted =
+                        forwarding::admit(now, config, directory, raft, (from, group), &forward, outbox);
+                    self.submit_all(admitted);
+                } else if directory.is_deleted(store, group) {
+                    forwarding::refuse_deleted(from, group, &forward, outbox);
+                }
+            }
+            PeerBody::ForwardReply(reply) => {
+                let result = self.router.on_forward_reply(now, config, store, raft, (from, &reply), outbox);
+                if let Some(result) = result {
+                    self.answer(reply.id, result);
+                }
+            }
+            PeerBody::Pulse(pulse) => {
+                self.peers.on_pulse(from, &pulse);
+                self.catalog.on_pulse(now, from, &pulse);
+                self.with_engines(now, |engines, host| engines.leaderless.on_boot(host, from, pulse.boot));
+                self.disk.on_peer_room(from, pulse.room, pulse.space_news);
+            }
+            PeerBody::Provisional(sync) => {
+                self.start_fallback(now, group)?;
+                if self.engines.has_fallback(group) {
+                    self.with_fallback(now, group, |fallback, host, replica| {
+                        fallback.step(host, replica, from, &sync)
+                    })?;
+                }
+            }
+            body => self.with_engines(now, |engines, host| engines.step(host, from, group, body))?,
+        }
+        Ok(())
+    }
+
+    /// The connection to a peer was lost: requests to it may not have arrived, and its answers may be lost.
+    fn on_peer_down(&mut self, now: Now, peer: NodeId) {
+        self.peers.on_down(peer);
+        self.with_engines(now, |engines, host| engines.on_peer_down(host, peer));
+        for id in self.router.forwarded_to(peer) {
+            if !self.router.retry_repeatable(id, 0) {
+                self.answer(id, Err(problems::leader_lost(peer)));
+            }
+        }
+    }
+
+    fn on_space(&mut self, now: Now, free_bytes: u64, log_is_full: bool) {
+        types::planted!(if self.config.has_bug(raft_group::Planted::RoomNeverNoticed)
+            && self.disk.room() == crate::Room::Nothing
+        {
+            return;
+        });
+        self.disk.on_space(free_bytes, log_is_full);
+        self.follow_space(now);
+    }
+}

@@ -1,0 +1,226 @@
+//! Read-only access to a node: for status, metrics, doors and the simulator's checks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use leaderless::Replica;
+use raft_group::RaftGroup;
+use storage::{GroupState, ReadRows, ScrubJob, StoreError};
+use types::{Degraded, GroupId, NodeId, Now, Problem};
+
+use super::Node;
+use crate::{
+    api::{
+        Fatal,
+        catalog::{Fact, KeyspaceInfo},
+        lost_writes::LostItem,
+        room::Room,
+        superseded::SupersededPage,
+    },
+    catalog,
+    members::suspicion::PeerStatus,
+    problems,
+    raft::{compare::Compared, group::Group, lost_writes, slow_log::LogStatus},
+    status::NodeStatus,
+};
+
+impl Node {
+    /// Everything that this node knows of itself.
+    pub fn status(&self, now: Now) -> NodeStatus {
+        let Node { config, directory, engines, peers, .. } = self;
+        let store = self.disk.store();
+        let group_status = |id| engines.group_status(now, config, directory, store, peers, id);
+        NodeStatus {
+            node: self.config.node,
+            members: self.config.members.clone(),
+            timing: self.config.timing,
+            groups: self.engines.raft.ids().into_iter().map(group_status).collect(),
+            leaderless: engines.leaderless_status(now, directory, store),
+            paxos: engines.paxos_status(config, directory, store, peers),
+            pending_requests: self.router.len() as u64,
+            disk_has_space: self.disk.room() == Room::Everything,
+            disk: self.disk.status(config),
+            lost_writes: self.engines.raft.lost_writes(),
+            hlc: self.clock.last(),
+            hlc_refused: self.clock.refused(),
+            peers: self.peers_heard(now),
+            log: self.log_status(now),
+            upgrade: self.catalog.upgrade_status(now, config),
+            decided_anew: self.engines.paxos.decided_anew(),
+        }
+    }
+
+    /// The last comparison of a group's replicas.
+    pub fn compared(&self, now: Now, group: GroupId) -> Option<Compared> {
+        self.engines.raft.compared(now, &self.config, group)
+    }
+
+    /// Status of this node's log.
+    pub fn log_status(&self, now: Now) -> LogStatus {
+        let hand_overs = self.engines.raft.hand_overs();
+        LogStatus {
+            sync_us: self.disk.log_sync_us(now, &self.config),
+            hand_overs: hand_overs.count,
+            last_hand_over_ms: hand_overs.last_ms.map(|at_ms| now.mono_ms.saturating_sub(at_ms)),
+        }
+    }
+
+    /// Keyspaces of which a shard has had no leader for so long that clients must not wait in silence.
+    pub fn without_leader(&self, now: Now) -> BTreeSet<String> {
+        types::planted!(if self.config.has_bug(raft_group::Planted::NoLeaderUnsaid) {
+            return BTreeSet::new();
+        });
+        self.engines.raft.without_leader(now, self.config.timing.no_quorum_after_ms)
+    }
+
+    /// The list of superseded writes after a place, as this node has it: perhaps without what it has not heard of yet.
+    ///
+    /// # Errors
+    /// When the store cannot be read: the node must stop. Inside that, when the keyspace has no such list here.
+    pub fn known_superseded(
+        &self,
+        name: &str,
+        after: &[u8],
+    ) -> Result<Result<SupersededPage, Problem>, Fatal> {
+        match self.directory.get(name) {
+            Some(keyspace) => {
+                self.engines.leaderless.superseded(self.disk.store(), &self.config, keyspace, after)
+            }
+            None => Ok(Err(problems::keyspace_not_found(name))),
+        }
+    }
+
+    /// Status of the other members.
+    pub fn peers_heard(&self, now: Now) -> Vec<PeerStatus> {
+        self.peers.status(now, &self.config)
+    }
+
+    /// Every keyspace, as this node's replica of the meta group has it now: perhaps not the newest.
+    ///
+    /// # Errors
+    /// When the replica cannot be read, or not be understood: then this node cannot run.
+    pub fn known_keyspaces(&self) -> Result<Vec<KeyspaceInfo>, Fatal> {
+        catalog::keyspaces(&self.config, self.disk.store())
+    }
+
+    /// Every fact, by name, as this node's replica of the meta group has it now.
+    ///
+    /// # Errors
+    /// When the replica cannot be read.
+    pub fn facts(&self) -> Result<BTreeMap<String, Fact>, Fatal> {
+        catalog::facts::all(self.disk.store())
+    }
+
+    /// Changes whenever [`Node::facts`] may have.
+    pub fn facts_revision(&self) -> u64 {
+        self.disk.store().state(GroupId::META).revision
+    }
+
+    /// The formats that may be written now. Follows this node's replica of the meta group, so it may be lower than that of other
+    /// nodes, never higher than the cluster's.
+    pub fn cluster_version(&self) -> u32 {
+        self.catalog.cluster_version()
+    }
+
+    /// The list, as this node's replica of the meta group has it now: perhaps not the newest.
+    ///
+    /// # Errors
+    /// When the replica cannot be read, with the reason.
+    pub fn known_lost(&self) -> Result<Vec<LostItem>, String> {
+        lost_writes::list(self.disk.store())
+    }
+
+    /// Time and reason of the degradation of a shard's replica on this node, while it lasts.
+    pub fn degraded(&self, group: GroupId) -> Option<&Degraded> {
+        self.engines.degraded(group)
+    }
+
+    /// All members, this node included.
+    pub fn members(&self) -> &[NodeId] {
+        &self.config.members
+    }
+
+    /// Groups that run on this node, meta first.
+    pub fn groups(&self) -> Vec<GroupId> {
+        self.engines.raft.ids()
+    }
+
+    /// Groups of leaderless keyspaces with a replica on this node.
+    pub fn leaderless_groups(&self) -> Vec<GroupId> {
+        self.engines.leaderless.groups()
+    }
+
+    /// This node's replica of a group of a leaderless keyspace, for status and checks.
+    pub fn leaderless_replica(&self, group: GroupId) -> Option<&Replica> {
+        self.engines.leaderless.replica(group)
+    }
+
+    /// Groups of Paxos keyspaces with an acceptor on this node.
+    pub fn paxos_groups(&self) -> Vec<GroupId> {
+        self.engines.paxos.groups()
+    }
+
+    /// Groups with rows in the state store, those of deleted keyspaces included that are not removed yet.
+    pub fn stored_groups(&self) -> Vec<GroupId> {
+        self.disk.store().groups()
+    }
+
+    /// A group's consensus state, for status and checks.
+    pub fn raft(&self, group: GroupId) -> Option<&RaftGroup> {
+        self.engines.raft.get(group).map(Group::raft)
+    }
+
+    /// A group's applied state.
+    pub fn group_state(&self, group: GroupId) -> GroupState {
+        self.disk.store().state(group)
+    }
+
+    /// The group of a keyspace's first shard.
+    ///
+    /// # Errors
+    /// `KEYSPACE_NOT_FOUND`.
+    pub fn keyspace_group(&self, name: &str) -> Result<GroupId, Problem> {
+        self.keyspace_groups(name).map(|groups| groups[0])
+    }
+
+    /// The group of a keyspace's first shard, if this node knows the keyspace.
+    pub fn known_keyspace_group(&self, name: &str) -> Option<GroupId> {
+        self.directory.get(name).map(|keyspace| keyspace.group)
+    }
+
+    /// The groups of a keyspace's shards, in order.
+    ///
+    /// # Errors
+    /// `KEYSPACE_NOT_FOUND`.
+    pub fn keyspace_groups(&self, name: &str) -> Result<Vec<GroupId>, Problem> {
+        let keyspace = self.directory.get(name).ok_or_else(|| problems::keyspace_not_found(name))?;
+        Ok(keyspace.groups().collect())
+    }
+
+    /// The number above which a group's revisions begin: not 0 if its keyspace may have had a predecessor of its name.
+    pub fn group_revisions_from(&self, group: GroupId) -> u64 {
+        self.directory.of_group(group).map_or(0, |keyspace| keyspace.revisions_from)
+    }
+
+    /// Events and versions that the history of a group holds here, for checks. Reads them all.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn history_records(&self, group: GroupId) -> Result<(u64, u64), StoreError> {
+        keyspace::history::count_records(self.disk.store(), group)
+    }
+
+    /// Recomputes a group's state hash from its rows, verifying every checksum on the way. Blocks for as
+    /// long as reading the whole group takes.
+    ///
+    /// # Errors
+    /// When the store cannot be read or a checksum does not match.
+    pub fn scrub(&self, group: GroupId) -> Result<u128, StoreError> {
+        self.disk.store().scrub(group)
+    }
+
+    /// Verifying a group's checkpoint as a job that runs off the loop, and the state whose hash it
+    /// must find.
+    pub fn scrub_job(&self, group: GroupId) -> (ScrubJob, GroupState) {
+        (self.disk.store().scrub_job(group), self.disk.store().checkpointed(group))
+    }
+}

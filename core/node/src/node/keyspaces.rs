@@ -1,0 +1,86 @@
+//! Start and stop of groups, as the meta group's list of keyspaces changes.
+
+use types::{Applied, GroupId, Now, contract::OnPartition};
+
+use super::Node;
+use crate::{
+    api::{Fatal, NodeEvent, catalog::KeyspaceInfo},
+    catalog,
+    directory::Keyspace,
+    problems,
+};
+
+impl Node {
+    /// Follows the meta group's state: stops deleted keyspaces, updates contracts, and starts new keyspaces.
+    pub(super) fn follow_catalog(&mut self, now: Now) -> Result<(), Fatal> {
+        let recorded = self.known_keyspaces()?;
+        self.catalog.follow_version(&self.config, self.disk.store())?;
+        for name in catalog::deleted_names(&self.config, &self.directory, &recorded) {
+            self.stop_keyspace(&name)?;
+        }
+        for info in recorded {
+            match self.directory.get_mut(&info.name) {
+                Some(own) => (own.version, own.contract) = (info.version, info.contract),
+                None => self.start_keyspace(now, info)?,
+            }
+        }
+        let shards = self.directory.values().flat_map(|keyspace| {
+            keyspace.groups().map(|group| (group, keyspace.contract.on_partition == OnPartition::Degrade))
+        });
+        for (group, degrades) in shards.collect::<Vec<_>>() {
+            if degrades || self.disk.has_provisional_writes(group)? {
+                self.start_fallback(now, group)?;
+            }
+        }
+        self.find_deleted();
+        Ok(())
+    }
+
+    fn start_keyspace(&mut self, now: Now, info: KeyspaceInfo) -> Result<(), Fatal> {
+        let KeyspaceInfo { name, group, version, contract } = info;
+        types::planted!(let group = crate::planted::group(&self.config, &self.directory, group));
+        let revisions_from = catalog::first_revisions::revisions_from(self.disk.store(), &name)?;
+        let keyspace = Keyspace { group, version, contract, revisions_from };
+        for group in keyspace.groups() {
+            if self.config.holders(group, contract.replicas).contains(&self.config.node) {
+                let log = self.disk.claim_log(group);
+                self.with_engines(now, |engines, host| engines.start(host, &name, &keyspace, group, log))?;
+                self.outbox.event(NodeEvent::GroupStarted { group, keyspace: name.clone() });
+            }
+        }
+        self.directory.insert(name, keyspace);
+        Ok(())
+    }
+
+    /// Ends the requests, groups and watches of a deleted keyspace.
+    fn stop_keyspace(&mut self, name: &str) -> Result<(), Fatal> {
+        let Some(keyspace) = self.directory.remove(name) else { return Ok(()) };
+        for id in self.router.of_keyspace(name, &keyspace) {
+            if let Some(applied) = self.router.effect_of(&self.engines.raft, id) {
+                self.answer(id, Err(problems::keyspace_deleted(name, applied)));
+            }
+        }
+        for group in keyspace.groups() {
+            if self.engines.stop(self.disk.store(), group, &mut self.outbox)? {
+                let problem = problems::keyspace_deleted(name, Applied::NotApplied);
+                self.watches.end_all(group, &problem, &mut self.outbox);
+                self.outbox.event(NodeEvent::GroupStopped { group, keyspace: name.to_owned() });
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts the fallback of a group, if the group is a Raft shard on this node and has none.
+    pub(super) fn start_fallback(&mut self, now: Now, group: GroupId) -> Result<(), Fatal> {
+        let Some(shard) = self.engines.shard_without_fallback(&self.directory, group) else { return Ok(()) };
+        let log = self.disk.claim_log(group.provisional_log());
+        self.with_engines(now, |engines, host| engines.start_fallback(host, shard, log))
+    }
+
+    /// Schedules the removal of deleted groups from the disk.
+    pub(super) fn find_deleted(&mut self) {
+        if self.disk.find_deleted(&self.directory) {
+            self.engines.raft.request_checkpoint();
+        }
+    }
+}

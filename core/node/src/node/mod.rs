@@ -1,0 +1,152 @@
+//! The coordinator: it owns the parts, lends them what a call needs, and passes their results on.
+//!
+//! | module | content |
+//! |---|---|
+//! | `handle`, `poll` | the driver's two calls |
+//! | `arrivals` | clients' requests and watches, until their keyspace is known |
+//! | `requests` | the way of a request: submit, route, answer |
+//! | `keyspaces` | start and stop of groups |
+//! | `inspect`, `operations` | read-only access, and operators' commands |
+
+mod arrivals;
+mod handle;
+mod inspect;
+mod keyspaces;
+mod operations;
+mod poll;
+mod requests;
+
+use keyspace::{Query, Txn};
+use rand_chacha::ChaCha8Rng;
+use rand_core::{RngCore, SeedableRng};
+use storage::{Store, wal::Recovered};
+use types::{GroupId, Now};
+
+use crate::{
+    api::{Fatal, NodeConfig, Op, Request, standing::Standing},
+    catalog::Catalog,
+    clock::NodeClock,
+    degrade::{self, Fallback},
+    directory::{Directory, META_NAME},
+    disk::Disk,
+    engine::{Effect, Host},
+    engines::Engines,
+    members::Peers,
+    outbox::Outbox,
+    request::Submission,
+    router::{Router, unknown_keyspaces::UnknownKeyspaces},
+    watch::Watches,
+};
+
+/// One node. The crate's documentation says how to drive it.
+#[derive(Debug)]
+pub struct Node {
+    config: NodeConfig,
+    /// Random number of this start.
+    boot: u64,
+    standing: Standing,
+    clock: NodeClock,
+    directory: Directory,
+    unknown: UnknownKeyspaces,
+    router: Router,
+    engines: Engines,
+    disk: Disk,
+    catalog: Catalog,
+    peers: Peers,
+    watches: Watches,
+    outbox: Outbox,
+}
+
+impl Node {
+    /// Builds a node from what its disk holds.
+    ///
+    /// # Errors
+    /// When the log and the state store do not fit together. Nothing on disk is changed.
+    pub fn recover(now: Now, config: NodeConfig, log: Recovered, store: Store) -> Result<Node, Fatal> {
+        types::planted!(storage::planted::plant(config.planted.map(|bug| format!("{bug:?}")).as_deref()));
+        let boot = ChaCha8Rng::seed_from_u64(config.seed).next_u64();
+        let mut node = Node {
+            boot,
+            standing: Standing::default(),
+            clock: NodeClock::default(),
+            directory: Directory::default(),
+            unknown: UnknownKeyspaces::default(),
+            router: Router::new(boot),
+            engines: Engines::new(now, config.node, boot, &store)?,
+            disk: Disk::new(store, log.groups, &config.limits),
+            catalog: Catalog::default(),
+            peers: Peers::new(&config.timing),
+            watches: Watches::default(),
+            outbox: Outbox::default(),
+            config,
+        };
+        let log = node.disk.claim_log(GroupId::META);
+        node.with_engines(now, |engines, host| {
+            engines.raft.start(host, META_NAME.into(), GroupId::META, log)
+        })?;
+        node.follow_catalog(now)?;
+        Ok(node)
+    }
+
+    /// Calls the engines, and then carries out their effects.
+    fn with_engines<T>(&mut self, now: Now, call: impl FnOnce(&mut Engines, &mut Host<'_>) -> T) -> T {
+        let mut effects = Vec::new();
+        let (store, log, space) = self.disk.lend();
+        let mut host = Host {
+            now,
+            boot: self.boot,
+            cluster_version: self.catalog.cluster_version(),
+            config: &self.config,
+            directory: &self.directory,
+            peers: &self.peers,
+            pending_requests: self.router.len(),
+            ids: self.router.lend_ids(),
+            store,
+            log,
+            space,
+            effects: &mut effects,
+        };
+        let result = call(&mut self.engines, &mut host);
+        self.carry_out(now, effects);
+        result
+    }
+
+    /// As [`Node::with_engines`], for the fallback of a shard that has one.
+    fn with_fallback<T>(
+        &mut self,
+        now: Now,
+        group: GroupId,
+        call: impl FnOnce(&mut Fallback, &mut Host<'_>, &degrade::Replica) -> Result<T, Fatal>,
+    ) -> Result<T, Fatal> {
+        let standing = self.standing;
+        self.with_engines(now, |engines, host| engines.with_fallback(host, standing, group, call))
+    }
+
+    fn carry_out(&mut self, now: Now, effects: Vec<Effect>) {
+        for effect in effects {
+            match effect {
+                Effect::Output(output) => self.outbox.push(output),
+                Effect::Answer { id, body, facts } => self.answer_with(id, body, *facts),
+                Effect::Refuse { id, problem } => self.answer(id, Err(problem)),
+                Effect::Retry { id } => self.router.retry(id, 0),
+                Effect::Repeat { id } => drop(self.router.retry_repeatable(id, 0)),
+                Effect::LeaderKnown { group, leader } => self.router.leave_others(group, leader),
+                Effect::Ask { origin, request, group, deadline_ms } => {
+                    self.submit(Submission { group, ..Submission::new(origin, request, deadline_ms) });
+                }
+                Effect::ProbeLeader { origin, keyspace, group, deadline_ms, leader } => {
+                    let request = Request::new(keyspace, Op::Query(Query::Txn(Txn::default())));
+                    let probe = Submission::new(origin, request, deadline_ms);
+                    let id = self.router.insert(Submission { group: Some(group), ..probe });
+                    if let Some(leader) = leader {
+                        self.router.forward(now, &self.engines.raft, id, group, leader, &mut self.outbox);
+                    }
+                }
+                Effect::EndWatches { group, problem } => {
+                    self.watches.end_all(group, &problem, &mut self.outbox)
+                }
+                Effect::KeyspacesChanged => self.catalog.on_changed(),
+            }
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! The order in which the parts work in one poll.
+
+use types::Now;
+use wire::message::Pulse;
+
+use super::Node;
+use crate::{
+    api::{Fatal, NodeEvent, Output},
+    catalog::cluster_version::with_release,
+    degrade::Fallback,
+    router::receipts::Replicas,
+};
+
+impl Node {
+    /// Does all work that has become possible, and appends what the driver must carry out.
+    /// Call it after every round of [`Node::handle`].
+    ///
+    /// # Errors
+    /// [`Fatal`]: stop the process and keep the files.
+    pub fn poll(&mut self, now: Now, out: &mut Vec<Output>) -> Result<(), Fatal> {
+        self.clock.set_wall(now);
+        self.follow_space(now);
+        // Roles come first, so that requests released by a change of leaders find the new leader in this poll.
+        self.with_engines(now, |engines, host| engines.raft.follow_roles(host));
+        self.admit_known(now);
+        self.route(now)?;
+        // Only steps that begin from here on cause a second round.
+        self.router.take_more_to_do();
+        self.poll_raft(now)?;
+        let reconciles = self.poll_fallbacks(now)?;
+        if self.router.take_more_to_do() || reconciles {
+            self.route(now)?;
+            self.poll_raft(now)?;
+        }
+        self.with_engines(now, |engines, host| engines.paxos.poll(host))?;
+        if self.catalog.take_changed() {
+            self.follow_catalog(now)?;
+        }
+        let (store, raft) = (self.disk.store(), &mut self.engines.raft);
+        self.catalog.create_configured_keyspaces(&self.config, &self.directory, store, raft, &mut self.clock);
+        self.admit_known(now);
+        self.expire(now);
+        let (config, store, raft) = (&self.config, self.disk.store(), &self.engines.raft);
+        self.catalog.poll(now, config, &self.directory, store, raft, &mut self.outbox);
+        self.watches.serve(now, Replicas { config, store, raft }, &mut self.clock, &mut self.outbox)?;
+        self.poll_disk(now)?;
+        let pulse =
+            || with_release(&self.config, Pulse { boot: self.boot, ..self.disk.pulse(now, &self.config) });
+        self.peers.send_pulses(now, &self.config, pulse, &mut self.outbox);
+        self.outbox.flush(&mut self.clock, out);
+        out.extend(self.disk.take_batches().into_iter().map(Output::Write));
+        Ok(())
+    }
+
+    fn poll_raft(&mut self, now: Now) -> Result<(), Fatal> {
+        for group in self.engines.raft.ids() {
+            self.with_engines(now, |engines, host| engines.raft.poll(host, group))?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether a fallback submitted requests.
+    fn poll_fallbacks(&mut self, now: Now) -> Result<bool, Fatal> {
+        let mut submitted = false;
+        for group in self.engines.fallback_groups() {
+            submitted |= self.with_fallback(now, group, Fallback::poll)?;
+        }
+        Ok(submitted)
+    }
+
+    /// Begins the disk's jobs that are due: a checkpoint, removal of deleted rows, and shortening of the state file.
+    fn poll_disk(&mut self, now: Now) -> Result<(), Fatal> {
+        if self.disk.sweep_wants_checkpoint(now) {
+            self.engines.raft.request_checkpoint();
+        }
+        let (logged_bytes, is_requested) =
+            (self.engines.logged_bytes(), self.engines.raft.wants_checkpoint());
+        if self.disk.is_checkpoint_due(now, &self.config.limits, logged_bytes, is_requested) {
+            self.engines.checkpoint_begins();
+            match self.disk.begin_checkpoint() {
+                Some(job) => self.outbox.push(Output::Checkpoint(job)),
+                None => self.on_checkpointed(),
+            }
+        }
+        self.disk.reclaim(now, &mut self.outbox);
+        if self.disk.shrink_when_due(now, &self.config, || self.engines.raft.ids(), &mut self.outbox)? {
+            self.engines.raft.request_checkpoint();
+        }
+        Ok(())
+    }
+
+    /// Releases the log entries that the last checkpoint covers.
+    pub(super) fn on_checkpointed(&mut self) {
+        let (applied, mut needed) = self.engines.checkpointed(self.disk.store(), &self.config.limits);
+        needed.extend(self.disk.drop_from_log().into_iter().map(|group| (group, u64::MAX)));
+        self.outbox.push(Output::Retain(needed));
+        self.outbox.event(NodeEvent::Checkpointed { applied });
+    }
+
+    pub(super) fn follow_space(&mut self, now: Now) {
+        if self.disk.follow_space(&self.config, &mut self.peers, &mut self.outbox) {
+            self.engines.raft.room_changed(now);
+        }
+    }
+}

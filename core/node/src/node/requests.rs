@@ -1,0 +1,239 @@
+//! The way of a request through the parts, in the order of this file.
+//!
+//! 1. `submit` checks the request, which then waits in the router.
+//! 2. `route` gives it to an engine, or forwards it to its group's leader.
+//! 3. `answer` ends it with the result, or with the refusal from `expire`.
+//! 4. `reply` passes the result to the request's origin, which may submit a further request.
+
+use types::{Acks, GroupId, Guarantee, Hlc, Now, Problem, Receipt};
+
+use super::Node;
+use crate::{
+    api::{Fatal, Op, Reply, ReplyBody, Request, standing::Standing},
+    degrade::Step,
+    engine::ReceiptFacts,
+    problems,
+    raft::{Next, lost_writes},
+    request::{Origin, Submission},
+    router::{
+        ack_none, forwarding,
+        receipts::Replicas,
+        waiting::{Place, Waiting},
+    },
+};
+
+impl Node {
+    /// Accepts a request, or refuses it at once. An operation of several steps is replaced by its first step.
+    pub(super) fn submit(&mut self, submission: Submission) {
+        let Submission { origin, deadline_ms, .. } = submission;
+        if self.standing == Standing::Refused {
+            return self.reply(origin, Err(problems::disk_refused(self.config.node)));
+        }
+        let Origin::Client { token } = origin else { return self.admit(submission) };
+        let first_step = match &submission.request.op {
+            Op::Lost(op) => lost_writes::submission(token, op, deadline_ms),
+            Op::Catalog(_) => {
+                self.catalog.take(&self.config, &mut self.clock, token, submission.request, deadline_ms)
+            }
+            Op::Acquire(_) => self.router.take_acquire(&self.config, token, submission.request, deadline_ms),
+            _ => return self.admit(submission),
+        };
+        match first_step {
+            Ok(step) => self.admit(step),
+            Err(problem) => self.outbox.reply(token, Err(problem)),
+        }
+    }
+
+    pub(super) fn submit_all(&mut self, submissions: impl IntoIterator<Item = Submission>) {
+        submissions.into_iter().for_each(|submission| self.submit(submission));
+    }
+
+    fn admit(&mut self, mut submission: Submission) {
+        let Submission { origin, ref request, attempts, .. } = submission;
+        self.clock.observe(request.options.session.hlc());
+        if let Err(problem) =
+            self.router.check(&self.config, &self.directory, self.cluster_version(), request)
+        {
+            return self.reply(origin, Err(problem));
+        }
+        if self.router.gather(&self.directory, &submission) {
+            return;
+        }
+        if let Some(facts) = ack_none::early_facts(&self.config, &self.directory, &self.engines, &submission)
+        {
+            let hlc = self.clock.answer_hlc(&self.config);
+            let receipt = self.receipt(hlc, request, attempts, facts);
+            self.reply(origin, Ok(Reply { body: ReplyBody::Accepted, receipt }));
+            submission.origin = Origin::Nobody;
+        }
+        self.router.insert(submission);
+    }
+
+    /// Gives each request that is due to its engine or to the leader of its group.
+    pub(super) fn route(&mut self, now: Now) -> Result<(), Fatal> {
+        for id in self.router.routable(now.mono_ms, self.config.late_ms(now)) {
+            let Some(waiting) = self.router.get(id) else { continue };
+            match waiting.destination(&self.config, &self.directory, self.cluster_version()) {
+                Ok(Some(group)) => self.route_to_group(now, id, group)?,
+                Ok(None) => self.refuse_if_no_leader(now, id, GroupId::META),
+                Err(problem) => self.answer(id, Err(problem)),
+            }
+        }
+        self.with_engines(now, |engines, host| engines.raft.send_read_index(host));
+        Ok(())
+    }
+
+    fn route_to_group(&mut self, now: Now, id: u64, group: GroupId) -> Result<(), Fatal> {
+        let Some(waiting) = self.router.get(id) else { return Ok(()) };
+        let (request, deadline_ms) = (waiting.request.clone(), waiting.deadline_ms);
+        let (config, store, raft) = (&self.config, self.disk.store(), &self.engines.raft);
+        if group == GroupId::META
+            && let Op::Command(command) = &request.op
+            && let Some(problem) =
+                self.catalog.refuse_change(now, config, &self.directory, store, raft, command)
+        {
+            self.answer(id, Err(problem));
+        } else if let Op::Superseded { after } = &request.op {
+            self.answer_superseded(id, &request, after)?;
+        } else if self.engines.paxos.log(group).is_some() {
+            self.router.place(id, Place::Proposing(group));
+            self.with_engines(now, |engines, host| engines.paxos.take(host, group, id, request));
+        } else if self.directory.is_leaderless(&request.keyspace) {
+            self.router.place(id, Place::Leaderless(group));
+            self.with_engines(now, |engines, host| {
+                engines.leaderless.take(host, group, id, request, deadline_ms)
+            })?;
+        } else if let Op::Each(_) | Op::Copies(_) = request.op {
+            self.answer(id, Err(problems::only_without_leader()));
+        } else if waiting.is_for_fallback(&self.engines, group) {
+            self.route_to_fallback(now, id, group, &request, deadline_ms)?;
+        } else {
+            self.route_to_raft(now, id, group)?;
+        }
+        Ok(())
+    }
+
+    fn route_to_fallback(
+        &mut self,
+        now: Now,
+        id: u64,
+        group: GroupId,
+        request: &Request,
+        deadline_ms: u64,
+    ) -> Result<(), Fatal> {
+        self.start_fallback(now, group)?;
+        let step = self.with_fallback(now, group, |fallback, host, replica| {
+            fallback.take(host, replica, (id, deadline_ms), request)
+        })?;
+        match step {
+            Step::Raft => self.route_to_raft(now, id, group)?,
+            Step::RaftWith(request) => {
+                self.router.replace(id, *request);
+                self.route_to_raft(now, id, group)?;
+            }
+            Step::Accepted => self.router.place(id, Place::Provisional(group)),
+            Step::Done => {}
+        }
+        Ok(())
+    }
+
+    fn route_to_raft(&mut self, now: Now, id: u64, group: GroupId) -> Result<(), Fatal> {
+        let Some(asked) = self.router.get(id).map(Waiting::for_raft) else { return Ok(()) };
+        match self.with_engines(now, |engines, host| engines.raft.take(host, group, id, &asked))? {
+            Next::Kept => self.router.place(id, Place::Raft(group)),
+            Next::Done => {}
+            Next::Forward(leader) => {
+                self.router.forward(now, &self.engines.raft, id, group, leader, &mut self.outbox)
+            }
+            Next::NoLeader => self.refuse_if_no_leader(now, id, group),
+        }
+        Ok(())
+    }
+
+    fn refuse_if_no_leader(&mut self, now: Now, id: u64, group: GroupId) {
+        let (config, directory, raft) = (&self.config, &self.directory, &self.engines.raft);
+        if let Some(problem) = self.router.refuse_without_leader(now, config, directory, raft, id, group) {
+            self.answer(id, Err(problem));
+        }
+    }
+
+    /// Refuses the requests whose deadline has come, and those whose group has had no leader for too long.
+    pub(super) fn expire(&mut self, now: Now) {
+        for id in self.router.due(self.config.late_ms(now)) {
+            types::planted!(if self.config.has_bug(raft_group::Planted::LateUnanswered) {
+                self.router.remove(id);
+                continue;
+            });
+            let problem = self.router.why_late(&self.config, &self.directory, &self.engines, id);
+            self.answer(id, Err(problem));
+        }
+        for (id, problem) in self.router.give_up_without_leader(now, &self.config, &mut self.engines.raft) {
+            self.answer(id, Err(problem));
+        }
+    }
+
+    /// Answers a request for the list of superseded writes.
+    fn answer_superseded(&mut self, id: u64, request: &Request, after: &[u8]) -> Result<(), Fatal> {
+        match self.known_superseded(&request.keyspace, after)? {
+            Ok(page) => {
+                let of = self.directory.contract_of(request).replicas.unwrap_or(self.config.nodes());
+                let acks = Acks { required: 0, got: 0, of, durable: 0 };
+                let facts = ReceiptFacts::new(Guarantee::Eventual, Guarantee::Eventual, acks);
+                self.answer_with(id, ReplyBody::Superseded(page), facts);
+            }
+            Err(problem) => self.answer(id, Err(problem)),
+        }
+        Ok(())
+    }
+
+    /// Answers a request with its receipt, if it still waits.
+    pub(super) fn answer_with(&mut self, id: u64, body: ReplyBody, facts: ReceiptFacts) {
+        let Some(waiting) = self.router.get(id) else { return };
+        let hlc = self.clock.answer_hlc(&self.config);
+        let receipt = self.receipt(hlc, &waiting.request, waiting.attempts, facts);
+        self.answer(id, Ok(Reply { body, receipt }));
+    }
+
+    fn receipt(&self, hlc: Hlc, request: &Request, attempts: u32, facts: ReceiptFacts) -> Receipt {
+        let replicas = Replicas { config: &self.config, store: self.disk.store(), raft: &self.engines.raft };
+        replicas.receipt(hlc, &request.keyspace, &request.options.session, attempts, facts)
+    }
+
+    /// Ends a request, if it still waits.
+    pub(super) fn answer(&mut self, id: u64, result: Result<Reply, Problem>) {
+        if let Some((origin, result)) = self.router.finish(&mut self.engines, id, result) {
+            self.reply(origin, result);
+        }
+    }
+
+    /// Gives a result to the client, the peer or the part of this node that made the request.
+    fn reply(&mut self, origin: Origin, result: Result<Reply, Problem>) {
+        let (raft, out) = (&mut self.engines.raft, &mut self.outbox);
+        match origin {
+            Origin::Client { token } => out.reply(token, result),
+            Origin::Peer { from, boot, id } => forwarding::reply(from, boot, id, &result, out),
+            Origin::Gather { id, shard } => {
+                if let Some((origin, whole)) = self.router.on_gather_answer(raft, id, shard, result) {
+                    self.reply(origin, whole);
+                }
+            }
+            Origin::Acquire { id } => {
+                let next = self.router.on_acquire_answer(id, result, out);
+                self.submit_all(next);
+            }
+            Origin::Catalog { id } => {
+                let next = self.catalog.on_answer(&self.config, self.disk.store(), id, result, out);
+                self.submit_all(next);
+            }
+            Origin::Upgrade => self.catalog.on_upgrade_changed(),
+            Origin::KeyspaceList { asked_ms } => self.unknown.on_keyspace_list(asked_ms, &result),
+            Origin::ReadIndex { group, number } => raft.on_read_index_answer(group, number, result),
+            Origin::Reconcile { group } => self.engines.on_reconcile_ended(group),
+            Origin::LostTask { token } => out.reply(token, result.and_then(lost_writes::client_reply)),
+            Origin::LostReport { group } => raft.on_lost_report(group, result.is_ok()),
+            Origin::LostBound { group } => raft.on_lost_bound(group, result.is_ok()),
+            // The Raft engine learned a probe's result when the leader's answer arrived.
+            Origin::Probe { .. } | Origin::Nobody => {}
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Outputs that wait for the end of the next poll.
+
+use types::{GroupId, NodeId, Problem};
+use wire::PeerBody;
+
+use crate::{
+    api::{NodeEvent, Output, Reply, watch::WatchEvent},
+    clock::NodeClock,
+};
+
+/// Outputs for the driver, in the order in which it must carry them out.
+#[derive(Debug, Default)]
+pub(crate) struct Outbox {
+    outputs: Vec<Output>,
+}
+
+impl Outbox {
+    pub fn push(&mut self, output: Output) {
+        self.outputs.push(output);
+    }
+
+    pub fn reply(&mut self, token: u64, result: Result<Reply, Problem>) {
+        self.push(Output::Reply { token, result });
+    }
+
+    pub fn notify(&mut self, token: u64, event: WatchEvent) {
+        self.push(Output::Watch { token, event });
+    }
+
+    pub fn event(&mut self, event: NodeEvent) {
+        self.push(Output::Event(event));
+    }
+
+    pub fn send(&mut self, group: GroupId, to: NodeId, body: PeerBody) {
+        let message = wire::PeerMessage { group: group.0, body: Some(body), ..Default::default() };
+        self.push(Output::Send { to, message });
+    }
+
+    pub fn disconnect(&mut self, peer: NodeId, reason: impl Into<String>) {
+        self.push(Output::Disconnect { peer, reason: reason.into() });
+    }
+
+    /// The receiver of each waiting message.
+    pub fn receivers(&self) -> impl Iterator<Item = NodeId> {
+        self.outputs.iter().filter_map(|output| match output {
+            Output::Send { to, .. } => Some(*to),
+            _ => None,
+        })
+    }
+
+    /// Moves all outputs to `out`. The messages among them get one common timestamp.
+    pub fn flush(&mut self, clock: &mut NodeClock, out: &mut Vec<Output>) {
+        let mut hlc = None;
+        for output in &mut self.outputs {
+            if let Output::Send { message, .. } = output {
+                message.hlc = hlc.get_or_insert_with(|| clock.tick()).0;
+            }
+        }
+        out.append(&mut self.outputs);
+    }
+}

@@ -1,0 +1,124 @@
+//! Origins, numbers and checks of requests, which the router shares with the engines and the catalog.
+
+pub mod forwards_seen;
+pub mod value_kinds;
+pub mod versions;
+
+use types::{GroupId, NodeId};
+
+use crate::api::Request;
+
+/// Longest time that a forwarded request may wait here, whatever its sender says.
+pub(crate) const FORWARD_TIMEOUT_MS_MAX: u64 = 60_000;
+
+/// A request on its way to the router. A part that needs a request carried out returns this to the node.
+#[derive(Debug)]
+#[must_use]
+pub(crate) struct Submission {
+    pub origin: Origin,
+    pub request: Request,
+    /// Group that the request is for; `None`: the group of its keys.
+    pub group: Option<GroupId>,
+    pub deadline_ms: u64,
+    /// Tries so far, including this try and those of a peer that forwarded the request.
+    pub attempts: u32,
+}
+
+impl Submission {
+    /// The first try of a request to the group of its keys.
+    pub fn new(origin: Origin, request: Request, deadline_ms: u64) -> Submission {
+        Submission { origin, request, group: None, deadline_ms, attempts: 1 }
+    }
+}
+
+/// Receiver of the answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// A client of this node.
+    Client {
+        /// The driver's name for it.
+        token: u64,
+    },
+    /// A peer, on behalf of its client.
+    Peer {
+        /// The peer.
+        from: NodeId,
+        /// Random number of the peer's start.
+        boot: u64,
+        /// Number of the request at the peer.
+        id: u64,
+    },
+    /// This node, asking every shard of a keyspace.
+    Gather {
+        /// Number of the request that needs all shards.
+        id: u64,
+        /// This shard.
+        shard: u32,
+    },
+    /// This node, to know how old its replica is.
+    Probe {
+        /// The group.
+        group: GroupId,
+    },
+    /// This node, which needs the leader's index for strong reads that wait here.
+    ReadIndex {
+        /// The group.
+        group: GroupId,
+        /// Number of the ReadIndex request within the group.
+        number: u64,
+    },
+    /// This node, to raise the cluster's version or to note how far the upgrade is.
+    Upgrade,
+    /// This node, to reconcile a provisional write.
+    Reconcile {
+        /// The group.
+        group: GroupId,
+    },
+    /// Nobody: the client was answered before, or the node needs no answer.
+    Nobody,
+    /// A client of this node, about the list of lost writes.
+    LostTask {
+        /// The driver's name for it.
+        token: u64,
+    },
+    /// This node, to put what a group's log loses onto the list of lost writes; `None`: to decide what is on it.
+    LostReport {
+        /// The group.
+        group: Option<GroupId>,
+    },
+    /// This node, to say within which bounds writes of a group may be lost.
+    LostBound {
+        /// The group.
+        group: GroupId,
+    },
+    /// This node, working on a request for a lock.
+    Acquire {
+        /// Number of the request for the lock.
+        id: u64,
+    },
+    /// This node, to know whether its list of keyspaces is current.
+    KeyspaceList {
+        /// Time of the question.
+        asked_ms: u64,
+    },
+    /// This node, working on a request about the list of keyspaces.
+    Catalog {
+        /// Number of the request about the list.
+        id: u64,
+    },
+}
+
+/// Numbers of requests, of their parts and of tries: each is unique in this boot.
+#[derive(Debug, Default)]
+pub(crate) struct RequestIds {
+    last: u64,
+}
+
+impl RequestIds {
+    /// Takes `count` numbers, and returns the first.
+    pub fn take(&mut self, count: u64) -> u64 {
+        let first = self.last + 1;
+        self.last += count;
+        first
+    }
+}
