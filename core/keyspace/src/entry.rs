@@ -138,7 +138,7 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
     encode(
         kind::ENTRY,
         &EntryBody {
-            command,
+            command: command.into(),
             once,
             seen,
             quota_bytes,
@@ -161,7 +161,10 @@ pub fn decode_entry(data: &[u8]) -> Result<LogCommand, DecodeError> {
     if kind != kind::ENTRY {
         return Ok(LogCommand { terms: Terms::default(), command: decode_command(data)? });
     }
-    let body: EntryBody = strict(COMMAND, body)?;
+    let (command, body) = match borrow_command(body) {
+        Some((command, terms)) => (Some(command), terms),
+        None => (None, strict(COMMAND, body)?),
+    };
     let once = body.once.map(decode_once).transpose()?;
     let early = body.early.map(|early| Early {
         leader: NodeId(early.leader),
@@ -185,7 +188,19 @@ pub fn decode_entry(data: &[u8]) -> Result<LogCommand, DecodeError> {
     };
     // The terms may be empty: releases of cluster versions 1 and 2 wrote such an entry for a session that had seen
     // only leaderless groups.
-    Ok(LogCommand { terms, command: decode_command(&body.command)? })
+    Ok(LogCommand { terms, command: decode_command(command.unwrap_or(&body.command))? })
+}
+
+/// Splits a valid body that begins with its command, without a copy of the command; `None` for any other body.
+fn borrow_command(body: &[u8]) -> Option<(&[u8], EntryBody)> {
+    /// Protobuf key of [`EntryBody::command`]: field 1, length-delimited.
+    const COMMAND_KEY: u8 = 0x0a;
+    let mut rest = body.strip_prefix(&[COMMAND_KEY])?;
+    let length = prost::decode_length_delimiter(&mut rest).ok()?;
+    let is_canonical = length > 0 && body.len() - rest.len() == 1 + prost::length_delimiter_len(length);
+    let (command, rest) = rest.split_at_checked(length)?;
+    let terms: EntryBody = strict(COMMAND, rest).ok()?;
+    (is_canonical && terms.command.is_empty()).then_some((command, terms))
 }
 
 /// Whether an entry has the positions that its writer had seen of other groups. False if the bytes are not an

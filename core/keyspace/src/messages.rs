@@ -45,8 +45,8 @@ pub struct DeleteBody {
 /// A command with its terms. The inner command has its normal encoding.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct EntryBody {
-    #[prost(bytes = "vec", tag = "1")]
-    pub command: Vec<u8>,
+    #[prost(bytes = "bytes", tag = "1")]
+    pub command: bytes::Bytes,
     #[prost(message, optional, tag = "2")]
     pub once: Option<OnceBody>,
     #[prost(message, repeated, tag = "3")]

@@ -165,7 +165,7 @@ fn an_entry_of_another_format_is_refused() {
     let mut store = Store::open(Arc::new(MemFiles::new()), StoreOptions { cache_bytes: 1 << 20 })
         .expect("the store opens");
     // Field 1, the format, is 2.
-    let entry = types::Entry { index: 1, term: 1, data: Arc::from([0x08, 0x02].as_slice()) };
+    let entry = types::Entry { index: 1, term: 1, data: vec![0x08, 0x02].into() };
     let log = storage::RecoveredGroup { entries: vec![entry], ..storage::RecoveredGroup::default() };
     let refused = OwnLogs::default().start(&mut store, GROUPS[0], Some(log)).unwrap_err();
     assert_eq!(

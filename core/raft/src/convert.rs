@@ -3,9 +3,6 @@
 //! Entries from peers always have the engine's normal type. The wire format cannot express its configuration-change
 //! types, the only ones whose data the engine parses.
 
-use std::sync::Arc;
-
-use bytes::Bytes;
 use raft::eraftpb;
 use raft::eraftpb::MessageType;
 use types::{Entry, NodeId};
@@ -23,21 +20,12 @@ pub(crate) fn node_id(id: u64) -> Option<NodeId> {
 
 /// Converts an entry without copying its data.
 pub(crate) fn engine_entry(entry: &Entry) -> eraftpb::Entry {
-    eraftpb::Entry {
-        term: entry.term,
-        index: entry.index,
-        data: shared_bytes(&entry.data),
-        ..Default::default()
-    }
-}
-
-pub(crate) fn shared_bytes(data: &Arc<[u8]>) -> Bytes {
-    if data.is_empty() { Bytes::new() } else { Bytes::from_owner(Arc::clone(data)) }
+    eraftpb::Entry { term: entry.term, index: entry.index, data: entry.data.clone(), ..Default::default() }
 }
 
 pub(crate) fn own_entry(entry: &eraftpb::Entry) -> Entry {
     assert_eq!(entry.get_entry_type(), eraftpb::EntryType::EntryNormal, "membership is fixed");
-    Entry { index: entry.index, term: entry.term, data: Arc::from(&entry.data[..]) }
+    Entry { index: entry.index, term: entry.term, data: entry.data.clone() }
 }
 
 /// Converts a checked message for the engine. Fields that its kind does not use are dropped.

@@ -2,8 +2,8 @@
 //! module.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 
+use bytes::Bytes;
 use raft::eraftpb::{self, MessageType};
 use raft::{Config, INVALID_ID, Progress, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
 use types::{Entry, GroupId, HardState, LogPosition, NodeId};
@@ -12,7 +12,7 @@ use wire::message::{RaftKind, RaftMessage, WireEntry};
 use crate::cache::{LogCache, entry_bytes};
 use crate::check::{Receiver, StepError, Verdict};
 use crate::config::{GroupConfig, RecoverError, RecoveredLog};
-use crate::convert::{engine_id, node_id, shared_bytes, to_engine};
+use crate::convert::{engine_id, node_id, to_engine};
 use crate::read_lease::{LeasedRead, ReadLease};
 use crate::succession::{self, Succession};
 use crate::timeout::ElectionTimeout;
@@ -288,7 +288,7 @@ impl RaftGroup {
     /// # Panics
     ///
     /// If there are no commands, or one is empty: empty entries are the leader's own.
-    pub fn propose(&mut self, commands: Vec<Arc<[u8]>>) -> Result<Proposed, ProposeError> {
+    pub fn propose(&mut self, commands: Vec<Bytes>) -> Result<Proposed, ProposeError> {
         assert!(!commands.is_empty() && commands.iter().all(|command| !command.is_empty()));
         let raft = &self.engine.raft;
         if raft.state != StateRole::Leader {
@@ -308,9 +308,7 @@ impl RaftGroup {
         let mut message = eraftpb::Message::default();
         message.set_msg_type(MessageType::MsgPropose);
         message.from = raft.id;
-        let entries = commands
-            .iter()
-            .map(|command| eraftpb::Entry { data: shared_bytes(command), ..Default::default() });
+        let entries = commands.into_iter().map(|data| eraftpb::Entry { data, ..Default::default() });
         message.set_entries(entries.collect::<Vec<_>>().into());
         match self.engine.step(message) {
             Ok(()) => {}

@@ -29,8 +29,13 @@ pub trait File: Send + Sync + fmt::Debug {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError>;
     /// Writes all of `bytes` at `offset`, extending the file if needed.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
-    /// Like [`File::write_at`], for a part of the file that many small writes will overwrite.
-    fn prefill_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+    /// Like [`File::write_at`], for consecutive pieces that need not stay in a cache.
+    fn write_bulk_at(&self, offset: u64, pieces: &[&[u8]]) -> Result<(), DiskError> {
+        self.write_at(offset, &pieces.concat())
+    }
+    /// Like [`File::write_at`], at the end of a log that only this handle writes. The following bytes, up to a multiple
+    /// of 4096, may become zeros.
+    fn append_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         self.write_at(offset, bytes)
     }
     /// Truncates, or extends with zeros.

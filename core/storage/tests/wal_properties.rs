@@ -230,7 +230,7 @@ impl Bench {
             };
             let data = |index: u64| {
                 let stamp = [self.written.to_le_bytes(), index.to_le_bytes()].concat();
-                Arc::from(stamp.into_iter().cycle().take(change.bytes).collect::<Vec<_>>())
+                bytes::Bytes::from(stamp.into_iter().cycle().take(change.bytes).collect::<Vec<_>>())
             };
             let entry = |index| Entry { index, term, data: data(index) };
             let entries: Vec<_> = (first..first + change.count).map(entry).collect();
@@ -428,7 +428,7 @@ fn a_segment_of_another_history_is_refused() {
         let options = WalOptions { segment_bytes: 8192, entry_reserve_bytes: 300, boot_nonce: 5 };
         let (mut wal, _) = Wal::open(Arc::new(files.clone()), &IDENTITY, options).unwrap();
         for index in 1..=8 {
-            let entry = Entry { index, term: 1, data: Arc::from(vec![0; 700]) };
+            let entry = Entry { index, term: 1, data: vec![0; 700].into() };
             let hard_state = Some(HardState { term: 1, vote, commit: index - 1 });
             let write = GroupWrite { group: GroupId(1), reset: None, entries: vec![entry], hard_state };
             wal.append(&[WriteBatch { seq: WriteSeq(index), groups: vec![write] }]).unwrap();
@@ -455,4 +455,24 @@ fn replacing_freed_entries_stops_the_process() {
     bench.retain(0);
     bench.model.get_mut(&GroupId(1)).expect("it wrote").first_needed = 0;
     bench.append(&[Change { group: 1, count: 1, back: 2, bytes: 0, hard_state: false, reset: false }]);
+}
+
+#[test]
+fn a_spare_that_is_filled_ahead_leaves_little_work_to_any_append() {
+    const MIB: u64 = 1 << 20;
+    let files = MemFiles::new();
+    let options = WalOptions { segment_bytes: 16 * MIB, entry_reserve_bytes: 300, boot_nonce: 5 };
+    let (mut wal, _) = Wal::open(Arc::new(files.clone()), &IDENTITY, options).unwrap();
+    for index in 1..=20 {
+        let before = files.used_bytes();
+        let entries = vec![Entry { index, term: 1, data: vec![1; MIB as usize].into() }];
+        let write = GroupWrite { group: GroupId(1), reset: None, entries, hard_state: None };
+        wal.append(&[WriteBatch { seq: WriteSeq(index), groups: vec![write] }]).unwrap();
+        wal.fill_ahead().unwrap();
+        assert!(files.used_bytes() - before <= 2 * MIB, "append {index}");
+        assert_eq!(wal.stats().disk_bytes, files.used_bytes());
+    }
+    let (wal, recovered) = Wal::open(Arc::new(files.clone()), &IDENTITY, options).unwrap();
+    assert_eq!(recovered.groups[&GroupId(1)].entries.len(), 20);
+    assert_eq!((wal.stats().segments, files.used_bytes()), (2, 48 * MIB), "the unfinished spare is removed");
 }

@@ -141,8 +141,8 @@ impl Bench {
     fn append(&mut self, words: &Words<'_>) -> String {
         let count = words.number("count", 0);
         let entries = words.get("from").map(position).map_or(Vec::new(), |first| {
-            let data = Arc::from(vec![b'x'; words.number("bytes", 100) as usize]);
-            let entry = |index| Entry { index, term: first.term, data: Arc::clone(&data) };
+            let data = bytes::Bytes::from(vec![b'x'; words.number("bytes", 100) as usize]);
+            let entry = |index| Entry { index, term: first.term, data: data.clone() };
             (first.index..first.index + count.max(1)).map(entry).collect()
         });
         let hard_state = words.get("hard").map(|text| {

@@ -1,7 +1,7 @@
 //! Records that a Raft group stores in its log: entries, hard state, and the beginning of the log. Terms are from
 //! Ongaro's thesis, chapter 3.
 
-use std::sync::Arc;
+use bytes::Bytes;
 
 use crate::GroupId;
 
@@ -13,7 +13,7 @@ pub struct Entry {
     /// The leader's term when it created the entry.
     pub term: u64,
     /// The encoded command. Empty for the entry with which a new leader begins its term.
-    pub data: Arc<[u8]>,
+    pub data: Bytes,
 }
 
 /// State that must be durable before the node sends a vote or an acknowledgement.

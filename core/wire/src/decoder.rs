@@ -3,18 +3,22 @@
 //! Guarantees: it never panics on any bytes, and holds at most one frame. It checks lengths before it allocates
 //! memory by them. A frame is decompressed and parsed only after its checksum matched.
 
+use std::collections::BTreeMap;
+
 use bytes::{Bytes, BytesMut};
 use prost::Message;
 use types::limits::FRAME_MESSAGES_MAX;
 
 use crate::{
-    Features, PeerMessage,
+    Features, PeerBody, PeerMessage,
     frame::{FLAG_LZ4, FRAME_ITEMS_MAX, HEADER_BYTES, LZ4_SIZE_BYTES, PAYLOAD_BYTES_MAX, checksum},
     scan,
 };
 
 /// Largest possible ratio of an LZ4 block's uncompressed size to its own size.
 const LZ4_RATIO_MAX: usize = 255;
+/// Smallest payload whose memory its log entries may share.
+const SHARED_BYTES_MIN: usize = 8 * 1024;
 
 /// Reasons why a frame was rejected. None of it was delivered. The connection must be closed, since the beginning
 /// of the next frame is unknown; the peer connects again.
@@ -139,10 +143,11 @@ impl Decoder {
             return Ok(None);
         }
         let header = self.header()?;
+        self.pending.reserve(HEADER_BYTES + header.length as usize - self.pending.len());
         if !self.fill(HEADER_BYTES + header.length as usize, input) {
             return Ok(None);
         }
-        let payload = self.pending.split().freeze().split_off(HEADER_BYTES);
+        let payload = std::mem::take(&mut self.pending).freeze().split_off(HEADER_BYTES);
         let computed = checksum(header.length.to_le_bytes(), header.flags, &payload);
         if computed != header.crc && !self.ignores_checksums() {
             return Err(FrameError::BadChecksum { stated: header.crc, computed });
@@ -204,5 +209,26 @@ fn messages(payload: &Bytes) -> Result<Vec<PeerMessage>, FrameError> {
         return Err(FrameError::TooManyItems { items: contents.items });
     }
     let decode = |message: Bytes| PeerMessage::decode(message).map_err(|_| FrameError::Malformed);
-    contents.messages.into_iter().map(decode).collect()
+    let mut messages: Vec<_> = contents.messages.into_iter().map(decode).collect::<Result<_, _>>()?;
+    detach_entries(&mut messages, payload.len());
+    Ok(messages)
+}
+
+/// Copies log entries out of their frame, unless the entries of one group fill most of it. A group keeps its entries
+/// for a long time, and each would keep the memory of the whole frame.
+fn detach_entries(messages: &mut [PeerMessage], payload_bytes: usize) {
+    let mut kept_bytes = BTreeMap::<u64, usize>::new();
+    for message in messages.iter().filter(|_| payload_bytes >= SHARED_BYTES_MIN) {
+        if let Some(PeerBody::Raft(raft)) = &message.body {
+            *kept_bytes.entry(message.group).or_default() +=
+                raft.entries.iter().map(|entry| entry.data.len()).sum::<usize>();
+        }
+    }
+    for message in messages {
+        if let Some(PeerBody::Raft(raft)) = &mut message.body
+            && kept_bytes.get(&message.group).is_none_or(|bytes| *bytes < payload_bytes / 8 * 7)
+        {
+            raft.entries.iter_mut().for_each(|entry| entry.data = Bytes::copy_from_slice(&entry.data));
+        }
+    }
 }

@@ -105,6 +105,7 @@ impl FrameBuilder {
         if full {
             return Ok(Push::Full);
         }
+        self.bytes.reserve(bytes);
         self.bytes.push(MESSAGES_KEY);
         message.encode_length_delimited(&mut self.bytes).expect("a Vec grows");
         self.messages += 1;

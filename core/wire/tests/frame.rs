@@ -332,3 +332,13 @@ fn fields_of_a_newer_peer_are_skipped() {
     payload.extend(bytes);
     assert_eq!(decode_all(&sealed(0, &payload), &[3], Features::NONE), Ok(vec![vec![message]]));
 }
+
+#[test]
+fn an_entry_keeps_the_memory_of_its_frame_only_if_its_group_fills_the_frame() {
+    let entry = |bytes| WireEntry { index: 1, term: 1, data: vec![1; bytes].into() };
+    let sent = [raft(vec![entry(50_000), entry(10)]), PeerMessage { group: 2, ..raft(vec![entry(10)]) }];
+    let frame = encode_frame(&sent, Features::NONE).unwrap().unwrap();
+    let received = Decoder::new(Features::NONE).decode(&mut &frame.bytes[..]).unwrap().unwrap();
+    let is_copy = |message: &PeerMessage| matches!(&message.body, Some(PeerBody::Raft(raft)) if raft.entries[0].data.is_unique());
+    assert_eq!(received.iter().map(is_copy).collect::<Vec<_>>(), [false, true]);
+}

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
-use std::sync::Arc;
 
 use raft_group::{GroupConfig, GroupOutput, GroupReady, RaftGroup, ReadError, RecoveredLog, StepError};
 use types::{Entry, GroupId, HardState, LogPosition, NodeId, Role};
@@ -384,7 +383,7 @@ impl Cluster {
         node: u64,
         data: &[&str],
     ) -> Result<raft_group::Proposed, raft_group::ProposeError> {
-        let commands = data.iter().map(|data| Arc::from(data.as_bytes())).collect();
+        let commands = data.iter().map(|data| data.to_string().into()).collect();
         self.with(node, |group| group.propose(commands)).expect("the node is up")
     }
 }

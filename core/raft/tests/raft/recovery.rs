@@ -1,7 +1,5 @@
 //! Contradictions in a recovered log: each is an error that names the place.
 
-use std::sync::Arc;
-
 use raft_group::{GroupConfig, GroupOutput, RaftGroup, RecoverError, RecoveredLog};
 use types::{Entry, GroupId, HardState, LogPosition, NodeId, Role};
 
@@ -26,11 +24,8 @@ fn position(index: u64, term: u64) -> LogPosition {
 
 /// A log that begins after `start` with entries of these terms.
 fn log(start: (u64, u64), terms: &[u64], hard: (u64, u64, u64), applied: (u64, u64)) -> RecoveredLog {
-    let entries = terms.iter().zip(start.0 + 1..).map(|(term, index)| Entry {
-        index,
-        term: *term,
-        data: Arc::from(&b"x"[..]),
-    });
+    let entries =
+        terms.iter().zip(start.0 + 1..).map(|(term, index)| Entry { index, term: *term, data: "x".into() });
     RecoveredLog {
         hard_state: HardState { term: hard.0, vote: hard.1, commit: hard.2 },
         start: position(start.0, start.1),

@@ -14,10 +14,6 @@ use crate::{DiskError, File, Files, StoreError, store::view::View};
 /// Most files that a checkpoint has open. It writes them all before it syncs the first, so that they share commits of
 /// the file system's journal.
 const OPEN_FILES_MAX: usize = 64;
-/// Bytes after which a checkpoint syncs. A sync of the log may have to wait for them.
-const SYNC_BYTES: usize = 2 * 1024 * 1024;
-/// Batches below this size are joined into writes of this size.
-const WRITE_BYTES: usize = 128 * 1024;
 /// Most damaged blocks that wait for the node. Further ones are reported by their next read.
 const DAMAGED_MAX: usize = 16_384;
 
@@ -151,26 +147,12 @@ impl SegmentFiles {
         &self,
         tails: impl Iterator<Item = (GroupId, u64, &'a [(u64, Bytes)])>,
     ) -> Result<(), DiskError> {
-        let (mut written, mut joined, mut unsynced_bytes) = (Vec::new(), Vec::new(), 0);
+        let mut written = Vec::new();
         for (group, number, batches) in tails {
+            let Some((position, _)) = batches.first() else { continue };
             let file = self.open_or_create(group, number)?;
-            for (at, (position, batch)) in batches.iter().enumerate() {
-                if unsynced_bytes >= SYNC_BYTES {
-                    written.drain(..).chain([file.clone()]).try_for_each(sync)?;
-                    unsynced_bytes = 0;
-                }
-                unsynced_bytes += batch.len();
-                if joined.is_empty() && batch.len() >= WRITE_BYTES {
-                    file.write_at(*position, batch)?;
-                    continue;
-                }
-                let begin = position - joined.len() as u64;
-                joined.extend_from_slice(batch);
-                if joined.len() >= WRITE_BYTES || at + 1 == batches.len() {
-                    file.write_at(begin, &joined)?;
-                    joined.clear();
-                }
-            }
+            let pieces: Vec<&[u8]> = batches.iter().map(|(_, batch)| &batch[..]).collect();
+            file.write_bulk_at(*position, &pieces)?;
             written.push(file);
             if written.len() == OPEN_FILES_MAX {
                 written.drain(..).try_for_each(sync)?;

@@ -144,7 +144,7 @@ impl Wal {
             }
         }
         layout::end_frame(&mut buffer, at, self.epoch, self.offset, self.active_bytes());
-        let written = self.active.write_at(self.offset, &buffer).and_then(|()| self.active.sync());
+        let written = self.active.append_at(self.offset, &buffer).and_then(|()| self.active.sync());
         self.buffer = buffer;
         self.keep_failure(written).map_err(AppendError::Disk)?;
         self.offset += layout::frame_bytes(payload_bytes);
@@ -204,6 +204,17 @@ impl Wal {
         self.keep_failure(made)
     }
 
+    /// Fills the next spare segment as far as the active one is used. Calls between appends spread this work, for which
+    /// all writes would otherwise wait when a segment ends.
+    ///
+    /// # Errors
+    /// The disk failed, now or earlier, which is as final as [`AppendError::Disk`].
+    pub fn fill_ahead(&mut self) -> Result<(), DiskError> {
+        self.check_usable()?;
+        let filled = self.spares.fill_ahead(&*self.files, self.offset);
+        self.keep_failure(filled)
+    }
+
     /// Statistics for status and metrics.
     pub fn stats(&self) -> WalStats {
         let spares = self.spares.count();
@@ -212,7 +223,7 @@ impl Wal {
         WalStats {
             segments: self.groups.segments.len(),
             spares,
-            disk_bytes: segment_bytes + spares as u64 * self.options.segment_bytes,
+            disk_bytes: segment_bytes + self.spares.disk_bytes(),
             active_sequence: active.sequence,
             active_offset: self.offset,
         }
@@ -295,7 +306,7 @@ fn begin_segment(
     record::put_head(&mut bytes, previous_end, groups.heads());
     layout::end_frame(&mut bytes, at, header.epoch, SEGMENT_HEADER_BYTES, header.segment_bytes);
     let file = files.open(&spare)?;
-    file.write_at(0, &bytes)?;
+    file.append_at(0, &bytes)?;
     file.sync()?;
     files.rename(&spare, &layout::segment_name(header.sequence))?;
     let head_bytes = layout::frame_bytes(record::head_bytes(groups.logs.len()));

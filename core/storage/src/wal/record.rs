@@ -2,8 +2,7 @@
 //! every group. It is encoded by hand with fixed widths: entry bytes are copied directly between the log's buffer
 //! and the entry, every byte has one meaning, and the length is known before encoding.
 
-use std::sync::Arc;
-
+use bytes::Bytes;
 use types::{Entry, GroupId, GroupWrite, HardState, LogPosition, WriteBatch};
 
 const KIND_WRITE: u8 = 1;
@@ -144,7 +143,7 @@ fn read_write(fields: &mut Fields<'_>) -> Result<LoggedWrite, String> {
         for index in first..first + u64::from(count) {
             let term = fields.u64()?;
             let data_bytes = u32::from_le_bytes(fields.array()?);
-            let data = Arc::from(fields.take(data_bytes as usize)?);
+            let data = Bytes::copy_from_slice(fields.take(data_bytes as usize)?);
             entries.push(Entry { index, term, data });
         }
     }

@@ -1,5 +1,6 @@
 //! The real disk behind [`storage::Files`]: one data directory, locked by one process.
 
+mod direct;
 mod lock;
 mod real_files;
 #[cfg(test)]

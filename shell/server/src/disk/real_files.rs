@@ -8,18 +8,18 @@ use std::{
     fs, io,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use storage::{DiskError, File, Files};
 
-use super::lock::LOCK_FILE;
+use super::{direct::Direct, lock::LOCK_FILE};
 
 /// Suffix of replacements that a crash left unfinished. They are not listed, and are removed when the directory is
 /// opened.
 const UNFINISHED: &str = ".unfinished";
-/// The smallest unit of the page cache.
-const PAGE_BYTES: usize = 4096;
+/// Smallest bulk write that bypasses the page cache. Shorter writes to many files reach the disk sooner together.
+const DIRECT_BYTES_MIN: usize = 128 * 1024;
 
 /// A directory of files.
 #[derive(Debug)]
@@ -62,7 +62,7 @@ impl RealFiles {
     }
 
     fn file(&self, file: fs::File, path: PathBuf) -> Arc<dyn File> {
-        Arc::new(RealFile { file, path })
+        Arc::new(RealFile { file, path, appender: Mutex::default() })
     }
 }
 
@@ -134,9 +134,15 @@ struct RealFile {
     file: fs::File,
     /// Path at the time of opening, for messages.
     path: PathBuf,
+    /// Writer that remembers the last page of the last append. Every other change of the file discards it.
+    appender: Mutex<Option<Direct>>,
 }
 
 impl RealFile {
+    fn appender(&self) -> MutexGuard<'_, Option<Direct>> {
+        self.appender.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn done<T>(&self, result: io::Result<T>) -> Result<T, DiskError> {
         result.map_err(|error| disk_error(&self.path, &error))
     }
@@ -152,17 +158,25 @@ impl File for RealFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+        *self.appender() = None;
         self.done(self.file.write_all_at(bytes, offset))
     }
 
-    /// Writes page by page. Linux caches a long write as one large folio, all of which each later write makes dirty.
-    /// Dropping the file from the cache instead would make those writes read the disk.
-    fn prefill_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
-        let mut pages = (offset..).step_by(PAGE_BYTES).zip(bytes.chunks(PAGE_BYTES));
-        pages.try_for_each(|(offset, page)| self.write_at(offset, page))
+    fn write_bulk_at(&self, offset: u64, pieces: &[&[u8]]) -> Result<(), DiskError> {
+        if pieces.iter().map(|piece| piece.len()).sum::<usize>() < DIRECT_BYTES_MIN {
+            return self.write_at(offset, &pieces.concat());
+        }
+        let mut direct = self.appender().take().unwrap_or_else(|| Direct::new(&self.file));
+        self.done(direct.write(&self.file, offset, pieces))
+    }
+
+    fn append_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+        let mut appender = self.appender();
+        self.done(appender.get_or_insert_with(|| Direct::new(&self.file)).append(&self.file, offset, bytes))
     }
 
     fn set_len(&self, len: u64) -> Result<(), DiskError> {
+        *self.appender() = None;
         self.done(self.file.set_len(len))
     }
 

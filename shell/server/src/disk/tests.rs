@@ -130,3 +130,39 @@ fn a_path_that_is_a_file_is_refused_by_name() {
     let error = DataDir::open(&path).unwrap_err();
     assert!(error.to_string().contains(path.to_str().unwrap()), "{error}");
 }
+
+#[test]
+fn all_kinds_of_writes_mix_at_any_position_and_length() {
+    const FILE_BYTES: usize = 2 << 20;
+    let (_directory, files) = directory();
+    let mut random = fastrand::Rng::with_seed(1);
+    let source: Vec<u8> = (0..FILE_BYTES).map(|_| random.u8(1..)).collect();
+    let (file, mut expected) = (files.create("spare").unwrap(), vec![0; FILE_BYTES]);
+    file.write_bulk_at(0, &[&expected]).unwrap();
+    files.rename("spare", "log").unwrap();
+    let (mut end, mut found) = (0_usize, vec![0; FILE_BYTES]);
+    for step in 0..400 {
+        let length = [20, 600, 4096, 1 << 17, 1 << 18, 600_000][random.usize(..6)] + random.usize(..3) - 1;
+        // The log overwrites the last bytes of its previous append.
+        let next = [end.saturating_sub(16), end, end.next_multiple_of(4096)][random.usize(..3)];
+        let at = next % (FILE_BYTES - length);
+        let bytes = &source[random.usize(..FILE_BYTES - length)..][..length];
+        end = at + length;
+        expected[at..end].copy_from_slice(bytes);
+        match random.u8(..4) {
+            0 => file.write_at(at as u64, bytes).unwrap(),
+            1 => {
+                let pieces: Vec<_> = bytes.chunks([61, 5_000, length][random.usize(..3)]).collect();
+                file.write_bulk_at(at as u64, &pieces).unwrap();
+            }
+            _ => {
+                file.append_at(at as u64, bytes).unwrap();
+                expected[end..end.next_multiple_of(4096)].fill(0);
+            }
+        }
+        files.open("log").unwrap().read_at(0, &mut found).unwrap();
+        assert!(found == expected, "step {step}: {length} bytes at {at}");
+    }
+    file.write_bulk_at(FILE_BYTES as u64 - 5, &[&source[..300_000]]).unwrap();
+    assert_eq!(file.len().unwrap(), FILE_BYTES as u64 + 299_995);
+}

@@ -1,6 +1,6 @@
 //! One connection. Its requests take effect and are answered in the order of their arrival.
 //!
-//! Produce requests overlap: each enters the log without waiting for the commit of its predecessor. Every other
+//! Large Produce requests overlap: each enters the log without waiting for the commit of its predecessor. Every other
 //! request runs alone.
 
 use std::{convert::Infallible, iter};
@@ -16,18 +16,23 @@ use super::{
 
 /// Most submissions that wait for their commit. Each has all Produce requests that had arrived together.
 const PIPELINE_MAX: usize = 8;
+/// Smallest submission that the next one may overlap. After a smaller one, the requests that arrive until its commit
+/// share one log entry.
+const OVERLAP_BYTES_MIN: usize = 32 * 1024;
 /// Size of the API key and the version at the start of a request.
 const KIND_BYTES: usize = 4;
 
 struct Connection {
     frames: Frames,
     session: Session,
+    /// Size of the requests in the last submission.
+    submitted_bytes: usize,
     pipeline: FuturesOrdered<BoxFuture<'static, Result<Response, Close>>>,
 }
 
 /// Serves a client, and returns why its connection ended.
 pub(super) async fn serve(frames: Frames, session: Session) -> Close {
-    let mut connection = Connection { frames, session, pipeline: FuturesOrdered::new() };
+    let mut connection = Connection { frames, session, submitted_bytes: 0, pipeline: FuturesOrdered::new() };
     let Err(close) = connection.run().await;
     // The node skips a request that nobody waits for, but a producer with acks=0 does not wait.
     while connection.pipeline.next().await.is_some() {}
@@ -41,11 +46,12 @@ impl Connection {
             login::authenticate(&mut self.frames, &self.session).await?;
         }
         loop {
-            let waiting = self.pipeline.len();
+            let pipeline_max = if self.submitted_bytes < OVERLAP_BYTES_MIN { 1 } else { PIPELINE_MAX };
+            let has_room = self.pipeline.len() < pipeline_max;
             tokio::select! {
                 biased;
                 Some(response) = self.pipeline.next() => self.send_with_ready(response?).await?,
-                frame = self.frames.next(REQUEST_BYTES_MAX), if waiting < PIPELINE_MAX => self.take(frame).await?,
+                frame = self.frames.next(REQUEST_BYTES_MAX), if has_room => self.take(frame).await?,
             }
         }
     }
@@ -63,6 +69,8 @@ impl Connection {
             && let Some(kind @ [0, 0, ..]) = frame.get(..KIND_BYTES)
         {
             let frames = iter::once(frame.clone()).chain(iter::from_fn(|| self.frames.buffered(kind)));
+            self.submitted_bytes = 0;
+            let frames = frames.inspect(|frame| self.submitted_bytes += frame.len());
             let calls = frames.map(|frame| self.session.call(frame)).collect::<Result<_, _>>()?;
             self.pipeline.push_back(produce::submit(self.session.door(), calls).await?.boxed());
             return Ok(());

@@ -20,7 +20,10 @@ use super::{
 };
 
 /// Bytes that each write timeout covers, so that a slow link does not count as dead.
-const WRITE_BYTES: usize = 64 * 1024;
+///
+/// It is no multiple of the page size. rustls copies each part to the fifth byte of an aligned buffer, and AMD's Zen 3
+/// copies many times slower if the target is a few bytes behind the source within its page.
+const WRITE_BYTES: usize = 64 * 1024 - 192;
 /// Time limit for closing a connection cleanly.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 

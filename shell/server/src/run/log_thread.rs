@@ -95,6 +95,7 @@ impl Work {
             }
             self.free_segments();
             while !self.pending.is_empty() && self.append() {}
+            self.parts.wal.fill_ahead().unwrap_or_else(|error| disk_failed(&error));
             if self.checked_at.elapsed() >= SPACE_CHECK || self.bytes_since_check >= SPACE_CHECK_BYTES {
                 self.check_space();
             }
