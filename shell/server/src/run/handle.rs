@@ -25,7 +25,7 @@ use super::{
     degradation::Degradation,
     inbox::{ClientRequest, Inbox, NodeMessage, Refused, Scrub, ToldTogether},
     leadership::Leadership,
-    node_thread::{Contracts, Facts, Leaderless},
+    rounds::{Contracts, Facts, Leaderless},
     verifying,
 };
 use crate::{

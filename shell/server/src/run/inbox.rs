@@ -13,7 +13,7 @@ use std::{
 use node::{Compared, Input, NodeStatus, Reply, Request, WatchEvent, WatchRequest, backup::Viewed};
 use prost::Message;
 use storage::{GroupState, ScrubJob, Shrunk};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use types::{NodeId, Problem, SessionToken};
 use wire::PeerMessage;
 
@@ -28,6 +28,8 @@ pub const PEER_BYTES_MAX: u32 = 64 * 1024 * 1024;
 pub const BATCH_MAX: usize = 4_096;
 /// Most client requests taken at once. It bounds how long a new request waits behind others.
 const REQUESTS_MAX: usize = 256;
+/// Number of messages that wait after a round of the task, from which the node's thread takes over.
+const BACKLOG_MIN: usize = 64;
 
 /// A watch's token, and the events of one step of the node. They stay together, so that the grouping of events in
 /// responses does not depend on thread timing.
@@ -98,7 +100,8 @@ pub(crate) struct Inbox {
     metrics: Arc<Metrics>,
     peer_room: Semaphore,
     queue: Mutex<Queue>,
-    arrived: Condvar,
+    wake_thread: Condvar,
+    wake_task: Notify,
 }
 
 #[derive(Debug)]
@@ -107,9 +110,16 @@ struct Queue {
     /// Number of client messages in `messages`: requests about the node, and watches.
     clients: usize,
     requests: FairQueue<ClientRequest>,
-    /// Whether the node's thread waits, and was not notified yet. A notification is a system call.
-    is_asleep: bool,
+    /// The taker of the next messages; `None` while both takers wait.
+    taker: Option<Taker>,
     closed: bool,
+}
+
+/// The two runners of the node's rounds ([`super::node_thread`]).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Taker {
+    Task,
+    Thread,
 }
 
 impl Queue {
@@ -122,15 +132,15 @@ impl Inbox {
     /// An inbox for at most `clients_max` waiting client requests.
     pub(crate) fn new(clients_max: usize, metrics: Arc<Metrics>) -> Inbox {
         let requests = FairQueue::new(clients_max);
-        let queue =
-            Queue { messages: VecDeque::new(), clients: 0, requests, is_asleep: false, closed: false };
+        let queue = Queue { messages: VecDeque::new(), clients: 0, requests, taker: None, closed: false };
         Inbox {
             clients_max,
             started: Instant::now(),
             metrics,
             peer_room: Semaphore::new(PEER_BYTES_MAX as usize),
             queue: Mutex::new(queue),
-            arrived: Condvar::new(),
+            wake_thread: Condvar::new(),
+            wake_task: Notify::new(),
         }
     }
 
@@ -163,7 +173,7 @@ impl Inbox {
         }
         let now_us = self.now_us();
         let refused = queue.requests.push(now_us, asked, now_us + time_limit.as_micros() as u64, request);
-        self.wake(queue);
+        self.wake(queue, Taker::Task);
         if let Some(refused) = refused {
             self.refuse(refused);
         }
@@ -184,21 +194,42 @@ impl Inbox {
         Ok(())
     }
 
-    /// Takes up to [`BATCH_MAX`] messages, and waits for the first until `until`. Returns false when the inbox is
+    /// Blocks the node's thread until it has to take messages, at most until `until`. Returns false when the inbox is
     /// closed and empty.
-    pub(crate) fn take(&self, until: Instant, batch: &mut Vec<NodeMessage>) -> bool {
+    pub(crate) fn wait(&self, until: Instant) -> bool {
+        let mut queue = self.lock();
+        if queue.is_empty() {
+            queue.taker = None;
+            let time_limit = until.saturating_duration_since(Instant::now());
+            let waits = |queue: &mut Queue| queue.taker != Some(Taker::Thread) && !queue.closed;
+            let waited = self.wake_thread.wait_timeout_while(queue, time_limit, waits);
+            queue = waited.unwrap_or_else(PoisonError::into_inner).0;
+        }
+        queue.taker = Some(Taker::Thread);
+        !queue.closed || !queue.is_empty()
+    }
+
+    /// Completes when a message has arrived for the node's task, which then calls [`Inbox::task_done`].
+    pub(crate) async fn task_wanted(&self) {
+        self.wake_task.notified().await;
+    }
+
+    /// Ends the turn of the node's task.
+    pub(crate) fn task_done(&self) {
+        let mut queue = self.lock();
+        if queue.taker == Some(Taker::Task) {
+            queue.taker = None;
+            if !queue.is_empty() {
+                let few = queue.messages.len() + queue.requests.len() < BACKLOG_MIN;
+                self.wake(queue, if few { Taker::Task } else { Taker::Thread });
+            }
+        }
+    }
+
+    /// Takes up to [`BATCH_MAX`] messages and [`REQUESTS_MAX`] requests.
+    pub(crate) fn take(&self, batch: &mut Vec<NodeMessage>) {
         let begin = batch.len();
         let mut queue = self.lock();
-        while queue.is_empty() && !queue.closed {
-            let wait = until.saturating_duration_since(Instant::now());
-            if wait == Duration::ZERO {
-                return true;
-            }
-            queue.is_asleep = true;
-            let waited = self.arrived.wait_timeout(queue, wait);
-            queue = waited.unwrap_or_else(PoisonError::into_inner).0;
-            queue.is_asleep = false;
-        }
         let count = queue.messages.len().min(BATCH_MAX);
         batch.extend(queue.messages.drain(..count));
         for message in &batch[begin..] {
@@ -217,10 +248,9 @@ impl Inbox {
                 next => refused.push(next),
             }
         }
-        let goes_on = batch.len() > begin || !queue.is_empty() || !queue.closed;
+
         drop(queue);
         refused.into_iter().for_each(|refused| self.refuse(refused));
-        goes_on
     }
 
     fn now_us(&self) -> u64 {
@@ -247,20 +277,24 @@ impl Inbox {
     pub(crate) fn close(&self) {
         self.lock().closed = true;
         self.peer_room.close();
-        self.arrived.notify_all();
+        self.wake_thread.notify_all();
     }
 
     fn push(&self, mut queue: MutexGuard<'_, Queue>, message: NodeMessage) {
         if !queue.closed {
             queue.messages.push_back(message);
-            self.wake(queue);
+            self.wake(queue, Taker::Task);
         }
     }
 
-    fn wake(&self, mut queue: MutexGuard<'_, Queue>) {
-        if std::mem::take(&mut queue.is_asleep) {
+    fn wake(&self, mut queue: MutexGuard<'_, Queue>, taker: Taker) {
+        if queue.taker.is_none() {
+            queue.taker = Some(taker);
             drop(queue);
-            self.arrived.notify_one();
+            match taker {
+                Taker::Task => self.wake_task.notify_one(),
+                Taker::Thread => self.wake_thread.notify_one(),
+            }
         }
     }
 
@@ -301,7 +335,8 @@ mod tests {
         assert_eq!(inbox.push_client(status()), Err(Refused::Full));
         inbox.push_input(Input::Tick);
         let mut batch = Vec::new();
-        assert!(inbox.take(Instant::now(), &mut batch));
+        assert!(inbox.wait(Instant::now()));
+        inbox.take(&mut batch);
         assert_eq!(batch.len(), 3);
         inbox.push_client(status()).unwrap();
     }
@@ -313,10 +348,10 @@ mod tests {
         let mut second = Box::pin(inbox.push_peer(NodeId(1), message(1)));
         let waits = std::future::poll_fn(|context| Poll::Ready(second.as_mut().poll(context).is_pending()));
         assert!(waits.await);
-        inbox.take(Instant::now(), &mut Vec::new());
+        inbox.take(&mut Vec::new());
         second.await;
         let mut batch = Vec::new();
-        inbox.take(Instant::now(), &mut batch);
+        inbox.take(&mut batch);
         assert_eq!(batch.len(), 1);
     }
 
@@ -340,8 +375,28 @@ mod tests {
         };
         assert_eq!(code(&mut shed), ErrorCode::Overloaded);
         let mut batch = Vec::new();
-        assert!(inbox.take(Instant::now(), &mut batch));
+        assert!(inbox.wait(Instant::now()));
+        inbox.take(&mut batch);
         assert_eq!((batch.len(), code(&mut late)), (0, ErrorCode::DeadlineExceeded));
+    }
+
+    #[test]
+    fn the_task_takes_few_messages_and_the_thread_a_backlog() {
+        use futures_util::FutureExt;
+        let inbox = inbox(1);
+        let is_task_wanted = || inbox.task_wanted().now_or_never().is_some();
+        for (arrivals, stays_with_task) in [(0, false), (1, true), (BACKLOG_MIN, false)] {
+            inbox.push_input(Input::Tick);
+            assert!(is_task_wanted());
+            inbox.take(&mut Vec::new());
+            (0..arrivals).for_each(|_| inbox.push_input(Input::Tick));
+            inbox.task_done();
+            assert_eq!(is_task_wanted(), stays_with_task);
+            inbox.take(&mut Vec::new());
+            inbox.task_done();
+        }
+        inbox.push_input(Input::Tick);
+        assert!(!is_task_wanted(), "the thread continues until it waits");
     }
 
     #[test]
@@ -351,8 +406,9 @@ mod tests {
         inbox.close();
         assert_eq!(inbox.push_client(status()), Err(Refused::Closed));
         let mut batch = Vec::new();
-        assert!(inbox.take(Instant::now(), &mut batch));
+        assert!(inbox.wait(Instant::now()));
+        inbox.take(&mut batch);
         assert_eq!(batch.len(), 1);
-        assert!(!inbox.take(Instant::now(), &mut batch));
+        assert!(!inbox.wait(Instant::now()));
     }
 }

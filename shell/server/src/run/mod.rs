@@ -11,12 +11,14 @@
 mod clock;
 mod degradation;
 mod descriptors;
+mod event_log;
 mod handle;
 mod inbox;
 mod leadership;
 mod log_thread;
 mod node_thread;
 mod recover;
+mod rounds;
 mod stop;
 mod store_thread;
 mod verifying;
@@ -199,7 +201,7 @@ pub async fn run(
     });
     let (store, store_thread) = store_thread::start(inbox.clone(), metrics.clone());
     let (facts, known_facts) = watch::channel(recovered.node.facts().map(Arc::new).unwrap_or_default());
-    let contracts = node_thread::contracts_of(&recovered.node).unwrap_or_default();
+    let contracts = rounds::contracts_of(&recovered.node).unwrap_or_default();
     let (contracts, known_contracts) = watch::channel(contracts);
     let (leaderless, known_leaderless) = watch::channel(Default::default());
     let memory = Memory::watch(config.limits.memory_reserve_bytes());
@@ -213,7 +215,7 @@ pub async fn run(
         memory,
     );
     background.spawn(streams::compact_forever(node.clone(), state.fetch_budget().clone(), metrics.clone()));
-    let node_thread = node_thread::start(node_thread::NodeThread {
+    let node_thread = node_thread::start(rounds::Parts {
         node: recovered.node,
         clock,
         tick: Duration::from_millis(config.timing.timing().tick_ms),

@@ -1,401 +1,85 @@
-//! The thread that owns the core: passes it all waiting inputs, then carries out its outputs. This batches
-//! naturally: inputs that arrive during one round are handled in the next, without any delay.
+//! The node's thread, and a task that takes over its [rounds](super::rounds) while they are short.
+//!
+//! Waking another thread costs more CPU time than a short round. A message for an idle node therefore wakes a task on
+//! the runtime of the sockets, and a request is often read, answered and sent by one thread. The node's thread runs the
+//! ticks, and all rounds of a backlog, so that busy connections cannot starve the node.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, mpsc},
+    future::poll_fn,
+    sync::{Arc, Mutex, Weak},
+    task::Poll,
     thread,
-    time::{Duration, Instant},
 };
 
-use node::{Fact, Fatal, Input, Node, NodeEvent, Output, Reply, Room, WatchEvent};
-use storage::Shrunk;
-use tokio::sync::{mpsc::UnboundedSender, oneshot, watch};
-use types::{Contract, NodeId, Now, Problem};
-use wire::PeerMessage;
+use node::Fatal;
+use tokio::runtime::Handle;
 
 use super::{
-    clock::Clock,
-    degradation::Degradation,
-    inbox::{ClientRequest, Inbox, NodeMessage, ToldTogether},
-    leadership::Leadership,
-    log_thread::LogJob,
+    inbox::Inbox,
+    rounds::{Parts, Rounds},
     stop::{EXIT_BROKEN_INVARIANT, guard, stop_process, store_exit_code},
-    store_thread::StoreJob,
-    verifying::Verifying,
 };
-use crate::{metrics::Metrics, peer::PeerHandle};
 
-/// Most ticks that are made up for at once. After a longer pause (a suspended process) the rest is skipped, so that
-/// messages that arrived meanwhile are handled before an election begins.
-const TICKS_BEHIND_MAX: u32 = 3;
-
-/// Records of the client APIs in the meta group, by name.
-pub(crate) type Facts = Arc<BTreeMap<String, Fact>>;
-
-/// Shared copy of the [`Catalog`].
-pub(crate) type Contracts = Arc<Catalog>;
-
-/// Facts about the cluster that the client APIs use without a request to the node.
-#[derive(Debug, Default)]
-pub(crate) struct Catalog {
-    /// Contracts of keyspaces, by name.
-    pub(crate) contracts: BTreeMap<String, Contract>,
-    /// The cluster's version: formats up to it may be written.
-    pub(crate) cluster_version: u32,
-}
-
-/// Keyspaces that have had no leader for so long that clients should stop waiting for events.
-pub(crate) type Leaderless = Arc<BTreeSet<String>>;
-
-/// Parts that the node's thread works with.
-pub(crate) struct NodeThread {
-    pub(crate) node: Node,
-    pub(crate) clock: Clock,
-    pub(crate) tick: Duration,
-    pub(crate) inbox: Arc<Inbox>,
-    pub(crate) log: mpsc::Sender<LogJob>,
-    pub(crate) store: mpsc::Sender<StoreJob>,
-    /// `None` in a single-node cluster.
-    pub(crate) peers: Option<PeerHandle>,
-    /// Publishes the records of the client APIs.
-    pub(crate) facts: watch::Sender<Facts>,
-    /// Publishes the catalog.
-    pub(crate) contracts: watch::Sender<Contracts>,
-    pub(crate) metrics: Arc<Metrics>,
-    /// Publishes the keyspaces without a leader.
-    pub(crate) leaderless: watch::Sender<Leaderless>,
-    /// Publishes the degraded replicas.
-    pub(crate) degradation: Degradation,
-    /// Publishes terms and leaders.
-    pub(crate) leadership: Leadership,
-}
-
-struct Work {
-    parts: NodeThread,
-    waiting: BTreeMap<u64, oneshot::Sender<Result<Reply, Problem>>>,
-    /// Channels for the events of watches, by token.
-    watches: BTreeMap<u64, UnboundedSender<ToldTogether>>,
-    /// Requests to shorten the state file that wait for its end.
-    shrinks: Vec<oneshot::Sender<Shrunk>>,
-    last_token: u64,
-    facts_revision: u64,
-    /// Notified once other nodes lead everything that this node led.
-    stopping: Option<oneshot::Sender<()>>,
-    outputs: Vec<Output>,
-    to_peers: BTreeMap<NodeId, Vec<PeerMessage>>,
-    verifying: Verifying,
-}
-
-/// Starts the thread. It ends when the inbox is closed and empty.
-pub(crate) fn start(parts: NodeThread) -> thread::JoinHandle<()> {
-    let body = move || {
-        guard("node", || {
-            let work = Work {
-                parts,
-                waiting: BTreeMap::new(),
-                watches: BTreeMap::new(),
-                shrinks: Vec::new(),
-                last_token: 0,
-                facts_revision: 0,
-                stopping: None,
-                outputs: Vec::new(),
-                to_peers: BTreeMap::new(),
-                verifying: Verifying::default(),
-            };
-            work.run().unwrap_or_else(|fatal| stop_process(exit_code(&fatal), &fatal.to_string()));
-        });
-    };
+/// Starts the thread and the task. They end when the inbox is closed and empty.
+pub(crate) fn start(parts: Parts) -> thread::JoinHandle<()> {
+    let runtime = Handle::current();
+    let body = move || or_stop(|| run_thread(parts, &runtime));
     let thread = thread::Builder::new().name("quorate-node".to_owned()).spawn(body);
     thread.expect("the operating system gives the node its threads")
 }
 
-impl Work {
-    fn run(mut self) -> Result<(), Fatal> {
-        let mut batch = Vec::new();
-        let mut next_tick = Instant::now();
-        self.catch_up()?;
-        loop {
-            if !self.parts.inbox.take(next_tick, &mut batch) {
-                return Ok(());
-            }
-            for message in batch.drain(..) {
-                self.take(message)?;
-            }
-            self.tick(&mut next_tick)?;
-            let now = self.parts.clock.now();
-            self.parts.node.poll(now, &mut self.outputs)?;
-            self.tell_facts()?;
-            self.tell_leaderless(now);
-            self.verifying.answer(now, &self.parts.node);
-            self.carry_out();
-            if let Some(done) = self.stopping.take_if(|_| self.parts.node.may_stop(now)) {
-                let _ = done.send(());
-            }
-        }
+fn run_thread(parts: Parts, runtime: &Handle) -> Result<(), Fatal> {
+    let (inbox, mut rounds) = (parts.inbox.clone(), Rounds::new(parts));
+    rounds.catch_up()?;
+    let mut next_tick = rounds.run()?;
+    let rounds = Arc::new(Mutex::new(rounds));
+    let task = runtime.spawn(run_task(Arc::downgrade(&rounds), inbox.clone()));
+    while inbox.wait(next_tick) {
+        let mut rounds = rounds.try_lock().unwrap_or_else(|_| {
+            // The task may be waiting for the disk. An empty task wakes another worker, which then serves the sockets.
+            runtime.spawn(async {});
+            rounds.lock().expect("a panic in a round ends the process")
+        });
+        // The process ends before the lock is released, so that no round follows a failed one.
+        next_tick = or_stop(|| rounds.run());
     }
+    task.abort();
+    Ok(())
+}
 
-    /// Applies everything that was committed before the start, so that the first read includes it, even at a node
-    /// that stays alone. It ends early if applying has to wait, for example for a checkpoint.
-    fn catch_up(&mut self) -> Result<(), Fatal> {
-        let mut applied = None;
-        loop {
-            self.parts.node.poll(self.parts.clock.now(), &mut self.outputs)?;
-            self.tell_facts()?;
-            self.carry_out();
-            let node = &self.parts.node;
-            let groups: Vec<_> = node
-                .groups()
-                .into_iter()
-                .map(|group| (group, node.group_state(group).applied_index))
-                .collect();
-            let is_behind = |(group, index): &(_, u64)| {
-                node.raft(*group).is_some_and(|raft| *index < raft.commit_index())
-            };
-            if !groups.iter().any(is_behind) || applied.as_ref() == Some(&groups) {
-                return Ok(());
-            }
-            applied = Some(groups);
+async fn run_task(rounds: Weak<Mutex<Rounds>>, inbox: Arc<Inbox>) {
+    loop {
+        inbox.task_wanted().await;
+        after_ready_tasks().await;
+        if let Some(rounds) = rounds.upgrade()
+            && let Ok(mut rounds) = rounds.try_lock()
+        {
+            or_stop(|| rounds.run());
         }
-    }
-
-    fn tick(&mut self, next_tick: &mut Instant) -> Result<(), Fatal> {
-        let now = Instant::now();
-        let tick = self.parts.tick;
-        if now.saturating_duration_since(*next_tick) > tick * TICKS_BEHIND_MAX {
-            *next_tick = now;
-        }
-        while *next_tick <= now {
-            self.handle(Input::Tick)?;
-            *next_tick += tick;
-        }
-        Ok(())
-    }
-
-    fn handle(&mut self, input: Input) -> Result<(), Fatal> {
-        self.parts.node.handle(self.parts.clock.now(), input)
-    }
-
-    fn take(&mut self, message: NodeMessage) -> Result<(), Fatal> {
-        match message {
-            NodeMessage::Input(input) => {
-                if let Input::Unwatch { token } = &*input {
-                    self.watches.remove(token);
-                }
-                self.handle(*input)
-            }
-            NodeMessage::Peer(from, message, _) => self.handle(Input::Peer { from, message }),
-            // The client has disconnected, so the cluster need not do the work.
-            NodeMessage::Client(ClientRequest { reply, .. }) if reply.is_closed() => Ok(()),
-            NodeMessage::Client(ClientRequest { request, deadline_ms, reply }) => {
-                self.last_token += 1;
-                let token = self.last_token;
-                self.waiting.insert(token, reply);
-                self.handle(Input::Client { token, request: *request, deadline_ms })
-            }
-            NodeMessage::Watch { token, request, events } => {
-                self.watches.insert(token, events);
-                self.handle(Input::Watch { token, request })
-            }
-            NodeMessage::Status(reply) => {
-                // The caller may have stopped waiting.
-                let _ = reply.send(self.parts.node.status(self.parts.clock.now()));
-                Ok(())
-            }
-            NodeMessage::Shrink(reply) => {
-                self.shrinks.retain(|reply| !reply.is_closed());
-                self.shrinks.push(reply);
-                self.parts.node.shrink(self.parts.clock.now());
-                Ok(())
-            }
-            NodeMessage::Rebuild { keyspace, reply } => {
-                let _ = reply.send(self.parts.node.rebuild(&keyspace));
-                Ok(())
-            }
-            NodeMessage::HandOver { keyspace, to, reply } => {
-                let _ = reply.send(self.parts.node.hand_over(&keyspace, to));
-                Ok(())
-            }
-            NodeMessage::PrepareStop(done) => {
-                self.parts.node.prepare_stop(self.parts.clock.now());
-                self.stopping = Some(done);
-                Ok(())
-            }
-            NodeMessage::View { keyspace, shard, session, index, reply } => {
-                let _ = reply.send(self.parts.node.view_shard(&keyspace, shard, &session, index));
-                Ok(())
-            }
-            NodeMessage::Scrub { keyspace, shard, verify, reply } => {
-                let now = self.parts.clock.now();
-                self.verifying.begin(now, &mut self.parts.node, (&keyspace, shard, verify), reply);
-                Ok(())
-            }
-        }
-    }
-
-    /// Publishes the records before any response, so that a client that learns of a change finds it here.
-    fn tell_facts(&mut self) -> Result<(), Fatal> {
-        let revision = self.parts.node.facts_revision();
-        if revision != self.facts_revision {
-            self.facts_revision = revision;
-            self.parts.facts.send_replace(Arc::new(self.parts.node.facts()?));
-            self.parts.contracts.send_replace(contracts_of(&self.parts.node)?);
-        }
-        Ok(())
-    }
-
-    fn tell_leaderless(&mut self, now: Now) {
-        let leaderless = self.parts.node.without_leader(now);
-        if leaderless != **self.parts.leaderless.borrow() {
-            self.parts.leaderless.send_replace(Arc::new(leaderless));
-        }
-    }
-
-    fn carry_out(&mut self) {
-        let mut to_watches: BTreeMap<u64, Vec<WatchEvent>> = BTreeMap::new();
-        for output in self.outputs.drain(..) {
-            match output {
-                Output::Send { to, message } => self.to_peers.entry(to).or_default().push(message),
-                // Sending fails only when the receiving thread has ended, which ends the process.
-                Output::Write(batch) => drop(self.parts.log.send(LogJob::Write(batch))),
-                Output::Retain(first_needed) => drop(self.parts.log.send(LogJob::Retain(first_needed))),
-                Output::Checkpoint(job) => drop(self.parts.store.send(StoreJob::Checkpoint(job))),
-                Output::Install(job) => drop(self.parts.store.send(StoreJob::Install(job))),
-                Output::Reclaim(job) => drop(self.parts.store.send(StoreJob::Reclaim(job))),
-                Output::Shrink(job) => drop(self.parts.store.send(StoreJob::Shrink(job))),
-                Output::Reply { token, result } => {
-                    let reply = self.waiting.remove(&token).expect("a client is answered once");
-                    let _ = reply.send(result);
-                }
-                Output::Watch { token, event } => to_watches.entry(token).or_default().push(event),
-                Output::Disconnect { peer, reason } => {
-                    if let Some(peers) = &self.parts.peers {
-                        peers.disconnect(peer, &reason);
-                    }
-                }
-                Output::Event(event) => {
-                    self.parts.metrics.leaders.note(&event);
-                    self.parts.metrics.provisional.note(&event);
-                    self.parts.degradation.note(&event);
-                    self.parts.leadership.note(&event);
-                    log_event(&event);
-                    if let NodeEvent::Shrunk { asked: true, shrunk } = event {
-                        for reply in self.shrinks.drain(..) {
-                            // The caller may have stopped waiting.
-                            let _ = reply.send(shrunk);
-                        }
-                    }
-                }
-            }
-        }
-        for (token, events) in to_watches {
-            let ended = matches!(events.last(), Some(WatchEvent::Ended(_)));
-            // A client that no longer receives events ends its watch itself.
-            let _ = self.watches.get(&token).map(|client| client.send((token, events)));
-            if ended {
-                self.watches.remove(&token);
-            }
-        }
-        for (to, messages) in std::mem::take(&mut self.to_peers) {
-            if let Some(peers) = &self.parts.peers {
-                peers.send(to, messages);
-            }
-        }
+        inbox.task_done();
     }
 }
 
-/// Contracts in a node's replica of the catalog.
-pub(crate) fn contracts_of(node: &Node) -> Result<Contracts, Fatal> {
-    let known = node.known_keyspaces()?.into_iter();
-    let contracts = known.map(|keyspace| (keyspace.name, keyspace.contract)).collect();
-    Ok(Arc::new(Catalog { contracts, cluster_version: node.cluster_version() }))
+/// Lets the other ready connections add their requests to the round. tokio's `yield_now` would also poll the sockets.
+async fn after_ready_tasks() {
+    let mut has_waited = false;
+    let wait = poll_fn(|context| {
+        if std::mem::replace(&mut has_waited, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    });
+    wait.await;
 }
 
-fn exit_code(fatal: &Fatal) -> i32 {
-    match fatal {
-        Fatal::Store(error) => store_exit_code(error),
-        _ => EXIT_BROKEN_INVARIANT,
-    }
-}
-
-fn log_event(event: &NodeEvent) {
-    match event {
-        NodeEvent::Role { group, role, term, leader } => {
-            let leader = leader.map(|node| node.0);
-            tracing::info!(%group, role = role.name(), term, leader, "role or leader changed");
-        }
-        NodeEvent::GroupStarted { group, keyspace } => tracing::info!(%group, keyspace, "group started"),
-        NodeEvent::GroupStopped { group, keyspace } => {
-            tracing::info!(%group, keyspace, "group stopped: its keyspace was deleted");
-        }
-        NodeEvent::Degraded { group, keyspace, degraded: Some(degraded) } => {
-            tracing::warn!(%group, keyspace, reason = degraded.reason, "the replica is degraded: reads may be old, and writes are provisional");
-        }
-        NodeEvent::Degraded { group, keyspace, degraded: None } => {
-            tracing::info!(%group, keyspace, "the replica is no longer degraded");
-        }
-        NodeEvent::Reconciled { group, keyspace, decision } => {
-            tracing::debug!(%group, keyspace, id = %decision.id, verdict = ?decision.verdict, "reconciled a provisional write");
-        }
-        NodeEvent::ProvisionalDropped { group, keyspace, writes } => {
-            // A writer's pending writes have consecutive numbers.
-            for run in writes.chunk_by(|one, next| one.dot.actor == next.dot.actor) {
-                let (writes, first, last) = (run.len(), run[0], run[run.len() - 1]);
-                tracing::warn!(%group, keyspace, writes, %first, %last, "provisional writes were deleted with their keyspace");
-            }
-        }
-        NodeEvent::GroupReclaimed { group } => {
-            tracing::info!(%group, "removed the data of a deleted keyspace")
-        }
-        NodeEvent::ReplicasDiffer { group, keyspace, index, nodes, majority } => {
-            let nodes = nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-            let says = if *majority {
-                "replicas differ from the majority, and serve no reads until they are rebuilt"
-            } else {
-                "replicas differ, and no majority has the same state: compare their contents, then rebuild the wrong ones"
-            };
-            tracing::error!(%group, keyspace, index, nodes, "{says}");
-        }
-        NodeEvent::SnapshotSending { group, to, index } => {
-            tracing::info!(%group, %to, index, "sending a snapshot");
-        }
-        NodeEvent::SnapshotInstalled { group, index } => {
-            tracing::info!(%group, index, "installed a snapshot");
-        }
-        NodeEvent::BlockDamaged { file, position } => {
-            tracing::error!(file, position, "a block of a stream is damaged; requesting it from peers");
-        }
-        NodeEvent::BlockRepaired { file, position, from } => {
-            tracing::warn!(file, position, %from, "a damaged block of a stream was repaired; check this disk");
-        }
-        NodeEvent::LogIsSlow { group, to, sync_us, to_sync_us } => {
-            tracing::warn!(%group, %to, sync_us, to_sync_us, "this node's log is slow: transferring leadership to a node with a faster log");
-        }
-        NodeEvent::Room { room: Room::Everything, free_bytes } => {
-            tracing::info!(free_bytes, "the disk has space again: all writes are accepted");
-        }
-        NodeEvent::Room { room: Room::Nothing, free_bytes } => {
-            tracing::error!(free_bytes, "the disk is full: all writes are rejected, including deletes");
-        }
-        NodeEvent::Room { free_bytes, .. } => {
-            tracing::error!(free_bytes, "the disk is nearly full: only writes that free space are accepted");
-        }
-        NodeEvent::Shrunk { shrunk: Shrunk { before_bytes, after_bytes, lacks_room }, .. } => {
-            match lacks_room {
-                Some(lacks) => {
-                    let (required_bytes, free_bytes) = (lacks.required_bytes, lacks.free_bytes);
-                    tracing::warn!(
-                        required_bytes,
-                        free_bytes,
-                        "too little disk space for a shorter copy of the state file"
-                    );
-                }
-                None if after_bytes < before_bytes => {
-                    tracing::info!(before_bytes, after_bytes, "returned unused space of the state file");
-                }
-                None => tracing::debug!(before_bytes, "the state file has little unused space"),
-            }
-        }
-        NodeEvent::Checkpointed { applied } => tracing::debug!(?applied, "checkpointed"),
-    }
+/// Ends the process if the work fails or panics.
+fn or_stop<T>(work: impl FnOnce() -> Result<T, Fatal>) -> T {
+    guard("node", work).unwrap_or_else(|fatal| {
+        let code = match &fatal {
+            Fatal::Store(error) => store_exit_code(error),
+            _ => EXIT_BROKEN_INVARIANT,
+        };
+        stop_process(code, &fatal.to_string())
+    })
 }

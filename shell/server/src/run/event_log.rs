@@ -1,0 +1,86 @@
+//! Log messages for the node's events.
+
+use node::{NodeEvent, Room};
+use storage::Shrunk;
+
+pub(super) fn log_event(event: &NodeEvent) {
+    match event {
+        NodeEvent::Role { group, role, term, leader } => {
+            let leader = leader.map(|node| node.0);
+            tracing::info!(%group, role = role.name(), term, leader, "role or leader changed");
+        }
+        NodeEvent::GroupStarted { group, keyspace } => tracing::info!(%group, keyspace, "group started"),
+        NodeEvent::GroupStopped { group, keyspace } => {
+            tracing::info!(%group, keyspace, "group stopped: its keyspace was deleted");
+        }
+        NodeEvent::Degraded { group, keyspace, degraded: Some(degraded) } => {
+            tracing::warn!(%group, keyspace, reason = degraded.reason, "the replica is degraded: reads may be old, and writes are provisional");
+        }
+        NodeEvent::Degraded { group, keyspace, degraded: None } => {
+            tracing::info!(%group, keyspace, "the replica is no longer degraded");
+        }
+        NodeEvent::Reconciled { group, keyspace, decision } => {
+            tracing::debug!(%group, keyspace, id = %decision.id, verdict = ?decision.verdict, "reconciled a provisional write");
+        }
+        NodeEvent::ProvisionalDropped { group, keyspace, writes } => {
+            // A writer's pending writes have consecutive numbers.
+            for run in writes.chunk_by(|one, next| one.dot.actor == next.dot.actor) {
+                let (writes, first, last) = (run.len(), run[0], run[run.len() - 1]);
+                tracing::warn!(%group, keyspace, writes, %first, %last, "provisional writes were deleted with their keyspace");
+            }
+        }
+        NodeEvent::GroupReclaimed { group } => {
+            tracing::info!(%group, "removed the data of a deleted keyspace")
+        }
+        NodeEvent::ReplicasDiffer { group, keyspace, index, nodes, majority } => {
+            let nodes = nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+            let says = if *majority {
+                "replicas differ from the majority, and serve no reads until they are rebuilt"
+            } else {
+                "replicas differ, and no majority has the same state: compare their contents, then rebuild the wrong ones"
+            };
+            tracing::error!(%group, keyspace, index, nodes, "{says}");
+        }
+        NodeEvent::SnapshotSending { group, to, index } => {
+            tracing::info!(%group, %to, index, "sending a snapshot");
+        }
+        NodeEvent::SnapshotInstalled { group, index } => {
+            tracing::info!(%group, index, "installed a snapshot");
+        }
+        NodeEvent::BlockDamaged { file, position } => {
+            tracing::error!(file, position, "a block of a stream is damaged; requesting it from peers");
+        }
+        NodeEvent::BlockRepaired { file, position, from } => {
+            tracing::warn!(file, position, %from, "a damaged block of a stream was repaired; check this disk");
+        }
+        NodeEvent::LogIsSlow { group, to, sync_us, to_sync_us } => {
+            tracing::warn!(%group, %to, sync_us, to_sync_us, "this node's log is slow: transferring leadership to a node with a faster log");
+        }
+        NodeEvent::Room { room: Room::Everything, free_bytes } => {
+            tracing::info!(free_bytes, "the disk has space again: all writes are accepted");
+        }
+        NodeEvent::Room { room: Room::Nothing, free_bytes } => {
+            tracing::error!(free_bytes, "the disk is full: all writes are rejected, including deletes");
+        }
+        NodeEvent::Room { free_bytes, .. } => {
+            tracing::error!(free_bytes, "the disk is nearly full: only writes that free space are accepted");
+        }
+        NodeEvent::Shrunk { shrunk: Shrunk { before_bytes, after_bytes, lacks_room }, .. } => {
+            match lacks_room {
+                Some(lacks) => {
+                    let (required_bytes, free_bytes) = (lacks.required_bytes, lacks.free_bytes);
+                    tracing::warn!(
+                        required_bytes,
+                        free_bytes,
+                        "too little disk space for a shorter copy of the state file"
+                    );
+                }
+                None if after_bytes < before_bytes => {
+                    tracing::info!(before_bytes, after_bytes, "returned unused space of the state file");
+                }
+                None => tracing::debug!(before_bytes, "the state file has little unused space"),
+            }
+        }
+        NodeEvent::Checkpointed { applied } => tracing::debug!(?applied, "checkpointed"),
+    }
+}
