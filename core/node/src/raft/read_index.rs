@@ -19,6 +19,8 @@ use crate::{
 
 /// ReadIndex rounds under way per group. Reads that come meanwhile share the next round.
 const READ_ROUNDS_MAX: usize = 8;
+/// Reads wait for the end of a round that is younger than this, and then share the next round.
+const YOUNG_ROUND_MS: u64 = 2;
 /// Age at which an unconfirmed ReadIndex is asked once more under a new number.
 const READ_RETRY_MS: u64 = 300;
 /// Reads answered by their deadline, such as while a full disk holds up applying, that may be kept
@@ -26,7 +28,7 @@ const READ_RETRY_MS: u64 = 300;
 const READS_ANSWERED_MAX: usize = 1_024;
 
 impl RaftGroups {
-    /// Begins a ReadIndex round for the reads that wait.
+    /// Has the waiting reads confirmed, by the lease or by a round.
     pub(super) fn ask_reads(&mut self, host: &mut Host<'_>, group: &mut Group) {
         if group.reads.len() > 2 * host.pending_requests + READS_ANSWERED_MAX {
             group.reads.keep(|id| self.requests.get(id).is_some());
@@ -34,7 +36,15 @@ impl RaftGroups {
         self.repeat_late_read(host, group);
         self.read_by_lease(host, group);
         types::planted!(planted::unconfirmed(self, host, group));
-        if group.reads.waiting.is_empty() || group.reads.asked.len() >= READ_ROUNDS_MAX {
+        self.begin_read_round(host, group);
+    }
+
+    /// Begins a round for the waiting reads, unless they should wait for a round that is under way.
+    pub(super) fn begin_read_round(&mut self, host: &mut Host<'_>, group: &mut Group) {
+        let is_young = |(asked_ms, _): &(u64, _)| host.now.mono_ms < asked_ms + YOUNG_ROUND_MS;
+        let rounds = &group.reads.asked;
+        if group.reads.waiting.is_empty() || rounds.len() >= READ_ROUNDS_MAX || rounds.values().any(is_young)
+        {
             return;
         }
         match group.raft.read_index(host.now.mono_ms) {

@@ -78,6 +78,7 @@ impl RaftGroups {
                 None => host.log.push(write),
             }
         }
+        let next_round_is_due = !output.reads.is_empty() && !group.reads.waiting.is_empty();
         for (read, index) in output.reads.drain(..) {
             if let Some((asked_ms, ids)) = group.reads.asked.remove(&read) {
                 let applied = host.store.state(group.id).applied_index;
@@ -91,6 +92,10 @@ impl RaftGroups {
                     backing: ReadBacking::Majority,
                 });
             }
+        }
+        if next_round_is_due {
+            self.begin_read_round(host, group);
+            progressed = true;
         }
         for (to, announce) in output.send_snapshot.drain(..) {
             if group.comparing.differs().is_some() {

@@ -53,3 +53,21 @@ fn a_follower_that_is_behind_has_the_leader_answer() {
     assert_eq!((reply.receipt.served_by, reply.receipt.role), (leader, Role::Leader));
     assert_eq!(reply.receipt.attempts, 2);
 }
+
+#[test]
+fn a_read_that_arrives_during_a_round_is_confirmed_before_the_next_tick() {
+    let (mut cluster, leader, _) = cluster();
+    let (node, mut outputs) = (&mut cluster.machines.get_mut(&leader).unwrap().node, Vec::new());
+    for token in 1_000..1_005 {
+        let (request, deadline_ms) = (node::Request::new("default", get("k")), cluster.now.mono_ms + 1_000);
+        node.handle(cluster.now, node::Input::Client { token, request, deadline_ms }).unwrap();
+        node.poll(cluster.now, &mut outputs).unwrap();
+    }
+    assert_eq!(outputs.len(), 2, "one round, with a message for each follower");
+    for output in outputs {
+        let node::Output::Send { to, message } = output else { panic!("{output:?}") };
+        cluster.inject(leader, to, message);
+    }
+    cluster.settle();
+    assert!((1_000..1_005).all(|token| shown(cluster.answer(leader, token).unwrap()).1 == b"old"));
+}
