@@ -4,6 +4,7 @@ import collections
 import contextlib
 import http.client
 import json
+import random
 import time
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
@@ -15,7 +16,8 @@ from servers import Client
 from systems import PROCESSES, Quorate
 
 KEYSPACE = "/v1/keyspaces/default"
-PAUSE_S = 0.005
+# A random pause precedes each request, so that the requests do not gather in the pauses of the stream.
+PAUSE_S_MAX = 0.04
 
 
 def probe(system: Quorate, done: Callable[[], bool]) -> dict[str, Figures]:
@@ -27,6 +29,8 @@ def probe(system: Quorate, done: Callable[[], bool]) -> dict[str, Figures]:
     ):
 
         def ask(method: str, path: str, body: str | None = None, name: str | None = None) -> bytes:
+            if name:
+                time.sleep(random.uniform(0, PAUSE_S_MAX))
             began = time.monotonic()
             status, _, answer = client.request(method, f"{KEYSPACE}/{path}", body)
             assert status in (200, 201), f"{method} {path}: {status} {answer!r}"
@@ -38,14 +42,13 @@ def probe(system: Quorate, done: Callable[[], bool]) -> dict[str, Figures]:
         changes = (line for line in watcher.getresponse() if line.startswith(b"event: changes"))
         lease = json.loads(ask("POST", "leases", '{"ttl_ms": 3600000}'))["id"]
         while not (took and done()):
-            began = time.monotonic()
             ask("PUT", "keys/probe", "x" * 64, "put")
+            began = time.monotonic() - took["put"][-1]
             next(changes)
             took["watch"].append(time.monotonic() - began)
             ask("GET", "keys/probe", name="strong get")
             ask("POST", "locks/probe", json.dumps({"lease": lease}), "lock")
             ask("DELETE", f"locks/probe?lease={lease}")
-            time.sleep(PAUSE_S)
     return {name: {**percentiles(times), "samples": len(times)} for name, times in took.items()}
 
 

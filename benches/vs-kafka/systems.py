@@ -80,9 +80,10 @@ class Quorate(System):
 
 
 @contextlib.contextmanager
-def quorate(binary: str, scratch: str) -> Iterator[Quorate]:
-    """Three empty nodes with the default limits and timing."""
-    with tempfile.TemporaryDirectory(dir=scratch) as folder, Brokers(binary, folder, tables="") as brokers:
+def quorate(binary: str, scratch: str, share: int | None = None) -> Iterator[Quorate]:
+    """Three empty nodes with the default limits and timing, or with another `stream_share_percent`."""
+    tables = f"[limits]\nstream_share_percent = {share}" if share else ""
+    with tempfile.TemporaryDirectory(dir=scratch) as folder, Brokers(binary, folder, tables=tables) as brokers:
         yield Quorate(brokers)
 
 

@@ -78,7 +78,7 @@ def one_round(options: argparse.Namespace, scratch: str, number: int, tables: di
     for load, shape in SHAPES.items() if "throughput" in tables else ():
         tables["throughput"].add(load, "three plain files", loads.disk(scratch, shape, seconds))
     for load, stream in {"none": None, **SHAPES}.items() if "neighbours" in tables else ():
-        with systems.quorate(options.binary, scratch) as nodes:
+        with systems.quorate(options.binary, scratch, options.share) as nodes:
             found = neighbours.beside(nodes, stream, seconds) if stream else neighbours.alone(nodes, seconds)
         for request, figures in found.items():
             tables["neighbours"].add(request, load, figures)
@@ -91,6 +91,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--seconds", type=float, default=15, help="length of each measurement")
     parser.add_argument("--quick", action="store_true", help="one round of 6 s: about three minutes in all")
     parser.add_argument("--loads", nargs="+", choices=LOADS, default=LOADS)
+    parser.add_argument("--share", type=int, help="limits.stream_share_percent for the load `neighbours`")
     parser.add_argument("--folder", help="folder on the file system to measure [default: a temporary one]")
     parser.add_argument("--broker", type=systems.loopback, metavar="HOST:PORT", help="a running broker on loopback")
     parser.add_argument("--broker-name", default="other broker", help="its name in the tables")

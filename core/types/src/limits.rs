@@ -150,13 +150,16 @@ pub struct Limits {
     pub store_cache_bytes: usize,
     /// Free disk space below which client writes are rejected with `NO_SPACE`, in bytes.
     pub disk_free_bytes_min: u64,
-    /// Most idempotency keys that a group remembers.
+    /// Maximum number of idempotency keys that a group remembers.
     pub idempotency_keys_max: u64,
-    /// Most revisions of a group that can be watched. Beyond it the oldest are removed, whatever their age.
+    /// Maximum number of revisions of a group that can be watched. Beyond it the oldest are removed, whatever their age.
     pub history_revisions_max: u64,
-    /// Most watches of one node. Further ones are rejected with `OVERLOADED`. Each takes about half a KiB in the
+    /// Limit of watches per node. Further ones are rejected with `OVERLOADED`. Each takes about half a KiB in the
     /// node, plus its pending changes ([`WATCH_BUFFER_BYTES_MAX`]), and is checked with every batch of changes.
     pub watchers_max: usize,
+    /// Share of the time that a keyspace's busy streams may use while clients also use keys on its leader, from 1 to
+    /// 100. A higher share gives streams more throughput, and keys a higher latency.
+    pub stream_share_percent: u64,
     /// Leases that a new leader reads in one poll, before it measures their time.
     pub leases_per_poll: usize,
     /// Size of the rows in one chunk of a sent snapshot, in bytes; at most [`SNAPSHOT_CHUNK_BYTES`].
@@ -183,6 +186,7 @@ impl Default for Limits {
             idempotency_keys_max: 100_000,
             history_revisions_max: 1_000_000,
             watchers_max: 65_536,
+            stream_share_percent: 30,
             leases_per_poll: 8_192,
             snapshot_chunk_bytes: SNAPSHOT_CHUNK_BYTES,
             handoff_bytes_max: 16 * MIB as usize,

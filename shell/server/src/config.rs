@@ -137,7 +137,7 @@ pub struct ServerConfig {
     pub node: u64,
     /// Directory of the node's files. It is created if it does not exist.
     pub data_dir: PathBuf,
-    /// `host:port` of the HTTP API; port 0 takes a free one.
+    /// `host:port` of the HTTP API; port 0 selects a free port.
     #[serde(default = "http_default")]
     pub http: String,
     /// TLS of the HTTP API. Without it, connections are not encrypted.

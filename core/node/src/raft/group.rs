@@ -75,8 +75,7 @@ pub(crate) struct Group {
     /// Whether this replica is as the others.
     pub(super) comparing: Comparing,
     pub(super) streams: Streams,
-    /// Term and last index of the last proposal with records for streams.
-    pub(super) last_append: (u64, u64),
+    pub(super) pace: super::streams::pace::Pace,
 }
 
 /// Strong reads, in the order of their three stages at the leader, and at a follower of its three.
@@ -197,7 +196,7 @@ impl Group {
             retention: HistoryRetention::default(),
             comparing: Comparing::default(),
             streams: Streams::default(),
-            last_append: (0, 0),
+            pace: Default::default(),
         }
     }
 

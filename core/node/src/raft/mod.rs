@@ -65,7 +65,7 @@ pub(crate) struct RaftGroups {
     /// Replicas that were found to differ before the last stop, with the index, until their groups start.
     differing: BTreeMap<GroupId, u64>,
     slow_log: HandOvers,
-    appends: streams::appends::Window,
+    key_use: streams::pace::KeyUse,
     /// While the disk is full: when this node next tries to hand over what it leads.
     hand_over_not_before_ms: u64,
 }
@@ -113,7 +113,7 @@ impl RaftGroups {
             read_index_answers: Vec::new(),
             differing,
             slow_log: HandOvers::default(),
-            appends: streams::appends::Window::default(),
+            key_use: streams::pace::KeyUse::default(),
             hand_over_not_before_ms: 0,
         }
     }
@@ -190,7 +190,7 @@ impl RaftGroups {
             return Ok(Next::Done);
         });
         if group_id != GroupId::META {
-            self.appends.note(host.now.mono_ms, &asked.request.op);
+            self.key_use.note(host.now.mono_ms, &asked.request.op);
         }
         if let Op::Fetch(fetch) = &asked.request.op {
             return Ok(self.take_fetch(host, group_id, id, asked, fetch.wait_ms));
@@ -336,6 +336,7 @@ impl RaftGroups {
         self.find_damage(host)?;
         for group in self.groups.values_mut().filter(|_| takes_part) {
             group.raft.tick(host.now.mono_ms);
+            group.pace.tick(host);
             let stale =
                 group.receiving.as_ref().is_some_and(|receiving| receiving.is_stale(host.now.mono_ms));
             // What the engine accepted is installed in the next poll, however long that takes to come.

@@ -20,6 +20,8 @@ const PROPOSE_BYTES_MAX: usize = 2 * 1024 * 1024;
 impl RaftGroups {
     /// Puts waiting commands into the log, as one proposal. Returns whether appends to streams wait for room.
     pub(super) fn propose(&mut self, host: &mut Host<'_>, group: &mut Group) -> bool {
+        let applied = (group.raft.term(), group.raft.applied_index());
+        group.pace.charge(host.now.mono_ms, applied, self.key_use.paces(host));
         let late_ms = host.late_ms();
         let mut ids = Vec::new();
         let mut commands = Vec::new();
@@ -43,7 +45,8 @@ impl RaftGroups {
                 _ => unreachable!("only commands are proposed"),
             };
             let is_bulk = appends::is_bulk(command);
-            if is_bulk && (overlay_full || !self.appends.has_room(host, group, bulk_bytes))
+            if is_bulk
+                && (overlay_full || !group.pace.has_room(host, group.raft.unapplied_bytes(), bulk_bytes))
                 || !passed.is_empty() && appends::follows_appends(command)
             {
                 passed.extend(group.proposing.pop_front());
@@ -91,7 +94,7 @@ impl RaftGroups {
         match group.raft.propose(commands) {
             Ok(proposed) => {
                 if bulk_bytes > 0 {
-                    group.last_append = (proposed.term, group.raft.last_index());
+                    group.pace.proposed((proposed.term, group.raft.last_index()), bulk_bytes);
                 }
                 if stamped {
                     group.once_stamped = Some((proposed.term, host.now.mono_ms));

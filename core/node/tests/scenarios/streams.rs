@@ -137,6 +137,40 @@ fn a_put_passes_waiting_appends_which_stay_in_order() {
     assert!(index(put) < index(appends[3]));
 }
 
+/// The appends that one client gets through in 200 ms, if a sync takes 2 ms.
+fn appends_done(stream_share_percent: u64, bytes: usize, uses_keys: bool) -> usize {
+    let mut cluster =
+        Cluster::new(1, Limits { segment_bytes: 1 << 20, stream_share_percent, ..Limits::default() });
+    let leader = cluster.elect();
+    cluster.call(leader, change(Change::Create { stream: "s".into(), contract: Box::default() })).unwrap();
+    let (mut pending, mut done) = (None, 0);
+    for step in 0..100 {
+        cluster.slow.insert(leader);
+        if step % 10 == 0 {
+            cluster.machines.get_mut(&leader).unwrap().node.handle(cluster.now, node::Input::Tick).unwrap();
+        }
+        let put = uses_keys.then(|| cluster.ask(leader, put("k", "v"), 5_000));
+        let token = *pending.get_or_insert_with(|| cluster.ask(leader, append(bytes), 5_000));
+        cluster.settle();
+        cluster.now.mono_ms += 2;
+        cluster.slow.clear();
+        cluster.settle();
+        assert!(put.is_none_or(|put| cluster.answer(leader, put).is_some()), "a put never waits for a pause");
+        if let Some(answer) = cluster.answer(leader, token) {
+            assert!(answer.is_ok());
+            (pending, done) = (None, done + 1);
+        }
+    }
+    done
+}
+
+#[test]
+fn a_busy_stream_keeps_to_its_share_while_clients_use_keys() {
+    assert_eq!([30, 50, 100].map(|share| appends_done(share, 40_000, true)), [30, 50, 100]);
+    assert_eq!(appends_done(30, 40_000, false), 100, "alone, it has all the time");
+    assert_eq!(appends_done(30, 1_000, true), 100, "a slow stream never pauses");
+}
+
 #[test]
 fn a_filling_disk_refuses_appends_before_puts_and_consumers() {
     let (mut cluster, leader, _) = with_stream(None);

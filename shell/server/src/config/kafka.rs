@@ -22,7 +22,7 @@ pub struct KafkaDoor {
     pub keyspace: String,
     /// Whether a topic is created when a client first asks for it.
     pub auto_create_topics: bool,
-    /// Number of partitions of a topic whose creator names none.
+    /// Number of partitions of a topic that is created without a partition count.
     pub default_partitions: u32,
     /// Time for which an empty consumer group waits for more members before its first rebalance, in milliseconds.
     pub initial_rebalance_delay_ms: u64,

@@ -40,6 +40,8 @@ pub struct LimitsConfig {
     pub history_revisions_max: Option<u64>,
     /// See [`Limits::watchers_max`].
     pub watchers_max: Option<usize>,
+    /// See [`Limits::stream_share_percent`].
+    pub stream_share_percent: Option<u64>,
     /// Free memory below which requests are rejected with `OVERLOADED`, in bytes, on the machine or within the
     /// process's limit. 0 disables the check.
     pub memory_reserve_bytes: Option<u64>,
@@ -63,6 +65,7 @@ impl LimitsConfig {
             idempotency_keys_max: self.idempotency_keys_max.unwrap_or(default.idempotency_keys_max),
             history_revisions_max: self.history_revisions_max.unwrap_or(default.history_revisions_max),
             watchers_max: self.watchers_max.unwrap_or(default.watchers_max),
+            stream_share_percent: self.stream_share_percent.unwrap_or(default.stream_share_percent),
             leases_per_poll: default.leases_per_poll,
             snapshot_chunk_bytes: default.snapshot_chunk_bytes,
             handoff_bytes_max: default.handoff_bytes_max,
@@ -88,6 +91,9 @@ impl LimitsConfig {
             let (least, most) = (segments.start(), segments.end());
             let reason = format!("must be a multiple of 4096 from {least} to {most}");
             return Err(value("limits.segment_bytes", reason));
+        }
+        if !(1..=100).contains(&limits.stream_share_percent) {
+            return Err(value("limits.stream_share_percent", "must be from 1 to 100".to_owned()));
         }
         let positive = [
             ("limits.log_cache_bytes_max", limits.log_cache_bytes_max),

@@ -18,7 +18,7 @@ pub struct RedisDoor {
     /// File with the password of clients. Without it, only clients with a certificate and clients on this machine
     /// are accepted.
     pub password_file: Option<PathBuf>,
-    /// Whether a degraded node serves old reads, and accepts `SET` and `DEL` provisionally. The replies look like
+    /// Whether a degraded node serves stale reads, and accepts `SET` and `DEL` provisionally. The replies look like
     /// ordinary ones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub provisional: bool,

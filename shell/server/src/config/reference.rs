@@ -15,7 +15,7 @@ const BEGINNING: &str = "# Configuration file
 `quorate server --config FILE` reads TOML. A key that is not in these tables is an error, which names the nearest known key. `quorate server --config FILE --check` says
 whether a node could start with the file. [Deploy three nodes](../operating/deploy.md) shows a complete file. Flags of `quorate server` override the file.
 
-This page is written from the code.
+This page is generated from the code.
 ";
 
 /// Source files with the fields and their descriptions.
@@ -30,7 +30,7 @@ const SOURCES: [&str; 6] = [
 
 /// Tables of the file: name, type and introduction.
 const TABLES: [(&str, &str, &str); 8] = [
-    ("", "ServerConfig", "Above all tables."),
+    ("", "ServerConfig", "These top-level keys must come before the first table."),
     (
         "[[members]]",
         "Member",
@@ -49,7 +49,7 @@ const TABLES: [(&str, &str, &str); 8] = [
     ("[redis]", "RedisDoor", "The [Redis API](../concepts/redis.md)."),
     ("[kafka]", "KafkaDoor", "The [Kafka API](../concepts/kafka.md). Enable it on every node."),
     ("[limits]", "LimitsConfig", "Limits that depend on the machine."),
-    ("[timing]", "TimingConfig", "The same on every node."),
+    ("[timing]", "TimingConfig", "These settings must be the same on every node."),
 ];
 
 struct Field {
@@ -134,6 +134,7 @@ fn limits() -> LimitsConfig {
         idempotency_keys_max,
         history_revisions_max,
         watchers_max,
+        stream_share_percent,
         ..
     } = Limits::default();
     LimitsConfig {
@@ -148,6 +149,7 @@ fn limits() -> LimitsConfig {
         idempotency_keys_max: Some(idempotency_keys_max),
         history_revisions_max: Some(history_revisions_max),
         watchers_max: Some(watchers_max),
+        stream_share_percent: Some(stream_share_percent),
         memory_reserve_bytes: Some(LimitsConfig::default().memory_reserve_bytes()),
     }
 }

@@ -83,6 +83,7 @@ fn every_key_that_can_be_written_can_be_read() {
         idempotency_keys_max: Some(limits.idempotency_keys_max),
         history_revisions_max: Some(limits.history_revisions_max),
         watchers_max: Some(limits.watchers_max),
+        stream_share_percent: Some(limits.stream_share_percent),
         memory_reserve_bytes: Some(1),
     };
     let timing = config.timing.timing();

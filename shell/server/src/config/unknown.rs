@@ -56,6 +56,7 @@ const LIMITS: &[&str] = &[
     "idempotency_keys_max",
     "history_revisions_max",
     "watchers_max",
+    "stream_share_percent",
     "memory_reserve_bytes",
 ];
 const TIMING: &[&str] = &["tick_ms", "heartbeat_ticks", "election_ticks", "no_quorum_after_ms"];

@@ -1,6 +1,6 @@
 //! Commands of streams on their way into a leader's log.
 
-use keyspace::{Command, Query, Terms, Txn, entry::encode_entry};
+use keyspace::{Command, Terms, entry::encode_entry};
 use storage::{ReadRows, StoreError};
 use stream::{Change, Purpose, TxnStep};
 use types::{GroupId, Now, Role};
@@ -10,20 +10,6 @@ use crate::{
     engine::Host,
     raft::{RaftGroups, group::Group},
 };
-
-/// Appends wait while this part of a group's limit for unapplied entries is in use. A write of a key waits for the
-/// disk behind them.
-const IN_FLIGHT_PART: u64 = 16;
-/// The same part while clients use keys on this node.
-const SHARED_IN_FLIGHT_PART: u64 = 512;
-/// Time after a request for keys during which appends keep to the smaller part.
-const SHARED_FOR_MS: u64 = 250;
-
-/// The limit on a leader's appends in flight, which shrinks while clients use keys.
-#[derive(Debug, Default)]
-pub(crate) struct Window {
-    shared_until_ms: u64,
-}
 
 /// A leader's ticks.
 #[derive(Debug, Default)]
@@ -74,34 +60,6 @@ pub(in crate::raft) fn follows_appends(command: &Command) -> bool {
 /// Whether the sender of a request relies on the order of its commands, which a retry could change.
 pub(in crate::raft) fn is_ordered(op: &Op) -> bool {
     matches!(op, Op::Command(Command::Stream(stream::Command { term: Some(_), .. })))
-}
-
-impl Window {
-    /// Notes a request to a keyspace.
-    pub fn note(&mut self, now_ms: u64, op: &Op) {
-        let uses_keys = match op {
-            Op::Command(command) | Op::Once(_, command) => {
-                !matches!(command, Command::Stream(_) | Command::StreamTxn { .. })
-            }
-            // Followers send empty transactions to learn the leader's position.
-            Op::Query(Query::Txn(txn)) => *txn != Txn::default(),
-            op => !matches!(op, Op::Query(Query::Stream(_)) | Op::Fetch(_)),
-        };
-        if uses_keys {
-            self.shared_until_ms = now_ms + SHARED_FOR_MS;
-        }
-    }
-
-    /// Whether a bulk command may follow `bytes` of others in the current proposal.
-    pub fn has_room(&self, host: &Host<'_>, group: &Group, bytes: usize) -> bool {
-        let part =
-            if host.now.mono_ms < self.shared_until_ms { SHARED_IN_FLIGHT_PART } else { IN_FLIGHT_PART };
-        let limits = &host.config.limits;
-        // One append is always allowed, so that busy keys cannot starve a stream.
-        let is_first = bytes == 0 && group.last_append <= (group.raft.term(), group.raft.applied_index());
-        (is_first || group.raft.unapplied_bytes() + (bytes as u64) <= limits.unapplied_bytes_max / part)
-            && host.store.tail_bytes() < 2 * limits.overlay_bytes
-    }
 }
 
 /// Whether a follower has no memory for further batches of a group before a checkpoint ends.

@@ -2,13 +2,15 @@
 //!
 //! | module | work |
 //! |---|---|
-//! | `appends` | the leader limits the records in flight, lets writes of keys pass them, and proposes ticks |
+//! | `appends` | the leader lets writes of keys pass waiting appends, and proposes ticks |
+//! | `pace` | the leader limits the appends in flight, and pauses them while clients use keys |
 //! | `fetches` | every replica answers fetches, and keeps those that wait for records |
 //! | `copies` | blocks travel between replicas, for a snapshot or a repair |
 
 pub mod appends;
 pub mod copies;
 mod fetches;
+pub mod pace;
 
 /// The state of a group's streams that is not replicated.
 #[derive(Debug, Default)]

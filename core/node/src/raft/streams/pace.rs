@@ -1,0 +1,99 @@
+//! Pacing of a leader's appends, so that requests for keys keep their latency beside a busy stream.
+//!
+//! A write of a key waits for the appends before it in the log and on the network. While clients use keys, fewer appends
+//! are therefore in flight, and only for a share of the time. Each tick grants that share of its interval.
+
+use keyspace::{Command, Query, Txn};
+
+use crate::{api::Op, engine::Host};
+
+/// Appends wait while this part of a group's limit for unapplied entries is in use.
+const IN_FLIGHT_PART: u64 = 16;
+/// The same part while clients use keys on this node.
+const SHARED_IN_FLIGHT_PART: u64 = 256;
+/// Time after a request for keys during which appends are paced.
+const SHARED_FOR_MS: u64 = 100;
+/// Appends are charged at most the time that they would take at this rate. Any further time is the latency of the
+/// network or of a sync, which delays no other request. So a slow stream never pauses.
+const BYTES_PER_US_MIN: u64 = 16;
+
+/// The time of the last request for keys on this node.
+#[derive(Debug, Default)]
+pub(crate) struct KeyUse {
+    until_ms: u64,
+}
+
+impl KeyUse {
+    /// Notes a request to a keyspace.
+    pub fn note(&mut self, now_ms: u64, op: &Op) {
+        let uses_keys = match op {
+            Op::Command(command) | Op::Once(_, command) => {
+                !matches!(command, Command::Stream(_) | Command::StreamTxn { .. })
+            }
+            // Followers send empty transactions to learn the leader's position.
+            Op::Query(Query::Txn(txn)) => *txn != Txn::default(),
+            op => !matches!(op, Op::Query(Query::Stream(_)) | Op::Fetch(_)),
+        };
+        if uses_keys {
+            self.until_ms = now_ms + SHARED_FOR_MS;
+        }
+    }
+
+    /// Whether appends are paced now.
+    pub fn paces(&self, host: &Host<'_>) -> bool {
+        host.now.mono_ms < self.until_ms && host.config.limits.stream_share_percent < 100
+    }
+}
+
+/// The appends that a group has in flight, and the time that they have used.
+#[derive(Debug, Default)]
+pub(crate) struct Pace {
+    /// Term and index of the last append, until it is applied.
+    in_flight: Option<(u64, u64)>,
+    /// Most time that can still be charged for the appends in flight.
+    chargeable_us: u64,
+    charged_at_ms: u64,
+    /// Charged time that no tick has granted yet.
+    used_us: u64,
+    is_paced: bool,
+}
+
+impl Pace {
+    /// Charges the time since the last call. `applied` is the current term with the applied index.
+    pub fn charge(&mut self, now_ms: u64, applied: (u64, u64), is_paced: bool) {
+        if self.in_flight.take_if(|last| *last <= applied).is_some() {
+            self.chargeable_us = 0;
+        }
+        let spent_us =
+            now_ms.saturating_sub(self.charged_at_ms).saturating_mul(1_000).min(self.chargeable_us);
+        self.chargeable_us -= spent_us;
+        self.used_us = if is_paced { self.used_us + spent_us } else { 0 };
+        (self.charged_at_ms, self.is_paced) = (now_ms, is_paced);
+    }
+
+    /// Grants the share of one tick.
+    pub fn tick(&mut self, host: &Host<'_>) {
+        self.used_us = self.used_us.saturating_sub(share_us(host));
+    }
+
+    /// Notes a proposal with `bytes` of appends, which ends at this term and index.
+    pub fn proposed(&mut self, last: (u64, u64), bytes: usize) {
+        self.in_flight = Some(last);
+        self.chargeable_us += bytes as u64 / BYTES_PER_US_MIN;
+    }
+
+    /// Whether an append may follow `bytes` of other appends in the current proposal.
+    pub fn has_room(&self, host: &Host<'_>, unapplied_bytes: u64, bytes: usize) -> bool {
+        let limits = &host.config.limits;
+        let part = if self.is_paced { SHARED_IN_FLIGHT_PART } else { IN_FLIGHT_PART };
+        // One append always fits, so that busy keys cannot starve a stream.
+        let is_first = bytes == 0 && self.in_flight.is_none();
+        (is_first || unapplied_bytes + bytes as u64 <= limits.unapplied_bytes_max / part)
+            && self.used_us < share_us(host)
+            && host.store.tail_bytes() < 2 * limits.overlay_bytes
+    }
+}
+
+fn share_us(host: &Host<'_>) -> u64 {
+    host.config.timing.tick_ms.saturating_mul(10 * host.config.limits.stream_share_percent)
+}
