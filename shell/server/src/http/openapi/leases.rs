@@ -67,7 +67,7 @@ const KNOWN_TOKEN: Parameter = Parameter {
 const KNOWN_REVISION: Parameter = Parameter {
     name: "known_mod_revision",
     place: "query",
-    description: "Modification revision of the known value. With known_token.",
+    description: "Modification revision of the known value. Requires `known_token`.",
     schema: some_number,
 };
 
@@ -166,7 +166,7 @@ fn release(id: &str, summary: &str) -> Value {
             DEADLINE.get(),
         ],
         "responses": with(
-            json!({"200": responses::answer("The lease does not hold the lock, or wait for it, any more.", "LockReleased")}),
+            json!({"200": responses::answer("The lease no longer holds the lock or waits for it.", "LockReleased")}),
             &WRITE_PROBLEMS,
         ),
     })
@@ -215,7 +215,7 @@ fn election() -> Value {
         },
         "get": {
             "operationId": "observeElection",
-            "summary": "Show the leader, or wait for another leader or value than the known one",
+            "summary": "Show the leader, or wait until the leader or its value changes",
             "parameters": [KNOWN_TOKEN.get(), KNOWN_REVISION.get(), READ.get(), SESSION.get(), DEADLINE.get()],
             "responses": with(
                 json!({"200": responses::answer("The leader.", "Lock")}),

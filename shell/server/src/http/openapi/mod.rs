@@ -102,7 +102,7 @@ fn most() -> Value {
             }},
             "/v1/ledger": {"get": {
                 "operationId": "getLedger",
-                "summary": "List requests that clients of this node could avoid, and those that they saved",
+                "summary": "List requests that clients of this node could avoid, and the requests that they have already avoided",
                 "responses": with(json!({"200": answer("The most recent clients.", "Ledger")}), &["405", "503"]),
             }},
             "/v1/openapi.json": {"get": {

@@ -40,7 +40,7 @@ const AFTER: Parameter = Parameter {
 
 const THROUGH: Parameter = Parameter {
     name: "through",
-    description: "The `through` of a listing: newer differences stay on the list.",
+    description: "Cursor from the field `through` of a listing; newer differences stay on the list.",
     ..AFTER
 };
 
@@ -108,7 +108,7 @@ fn write_paths() -> Vec<(&'static str, Value)> {
     );
     let decide = write(
         "decideHeldWrite",
-        "Apply or refuse a held write; a write with a final outcome keeps it",
+        "Apply or refuse a held write; an existing final outcome is not changed",
         &[],
         success("The write's final outcome.", "OutcomeDecided"),
     );
@@ -133,7 +133,7 @@ fn write_paths() -> Vec<(&'static str, Value)> {
 fn difference_paths() -> Vec<(&'static str, Value)> {
     let list = read(
         "listDifferences",
-        "List the provisional writes that were not simply applied, a page at a time",
+        "List the provisional writes that were refused, held, merged or applied over another value, a page at a time",
         &[AFTER],
         success("A page of the list.", "Differences"),
     );
@@ -242,7 +242,11 @@ fn write_schemas() -> Vec<(&'static str, Value)> {
         &[
             ("provisional", reference("Provisional")),
             field("existed", boolean(), "For a provisional delete: whether the key existed on this side."),
-            field("answers", values::answers(), "For provisional operations: their results on this side."),
+            field(
+                "answers",
+                values::answers(),
+                "For provisional operations: their results on this side of the partition.",
+            ),
         ],
     );
     let write = object(&[
@@ -299,7 +303,7 @@ fn difference_schemas() -> Vec<(&'static str, Value)> {
         field(
             "found",
             or_null("KeyVersion"),
-            "The key as reconciliation found it; null if it did not exist.",
+            "The key's state at the time of reconciliation; null if it did not exist.",
         ),
     ]);
     let version = object(&[
@@ -358,7 +362,11 @@ fn status_schemas() -> Vec<(&'static str, Value)> {
         ("degraded", or_null("Degraded")),
         pending(),
         field("pending_bytes", number(), "Size of the pending writes."),
-        field("stalled_ms", number(), "Time for which none of them was reconciled, despite a leader."),
+        field(
+            "stalled_ms",
+            number(),
+            "Time for which no pending write was reconciled, although a leader was known.",
+        ),
         held(),
         field("differences", number(), "Unacknowledged differences, held writes included."),
         field("decisions", number(), "Number of the shard's last decision."),

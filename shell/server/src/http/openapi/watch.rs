@@ -25,7 +25,7 @@ const KEY: Parameter = Parameter {
 const FROM: Parameter = Parameter {
     name: "from_revision",
     place: "query",
-    description: "First revision to receive; default: the one after all that the node has applied.",
+    description: "First revision to receive; default: the node's last applied revision plus one.",
     schema: revision,
 };
 

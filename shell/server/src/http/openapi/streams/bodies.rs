@@ -8,7 +8,8 @@ use crate::http::{
     streams::{LEASE_MS_DEFAULT, RECORDS_DEFAULT, RECORDS_MAX, WAIT_MS_MAX},
 };
 
-pub(super) const PARTITION_OF_RECORD: &str = "Partition; default: by the key's hash, or any without a key.";
+pub(super) const PARTITION_OF_RECORD: &str =
+    "Partition; default: chosen by the key's hash, or arbitrary if the record has no key.";
 pub(super) const DELIVER_AT: &str =
     "Time before which the record is not appended, in milliseconds since 1970.";
 pub(super) const MAX: &str = "Maximum number of records; a page may have fewer.";
@@ -131,11 +132,7 @@ fn of_streams() -> Vec<Field> {
                 or_null("offset", number(), "Offset of the first record."),
                 or_null("next", number(), "Offset after the records."),
                 or_null("high_watermark", number(), "Offset of the next append."),
-                or_null(
-                    "lag_ms",
-                    number(),
-                    "Time since the first record that was read was appended, to within ten seconds.",
-                ),
+                or_null("lag_ms", number(), "Age of the first returned record, to within ten seconds."),
             ]),
         ),
     ]
@@ -159,7 +156,7 @@ fn contract() -> Value {
             or_null(
                 "retention_s",
                 number(),
-                "With `delete`: least age of a record at its removal; null: no limit.",
+                "With `delete`: minimum time for which a record is kept; null: no limit.",
             ),
             or_null(
                 "retention_bytes",
@@ -169,7 +166,7 @@ fn contract() -> Value {
             field(
                 "ack",
                 json!({"enum": ["quorum", "all", null]}),
-                "Replicas that have an acknowledged record; null: as the keyspace.",
+                "Replicas that must store a record before it is acknowledged; null: the keyspace's `ack`.",
             ),
             delivery(),
             field(
@@ -264,7 +261,11 @@ fn of_records() -> Vec<Field> {
             "RecordPage",
             answer(&[
                 records(),
-                field("stream_id", number(), "It changes if the stream is created again."),
+                field(
+                    "stream_id",
+                    number(),
+                    "ID of the stream; it changes if the stream is deleted and recreated.",
+                ),
                 field("next", number(), "`from` of the next page."),
                 high_watermark(),
             ]),
@@ -307,7 +308,7 @@ fn of_groups() -> Vec<Field> {
                 field(
                     "lag_ms",
                     number(),
-                    "Time since the first of them was appended, to within ten seconds.",
+                    "Age of the oldest record that the group has not committed, to within ten seconds.",
                 ),
                 or_null("owner", text(), "The member whose poll has leased the partition."),
                 field("attempts", number(), "Deliveries of the next record so far."),
@@ -343,7 +344,7 @@ fn of_deliveries() -> Vec<Field> {
                 delivery(),
                 records(),
                 or_null("partition", number(), "Partition of the records; null without records."),
-                or_null("attempt", number(), "Number of this delivery of the records, from 1."),
+                or_null("attempt", number(), "Delivery attempt, from 1."),
                 or_null("token", number(), "Fencing token for the commit."),
                 or_null(
                     "committed",
