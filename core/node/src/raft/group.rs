@@ -87,6 +87,8 @@ pub(crate) struct Reads {
     pub asked: BTreeMap<u64, (u64, Vec<u64>)>,
     /// Time at which a late round was last repeated.
     pub repeated_ms: u64,
+    /// Duration of the last confirmed round.
+    pub last_round_ms: u64,
     /// Reads at a follower that wait for the next ReadIndex request to the leader.
     pub for_read_index: Vec<u64>,
     /// Wait for the leader's answer to a question: by its number, when it was asked, and who waits.

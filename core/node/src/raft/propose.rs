@@ -20,8 +20,7 @@ const PROPOSE_BYTES_MAX: usize = 2 * 1024 * 1024;
 impl RaftGroups {
     /// Puts waiting commands into the log, as one proposal. Returns whether appends to streams wait for room.
     pub(super) fn propose(&mut self, host: &mut Host<'_>, group: &mut Group) -> bool {
-        let applied = (group.raft.term(), group.raft.applied_index());
-        group.pace.charge(host.now.mono_ms, applied, self.key_use.paces(host));
+        group.pace.charge(host.now.mono_ms, &group.raft, self.key_use.paces(host));
         let late_ms = host.late_ms();
         let mut ids = Vec::new();
         let mut commands = Vec::new();
@@ -83,7 +82,8 @@ impl RaftGroups {
             }
             bytes += command.len();
             bulk_bytes += if is_bulk { command.len() } else { 0 };
-            commands.push(command.into());
+            // The log cache counts only the length of an entry, and a clone has no spare capacity.
+            commands.push(if command.capacity() > command.len() { command.clone() } else { command }.into());
             ids.push((id, early));
             group.proposing.pop_front();
         }

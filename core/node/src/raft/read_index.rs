@@ -19,8 +19,8 @@ use crate::{
 
 /// ReadIndex rounds under way per group. Reads that come meanwhile share the next round.
 const READ_ROUNDS_MAX: usize = 8;
-/// Reads wait for the end of a round that is younger than this, and then share the next round.
-const YOUNG_ROUND_MS: u64 = 2;
+/// While rounds take less time than this, reads wait for the end of the current round and share the next one.
+const QUICK_ROUND_MS: u64 = 3;
 /// Age at which an unconfirmed ReadIndex is asked once more under a new number.
 const READ_RETRY_MS: u64 = 300;
 /// Reads answered by their deadline, such as while a full disk holds up applying, that may be kept
@@ -41,9 +41,11 @@ impl RaftGroups {
 
     /// Begins a round for the waiting reads, unless they should wait for a round that is under way.
     pub(super) fn begin_read_round(&mut self, host: &mut Host<'_>, group: &mut Group) {
-        let is_young = |(asked_ms, _): &(u64, _)| host.now.mono_ms < asked_ms + YOUNG_ROUND_MS;
+        let ends_soon = |(asked_ms, _): &(u64, _)| {
+            group.reads.last_round_ms < QUICK_ROUND_MS && host.now.mono_ms < asked_ms + QUICK_ROUND_MS
+        };
         let rounds = &group.reads.asked;
-        if group.reads.waiting.is_empty() || rounds.len() >= READ_ROUNDS_MAX || rounds.values().any(is_young)
+        if group.reads.waiting.is_empty() || rounds.len() >= READ_ROUNDS_MAX || rounds.values().any(ends_soon)
         {
             return;
         }

@@ -83,6 +83,7 @@ impl RaftGroups {
             if let Some((asked_ms, ids)) = group.reads.asked.remove(&read) {
                 let applied = host.store.state(group.id).applied_index;
                 group.staleness.prove(index, asked_ms, applied);
+                group.reads.last_round_ms = host.now.mono_ms.saturating_sub(asked_ms);
                 let term = group.raft.term();
                 group.reads.confirmed.push_back(Confirmed {
                     index,

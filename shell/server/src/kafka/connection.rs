@@ -25,7 +25,7 @@ const KIND_BYTES: usize = 4;
 struct Connection {
     frames: Frames,
     session: Session,
-    /// Size of the requests in the last submission.
+    /// Size of the requests that were submitted since the pipeline was last empty.
     submitted_bytes: usize,
     pipeline: FuturesOrdered<BoxFuture<'static, Result<Response, Close>>>,
 }
@@ -69,7 +69,9 @@ impl Connection {
             && let Some(kind @ [0, 0, ..]) = frame.get(..KIND_BYTES)
         {
             let frames = iter::once(frame.clone()).chain(iter::from_fn(|| self.frames.buffered(kind)));
-            self.submitted_bytes = 0;
+            if self.pipeline.is_empty() {
+                self.submitted_bytes = 0;
+            }
             let frames = frames.inspect(|frame| self.submitted_bytes += frame.len());
             let calls = frames.map(|frame| self.session.call(frame)).collect::<Result<_, _>>()?;
             self.pipeline.push_back(produce::submit(self.session.door(), calls).await?.boxed());

@@ -112,6 +112,8 @@ struct Queue {
     requests: FairQueue<ClientRequest>,
     /// The taker of the next messages; `None` while both takers wait.
     taker: Option<Taker>,
+    /// Whether the node's task runs. Without it, the thread takes all messages.
+    has_task: bool,
     closed: bool,
 }
 
@@ -132,7 +134,14 @@ impl Inbox {
     /// An inbox for at most `clients_max` waiting client requests.
     pub(crate) fn new(clients_max: usize, metrics: Arc<Metrics>) -> Inbox {
         let requests = FairQueue::new(clients_max);
-        let queue = Queue { messages: VecDeque::new(), clients: 0, requests, taker: None, closed: false };
+        let queue = Queue {
+            messages: VecDeque::new(),
+            clients: 0,
+            requests,
+            taker: None,
+            has_task: false,
+            closed: false,
+        };
         Inbox {
             clients_max,
             started: Instant::now(),
@@ -207,6 +216,11 @@ impl Inbox {
         }
         queue.taker = Some(Taker::Thread);
         !queue.closed || !queue.is_empty()
+    }
+
+    /// Lets the node's task take messages.
+    pub(crate) fn task_started(&self) {
+        self.lock().has_task = true;
     }
 
     /// Completes when a message has arrived for the node's task, which then calls [`Inbox::task_done`].
@@ -289,6 +303,7 @@ impl Inbox {
 
     fn wake(&self, mut queue: MutexGuard<'_, Queue>, taker: Taker) {
         if queue.taker.is_none() {
+            let taker = if queue.has_task { taker } else { Taker::Thread };
             queue.taker = Some(taker);
             drop(queue);
             match taker {
@@ -384,6 +399,7 @@ mod tests {
     fn the_task_takes_few_messages_and_the_thread_a_backlog() {
         use futures_util::FutureExt;
         let inbox = inbox(1);
+        inbox.task_started();
         let is_task_wanted = || inbox.task_wanted().now_or_never().is_some();
         for (arrivals, stays_with_task) in [(0, false), (1, true), (BACKLOG_MIN, false)] {
             inbox.push_input(Input::Tick);

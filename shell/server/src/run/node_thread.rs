@@ -48,6 +48,11 @@ fn run_thread(parts: Parts, runtime: &Handle) -> Result<(), Fatal> {
 }
 
 async fn run_task(rounds: Weak<Mutex<Rounds>>, inbox: Arc<Inbox>) {
+    // A round may wait for the disk, and must not block the only worker.
+    if Handle::current().metrics().num_workers() == 1 {
+        return;
+    }
+    inbox.task_started();
     loop {
         inbox.task_wanted().await;
         after_ready_tasks().await;

@@ -4,6 +4,7 @@
 //! are therefore in flight, and only for a share of the time. Each tick grants that share of its interval.
 
 use keyspace::{Command, Query, Txn};
+use raft_group::RaftGroup;
 
 use crate::{api::Op, engine::Host};
 
@@ -59,11 +60,11 @@ pub(crate) struct Pace {
 }
 
 impl Pace {
-    /// Charges the time since the last call. `applied` is the current term with the applied index.
-    pub fn charge(&mut self, now_ms: u64, applied: (u64, u64), is_paced: bool) {
-        if self.in_flight.take_if(|last| *last <= applied).is_some() {
-            self.chargeable_us = 0;
-        }
+    /// Charges the time since the last call.
+    pub fn charge(&mut self, now_ms: u64, raft: &RaftGroup, is_paced: bool) {
+        self.in_flight.take_if(|last| *last <= (raft.term(), raft.applied_index()));
+        let in_flight_bytes = self.in_flight.map_or(0, |_| raft.unapplied_bytes());
+        self.chargeable_us = self.chargeable_us.min(in_flight_bytes / BYTES_PER_US_MIN);
         let spent_us =
             now_ms.saturating_sub(self.charged_at_ms).saturating_mul(1_000).min(self.chargeable_us);
         self.chargeable_us -= spent_us;

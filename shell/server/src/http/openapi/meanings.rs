@@ -52,7 +52,7 @@ const MEANINGS: &[(&str, &str)] = &[
     // Batches and pipelines.
     ("requests", "The requests."),
     ("BatchAnswer.answers", "A response to each request."),
-    ("calls_saved", "Number of requests that this one replaced."),
+    ("calls_saved", "Number of requests that this one saved."),
     ("BatchPart.status", "HTTP status."),
     ("headers", "HTTP headers."),
     ("json", "The body, if it is JSON."),

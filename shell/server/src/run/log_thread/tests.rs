@@ -80,12 +80,8 @@ impl Fixture {
         let mut taken = self.taken.borrow_mut();
         if taken.is_empty() {
             let mut batch = Vec::new();
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-            runtime
-                .block_on(async { tokio::time::timeout_at(end.into(), self.inbox.task_wanted()).await })
-                .ok()?;
+            self.inbox.wait(end);
             self.inbox.take(&mut batch);
-            self.inbox.task_done();
             taken.extend(batch);
         }
         taken.pop_front()
