@@ -49,7 +49,7 @@ pub struct Request {
     pub body: Bytes,
 }
 
-/// A successful response.
+/// A response. Only [`Transport::send_verbatim`] returns unsuccessful responses.
 #[derive(Clone, Debug)]
 pub struct Reply {
     /// HTTP status.
@@ -97,6 +97,7 @@ impl Transport {
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_MAX)
             .pool_max_idle_per_host(usize::MAX)
+            // This covers only requests of which no byte was written, so a node receives a request at most once.
             .retry_canceled_requests(true)
             .build(connector);
         Transport { http, trusts, authorization: None }
@@ -166,16 +167,23 @@ impl Transport {
     ) -> Result<Reply, AttemptError> {
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
         let node_ms = (wait_ms - ANSWER_MARGIN_MS.min(wait_ms / 10)).clamp(1, NODE_MS_MAX);
-        let mut built =
+        let head =
             self.begin(endpoint, request.method.clone(), &request.path)?.header(TIMEOUT_HEADER, node_ms);
-        for (name, value) in &request.headers {
-            built = built.header(name, value);
-        }
-        let request = built.body(Full::new(request.body.clone())).map_err(unsendable)?;
-        match tokio::time::timeout(wait, self.exchange(request)).await {
-            Ok(result) => result,
-            Err(_) => Err(AttemptError::TimedOut),
-        }
+        successful(self.exchange(head, request, wait).await?)
+    }
+
+    /// Sends `request` to one node without adding a time limit for the node, and waits for at most `wait`. Returns the
+    /// response whatever its status is.
+    ///
+    /// # Errors
+    /// If no complete response arrives.
+    pub async fn send_verbatim(
+        &self,
+        endpoint: &Endpoint,
+        request: &Request,
+        wait: Duration,
+    ) -> Result<Reply, AttemptError> {
+        self.exchange(self.begin(endpoint, request.method.clone(), &request.path)?, request, wait).await
     }
 
     /// Begins an endless response. `wait` limits the time until it begins.
@@ -200,13 +208,23 @@ impl Transport {
                 return Ok(response.into_body());
             }
             let status = response.status().as_u16();
-            Err(read_answer(response).await.err().unwrap_or(AttemptError::Foreign { status }))
+            Err(successful(read_answer(response).await?).err().unwrap_or(AttemptError::Foreign { status }))
         };
         tokio::time::timeout(wait, opening).await.unwrap_or(Err(AttemptError::TimedOut))
     }
 
-    async fn exchange(&self, request: http::Request<Full<Bytes>>) -> Result<Reply, AttemptError> {
-        read_answer(self.respond(request).await?).await
+    async fn exchange(
+        &self,
+        mut head: http::request::Builder,
+        request: &Request,
+        wait: Duration,
+    ) -> Result<Reply, AttemptError> {
+        for (name, value) in &request.headers {
+            head = head.header(name, value);
+        }
+        let request = head.body(Full::new(request.body.clone())).map_err(unsendable)?;
+        let answer = async { read_answer(self.respond(request).await?).await };
+        tokio::time::timeout(wait, answer).await.unwrap_or(Err(AttemptError::TimedOut))
     }
 
     async fn respond(&self, request: http::Request<Full<Bytes>>) -> Result<Response<Incoming>, AttemptError> {
@@ -234,16 +252,21 @@ async fn read_answer(response: Response<Incoming>) -> Result<Reply, AttemptError
         Err(error) if error.is::<LengthLimitError>() => return Err(foreign),
         Err(error) => return Err(AttemptError::Lost { reason: error.to_string() }),
     };
-    if !head.status.is_success() && head.status != StatusCode::NOT_MODIFIED {
-        return Err(match serde_json::from_slice::<RemoteProblem>(&body) {
-            Ok(problem) => {
-                let retry_after = head.headers.get(header::RETRY_AFTER).and_then(|value| value.to_str().ok());
-                AttemptError::Problem(Box::new(problem.or_after(retry_after)))
-            }
-            Err(_) => foreign,
-        });
-    }
     Ok(Reply { status: head.status, headers: head.headers, body })
+}
+
+/// Converts an unsuccessful response to its error.
+fn successful(reply: Reply) -> Result<Reply, AttemptError> {
+    if reply.status.is_success() || reply.status == StatusCode::NOT_MODIFIED {
+        return Ok(reply);
+    }
+    Err(match serde_json::from_slice::<RemoteProblem>(&reply.body) {
+        Ok(problem) => {
+            let retry_after = reply.headers.get(header::RETRY_AFTER).and_then(|value| value.to_str().ok());
+            AttemptError::Problem(Box::new(problem.or_after(retry_after)))
+        }
+        Err(_) => AttemptError::Foreign { status: reply.status.as_u16() },
+    })
 }
 
 /// Whether the server rejected the client during TLS, so that it has read no request.

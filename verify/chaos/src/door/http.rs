@@ -1,26 +1,15 @@
-//! One client's HTTP connections, reopened when they break. No request is repeated automatically.
+//! One client's HTTP connections, on the transport of the client library. A node receives each request at most once.
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use http::{HeaderMap, Method, Request, StatusCode, Uri, response};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Incoming;
-use hyper_util::{
-    client::legacy::{Client, connect::HttpConnector},
-    rt::{TokioExecutor, TokioTimer},
-};
-use tokio::time::timeout;
-
-/// Length of the longest response that is read, in bytes.
-const ANSWER_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Longest time for making a connection.
-const CONNECT_WITHIN: Duration = Duration::from_secs(2);
+use http::{HeaderMap, Method, StatusCode};
+use quorate::wire::{AttemptError, Reply, Request, Transport};
 
 /// An HTTP client. Clones share connections.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Http {
-    client: Arc<Client<HttpConnector, Full<Bytes>>>,
+    transport: Arc<Transport>,
 }
 
 /// An HTTP response.
@@ -68,20 +57,6 @@ impl Lost {
     }
 }
 
-impl Default for Http {
-    fn default() -> Http {
-        let mut connector = HttpConnector::new();
-        connector.set_connect_timeout(Some(CONNECT_WITHIN));
-        connector.set_nodelay(true);
-        let client = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(Duration::from_secs(8))
-            .retry_canceled_requests(false)
-            .build(connector);
-        Http { client: Arc::new(client) }
-    }
-}
-
 impl Http {
     /// Sends a request and returns the response.
     ///
@@ -96,30 +71,45 @@ impl Http {
         body: impl Into<Bytes>,
         within: Duration,
     ) -> Result<Answer, Lost> {
-        let asked = async {
-            let (parts, body) = self.open(node, method, path, headers, body.into()).await?;
-            let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await.map_err(|_| Lost::Broken)?;
-            Ok(Answer { status: parts.status, headers: parts.headers, body: body.to_bytes() })
-        };
-        timeout(within, asked).await.unwrap_or(Err(Lost::Late))
-    }
-
-    async fn open(
-        &self,
-        node: SocketAddr,
-        method: Method,
-        path: &str,
-        headers: &[(&str, String)],
-        body: Bytes,
-    ) -> Result<(response::Parts, Incoming), Lost> {
-        let uri: Uri = format!("http://{node}{path}").parse().map_err(|_| Lost::NotSent)?;
-        let mut request = Request::builder().method(method).uri(uri);
-        for (name, value) in headers {
-            request = request.header(*name, value);
+        let endpoint = format!("http://{node}").parse().map_err(|_| Lost::NotSent)?;
+        let headers = headers.iter().map(|(name, value)| name.parse().ok().zip(value.parse().ok()));
+        let headers = headers.collect::<Option<_>>().ok_or(Lost::NotSent)?;
+        let request = Request { method, path: path.to_owned(), headers, body: body.into() };
+        match self.transport.send_verbatim(&endpoint, &request, within).await {
+            Ok(Reply { status, headers, body }) => Ok(Answer { status, headers, body }),
+            Err(AttemptError::Unreachable { .. } | AttemptError::Unsendable { .. }) => Err(Lost::NotSent),
+            Err(AttemptError::TimedOut) => Err(Lost::Late),
+            Err(_) => Err(Lost::Broken),
         }
-        let request = request.body(Full::new(body)).map_err(|_| Lost::NotSent)?;
-        let answer = self.client.request(request).await;
-        let answer = answer.map_err(|error| if error.is_connect() { Lost::NotSent } else { Lost::Broken })?;
-        Ok(answer.into_parts())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::{
+        io::{AsyncBufReadExt, AsyncWriteExt, BufReader},
+        net::TcpListener,
+    };
+
+    use super::*;
+
+    /// A second attempt would find no listener, and report a request that the node has read as not sent.
+    #[tokio::test]
+    async fn a_request_that_breaks_on_a_reused_connection_is_not_repeated() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let node = listener.local_addr().expect("its address");
+        let serving = tokio::spawn(async move {
+            let mut lines = BufReader::new(listener.accept().await.expect("a connection").0).lines();
+            drop(listener);
+            for response in ["HTTP/1.1 404 Not Found\r\nquorate-error: X\r\ncontent-length: 0\r\n\r\n", ""] {
+                while lines.next_line().await.expect("a request").is_some_and(|line| !line.is_empty()) {}
+                lines.get_mut().write_all(response.as_bytes()).await.expect("the client is connected");
+            }
+        });
+        let http = Http::default();
+        let send = || http.send(node, Method::DELETE, "/", &[], "", Duration::from_secs(60));
+        assert_eq!(send().await.expect("a response").header("quorate-error"), Some("X"));
+        assert_eq!(send().await.err(), Some(Lost::Broken));
+        serving.await.expect("the server read both requests");
     }
 }
