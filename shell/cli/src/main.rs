@@ -38,7 +38,7 @@ mod upgrade;
 mod value;
 mod watch;
 
-use std::process::ExitCode;
+use std::{pin::Pin, process::ExitCode};
 
 use args::{BenchCommand, Cli, Command};
 use clap::{CommandFactory, Parser};
@@ -59,9 +59,9 @@ fn main() -> ExitCode {
         Err(error) => return Failure::from(error).report(json),
     };
     if let Command::Chaos(args) = cli.command {
-        return runtime.block_on(chaos::run(args.command, json));
+        return runtime.block_on(erased(chaos::run(args.command, json)));
     }
-    match runtime.block_on(run(cli)) {
+    match runtime.block_on(erased(run(cli))) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(json),
     }
@@ -86,46 +86,53 @@ fn first_paragraph(text: &str) -> String {
     lines.take_while(|line| !line.is_empty()).collect::<Vec<_>>().join(" ")
 }
 
+/// Hides the type of a command's future. Otherwise the compiler inlines all commands into one function, and compiles
+/// it again for each of the runtime's three ways to block on a future.
+#[inline(never)]
+fn erased<'a, T>(command: impl Future<Output = T> + 'a) -> Pin<Box<dyn Future<Output = T> + 'a>> {
+    Box::pin(command)
+}
+
 async fn run(cli: Cli) -> Result<(), Failure> {
     let json = cli.json;
     match cli.command {
-        Command::Dev(args) => dev::run(args, json).await,
-        Command::Server(args) => server_command::run(args, json).await,
-        Command::Put(args) => commands::put(args, json).await,
-        Command::Get(args) => commands::get(args, json).await,
-        Command::Delete(args) => commands::delete(args, json).await,
-        Command::List(args) => commands::list(args, json).await,
-        Command::Keyspace(args) => keyspaces::run(args.command, json).await,
-        Command::Apply(args) => keyspaces::apply(&args, json).await,
-        Command::Plan(args) => plan::run(args, json).await,
-        Command::Txn(args) => txn::run(args, json).await,
-        Command::Pipeline(args) => pipeline::run(args, json).await,
-        Command::Watch(args) => watch::run(args, json).await,
-        Command::Compact(args) => watch::compact(args, json).await,
-        Command::Defragment(args) => defragment::run(&args.connection, json).await,
-        Command::LostWrites(args) => lost::run(args, json).await,
-        Command::Node(args) => nodes::run(args.command, json).await,
-        Command::Conflicts(args) => conflicts::run(args, json).await,
-        Command::Provisional(args) => provisional::writes::run(args, json).await,
-        Command::Differences(args) => provisional::differences::run(args, json).await,
-        Command::Lease(args) => leases::run(args.command, json).await,
-        Command::Lock(args) => locks::lock(args, json).await,
-        Command::Election(args) => locks::election(args.command, json).await,
-        Command::Value(args) => value::run(args.command, json).await,
-        Command::Stream(args) => streams::run(args.command, json).await,
-        Command::Import(args) => tree::import::run(args, json).await,
-        Command::Export(args) => tree::export::run(args, json).await,
-        Command::Backup(args) => backup::run(args, json).await,
-        Command::Restore(args) => backup::restore(args, json).await,
-        Command::Migrate(args) => migrate::run(args, json).await,
-        Command::Ledger(args) => ledger::run(&args.connection, json).await,
-        Command::Mcp(args) => mcp::run(args).await,
-        Command::Status(args) => status::run(&args.connection, json).await,
-        Command::Kafka(args) => kafka::run(args.command, json).await,
-        Command::Upgrade(args) => upgrade::run(args.command, json).await,
+        Command::Dev(args) => erased(dev::run(args, json)).await,
+        Command::Server(args) => erased(server_command::run(args, json)).await,
+        Command::Put(args) => erased(commands::put(args, json)).await,
+        Command::Get(args) => erased(commands::get(args, json)).await,
+        Command::Delete(args) => erased(commands::delete(args, json)).await,
+        Command::List(args) => erased(commands::list(args, json)).await,
+        Command::Keyspace(args) => erased(keyspaces::run(args.command, json)).await,
+        Command::Apply(args) => erased(keyspaces::apply(&args, json)).await,
+        Command::Plan(args) => erased(plan::run(args, json)).await,
+        Command::Txn(args) => erased(txn::run(args, json)).await,
+        Command::Pipeline(args) => erased(pipeline::run(args, json)).await,
+        Command::Watch(args) => erased(watch::run(args, json)).await,
+        Command::Compact(args) => erased(watch::compact(args, json)).await,
+        Command::Defragment(args) => erased(defragment::run(&args.connection, json)).await,
+        Command::LostWrites(args) => erased(lost::run(args, json)).await,
+        Command::Node(args) => erased(nodes::run(args.command, json)).await,
+        Command::Conflicts(args) => erased(conflicts::run(args, json)).await,
+        Command::Provisional(args) => erased(provisional::writes::run(args, json)).await,
+        Command::Differences(args) => erased(provisional::differences::run(args, json)).await,
+        Command::Lease(args) => erased(leases::run(args.command, json)).await,
+        Command::Lock(args) => erased(locks::lock(args, json)).await,
+        Command::Election(args) => erased(locks::election(args.command, json)).await,
+        Command::Value(args) => erased(value::run(args.command, json)).await,
+        Command::Stream(args) => erased(streams::run(args.command, json)).await,
+        Command::Import(args) => erased(tree::import::run(args, json)).await,
+        Command::Export(args) => erased(tree::export::run(args, json)).await,
+        Command::Backup(args) => erased(backup::run(args, json)).await,
+        Command::Restore(args) => erased(backup::restore(args, json)).await,
+        Command::Migrate(args) => erased(migrate::run(args, json)).await,
+        Command::Ledger(args) => erased(ledger::run(&args.connection, json)).await,
+        Command::Mcp(args) => erased(mcp::run(args)).await,
+        Command::Status(args) => erased(status::run(&args.connection, json)).await,
+        Command::Kafka(args) => erased(kafka::run(args.command, json)).await,
+        Command::Upgrade(args) => erased(upgrade::run(args.command, json)).await,
         Command::Bench(mut args) => match args.command.take() {
-            Some(BenchCommand::Failover(args)) => bench::failover::run(args, json).await,
-            None => bench::run(args, json).await,
+            Some(BenchCommand::Failover(args)) => erased(bench::failover::run(args, json)).await,
+            None => erased(bench::run(args, json)).await,
         },
         Command::Check(_) | Command::Chaos(_) => unreachable!("has exit codes of its own"),
         Command::Explain(args) => commands::explain(&args, json),
