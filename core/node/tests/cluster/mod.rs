@@ -135,9 +135,11 @@ impl Cluster {
         self.boots += 1;
         let disk: Arc<dyn Files> = Arc::new(files.clone());
         let identity = Identity { cluster: CLUSTER, node: id };
+        // Filling segments of the default size with zeros would take half of the time of these tests.
+        let segment_bytes = self.limits.segment_bytes.min(2 << 20);
         let options = WalOptions {
-            segment_bytes: self.limits.segment_bytes,
-            entry_reserve_bytes: self.limits.segment_bytes / 8,
+            segment_bytes,
+            entry_reserve_bytes: segment_bytes / 8,
             boot_nonce: self.boots,
             #[cfg(feature = "planted")]
             planted: None,
