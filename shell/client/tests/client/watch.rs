@@ -35,7 +35,8 @@ async fn a_watch_misses_and_repeats_nothing_while_nodes_go() {
         shop
     });
     for number in 0..WRITES {
-        let change = watch.next().await.unwrap().unwrap();
+        // If the writer fails, no further change arrives.
+        let change = tokio::time::timeout(PATIENCE, watch.next()).await.expect("a change").unwrap().unwrap();
         let texts: Vec<_> = change.events.iter().map(|event| event.text().unwrap().to_owned()).collect();
         assert_eq!(texts, [number.to_string(), number.to_string()], "revision {}", change.revision);
         assert_eq!(watch.next_revision(), change.revision + 1);
