@@ -23,7 +23,8 @@ fn counts_of(kind: &str, marks: &[&str]) -> Counts {
     // Only nodes that were away receive snapshots, so this fault needs more time.
     let chaos_us = if kind == "snapshot_crash" { 8_000_000 } else { 3_000_000 };
     let cut = Cut { chaos_us_max: Some(chaos_us), ..Cut::default() };
-    let options = Options { scenarios: vec![Arc::new(only(&[kind]))], cut, ..Options::default() };
+    let options =
+        Options { scenarios: vec![Arc::new(only(&[kind]))], cut, untraced: true, ..Options::default() };
     let mut counts = Counts::default();
     for seed in 0..SEEDS {
         let outcome = run_seed(seed, &options);

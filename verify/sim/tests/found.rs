@@ -37,7 +37,7 @@ fn what_was_found_does_not_come_back() {
     for &(name, seed, wrong) in FOUND {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("scenarios/fast/{name}.toml"));
         let scenario = Constraints::load(&file).unwrap_or_else(|error| panic!("{error}"));
-        let options = Options { scenarios: vec![Arc::new(scenario)], ..Options::default() };
+        let options = Options { scenarios: vec![Arc::new(scenario)], untraced: true, ..Options::default() };
         assert_eq!(run_seed(seed, &options).verdict, Verdict::Passed, "{name}, seed {seed}: {wrong}");
     }
 }

@@ -104,6 +104,8 @@ impl Lab {
     /// If an invariant is broken, or no leader is found.
     pub fn new(seed: u64, nodes: u64, options: &Options) -> Result<Lab, String> {
         let plan = quiet(nodes);
+        // A lab has no way to read its trace.
+        let options = &Options { untraced: true, ..options.clone() };
         let mut world = World::of_plan(seed, Dice::new(seed), plan, options);
         for node in 0..nodes {
             world.queue.push(0, Event::Recover(Recovery::Start(NodeId(node))));
