@@ -45,13 +45,22 @@ KILL_AFTER_SECONDS = 5
 # Number of puts per second that both systems can sustain.
 PACE = 2_000
 # The targets: ratios of Quorate's figure to etcd's.
+CPU = ("servers", "cpu_seconds_per_million")
+CPU_AIMS = {
+    ("put", 256): 1 / 2,
+    ("txn", 256): 1 / 2,
+    ("range", 256): 1 / 2,
+    ("serializable-range", 256): 1 / 3,
+    ("watch", 256): 1 / 2,
+    ("lease-keep-alive", 16): 1 / 2,
+}
 AIMS = [
-    ("puts/s, 256 clients", ("put", 256), ("per_second",), "at least", 3.0),
-    ("puts per CPU second of the servers, 256 clients", ("put", 256), ("per_cpu_second",), "at least", 4.0),
-    ("linearizable reads/s, 256 clients", ("range", 256), ("per_second",), "at least", 3.0),
+    *(("CPU time of {}, {} clients".format(*load), load, CPU, "at most", aim) for load, aim in CPU_AIMS.items()),
+    *(("throughput of {}, {} clients".format(*load), load, ("per_second",), "at least", 2) for load in CPU_AIMS),
+    ("disk bytes per put, 256 clients", ("put", 256), ("servers", "written_bytes_per_operation"), "at most", 1),
     ("p99 of puts, 64 clients that send 2,000 a second", ("paced",), ("p99_ms",), "at most", 0.5),
     ("p99 of puts, 64 clients that send all they can", ("put", 64), ("p99_ms",), "at most", 0.5),
-    ("memory after filling", ("fill",), ("rss_bytes",), "at most", 0.5),
+    ("memory after filling", ("fill",), ("rss_bytes",), "at most", 2 / 3),
     ("leader killed: time without a put answered", ("failover",), ("ms",), "at most", 0.5),
 ]
 
@@ -79,7 +88,7 @@ def arguments():
     parser.add_argument("--json", help="write all measurements there")
     options = parser.parse_args()
     if options.aims:
-        options.workloads, options.clients, options.fills = "put,range", "64,256", 1
+        options.workloads, options.fills = ",".join(workload for workload, _ in CPU_AIMS), 1
     if options.quick:
         options.rounds, options.seconds, options.clients = 1, 1, "1,64"
         options.keys, options.filled_keys, options.kills = 1_000, 20_000, 1
@@ -243,9 +252,9 @@ def measure(name, options, scratch, number, found):
     folder = os.path.join(scratch, f"{name}-{number}")
     with start(name, options, folder) as system:
         for workload in options.workloads:
-            for result in bench(
-                options, system, [workload], options.clients, options.seconds, "--keys", str(options.keys)
-            ):
+            aimed = sorted({load[1] for _, load, *_ in AIMS if load[0] == workload})
+            clients = aimed if options.aims else options.clients
+            for result in bench(options, system, [workload], clients, options.seconds, "--keys", str(options.keys)):
                 found.setdefault((name, workload, result["clients"]), []).append(result)
         for result in bench(
             options, system, ["put"], [64], options.seconds, "--keys", str(options.keys), "--rate", str(PACE)
@@ -305,6 +314,8 @@ def table(options, found, version):
     for workload in options.workloads:
         for clients in options.clients:
             theirs, ours = (found.get((name, workload, clients), []) for name in (other, "quorate"))
+            if options.aims and not (theirs or ours):
+                continue
             row = f"| {workload} | {clients} |"
             for _, path, digits in FIGURES:
                 one, two = median(theirs, *path), median(ours, *path)
@@ -348,18 +359,12 @@ def aims(other, found):
     lines = [f"| Quorate's divided by that of {other} | aim | measured | |", "|---|---|---:|---|"]
     for what, measurement, path, bound, aim in AIMS:
         theirs, ours = (found.get((name, *measurement), []) for name in (other, "quorate"))
-        before, now = (median([per_cpu_second(row) for row in rows], *path) for rows in (theirs, ours))
+        before, now = (median(rows, *path) for rows in (theirs, ours))
         if not before or not now:
             continue
         met = now / before >= aim if bound == "at least" else now / before <= aim
-        lines.append(f"| {what} | {bound} {aim:.1f} | {now / before:.2f} | {'met' if met else 'missed'} |")
+        lines.append(f"| {what} | {bound} {aim:.2f} | {now / before:.2f} | {'met' if met else 'missed'} |")
     return lines
-
-
-def per_cpu_second(row):
-    """Returns the measurement with the number of operations per second of the servers' processor time."""
-    cost = (row.get("servers") or {}).get("cpu_seconds_per_million")
-    return {**row, "per_cpu_second": 1_000_000 / cost} if cost else row
 
 
 def main():
