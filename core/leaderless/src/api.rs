@@ -45,8 +45,8 @@ pub struct Config {
     pub kind: Kind,
     /// See [`Limits`].
     pub limits: Limits,
-    /// Number under which the replica counts its changes if it has no log yet. It is random, so that no replica ever
-    /// had it, not even one whose disk was lost.
+    /// Actor id under which the replica counts its changes if it has no log yet. It is random, so that no replica ever
+    /// had it, not even a replica whose disk was lost.
     pub new_actor: u64,
     /// A bug to run with, in builds made to prove that it is caught.
     #[cfg(feature = "planted")]
@@ -100,7 +100,7 @@ pub enum Output {
         /// The answer.
         reply: Result<Reply, Refused>,
     },
-    /// A message was left aside.
+    /// A message was rejected.
     BadMessage {
         /// The sender.
         from: NodeId,
@@ -109,24 +109,24 @@ pub enum Output {
     },
 }
 
-/// Why a message was left aside. Nothing was changed.
+/// Why a message was rejected. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
-    /// The bytes are none that this build writes.
+    /// The bytes are not an encoding that this build writes.
     #[error("{0}")]
     Codec(#[from] CodecError),
-    /// There were more replicas than can be told apart.
+    /// The message would add more replicas than a version vector can hold.
     #[error("{0}")]
     Vector(#[from] VersionVectorError),
-    /// It knows changes of this replica that this replica does not: its disk was put back to an earlier state. Empty its
-    /// data directory and start it anew; it takes everything from the others.
+    /// The sender knows changes of this replica that this replica lacks, so this replica's disk was restored to an
+    /// earlier state. Empty this replica's data directory and restart it: it then fetches everything from its peers.
     #[error(
         "it has {theirs} changes of this replica, which has made only {ours}: an old copy of this replica's disk may have been restored"
     )]
     KnowsMore {
-        /// Made here.
+        /// Number of changes that this replica has made.
         ours: u64,
-        /// Known there.
+        /// Number of this replica's changes that the sender knows.
         theirs: u64,
     },
     /// The answer does not fit its question.
@@ -139,17 +139,17 @@ pub enum MessageError {
 pub struct Status {
     /// The changes whose effects its values have.
     pub seen: VersionVector,
-    /// Changes that values may rest on beyond that: none, unless values are being taken from another replica.
+    /// Further changes on which values may depend. Empty unless values are being fetched from another replica.
     pub missing: VersionVector,
-    /// Over all keys and values: equal on replicas that have seen the same, with nothing missing, and both keep large values in
-    /// parts or both do not.
+    /// Hash of all keys and values. It is equal on replicas that have seen the same changes, miss nothing, and agree on
+    /// whether large values are kept in parts.
     pub hash: u128,
     /// Whether large values are kept in parts.
     pub parts: bool,
     /// Keys that have a value.
     pub keys: u64,
-    /// Over the list of superseded writes: equal on replicas whose lists are.
+    /// Digest of the list of superseded writes: equal on replicas with equal lists.
     pub listed: u64,
-    /// Siblings beside the first of their key: as long as there are any, somebody has to decide.
+    /// Siblings beyond the first of each key. They remain until a client resolves them.
     pub siblings: u64,
 }

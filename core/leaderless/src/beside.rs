@@ -1,4 +1,4 @@
-//! Reading the rows of a replica beside it: what backups of a keyspace without a leader are made of.
+//! Direct reads of a replica's rows, bypassing the replica. Backups of leaderless keyspaces use them.
 
 use types::clock::VersionVector;
 use values::codec::{CodecError, Reader};
@@ -26,8 +26,9 @@ pub fn missing<R: Rows>(rows: &R) -> Result<VersionVector, Failed<R::Error>> {
     own.map_or(Ok(VersionVector::default()), |own| after(&own).map_err(corrupt("the replica's own row")))
 }
 
-/// Keys with their encoded values, in the order of the rows, from a place on (none: the first), until `visit` answers false. Answers
-/// the place to go on at; `None` after the last. A value may be of a key that is not there any more.
+/// Visits keys with their encoded values in row order, starting at `from` (`None`: the first row), until `visit`
+/// returns false. Returns the position to continue at, or `None` after the last row. A value may belong to a key that
+/// no longer exists.
 ///
 /// # Errors
 /// When rows cannot be read.

@@ -13,7 +13,7 @@ use types::{
 
 use crate::{message::Have, outbox::Outbox, state::State};
 
-/// A peer as a replica knows it: by what the peer said last, up to half a second ago while it is heard.
+/// A peer's state according to its last report, which is up to half a second old while the peer is reachable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerStatus {
     /// The peer.
@@ -50,7 +50,7 @@ pub(crate) fn changes_beyond(history: &VersionVector, seen: &VersionVector) -> u
 }
 
 impl Meetings {
-    /// Looks at who is heard, and at what they have. Call it on every tick.
+    /// Checks which peers are reachable and which changes they have. Call it on every tick.
     pub fn tick(&mut self, now_ms: u64, state: &State, outbox: &Outbox) {
         let there = || outbox.peers.iter().filter(|(_, peer)| peer.is_there(now_ms));
         let known = || there().filter_map(|(_, peer)| peer.have.as_ref());

@@ -1,12 +1,12 @@
-//! Anti-entropy: a replica that lacks changes which nobody sends any more takes them from another's values.
+//! Anti-entropy: a replica that lacks changes which no peer still sends recovers them from another replica's values.
 //!
 //! It compares digests with the other replica from the top down, then requests the values under the sums that differ,
 //! and merges them. Once nothing is left to request, this replica *claims* all changes that the other had seen when the
 //! comparison began. The claim is true:
 //!
 //! - Each part was compared or merged after the comparison began, and a replica never loses changes that it has seen.
-//! - Until then no change in the claim is taken from its own replica ([`Exchange::may_take`]). Taken after its part was
-//!   compared, it could bring back what a later change, also in the claim, has removed.
+//! - Until then no change in the claim is accepted from its writer ([`Exchange::may_take`]). If accepted after its part
+//!   was compared, the change could bring back data that a later change, also in the claim, has removed.
 //! - The comparison therefore begins when no such change is on its way through the log.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,15 +22,15 @@ use crate::{
     tree::{CHILDREN, Node},
 };
 
-/// Sums of sums in one question: an answer of 32 KiB.
+/// Inner tree nodes in one request: a response of 32 KiB.
 const NODES_AT_ONCE: usize = 256;
-/// Sums over keys in one question.
+/// Leaves of the tree in one request.
 const LEAVES_AT_ONCE: usize = 256;
-/// Fingerprints in one question, unless a single sum has more.
+/// Fingerprints in one request, unless a single leaf has more.
 const PRINTS_AT_ONCE: usize = 8_192;
-/// After so long a question is asked again, in milliseconds.
+/// Time after which a request is repeated, in milliseconds.
 const ASK_AGAIN_MS: u64 = 1_000;
-/// Times that a question is sent before the comparison is given up.
+/// Number of times that a request is sent before the comparison is abandoned.
 const QUESTIONS_MAX: u32 = 4;
 
 /// The answer that is awaited.
@@ -38,9 +38,9 @@ const QUESTIONS_MAX: u32 = 4;
 enum Asked {
     Digests(Vec<Node>),
     Leaves(Vec<u16>),
-    /// The log: what was merged.
+    /// The log's confirmation of the merged values.
     Log,
-    /// The log: the claim.
+    /// The log's confirmation of the claim.
     Claim,
 }
 
@@ -60,21 +60,21 @@ pub(crate) struct Exchange {
 /// Next step after an answer.
 #[derive(Debug)]
 pub(crate) enum Next {
-    /// Ask this.
+    /// Send this request.
     Ask(Message),
-    /// Put it into the log, then go on.
+    /// Append this record to the log, then continue.
     Log(Record),
     /// The answer was not to the last question.
     Nothing,
 }
 
-/// An answer that no replica gives.
+/// A response that no correct replica sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an answer does not fit its question")]
 pub(crate) struct Unfit;
 
 impl Exchange {
-    /// Begins with the top, once no change of others is on its way through the log: then call [`Exchange::go_on`].
+    /// Starts at the root. Call [`Exchange::go_on`] once no change of another replica is on its way through the log.
     pub fn begin(with: NodeId) -> Exchange {
         Exchange {
             with,
@@ -88,12 +88,12 @@ impl Exchange {
         }
     }
 
-    /// Whether a change may be taken from its own replica meanwhile.
+    /// Whether a change may be accepted from its writer during the exchange.
     pub fn may_take(&self, dot: Dot) -> bool {
         self.claim.as_ref().is_some_and(|claim| !claim.seen.contains(dot))
     }
 
-    /// Whether its claim is on its way through the log, and it ends with that.
+    /// Whether the claim, which ends the exchange, is on its way through the log.
     pub fn claims(&self) -> bool {
         matches!(self.asked, Asked::Claim)
     }
@@ -103,7 +103,7 @@ impl Exchange {
         self.times == 0
     }
 
-    /// The next question, of a number that was not used before, or the claim.
+    /// The next request, or the claim. `question` must be a number that was not used before.
     pub fn go_on<R: Rows>(
         &mut self,
         now_ms: u64,
@@ -144,7 +144,7 @@ impl Exchange {
         Ok(leaves)
     }
 
-    /// Asks again, after a while without an answer; `None` when it is given up.
+    /// Repeats a request that has had no response for a while. Returns `None` when the exchange is abandoned.
     pub fn ask_again<R: Rows>(
         &mut self,
         now_ms: u64,
@@ -164,13 +164,13 @@ impl Exchange {
         Ok(Some(next))
     }
 
-    /// Whether this answers the last question, and from a replica that has all that the claim says.
+    /// Whether this responds to the last request, and comes from a replica that has all changes in the claim.
     fn fits(&self, question: u64, known: &Known) -> bool {
         let mut claim = self.claim.iter().flat_map(|claim| claim.seen.dots());
         question == self.question && claim.all(|dot| known.seen.contains(dot))
     }
 
-    /// Notes which digests differ. Answers whether to go on.
+    /// Notes which digests differ. Returns whether to continue.
     pub fn digests(
         &mut self,
         question: u64,
@@ -202,7 +202,8 @@ impl Exchange {
         Ok(true)
     }
 
-    /// Takes in values. Answers what is to be merged, and whether to go on.
+    /// Accepts the values of a response. Returns the next step: the record that merges them, or nothing for a stale
+    /// response.
     pub fn leaves<R: Rows>(
         &mut self,
         question: u64,
@@ -227,7 +228,7 @@ impl Exchange {
             if told.more {
                 continue;
             }
-            // What the other does not know by its fingerprint, and told no value of, is not there.
+            // The peer lacks a key if it neither knows the key's fingerprint nor sent a value for it.
             state.leaf(rows, *leaf, &mut |key, print| {
                 if told.unknown.contains(&print) {
                     values.entry(key.to_vec()).or_insert(None);
@@ -242,13 +243,13 @@ impl Exchange {
     }
 }
 
-/// Answers which digests sums are made of.
+/// Responds with the digests of the children of `nodes`.
 pub(crate) fn compare(question: u64, nodes: &[Node], state: &State) -> Message {
     let digests = nodes.iter().take(NODES_AT_ONCE).map(|node| state.tree.children(*node)).collect();
     Message::Digests { question, known: state.known(), digests }
 }
 
-/// Answers with what is under sums over keys, in about so many bytes: one value at least.
+/// Responds with the values under the requested leaves, in about `bytes_max` bytes, and with one value at least.
 pub(crate) fn fetch<R: Rows>(
     question: u64,
     asked: Vec<Prints>,

@@ -1,13 +1,13 @@
 //! Keys with a time to live.
 //!
-//! Guarantee G-EXPIRY: a key that was given a time to live is deleted once that is over, and stays away; unless it was
-//! set again, or given another time, by somebody who did not know of the deletion.
+//! Guarantee G-EXPIRY: a key with a time to live is deleted once that time is over, and stays deleted. The exception is
+//! a key that was set again, or given another time to live, by a writer that had not seen the deletion.
 //!
-//! The time is part of the value ([`Value::expires`]), so that replicas agree on it. The replica that was told the time
-//! deletes the key when the time is up by its own clock, with a change like any client's, which reaches all others. If
-//! the others have not received the deletion [`PATIENCE_MS`] later by their clocks, they delete the key themselves:
-//! that replica may be down, and clocks differ. Reads return the key until the deletion is durable; otherwise a session
-//! could see the key again at another replica.
+//! The expiry time is part of the value ([`Value::expires`]), so that replicas agree on it. The replica that accepted
+//! the time to live deletes the key when the time is up by its own clock. The deletion is a change like any client's,
+//! and reaches all other replicas. If they have not received it [`PATIENCE_MS`] later by their clocks, they delete the
+//! key themselves: the first replica may be down, and clocks differ. Reads return the key until the deletion is
+//! durable. Otherwise a session could see the key again at another replica.
 //!
 //! Not promised: that a key lives its whole time where the clock of another replica is ahead by more than
 //! [`PATIENCE_MS`].
@@ -21,7 +21,7 @@ use crate::{
     state::State,
 };
 
-/// Extra wait before a replica removes a key whose time another replica was told, in milliseconds.
+/// Extra wait before a replica removes a key whose time to live another replica accepted, in milliseconds.
 pub(crate) const PATIENCE_MS: u64 = 1_000;
 /// Keys that are deleted at once.
 const KEYS_AT_ONCE: usize = 128;
@@ -33,9 +33,9 @@ const PREFIX: u8 = b'e';
 pub(crate) struct Noted {
     /// Siblings beside the first.
     pub siblings: u64,
-    /// Whether there is only something to say of its time, and no key.
+    /// Whether the row holds only expiry metadata, for a key that does not exist.
     pub is_bare: bool,
-    /// The row by which it is found when its time is up, with who was told that, and the key.
+    /// Row in the expiry index: the row's key, and its content (the actor that set the time to live, then the key).
     pub expiry: Option<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -47,7 +47,7 @@ impl Noted {
             _ => 0,
         };
         let expiry = value.expires().map(|(at_ms, Dot { actor, .. })| {
-            // Keys can be as long as a row's may be.
+            // Hash the key, because a key may already be as long as a row's key can be.
             let print = xxh3_128(key).to_be_bytes();
             let row = [&[PREFIX][..], &at_ms.to_be_bytes(), &print].concat();
             (row, [&actor.to_be_bytes()[..], key].concat())
@@ -60,13 +60,13 @@ impl Noted {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Over {
     pub keys: Vec<Vec<u8>>,
-    /// The row to go on from; `None` after the last.
+    /// The row to continue from; `None` after the last.
     pub next: Option<Vec<u8>>,
 }
 
 impl State {
-    /// Keys that this replica is to delete at this time, from a row on. Not those whose values are ahead of what it has seen: they cannot be
-    /// changed yet.
+    /// Keys that this replica must delete now, starting at row `from`. Keys whose values are ahead of the changes that
+    /// the replica has seen are skipped: they cannot be changed yet.
     pub fn over<R: Rows>(
         &self,
         rows: &R,

@@ -1,9 +1,9 @@
-//! Changes that a replica lacks and nobody sends: when to take them from another replica's values, and when to give
-//! them up because no replica has them any more.
+//! Changes that a replica lacks and no peer sends: when to recover them from another replica's values, and when to give
+//! them up because no replica still has them.
 //!
-//! Two replicas may have taken different values from a disk that was lost later. Once they have given up the rest of
-//! its changes, they have seen the same changes and still differ. They compare their values then as well, and what one
-//! of them lacks is given up.
+//! Two replicas may have fetched different values from a disk that was later lost. Once they have given up the rest of
+//! that disk's changes, they have seen the same changes and still differ. They then compare their values as well, and
+//! data that either replica lacks is given up.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,8 @@ use crate::{
     state::State,
 };
 
-/// After so long without more changes of an actor that another replica has more of, values are compared, in milliseconds.
+/// Time without progress on an actor of which a peer has more changes, after which values are compared, in
+/// milliseconds.
 const PATIENCE_MS: u64 = 2_000;
 /// Time after which changes that no replica has are given up, in milliseconds.
 const GIVE_UP_MS: u64 = 30_000;
@@ -29,9 +30,9 @@ pub(crate) struct Lag {
     behind: BTreeMap<u64, (u64, u64)>,
     /// Replica with which values were compared last.
     last: Option<NodeId>,
-    /// When.
+    /// Time of the last comparison.
     compared_ms: Option<u64>,
-    /// Changes that no replica has, and the time since which.
+    /// Changes that no replica has, and the time since which that is so.
     nowhere: Option<(VersionVector, u64)>,
 }
 
@@ -52,7 +53,7 @@ impl Lag {
                 let known = self.behind.get(&actor).filter(|(count, _)| *count == here);
                 let since_ms = known.map_or(now_ms, |(_, since_ms)| *since_ms);
                 behind.insert(actor, (here, since_ms));
-                // Who made it has no more the next one that is needed here.
+                // The writer no longer buffers the next change that this replica needs.
                 let never_comes = actor == have.actor && here.saturating_add(1) < have.first;
                 if never_comes || now_ms - since_ms >= PATIENCE_MS {
                     choices.push(node);
@@ -60,15 +61,15 @@ impl Lag {
             }
         }
         self.behind = behind;
-        // Another than the last time, if there is one: that one may not have answered.
+        // Prefer another peer than last time: the last peer may not have responded.
         let next = choices.iter().copied().find(|node| Some(*node) > self.last);
         let with = next.or_else(|| choices.first().copied())?;
         (self.last, self.compared_ms) = (Some(with), Some(now_ms));
         Some(with)
     }
 
-    /// A read found that another replica has seen more. What nobody sends this one, since its writer is away, is
-    /// taken from the others' values now: the read repair.
+    /// Read repair: a read found that another replica has seen more changes. Changes whose writer is unreachable will
+    /// not be sent here, so they are now recovered from the other replicas' values.
     pub fn found(&mut self, now_ms: u64, more: &VersionVector, seen: &VersionVector, outbox: &Outbox) {
         let is_of = |peer: &&Peer, actor| peer.have.as_ref().is_some_and(|have| have.actor == actor);
         for Dot { actor, .. } in more.dots().filter(|dot| !seen.contains(*dot)) {
@@ -79,8 +80,8 @@ impl Lag {
         }
     }
 
-    /// Values can rest on changes that were on one disk alone, which is lost. Every replica has been there for a while,
-    /// and none has them: answers them, once.
+    /// Returns lost changes, once. Values can depend on changes that were only on one disk, which is lost. Such changes
+    /// count as lost when every replica has been reachable for a while and none has them.
     pub fn lost(
         &mut self,
         now_ms: u64,

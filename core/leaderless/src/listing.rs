@@ -1,7 +1,7 @@
 //! Keys in order, a page at a time.
 //!
-//! The row of a value is where a hash of its key says, so that keys that are summed together lie together. Beside it every key that has a
-//! value has an empty row in the order of the keys.
+//! A hash of its key positions a value's row, so that keys that are summed together are adjacent. In addition, every
+//! key that has a value has an empty row, and these rows are in key order.
 
 use types::limits::RANGE_BYTES_MAX;
 use values::{Value, codec::encode_value};
@@ -14,14 +14,14 @@ use crate::{
 /// Keys at or after `start`, and before `end` if there is one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Span {
-    /// The first.
+    /// Inclusive start.
     pub start: Vec<u8>,
-    /// Behind the last.
+    /// Exclusive end.
     pub end: Option<Vec<u8>>,
 }
 
 impl Span {
-    /// Calls `visit` with each key that has a value, in order, until it answers false.
+    /// Calls `visit` with each key that has a value, in order, until it returns false.
     fn walk<R: Rows>(&self, rows: &R, visit: &mut dyn FnMut(&[u8]) -> bool) -> Result<(), Failed<R::Error>> {
         let (start, end) = (key_row(&self.start), self.end.as_deref().map_or_else(keys_end, key_row));
         if start >= end {
@@ -33,11 +33,11 @@ impl Span {
 
 /// A page of keys with their values, and where the next one starts; `None` after the last.
 pub(crate) type Page = (Vec<(Vec<u8>, Value)>, Option<Vec<u8>>);
-/// Number of keys, and the key from which to count on; `None` after the last.
+/// Number of keys, and the key at which counting continues; `None` after the last.
 pub(crate) type Count = (u64, Option<Vec<u8>>);
 
 impl State {
-    /// A page of so many keys at most, and of [`RANGE_BYTES_MAX`] bytes, or one key.
+    /// A page of at most `keys_max` keys and [`RANGE_BYTES_MAX`] bytes, or of a single longer key.
     pub fn list<R: Rows>(&self, rows: &R, span: &Span, keys_max: usize) -> Result<Page, Failed<R::Error>> {
         let (mut items, mut next, mut bytes, mut failed) = (Vec::new(), None, 0, None);
         span.walk(rows, &mut |key| {

@@ -15,7 +15,7 @@ use crate::{
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Message {
-    /// Changes of the sender's own.
+    /// The sender's own changes.
     Writes(Vec<Write>),
     /// Progress of the sender.
     Have(Have),
@@ -23,17 +23,17 @@ pub(crate) enum Message {
     Compare { question: u64, nodes: Vec<Node> },
     /// Digests, in the order of the request.
     Digests { question: u64, known: Known, digests: Vec<[u64; CHILDREN]> },
-    /// Request for all values under these sums over keys, but for those with these fingerprints.
+    /// Request for all values under these leaves, except for values with these fingerprints.
     Fetch { question: u64, leaves: Vec<Prints> },
-    /// Answer to it: the leaves, or the first of them.
+    /// Response to `Fetch`: the requested leaves, or the first of them.
     Leaves { question: u64, known: Known, leaves: Vec<Leaf> },
     /// Request for other items of the list of superseded writes.
     List(superseded::Listing),
-    /// This.
+    /// Response to `List`.
     Listed(Vec<Superseded>),
     /// Request for the value of a key.
     Read { question: u64, key: Vec<u8> },
-    /// This.
+    /// Response to `Read`.
     Copy { question: u64, known: Known, value: Option<Value> },
 }
 
@@ -46,15 +46,15 @@ pub(crate) struct Have {
     pub seen: VersionVector,
     /// The first of its own changes that it can still send by itself.
     pub first: u64,
-    /// Over all its values; `None` while some of them are ahead.
+    /// Hash of all its values; `None` while some of them are ahead.
     pub hash: Option<u128>,
-    /// Over its list of superseded writes.
+    /// Digest of its list of superseded writes.
     pub listed: u64,
-    /// Number of the question how far the receiver is.
+    /// Number of the sender's request for the receiver's progress.
     pub question: u64,
-    /// The last such number that it got from the receiver.
+    /// Number of the last such request that the sender got from the receiver.
     pub answers: u64,
-    /// Whether it wants to know now.
+    /// Whether the sender wants a report immediately.
     pub is_urgent: bool,
 }
 
@@ -63,18 +63,18 @@ pub(crate) struct Have {
 pub(crate) struct Known {
     /// The changes whose effects the replica had.
     pub seen: VersionVector,
-    /// Changes that its values may rest on.
+    /// Changes on which its values may depend.
     pub after: VersionVector,
 }
 
-/// The number of a sum over keys, with the fingerprints of what is under it.
+/// The number of a leaf, with the fingerprints of the values under it.
 pub(crate) type Prints = (u16, Vec<u64>);
 
 /// Values that one replica has under a sum over keys, and another has not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Leaf {
     pub values: Vec<(Vec<u8>, Value)>,
-    /// Fingerprints out of the question that nothing here has.
+    /// Fingerprints in the request that match no value here.
     pub unknown: Vec<u64>,
     /// Whether there are more values.
     pub more: bool,
@@ -183,7 +183,7 @@ impl Message {
         to.0
     }
 
-    /// Reads what [`Message::encode`] wrote, of a keyspace with this kind of values.
+    /// Decodes the output of [`Message::encode`], for a keyspace with this kind of values.
     pub fn decode(data: &[u8], kind: Kind) -> Result<Message, CodecError> {
         let mut from = Reader(data);
         let message = match from.byte()? {

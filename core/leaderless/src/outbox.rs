@@ -1,5 +1,6 @@
-//! A replica's own changes, kept to be sent, and how far each peer is. A peer that was away gets them from here (hinted
-//! handoff), as long as there is room; one that needs older ones compares values instead.
+//! A replica's own changes, buffered for sending, and each peer's progress. A peer that was unreachable receives the
+//! changes from this buffer (hinted handoff), as far as they fit in it. A peer that needs older changes compares values
+//! instead.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -7,11 +8,11 @@ use types::{NodeId, clock::VersionVector};
 
 use crate::{message::Have, message::encode_writes};
 
-/// After so long without news a peer is sent again what it has not, in milliseconds.
+/// Time without progress after which a peer is sent its missing changes again, in milliseconds.
 const RESEND_MS: u64 = 1_000;
-/// A peer that was not heard for so long is sent nothing, in milliseconds.
+/// Silence after which a peer is sent nothing, in milliseconds.
 const SILENT_MS: u64 = 3_000;
-/// Beyond what a change takes by itself, in bytes.
+/// Memory that a buffered change takes beyond its encoding, in bytes.
 const OVERHEAD_BYTES: usize = 64;
 
 /// State of a peer, as far as it is known.
@@ -31,7 +32,7 @@ pub(crate) struct Peer {
 #[derive(Clone, Debug)]
 pub(crate) struct Outbox {
     pub peers: BTreeMap<NodeId, Peer>,
-    /// Encoded, in order, the last one last, each with the bytes of all up to it since the replica started.
+    /// Encoded changes, oldest first, each with the running total of bytes since the replica started.
     writes: VecDeque<(u64, Vec<u8>)>,
     bytes: usize,
     bytes_max: usize,
@@ -74,7 +75,7 @@ impl Outbox {
         self.bytes = 0;
     }
 
-    /// The next change, which is on disk.
+    /// Appends the next change, which is on disk.
     pub fn push(&mut self, counter: u64, write: Vec<u8>) {
         assert_eq!(counter, self.last + 1, "changes are counted without gaps");
         self.last = counter;
@@ -87,7 +88,7 @@ impl Outbox {
         }
     }
 
-    /// The first change that is here; the one after the last if none is.
+    /// Counter of the first buffered change, or of the next change if the buffer is empty.
     pub fn first(&self) -> u64 {
         self.last + 1 - self.writes.len() as u64
     }
@@ -109,13 +110,13 @@ impl Outbox {
         1 + self.peers.values().filter(|peer| peer.have.as_ref().is_some_and(has_all)).count() as u32
     }
 
-    /// A peer said how far it is.
+    /// Records a peer's progress report.
     pub fn heard(&mut self, now_ms: u64, from: NodeId, have: Have) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         peer.heard_ms = Some(now_ms);
         let before = peer.holds(self.actor);
         match &mut peer.have {
-            // An older message may come later: what is on disk stays there.
+            // Reports may arrive out of order. Ignore an older report: changes that are on a disk stay there.
             Some(known) if known.actor == have.actor => {
                 if known.seen <= have.seen {
                     *known = have;
@@ -149,7 +150,8 @@ impl Outbox {
                 continue;
             }
             let arrived = (held.max(first - 1) + 1 - first) as usize;
-            // Those from one on, up to another.
+            // Running total of bytes before position `end`. The difference of two totals is the size of the changes
+            // between.
             let total = |end: usize| {
                 let last = end.checked_sub(1).map(|last| self.writes[last].0);
                 last.unwrap_or_else(|| self.writes[0].0 - self.writes[0].1.len() as u64)

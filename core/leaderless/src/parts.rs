@@ -1,5 +1,5 @@
-//! Values with many members, each member in a row of its own. A change of one member reads and writes that one, however
-//! many there are.
+//! Values with many members, each member in a row of its own. A change of one member reads and writes only that member,
+//! however many there are.
 //!
 //! The row of such a value has its *head*: its time to live, and sums over its pieces. A piece is one member or field
 //! with its content. It is a value in its own row, found by the hashes of the key and of its name. The fingerprint of
@@ -72,7 +72,7 @@ impl Head {
     }
 
     /// # Errors
-    /// When the row is none.
+    /// When the row is not a head.
     pub fn decode(row: &[u8]) -> Result<Head, CodecError> {
         let mut from = Reader(row);
         if from.byte()? != HEAD {
@@ -190,8 +190,8 @@ impl Parts {
         }
     }
 
-    /// Sets the rows of the pieces that were read, and of those that are new, as they are in `value`. Answers the head, which is
-    /// the caller's to write.
+    /// Writes the rows of the pieces that were read, and of new pieces, as they are in `value`. Returns the head, which
+    /// the caller must write.
     ///
     /// # Errors
     /// When a row that was read is no piece.

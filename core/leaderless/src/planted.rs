@@ -1,5 +1,5 @@
-//! Deliberate bugs, to prove that the properties of this crate catch each. Whence they are, and what caught them:
-//! `verify/planted/README.md`.
+//! Deliberate bugs, to prove that the properties of this crate catch each. `verify/planted/README.md` lists their
+//! origins and the tests that caught them.
 
 macro_rules! catalogue {
     ($($(#[$about:meta])* $name:ident,)*) => {
@@ -21,17 +21,17 @@ catalogue! {
     DeletionForgotten,
     /// Changes are answered and sent before they are on disk: after a crash others get their dots.
     DotReused,
-    /// A change that comes replaces what is there, instead of being merged with it.
+    /// An incoming change replaces the existing value instead of being merged with it.
     LastWriteWins,
     /// A comparison of values claims all that the other replica had seen in the end, not in the beginning.
     ClaimedTooMuch,
-    /// Changes are taken as they come, without what they rest on.
+    /// Changes are applied as they arrive, without waiting for their dependencies.
     CausesIgnored,
     /// Writes that a merge leaves unread are not listed.
     SupersededInSilence,
     /// A read of several copies counts them, and shows this replica's.
     CopiesNotMerged,
-    /// A write takes the place of all siblings that its replica has, not of those that its client has read.
+    /// A write replaces all siblings that its replica has, instead of the siblings that its client has read.
     ContextIgnored,
     /// A key whose time is up is taken out of a replica's rows, and no change says so.
     ExpiredInSilence,

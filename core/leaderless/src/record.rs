@@ -21,7 +21,7 @@ use crate::superseded::Superseded;
 pub enum Change {
     /// All operations, or none.
     Operate(Vec<Operation>),
-    /// Takes away all that the replica has of it.
+    /// Removes all that the replica has of the value.
     Delete,
     /// Deletion by a replica of a key whose time is up.
     End,
@@ -32,9 +32,9 @@ pub enum Change {
 pub struct Write {
     /// Replica and number of the change.
     pub dot: Dot,
-    /// When, by its replica's hybrid clock.
+    /// Time of the change, by its replica's hybrid clock.
     pub at: Hlc,
-    /// All that its effect may rest on: nobody may see it without these.
+    /// All changes on which its effect may depend. The change must not be visible without them.
     pub after: VersionVector,
     /// The key.
     pub key: Vec<u8>,
@@ -51,15 +51,15 @@ impl Write {
 /// One step of a replica's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Record {
-    /// The first record of a log: under which number the replica counts its changes.
+    /// The first record of a log: the actor id under which the replica counts its changes.
     Began { actor: u64 },
-    /// A client's change. Which dot it gets follows from the changes before it.
+    /// A client's change. Its dot follows from the changes before it.
     Own { at: Hlc, key: Vec<u8>, change: Change },
-    /// Another replica's, after all that it rests on. `at` is this replica's clock.
+    /// Another replica's change, logged after all its dependencies. `at` is this replica's clock.
     Others { at: Hlc, write: Write },
-    /// Values of another replica, which had seen `seen`, and whose values rest on no more than `after`.
+    /// Values of another replica, which had seen `seen`, and whose values depend only on changes in `after`.
     Merged { seen: VersionVector, after: VersionVector, values: Vec<(Vec<u8>, Option<Value>)> },
-    /// The values have the effects of all of `seen`, which rests on no more than `after`.
+    /// The values have the effects of all of `seen`, which depends only on changes in `after`.
     Claimed { seen: VersionVector, after: VersionVector },
     /// Superseded writes that another replica lists.
     Listed { writes: Vec<Superseded> },

@@ -86,10 +86,10 @@ impl Request {
         to.0
     }
 
-    /// Reads what [`Request::encode`] wrote.
+    /// Decodes the output of [`Request::encode`].
     ///
     /// # Errors
-    /// When it is none.
+    /// When the bytes are not a request.
     pub fn decode(data: &[u8]) -> Result<Request, CodecError> {
         let mut from = Reader(data);
         let request = match from.byte()? {
@@ -190,10 +190,10 @@ pub fn encode_reply(told: &Result<Reply, Refused>) -> Vec<u8> {
     to.0
 }
 
-/// Reads what [`encode_reply`] wrote, of a keyspace with this kind of values.
+/// Decodes the output of [`encode_reply`], for a keyspace with this kind of values.
 ///
 /// # Errors
-/// When it is no answer.
+/// When the bytes are not a reply.
 pub fn decode_reply(data: &[u8], kind: Kind) -> Result<Result<Reply, Refused>, CodecError> {
     let mut from = Reader(data);
     let next = |from: &mut Reader<'_>| from.option(|from| Ok(from.bytes()?.to_vec()));

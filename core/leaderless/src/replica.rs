@@ -44,7 +44,7 @@ pub struct Replica {
     clock: HybridClock,
     /// Changes in the log: the state will have seen them once they are written.
     logged: VersionVector,
-    /// All that was ever heard of, which one vector can hold.
+    /// All changes that this replica has ever heard of. They must fit in one version vector.
     met: VersionVector,
     /// Records that are not yet on disk, with the requests they came from.
     unwritten: VecDeque<(Record, Option<Pending>)>,
@@ -59,7 +59,7 @@ pub struct Replica {
     have_ms: Option<u64>,
     asked_list_ms: Option<u64>,
     fresh: fresh::Fresh,
-    /// Where to go on with keys whose time is up; `None` from the first.
+    /// Row at which the deletion of expired keys continues; `None`: the first row.
     ended_to: Option<Vec<u8>>,
     outputs: Vec<Output>,
     /// Records that had their effect before they were on disk.
@@ -100,10 +100,10 @@ impl Replica {
         })
     }
 
-    /// A record of the log, again.
+    /// Replays a record of the log.
     ///
     /// # Errors
-    /// When it is none, or rows cannot be read.
+    /// When the bytes are not a record, or rows cannot be read.
     pub fn replay<R: Rows>(&mut self, rows: &mut R, record: &[u8]) -> Result<(), Failed<R::Error>> {
         let record = Record::decode(record, self.kind)
             .map_err(|error| Failed::Corrupt { what: "a record of the log", reason: error.to_string() })?;
@@ -112,7 +112,7 @@ impl Replica {
         Ok(())
     }
 
-    /// The log was replayed.
+    /// Starts the replica after its log was replayed.
     pub fn start(&mut self, config: &Config) {
         types::planted!(self.state.planted = config.planted);
         let last = self.state.clock;
@@ -151,7 +151,7 @@ impl Replica {
         self.meetings.status(now_ms)
     }
 
-    /// Writes that were not read since others were later, on the list after a place, in up to about so many bytes.
+    /// Superseded writes that follow position `after` on the list, in up to about `bytes_max` bytes.
     ///
     /// # Errors
     /// When rows cannot be read.
@@ -164,7 +164,7 @@ impl Replica {
         superseded::page(rows, &self.state.list, after, bytes_max)
     }
 
-    /// Node whose replica counts its changes under a number, as far as this one, on node `own`, has heard.
+    /// Node whose replica has this actor id, as far as this replica, on node `own`, knows.
     pub fn node_of(&self, own: NodeId, actor: u64) -> Option<NodeId> {
         if self.state.actor == Some(actor) { Some(own) } else { self.outbox.node_of(actor) }
     }
@@ -174,10 +174,10 @@ impl Replica {
         std::mem::take(&mut self.outputs)
     }
 
-    /// Takes what happened.
+    /// Handles an input.
     ///
     /// # Errors
-    /// The replica cannot go on: stop it.
+    /// The replica cannot continue: stop it.
     pub fn handle<R: Rows>(
         &mut self,
         now: Now,
@@ -353,7 +353,8 @@ impl Replica {
         }
     }
 
-    /// A record had its effect: others are told, and who waits for it is answered, now or once there are enough copies.
+    /// Completes an applied record: queues its change for the peers, and responds to the waiting client now or once
+    /// there are enough copies.
     fn done(&mut self, pending: Option<Pending>, effect: Effect) {
         self.requests.logging -= usize::from(pending.is_some());
         let (id, reply) = match (effect, pending) {
@@ -377,7 +378,7 @@ impl Replica {
         self.reply(id, reply);
     }
 
-    /// Carries out what waited for causes that are here now.
+    /// Carries out the waiting requests whose causes have arrived.
     fn causes_came<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), Failed<R::Error>> {
         for (id, deadline_ms, request) in std::mem::take(&mut self.requests.causes) {
             self.request(now, id, request, deadline_ms, rows)?;
@@ -460,7 +461,7 @@ impl Replica {
                     Ok(false) => {}
                     Err(_) => return Ok(Err(MessageError::Unfit)),
                 }
-                // What the claim leaves out may be taken.
+                // Changes outside the claim may now be accepted.
                 self.take_waiting(now);
             }
             Message::Leaves { question, known, leaves } => {
@@ -476,7 +477,7 @@ impl Replica {
         Ok(Ok(()))
     }
 
-    /// Takes changes that others made: at once, or once their causes are here.
+    /// Accepts other replicas' changes: at once, or when their causes have arrived.
     fn take(&mut self, now: Now, writes: Vec<Write>, bytes: usize) {
         let each = bytes / writes.len().max(1);
         for write in writes {
@@ -526,7 +527,7 @@ impl Replica {
         Ok(())
     }
 
-    /// The next step of the exchange. It is there until its last record is written.
+    /// Takes the next step of the exchange. The exchange exists until its last record is written.
     fn go_on<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), Failed<R::Error>> {
         let question = self.clock.tick(now.wall_ms).0;
         let exchange = self.exchange.as_mut().expect("whoever calls has one");
@@ -543,7 +544,7 @@ impl Replica {
         }
     }
 
-    /// Deletes keys whose time is up, some at once.
+    /// Deletes a batch of expired keys.
     fn end_keys<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), Failed<R::Error>> {
         let ends = |(record, _): &(Record, _)| matches!(record, Record::Own { change: Change::End, .. });
         if !self.unwritten.iter().any(ends) {

@@ -14,11 +14,11 @@ pub enum Request {
     Change {
         /// Key of the value.
         key: Vec<u8>,
-        /// How.
+        /// The change.
         change: Change,
         /// Number of disks that must have the change before it is answered, this replica's included: 1 at least.
         copies: u32,
-        /// Changes that the client has seen: this one is made where all of them are.
+        /// Changes that the client has seen. The change is made only once the replica has all of them.
         after: VersionVector,
     },
     /// Read a value as it is on replicas' disks.
@@ -41,13 +41,14 @@ pub enum Request {
         /// As for [`Request::Read`].
         after: VersionVector,
     },
-    /// Read a page of keys with their values, in the order of the keys, as all of it is on this replica's disk at one moment.
+    /// Read a page of keys with their values, in the order of the keys, as all of it is on this replica's disk at one
+    /// moment.
     List {
         /// Range of keys.
         span: Span,
         /// Greatest number of keys; fewer are listed when they are long.
         keys_max: usize,
-        /// Whether no value may be in it without those that it rests on: then it waits while some are ahead.
+        /// Whether every listed value must have its causes. If so, the request waits while any value is ahead.
         causal: bool,
         /// As for [`Request::Read`].
         after: VersionVector,
@@ -61,7 +62,8 @@ pub enum Request {
         /// As for [`Request::Read`].
         after: VersionVector,
     },
-    /// Count the replicas that have all that the client has seen on disk. Answered once they are so many, or by the deadline.
+    /// Count the replicas that have on disk all changes that the client has seen. Answered once `copies` replicas do,
+    /// or at the deadline.
     Spread {
         /// Changes that the client has seen.
         after: VersionVector,
@@ -83,7 +85,7 @@ impl Request {
         }
     }
 
-    /// Whether it shows several values of which none may be there without its causes.
+    /// Whether the request lists several values, none of which may appear without its causes.
     pub(crate) fn is_causal_list(&self) -> bool {
         matches!(self, Request::List { causal: true, .. })
     }
@@ -113,7 +115,7 @@ pub enum Reply {
     Changed {
         /// Answer of each operation; none for a deletion.
         answers: Vec<Answer>,
-        /// Whether there was anything to change: false for the deletion of what is not there.
+        /// Whether there was anything to change: false for the deletion of a missing key.
         changed: bool,
         /// Number of disks that have the change.
         copies: u32,
@@ -145,7 +147,7 @@ pub enum Reply {
     Counted {
         /// Number of keys.
         count: u64,
-        /// Where to go on counting; `None` after the last.
+        /// Key at which counting continues; `None` after the last.
         next: Option<Vec<u8>>,
         /// Causal context of the answer, as for a change.
         context: VersionVector,
@@ -169,12 +171,12 @@ pub enum Refused {
         /// Changes that it has seen.
         seen: VersionVector,
     },
-    /// Nothing was done: until the deadline the replica had values from another, and not all that they rest on.
+    /// Nothing was done: until the deadline the replica had values from another replica without all their dependencies.
     #[error(
         "this replica is copying values from another replica, and still lacks changes that they depend on"
     )]
     Ahead,
-    /// The change is made, and will reach every replica; until the deadline it was on fewer disks than asked for.
+    /// The change is made and will reach every replica, but at the deadline it was on fewer disks than requested.
     #[error("the change is applied, but on the disks of only {copies} of the requested {asked} replicas")]
     FewCopies {
         /// Number of disks that have the change.
@@ -182,7 +184,7 @@ pub enum Refused {
         /// Number that was requested.
         asked: u32,
     },
-    /// Nothing was done: until the deadline nobody could say that the replica's copy is as new as was asked for.
+    /// Nothing was done: by the deadline the replica could not prove that its copy is as fresh as requested.
     #[error(
         "this replica's copy may be older than {asked_ms} ms: another replica has not responded, or has not sent all its changes"
     )]
@@ -190,7 +192,7 @@ pub enum Refused {
         /// Greatest age that was requested, in milliseconds.
         asked_ms: u64,
     },
-    /// Nothing was done: so few replicas answered.
+    /// Nothing was done: too few replicas responded.
     #[error("only {copies} of the requested {asked} replicas responded")]
     FewAnswers {
         /// Number of copies, this replica's included.
@@ -198,7 +200,7 @@ pub enum Refused {
         /// Number that was requested.
         asked: u32,
     },
-    /// The change may be made or not: the log did not say until the deadline.
+    /// The outcome is unknown: the log did not confirm the change by the deadline.
     #[error("the log did not confirm the change in time: it may still be applied")]
     LogSlow,
     /// Nothing was done: too many requests wait.
@@ -232,7 +234,7 @@ pub(crate) struct Counting {
     pub after: VersionVector,
 }
 
-/// All that wait.
+/// All waiting requests.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Requests {
     /// Requests that wait for causes, or for news of other replicas, in the order in which they came.
@@ -265,7 +267,7 @@ impl Requests {
         done.into_iter().filter_map(take).collect()
     }
 
-    /// Takes out what has waited for causes until its deadline.
+    /// Removes the requests that have waited for causes until their deadline.
     pub fn without_causes(&mut self, now_ms: u64) -> Vec<(u64, Request)> {
         let late = self.causes.extract_if(.., |(_, deadline_ms, _)| *deadline_ms <= now_ms);
         late.map(|(id, _, request)| (id, request)).collect()

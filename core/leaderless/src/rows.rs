@@ -15,7 +15,8 @@ pub trait Rows {
     /// When it cannot be read.
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, Self::Error>;
 
-    /// Rows with `start <= key`, and `key < end` when there is an end, by rising key, until `visit` answers false.
+    /// Visits the rows with `start <= key`, and `key < end` when there is an end, in key order, until `visit` returns
+    /// false.
     ///
     /// # Errors
     /// When they cannot be read.
@@ -26,7 +27,7 @@ pub trait Rows {
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), Self::Error>;
 
-    /// Rows whose keys begin so, by rising key, until `visit` answers false.
+    /// Visits the rows whose keys begin with `prefix`, in key order, until `visit` returns false.
     ///
     /// # Errors
     /// When they cannot be read.
@@ -41,13 +42,13 @@ pub trait Rows {
     fn delete(&mut self, key: &[u8]);
 }
 
-/// Why a replica cannot go on. Stop it; its rows and log are as they were.
+/// Why a replica cannot continue. Stop it. Its rows and log are unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failed<E> {
     /// A row could not be read.
     #[error("{0}")]
     Rows(E),
-    /// A row or a record of the log is not one: it is damaged, or of a newer version.
+    /// A row or a log record cannot be decoded: it is damaged, or of a newer version.
     #[error("{what} cannot be decoded: {reason}")]
     Corrupt {
         /// The damaged part.
@@ -57,7 +58,7 @@ pub enum Failed<E> {
     },
 }
 
-/// The row with what the replica knows of itself.
+/// The row with the replica's own metadata.
 pub(crate) const OWN: &[u8] = b"m";
 const VALUE: u8 = b'v';
 const KEY: u8 = b'k';
@@ -74,7 +75,7 @@ pub(crate) fn values_prefix(leaf: Option<u16>) -> Vec<u8> {
     prefix
 }
 
-/// Behind the rows of all values.
+/// Exclusive end of the rows of all values.
 pub(crate) fn values_end() -> Vec<u8> {
     vec![VALUE + 1]
 }
@@ -93,7 +94,7 @@ pub(crate) fn key_row(key: &[u8]) -> Vec<u8> {
     [&[KEY], key].concat()
 }
 
-/// Behind all of these.
+/// Exclusive end of the rows that order the keys.
 pub(crate) fn keys_end() -> Vec<u8> {
     vec![KEY + 1]
 }

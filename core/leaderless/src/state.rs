@@ -1,12 +1,12 @@
 //! The state of a replica: its values, and how much of history is in them.
 //!
-//! `seen` is a version vector for all keys together: every change in it has had its effect on the values here. So a
-//! key without a row says that nothing is there *and that this is known*: what another copy still has, and `seen` has,
-//! was deleted. A deletion leaves nothing behind but its count in the vector.
+//! `seen` is one version vector for all keys: every change in it has had its effect on the values here. A key without a
+//! row is therefore *known* to be absent: anything that another copy still holds, and that `seen` covers, was deleted.
+//! A deletion leaves nothing behind but its count in the vector.
 //!
-//! While values come from another replica ([`crate::exchange`]) some are ahead of `seen`, and what they may rest on is in
-//! `after` until `seen` has it. A value that is ahead itself is not changed before `seen` has caught up: the change would
-//! take away pieces of which nothing says that they were seen, and which come again.
+//! While values are fetched from another replica ([`crate::exchange`]), some are ahead of `seen`. Their possible
+//! dependencies stay in `after` until `seen` has them. A value that is ahead is not changed before `seen` has caught
+//! up: the change would remove pieces that are not recorded as seen, and those pieces would come back.
 
 use std::collections::BTreeSet;
 
@@ -38,17 +38,17 @@ pub(crate) struct State {
     pub actor: Option<u64>,
     /// The changes whose effects the values have.
     pub seen: VersionVector,
-    /// Changes that values may rest on beyond that.
+    /// Further changes on which values may depend.
     pub after: VersionVector,
     /// The greatest timestamp of a record.
     pub clock: Hlc,
-    /// Over all values.
+    /// Digest tree of all values.
     pub tree: Tree,
     /// Superseded writes.
     pub list: List,
     /// Siblings beside the first of their key.
     pub siblings: u64,
-    /// Rows of keys that are not there.
+    /// Number of rows of keys that do not exist.
     bare: u64,
     /// Whether values with many members are kept in parts: see [`crate::parts`].
     parts: bool,
@@ -56,13 +56,13 @@ pub(crate) struct State {
     pub planted: Option<crate::Planted>,
 }
 
-/// Takes a key and the fingerprint of its value, and answers whether to go on.
+/// Takes a key and the fingerprint of its value, and returns whether to continue.
 type Visit<'a> = dyn FnMut(&[u8], u64) -> bool + 'a;
 
 /// Effect of a record.
 #[derive(Debug)]
 pub(crate) enum Effect {
-    /// A client's change is made: what it answers, and what others are to be told.
+    /// A client's change is made: its answers, and the encoded write to send to the peers.
     Changed { answers: Vec<Answer>, dot: Dot, write: Vec<u8> },
     /// A client's deletion found nothing.
     Unchanged,
@@ -70,7 +70,7 @@ pub(crate) enum Effect {
     Refused(Refusal),
     /// Changes on which the value depends are missing here; nothing was done.
     Ahead(VersionVector),
-    /// Nobody waits for it.
+    /// No client waits for the record.
     Silent,
 }
 
@@ -103,7 +103,7 @@ fn too_many<E>(error: VersionVectorError) -> Failed<E> {
 }
 
 impl State {
-    /// Reads what a replica had, and sums up all its values.
+    /// Reads a replica's stored state, and computes the digests of all its values.
     pub fn open<R: Rows>(kind: Kind, rows: &R) -> Result<State, Failed<R::Error>> {
         let mut state = State {
             kind,
@@ -166,7 +166,7 @@ impl State {
         self.parts
     }
 
-    /// Answers also how many superseded writes were dropped from the list.
+    /// Reads the replica's metadata row. Returns how many superseded writes were dropped from the list.
     fn read_own(&mut self, own: &[u8]) -> Result<u64, CodecError> {
         let mut from = Reader(own);
         self.actor = from.option(Reader::number)?;
@@ -180,7 +180,7 @@ impl State {
         Ok(dropped)
     }
 
-    /// Keeps what the replica knows of itself: after every record, or after the last of several that are applied together.
+    /// Writes the replica's metadata row: after every record, or after the last of several that are applied together.
     pub fn write_own<R: Rows>(&self, rows: &mut R) {
         let mut to = Writer::default();
         to.option(self.actor, Writer::number);
@@ -194,14 +194,14 @@ impl State {
         rows.put(OWN, to.0);
     }
 
-    /// All that the values may rest on: what a client that read here has seen.
+    /// All changes on which the values may depend: the causal context of a client that reads here.
     pub fn context(&self) -> VersionVector {
         let mut both = self.seen.clone();
         both.join(&self.after).expect("it was joined when `after` was set");
         both
     }
 
-    /// Over all values, unless some are ahead: the same on every replica that has seen the same.
+    /// Hash of all values, unless some are ahead. It is equal on all replicas that have seen the same changes.
     pub fn hash(&self) -> Option<u128> {
         self.after.is_empty().then(|| self.tree.hash())
     }
@@ -221,7 +221,7 @@ impl State {
         Ok(self.copy(rows, key)?.filter(|value| !value.is_empty()))
     }
 
-    /// The value of a key, or what was said of the time of one that is not there.
+    /// The value of a key, or the expiry metadata of a key that does not exist.
     pub fn copy<R: Rows>(&self, rows: &R, key: &[u8]) -> Result<Option<Value>, Failed<R::Error>> {
         Ok(Some(self.kept(rows, key, None)?.value).filter(|value| !value.is_gone()))
     }
@@ -242,7 +242,7 @@ impl State {
         Ok(!beyond(self.kept(rows, key, None)?.value.seen(), &self.seen).is_empty())
     }
 
-    /// The keys under a sum, with the fingerprints of their values, until `visit` answers false.
+    /// Visits the keys under a leaf, with the fingerprints of their values, until `visit` returns false.
     pub fn leaf<R: Rows>(&self, rows: &R, leaf: u16, visit: &mut Visit<'_>) -> Result<(), Failed<R::Error>> {
         let mut damaged = None;
         let mut each = |row_key: &[u8], row: &[u8]| {
@@ -259,7 +259,7 @@ impl State {
         damaged.map_or(Ok(()), Err)
     }
 
-    /// Takes the next step: depends on the rows and the record alone.
+    /// Applies a record. The result depends only on the rows and the record.
     pub fn apply<R: Rows>(&mut self, rows: &mut R, record: &Record) -> Result<Effect, Failed<R::Error>> {
         let effect = match record {
             Record::Began { actor } => {
@@ -377,7 +377,7 @@ impl State {
         self.keep(rows, &write.key, kept)
     }
 
-    /// Lists what a merge has left unread in a value.
+    /// Lists the writes that a merge has superseded in a value.
     fn list_unread<R: Rows>(
         &mut self,
         rows: &mut R,
@@ -401,7 +401,7 @@ impl State {
         &self.seen
     }
 
-    /// The value of a key: of one in parts only the members or fields of these names, if some are given.
+    /// The value of a key. If `names` is given, a value that is kept in parts has only these members or fields.
     fn kept<R: Rows>(
         &self,
         rows: &R,
@@ -424,7 +424,7 @@ impl State {
         Ok(Kept { value, parts, print, noted })
     }
 
-    /// Sets the rows of a value, which had this fingerprint, and what is noted of it.
+    /// Writes the rows of a value, whose previous fingerprint was `print`, and the facts stored beside it.
     fn keep<R: Rows>(
         &mut self,
         rows: &mut R,
@@ -438,7 +438,7 @@ impl State {
             if written.names > WHOLE_NAMES_MAX {
                 head = Some(written);
             } else {
-                // So few are left that they are kept together.
+                // Few enough pieces are left to keep the value whole.
                 let (left, whole) = Parts::read(rows, key, written, None)?;
                 left.write(rows, key, &Value::new(self.kind))?;
                 value = whole;
@@ -475,7 +475,7 @@ impl State {
     }
 }
 
-/// Whether a change is the next of its replica, and all that it rests on is in `seen`.
+/// Whether a change is the next of its replica, and all its dependencies are in `seen`.
 pub(crate) fn follows(write: &Write, seen: &VersionVector) -> bool {
     write.dot.counter - 1 == seen.get(write.dot.actor) && write.after.dots().all(|dot| seen.contains(dot))
 }

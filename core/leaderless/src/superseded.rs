@@ -1,11 +1,12 @@
-//! The list of superseded writes: what was made, and perhaps acknowledged, and is not read, since a concurrent one was later.
+//! The list of superseded writes: writes that were made, and perhaps acknowledged, but that reads do not return because
+//! a concurrent write was later.
 //!
-//! Guarantee G-SUPERSEDED: of two concurrent assignments of one place the one that is not read is listed, unless so many later ones are that
-//! there is no room for it ([`LISTED_MAX`]); then it is counted.
+//! Guarantee G-SUPERSEDED: of two concurrent assignments to one place, the assignment that reads do not return is
+//! listed. If later superseded writes fill the list ([`LISTED_MAX`]), it is counted instead.
 //!
-//! A replica lists what its own merges leave unread, in the same step. What it has not merged itself, since it took values from another that had
-//! settled it already, it takes from the others' lists: replicas say with a digest what they list, and whoever differs asks for the rest. Lists
-//! merge as sets do, so that all come to be the same.
+//! A replica lists the writes that its own merges supersede, in the same step. A replica that fetched values which a
+//! peer had already merged gets those writes from its peers' lists: replicas report a digest of their lists, and a
+//! replica whose digest differs requests the missing items. Lists merge like sets, so that they all converge.
 
 use types::Hlc;
 use values::{
@@ -20,14 +21,14 @@ use crate::{
     state::corrupt,
 };
 
-/// Most writes on the list; the earliest go first.
+/// Maximum number of writes on the list. The earliest are dropped first.
 pub const LISTED_MAX: u64 = 1_000;
 /// Maximum length of the kept beginning of a superseded value, in bytes.
 pub const KEPT_BYTES_MAX: usize = 1_024;
 /// First byte of the keys of the list's rows.
 const PREFIX: &[u8] = b"c";
 
-/// A write that is not read.
+/// A write that reads do not return, because a concurrent write was later.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Superseded {
     /// Key of the write.
@@ -36,7 +37,7 @@ pub struct Superseded {
     pub part: Option<Vec<u8>>,
     /// Number and time of the write.
     pub write: Stamp,
-    /// The latest of those that were concurrent with it, as far as replicas have met them: that one was read instead.
+    /// The latest concurrent write that replicas have met, which was read instead.
     pub by: Stamp,
     /// The value that it set, up to [`KEPT_BYTES_MAX`] bytes of it.
     pub value: Vec<u8>,
@@ -109,9 +110,9 @@ fn fingerprint(row: &[u8], entry: &[u8]) -> u64 {
 pub(crate) struct List {
     /// Writes on it.
     pub len: u64,
-    /// Over all of them: equal for equal lists.
+    /// Digest of all listed writes: equal for equal lists.
     pub digest: u64,
-    /// Those for which there was no room any more.
+    /// Number of writes for which the list had no room.
     pub dropped: u64,
 }
 
@@ -127,7 +128,7 @@ impl List {
         Ok(list)
     }
 
-    /// Takes in what a merge has left unread in the value of a key, some of which was so before.
+    /// Adds the writes that a merge has superseded in a key's value. Those in `before` were already superseded.
     pub fn merged<R: Rows>(
         &mut self,
         rows: &mut R,
@@ -142,7 +143,7 @@ impl List {
         Ok(())
     }
 
-    /// Takes in a write; one that was on the list already may have been dropped since, and stays so.
+    /// Adds a write. A write that was listed before and has been dropped since stays dropped.
     pub fn add<R: Rows>(
         &mut self,
         rows: &mut R,
@@ -188,15 +189,15 @@ impl List {
 /// A page of the list, the earliest write first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
-    /// Each with its place on the list.
+    /// Writes, each with its position on the list.
     pub writes: Vec<(Vec<u8>, Superseded)>,
     /// Whether there are more.
     pub more: bool,
-    /// Writes that this replica listed, or was told of, and for which there was no room.
+    /// Number of writes that this replica listed or received, and for which the list had no room.
     pub dropped: u64,
 }
 
-/// Items of the list after a place, in up to about so many bytes.
+/// Items of the list after position `after`, in up to about `bytes_max` bytes.
 pub(crate) fn page<R: Rows>(
     rows: &R,
     list: &List,
@@ -219,12 +220,12 @@ pub(crate) fn page<R: Rows>(
     Ok(page)
 }
 
-/// Summary of a replica's list, sent to be told the rest of another's.
+/// Summary of a replica's list, sent to request the missing items of a peer's list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Listing {
-    /// Place after which the list has no room.
+    /// If the list is full, the position of its earliest item: there is no room for earlier writes. Empty otherwise.
     pub after: Vec<u8>,
-    /// Fingerprints of what is listed.
+    /// Fingerprints of the listed writes.
     pub prints: Vec<u64>,
 }
 
@@ -242,7 +243,7 @@ pub(crate) fn listing<R: Rows>(rows: &R) -> Result<Listing, Failed<R::Error>> {
     Ok(listing)
 }
 
-/// Items that are listed here and not there, in up to about so many bytes.
+/// Items that this replica lists and the peer does not, in up to about `bytes_max` bytes.
 pub(crate) fn others<R: Rows>(
     rows: &R,
     Listing { after, mut prints }: Listing,

@@ -1,4 +1,4 @@
-//! Messages and records have one spelling each.
+//! Messages and records have one encoding each.
 
 use proptest::{collection::vec, prelude::*, sample::Index};
 use types::{

@@ -1,12 +1,12 @@
-//! Digests of a replica's values: sums over groups of keys, sums of sixteen of these, and so on up to one. Two replicas
-//! find what differs by comparing from the top, with bytes in proportion to what differs. A change of one value changes
-//! the five sums above it, and reads no other value.
+//! Digests of a replica's values: sums over groups of keys, sums of sixteen such sums, and so on up to the root. Two
+//! replicas find their differences by comparing from the root, with traffic in proportion to the differences. A change
+//! of one value changes the five sums above it, and reads no other value.
 
 use std::collections::BTreeMap;
 
 use crate::rows::leaf_of;
 
-/// Sums that another is made of.
+/// Number of children of an inner node.
 pub(crate) const CHILDREN: usize = 16;
 /// Depth of the sums over keys: there are 16^4, so that a million keys are 15 in each.
 const LEAF_DEPTH: u8 = 4;
@@ -54,14 +54,14 @@ pub(crate) struct Tree {
 }
 
 impl Tree {
-    /// Takes in the fingerprint of a key with its value.
+    /// Adds the fingerprint of a key with its value.
     pub fn add(&mut self, key: &[u8], print: u128) {
         self.hash = self.hash.wrapping_add(print);
         self.keys += 1;
         self.change(key, |sum| sum.wrapping_add(print as u64));
     }
 
-    /// Takes it out again.
+    /// Removes a fingerprint that was added.
     pub fn subtract(&mut self, key: &[u8], print: u128) {
         self.hash = self.hash.wrapping_sub(print);
         self.keys -= 1;
@@ -81,12 +81,12 @@ impl Tree {
         }
     }
 
-    /// The sums that one is made of.
+    /// The sums of a node's children.
     pub fn children(&self, of: Node) -> [u64; CHILDREN] {
         std::array::from_fn(|number| self.sums.get(&of.child(number)).copied().unwrap_or(0))
     }
 
-    /// Over all keys and values.
+    /// Hash of all keys and values.
     pub fn hash(&self) -> u128 {
         self.hash
     }

@@ -1,5 +1,5 @@
-//! Changes of others that came before something that they rest on. There is room for so many bytes; what finds none, or
-//! has waited for long, is dropped, and its replica sends it again.
+//! Other replicas' changes that arrived before their dependencies. The buffer is bounded in bytes. A change that does
+//! not fit, or has waited too long, is dropped, and its writer sends it again.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use types::clock::{Dot, VersionVector};
 
 use crate::{record::Write, state::follows};
 
-/// Nothing waits longer, in milliseconds. So what a replica sent before its disk was lost is gone everywhere long before it
-/// is given up ([`crate::lag`]).
+/// Longest wait, in milliseconds. Changes that a replica sent before its disk was lost are therefore dropped everywhere
+/// long before they are given up ([`crate::lag`]).
 const WAIT_MS: u64 = 10_000;
 
 /// Changes that came before their causes.
@@ -25,7 +25,7 @@ impl Waiting {
         Waiting { writes: BTreeMap::new(), bytes: 0, bytes_max }
     }
 
-    /// Takes a change of so many bytes, unless it is here or there is no room.
+    /// Buffers a change of `bytes` bytes, unless it is already buffered or does not fit.
     pub fn push(&mut self, now_ms: u64, bytes: usize, write: Write) {
         if self.bytes + bytes <= self.bytes_max && !self.writes.contains_key(&write.dot) {
             self.bytes += bytes;
@@ -46,13 +46,13 @@ impl Waiting {
         None
     }
 
-    /// Forgets what `seen` has.
+    /// Drops the changes that are in `seen`.
     pub fn forget(&mut self, seen: &VersionVector) {
         let old: Vec<Dot> = self.writes.keys().copied().filter(|dot| seen.contains(*dot)).collect();
         old.into_iter().for_each(|dot| drop(self.remove(dot)));
     }
 
-    /// Forgets what has waited for too long.
+    /// Drops the changes that have waited too long.
     pub fn tick(&mut self, now_ms: u64) {
         let old = self.writes.iter().filter(|(_, (_, came_ms, _))| now_ms - came_ms >= WAIT_MS);
         let old: Vec<Dot> = old.map(|(dot, _)| *dot).collect();

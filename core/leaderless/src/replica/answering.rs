@@ -1,10 +1,11 @@
-//! Answers to clients that waited: for disks, for copies, or in vain.
+//! Responses to clients that waited for disks or copies, or whose deadline has passed.
 
 use super::Replica;
 use crate::requests::{Copying, Counting, Pending, Refused, Reply};
 
 impl Replica {
-    /// Answers who waits for copies of what it has seen, if there are enough, or its deadline is here.
+    /// Responds to clients that wait for copies of the changes they have seen, once there are enough copies or the
+    /// deadline is reached.
     pub(super) fn count(&mut self, late_ms: Option<u64>) {
         let (outbox, mut counted) = (&self.outbox, Vec::new());
         self.requests.counting.retain(|Counting { pending, after }| {

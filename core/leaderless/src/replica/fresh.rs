@@ -1,9 +1,9 @@
 //! Maximum age of a replica's state.
 //!
-//! Guarantee G-AGE: whatever any replica had answered so long ago is here. This replica sends the others numbered
-//! questions. A report that another sends after it received a question is at least as new as the moment of the
-//! question. Once all changes in the report are here, this replica is as new, as far as that peer is concerned. Times
-//! of other clocks, or from before a restart, are never used.
+//! Guarantee G-AGE: every change that any replica acknowledged longer ago than the reported age is here. This replica
+//! sends the others numbered questions. A report that a peer sends after it received a question is at least as new as
+//! the moment of the question. Once all changes in the report are here, this replica is as new, as far as that peer is
+//! concerned. Times of other clocks, or from before a restart, are never used.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -15,29 +15,29 @@ use crate::rows::{Failed, Rows};
 /// Questions that an answer may still come to: the last half a minute of them.
 const QUESTIONS_MAX: usize = 64;
 
-/// Reads that wait for news ask for them so often at most, in milliseconds.
+/// Shortest interval at which waiting reads request progress reports, in milliseconds.
 const ASK_AGAIN_MS: u64 = 50;
 
 /// Proofs of how old this replica's values can be.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fresh {
-    /// Numbers of questions, with when they were asked, the last one last.
+    /// Numbers of questions with the times at which they were sent, oldest first.
     asked: VecDeque<(u64, u64)>,
     peers: BTreeMap<NodeId, Peer>,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Peer {
-    /// Its last question, to be repeated to it.
+    /// The peer's last question, which is echoed back to it.
     question: u64,
-    /// As of when all that it had is here.
+    /// Time as of which all the peer's changes are here.
     as_of_ms: Option<u64>,
     /// Changes that it had at a later time, while some of them are missing here.
     next: Option<(u64, VersionVector)>,
 }
 
 impl Fresh {
-    /// All others are about to be asked under this number, which was never used.
+    /// Records that all peers are about to be sent a question with this unused number.
     pub fn ask(&mut self, now_ms: u64, question: u64) {
         if self.asked.len() == QUESTIONS_MAX {
             self.asked.pop_front();
@@ -45,7 +45,7 @@ impl Fresh {
         self.asked.push_back((question, now_ms));
     }
 
-    /// Forgets when a question was asked, for this time.
+    /// Overwrites the time at which a question was sent with `now_ms`.
     #[cfg(feature = "planted")]
     pub fn was_asked(&mut self, now_ms: u64, question: u64) {
         let asked = self.asked.iter_mut().find(|(asked, _)| *asked == question);
@@ -62,7 +62,8 @@ impl Fresh {
         self.peers.get(&peer).map_or(0, |peer| peer.question)
     }
 
-    /// Another replica asks, and says what it has seen, having got the question `answers`.
+    /// Records a peer's report: its own question, the last question that it received (`answers`), and the changes that
+    /// it has seen.
     pub fn heard(&mut self, from: NodeId, question: u64, answers: u64, seen: &VersionVector) {
         let peer = self.peers.entry(from).or_default();
         peer.question = question;
@@ -72,7 +73,7 @@ impl Fresh {
         }
     }
 
-    /// This replica has seen so much.
+    /// Updates the proofs with the changes that this replica has seen.
     pub fn seen(&mut self, seen: &VersionVector) {
         for peer in self.peers.values_mut() {
             let all_here =
@@ -83,7 +84,7 @@ impl Fresh {
         }
     }
 
-    /// Greatest age of this replica's values, with so many other replicas; `None` while that is not known.
+    /// Greatest age of this replica's values, given `others` other replicas; `None` while the age is unknown.
     pub fn age_ms(&self, now_ms: u64, others: usize) -> Option<u64> {
         let as_of: Option<Vec<u64>> = self.peers.values().map(|peer| peer.as_of_ms).collect();
         let as_of = as_of.filter(|as_of| as_of.len() == others)?;
@@ -97,7 +98,7 @@ impl Replica {
         self.fresh.age_ms(now_ms, self.outbox.peers.len())
     }
 
-    /// Asks all others how far they are, and says how far this one is.
+    /// Sends this replica's progress to all peers, and requests theirs.
     pub(super) fn ask_all(&mut self, now: Now, is_urgent: bool) {
         self.fresh.ask(now.mono_ms, self.clock.tick(now.wall_ms).0);
         let peers: Vec<NodeId> = self.outbox.peers.keys().copied().collect();
@@ -110,7 +111,7 @@ impl Replica {
         if waits { self.causes_came(now, rows) } else { Ok(()) }
     }
 
-    /// A read waits for news.
+    /// Requests progress reports for a waiting read.
     pub(super) fn ask_for_news(&mut self, now: Now) {
         if self.fresh.asked.back().is_none_or(|(_, asked_ms)| now.mono_ms - asked_ms >= ASK_AGAIN_MS) {
             self.ask_all(now, true);

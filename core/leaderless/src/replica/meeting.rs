@@ -10,8 +10,8 @@ use crate::{
 };
 
 impl Replica {
-    /// Checks all histories in a message: nobody can know more of this replica's changes than itself, and one vector must
-    /// hold all replicas that there ever were.
+    /// Checks all histories in a message. No peer can know more of this replica's changes than the replica itself, and
+    /// one version vector must hold all replicas that ever existed.
     pub(super) fn meet(&mut self, message: &Message) -> Result<(), MessageError> {
         let mut histories: Vec<&VersionVector> = Vec::new();
         match message {

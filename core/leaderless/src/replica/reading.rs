@@ -1,7 +1,8 @@
 //! Reads that merge what several replicas have on their disks.
 //!
-//! Guarantee G-OVERLAP: a read of R copies finds every change that was answered before it with W copies, if R + W is more than there are
-//! replicas: one of those that it asks has seen the change, and whatever that one lacks, and has seen, is gone.
+//! Guarantee G-OVERLAP: a read of R copies finds every change that was acknowledged before it with W copies, if R + W
+//! exceeds the number of replicas. One of the replicas that the read queries has seen the change, and anything that
+//! this replica has seen but lacks was deleted.
 
 use std::collections::{BTreeSet, btree_map::Entry};
 
@@ -18,9 +19,10 @@ use crate::{
     rows::{Failed, Rows},
 };
 
-/// After so long a replica that has not answered is asked again, in milliseconds.
+/// Time after which a read is sent again to a replica that has not responded, in milliseconds.
 const ASK_AGAIN_MS: u64 = 300;
-/// A read that so few replicas can answer is refused after this time, in milliseconds: they may have been away for a moment.
+/// Time after which a read is refused if too few replicas are reachable, in milliseconds. The wait covers brief
+/// outages.
 const REFUSE_AFTER_MS: u64 = 1_000;
 
 /// A read that waits for copies.
@@ -67,7 +69,7 @@ impl Reading {
         peers.filter(|peer| !self.heard.contains(peer)).collect()
     }
 
-    /// Takes in a copy, another replica's or a newer one of this replica's.
+    /// Merges a copy: another replica's, or a newer copy of this replica.
     ///
     /// # Errors
     /// When too many replicas changed it.
@@ -78,7 +80,7 @@ impl Reading {
         self.after.join(&known.after)
     }
 
-    /// Whether it is given up: its time is over, or so few replicas can answer.
+    /// Whether the read is abandoned: its deadline has passed, or too few replicas can respond.
     pub fn is_over(&self, now_ms: u64, can_answer: u32) -> bool {
         now_ms >= self.deadline_ms || (can_answer < self.asked && now_ms - self.begun_ms >= REFUSE_AFTER_MS)
     }
@@ -93,7 +95,7 @@ impl Reading {
 }
 
 impl Replica {
-    /// Begins to read a key with so many copies.
+    /// Begins a read of a key that merges `copies` copies.
     pub(super) fn read_copies<R: Rows>(
         &mut self,
         now: Now,
@@ -109,7 +111,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Asks the other replicas for what reads are to merge.
+    /// Requests from the other replicas the copies that reads must merge.
     pub(super) fn ask_for_copies(&mut self, now_ms: u64) {
         let mut questions = Vec::new();
         for (question, reading) in &mut self.requests.reading {
@@ -120,7 +122,7 @@ impl Replica {
         questions.into_iter().for_each(|(to, message)| self.send(to, &message));
     }
 
-    /// This replica's copy of what a read is about, as it is now.
+    /// This replica's current copy of a read's key.
     pub(super) fn own_copy<R: Rows>(
         &self,
         question: u64,
@@ -130,8 +132,8 @@ impl Replica {
         reading.map_or(Ok(None), |reading| self.state.value(rows, &reading.key))
     }
 
-    /// Merges what another replica has into what a read shows, and answers it once there are enough copies: with this replica's own as it is by
-    /// then, which is what the answer's age is of.
+    /// Merges another replica's copy into a read, and responds once there are enough copies. The response also merges
+    /// this replica's copy as of that moment, which is the copy that the reported age describes.
     pub(super) fn copy_came(
         &mut self,
         now_ms: u64,
@@ -157,7 +159,7 @@ impl Replica {
         Ok(())
     }
 
-    /// Refuses reads that get no more copies.
+    /// Refuses reads that cannot get enough copies.
     pub(super) fn end_reads(&mut self, now_ms: u64) {
         let there = self.outbox.peers.values().filter(|peer| peer.is_there(now_ms)).count() as u32;
         let over = self.requests.reading.extract_if(.., |_, reading| reading.is_over(now_ms, 1 + there));

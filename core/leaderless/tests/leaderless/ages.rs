@@ -1,4 +1,5 @@
-//! How old a replica says that its copy can be, while news are under way for seconds and everybody writes: whatever was answered longer ago is there.
+//! The maximum age that a replica reports for its copy, while messages take seconds and all replicas accept writes. The
+//! copy must have every write that was acknowledged longer ago.
 
 use std::collections::BTreeMap;
 
@@ -13,16 +14,16 @@ use crate::world::{Faults, World};
 const KEYS: u64 = 10;
 /// Clients are patient: no answer is missing.
 const PATIENCE_MS: u64 = 60_000;
-/// The longest way of a message, in milliseconds.
+/// The longest delay of a message, in milliseconds.
 const DELAY_MS_MAX: u64 = 1_500;
-/// So many writes and reads.
+/// Number of writes and reads.
 const STEPS: u64 = 250;
 
 fn name(key: u64) -> Vec<u8> {
     format!("key {key}").into_bytes()
 }
 
-/// Writes and reads every ten milliseconds. Answers how many reads said how old they are.
+/// Writes and reads every ten milliseconds. Returns how many reads reported an age.
 fn suffer(mut world: World) -> u64 {
     // By then all know of each other.
     world.run(1_000);

@@ -1,5 +1,5 @@
-//! What comparing values costs. `KEYS=1000000 cargo test --profile sim -p leaderless anti_entropy -- --nocapture`
-//! measures it with as many keys.
+//! The cost of comparing values. `KEYS=1000000 cargo test --profile sim -p leaderless anti_entropy -- --nocapture`
+//! measures it with that many keys.
 
 use leaderless::{Change, Limits, Request};
 use types::clock::VersionVector;
@@ -55,7 +55,8 @@ fn a_comparison_costs_what_differs() {
     assert!(world.bytes < 3 * data + 1_000_000, "{} bytes for {data}", world.bytes);
 }
 
-/// `FIELDS=40000 cargo test --profile sim -p leaderless anti_entropy::a_change -- --nocapture` measures it with as many.
+/// `FIELDS=40000 cargo test --profile sim -p leaderless anti_entropy::a_change -- --nocapture` measures it with as
+/// many.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "what it costs is measured, and decides nothing")]
 fn a_change_of_a_large_map_costs_what_it_names() {

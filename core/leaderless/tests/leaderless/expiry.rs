@@ -1,5 +1,5 @@
-//! Keys that live for a time, on several sides at once: a key is gone everywhere once its time is up, stays away, and none is lost that was written to
-//! stay.
+//! Keys with a time to live, written on several sides of a partition at once. A key is deleted everywhere once its time
+//! is up and stays deleted, and no key that was written without a time to live is lost.
 
 use std::collections::BTreeMap;
 
@@ -37,10 +37,10 @@ fn set(value: u64) -> Operation {
     Operation::Assign { value: value.to_string().into_bytes() }
 }
 
-/// What a request did to a key.
+/// Effect of a request on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Did {
-    /// Set it, to stay or for a time.
+    /// Set the key, permanently or with a time to live.
     Set(u64, bool),
     Expire,
     Persist,
@@ -91,7 +91,7 @@ impl Run {
                     world.sides.fill(0);
                     continue;
                 }
-                // Nobody waits there: what every request did is known.
+                // Crash only a replica without waiting requests, so that the outcome of every request is known.
                 6..9 if self.asked.iter().all(answered) => {
                     world.crash(at);
                     world.start(at);
@@ -130,7 +130,7 @@ impl Run {
 
     fn judge(&mut self) {
         self.world.heal();
-        // What was asked last may not have been in any log then; after that every time is up.
+        // The last requests may not have reached any log yet. After this run, every time to live is over.
         self.world.run(TTL_MS_MAX + 3_000);
         self.world.heal();
         let rows: Vec<Vec<u8>> = self.world.machines[0].rows.rows.keys().cloned().collect();
@@ -146,13 +146,14 @@ impl Run {
                 let Body::Register(register) = value.body() else { panic!("it is a register") };
                 register.get().unwrap().to_vec()
             });
-            // A value that was set for a time is there only if somebody said that it stays.
+            // A value that was set with a time to live exists only if a client persisted it.
             let is_it =
                 |value: u64| shown.as_ref().is_some_and(|shown| value.to_string().as_bytes() == shown);
             let persisted = of_key().any(|(_, did, _)| *did == Did::Persist);
             let outlived = of_key().any(|(_, did, _)| matches!(did, Did::Set(value, false) if is_it(*value)));
             assert!(persisted || !outlived, "{shown:?} of {key} was there for a time");
-            // One that was set to stay is there unless somebody set it again, deleted it, or gave it a time: having seen it, or at the same time.
+            // A value that was set permanently exists unless a later or concurrent request set the key again, deleted
+            // it, or gave it a time to live.
             let stays = of_key().any(|(_, did, seen)| {
                 let nothing_else = of_key().all(|(_, _, theirs)| theirs <= seen);
                 matches!(did, Did::Set(_, true)) && nothing_else
@@ -174,7 +175,7 @@ proptest! {
     }
 }
 
-/// A key that was set for a time on one side, and to stay on the other, later: it stays.
+/// A key that was set with a time to live on one side, and later permanently on the other side, stays.
 #[test]
 fn a_time_says_nothing_of_a_later_write() {
     let mut world = World::new(Kind::Register, 3, Limits::default(), 1);
@@ -188,7 +189,8 @@ fn a_time_says_nothing_of_a_later_write() {
     assert!((0..3).all(|at| read(&mut world, at, 1).is_some()));
 }
 
-/// The replica that was told the time ends it. Without it the others do, a second later, and it finds the key gone when it is back.
+/// The replica that accepted the time to live deletes the key. If that replica is away, the others delete the key a
+/// second later, and the replica finds the key deleted when it returns.
 #[test]
 fn a_key_ends_though_whoever_was_told_is_away() {
     let mut world = World::new(Kind::Register, 3, Limits::default(), 1);

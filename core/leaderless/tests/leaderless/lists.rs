@@ -1,4 +1,4 @@
-//! Lists while a replica takes values from another: each reply rests on its post.
+//! Lists while a replica fetches values from another: each reply depends on its post.
 
 use leaderless::{Change, Limits, Reply, Request, Span};
 use types::clock::VersionVector;
@@ -8,7 +8,7 @@ use crate::world::World;
 
 const PAIRS: usize = 30;
 
-/// Nothing is kept for who is away, and values come one by one.
+/// No changes are buffered for unreachable peers, and values are fetched one by one.
 const SMALL: Limits = Limits {
     outbox_bytes_max: 0,
     window_bytes: 400,
@@ -27,7 +27,7 @@ fn write(world: &mut World, key: String, after: VersionVector) -> VersionVector 
     }
 }
 
-/// How many replies the second replica lists without their posts, while it takes both from the first.
+/// Number of replies that the second replica lists without their posts, while it fetches both from the first.
 fn orphans(causal: bool) -> usize {
     let mut world = World::new(Kind::Register, 2, SMALL, 1);
     world.run(1_000);

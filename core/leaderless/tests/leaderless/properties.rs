@@ -1,4 +1,4 @@
-//! Random schedules of clients and faults, against an account of what was answered. A failure prints its seed.
+//! Random schedules of clients and faults, checked against an account of the responses. A failure prints its seed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ const SMALL: Limits = Limits {
     requests_max: 1_000,
 };
 
-/// A client that remembers what it has seen, and goes from replica to replica.
+/// A client that remembers the changes it has seen, and moves from replica to replica.
 #[derive(Clone, Debug, Default)]
 struct Client {
     context: VersionVector,
@@ -54,20 +54,21 @@ enum Asked {
 /// A key, and a mark in its value.
 type Mark = (u64, u64);
 
-/// What happened, as clients know it.
+/// The history as clients know it.
 #[derive(Clone, Debug, Default)]
 struct Account {
-    /// What a mark adds to its key's counter, and what its writer knew.
+    /// The amount that a mark adds to its key's counter, and the marks that its writer knew.
     marks: BTreeMap<Mark, (i64, BTreeSet<Mark>)>,
-    /// Those whose change is on as many disks as this, of which one is that replica's.
+    /// Acknowledged marks, with the number of disks that have the change and the replica that owns one of these disks.
     acknowledged: BTreeMap<Mark, (u32, usize)>,
-    /// When their answer was seen.
+    /// Time at which each mark's acknowledgement was seen.
     known_ms: BTreeMap<Mark, u64>,
-    /// Somebody asked for their removal.
+    /// Marks whose removal a client requested.
     maybe_removed: BTreeSet<Mark>,
-    /// It was there, and was removed.
+    /// Marks that existed and were removed.
     removed: BTreeSet<Mark>,
-    /// Deletions that may yet happen, by request, with their keys: they take away what is there when they do.
+    /// Deletions that may yet happen, by request, with their keys. Each removes the marks that exist when it is
+    /// applied.
     deleting: BTreeMap<u64, u64>,
 }
 
@@ -161,7 +162,7 @@ impl Run {
                 (Change::Operate(operations), Asked::Unmark { key, mark })
             }
             6 if self.removals && random.percent(30) => {
-                // Everything in the key may be gone: also what its client does not know of.
+                // Every mark in the key may be removed, including marks that the client does not know.
                 let all = self.account.marks.keys().filter(|(of, _)| *of == key).copied();
                 self.account.maybe_removed.extend(all.collect::<Vec<_>>());
                 (Change::Delete, Asked::Delete)
@@ -193,7 +194,7 @@ impl Run {
         }
     }
 
-    /// Marks that were answered as on so many disks that a read of these copies meets one of them.
+    /// Marks that were acknowledged on enough disks for a read of `copies` copies to meet one of them.
     fn due(&self, key: u64, copies: u32) -> BTreeSet<u64> {
         let meets = |got: u32| !self.world.lost_disk && got + copies > self.world.machines.len() as u32;
         let acknowledged =
@@ -204,7 +205,7 @@ impl Run {
     fn answered(&mut self, number: usize) {
         let Some((id, asked)) = self.clients[number].waits_for.clone() else { return self.ask(number) };
         let Some(reply) = self.world.replies.get(&id).cloned() else {
-            // Its replica crashed: nobody will know.
+            // The request's replica crashed: the outcome stays unknown.
             if self.world.random.percent(2) {
                 self.clients[number].waits_for = None;
             }
@@ -272,7 +273,7 @@ impl Run {
         }
     }
 
-    /// Some seconds of everything.
+    /// Runs some seconds of random requests and faults.
     fn suffer(&mut self, steps: u64) {
         for _ in 0..steps {
             (0..self.clients.len()).for_each(|number| self.answered(number));
@@ -295,7 +296,7 @@ impl Run {
         }
     }
 
-    /// All come together, and nothing that was acknowledged is missing but for what was on lost disks alone.
+    /// Checks that all replicas converge, and that no acknowledged change is missing unless it was only on lost disks.
     fn judge(&mut self, wiped: Option<usize>) {
         if self.fields {
             (0..self.world.machines.len()).for_each(|at| self.world.keep_parts(at));
@@ -354,7 +355,7 @@ proptest! {
         run.judge(Some(wiped));
     }
 
-    /// Frames have checksums; but whatever a peer says is taken or refused, and stops nobody.
+    /// Frames have checksums. Even so, any message from a peer is accepted or rejected, and never stops a replica.
     #[test]
     fn no_message_stops_a_replica(seed in any::<u64>()) {
         let mut run = Run::new(3, true, seed);
@@ -374,7 +375,7 @@ proptest! {
     }
 }
 
-/// Each bug is noticed within so many schedules, and the same schedule is fine without it.
+/// Each bug is detected within a bounded number of schedules, and the same schedule passes without the bug.
 #[cfg(feature = "planted")]
 #[test]
 fn planted_bugs_are_noticed() {
@@ -393,7 +394,8 @@ fn planted_bugs_are_noticed() {
             why.lines().next().unwrap_or_default().to_owned()
         })
     };
-    // Values here are maps of counters and sets. What else there is has files of its own, and so has how old copies are.
+    // Values here are maps of counters and sets. Other kinds of values, and the age of copies, have their own test
+    // files.
     let elsewhere = [
         Planted::SupersededInSilence,
         Planted::ContextIgnored,

@@ -1,5 +1,5 @@
-//! Registers that are set on several sides at the same time: every assignment that was answered is read in the end, or was replaced
-//! by a change whose replica had seen it, or is listed as superseded.
+//! Registers that are set on several sides at the same time: every assignment that was answered is read in the end, or
+//! was replaced by a change whose replica had seen it, or is listed as superseded.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +39,7 @@ fn delete(key: u64) -> Request {
 /// Keys, each with a value that it was set to.
 type Listed = BTreeSet<(Vec<u8>, Vec<u8>)>;
 
-/// What a replica lists, and how many more there were.
+/// The superseded writes that a replica lists, and the number of further writes.
 fn listed(world: &World, at: usize) -> (Listed, u64) {
     let machine = &world.machines[at];
     let replica = machine.replica.as_ref().unwrap();
@@ -56,7 +56,7 @@ fn listed(world: &World, at: usize) -> (Listed, u64) {
 
 struct Run {
     world: World,
-    /// By request: at which replica, of which key, and the value unless it is a deletion.
+    /// By request: the replica, the key, and the value unless the request is a deletion.
     asked: BTreeMap<u64, (usize, u64, Option<u64>)>,
 }
 
@@ -87,7 +87,7 @@ impl Run {
                     (0..world.sides.len()).for_each(|at| world.sides[at] = world.random.below(3) as usize)
                 }
                 4..6 => world.sides.fill(0),
-                // Nobody waits there: what every request did is known.
+                // Crash only a replica without waiting requests, so that the outcome of every request is known.
                 6..9 if self.asked.iter().all(answered) => {
                     world.crash(at);
                     world.start(at);
@@ -109,7 +109,7 @@ impl Run {
 
     fn judge(&mut self) {
         self.world.heal();
-        // What was asked last may not have been in any log then.
+        // The last requests may not have reached any log yet.
         self.world.run(500);
         self.world.heal();
         let context = |id: &u64| match &self.world.replies[id] {

@@ -9,7 +9,7 @@ use values::{Body, Kind, Operation, Value};
 
 use crate::world::World;
 
-/// Clients are patient for so long.
+/// Time that clients wait, in milliseconds.
 const PATIENCE_MS: u64 = 3_000;
 
 #[test]
@@ -22,7 +22,7 @@ fn scripts() {
 
 struct Script {
     world: World,
-    /// What each client has seen.
+    /// Changes that each client has seen.
     sessions: BTreeMap<String, VersionVector>,
 }
 

@@ -1,5 +1,5 @@
-//! Siblings that clients write and resolve on several sides at the same time: every write that was answered is there in the end, or a
-//! write took its place whose client had read it; and what was replaced never comes back.
+//! Siblings that clients write and resolve on several sides of a partition at once. Every acknowledged write exists in
+//! the end, unless a client that had read it wrote a replacement. A replaced write never comes back.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ const SMALL: Limits = Limits {
     requests_max: 1_000,
 };
 
-/// What a client was shown of a key.
+/// Result of a client's read of a key.
 #[derive(Clone, Debug, Default)]
 struct Shown {
     context: Context,
@@ -46,7 +46,7 @@ struct Run {
     world: World,
     clients: Vec<Client>,
     next: u64,
-    /// Every write that may have happened: its key, and what its client had read.
+    /// Every write that may have happened: its key, and the values that its client had read.
     written: BTreeMap<u64, (u64, BTreeSet<u64>)>,
     acknowledged: BTreeSet<u64>,
 }
@@ -91,7 +91,7 @@ impl Run {
         let value = self.next;
         self.next += 1;
         let bytes = value.to_string().into_bytes();
-        // Some have read nothing, or do not say what.
+        // Some clients have read nothing, or send no context.
         let read = match self.clients[client].shown.get(&key) {
             Some(shown) if what < 9 => shown.clone(),
             _ => Shown::default(),
@@ -112,7 +112,7 @@ impl Run {
     fn turn(&mut self, client: usize) {
         let Some((id, asked)) = self.clients[client].waits_for.clone() else { return self.ask(client) };
         let Some(reply) = self.world.replies.get(&id).cloned() else {
-            // Its replica crashed: nobody will know.
+            // The request's replica crashed: the outcome stays unknown.
             if self.world.random.percent(2) {
                 self.clients[client].waits_for = None;
             }
@@ -163,7 +163,7 @@ impl Run {
     }
 
     fn judge(&mut self) {
-        // What was asked last may not have been in any log then.
+        // The last requests may not have reached any log yet.
         self.world.heal();
         self.world.run(PATIENCE_MS + 500);
         self.world.heal();

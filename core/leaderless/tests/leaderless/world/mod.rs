@@ -1,4 +1,4 @@
-//! Replicas with disks that lose what was not synced, clocks that differ, and a network that loses, repeats and reorders.
+//! Replicas with disks that lose unsynced data, clocks that differ, and a network that loses, repeats and reorders.
 //! Everything follows from one seed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -82,13 +82,13 @@ pub struct Machine {
     log: Vec<Vec<u8>>,
     synced: usize,
     told: usize,
-    /// What its wall clock is ahead.
+    /// Lead of its wall clock, in milliseconds.
     pub wall_ms: u64,
     /// Whether it knows that all replicas keep large values in parts.
     parts: bool,
 }
 
-/// How bad the world is.
+/// Faults that the world injects.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Faults {
     pub loss: u64,
@@ -103,14 +103,14 @@ pub struct World {
     pub random: Random,
     pub faults: Faults,
     pub now_ms: u64,
-    /// Which side each machine is on.
+    /// Side of the partition that each machine is on.
     pub sides: Vec<usize>,
     network: BTreeMap<(u64, u64), (usize, usize, Vec<u8>)>,
     sent: u64,
     pub bytes: u64,
-    /// The last messages: from whom, to whom, and what.
+    /// The last messages: sender, receiver and bytes.
     pub messages: VecDeque<(usize, usize, Vec<u8>)>,
-    /// Whether one ever was.
+    /// Whether a disk was ever lost.
     pub lost_disk: bool,
     pub replies: BTreeMap<u64, Result<Reply, Refused>>,
     requests: u64,
@@ -159,7 +159,7 @@ impl World {
         world
     }
 
-    /// From now on with this bug.
+    /// Plants this bug in all replicas.
     #[cfg(feature = "planted")]
     pub fn plant(&mut self, bug: leaderless::Planted) {
         for at in 0..self.machines.len() {
@@ -200,7 +200,7 @@ impl World {
         }
     }
 
-    /// Power fails: of what was not synced some may be there, from its beginning.
+    /// Power fails: a prefix of the unsynced records may survive.
     pub fn crash(&mut self, at: usize) {
         let machine = &mut self.machines[at];
         let unsynced = (machine.log.len() - machine.synced) as u64;
@@ -302,7 +302,8 @@ impl World {
         }
     }
 
-    /// Whoever has seen the same, and misses nothing, is the same to the byte: always, but for what a lost disk alone had.
+    /// Checks that replicas which have seen the same changes and miss nothing are byte-for-byte equal. This always
+    /// holds, except for changes that were only on a lost disk.
     fn check_equals(&self) {
         if self.lost_disk {
             return;
@@ -317,7 +318,7 @@ impl World {
         }
     }
 
-    /// What a replica would do with a message, and with what it would log of it, without doing it.
+    /// Dry run of a replica's handling of a message, and of the records that it would log for it.
     pub fn try_message(&self, from: usize, to: usize, bytes: &[u8]) {
         let Machine { replica: Some(replica), rows, wall_ms, log, told, .. } = &self.machines[to] else {
             return;
@@ -343,7 +344,7 @@ impl World {
         all.is_some_and(|all| all.iter().all(|status| status.missing.is_empty() && *status == all[0]))
     }
 
-    /// Faults end; answers how long it takes until all agree, in milliseconds.
+    /// Ends all faults. Returns the time until all replicas agree, in milliseconds.
     pub fn heal(&mut self) -> u64 {
         self.faults = Faults::default();
         self.sides.fill(0);
