@@ -74,7 +74,7 @@ impl RaftGroups {
                     own = Some(id);
                 } else {
                     types::mark!("proposal_replaced");
-                    // Another leader's entry took the place of ours: ours never happens.
+                    // Another leader's entry replaced this node's entry, which therefore never takes effect.
                     self.retry(host, id);
                 }
             }

@@ -1,8 +1,8 @@
-//! Reads that wait at a leader until the state has what they wait for: a turn in the queue of a lock, or another leader
-//! of an election.
+//! Reads that wait at a leader for a condition of the state: a turn in the queue of a lock, or another leader of an
+//! election.
 //!
-//! The leader was confirmed for them as for other reads, and what they wait for had not happened then. The entry that
-//! ends their wait is therefore applied between their call and their answer, and the answer is linearizable. They are
+//! The leader was confirmed for these reads as for others, and their condition did not hold then. The entry that ends a
+//! read's wait is therefore applied between its call and its answer, and the answer is linearizable. The reads are
 //! checked again after entries that changed a queue.
 
 use std::collections::BTreeSet;
@@ -22,19 +22,19 @@ use crate::{
 #[derive(Debug, Default)]
 pub(crate) struct BlockedReads {
     ids: BTreeSet<u64>,
-    /// Changes of the queues when they last looked.
+    /// Number of changes of the queues at the last check.
     seen: u64,
 }
 
 impl BlockedReads {
-    /// Takes out all.
+    /// Removes all waiting requests.
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = u64> + use<> {
         std::mem::take(self).ids.into_iter()
     }
 }
 
 impl RaftGroups {
-    /// A confirmed read has not what it waits for.
+    /// Blocks a confirmed read whose condition does not hold yet.
     pub(crate) fn block(
         &mut self,
         host: &mut Host<'_>,
@@ -57,7 +57,7 @@ impl RaftGroups {
         Ok(())
     }
 
-    /// Answers those that have by now what they wait for. Only a leader has any.
+    /// Answers the blocked reads whose condition now holds. Only a leader has any.
     pub(crate) fn answer_blocked(
         &mut self,
         host: &mut Host<'_>,
@@ -98,14 +98,14 @@ impl RaftGroups {
         use storage::ReadRows;
         let quorum = host.config.quorum();
         let acks = Acks { required: quorum, got: quorum, of: host.config.nodes(), durable: 0 };
-        // Of the leader that was confirmed, also when it is deposed by now.
+        // The term is that of the confirmed leader, even if it has been deposed since.
         let at = (role, term, host.store.state(group.id).applied_index);
         let backing = AckSummary { acks, deduplicated: false, read_lease: None };
         self.answer_from(host, id, group, body, at, backing);
     }
 }
 
-/// Whether an answer is what its question waits for.
+/// Whether an answer meets the condition that its query waits for.
 pub(crate) fn ends_wait(query: &Query, answer: &QueryAnswer) -> bool {
     match (query, answer) {
         (Query::Lease(query), QueryAnswer::Lease(answer)) => answer.ends_wait(query),
@@ -113,7 +113,7 @@ pub(crate) fn ends_wait(query: &Query, answer: &QueryAnswer) -> bool {
     }
 }
 
-/// Whether a question is the leader's alone to answer, whatever is asked of it.
+/// Whether only the leader may answer a query, whatever read level is requested.
 pub(crate) fn is_leaders(query: &Query) -> bool {
     use keyspace::LockWait;
     match query {

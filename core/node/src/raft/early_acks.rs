@@ -1,11 +1,11 @@
 //! Writes that are acknowledged before they are committed: `ack = leader`, and `ack = none`.
 //!
-//! Guarantee G-EARLY: with `ack = leader` a write is answered only once the leader that answers has it on its own disk, in the
-//! term in which it leads; its receipt claims no more than that. Only what can be answered truthfully before it is
-//! applied is answered early: puts and deletes without a condition, lease or fence, in keyspaces without a quota. Everything else is
-//! answered when it is applied, as with `ack = quorum`.
+//! Guarantee G-EARLY: with `ack = leader` a write is answered only once the answering leader has it on its own disk, in
+//! the term in which it leads. The receipt claims only that. A write is answered early only if the answer is truthful
+//! before the write is applied: puts and deletes without a condition, lease or fence, in keyspaces without a quota.
+//! Everything else is answered when it is applied, as with `ack = quorum`.
 //!
-//! Not promised: that such a write survives a failover. What is lost is listed: see [`crate::raft::lost_writes`].
+//! Not promised: that such a write survives a failover. Lost writes are listed: see [`crate::raft::lost_writes`].
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -24,11 +24,11 @@ use crate::{
 /// A group's writes of `ack = leader` that are not applied yet.
 #[derive(Debug, Default)]
 pub(crate) struct EarlyWrites {
-    /// Whether the mark that the group acknowledges early is applied: before, nothing is answered early.
+    /// Whether the group's mark of early acknowledgements is applied. Until then nothing is answered early.
     pub open: bool,
-    /// Index, term and request of those that wait for this node's disk, by rising index.
+    /// Index, term and request of the writes that wait for this node's disk, by rising index.
     waiting: VecDeque<(u64, u64, u64)>,
-    /// Index and term of those that were answered, until they are applied.
+    /// Index and term of the writes that were answered, until they are applied.
     pub answered: BTreeSet<(u64, u64)>,
 }
 
@@ -49,7 +49,7 @@ impl EarlyWrites {
     }
 }
 
-/// Whether what a command did can be told before it is applied: only such a write can be acknowledged early.
+/// Whether a command's outcome is known before it is applied. Only such a write can be acknowledged early.
 pub fn is_unconditional(request: &Request) -> bool {
     let unconditional = matches!(
         request.op,
@@ -64,7 +64,7 @@ pub fn is_unconditional(request: &Request) -> bool {
 /// Checks that a request that names `ack = leader` or `none` can have it.
 ///
 /// # Errors
-/// `INVALID_ARGUMENT` for a write whose outcome depends on what it finds.
+/// `INVALID_ARGUMENT` for a write whose outcome depends on the existing state.
 pub(crate) fn validate(request: &Request) -> Result<(), Problem> {
     match request.options.ack {
         Some(ack @ (Ack::None | Ack::Leader))
@@ -83,7 +83,8 @@ pub(crate) fn validate(request: &Request) -> Result<(), Problem> {
     }
 }
 
-/// Level of acknowledgement of a write: the one that it requests, or else its contract's, if that can be kept for it.
+/// Level of acknowledgement of a write: the requested level, or else its contract's. A write that cannot be
+/// acknowledged early gets `ack = quorum`.
 pub(crate) fn ack_of(directory: &Directory, request: &Request) -> Ack {
     let contract = directory.contract_of(request);
     let ack = request.options.ack.unwrap_or(contract.ack);
@@ -94,8 +95,8 @@ pub(crate) fn ack_of(directory: &Directory, request: &Request) -> Ack {
     ack
 }
 
-/// Facts for the receipt of a write that is not committed: no revision, no place in the order, and nothing that a session could
-/// count on.
+/// Facts for the receipt of a write that is not committed: no revision, no place in the order, and nothing that a
+/// session could count on.
 pub(crate) fn receipt_facts(acks: Acks, role: Role, term: u64) -> ReceiptFacts {
     ReceiptFacts { role, term, ..ReceiptFacts::new(Guarantee::Eventual, Guarantee::Eventual, acks) }
 }

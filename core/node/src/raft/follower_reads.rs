@@ -41,11 +41,12 @@ pub(crate) struct ReadIndexAnswer {
 }
 
 impl RaftGroups {
-    /// Whether a read that needs a leader's word can still be answered by this replica.
+    /// Whether a read that needs the leader's confirmation can still be answered by this replica.
     pub(super) fn may_read_at_follower(&self, host: &Host<'_>, asked: &Asked, group: GroupId) -> bool {
         let Op::Query(query) = &asked.request.op else { return false };
         let leased = host.directory.get(&asked.request.keyspace).is_none_or(|at| at.contract.lease_reads);
-        // The time of leases and the queues of locks are the leader's to tell, and so is what its lease lets it answer alone.
+        // Only the leader answers about the time of leases and the queues of locks, and reads that its lease lets it
+        // answer alone.
         let leaders = leased || is_leaders(query) || matches!(query, Query::Lease(_));
         asked.is_first
             && !leaders
@@ -90,8 +91,8 @@ impl RaftGroups {
         self.read_index_answers.push(ReadIndexAnswer { group, number, found });
     }
 
-    /// The reads of answered requests wait for the state to reach the answer; those of others go to the leader, and so do
-    /// those that have waited long.
+    /// Handles the outcomes of ReadIndex requests. Reads of answered requests wait for the state to reach the returned
+    /// index. Other reads, and reads that have waited too long, go to the leader.
     pub(crate) fn take_read_index_answers(&mut self, host: &mut Host<'_>, group: &mut Group) {
         let of_group = |answered: &mut ReadIndexAnswer| answered.group == group.id;
         let answered: Vec<ReadIndexAnswer> = self.read_index_answers.extract_if(.., of_group).collect();

@@ -15,7 +15,7 @@ use crate::{
     request::forwards_seen::ForwardsSeen,
 };
 
-/// A group and what waits on it.
+/// A group and the requests that wait on it.
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(super) id: GroupId,
@@ -31,12 +31,12 @@ pub(crate) struct Group {
     pub(super) pending_acks: VecDeque<PendingAck>,
     /// Writes that are acknowledged before they are committed.
     pub(super) early: EarlyWrites,
-    /// Writes among those that are lost, until they are listed.
+    /// Early-acknowledged writes that are lost, until they are listed.
     pub(super) lost: LostOfGroup,
     /// Times at which entries entered this leader's log.
     pub(super) appended: Appended,
     pub(super) reads: Reads,
-    /// Reads that wait for what the state does not have yet.
+    /// Reads that wait for a condition that the state does not meet yet.
     pub(super) blocked: BlockedReads,
     /// The time of leases, while this node leads.
     pub(super) leases: Leases,
@@ -46,8 +46,8 @@ pub(crate) struct Group {
     pub(super) installing: Option<Installing>,
     /// Time since which this node has known no leader.
     pub(super) no_leader_since_ms: Option<u64>,
-    /// The connection to its leader was lost, and nobody was heard as the leader since: that node may have started again, and know nothing of what it
-    /// was asked before.
+    /// The connection to the leader was lost, and no leader was heard since. That node may have restarted, and know
+    /// nothing of earlier requests.
     pub(super) leader_down: bool,
     /// Role, term and leader in the last role event.
     pub(super) told: Option<(Role, u64, Option<NodeId>)>,
@@ -58,12 +58,12 @@ pub(crate) struct Group {
     pub(super) frontier: SessionToken,
     /// Highest index of the leader's answers that this node passed on. It may not have applied that index itself.
     pub(super) passed_on: u64,
-    /// The term that recovery found. What this node did as a leader up to it, it no longer knows.
+    /// The term that recovery found. This node no longer knows its actions as a leader up to that term.
     pub(super) recovered_term: u64,
     /// The entry after the checkpoint that recovery found, if it was in the log then.
     #[cfg(feature = "planted")]
     pub(super) recovered_next: Option<u64>,
-    /// Term in which this node leads, and when it last told the time in an entry with an idempotency key.
+    /// Term in which this node leads, and when it last stamped the time on an entry with an idempotency key.
     pub(super) once_stamped: Option<(u64, u64)>,
     /// Time from which this node, as leader, may transfer leadership because its log is slow.
     pub(super) settled_at_ms: u64,
@@ -72,18 +72,18 @@ pub(crate) struct Group {
     pub(super) wants_checkpoint: bool,
     /// Age of the group's history, while this node leads.
     pub(super) retention: HistoryRetention,
-    /// Whether this replica is as the others.
+    /// Comparison of this replica with the others.
     pub(super) comparing: Comparing,
     pub(super) streams: Streams,
     pub(super) pace: super::streams::pace::Pace,
 }
 
-/// Strong reads, in the order of their three stages at the leader, and at a follower of its three.
+/// Strong reads, by stage. There are three stages at the leader, and three at a follower.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     /// Wait for the next ReadIndex.
     pub waiting: Vec<u64>,
-    /// Wait for a majority to confirm a ReadIndex: by its number, when it was asked, and who waits.
+    /// Reads that wait for a majority to confirm a ReadIndex round: start time and requests, by the round's number.
     pub asked: BTreeMap<u64, (u64, Vec<u64>)>,
     /// Time at which a late round was last repeated.
     pub repeated_ms: u64,
@@ -91,9 +91,9 @@ pub(crate) struct Reads {
     pub last_round_ms: u64,
     /// Reads at a follower that wait for the next ReadIndex request to the leader.
     pub for_read_index: Vec<u64>,
-    /// Wait for the leader's answer to a question: by its number, when it was asked, and who waits.
+    /// Reads that wait for the leader's answer to a ReadIndex request: send time and reads, by the request's number.
     pub read_index: BTreeMap<u64, (u64, Vec<u64>)>,
-    /// Number of the last question.
+    /// Number of the last ReadIndex request.
     pub last_read_index: u64,
     /// Wait for the state to reach an index.
     pub confirmed: VecDeque<Confirmed>,
@@ -153,7 +153,7 @@ impl Reads {
 #[derive(Debug)]
 pub(crate) struct Installing {
     pub position: LogPosition,
-    /// Sender of the snapshot, which is told when it is installed.
+    /// Sender of the snapshot, which is notified when it is installed.
     pub from: NodeId,
     pub transfer: u64,
     /// Number of the transfer's last chunk.
@@ -218,7 +218,8 @@ impl Group {
         &self.raft
     }
 
-    /// Log index at which this replica was found to differ from the others. While there is one, nothing is read from it.
+    /// Log index at which this replica was found to differ from the others. While there is one, nothing is read from
+    /// it.
     pub(crate) fn differs(&self) -> Option<u64> {
         self.comparing.differs()
     }
@@ -244,7 +245,8 @@ impl Group {
         self.comparing.is_replaced()
     }
 
-    /// Index up to which clients of this node know the leader's state, while there is a leader: this replica may be behind.
+    /// Index up to which clients of this node know the leader's state, while there is a leader: this replica may be
+    /// behind.
     pub(crate) fn known_index(&self) -> u64 {
         if self.no_leader_since_ms.is_none() { self.passed_on } else { 0 }
     }

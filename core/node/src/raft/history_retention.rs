@@ -1,4 +1,4 @@
-//! How long history is kept: a leader's proposals to compact what is old, and to reclaim what is compacted.
+//! History retention: a leader's proposals to compact old revisions, and to reclaim compacted revisions.
 //!
 //! Guarantee G-HISTORY-TTL: no leader compacts a revision before it is as old as the contract's `history_ttl_s`,
 //! unless the group has more than `history_revisions_max` newer ones. Ages are measured by the leader's monotonic
@@ -17,21 +17,22 @@ use crate::{
     raft::{RaftGroups, group::Group},
 };
 
-/// Moments that a leader remembers, at most: the time to live is measured in so many parts.
+/// Most moments that a leader remembers. The time to live is measured in this many parts.
 const MOMENTS_MAX: u64 = 32;
-/// History beyond the most that is kept, as a part of it, before it is compacted: so that this takes few entries.
+/// History may exceed its maximum by the maximum divided by this number before it is compacted, so that compaction
+/// takes few entries.
 const SLACK_PART: u64 = 16;
 
 /// A leader's knowledge of the age of its group's revisions.
 #[derive(Debug, Default)]
 pub(crate) struct HistoryRetention {
-    /// The term that the rest is of.
+    /// The term that the other fields belong to.
     term: u64,
     /// Moments in which this node led, and the group's revision then; the oldest first.
     moments: VecDeque<(u64, u64)>,
     /// Index of the last proposal, while it is not applied.
     proposed: Option<u64>,
-    /// Time of the last look at the group.
+    /// Time of the last check of the group.
     looked_ms: u64,
 }
 
@@ -89,7 +90,7 @@ impl HistoryRetention {
             self.moments.push_back((now_ms, revision));
         }
         let mut old = 0;
-        // The last that is old enough stays, for as long as nothing newer is.
+        // The newest moment that is old enough stays until a newer moment is old enough.
         while let Some((at_ms, revision)) = self.moments.front()
             && now_ms.saturating_sub(*at_ms) >= ttl_ms
         {

@@ -6,10 +6,10 @@ use types::Role;
 
 /// Moments kept. With one for every 20 ms in which something was written, a lag of 20 s is still exact.
 const MOMENTS_MAX: usize = 1_024;
-/// Entries of this long share a moment.
+/// Entries within this many milliseconds share a moment.
 const MOMENT_MS: u64 = 20;
 
-/// Entered the leader's log: up to this index, by this time.
+/// Times at which entries entered the leader's log.
 #[derive(Debug, Default)]
 pub(crate) struct Appended {
     /// Last index and when it was first seen; both rise.

@@ -1,25 +1,25 @@
 //! The time of leases, which only a leader counts.
 //!
-//! Guarantee G-LEASE: a lease lives at least its time to live from when its last acknowledged grant or keep-alive
-//! was *sent*, whatever leaders change and wall clocks do, provided that monotonic clocks run at the same speed:
-//! a client that counts on a lease allows for the difference of its clock and the leader's (see
-//! `docs/concepts/leases-and-locks.md`). One that nobody renews ends soon after.
+//! Guarantee G-LEASE: a lease lives at least its time to live from when its last acknowledged grant or keep-alive was
+//! *sent*, however leaders change and wall clocks jump. Monotonic clocks must run at the same speed: a client that
+//! relies on a lease allows for the difference between its clock and the leader's (see
+//! `docs/concepts/leases-and-locks.md`). A lease that is not renewed ends soon after its time to live.
 //!
-//! - Time is counted on the leader's monotonic clock alone, and a deadline is only ever set anew, never taken
-//!   from another node. A leader that has applied the first entry of its term, and so all that leaders before it
-//!   committed, gives every lease its whole time from that moment: it cannot know what they promised, and it was
-//!   no more than that.
-//! - A keep-alive is acknowledged once a ReadIndex round confirmed this leader, and counts from when the round was
-//!   *asked*, which is after it was sent. A majority answered the round in this term after it was asked; so no
-//!   later term had a leader by then, and the whole time that a later leader gives begins after it. A leader that
-//!   is deposed, or stands still, gets no confirmation, and acknowledges nothing.
-//! - When the time is up the leader proposes an entry that says so. From then on it acknowledges no keep-alive of
-//!   the lease: they wait until the entry is applied, or until another leader may decide.
-//! - An expiry cannot hit a lease that a later leader renewed. Proposed in term T, it is in the log before the first
-//!   entry of the next term that commits, or it never commits (Raft paper, 5.4.2: a leader appends in its own term
-//!   alone, and terms do not go back along the log). A later leader acknowledges keep-alives only after it has
-//!   applied its own first entry, and with it the expiry: it then knows no such lease. Applying checks the term
-//!   once more, and that the lease is of the grant that was meant, not one that has its id by now.
+//! - Time is counted on the leader's monotonic clock alone, and a deadline is only ever set anew, never taken from
+//!   another node. A leader that has applied the first entry of its term, and so all that earlier leaders committed,
+//!   gives every lease its whole time to live from that moment. It cannot know the earlier leaders' promises, but they
+//!   were at most that long.
+//! - A keep-alive is acknowledged once a ReadIndex round has confirmed this leader. It counts from when the round
+//!   *began*, which is after the keep-alive was sent. A majority answered the round in this term after it began. No
+//!   later term therefore had a leader by then, and the whole time that a later leader gives begins afterwards. A
+//!   leader that is deposed or paused gets no confirmation, and acknowledges nothing.
+//! - When the time is up the leader proposes an expiry entry. From then on it acknowledges no keep-alive of the lease:
+//!   keep-alives wait until the entry is applied, or until another leader may decide.
+//! - An expiry cannot hit a lease that a later leader renewed. An expiry proposed in term T is in the log before the
+//!   first entry of the next term that commits, or it never commits (Raft paper, 5.4.2: a leader appends in its own
+//!   term alone, and terms do not go back along the log). A later leader acknowledges keep-alives only after it has
+//!   applied its own first entry, and with it the expiry, so it then knows no such lease. Applying checks the term once
+//!   more. It also checks that the lease is of the intended grant, and not a later lease with the same id.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -46,7 +46,7 @@ use crate::{
 /// Most leases ended by one proposal; with more than [`LEASE_KEYS_MAX`] keys in all, only one.
 const EXPIRE_BATCH_MAX: usize = 32;
 
-/// Leases that are looked at for each that is granted, and at most at once.
+/// Leases that are swept for each grant, and the most that are swept at once.
 const SWEPT_PER_GRANT: usize = 2;
 const SWEPT_MAX: usize = 1_024;
 
@@ -64,7 +64,7 @@ struct Timed {
 /// Outcome of a keep-alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kept {
-    /// The lease lives for so many milliseconds from when the request was sent.
+    /// The lease lives for this many milliseconds from when the request was sent.
     Alive(u64),
     /// The end of the lease is proposed.
     Ending,
@@ -83,14 +83,15 @@ struct Read {
 pub(crate) struct Leases {
     /// The term that this node leads in and whose first entry it has applied.
     term: Option<u64>,
-    /// The leases that there were then are being read, some in each poll; those up to this one were.
+    /// Set while the leases that existed at the election are being read, a batch in each poll. It has the last lease
+    /// that was read.
     reading: Option<Read>,
     timed: BTreeMap<LeaseId, Timed>,
     /// Leases whose end is not proposed, by the time of their end.
     ends: BTreeSet<(u64, LeaseId)>,
     /// Keep-alives of leases whose end is proposed.
     held: Vec<(LeaseId, u64)>,
-    /// Leases to look at before the next poll ends, and the one that was looked at last: see [`sweep_leases`].
+    /// Number of leases to sweep before the next poll ends, and the lease that was swept last: see [`sweep_leases`].
     to_sweep: usize,
     swept_to: Option<LeaseId>,
 }
@@ -107,17 +108,19 @@ impl Leases {
         self.timed.contains_key(&id)
     }
 
-    /// This node leads no more: it forgets all. Answers the keep-alives that were held.
+    /// Forgets all leases, since this node no longer leads. Returns the keep-alives that were held.
     pub(crate) fn clear(&mut self) -> Vec<u64> {
         std::mem::take(self).held.into_iter().map(|(_, request)| request).collect()
     }
 
-    /// This node leads: it reads what leases there are. Those that are granted or end meanwhile it learns as ever.
+    /// Starts reading the existing leases, since this node now leads. Leases that are granted or end meanwhile are
+    /// tracked as usual.
     fn begin(&mut self, term: u64) {
         (self.term, self.reading) = (Some(term), Some(Read { to: None }));
     }
 
-    /// The next leases were read, up to this one or, without one, the last: each has its whole time from now.
+    /// Gives each lease of the next batch its whole time to live from now. The batch ends at `to`, or at the last lease
+    /// if `to` is `None`.
     fn renew(&mut self, now_ms: u64, found: Vec<(LeaseId, LeaseRecord)>, to: Option<LeaseId>) {
         for (id, record) in found {
             types::mark!("lease_renewed_by_new_leader");
@@ -145,7 +148,7 @@ impl Leases {
         }
     }
 
-    /// An entry that concerns leases was applied. Answers the keep-alives that need wait no more.
+    /// Handles an applied entry that concerns leases. Returns the keep-alives that no longer need to wait.
     pub(crate) fn applied(&mut self, now_ms: u64, outcome: &LeaseOutcome) -> Vec<u64> {
         if self.term.is_none() {
             return Vec::new();
@@ -167,7 +170,7 @@ impl Leases {
         free.map(|(_, request)| request).collect()
     }
 
-    /// A round that was asked then has confirmed this leader.
+    /// Renews a lease. A round that began at `asked_ms` has confirmed this leader.
     pub(crate) fn keep_alive(&mut self, id: LeaseId, asked_ms: u64) -> Kept {
         let Some(timed) = self.timed.get_mut(&id) else { return Kept::Unknown };
         if timed.expiring {
@@ -224,8 +227,8 @@ impl Leases {
     }
 }
 
-/// Puts into an answer what only a leader knows, and carries out a keep-alive of a round that was asked then.
-/// Answers the lease whose end the request must wait for instead, if there is one.
+/// Adds to an answer the remaining time, which only a leader knows, and carries out a keep-alive whose round began at
+/// `asked_ms`. Returns the lease whose end the request must wait for instead, if there is one.
 pub(crate) fn tell_time(
     leases: &mut Leases,
     now: Now,
@@ -290,8 +293,8 @@ impl RaftGroups {
     }
 }
 
-/// The time of leases that came back from a backup begins to run, if this node counts it. A later leader gives them their
-/// whole time, as it does all others.
+/// The time of leases that came back from a backup begins to run, if this node counts it. A later leader gives them
+/// their whole time, as it does all others.
 pub(super) fn time_restored(
     host: &Host<'_>,
     group: &mut Group,
@@ -325,8 +328,8 @@ fn read_leases(
     Ok(())
 }
 
-/// Forgets the time of leases that ended with the last of their keys: no outcome says so. Some are looked at for each that is
-/// granted, so that those that are no more are never many more than those that are.
+/// Forgets the time of leases that ended with the last of their keys, since no outcome reports that. A few leases are
+/// checked for each grant, so that ended leases never greatly outnumber live leases.
 fn sweep_leases(host: &Host<'_>, group: &mut Group) -> Result<(), StoreError> {
     for id in group.leases.next_to_sweep() {
         if record(host.store, group.id, id)?.is_none() {
@@ -396,7 +399,7 @@ mod tests {
         assert_eq!(leases.keep_alive(A, 300), Kept::Alive(500));
         assert_eq!(leases.due(799), []);
         assert_eq!(leases.due(800), [(A, 3)]);
-        // Rounds may end in another order than they were asked in: none takes time away.
+        // Rounds may end in another order than they began in. No round shortens the lease.
         assert_eq!(leases.keep_alive(A, 200), Kept::Alive(500));
         assert_eq!(leases.due(799), []);
         assert_eq!(leases.keep_alive(B, 300), Kept::Unknown);
@@ -408,7 +411,7 @@ mod tests {
         leases.begin(4);
         leases.renew(1_000, vec![(A, record(500))], Some(A));
         assert!(!leases.counts_in(4));
-        // What comes and goes meanwhile is known: one of those that will be read, and one that never will.
+        // Grants and ends during the read are tracked: of a lease that will be read, and of a lease that never will.
         let granted = LeaseOutcome::Granted { revision: 1, id: B, ttl_ms: 300, granted: 9 };
         assert_eq!(leases.applied(1_010, &granted), [0_u64; 0]);
         assert_eq!(leases.applied(1_020, &ended(A)), [0_u64; 0]);

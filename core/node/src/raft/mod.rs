@@ -1,8 +1,8 @@
 //! Keyspaces with `replication = raft`, and the meta group: a leader orders the writes of each group.
 //!
 //! A write enters the leader's log (`propose`), becomes durable once a majority has it on disk, and is then applied and
-//! answered (`apply`). `turn` has the order of these steps. `reads` says which replica answers a read, and `read_index` how a
-//! leader does. The consensus algorithm itself is in the crate `raft_group`.
+//! answered (`apply`). `turn` has the order of these steps. `reads` says which replica answers a read, and `read_index`
+//! how a leader does. The consensus algorithm itself is in the crate `raft_group`.
 
 mod apply;
 pub mod blocked_reads;
@@ -66,11 +66,11 @@ pub(crate) struct RaftGroups {
     differing: BTreeMap<GroupId, u64>,
     slow_log: HandOvers,
     key_use: streams::pace::KeyUse,
-    /// While the disk is full: when this node next tries to hand over what it leads.
+    /// While the disk is full: when this node next tries to transfer the leadership of its groups.
     hand_over_not_before_ms: u64,
 }
 
-/// A client's request, and what may be done with it.
+/// A client's request, and the ways in which it may be handled.
 pub(crate) struct Asked {
     pub request: Arc<Request>,
     pub deadline_ms: u64,
@@ -78,7 +78,7 @@ pub(crate) struct Asked {
     pub from_peer: bool,
     /// Whether a read may be answered by this replica though it does not lead.
     pub may_read_here: bool,
-    /// Whether it is a client's of this node, and was not tried before.
+    /// Whether it comes from a client of this node, and was not tried before.
     pub is_first: bool,
 }
 
@@ -89,7 +89,7 @@ pub(crate) enum Next {
     Kept,
     /// The request was answered or refused, or has to wait.
     Done,
-    /// This node leads the group: forward it.
+    /// The given node leads the group: forward the request to it.
     Forward(NodeId),
     /// No leader is known that can be reached.
     NoLeader,
@@ -118,7 +118,7 @@ impl RaftGroups {
         }
     }
 
-    /// Starts a group with what the log on disk holds of it.
+    /// Starts a group from its recovered log.
     pub fn start(
         &mut self,
         host: &mut Host<'_>,
@@ -167,13 +167,13 @@ impl RaftGroups {
         Ok(())
     }
 
-    /// Stops a group whose keyspace was deleted. Answers whether it ran here.
+    /// Stops a group whose keyspace was deleted. Returns whether it ran here.
     pub fn stop(&mut self, store: &Store, id: GroupId) -> Result<bool, Fatal> {
         let Some(mut group) = self.groups.remove(&id) else { return Ok(false) };
         group.abandon_snapshot()?;
         self.forget_differing(store, &group)?;
         self.read_index_answers.retain(|answered| answered.group != id);
-        // Its transfers end with it: there is no consensus engine left to tell.
+        // The group's transfers end with it: there is no consensus engine left to notify.
         drop(self.sending.drop_where(|at, _| at == id));
         Ok(true)
     }
@@ -304,9 +304,9 @@ impl RaftGroups {
         let held = if is_append { group.raft.held_of(&raft) } else { 0 };
         let taken = if can_accept { host.entries_taken(id, &raft, held) } else { held };
         if is_append && taken < raft.entries.len() {
-            // New entries go unacknowledged, so the leader sends them again when there is room. The rest is answered, also if it is
-            // only where this log ends: a leader that does not know never tells that its last entry is committed, and nothing makes
-            // room.
+            // New entries stay unacknowledged, so the leader sends them again when there is room. The rest of the
+            // append is answered, even if the answer only says where this log ends. A leader that does not know the end
+            // never reports that this log's last entry is committed, and then nothing makes room.
             types::mark!("append_refused_for_room");
             raft.entries.truncate(taken);
         }
@@ -315,7 +315,7 @@ impl RaftGroups {
         }
     }
 
-    /// The write-ahead log has a group's writes up to this one on disk. Answers whether the group runs here.
+    /// The write-ahead log has a group's writes up to this one on disk. Returns whether the group runs here.
     pub fn written(&mut self, id: GroupId, ready: u64) -> bool {
         let group = self.groups.get_mut(&id);
         group.map(|group| group.raft.persisted(ready)).is_some()
@@ -339,7 +339,7 @@ impl RaftGroups {
             group.pace.tick(host);
             let stale =
                 group.receiving.as_ref().is_some_and(|receiving| receiving.is_stale(host.now.mono_ms));
-            // What the engine accepted is installed in the next poll, however long that takes to come.
+            // A snapshot that the engine accepted is installed in the next poll, however late that poll comes.
             if stale && !group.raft.is_installing() {
                 group.abandon_snapshot()?;
             }
@@ -391,12 +391,12 @@ impl RaftGroups {
         self.report_ended(ended);
     }
 
-    /// A peer's disk was replaced by an empty one: its acknowledgements do not count any more.
+    /// A peer's disk was replaced by an empty disk: its acknowledgements no longer count.
     pub fn forget_acknowledged(&mut self, peer: NodeId) {
         self.groups.values_mut().for_each(|group| group.raft.forget_acknowledged(peer));
     }
 
-    /// Proposes a command of the node's own in a group that it leads. Answers whether it entered the log.
+    /// Proposes a command of the node's own in a group that it leads. Returns whether it entered the log.
     pub fn propose_own(&mut self, group: GroupId, command: &Command) -> bool {
         let group = self.groups.get_mut(&group);
         group.is_some_and(|group| group.raft.propose(vec![encode_command(command).into()]).is_ok())
@@ -438,13 +438,13 @@ impl RaftGroups {
         }
     }
 
-    /// A checkpoint found no space: whatever asked for it still needs it.
+    /// A checkpoint found no space, so it is still needed.
     pub fn checkpoint_failed(&mut self) {
         self.groups.values_mut().for_each(|group| group.wants_checkpoint = true);
     }
 
-    /// A checkpoint is done: followers can be sent the newer one, and memory before it is freed. `bytes_max` bounds the entries
-    /// that each group keeps in memory, and those that it keeps while a follower lags.
+    /// A checkpoint is done: followers can be sent the newer one, and memory before it is freed. `bytes_max` bounds the
+    /// entries that each group keeps in memory, and those that it keeps while a follower lags.
     pub fn checkpointed(&mut self, store: &Store, (bytes_max, lagging_bytes_max): (u64, u64)) {
         for group in self.groups.values_mut() {
             let state = store.checkpointed(group.id);
@@ -482,7 +482,7 @@ impl RaftGroups {
         }
     }
 
-    /// Gives back a request that may have had its effect, if it may be repeated. Answers false if it may not.
+    /// Gives back a request that may have had its effect, if it may be repeated. Returns false if it may not.
     fn retry_repeatable(&mut self, host: &mut Host<'_>, id: u64) -> bool {
         let Some(taken) = self.requests.get(id) else { return true };
         if !taken.is_repeatable() {

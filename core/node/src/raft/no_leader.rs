@@ -1,8 +1,9 @@
 //! Keyspaces that have no leader, as far as this node knows.
 //!
-//! Guarantee G-PROMPT, for clients that ask once and then wait for news. A replica without a leader is told nothing new, which looks like a
-//! keyspace in which nothing changes. Clients that wait at this node are therefore told once a keyspace has had no leader for
-//! `no_quorum_after_ms`: three election timeouts by default, after which requests are refused too.
+//! Guarantee G-PROMPT, for clients that send one request and then wait for events. A replica without a leader receives
+//! no changes, which looks like a keyspace in which nothing changes. Clients that wait at this node are therefore
+//! notified once a keyspace has had no leader for `no_quorum_after_ms`: three election timeouts by default, after which
+//! requests are refused too.
 
 use std::collections::BTreeSet;
 
@@ -26,7 +27,7 @@ impl RaftGroups {
         self.groups.get(&group).and_then(|group| group.no_leader_ms(now))
     }
 
-    /// Names of keyspaces of which a shard has had no leader for so long.
+    /// Names of keyspaces of which a shard has had no leader for `limit_ms`.
     pub fn without_leader(&self, now: Now, limit_ms: u64) -> BTreeSet<String> {
         let is_lost = |group: &&Group| {
             group.name != META_NAME && group.no_leader_ms(now).is_some_and(|silent_ms| silent_ms >= limit_ms)
@@ -34,8 +35,8 @@ impl RaftGroups {
         self.groups.values().map(AsRef::as_ref).filter(is_lost).map(|group| group.name.clone()).collect()
     }
 
-    /// Commands that this node proposed in groups that have had no leader for so long, with the groups' names. Nobody can tell
-    /// any more what becomes of them.
+    /// Commands that this node proposed in groups that have had no leader for `limit_ms`, with the groups' names. Their
+    /// outcome is unknown.
     pub fn give_up_proposed(&mut self, now: Now, limit_ms: u64) -> Vec<(GroupId, String, Vec<u64>)> {
         let is_lost = |group: &Group| group.no_leader_ms(now).is_some_and(|silent_ms| silent_ms >= limit_ms);
         let lost = self.groups.values_mut().filter(|group| is_lost(group));

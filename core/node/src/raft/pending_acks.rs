@@ -53,7 +53,7 @@ impl RaftGroups {
             if pending.needs_all { host.config.nodes() } else { RaftGroups::required_acks(host, taken) };
         let got = group.raft.matched_count(pending.index);
         types::planted!(let got = super::planted::acks(host, got, required));
-        // What is applied is committed, and so on a majority, also when this node leads no more and cannot count.
+        // An applied entry is committed, and so on a majority, even when this node no longer leads and cannot count.
         let got = got.max(host.config.quorum());
         if got < required {
             self.requests.place(pending.id, Stage::PendingAck(pending.index));
@@ -66,7 +66,7 @@ impl RaftGroups {
         self.answer_from(host, id, group, body, (role, term, index), backing);
     }
 
-    /// Answers the writes that every replica has by now, and those of which this node can no longer tell.
+    /// Answers the writes that every replica has by now, and those whose replicas this node can no longer count.
     pub(crate) fn answer_pending(&mut self, host: &mut Host<'_>, group: &mut Group) {
         if group.pending_acks.is_empty() {
             return;

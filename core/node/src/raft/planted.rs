@@ -71,7 +71,7 @@ pub(super) fn speed(config: &NodeConfig, sync_us: u64) -> u64 {
     if config.planted == Some(Planted::SpeedsNotCompared) { 0 } else { sync_us }
 }
 
-/// What a node with a bug reads when the past is asked for.
+/// The query that a node with a bug runs for a read of a past revision.
 pub(super) fn query(host: &Host<'_>, query: &Query) -> Query {
     match (host.config.planted, query) {
         (Some(Planted::PastIsNewest), Query::At { query, .. }) => (**query).clone(),
@@ -134,7 +134,8 @@ pub(super) fn keep_alive(
     Ok(true)
 }
 
-/// What a node with a bug seeds election timeouts with: it counts, where only the seed may count.
+/// The seed of election timeouts at a node with a bug: it mixes in a process-wide counter, although only the given seed
+/// may matter.
 pub(super) fn seed(config: &NodeConfig, seed: u64) -> u64 {
     static STARTED: AtomicU64 = AtomicU64::new(0);
     match config.planted {
@@ -143,7 +144,7 @@ pub(super) fn seed(config: &NodeConfig, seed: u64) -> u64 {
     }
 }
 
-/// A leader with a bug takes itself for confirmed, whatever became of its leadership.
+/// A leader with a bug considers itself confirmed, whatever became of its leadership.
 pub(super) fn unconfirmed(engine: &RaftGroups, host: &Host<'_>, group: &mut Group) {
     let (index, term) = (group.raft.commit_index(), group.raft.term());
     if !host.has_bug(Planted::ReadUnconfirmed) || index == 0 {
@@ -183,7 +184,8 @@ pub(super) fn asked_ms(host: &Host<'_>, asked_ms: u64) -> u64 {
     clock(host, host.now).mono_ms.saturating_sub(host.now.mono_ms - asked_ms)
 }
 
-/// Whether a deposed leader with a bug has kept its times, and ended by them what the next one may have extended.
+/// Whether a deposed leader with a bug has kept its lease times, and used them to end leases that the next leader may
+/// have extended.
 pub(super) fn revoke(host: &mut Host<'_>, group: &mut Group) -> bool {
     if !host.has_bug(Planted::RevokedByOldLeader) {
         return false;
@@ -203,8 +205,9 @@ pub(super) fn revoke(host: &mut Host<'_>, group: &mut Group) -> bool {
     true
 }
 
-/// A node with a bug loses idempotency records, and no state tells: the newest of a group in a crash, which was to
-/// be written after its effect, or all in a snapshot, which is taken of the clients' rows.
+/// A node with a bug loses idempotency records without a trace in its state. In a crash it loses a group's newest
+/// record, as if that were written after its effect. In a snapshot it loses all records, as if the snapshot had only
+/// the clients' rows.
 pub(super) fn lose_records(host: &mut Host<'_>, group: GroupId, at: Planted) -> Result<(), Fatal> {
     if host.config.planted != Some(at) {
         return Ok(());

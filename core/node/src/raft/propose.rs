@@ -27,12 +27,12 @@ impl RaftGroups {
         let (mut bytes, mut bulk_bytes) = (0, 0);
         // Appends that other commands pass.
         let mut passed = Vec::new();
-        // Whether a command of this proposal has told the time.
+        // Whether a command of this proposal is stamped with the time.
         let mut stamped = false;
         let overlay_full = host.is_memory_full();
         while let Some(&id) = group.proposing.front() {
-            // A request that was answered meanwhile, or is about to be refused since its deadline
-            // passed, must not happen any more.
+            // A request that was answered meanwhile, or is about to be refused since its deadline passed, must no
+            // longer take effect.
             let in_time = |waiting: &&Taken| waiting.deadline_ms > late_ms;
             let Some(Taken { request, .. }) = self.requests.get(id).filter(in_time) else {
                 group.proposing.pop_front();
@@ -142,9 +142,9 @@ fn shards_of(host: &Host<'_>, group: &Group, command: &Command) -> Option<u32> {
     (shards > 1).then_some(shards)
 }
 
-/// Idempotency terms of an entry. The first of a proposal tells the time that passed
-/// since the last proposal of this leader's term that told it: those of one term are committed in
-/// order, and terms follow each other, so that no time is ever counted twice.
+/// Idempotency terms of an entry. The first such entry of a proposal carries the time since the last stamped proposal
+/// of this leader's term. Proposals of one term are committed in order, and terms follow each other, so no time is ever
+/// counted twice.
 fn once(host: &Host<'_>, group: &Group, key: &IdempotencyKey, stamped: bool) -> Once {
     let elapsed_ms = match group.once_stamped {
         Some((term, at_ms)) if term == group.raft.term() && !stamped => {

@@ -21,7 +21,7 @@ use crate::{
 const READ_ROUNDS_MAX: usize = 8;
 /// While rounds take less time than this, reads wait for the end of the current round and share the next one.
 const QUICK_ROUND_MS: u64 = 3;
-/// Age at which an unconfirmed ReadIndex is asked once more under a new number.
+/// Age at which an unconfirmed ReadIndex round is repeated under a new number, in milliseconds.
 const READ_RETRY_MS: u64 = 300;
 /// Reads answered by their deadline, such as while a full disk holds up applying, that may be kept
 /// beside those that still wait.

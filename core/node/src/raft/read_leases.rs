@@ -1,11 +1,12 @@
 //! Strong reads that a leader answers by its lease, in keyspaces whose contract says `lease_reads = true`.
 //!
-//! Guarantee G-READ-LEASE of `raft_group::read_lease`, and here: a read is answered by a lease only if it came before the
-//! moment at which the lease was looked at, and from a state that has reached the index of that moment. Its receipt says
-//! so. What counts the time of leases and locks always asks a majority.
+//! Guarantee G-READ-LEASE of `raft_group::read_lease`, and here: a read is answered by a lease only if it came before
+//! the moment at which the lease was checked, and from a state that has reached the index of that moment. Its receipt
+//! says so. Queries about the time of leases and locks always need a majority's confirmation.
 //!
-//! A lease is renewed by a round like any other, which a read asks for that finds less than half of it left: who reads
-//! often enough never waits for one, and a keyspace that nobody reads has no lease and costs nothing.
+//! An ordinary round renews the lease. A read that finds less than half of the lease left requests that round. A client
+//! that reads often enough therefore never waits for a round, and a keyspace without reads has no lease and costs
+//! nothing.
 
 use keyspace::Query;
 use storage::ReadRows;
@@ -72,7 +73,7 @@ impl RaftGroups {
         lease: ReadLease,
     ) {
         let at = (Role::Leader, term, host.store.state(group.id).applied_index);
-        // Nobody was asked.
+        // No other replica was contacted.
         let acks = Acks { required: 0, got: 0, of: host.config.nodes(), durable: 0 };
         let backing = AckSummary { acks, deduplicated: false, read_lease: Some(lease) };
         self.answer_from(host, id, group, body, at, backing);

@@ -1,10 +1,10 @@
-//! Where a read is answered: by this node's replica when that keeps what is asked for, or keeps it once the leader has said
-//! how far it must be ([`crate::raft::follower_reads`]), else by the leader.
+//! Choice of the replica that answers a read. This node's replica answers if it meets the requested level, or will meet
+//! it once the leader has returned the index to reach ([`crate::raft::follower_reads`]). Otherwise the leader answers.
 //!
-//! Guarantee G-LINEARIZABLE: a strong read, and every write that is answered once it is applied, takes effect at one instant
-//! between its call and its answer (Herlihy and Wing 1990), whichever node was asked.
+//! Guarantee G-LINEARIZABLE: a strong read, and every write that is answered once it is applied, takes effect at one
+//! instant between its call and its answer (Herlihy and Wing 1990), whichever node was asked.
 //!
-//! A read that a peer sent on is always answered as a strong one, at the leader. Strong reads rest on clocks only
+//! A read that a peer forwarded is always answered as a strong read, at the leader. Strong reads depend on clocks only
 //! where the contract says so: see [`crate::raft::read_leases`].
 
 use storage::{ReadRows, Store};
@@ -31,7 +31,7 @@ pub(crate) enum Reading {
 }
 
 impl RaftGroups {
-    /// Whether this replica, as it is now, keeps what a read asks for.
+    /// Whether this replica, as it is now, meets a read's requested level.
     pub(super) fn where_to_read(&self, host: &Host<'_>, asked: &Asked, group: &Group) -> Reading {
         if !asked.may_read_here {
             return Reading::Leader;
@@ -121,8 +121,8 @@ impl RaftGroups {
         });
     }
 
-    /// Learns from a leader's answer to a forwarded request that rests on this state: how old this replica is, if it was a
-    /// strong read sent at `read_sent_ms`.
+    /// Learns from a leader's answer to a forwarded request, which was served from this state. If the request was a
+    /// strong read sent at `read_sent_ms`, the answer proves this replica's age.
     pub fn learn(&mut self, rows: &Store, group: GroupId, read_sent_ms: Option<u64>, state: &SessionToken) {
         let Some(group) = self.groups.get_mut(&group) else { return };
         let index = state.seen(group.id);

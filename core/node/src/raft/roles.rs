@@ -9,7 +9,8 @@ use crate::{
 };
 
 impl RaftGroups {
-    /// Follows all groups' roles. Before requests are routed, so that those which a change sets free find the new leader.
+    /// Follows all groups' roles. Call it before requests are routed, so that the requests which a change releases find
+    /// the new leader.
     pub fn follow_roles(&mut self, host: &mut Host<'_>) {
         for id in self.ids() {
             let mut group = self.groups.remove(&id).expect("its id was just listed");
@@ -18,7 +19,7 @@ impl RaftGroups {
         }
     }
 
-    /// Notices a change of role or leader: tells of it, and sends requests that left no trace elsewhere.
+    /// Handles a change of role or leader: emits an event, and routes the requests that left no trace again.
     fn follow_role(&mut self, host: &mut Host<'_>, group: &mut Group) {
         let seen = (group.raft.role(), group.raft.term(), group.raft.leader());
         let (role, term, leader) = seen;

@@ -1,16 +1,16 @@
 //! Speed of this node's log, and transfer of leadership to a node whose log is faster.
 //!
-//! A write is answered once its leader has applied it, and the leader applies what its own log has. A leader with a
-//! slow disk therefore makes every write slow, although a majority has the entry. As a follower the same node delays
-//! nobody.
+//! A write is answered once its leader has applied it, and the leader applies only entries that its own log has. A
+//! leader with a slow disk therefore makes every write slow, although a majority has the entry. As a follower the same
+//! node delays no write.
 //!
-//! Guarantee G-SLOW-LOG: a leader hands over to a follower that has all that is committed when its own syncs took
-//! [`SLOW_US`] or more, and [`TIMES`] times as long as the follower's, in most of the last [`SECONDS`] seconds. It does
-//! so neither before it has led the group for [`SETTLED_MS`], nor so soon after the last try. A group therefore changes
-//! its leader for this reason at most once within that time, and not at all when all disks are slow.
+//! Guarantee G-SLOW-LOG: a leader transfers leadership to a follower that has all committed entries when its own syncs
+//! took [`SLOW_US`] or more, and [`TIMES`] times as long as the follower's, in most of the last [`SECONDS`] seconds. It
+//! does so neither before it has led the group for [`SETTLED_MS`], nor within that time after its last attempt. A group
+//! therefore changes its leader for this reason at most once within that time, and not at all when all disks are slow.
 //!
 //! The driver measures syncs and reports them with [`crate::Input::Written`]. Nodes exchange their typical times in
-//! pulses.
+//! heartbeats.
 
 use std::collections::BTreeMap;
 
@@ -26,11 +26,12 @@ use crate::{
 
 pub use crate::disk::log_speed::{LogSpeed, SECONDS};
 
-/// A log is slow from here on, in microseconds a sync; nobody is in a hurry to get rid of less.
+/// Time of a sync from which a log is slow, in microseconds. Shorter syncs are not worth a change of leaders.
 pub const SLOW_US: u64 = 10_000;
 /// Factor by which another node's log must be faster to be worth a change of leaders.
 pub const TIMES: u64 = 4;
-/// A node leads a group for so long, in milliseconds, before it hands over for this; and so long it waits before it tries again.
+/// Time for which a node leads a group before it transfers leadership because of a slow log, in milliseconds. It waits
+/// as long before it tries again.
 pub const SETTLED_MS: u64 = 30_000;
 
 /// Status of a node's log.
@@ -38,13 +39,13 @@ pub const SETTLED_MS: u64 = 30_000;
 pub struct LogStatus {
     /// Typical time of a sync, in microseconds; `None` when little was written in the last seconds.
     pub sync_us: Option<u64>,
-    /// Number of groups that this node handed over since its log is slow.
+    /// Number of leadership transfers that this node made because its log is slow.
     pub hand_overs: u64,
     /// Time since the last of them, in milliseconds.
     pub last_hand_over_ms: Option<u64>,
 }
 
-/// Hand-overs since the log is slow.
+/// Leadership transfers because of a slow log.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct HandOvers {
     pub count: u64,
@@ -52,12 +53,12 @@ pub(crate) struct HandOvers {
 }
 
 impl RaftGroups {
-    /// Hand-overs since this node's log is slow.
+    /// Leadership transfers because this node's log is slow.
     pub fn hand_overs(&self) -> HandOvers {
         self.slow_log
     }
 
-    /// Hands over what this node leads if its log takes `own_us` to sync, and others are much faster.
+    /// Transfers the leadership of this node's groups if its log takes `own_us` to sync, and others are much faster.
     pub fn hand_over_when_slow(&mut self, host: &mut Host<'_>, own_us: Option<u64>) {
         let Some(own_us) = own_us.filter(|own_us| *own_us >= SLOW_US) else { return };
         // A log that waits for room is another matter.

@@ -4,18 +4,18 @@
 //! `n` milliseconds ago is in the replica's state, by any clock that runs within one part in
 //! [`DRIFT`] of this node's.
 //!
-//! A proof is a round trip that this node began: at a time of its own monotonic clock it asked the leader,
-//! which, having confirmed with a majority that it leads (thesis 6.4), answered from a state that reached an
-//! index. All that was committed before the question is then at or below the index. When messages of a leader
-//! arrived proves nothing: they may have been on their way for any time.
+//! A proof is a round trip that this node began. At a time of its own monotonic clock, the node asked the leader. The
+//! leader confirmed with a majority that it leads (thesis 6.4), and answered from a state that had reached some index.
+//! Everything committed before the request is then at or below that index. The arrival time of a leader's message
+//! proves nothing: the message may have been in transit for any time.
 
 use std::collections::VecDeque;
 
 /// Monotonic clocks of two machines differ in speed by less than one part in this many: real ones by less
 /// than one in 5,000.
 pub const DRIFT: u64 = 64;
-/// Proofs kept: the newest whose index this replica has reached, and of those that it has not, ever fewer the
-/// older they are. However far behind it is, it so keeps some that it reaches next.
+/// Most proofs kept. They are the newest proof whose index this replica has reached, and proofs that it has not
+/// reached, thinned out with age. However far behind the replica is, it thus keeps some proofs that it will reach next.
 const PROOFS_MAX: usize = 32;
 /// Age of the newest proof at which another is worth asking for, in milliseconds, while stale reads are
 /// served.
@@ -43,7 +43,7 @@ impl Staleness {
         let reached = self.proofs.iter().take_while(|(index, _)| *index <= applied).count();
         self.proofs.drain(..reached.saturating_sub(1));
         if self.proofs.len() > PROOFS_MAX {
-            // The first stays, which may be the only one reached, and the newest, which later ones must exceed.
+            // Keep the first proof, which may be the only one reached, and the newest, which later proofs must exceed.
             let newest = self.proofs.len() - 1;
             let mut at = 0..;
             self.proofs.retain(|_| at.next().is_some_and(|at| at % 2 == 0 || at == newest));
@@ -88,8 +88,8 @@ mod tests {
         assert_eq!(staleness.staleness_ms(19, 4_000), Some(3_000 + 47 + 1), "an index never falls");
     }
 
-    /// A strong read passed on every millisecond proves more than this replica can have applied; cut off then, it
-    /// still knows how old the state is that it has.
+    /// A strong read that is forwarded every millisecond proves more than this replica can have applied. If the replica
+    /// is then cut off, it still knows the age of its state.
     #[test]
     fn a_replica_that_lags_behind_its_proofs_keeps_the_one_that_it_has_reached() {
         let mut staleness = Staleness::default();

@@ -1,5 +1,9 @@
-//! Transferring leadership: on an operator's request; before a node stops, so that writes do not wait for an election (G-PROMPT); and by a leader whose
-//! disk is full, since others may have room, and it cannot even apply what they commit until its own log has it.
+//! Transfer of leadership. It happens:
+//!
+//! - on an operator's request
+//! - before a node stops, so that writes do not wait for an election (G-PROMPT)
+//! - when the leader's disk is full, since other nodes may have room, and the leader cannot even apply the entries that
+//!   they commit until its own log has them
 
 use raft_group::RaftGroup;
 use types::{GroupId, NodeId, Now, Problem, Role};
@@ -14,11 +18,12 @@ use crate::{
 
 /// Pause between attempts, so that nodes that are all full do not keep changing leaders.
 const HAND_OVER_EVERY_MS: u64 = 60_000;
-/// The next leader speaks within this time, in milliseconds. Until then other nodes send requests to this one, which must answer them.
+/// Time within which the next leader sends its first message, in milliseconds. Until then other nodes send requests to
+/// this node, which must answer them.
 const SUCCESSION_MS: u64 = 100;
 
 impl RaftGroups {
-    /// Begins to hand over to `to` those of these groups that this node leads.
+    /// Begins to transfer to `to` the leadership of those of these groups that this node leads.
     ///
     /// # Errors
     /// `NOT_LEADER` if it leads none.
@@ -36,8 +41,8 @@ impl RaftGroups {
         if led { Ok(()) } else { Err(problems::not_leader(leader)) }
     }
 
-    /// Whether this node can stop without making clients wait for an election: other nodes lead what they can, and what this node
-    /// took as a leader is answered.
+    /// Whether this node can stop without making clients wait for an election: other nodes lead every group that they
+    /// can, and the writes that this node accepted as a leader are answered.
     pub fn may_stop(&self, now: Now, config: &NodeConfig, peers: &Peers) -> bool {
         let is_left = |group: &Group| match group.raft.role() {
             Role::Leader => heir(now, config, peers, &group.raft).is_none(),
@@ -46,7 +51,7 @@ impl RaftGroups {
         self.groups.values().all(|group| is_left(group)) && !self.requests.has_open_writes()
     }
 
-    /// Hands over everything that this node leads: it is about to stop.
+    /// Transfers the leadership of all groups that this node leads, since it is about to stop.
     pub fn hand_over_to_stop(&mut self, host: &Host<'_>) {
         types::planted!(if host.has_bug(raft_group::Planted::StopsAsLeader) {
             return;
@@ -66,7 +71,7 @@ impl RaftGroups {
         self.hand_over_not_before_ms = now.mono_ms;
     }
 
-    /// Hands over what this node leads while its disk is full, to nodes with room.
+    /// Transfers the leadership of this node's groups to nodes with room, while its disk is full.
     pub fn hand_over_when_full(&mut self, host: &Host<'_>) {
         if host.room() == Room::Everything || host.now.mono_ms < self.hand_over_not_before_ms {
             return;

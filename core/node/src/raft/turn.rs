@@ -1,5 +1,5 @@
-//! One group's turn in a poll, in this order: commands enter the log ([`propose`](super::propose)), the consensus engine says
-//! what to send, write and apply ([`apply`](super::apply)), and requests are answered.
+//! One group's turn in a poll, in this order: commands enter the log ([`propose`](super::propose)), the consensus
+//! engine says what to send, write and apply ([`apply`](super::apply)), and requests are answered.
 
 use raft_group::GroupOutput;
 use storage::ReadRows;
@@ -40,7 +40,7 @@ impl RaftGroups {
         Ok(self.answer_blocked(host, group)?)
     }
 
-    /// Carries out what the engine gave; answers whether there was anything.
+    /// Carries out the engine's output. Returns whether there was any.
     fn carry_out(
         &mut self,
         host: &mut Host<'_>,

@@ -1,13 +1,13 @@
-//! Comparison of the replicas of a Raft group. One that differs is taken out of service until a snapshot has replaced
-//! its state.
+//! Comparison of the replicas of a Raft group. A replica that differs is taken out of service until a snapshot has
+//! replaced its state.
 //!
 //! Guarantee G-REPLICAS: once a comparison has found that a replica's state differs from the majority's, the replica
 //! answers nothing from that state, also after a restart, until the state is replaced.
 //!
 //! A leader announces the end of its log. Each replica sends the leader its state hash after applying that entry. The
-//! leader sends all hashes to everyone once every replica has answered, or one differs from a majority. Hashes are only
-//! compared at the same index. If no majority has one hash, nobody knows which state is right: the difference is
-//! reported, and every replica continues.
+//! leader sends all hashes to every replica once all have answered, or one differs from a majority. Hashes are only
+//! compared at the same index. If no majority has one hash, the correct state is unknown: the difference is reported,
+//! and every replica continues.
 //!
 //! Not found: a row that changed in memory or on disk and that no later entry touches. Checksums of the state store
 //! cover rows on disk.
@@ -48,18 +48,19 @@ pub struct Compared {
     pub nodes: Vec<NodeId>,
     /// Nodes whose replicas differ from the majority.
     pub differing: Vec<NodeId>,
-    /// Whether a majority of all replicas is known to have one state. If not, nobody knows which one is right.
+    /// Whether a majority of all replicas is known to have one state. If not, the correct state is unknown.
     pub majority: bool,
 }
 
 /// One replica's part in the comparisons of its group.
 #[derive(Debug, Default)]
 pub(crate) struct Comparing {
-    /// The index after which this replica has to tell its hash, and the node that asked.
+    /// The index after which this replica must send its hash, and the node that requested it.
     asked: Option<(u64, NodeId)>,
     /// Index and hash that it sent last.
     told: Option<(u64, u128)>,
-    /// The last term whose leader compared: that one understands a request for a snapshot, which earlier releases do not.
+    /// The last term whose leader compared. That leader understands a request for a snapshot, which earlier releases do
+    /// not.
     leader_term: u64,
     /// Time at which this replica last asked its leader to compare.
     urged_ms: Option<u64>,
@@ -77,7 +78,7 @@ pub(crate) struct Comparing {
 }
 
 impl Comparing {
-    /// Whether the replica is not read.
+    /// The index at which the replica was found to differ. While it is set, the replica is not read.
     pub fn differs(&self) -> Option<u64> {
         self.differs
     }
@@ -87,7 +88,7 @@ impl Comparing {
         self.ordered || self.differs.is_some()
     }
 
-    /// Whether to tell the hash after this entry.
+    /// Whether to send the hash after this entry.
     pub fn wants(&self, index: u64) -> bool {
         self.asked.is_some_and(|(asked, _)| asked == index)
     }
@@ -101,7 +102,7 @@ impl Comparing {
     }
 }
 
-/// The hash that a majority of so many replicas has.
+/// The hash that a majority of `members` replicas has.
 fn majority(hashes: &Hashes, members: usize) -> Option<u128> {
     let holders = |wanted: u128| hashes.values().filter(|hash| **hash == wanted).count();
     hashes.values().copied().find(|hash| holders(*hash) > members / 2)
@@ -194,7 +195,7 @@ impl RaftGroups {
 
     fn begin_comparison(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<(), Fatal> {
         let index = group.raft.last_index();
-        // Some did not answer: what the others told is known all the same.
+        // Some replicas did not answer, but the hashes of the others still count.
         let over = group.comparing.result.as_ref().map(|(index, ..)| *index);
         let unfinished = group.comparing.collected.replace((index, Hashes::new()));
         let says = |hashes: &Hashes| {
@@ -217,7 +218,8 @@ impl RaftGroups {
         }
     }
 
-    /// This replica is to tell its hash after an entry: host.now, or as it applies the entry, or not if it has gone on already.
+    /// Requests this replica's hash after an entry. The replica sends it now, or when it applies the entry, or never if
+    /// it is already past the entry.
     fn ask_hash(
         &mut self,
         host: &mut Host<'_>,
@@ -230,7 +232,7 @@ impl RaftGroups {
         if applied == index { self.tell_hash(host, group) } else { Ok(()) }
     }
 
-    /// The state is the one after the entry that was asked for.
+    /// Sends this replica's hash. The state must be the one after the requested entry.
     pub(crate) fn tell_hash(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<(), Fatal> {
         let Some((index, by)) = group.comparing.asked.take() else { return Ok(()) };
         let hash = host.store.state(group.id).state_hash;
@@ -243,7 +245,7 @@ impl RaftGroups {
         Ok(())
     }
 
-    /// A replica told its hash.
+    /// Records a replica's hash.
     fn collect_hash(
         &mut self,
         host: &mut Host<'_>,
@@ -308,7 +310,8 @@ impl RaftGroups {
         done
     }
 
-    /// A comparison is over. It counts if this replica's part is what it told last: its state may have been replaced since.
+    /// Handles the result of a comparison. The result counts only if it has the hash that this replica sent last, since
+    /// the replica's state may have been replaced meanwhile.
     fn learn_hashes(
         &mut self,
         host: &mut Host<'_>,

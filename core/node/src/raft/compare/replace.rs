@@ -1,5 +1,5 @@
-//! A replica whose state differs from the majority's, or that an operator wants rebuilt: it is not read, does not lead, and gets the leader's
-//! state in a snapshot.
+//! A replica whose state differs from the majority's, or that an operator wants rebuilt: it is not read, does not lead,
+//! and gets the leader's state in a snapshot.
 
 use storage::{DiskError, Store, StoreError, differing};
 use types::{GroupId, NodeId, Role};
@@ -14,8 +14,8 @@ use crate::{
 };
 
 impl RaftGroups {
-    /// Replaces this node's replicas of these groups by snapshots from their leaders. It is over once each was sent one; logs and
-    /// votes stay.
+    /// Replaces this node's replicas of these groups by snapshots from their leaders. The rebuild is over once each
+    /// replica was sent a snapshot. Logs and votes stay.
     pub fn rebuild(&mut self, groups: &[GroupId]) {
         for group in self.groups.values_mut().filter(|group| groups.contains(&group.id)) {
             group.comparing.ordered = true;
@@ -23,7 +23,7 @@ impl RaftGroups {
         }
     }
 
-    /// Takes up what was known of a replica before the last stop.
+    /// Restores whether a replica was known to differ before the last stop.
     pub(crate) fn recover_differing(&mut self, group: &mut Group) {
         group.comparing.differs = self.differing.remove(&group.id);
         group.raft.stand_aside(group.comparing.is_replaced());
@@ -43,7 +43,7 @@ impl RaftGroups {
         group.comparing.differs = Some(index);
         group.raft.stand_aside(true);
         match differing::note(&*host.store.files(), group.id, index) {
-            // Without room a restart forgets it, until the next comparison.
+            // Without disk space, a restart forgets the difference until the next comparison.
             Ok(()) | Err(DiskError::NoSpace) => {}
             Err(error) => return Err(StoreError::from(error).into()),
         }
@@ -86,7 +86,7 @@ impl RaftGroups {
         }
     }
 
-    /// A snapshot took the place of this replica's state: what was told of that counts no more.
+    /// A snapshot replaced this replica's state: hashes of the old state no longer count.
     pub(crate) fn state_replaced(&mut self, host: &mut Host<'_>, id: GroupId) -> Result<(), Fatal> {
         let Some(mut group) = self.groups.remove(&id) else { return Ok(()) };
         (group.comparing.asked, group.comparing.told) = (None, None);
@@ -103,8 +103,9 @@ impl RaftGroups {
         done
     }
 
-    /// The next step towards another state: another node leads, then its leader is asked for a snapshot. Unless an operator ordered it, only
-    /// while all other members are heard: until the snapshot is there, this replica acknowledges no writes.
+    /// Takes the next step towards replacing the state: transfers leadership, then requests a snapshot from the leader.
+    /// Unless an operator ordered the replacement, the request waits until all other members are heard, because this
+    /// replica acknowledges no writes until the snapshot arrives.
     pub(super) fn replace_state(&mut self, host: &mut Host<'_>, group: &mut Group) {
         if group.raft.role() == Role::Leader {
             if let Some(to) = self.good_successor(host, group) {

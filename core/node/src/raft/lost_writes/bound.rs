@@ -1,8 +1,9 @@
-//! The new leader's part: until every node that may have led before has rejoined, it lists what may be lost as a bound.
+//! The new leader's part: until every node that may have led before has rejoined, it lists a bound of the writes that
+//! may be lost.
 //!
-//! A node whose log matches the leader's up to the first entry of the leader's term holds nothing else any more: what it
-//! had acknowledged early is in the history or on the list. A bound is listed only where a write was ever acknowledged early,
-//! and only when some node is not back after [`GRACE_MS`].
+//! A node whose log matches the leader's up to the first entry of the leader's term holds no diverging entries: the
+//! writes that it had acknowledged early are in the history or on the list. A bound is listed only where a write was
+//! ever acknowledged early, and only when some node is not back after [`GRACE_MS`].
 
 use keyspace::{Keys, Txn, TxnOp};
 use types::{GroupId, NodeId, Now, Role};
@@ -38,7 +39,7 @@ struct Led {
 }
 
 impl BoundOfGroup {
-    /// A leader spoke.
+    /// Notes a message from a leader.
     pub fn heard(&mut self, now: Now) {
         self.heard_wall_ms = now.wall_ms;
     }
@@ -93,7 +94,8 @@ impl RaftGroups {
         }
     }
 
-    /// The meta group took a bound, or its end, or did not: then it is asked again.
+    /// Handles the meta group's answer to a bound, or to its removal. A change that was not accepted is requested
+    /// again.
     pub fn on_lost_bound(&mut self, group: GroupId, taken: bool) {
         let group = self.groups.get_mut(&group);
         if let Some(led) = group.and_then(|group| group.lost.bound.led.as_mut()).filter(|_| !taken) {
@@ -102,7 +104,7 @@ impl RaftGroups {
     }
 }
 
-/// Nodes that may hold something else than the leader's log up to `opened`.
+/// Nodes whose logs may differ from the leader's up to `opened`.
 fn missing(group: &Group, opened: u64) -> Vec<NodeId> {
     let status = group.raft.status();
     status.progress.iter().filter(|at| at.matched < opened).map(|at| at.node).collect()

@@ -70,13 +70,13 @@ impl RaftGroups {
         let decided = || TxnOp::put(key.clone(), LostWrite { decided: true, ..write.clone() }.row_value());
         if host.is_deleted(write.group) {
             types::mark!("lost_with_its_keyspace");
-            // Its keyspace is deleted, with all that was in it.
+            // The keyspace is deleted, with all its data.
             return Ok(Some(TxnOp::delete(Keys::One(key))));
         }
         if write.decided {
             return Ok(None);
         }
-        // Terms never fall along a log: a higher one at its index, or before it, and the entry is in no history.
+        // Terms never fall along a log: if a higher term is at or before the entry's index, the entry is in no history.
         let applied = host.store.state(write.group).applied_index.min(write.index);
         let reached = applied == write.index;
         Ok(match keyspace::term_of(host.store, write.group, applied)? {
@@ -88,7 +88,7 @@ impl RaftGroups {
                 types::mark!("listed_write_was_kept");
                 Some(TxnOp::delete(Keys::One(key)))
             }
-            // Not known any more: better listed than forgotten.
+            // The term is no longer known. Keep the write listed rather than forget it.
             TermOf::Term(_) | TermOf::Unknown if reached => Some(decided()),
             TermOf::Term(_) | TermOf::Unknown => None,
         })

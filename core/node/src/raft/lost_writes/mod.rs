@@ -1,16 +1,20 @@
-//! Lost writes: what was acknowledged early (`ack = leader`) and is in no later leader's log.
+//! Lost writes: writes that were acknowledged early (`ack = leader`) and are in no later leader's log.
 //!
-//! Guarantee G-LOST: a write that its leader may have acknowledged early, that is, one whose entry that leader had on its disk in its own
-//! term, is in the committed history, or listed as lost from the moment that the old leader has rejoined its group. Nothing in
-//! the history is listed as decided, unless more than [`keyspace::TERMS_MAX`] terms passed before it could be. Until the old leader is back, a bound is listed.
+//! Guarantee G-LOST, for every write that its leader may have acknowledged early, that is, whose entry that leader
+//! had on its disk in its own term: the write is in the committed history, or is listed as lost from the moment that
+//! the old leader has rejoined its group. No write in the history is listed as decided, unless more than
+//! [`keyspace::TERMS_MAX`] terms passed before it could be decided. Until the old leader is back, a bound is listed.
 //!
-//! How: an old leader's log loses such entries only to a newer leader, by an append that overwrites them or by a snapshot.
-//! Before this node takes either, it puts them on the meta group's list; until the meta group has them, the append or
-//! snapshot is dropped, and its sender repeats it. So the entries are in this node's log or on the list at every moment,
-//! whatever crashes. That an entry left one log does not mean that it is lost: another node may hold it and lead later.
-//! So an item is undecided until the state has applied its index, or an entry of a higher term before it; then the terms of
-//! what is committed ([`keyspace::term_of`]) say whether the entry is among it. The meta group's leader decides, and takes what turned out to be
-//! in the history off the list, and what was in a keyspace that is deleted. An entry is nobody else's: followers' copies are not listed.
+//! An old leader's log loses such entries only to a newer leader, by an append that overwrites them or by a snapshot.
+//! Before this node accepts either, it puts the entries on the meta group's list. Until the meta group has them, the
+//! append or snapshot is dropped, and its sender repeats it. The entries are therefore in this node's log or on the
+//! list at every moment, whatever crashes.
+//!
+//! An entry that left one log is not necessarily lost: another node may hold it and lead later. An item is therefore
+//! undecided until the state has applied its index, or an entry of a higher term before it. The committed terms
+//! ([`keyspace::term_of`]) then show whether the entry was committed. The meta group's leader decides. It removes from
+//! the list the writes that turned out to be in the history, and the writes of deleted keyspaces. Only the leader that
+//! wrote an entry lists it: followers' copies are not listed.
 
 mod bound;
 mod decide;
@@ -51,7 +55,7 @@ pub(crate) struct LostOfGroup {
 }
 
 impl LostOfGroup {
-    /// A leader spoke.
+    /// Notes a message from a leader.
     pub fn heard(&mut self, now: types::Now) {
         self.bound.heard(now);
     }
@@ -65,9 +69,9 @@ impl LostOfGroup {
 /// Summary of the list of lost writes.
 #[derive(Debug, Default)]
 pub(crate) struct Lost {
-    /// The meta group changed since the list was last looked at.
+    /// The meta group changed since the list was last checked.
     pub dirty: bool,
-    /// Writes on it, as of the last look.
+    /// Writes on the list, as of the last check.
     pub writes: u64,
     /// Number of writes that are undecided, or of a keyspace that is deleted.
     pub open: u64,
@@ -126,12 +130,12 @@ pub(crate) fn list(store: &Store) -> Result<Vec<LostItem>, String> {
 }
 
 impl RaftGroups {
-    /// Writes on the list, as of the last look.
+    /// Writes on the list, as of the last check.
     pub fn lost_writes(&self) -> u64 {
         self.lost.writes
     }
 
-    /// The meta group took a report of this node's, or did not.
+    /// Handles the meta group's answer to a report of this node.
     pub fn on_lost_report(&mut self, group: Option<GroupId>, is_taken: bool) {
         let Some(group) = group else {
             self.lost.deciding = false;

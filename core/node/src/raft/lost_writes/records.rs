@@ -1,8 +1,9 @@
 //! The meta group's rows about lost writes.
 //!
-//! `lost/`, group, term and index (8 bytes each, big-endian): one write that its leader may have acknowledged before it
-//! was committed, and whose entry is about to leave that leader's log. `lost-bound/`, group and term: until when what may be lost
-//! is not known exactly. `lost-more/`, group, term and node: a count of those beyond [`LOST_WRITES_MAX`].
+//! - `lost/`, group, term and index (8 bytes each, big-endian): one write that its leader may have acknowledged before
+//!   it was committed, and whose entry is about to leave that leader's log.
+//! - `lost-bound/`, group and term: a bound of the writes that may be lost, while they are not known exactly.
+//! - `lost-more/`, group, term and node: a count of the writes beyond [`LOST_WRITES_MAX`].
 
 use keyspace::{KeyRange, prefix_range};
 use prost::Message;
@@ -14,7 +15,7 @@ const LOST: &[u8] = b"lost/";
 const BOUND: &[u8] = b"lost-bound/";
 const MORE: &[u8] = b"lost-more/";
 
-/// Most lost writes that are listed one by one, in the whole cluster. Beyond, they are counted.
+/// Most lost writes that are listed one by one, in the whole cluster. Further writes are counted.
 pub const LOST_WRITES_MAX: usize = 10_000;
 
 #[derive(Clone, PartialEq, Message)]
@@ -187,7 +188,7 @@ impl LostItem {
         }
     }
 
-    /// The row of an item's name; `None` if it is none.
+    /// The row of an item's name; `None` if the name is invalid.
     pub(crate) fn row_of(id: &str) -> Option<Vec<u8>> {
         let (kind, rest) = id.split_once('-')?;
         let (prefix, count) = match kind {

@@ -1,4 +1,4 @@
-//! The old leader's part: what its log is about to lose goes onto the list first.
+//! The old leader's part: the writes that its log is about to lose are listed first.
 
 use keyspace::{
     Command, Txn, TxnOp,
@@ -22,8 +22,8 @@ const REPORT_WRITES_MAX: usize = 64;
 const REPORT_BYTES_MAX: usize = 256 * 1024;
 
 impl RaftGroups {
-    /// Whether an append must wait, since it would overwrite writes that this node may have acknowledged and that are not on the
-    /// list. The list is asked to take them; the append's sender repeats it.
+    /// Whether an append must wait, since it would overwrite unlisted writes that this node may have acknowledged. This
+    /// call requests their listing, and the append's sender repeats the append.
     pub(crate) fn list_before_append(
         &mut self,
         host: &mut Host<'_>,
@@ -118,7 +118,8 @@ fn one_by_one(doomed: &[LostWrite]) -> Report {
     report
 }
 
-/// The list is full: all of one term and leader as one number, the same however often it is reported.
+/// The report for a full list: one count of all writes of one term and leader. The count is the same however often it
+/// is reported.
 fn count(doomed: &[LostWrite]) -> Report {
     let Some(first) = doomed.first() else { return Report::default() };
     let same: Vec<&LostWrite> = doomed.iter().filter(|write| write.term == first.term).collect();

@@ -67,7 +67,7 @@ impl RaftGroups {
     ) -> Result<(), Fatal> {
         let transfer = chunk.transfer;
         let group = self.groups.get_mut(&id).expect("the caller found it");
-        // From the moment that the engine accepted it: what is staged must stay as it is.
+        // Once the engine has accepted the snapshot, the staged file must stay as it is.
         if group.raft.is_installing() {
             let installing = group.installing.as_ref();
             if let Some(last) =
@@ -87,7 +87,7 @@ impl RaftGroups {
         };
         if announce.term < group.raft.term() {
             types::mark!("snapshot_of_deposed_leader");
-            // Of a leader that was deposed: the engine would not take it.
+            // The chunk is from a deposed leader: the engine would not accept it.
             return Ok(());
         }
         match Receiving::step(group.receiving.as_ref(), host.now.mono_ms, from, &chunk) {
@@ -172,7 +172,8 @@ impl RaftGroups {
             return Ok(());
         }
         let group = self.groups.get_mut(&id).expect("the caller found it");
-        // Whole: now the engine may see it. If it wants it, the next poll begins the installation.
+        // The snapshot is complete, so the engine may see it. If the engine accepts it, the next poll begins the
+        // installation.
         if let Err(error) = group.raft.step(host.now.mono_ms, from, announce) {
             group.abandon_snapshot()?;
             host.disconnect(from, error.to_string());
@@ -198,8 +199,8 @@ impl RaftGroups {
         self.refuse_snapshot(host, id, from, transfer, error)
     }
 
-    /// A chunk could not be staged. Damage is the sender's or the network's: it may try again. A failing
-    /// disk is ours: stop.
+    /// Handles a chunk that could not be staged. Damage comes from the sender or the network, so the sender may try
+    /// again. A disk failure is this node's, and stops it.
     fn refuse_snapshot(
         &mut self,
         host: &mut Host<'_>,
@@ -242,7 +243,7 @@ impl RaftGroups {
         Ok(())
     }
 
-    /// A snapshot is installed. Answers whether its group still runs.
+    /// Handles an installed snapshot. Returns whether its group still runs.
     pub fn on_install_done(&mut self, host: &mut Host<'_>, done: InstallDone) -> Result<bool, Fatal> {
         let id = done.group();
         host.store.finish_install(done);

@@ -99,7 +99,7 @@ impl Sending {
         Ok((transfer.fill()?, None))
     }
 
-    /// Repeats what is unacknowledged, and gives up on receivers that stay silent.
+    /// Repeats unacknowledged chunks, and gives up on receivers that stay silent.
     pub(crate) fn on_tick(&mut self, now_ms: u64) -> (Vec<(GroupId, NodeId, PeerBody)>, Vec<Ended>) {
         let mut sends = Vec::new();
         let mut ended = Vec::new();
@@ -120,7 +120,7 @@ impl Sending {
         (sends, ended)
     }
 
-    /// Drops the transfers that `doomed` picks, and answers how they ended.
+    /// Drops the transfers that `doomed` picks, and returns how they ended.
     pub(crate) fn drop_where(&mut self, doomed: impl Fn(GroupId, NodeId) -> bool) -> Vec<Ended> {
         let keys: Vec<_> = self.transfers.keys().copied().filter(|(group, to)| doomed(*group, *to)).collect();
         keys.into_iter()
@@ -211,8 +211,9 @@ impl Receiving {
                 types::mark!("snapshot_gave_way");
                 ChunkStep::Begin
             }
-            // Transfer numbers of one sender grow, so a late chunk of an older one starts nothing. Of an older leader there
-            // is none: the engine sends a snapshot only to who answered in its term, which is then the receiver's own.
+            // Transfer numbers of one sender grow, so a late chunk of an older transfer starts nothing. No chunk here
+            // is from an older leader: the engine sends a snapshot only to a node that answered in its term, which is
+            // then the receiver's own term.
             Some(receiving) if receiving.from == from && receiving.transfer > chunk.transfer => {
                 ChunkStep::Ignore
             }

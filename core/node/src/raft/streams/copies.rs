@@ -69,8 +69,8 @@ impl Wanted {
         self.queued.len() >= WANTED_MAX
     }
 
-    /// Sends the requests that are due. Returns false if a block was given up. A block that the snapshot's sender lacks too
-    /// counts as damaged instead, since one lost block must not keep a replica out of the majority.
+    /// Sends the requests that are due. Returns false if a block was given up. A block that the snapshot's sender lacks
+    /// too counts as damaged instead, since one lost block must not keep a replica out of the majority.
     pub fn request(&mut self, host: &mut Host<'_>, group: GroupId) -> bool {
         let mut bytes: u64 = self.requested.keys().map(|block| u64::from(block.bytes)).sum();
         for _ in self.requested.len()..IN_FLIGHT.0 {

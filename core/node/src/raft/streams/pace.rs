@@ -1,7 +1,7 @@
 //! Pacing of a leader's appends, so that requests for keys keep their latency beside a busy stream.
 //!
-//! A write of a key waits for the appends before it in the log and on the network. While clients use keys, fewer appends
-//! are therefore in flight, and only for a share of the time. Each tick grants that share of its interval.
+//! A write of a key waits for the appends before it in the log and on the network. While clients use keys, fewer
+//! appends are therefore in flight, and only for a share of the time. Each tick grants that share of its interval.
 
 use keyspace::{Command, Query, Txn};
 use raft_group::RaftGroup;
