@@ -26,7 +26,7 @@ pub struct ShardView {
     pub rows: Checkpoint,
 }
 
-/// Whether a checkpoint is there that is new enough.
+/// Whether a recent enough checkpoint exists.
 #[derive(Clone, Debug)]
 pub enum Viewed {
     /// The checkpoint is new enough.
@@ -65,7 +65,7 @@ pub(crate) fn view(
 }
 
 impl ShardView {
-    /// Whether the values of a leaderless keyspace rest on changes that are not here.
+    /// Whether the values of a leaderless keyspace depend on changes that are not here.
     ///
     /// # Errors
     /// When rows cannot be read.
@@ -75,8 +75,8 @@ impl ShardView {
             .map_err(|error| self.unread(error))
     }
 
-    /// In a keyspace without a leader: keys with their encoded values from a place on, until `visit` answers false. Answers the place to
-    /// go on at; `None` after the last.
+    /// Visits the keys of a leaderless keyspace with their encoded values, starting at `from`, until `visit` returns
+    /// false. Returns the position to continue at, or `None` after the last key.
     ///
     /// # Errors
     /// When rows cannot be read.
@@ -90,8 +90,8 @@ impl ShardView {
         beside::values(&self.replica(), from, each).map_err(|error| self.unread(error))
     }
 
-    /// In a keyspace of keys that majorities decide: those of which this node holds something, from one on, until `visit` answers false.
-    /// Answers the key to go on at; `None` after the last.
+    /// Visits the keys of a Paxos keyspace for which this node has state, starting at `from`, until `visit` returns
+    /// false. Returns the key to continue at, or `None` after the last key.
     ///
     /// # Errors
     /// When rows cannot be read.

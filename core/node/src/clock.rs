@@ -1,8 +1,8 @@
 //! The node's hybrid logical clock: fed by its wall clock, by peers' messages and by sessions; shown in receipts.
 //!
-//! Guarantee G-HLC: the timestamp of an answer is greater than that of its request's session, but for one that is
-//! more than [`types::clock::HLC_DRIFT_MS_MAX`] ahead of this node's wall clock: such are counted, and their message
-//! or request goes on as any other. Nothing is decided by timestamps.
+//! Guarantee G-HLC: the timestamp of a response is greater than that of its request's session. The exception is a
+//! timestamp more than [`types::clock::HLC_DRIFT_MS_MAX`] ahead of this node's wall clock: it is counted, and its
+//! message or request is processed like any other. No decision depends on timestamps.
 
 use types::{Hlc, HybridClock, Now};
 

@@ -9,10 +9,10 @@
 //! - `poll` after any number of those.
 //!
 //! After each call the node carries out the [`Effect`]s, in order. Answers come with [`ReceiptFacts`], since only the
-//! router knows who waits and writes receipts.
+//! router knows the waiting clients and writes receipts.
 //!
-//! Engines share nothing but what [`Host`] lends them for one call, and never call each other. Groups can therefore be
-//! divided among several threads, each with its own engines, store and log, behind one router.
+//! Engines share only the parts that [`Host`] lends them for one call, and never call each other. Groups can therefore
+//! be divided among several threads, each with its own engines, store and log, behind one router.
 
 use storage::Store;
 use types::{Acks, Degraded, GroupId, Guarantee, NodeId, Now, Problem, ReadLease, Role, SessionToken};
@@ -62,10 +62,10 @@ pub(crate) enum Effect {
     Repeat { id: u64 },
     /// Route requests that were forwarded to another node than the leader of this group again, if they may be repeated.
     LeaderKnown { group: GroupId, leader: NodeId },
-    /// Take in a request of the engine's own.
+    /// Submit a request of the engine's own.
     Ask { origin: Origin, request: Request, group: Option<GroupId>, deadline_ms: u64 },
-    /// Ask a group's leader to read nothing, so that its answer shows how far it is: node `leader`, or the one that is known
-    /// when the request is routed.
+    /// Send an empty read to a group's leader, so that the answer shows the leader's position. It goes to node
+    /// `leader`, or else to the leader that is known when the request is routed.
     ProbeLeader { origin: Origin, keyspace: String, group: GroupId, deadline_ms: u64, leader: Option<NodeId> },
     /// End the watches of a group.
     EndWatches { group: GroupId, problem: Problem },

@@ -6,23 +6,25 @@
 //! 2. Call [`Node::handle`] with each [`Input`]: messages of peers, requests of clients, results of the disk, and
 //!    [`Input::Tick`] at the interval of [`Timing::tick_ms`].
 //! 3. After one or more inputs, call [`Node::poll`] once and carry out its [`Output`]s in order:
-//!    - [`Output::Write`]: append the batch to the log and sync it, then report [`Input::Written`]. Batches may share a sync.
-//!    - [`Output::Checkpoint`], [`Output::Install`], [`Output::Reclaim`] and [`Output::Shrink`]: run the jobs one after the other on
-//!      another thread, and report the result of each.
-//!    - [`Output::Send`], [`Output::Reply`], [`Output::Watch`]: send at once. The node keeps back whatever rests on a write that
-//!      is not on disk yet.
+//!    - [`Output::Write`]: append the batch to the log and sync it, then report [`Input::Written`]. Batches may share a
+//!      sync.
+//!    - [`Output::Checkpoint`], [`Output::Install`], [`Output::Reclaim`] and [`Output::Shrink`]: run the jobs one after
+//!      the other on another thread, and report the result of each.
+//!    - [`Output::Send`], [`Output::Reply`], [`Output::Watch`]: send at once. The node holds back outputs that depend
+//!      on a write that is not on disk yet.
 //! 4. Stop the process when a call returns [`Fatal`], and keep its files.
 //!
-//! Rules for the driver: time is an argument, and its monotonic part never goes back. Writes reach the log in the order given. A
-//! failed sync is never repeated. Messages may be lost, repeated and reordered.
+//! Rules for the driver: time is an argument, and its monotonic part never goes back. Writes reach the log in the order
+//! given. A failed sync is never repeated. Messages may be lost, repeated and reordered.
 //!
-//! Guarantee G-DETERMINISTIC: the same inputs, times and seed give the same outputs, to the byte. So a failure that was seen
-//! once in the simulator can be seen again. Nothing here reads a clock, opens a file or draws entropy; reads of the state store
-//! alone block.
+//! Guarantee G-DETERMINISTIC: the same inputs, times and seed give the same outputs, to the byte. A failure that was
+//! seen once in the simulator can therefore be reproduced. Nothing here reads a clock, opens a file or draws entropy.
+//! Only reads of the state store block.
 //!
 //! # Parts
 //!
-//! Each part keeps its state private, borrows what it needs for one call, and returns results. Only `node` knows all parts.
+//! Each part keeps its state private, borrows the state that it needs for one call, and returns results. Only `node`
+//! knows all parts.
 //!
 //! | module | content |
 //! |---|---|
@@ -31,7 +33,7 @@
 //! | `router` | requests that wait: admission, forwarding, deadlines and receipts |
 //! | [`catalog`] | the meta group: keyspaces and their contracts, the cluster's version |
 //! | `engines` | all engines of a node, and the choice among them |
-//! | `raft`, [`paxos`], [`leaderless`] | an engine for each kind of replication; a write's way is described at the head of each |
+//! | `raft`, [`paxos`], [`leaderless`] | an engine for each kind of replication; its head describes a write's path |
 //! | [`degrade`] | the fallback of a Raft shard without a majority: old reads and provisional writes |
 //! | `engine` | the interface of an engine: `take`, `step`, `written`, `poll` |
 //! | `disk` | batches for the log, checkpoints, space, and removal of deleted keyspaces |

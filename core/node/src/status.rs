@@ -46,7 +46,7 @@ pub struct NodeStatus {
     pub log: LogStatus,
     /// The cluster's version, and the members' releases.
     pub upgrade: UpgradeStatus,
-    /// The last number that [`crate::Input::DecideAnew`] was given and that is done.
+    /// The last run of [`crate::Input::DecideAnew`] that has completed.
     pub decided_anew: u64,
 }
 
@@ -81,14 +81,15 @@ pub struct GroupStatus {
     pub keys: u64,
     /// Bytes of live keys and values.
     pub bytes: u64,
-    /// Most of them that the keyspace's contract allows, as this node goes by it.
+    /// Most bytes that the keyspace's contract allows, according to this node's version of the contract.
     pub quota_bytes: Option<u64>,
-    /// The age of this node's replica, at most, in milliseconds: what was committed before is in it. `None`
-    /// while nothing proves it: proofs are asked for as reads that need not be strong are answered.
+    /// Upper bound of the age of this node's replica, in milliseconds: the replica has every entry that was committed
+    /// earlier. `None` while there is no proof. Proofs are requested when reads that need not be strong are answered.
     pub staleness_ms: Option<u64>,
     /// The last comparison of the replicas' state hashes; `None` before the first.
     pub compared: Option<Compared>,
-    /// The index at which this node's replica was found to differ from the majority. While it is set, nothing is read from the replica.
+    /// The index at which this node's replica was found to differ from the majority. While it is set, nothing is read
+    /// from the replica.
     pub differs_at_index: Option<u64>,
     /// Whether a snapshot is to replace the state of this node's replica.
     pub rebuilding: bool,
@@ -108,8 +109,8 @@ pub struct ReplicaStatus {
     pub matched_index: u64,
     /// Entries it still lacks: the leader's last index less `matched_index`.
     pub lag_entries: u64,
-    /// Milliseconds for which it has lacked the first of them; 0 when it lacks none. At least so long, when the
-    /// leader was elected since.
+    /// Milliseconds for which it has lacked the first of them; 0 when it lacks none. A lower bound if the leader was
+    /// elected in the meantime.
     pub lag_ms: u64,
     /// `probe`, `replicate` or `snapshot`.
     pub state: String,
@@ -132,24 +133,24 @@ pub struct LeaderlessStatus {
     pub keys: u64,
     /// Number of sibling values beyond the first of each key, with `values = siblings`.
     pub siblings: u64,
-    /// Bytes of its rows, with what merging needs to know.
+    /// Bytes of its rows, including the metadata for merging.
     pub bytes: u64,
     /// Number of changes that this replica has seen, whichever replica made them.
     pub changes: u64,
     /// Number of changes that it has seen of each replica, by the number under which that replica counts.
     pub seen: BTreeMap<u64, u64>,
-    /// Changes that another replica said to have seen, and this one has not.
+    /// Changes that another replica reported as seen, and this replica has not seen.
     pub behind_changes: u64,
     /// Time for which replicas that could not reach each other have been converging; `None`: they are not.
     pub converging_ms: Option<u64>,
-    /// Time that the last convergence took: from when a silent replica was heard again until all replicas had what
-    /// each had then.
+    /// Time that the last convergence took: from when a silent replica was heard again until all replicas had the
+    /// changes that any of them had then.
     pub converged_in_ms: Option<u64>,
     /// The other replicas, as this one knows them.
     pub peers: Vec<PeerReplica>,
 }
 
-/// Another replica of a leaderless keyspace, by what it said last: every half second.
+/// Another replica of a leaderless keyspace, according to its last report. Replicas report every half second.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PeerReplica {
     /// Node that holds the replica.
@@ -171,14 +172,14 @@ pub struct PaxosStatus {
     pub keyspace: String,
     /// Shard of the keyspace, from 0.
     pub shard: u32,
-    /// Digest over what this node holds of all keys, 32 hexadecimal digits: equal on nodes that hold the same. One that missed a change of a
-    /// key holds an older one until the key is changed again.
+    /// Digest of this node's state of all keys, 32 hexadecimal digits: equal on nodes that hold the same state. A node
+    /// that missed a change of a key holds an older register until the key is changed again.
     pub state_hash: String,
-    /// Keys of which this node holds something; one that was deleted counts as well.
+    /// Keys for which this node has state, deleted keys included.
     pub keys: u64,
     /// Length of the registers in bytes, with their ballots.
     pub bytes: u64,
-    /// The last entry of this node's own log of promises and acceptances. Other nodes' have nothing to do with it.
+    /// The last entry of this node's own log of promises and acceptances. It is unrelated to other nodes' indexes.
     pub last_index: u64,
     /// Whether a majority can be asked, as far as this node knows: without one every request is refused.
     pub majority: bool,

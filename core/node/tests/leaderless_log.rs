@@ -1,4 +1,4 @@
-//! Replicas without a leader on real logs and stores, which lose in a crash what was not synced: all come together, with every
+//! Leaderless replicas on real logs and stores, which lose unsynced data in a crash. All replicas converge, with every
 //! change that was acknowledged.
 
 use std::{
@@ -46,7 +46,7 @@ struct Cluster {
     now: Now,
     boots: u64,
     batches: u64,
-    /// Of its logs' files.
+    /// Size of its log's segment files.
     segment_bytes: u64,
 }
 

@@ -1,4 +1,4 @@
-//! A node seen from outside: what clients are answered as leaders come, go and are cut off.
+//! A node seen from outside: the responses to clients as leaders come, go and are cut off.
 
 mod cluster;
 mod scenarios;

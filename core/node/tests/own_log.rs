@@ -1,4 +1,4 @@
-//! Own logs through crashes: what was durable is there, whole; what was not may be.
+//! Own logs through crashes: durable entries survive whole, and other entries may survive.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -77,7 +77,7 @@ fn one_life(seed: u64) {
     let mut dice = Dice(seed);
     let files = MemFiles::new();
     let mut machine = open(&files, 1);
-    // What each group's rows were after each entry of its log.
+    // Each group's rows after each entry of its log.
     let mut past: BTreeMap<GroupId, Vec<Rows>> = GROUPS.map(|group| (group, vec![Rows::new()])).into();
     let mut unwritten = Vec::new();
     let mut seq = 0;

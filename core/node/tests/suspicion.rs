@@ -1,4 +1,4 @@
-//! Whom the failure detector suspects, however regularly peers speak.
+//! The peers that the failure detector suspects, however regular their messages are.
 
 use node::{Timing, suspicion::Suspicion};
 use proptest::prelude::*;
@@ -10,7 +10,7 @@ fn at(mono_ms: u64) -> Now {
     Now { mono_ms, wall_ms: 0 }
 }
 
-/// A detector that heard words with these pauses between them, and when the last one came.
+/// A detector that received messages with these pauses between them, and the time of the last message.
 fn after(pauses_ms: &[u64]) -> (Suspicion, u64) {
     let mut suspicion = Suspicion::new(&Timing::default());
     let mut now_ms = 1_000;
@@ -23,7 +23,8 @@ fn after(pauses_ms: &[u64]) -> (Suspicion, u64) {
 }
 
 proptest! {
-    /// A steady machine on a network that adds up to 60 ms: no pause of it is taken for a failure. It is suspected before any follower campaigns.
+    /// A steady machine on a network that adds up to 60 ms: no pause of it is taken for a failure. It is suspected
+    /// before any follower campaigns.
     #[test]
     fn the_regular_are_suspected_in_time(pauses_ms in prop::collection::vec(60_u64..120, 8..200)) {
         let (suspicion, last_ms) = after(&pauses_ms);
@@ -31,7 +32,7 @@ proptest! {
         prop_assert!(suspicion.suspects(at(last_ms + Timing::default().election_min_ms()), PEER));
     }
 
-    /// The same of one that was busy: that it fell idle is no failure.
+    /// The same for a busy peer: falling idle is no failure.
     #[test]
     fn the_busy_may_fall_idle(pauses_ms in prop::collection::vec(0_u64..60, 200..400)) {
         let (suspicion, last_ms) = after(&pauses_ms);
@@ -39,14 +40,14 @@ proptest! {
         prop_assert!(suspicion.suspects(at(last_ms + Timing::default().election_min_ms()), PEER));
     }
 
-    /// However irregular it was: a peer that says nothing is suspected within four seconds.
+    /// A silent peer is suspected within four seconds, however irregular its messages were.
     #[test]
     fn the_silent_are_suspected(pauses_ms in prop::collection::vec(60_u64..20_000, 8..200)) {
         let (suspicion, last_ms) = after(&pauses_ms);
         prop_assert!(suspicion.suspects(at(last_ms + 4_000), PEER));
     }
 
-    /// A longer silence is never less suspicious, and one word ends it.
+    /// A longer silence is never less suspicious, and one message ends the suspicion.
     #[test]
     fn suspicion_grows_until_a_word(
         pauses_ms in prop::collection::vec(60_u64..1_000, 8..100),
@@ -72,7 +73,7 @@ fn who_was_hardly_heard_is_not_judged() {
     assert_eq!((unheard.silent_ms, unheard.phi, unheard.suspected), (None, None, false));
 }
 
-/// A machine that stands still for 300 ms every second is suspected for that once, not every second.
+/// A machine that is paused for 300 ms every second is suspected for that once, not every second.
 #[test]
 fn who_often_stands_still_is_not_suspected_every_time() {
     let second: Vec<u64> = [300].into_iter().chain([60; 12]).collect();

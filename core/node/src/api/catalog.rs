@@ -108,8 +108,8 @@ pub struct Fact {
 /// An operator's request about an upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpgradeOp {
-    /// Raise the cluster's version to the newest that the node asked knows, now.
+    /// Raise the cluster's version now to the newest that the receiving node knows.
     Finalize,
-    /// Do not finalize until this is taken back, or an operator finalizes.
+    /// Do not finalize until the hold is released, or an operator finalizes.
     Hold(bool),
 }

@@ -7,10 +7,10 @@ use types::{GroupId, NodeId};
 pub enum LostOp {
     /// A page of it.
     List {
-        /// Only what comes after the item of this name.
+        /// List only the items after the item of this name.
         after: Option<String>,
     },
-    /// Take these off: an operator has seen them.
+    /// Remove these items: an operator has seen them.
     Acknowledge {
         /// Names of items.
         ids: Vec<String>,
@@ -47,13 +47,13 @@ pub enum LostItem {
 pub struct LostWrite {
     /// The keyspace's group.
     pub group: GroupId,
-    /// The term in which it was taken,
+    /// The term in which the write was accepted.
     pub term: u64,
-    /// and the index that it had in that leader's log.
+    /// The index that the write had in that leader's log.
     pub index: u64,
     /// The keyspace.
     pub keyspace: String,
-    /// The leader that took it.
+    /// The leader that accepted it.
     pub leader: NodeId,
     /// The key.
     pub key: Vec<u8>,
@@ -65,10 +65,11 @@ pub struct LostWrite {
     pub client: String,
     /// Name that the client gave the request.
     pub request_id: String,
-    /// Whether the node knows that it acknowledged it. False: it may have, and stopped since.
+    /// Whether the node knows that it acknowledged the write. False: the node may have acknowledged it and then
+    /// stopped.
     pub acknowledged: bool,
-    /// Whether it is decided that it is lost. False: the index is not committed yet, and the write may yet turn out to be
-    /// in the history; then it leaves the list.
+    /// Whether the write is known to be lost. False: the index is not committed yet. If the write turns out to be in
+    /// the history, it leaves the list.
     pub decided: bool,
 }
 
@@ -79,15 +80,16 @@ pub struct LostBound {
     pub group: GroupId,
     /// The keyspace.
     pub keyspace: String,
-    /// The leader of this term says so.
+    /// Term of the leader that reports the bound.
     pub term: u64,
     /// Writes acknowledged with `ack = leader` in earlier terms may be lost if their index is above this.
     pub after_index: u64,
-    /// Nodes of which one took the writes,
+    /// Nodes of which one accepted the writes.
     pub nodes: Vec<NodeId>,
-    /// after this moment, by the wall clock of the node that leads now, as far as that node knows (0: it does not),
+    /// The writes were accepted after this moment, by the current leader's wall clock and as far as that leader knows.
+    /// 0: unknown.
     pub since_wall_ms: u64,
-    /// and before that node heard of the new term; the new leader was elected at this moment.
+    /// Time of the new leader's election. The writes were accepted before their node heard of the new term.
     pub elected_wall_ms: u64,
 }
 
@@ -98,9 +100,9 @@ pub struct LostMore {
     pub group: GroupId,
     /// The keyspace.
     pub keyspace: String,
-    /// The term in which they were taken.
+    /// The term in which the writes were accepted.
     pub term: u64,
-    /// The leader that took them.
+    /// The leader that accepted them.
     pub leader: NodeId,
     /// Number of writes, at most.
     pub writes: u64,

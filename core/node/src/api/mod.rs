@@ -121,23 +121,24 @@ impl NodeConfig {
 pub enum Input {
     /// A tick passed.
     Tick,
-    /// A peer, authenticated as `from`, said something.
+    /// A message from a peer that is authenticated as `from`.
     Peer {
         /// The sender.
         from: NodeId,
         /// The message.
         message: PeerMessage,
     },
-    /// A connection with a peer was lost: what was sent may not have arrived, and its process may have ended.
+    /// A connection with a peer was lost: sent messages may not have arrived, and the peer's process may have ended.
     PeerDown(NodeId),
-    /// A peer's disk was replaced by an empty one: nothing counts that it had acknowledged.
+    /// A peer's disk was replaced by an empty disk: the peer's earlier acknowledgements no longer count.
     PeerReplaced(NodeId),
-    /// Decide all registers of Paxos keyspaces anew that this node has anything of ([`crate::NodeStatus::decided_anew`]).
+    /// Decide anew all registers of Paxos keyspaces for which this node has state
+    /// ([`crate::NodeStatus::decided_anew`]).
     DecideAnew {
         /// Number of the run.
         run: u64,
     },
-    /// Whether this node takes part from now on; until it is said, it does.
+    /// Whether this node takes part from now on. It takes part until this input says otherwise.
     Standing(Standing),
     /// A client asks. Exactly one [`Output::Reply`] with this token follows, at the latest at the deadline.
     Client {
@@ -164,8 +165,8 @@ pub enum Input {
         /// The bytes, as [`WatchEvent::bytes`] counts them.
         bytes: u64,
     },
-    /// A watch wants to know how far it is: one [`WatchEvent::Reached`] for each question follows, once it was told all that this replica has
-    /// applied by then, and not before there is credit.
+    /// A watch requests its progress. One [`WatchEvent::Reached`] follows for each request, once the watch was sent all
+    /// changes that this replica has applied by then, and not before there is credit.
     WatchAsk {
         /// Token of the watch; ignored if the watch has ended.
         token: u64,
@@ -207,12 +208,12 @@ pub struct Request {
     pub keyspace: String,
     /// The operation.
     pub op: Op,
-    /// How.
+    /// Options of the request.
     pub options: Options,
 }
 
 impl Request {
-    /// Asks this of a keyspace, on the terms of its contract.
+    /// A request to a keyspace, with the defaults of its contract.
     pub fn new(keyspace: impl Into<String>, op: Op) -> Request {
         Request { keyspace: keyspace.into(), op, options: Options::default() }
     }
@@ -246,10 +247,10 @@ pub struct Options {
 pub const CLIENT_BYTES_MAX: usize = 64;
 
 impl Options {
-    /// Checks what is asked for.
+    /// Validates the options.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT`, for what no keyspace keeps.
+    /// `INVALID_ARGUMENT`, for options that no keyspace supports.
     pub fn validate(&self) -> Result<(), Problem> {
         self.session.validate()?;
         self.read.map_or(Ok(()), Read::validate)?;
@@ -287,18 +288,18 @@ pub enum Op {
     Catalog(CatalogOp),
     /// Operation on the list of lost writes; the request's keyspace is ignored.
     Lost(LostOp),
-    /// Waits until a lock is held. Its fence is its steps'.
+    /// Waits until a lock is held. The request's fence applies to each of its steps.
     Acquire(Acquire),
     /// Read of the list of superseded writes that this node has of a leaderless keyspace.
     Superseded {
-        /// Only what comes after this place: [`SupersededPage::next`] of the page before.
+        /// List only the writes after this position: [`SupersededPage::next`] of the previous page.
         after: Vec<u8>,
     },
     /// Batch of commands or queries of single keys in a leaderless keyspace: each is carried out by itself, in this
     /// order, and all are answered together.
     Each(Vec<Op>),
-    /// Wait, in a leaderless keyspace, until all that the session has seen is on the disks of so many nodes. Answered
-    /// then, or by the deadline.
+    /// Wait, in a leaderless keyspace, until all that the session has seen is on the disks of this many nodes. Answered
+    /// then, or at the deadline.
     Copies(u32),
     /// Read about the provisional writes of a Raft keyspace, from this node's replica.
     Provisional(Lookup),
@@ -345,7 +346,7 @@ pub enum ReplyBody {
     Catalog(CatalogAnswer),
     /// To an operation on the list of lost writes.
     Lost(LostAnswer),
-    /// To a command that was acknowledged before it was applied: what it did is not known yet.
+    /// To a command that was acknowledged before it was applied: its outcome is not known yet.
     Accepted,
     /// To [`Op::Acquire`].
     Acquired(Acquired),
@@ -384,10 +385,10 @@ pub enum Output {
     Install(Box<InstallJob>),
     /// Run off the loop, strictly after every store job given before; then [`Input::ReclaimDone`].
     Reclaim(ReclaimJob),
-    /// Run off the loop, strictly after every store job given before; then [`Input::ShrinkDone`]. Drop the job off the loop
-    /// too, and not before [`ShrinkJob::is_read`] says no.
+    /// Run off the loop, strictly after every store job given before; then [`Input::ShrinkDone`]. Drop the job off the
+    /// loop too, and not before [`ShrinkJob::is_read`] says no.
     Shrink(ShrinkJob),
-    /// The log may free segments without entries from these indexes on; a group with the highest number is no more.
+    /// The log may free segments without entries from these indexes on. The highest number marks a deleted group.
     Retain(BTreeMap<GroupId, u64>),
     /// Answer a client.
     Reply {
@@ -396,7 +397,7 @@ pub enum Output {
         /// The answer.
         result: Result<Reply, Problem>,
     },
-    /// Tell a watching client.
+    /// Send an event to a watching client.
     Watch {
         /// Token that the driver gave the request.
         token: u64,
@@ -414,7 +415,7 @@ pub enum Output {
     Event(NodeEvent),
 }
 
-/// Something worth telling an operator.
+/// An event to report to an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NodeEvent {
     /// This node's role in a group, or the leader it knows, changed.
@@ -519,7 +520,7 @@ pub enum NodeEvent {
         /// The peer that sent it.
         from: NodeId,
     },
-    /// This node hands over a group that it leads, since its log is slow.
+    /// This node transfers the leadership of a group, since its log is slow.
     LogIsSlow {
         /// The group.
         group: GroupId,
@@ -537,9 +538,9 @@ pub enum NodeEvent {
         /// Free space then, in bytes.
         free_bytes: u64,
     },
-    /// The state file was looked at, to return unused space.
+    /// The state file was examined, to return unused space.
     Shrunk {
-        /// Whether somebody had asked for it.
+        /// Whether the shrink was requested.
         asked: bool,
         /// The result.
         shrunk: Shrunk,
@@ -551,7 +552,7 @@ pub enum NodeEvent {
     },
 }
 
-/// The replica must stop: going on could break a promise. Keep its files and look at the reason.
+/// The replica must stop: continuing could violate a guarantee. Keep its files and look at the reason.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fatal {
     /// The state store failed or is damaged.

@@ -1,4 +1,4 @@
-//! Levels of free disk space, as events and pulses report them.
+//! Levels of free disk space, as events and heartbeats report them.
 
 use serde::Serialize;
 
@@ -10,7 +10,7 @@ pub enum Room {
     Nothing,
     /// Entries that free space.
     Freeing,
-    /// Whatever a leader sends; clients' puts are refused.
+    /// All entries that a leader sends. Clients' puts are refused.
     Following,
     /// All.
     #[default]
@@ -18,12 +18,12 @@ pub enum Room {
 }
 
 impl Room {
-    /// Number of the level in a pulse. 0 is left to releases that do not report it.
+    /// Number of the level in a heartbeat. 0 is left to releases that do not report it.
     pub(crate) fn to_wire(self) -> u32 {
         self as u32 + 1
     }
 
-    /// Reads a pulse. Levels that this release does not know, or none, count as room: entries are then sent as ever.
+    /// Reads the level in a heartbeat. A missing or unknown level counts as room, so entries are sent as usual.
     pub(crate) fn from_wire(number: u32) -> Room {
         match number {
             1 => Room::Nothing,

@@ -8,6 +8,6 @@ pub enum Standing {
     Member,
     /// It has no data, and waits to hear from all other members that they are new too.
     Waiting,
-    /// A peer refused its disk: it answers nothing from it either.
+    /// A peer refused the node's disk, so the node serves nothing from that disk either.
     Refused,
 }

@@ -14,7 +14,7 @@ pub struct SupersededPage {
     pub dropped: u64,
 }
 
-/// A write on the list, with the nodes that this one knows the writers to be on.
+/// A write on the list, with the writers' nodes as far as this node knows them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SupersededWrite {
     /// The write.

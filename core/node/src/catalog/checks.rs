@@ -21,8 +21,8 @@ use crate::{
 };
 
 impl Catalog {
-    /// The refusal of a change to the meta group. Except for the cluster's version, only the leader refuses. An entry of its log
-    /// creates one keyspace at most, so each entry that is not applied yet counts as one towards the limit.
+    /// The refusal of a change to the meta group. Except for the cluster's version, only the leader refuses. An entry
+    /// of its log creates one keyspace at most, so each entry that is not applied yet counts as one towards the limit.
     pub(crate) fn refuse_change(
         &self,
         now: Now,
@@ -70,7 +70,7 @@ impl Catalog {
     }
 }
 
-/// Why a keyspace of so many shards cannot be created beside those there are and those under way.
+/// Why a keyspace of `shards` shards cannot be created beside the existing shards and those being created.
 fn refuse_groups(directory: &Directory, shards: u32, unapplied: u64) -> Option<Problem> {
     let groups: u64 = directory.values().map(|keyspace| u64::from(keyspace.contract.shards)).sum();
     let wanted = groups + u64::from(shards);

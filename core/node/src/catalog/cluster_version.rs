@@ -3,16 +3,16 @@
 //! Guarantee G-VERSION: nothing is written in a format that the cluster's version does not allow. The version is never
 //! lowered, and only raised to one that every member knows.
 //!
-//! The meta group has the version in a row that releases of version 1 take for a keyspace which they cannot read. They
-//! stop at the entry that writes the row, and do not start from a checkpoint or snapshot that has it. Later releases
-//! stop with [`Fatal::ClusterVersion`] where the version is above theirs.
+//! The meta group has the version in a row that releases of version 1 mistake for a keyspace which they cannot read.
+//! They stop at the entry that writes the row, and do not start from a checkpoint or snapshot that has it. Later
+//! releases stop with [`Fatal::ClusterVersion`] where the version is above theirs.
 //!
-//! Once a second every node tells its peers its release, and the newest version that it knows. Once all members have
-//! run a newer version for [`NodeConfig::finalize_after_s`], the meta group's leader raises the
-//! cluster's version. The leader measures this time itself and records it now and then, so that neither a change of
-//! leaders nor a change of the clock matters. It starts again when a member reports an older version. Two rows have the
-//! time and whether an operator holds the upgrade. They are facts ([`crate::catalog::facts`]), which leaders of version
-//! 1 record too.
+//! Once a second every node sends its peers its release, and the newest version that it knows. Once all members have
+//! run a newer version for [`NodeConfig::finalize_after_s`], the meta group's leader raises the cluster's version. The
+//! leader measures this time itself and records it periodically, so that neither a change of leaders nor a change of
+//! the clock matters. The measurement restarts when a member reports an older version. Two rows hold the time and
+//! whether an operator holds the upgrade. They are facts ([`crate::catalog::facts`]), which leaders of version 1 record
+//! too.
 
 use std::collections::BTreeMap;
 
@@ -37,11 +37,11 @@ pub use crate::api::catalog::UpgradeOp;
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 /// Longest name of a release that is kept, in bytes.
 const RELEASE_BYTES_MAX: usize = 64;
-/// A member counts by what it reported in this time.
+/// Age up to which a member's report counts, in milliseconds.
 const REPORTED_WITHIN_MS: u64 = 10_000;
 /// Interval of checks for a pending upgrade, in milliseconds.
 const LOOK_EVERY_MS: u64 = 1_000;
-/// The time that all members have run is recorded so many times until it is over.
+/// Number of times that the elapsed time is recorded during the wait for finalization.
 const RECORDS: u64 = 144;
 /// Timeout of this node's own changes to the meta group, in milliseconds.
 const CHANGE_TIMEOUT_MS: u64 = 3_000;
@@ -50,7 +50,7 @@ const HELD: &str = "upgrade/held";
 /// The fact that says for how long all members have run a version.
 const RAN: &str = "upgrade/ran";
 
-/// The cluster's version, and what is known of the members.
+/// The cluster's version, and the members' releases as far as they are known.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct UpgradeStatus {
     /// Formats up to this version are written.
@@ -59,7 +59,8 @@ pub struct UpgradeStatus {
     pub newest_version: u32,
     /// Whether an operator holds the pending upgrade.
     pub held: bool,
-    /// Seconds until the pending upgrade finalizes by itself, if all members run it on. `None`: none is pending, it is held, or a member reported an older version.
+    /// Seconds until the pending upgrade finalizes by itself, if all members keep running it. `None`: no upgrade is
+    /// pending, it is held, or a member reported an older version.
     pub finalizes_in_s: Option<u64>,
     /// All members, by number.
     pub members: Vec<MemberRelease>,
@@ -72,7 +73,7 @@ pub struct MemberRelease {
     pub node: NodeId,
     /// The newest cluster version that it knows; `None` while it has not reported since this node started.
     pub newest_version: Option<u32>,
-    /// Release of the node; `None` if it has not said.
+    /// Release of the node; `None` if it has not reported one.
     pub release: Option<String>,
     /// Milliseconds since its last report.
     pub silent_ms: Option<u64>,
@@ -136,7 +137,7 @@ impl Catalog {
         self.upgrade.version
     }
 
-    /// Records the release in a peer's pulse. Releases of version 1 send none.
+    /// Records the release in a peer's heartbeat. Releases of version 1 send none.
     pub fn on_pulse(&mut self, now: Now, from: NodeId, pulse: &Pulse) {
         let newest_version = pulse.newest_version.max(versions::FIRST);
         let release =
@@ -163,8 +164,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// The first leader of a new cluster's meta group records the newest version, before anything else is in its log. False: it
-    /// could not yet, and nothing else may be recorded before.
+    /// The first leader of a new cluster's meta group records the newest version, before anything else is in its log.
+    /// Returns false if it could not do so yet. Nothing else may be recorded until then.
     pub(super) fn record_first_version(
         &self,
         config: &NodeConfig,
@@ -344,7 +345,7 @@ pub(crate) fn key_of(op: UpgradeOp) -> Vec<u8> {
     }
 }
 
-/// The change that an operation comes to, given the row that it is about; `None`: it is so already.
+/// The change that an operation requires, given its row; `None` if nothing has to change.
 ///
 /// # Errors
 /// When the row cannot be read.
@@ -376,7 +377,7 @@ fn read(row: Option<&Row>) -> Record {
     row.and_then(|row| Record::decode(row.value.as_slice()).ok()).unwrap_or_default()
 }
 
-/// Adds this node's release and newest version to a pulse.
+/// Adds this node's release and newest version to a heartbeat.
 pub(crate) fn with_release(config: &NodeConfig, pulse: Pulse) -> Pulse {
     match config.newest_version {
         versions::FIRST => pulse,

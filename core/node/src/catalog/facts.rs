@@ -1,8 +1,8 @@
-//! Facts that a door keeps in the meta group, beside which keyspaces there are: its users, say. Small, seldom changed, the
-//! same on every node, each replaced whole as a compare-and-set on its revision.
+//! Facts that a door keeps in the meta group beside the list of keyspaces, such as its users. Facts are small, seldom
+//! change, and are the same on every node. Each is replaced whole, by a compare-and-set on its revision.
 //!
-//! A request about one is a [`CatalogOp::Fact`]; no client of the HTTP door can make one. Every node also has them in its
-//! replica of the meta group ([`crate::Node::facts`]), perhaps not the newest.
+//! A request about a fact is a [`CatalogOp::Fact`]. No client of the HTTP door can make such a request. Every node also
+//! has the facts in its replica of the meta group ([`crate::Node::facts`]), perhaps not the newest.
 
 use std::collections::BTreeMap;
 

@@ -1,11 +1,13 @@
-//! Where the revisions of a keyspace begin: above all that a deleted keyspace of its name ever had, so that an `If-Match` of the old one never holds.
+//! First revisions of keyspaces. They are above every revision of a deleted keyspace of the same name, so that an
+//! `If-Match` for the old keyspace never holds.
 //!
-//! A keyspace's record says when it was created, in microseconds. No keyspace changes a million times a second, so that number is above
-//! every revision of the keyspaces deleted before. It counts from the cluster's first deletion on, which a fact of the meta group notes;
-//! until then revisions begin at 1. Both are written from cluster version 2 on: earlier releases would begin at 1 all the same.
+//! A keyspace's record says when it was created, in microseconds. No keyspace changes a million times a second, so that
+//! number is above every revision of the keyspaces deleted before. It counts from the cluster's first deletion on,
+//! which a fact of the meta group notes; until then revisions begin at 1. Both are written from cluster version 2 on:
+//! earlier releases would begin at 1 all the same.
 //!
-//! Replicas agree since they read the same rows: the fact is written once and never changed, and the record's number stays when its
-//! contract is altered.
+//! Replicas agree since they read the same rows: the fact is written once and never changed, and the record's number
+//! stays when its contract is altered.
 
 use storage::{ReadRows, Store};
 use types::GroupId;
@@ -29,7 +31,7 @@ impl Catalog {
 
     /// The request that notes this cluster's first deletion; `None`: it is noted already, or cannot be.
     pub(super) fn note_deletion(&self, store: &Store) -> Option<Op> {
-        // A replica that cannot be read does no harm here: the fact is noted once, however often that is asked for.
+        // A replica that cannot be read does no harm here: the fact is recorded once, however often that is requested.
         let noted = store.meta(GroupId::META, &facts::key(DELETED)).is_ok_and(|noted| noted.is_some());
         let put = FactOp::Put { value: Vec::new(), revision: 0 };
         (self.cluster_version() >= SINCE_VERSION && !noted).then(|| facts::asked(DELETED, &put))

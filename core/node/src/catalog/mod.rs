@@ -1,7 +1,8 @@
 //! The cluster's list of keyspaces: the meta group records it, and each node follows it.
 //!
-//! Guarantee G-KEYSPACE: a keyspace's name is one group with one contract on every node, until its contract is altered as a
-//! compare-and-set on its version, or it is deleted; what is created anew under its name is empty.
+//! Guarantee G-KEYSPACE: a keyspace's name is one group with one contract on every node, until its contract is altered
+//! as a compare-and-set on its version, or it is deleted. A keyspace that is created again under the same name is
+//! empty.
 
 mod checks;
 pub mod cluster_version;
@@ -47,8 +48,8 @@ impl Catalog {
         std::mem::take(&mut self.changed)
     }
 
-    /// The meta group's revision, if the directory reflects it. A snapshot's keyspaces, for example, enter the directory
-    /// only in the poll after its installation.
+    /// The meta group's revision, if the directory reflects it. A snapshot's keyspaces, for example, enter the
+    /// directory only in the poll after its installation.
     pub fn followed_revision(&self, store: &Store) -> Option<u64> {
         (!self.changed).then(|| store.state(GroupId::META).revision)
     }

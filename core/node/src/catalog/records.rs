@@ -1,5 +1,5 @@
-//! The meta group's rows: which keyspaces exist, under which contract, and the cluster's version. The meta group is itself a
-//! keyspace, so that its facts are revisioned, hashed and snapshotted like any other.
+//! The meta group's rows: which keyspaces exist, under which contract, and the cluster's version. The meta group is
+//! itself a keyspace, so that its facts are revisioned, hashed and snapshotted like any other.
 
 use keyspace::{Command, Expect};
 use prost::Message;
@@ -9,7 +9,8 @@ use types::{Contract, GroupId, versions};
 use crate::{api::catalog::KeyspaceInfo, catalog::facts};
 
 const KEYSPACES: &[u8] = b"keyspaces/";
-/// Where the cluster's version is, among the keyspaces, none of which can have this name: releases of version 1 stop at a keyspace that they cannot read.
+/// Name under which the cluster's version is stored among the keyspaces. No keyspace can have this name. Releases of
+/// version 1 stop at a keyspace that they cannot read.
 pub(crate) const VERSION_NAME: &str = "(cluster version)";
 
 /// Record of a keyspace in the meta group, under `keyspaces/<name>`. Its version is that of the row. Fields are only
@@ -87,7 +88,7 @@ pub(crate) fn encode_contract(contract: &Contract, revisions_from: u64) -> Vec<u
     record.encode_to_vec()
 }
 
-/// The revision in a record above which those of its keyspace are to be.
+/// The revision in a record above which its keyspace's revisions begin.
 pub(crate) fn revisions_from(bytes: &[u8]) -> u64 {
     KeyspaceRecord::decode(bytes).map_or(0, |record| record.revisions_from)
 }

@@ -1,10 +1,10 @@
-//! Clients' requests about keyspaces, on whichever node is asked.
+//! Clients' requests about keyspaces, on whichever node receives them.
 //!
-//! Each becomes requests to the meta group, sent to its leader like any other: changes are compare-and-sets of the keyspace's
-//! record, the others are linearizable reads. A change is answered once this node follows it, since each node's replica of the
-//! meta group keeps the contracts. A creation is answered once the keyspace's group runs here and knows a leader, so that its
-//! client can use it at once. That a keyspace of the name exists under an equal contract is success too: a creation whose
-//! outcome is unknown can be repeated.
+//! Each request becomes requests to the meta group, sent to its leader like any other: changes are compare-and-sets of
+//! the keyspace's record, and the others are linearizable reads. A change is answered once this node follows it, since
+//! each node's replica of the meta group keeps the contracts. A creation is answered once the keyspace's group runs
+//! here and knows a leader, so that its client can use it at once. A creation also succeeds if a keyspace of that name
+//! exists with an equal contract, so a creation whose outcome is unknown can be repeated.
 
 use keyspace::{Command, Outcome, Query, QueryAnswer};
 use storage::{ReadRows, Row, Store};
@@ -38,7 +38,7 @@ pub(super) struct Task {
     /// Set if this node's replica may answer, with or without a majority.
     read: Option<Read>,
     deadline_ms: u64,
-    /// The record that a change is about to replace, and what changes.
+    /// The record that a change is about to replace, and the changed fields.
     found: Option<(KeyspaceInfo, Vec<String>)>,
     /// Whether the meta group knows that this cluster deletes keyspaces.
     noted: bool,
@@ -164,7 +164,7 @@ impl Catalog {
                 ReplyBody::Answer(QueryAnswer::Get { row: Some(row), .. }),
             ) => match self.begin_change(config, &mut task, &row) {
                 Ok(Some(command)) => {
-                    // Noted first, and only then deleted.
+                    // Record the fact of the deletion first, and only then delete.
                     let note = if records::deletes(&command).is_some() && !task.noted {
                         self.note_deletion(store)
                     } else {
@@ -370,7 +370,7 @@ fn unchanged(task: &Task, receipt: Receipt) -> Option<(CatalogAnswer, Receipt)> 
     Some((CatalogAnswer::Altered { keyspace, changes }, receipt))
 }
 
-/// A failure of the meta group, in the words of what was asked.
+/// A failure of the meta group, reworded for the client's operation.
 fn of_change(op: &CatalogOp, problem: Problem) -> Problem {
     let next_step = match op {
         _ if problem.applied != Applied::Unknown => return problem,

@@ -14,7 +14,8 @@ use crate::engine::Host;
 const ASK_AFTER_MS: u64 = 1_000;
 /// Time for which a peer counts as within reach after its response, in milliseconds.
 const REACHED_MS: u64 = 1_000;
-/// Longest interval between two calls that counts as isolation, in ticks: a paused process could not have heard a leader.
+/// Longest interval between two calls that counts as isolation, in ticks: a paused process could not have heard a
+/// leader.
 const PAUSE_TICKS: u64 = 10;
 
 /// One replica's contact with the others.

@@ -63,7 +63,7 @@ pub(super) struct PendingLog {
     last_time: Hlc,
     /// [`Holder::disk`], with the index of the entry that stores it.
     disk: Option<(u64, u64)>,
-    /// The writes of each writer, by number. No writer has none.
+    /// The writes of each writer, by number. Every writer here has at least one.
     writers: BTreeMap<u64, BTreeMap<u64, Pending>>,
     bytes: u64,
     /// The writes that change each key.

@@ -1,8 +1,8 @@
 //! Raft keyspaces with `on_partition = degrade`: the fallback of a replica that has no majority.
 //!
 //! Guarantee G-DEGRADE: a request that names a guarantee gets it or is rejected. Only a request that names none is
-//! served by a degraded replica, and its receipt says so. Such a replica grants no revision, lease or lock, and no other
-//! response includes a provisional write.
+//! served by a degraded replica, and its receipt says so. Such a replica grants no revision, lease or lock, and no
+//! other response includes a provisional write.
 //!
 //! | module | step |
 //! |---|---|

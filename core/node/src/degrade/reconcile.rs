@@ -20,8 +20,8 @@ use crate::{
 
 /// Most writes of a batch.
 const BATCH_WRITES_MAX: usize = 256;
-/// Size of a batch's writes and of the values that they meet, in bytes, after which no write is added. It bounds the time
-/// for which applying a batch delays clients.
+/// Size of a batch's writes and of the values that they meet, in bytes, after which no write is added. It bounds the
+/// time for which applying a batch delays clients.
 const BATCH_BYTES: u64 = 1024 * 1024;
 /// Timeout of a proposal, in milliseconds.
 const TIMEOUT_MS: u64 = 3_000;

@@ -4,8 +4,8 @@
 //! keyspace in it has the group. Numbers are never used twice, so this needs no list of the deleted, and holds for a
 //! node that was down, or caught up by a snapshot that skipped the deletion.
 //!
-//! Rows and log entries of a deleted group are removed only once the checkpoint holds a meta state that
-//! lacks its keyspace: a start from an older one would run the group, and must find it whole.
+//! Rows and log entries of a deleted group are removed only once the checkpoint holds a meta state that lacks its
+//! keyspace: a start from an older checkpoint would run the group, and must find it whole.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,11 +7,11 @@ use types::Now;
 /// Seconds over which the typical time of a sync is taken.
 pub const SECONDS: u64 = 10;
 
-/// Seconds among them in which something was synced, or waited for it: fewer say nothing.
+/// Fewest seconds with a sync, completed or waiting, from which a typical time is computed.
 const SECONDS_MIN: usize = SECONDS as usize / 2;
 
-/// Time that one node's log takes to sync. A sync counts in every second that it touches, so that a single one that
-/// hangs is seen as well as thousands that crawl.
+/// Time that one node's log takes to sync. A sync counts in every second that it touches, so that a single hanging sync
+/// shows as clearly as thousands of slow syncs.
 #[derive(Clone, Debug, Default)]
 pub struct LogSpeed {
     /// Number and total time, in microseconds, of the syncs that touched each second. At most [`SECONDS`] and the
@@ -20,7 +20,7 @@ pub struct LogSpeed {
 }
 
 impl LogSpeed {
-    /// A sync that took so long has ended.
+    /// Records a sync that has ended after `took_us` microseconds.
     pub fn on_synced(&mut self, now: Now, took_us: u64) {
         let last = now.mono_ms / 1_000;
         self.seconds.retain(|second, _| second + SECONDS >= last);

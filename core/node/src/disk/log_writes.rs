@@ -13,7 +13,7 @@ pub(crate) struct LogWrites {
     next_seq: WriteSeq,
     collected: Vec<GroupReady>,
     in_flight: VecDeque<(WriteSeq, Vec<(GroupId, u64)>)>,
-    /// Ticks since the log last got anything done, while it has something to do.
+    /// Ticks since the log last completed a write, while it has writes pending.
     waits_ticks: u64,
 }
 
@@ -51,7 +51,7 @@ impl LogWrites {
             .any(|of| of == group)
     }
 
-    /// Batches what was collected. A group appears at most once in a batch, and its writes keep their order.
+    /// Batches the collected writes. A group appears at most once in a batch, and its writes keep their order.
     pub(crate) fn drain(&mut self) -> Vec<WriteBatch> {
         let mut batches = Vec::new();
         let mut open = Open::default();
@@ -90,7 +90,7 @@ impl LogWrites {
         batches.push(WriteBatch { seq, groups: open.groups.into_values().collect() });
     }
 
-    /// The log is durable up to `seq`: answers the last durable ready of each group concerned.
+    /// Notes that the log is durable up to `seq`. Returns the last durable ready of each group concerned.
     ///
     /// # Panics
     /// When the driver reports a batch that it was never given.
@@ -124,8 +124,8 @@ fn entries_bytes(write: &GroupWrite) -> u64 {
     write.entries.iter().map(entry_bytes).sum()
 }
 
-/// Joins `later` to `earlier` when one element can say both; the caller then still inserts nothing,
-/// since the group is there.
+/// Appends `later` to `earlier` if one write can express both, and returns whether it did. The caller then inserts
+/// nothing, since the batch already has the group.
 fn merge(earlier: &mut GroupWrite, later: &GroupWrite) -> bool {
     let connects = match (earlier.entries.last(), later.entries.first()) {
         (Some(last), Some(first)) => first.index == last.index + 1,

@@ -12,9 +12,9 @@ use crate::{
 
 /// Length below which the file is shortened only on request, in bytes.
 const FILE_BYTES_MIN: u64 = 64 * 1024 * 1024;
-/// Pause between two looks at the file, and while the disk is short.
+/// Pause between two checks of the file, in milliseconds: normally, and while disk space is short.
 const LOOK_EVERY_MS: (u64, u64) = (60_000, 5_000);
-/// A look reads the whole file: the pause is so many times as long as it took.
+/// Ratio of the pause to the duration of the last check, which reads the whole file.
 const PAUSE_TIMES: u64 = 50;
 /// Longest wait for compacted history to be removed before a requested shrink, in milliseconds.
 const HISTORY_WAIT_MS: u64 = 10_000;
@@ -26,7 +26,7 @@ pub(super) struct Shrinking {
     /// Start of the job under way, and whether an operator requested it.
     begun: Option<(u64, bool)>,
     not_before_ms: u64,
-    /// Rows were written or removed since the last look.
+    /// Rows were written or removed since the last check.
     changed: bool,
     /// Result of the last attempt.
     pub last: Option<Shrunk>,

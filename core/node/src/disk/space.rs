@@ -1,10 +1,11 @@
-//! Disk space: which writes this node has room for, and what its peers have room for.
+//! Disk space: the writes that this node and its peers have room for.
 //!
-//! Guarantee G-SPACE: a disk that gets full refuses puts first. Deletes and everything else that frees space go on from a
-//! reserve, which holds their log entries and the checkpoint that frees the log.
+//! Guarantee G-SPACE: a disk that gets full refuses puts first. Deletes and all other requests that free space continue
+//! from a reserve, which holds their log entries and the checkpoint that frees the log.
 //!
-//! A leader refuses puts also while too few of its peers have room: their entries would stay uncommitted, and every delete
-//! would wait behind them in the log. Peers therefore tell their room with each pulse, and at once when it changes.
+//! A leader also refuses puts while too few of its peers have room: the entries would stay uncommitted, and every
+//! delete would wait behind them in the log. Peers therefore report their room with each heartbeat, and at once when it
+//! changes.
 
 use std::collections::BTreeMap;
 
@@ -27,19 +28,20 @@ use crate::{
     raft::streams::appends,
 };
 
-/// Pause before something is sent again to a peer that had no room for it; it doubles up to the second.
+/// First and longest pause before data is sent again to a peer that had no room for it, in milliseconds. The pause
+/// doubles each time.
 const RESEND_MS: (u64, u64) = (200, 30_000);
 
 /// Appends to streams need this multiple of `disk_free_bytes_min` more than puts, so that keys can still be written
 /// and consumers can still commit when streams have filled the disk.
 const APPEND_MARGIN: u64 = 3;
-/// The same for transactions that commit an offset. Their consumers may be what frees the disk.
+/// The same for transactions that commit an offset. Their consumers may be the ones that free disk space.
 const CONSUMER_MARGIN: u64 = 1;
 
-/// Free space of a node's disk, and what it suffices for.
+/// Free space of a node's disk, and the writes that it suffices for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct DiskStatus {
-    /// Free space of the data directory's file system, in bytes; `None` until it was first looked at.
+    /// Free space of the data directory's file system, in bytes; `None` until it is first measured.
     pub free_bytes: Option<u64>,
     /// Puts are refused while less than this is free.
     pub required_bytes: u64,
@@ -51,7 +53,7 @@ pub struct DiskStatus {
     pub shrink_lacks_bytes: Option<u64>,
 }
 
-/// Room of a peer's disk, by its last pulse.
+/// Room of a peer's disk, by its last heartbeat.
 #[derive(Clone, Copy, Debug, Default)]
 struct PeerRoom {
     room: Room,
@@ -91,20 +93,21 @@ pub(crate) struct Space {
     snapshots: BTreeMap<(GroupId, NodeId), Refused>,
 }
 
-/// Free space that deletes may take before they return any, in bytes: for a checkpoint, and for the segment that the log
-/// begins when the present one is full.
+/// Free space that deletes may take before they return any, in bytes: for a checkpoint, and for the segment that the
+/// log begins when the present one is full.
 fn reserve_bytes(store: &Store, limits: &Limits) -> u64 {
     store.checkpoint_bytes_required().saturating_add(limits.segment_bytes)
 }
 
-/// Free space that puts need, in bytes: the configured minimum, and at least the reserve with a quarter of that minimum to
-/// spare, so that the reserve is whole when puts are refused.
+/// Free space that puts need, in bytes: the configured minimum, and at least the reserve with a quarter of that minimum
+/// to spare, so that the reserve is whole when puts are refused.
 fn required_bytes(store: &Store, limits: &Limits) -> u64 {
     let least_bytes = limits.disk_free_bytes_min;
     least_bytes.max(reserve_bytes(store, limits).saturating_add(least_bytes / 4))
 }
 
-/// Free space from which entries of a leader are taken, in bytes: the reserve, with an eighth of the configured minimum to spare.
+/// Free space from which a leader's entries are accepted, in bytes: the reserve, with an eighth of the configured
+/// minimum to spare.
 fn following_bytes(store: &Store, limits: &Limits) -> u64 {
     reserve_bytes(store, limits).saturating_add(limits.disk_free_bytes_min / 8)
 }
@@ -126,7 +129,7 @@ impl Space {
 /// Whether a command leaves less on the disk once history is compacted.
 fn frees(group: GroupId, command: &Command) -> bool {
     match command {
-        // Contracts, deletions of keyspaces, and what operators do to get out of trouble. Short, and few.
+        // Contracts, deletions of keyspaces, and operators' repairs. These entries are short and few.
         _ if group == GroupId::META => !records::creates(command),
         Command::Delete { .. } | Command::Compact { .. } | Command::Reclaim { .. } => true,
         Command::Txn(txn) => only_deletes(txn),
@@ -206,7 +209,7 @@ impl Disk {
         room != before
     }
 
-    /// A pulse with the fields that describe this disk.
+    /// A heartbeat with the fields that describe this disk.
     pub fn pulse(&self, now: Now, config: &NodeConfig) -> Pulse {
         let log_sync_us = self.log_sync_us(now, config).map_or(0, |sync_us| sync_us.max(1));
         Pulse {
@@ -217,7 +220,7 @@ impl Disk {
         }
     }
 
-    /// A peer says what it has room for. If that is more than before, it is sent what it lacks at once.
+    /// Records a peer's room. If it has more than before, the peer is sent its missing data at once.
     pub fn on_peer_room(&mut self, from: NodeId, room: u32, news: u32) {
         let now = PeerRoom { room: Room::from_wire(room), news };
         let before = self.space.peers.insert(from, now).unwrap_or_default();
@@ -234,8 +237,8 @@ impl Disk {
         self.store.overlay_bytes() > 0 && (all - always) >= free_bytes.saturating_sub(always) / 4
     }
 
-    /// Free space that a copy of the state file leaves, in bytes. Deletes continue meanwhile, and so do puts, unless they are
-    /// refused already or an operator requested the copy.
+    /// Free space that a copy of the state file leaves, in bytes. Deletes continue meanwhile, and so do puts, unless
+    /// they are refused already or an operator requested the copy.
     pub(super) fn copy_leaves_bytes(&self, config: &NodeConfig, asked: bool) -> u64 {
         let limits = &config.limits;
         if asked || self.room() < Room::Everything {
@@ -315,7 +318,8 @@ impl Host<'_> {
         (with_room < self.config.quorum() && !short.is_empty()).then(|| problems::no_space(&short))
     }
 
-    /// As [`Host::refuse_for_space`], of a key that is decided without a leader: this node's own room matters no more than others'.
+    /// As [`Host::refuse_for_space`], for a key that is decided without a leader: this node's room counts the same as
+    /// its peers'.
     pub(crate) fn refuse_decision_for_space(&self, group: GroupId, op: &Op) -> Option<Problem> {
         match op {
             Op::Command(command) | Op::Once(_, command) if !frees(group, command) => {
@@ -325,8 +329,8 @@ impl Host<'_> {
         }
     }
 
-    /// How many of a leader's entries this node takes, given how many of them its log has. Puts that leaders accepted before they
-    /// ceased to are taken from the reserve, since deletes wait behind them.
+    /// Number of a leader's entries that this node accepts, given that its log has `held` of them. Puts that leaders
+    /// accepted before they began to refuse puts are stored in the reserve, since deletes wait behind them.
     pub(crate) fn entries_taken(&self, group: GroupId, append: &RaftMessage, held: usize) -> usize {
         match self.room() {
             Room::Everything | Room::Following => append.entries.len(),
@@ -339,8 +343,8 @@ impl Host<'_> {
         }
     }
 
-    /// Whether to keep back entries that the peer has no room for: it is asked now and then, ever more seldom, until its log
-    /// grows or it says that it has room.
+    /// Whether to hold back entries that the peer has no room for. The peer is probed at growing intervals, until its
+    /// log grows or it reports room.
     pub(crate) fn keeps_back(
         &mut self,
         (group, raft): (GroupId, &RaftGroup),
@@ -377,7 +381,7 @@ impl Host<'_> {
         refused.is_some_and(|refused| self.now.mono_ms < refused.not_before_ms)
     }
 
-    /// Whether there is room for a snapshot that needs so many bytes. If not, its sender is told when there is.
+    /// Whether there is room for a snapshot of `required_bytes`. If not, its sender is notified once there is room.
     pub(crate) fn has_room_for_snapshot(&mut self, required_bytes: u64) -> bool {
         let free_bytes = self.space.free_bytes.unwrap_or(u64::MAX);
         let has_room = self.room() >= Room::Freeing && free_bytes >= required_bytes;

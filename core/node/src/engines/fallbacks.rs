@@ -1,7 +1,7 @@
 //! The [`Fallback`]s that run beside Raft shards.
 //!
-//! A shard has a fallback once its contract degrades, it has provisional writes or their records, or a request or a peer
-//! needs one. Other shards pay nothing for the feature.
+//! A shard has a fallback once its contract degrades, it has provisional writes or their records, or a request or a
+//! peer needs one. Other shards pay nothing for the feature.
 
 use storage::{ReadRows, wal::RecoveredGroup};
 use types::{Degraded, GroupId};

@@ -31,7 +31,7 @@ impl Engines {
             lag_entries: raft.last_index.saturating_sub(progress.matched),
             lag_ms: group.lag_ms(progress.matched, now),
             state: progress.state.to_string(),
-            // The engine forgets who answered each time it checks its quorum.
+            // The engine forgets which peers responded each time it checks its quorum.
             recent_active: progress.recent_active || peers.has_heard_within(now, progress.node, election_ms),
         };
         let keyspace = directory.get(group.name());
@@ -62,7 +62,8 @@ impl Engines {
 
     /// Whether a majority of a Paxos group can be asked, as far as is known.
     fn may_reach_majority(&self, config: &NodeConfig, peers: &Peers, group: GroupId) -> bool {
-        // Silence may have ended since it was last noticed: a node that knows a leader hears one that a majority hears.
+        // The silence may have ended since it was last noticed: a node that knows a leader hears a node that a majority
+        // hears.
         let led = self.raft.meta().raft().leader().is_some();
         let members = config.members.iter();
         let reached = members.filter(|node| !peers.is_down(**node)).count();

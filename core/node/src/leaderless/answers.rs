@@ -22,7 +22,8 @@ use crate::{
 pub(super) struct AckSummary {
     /// Disks that every change is on; `None`: nothing was changed.
     pub changed: Option<u32>,
-    /// Copies that were merged at least for what was read, and how old that can be, in milliseconds; `None`: nothing was read.
+    /// Fewest copies that were merged for a read, and the greatest age of the data, in milliseconds; `None`: nothing
+    /// was read.
     pub read: Option<(u32, Option<u64>)>,
     /// Siblings that the key has; `None`: values of the keyspace are of another kind.
     pub siblings: Option<u32>,
@@ -42,7 +43,7 @@ impl AckSummary {
             }
             (one, other) => one.or(other),
         };
-        // Each answer of several has its own.
+        // Each of the answers has its own count of siblings.
         AckSummary { changed: self.changed.into_iter().chain(other.changed).min(), read, siblings: None }
     }
 }
@@ -52,7 +53,7 @@ pub(super) type ReplicaResult = Result<Reply, Refused>;
 
 /// Why there is no answer to show.
 pub(super) enum Failed {
-    /// The replica says so.
+    /// The replica refused the request.
     Refused(Refused),
     /// The replica's node, or this one, refused the request.
     Problem(Problem),

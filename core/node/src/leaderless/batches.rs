@@ -1,5 +1,5 @@
-//! Batches: keys that a client reads or changes together, each by itself. A batch is one request with one answer, and has a part
-//! for each key at the replicas. All parts share a sync of the log.
+//! Batches: keys that a client reads or changes together, each by itself. A batch is one request with one answer, and
+//! has a part for each key at the replicas. All parts share a sync of the log.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -94,7 +94,7 @@ impl LeaderlessGroups {
         Ok(())
     }
 
-    /// Takes a replica's response to a part of a batch. Ignores that to a request which was answered.
+    /// Handles a replica's response to a part of a batch. Ignores the response if the request was already answered.
     pub(super) fn part_came(
         &mut self,
         host: &mut Host<'_>,
@@ -158,7 +158,7 @@ fn too_much() -> Problem {
     )
 }
 
-/// The key of a part; of what is refused, none.
+/// The key of a part; empty for a part that is refused.
 fn key_of(op: &Op) -> &[u8] {
     match op {
         Op::Command(

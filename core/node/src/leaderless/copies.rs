@@ -1,9 +1,10 @@
 //! Number of copies that a request needs: as its options say, else its keyspace's contract.
 //!
-//! With `on_partition = reject` writes are on a majority of the disks at least when they are answered, and reads merge a
-//! majority of the copies, so that each read finds each write which was answered before (R + W > N: Gifford, "Weighted voting
-//! for replicated data", SOSP 1979), whatever `ack` says, said before, or says to nodes that have not heard of a change yet.
-//! Requests can ask for less: `ack=none`, `copies=one`. Where too few replicas can be reached, nothing is begun.
+//! With `on_partition = reject`, writes are on at least a majority of the disks when they are answered, and reads merge
+//! a majority of the copies. Each read therefore finds each write that was answered before it (R + W > N: Gifford,
+//! "Weighted voting for replicated data", SOSP 1979). This holds whatever `ack` is, was before, or still is on nodes
+//! that have not heard of a change. Requests can ask for less: `ack=none`, `copies=one`. A request is not begun if too
+//! few replicas can be reached.
 
 use keyspace::Query;
 use types::{
@@ -45,7 +46,7 @@ impl CopiesNeeded<'_> {
         }
     }
 
-    /// Copies that a read merges; `None` if nobody asks for more than that of one replica.
+    /// Copies that a read merges; `None` if neither the request nor the contract asks for more than one replica's copy.
     pub fn read(&self) -> Option<u32> {
         let by_contract = (self.contract.on_partition == OnPartition::Reject).then_some(Copies::Quorum);
         self.options.copies.or(by_contract).map(|copies| match copies {
@@ -56,9 +57,9 @@ impl CopiesNeeded<'_> {
     }
 }
 
-/// Why a request is not begun on this side of a partition, if its keyspace's contract says so. Replicas that fell silent just
-/// now count as there: a request that needs them ends at its deadline, and its answer says what became of it. A replica that
-/// was never heard does not count.
+/// Why a request is not begun on this side of a partition, if its keyspace's contract says so. Replicas that have only
+/// just fallen silent count as reachable: a request that needs them ends at its deadline, and its answer states the
+/// outcome. A replica that was never heard does not count.
 pub(super) fn refuse_side(host: &Host<'_>, group: GroupId, request: &Request, op: &Op) -> Option<Problem> {
     let copies = CopiesNeeded::new(host, request);
     let contract = copies.contract;

@@ -1,9 +1,9 @@
 //! A leaderless replica with its log: how writes become durable.
 //!
-//! Records of a replica are entries of its group in the write-ahead log that all groups share. They take effect once they
-//! are on disk ([`Replicas::written`]), as entries of a Raft group do once they are committed, and are in the same
-//! checkpoints. After a crash the log is applied from the checkpoint on. How long a client waits for the disk is decided in the
-//! crate `leaderless` (`replica/answering.rs`).
+//! Records of a replica are entries of its group in the write-ahead log that all groups share. They take effect once
+//! they are on disk ([`Replicas::written`]), as entries of a Raft group do once they are committed, and are in the same
+//! checkpoints. After a crash the log is applied from the checkpoint on. How long a client waits for the disk is
+//! decided in the crate `leaderless` (`replica/answering.rs`).
 
 use std::collections::BTreeMap;
 
@@ -14,24 +14,24 @@ use types::{Entry, GroupId, GroupWrite, LogPosition, Now};
 
 use super::rows::StoreRows;
 
-/// The term of every entry and position: nobody campaigns.
+/// The term of every entry and position: there are no elections.
 const TERM: u64 = 1;
 
-/// Why a replica cannot go on. Nothing on disk was changed.
+/// Why a replica cannot continue. Nothing on disk was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplicaError {
     /// The state store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// A row or entry is damaged, or was written by a newer version: start that.
+    /// A row or entry is damaged, or was written by a newer version. In the latter case, start that version.
     #[error("{0}")]
     Corrupt(String),
     /// Entries between the checkpoint and the log are missing.
     #[error("the log begins after entry {log_start}, and the checkpoint ends with {checkpointed}")]
     Gap {
-        /// The log begins after it.
+        /// Index after which the log begins.
         log_start: u64,
-        /// Last one in the checkpoint.
+        /// Last index in the checkpoint.
         checkpointed: u64,
     },
 }
@@ -65,7 +65,7 @@ struct LoggedReplica {
 pub struct Work {
     /// Must reach the write-ahead log after everything given before; then [`Replicas::written`].
     pub writes: Vec<GroupReady>,
-    /// Messages, answers, and messages that were left aside.
+    /// Messages, answers, and reports of rejected messages.
     pub outputs: Vec<Output>,
 }
 
@@ -76,8 +76,7 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    /// Starts a group with what the log on disk holds of it, if it is not new: applies the entries that the checkpoint
-    /// lacks.
+    /// Starts a group from its recovered log, unless the group is new. Applies the entries that the checkpoint lacks.
     ///
     /// # Errors
     /// When log and checkpoint do not fit together, or something cannot be understood: the node must stop.
@@ -109,7 +108,7 @@ impl Replicas {
         Ok(work)
     }
 
-    /// Stops a group whose keyspace was deleted. Answers whether it ran here.
+    /// Stops a group whose keyspace was deleted. Returns whether it ran here.
     pub fn stop(&mut self, group: GroupId) -> bool {
         self.groups.remove(&group).is_some()
     }
@@ -129,7 +128,7 @@ impl Replicas {
         self.groups.get(&group).map(|logged| &logged.replica)
     }
 
-    /// Takes what happened, but for [`Input::Written`]. Does nothing for a group that does not run here.
+    /// Handles any input except [`Input::Written`]. Does nothing for a group that does not run here.
     ///
     /// # Errors
     /// The node must stop.
@@ -145,8 +144,8 @@ impl Replicas {
         Ok(logged.take_work(group))
     }
 
-    /// The write-ahead log has the entries up to this index on disk: they are applied. Does nothing for a group that does
-    /// not run here.
+    /// The write-ahead log has the entries up to this index on disk: they are applied. Does nothing for a group that
+    /// does not run here.
     ///
     /// # Errors
     /// The node must stop.

@@ -1,11 +1,13 @@
-//! Keyspaces with `replication = leaderless`: every replica takes reads and writes, and copies merge (crate `leaderless`).
+//! Keyspaces with `replication = leaderless`: every replica takes reads and writes, and copies merge (crate
+//! `leaderless`).
 //!
-//! Guarantee G-LEADERLESS: with `on_partition = accept` every node takes reads and writes, whichever others it reaches. Nodes
-//! that meet again become the same to the byte, with every change that was acknowledged, and a session sees no effect
-//! without its cause.
+//! Guarantee G-LEADERLESS: with `on_partition = accept` every node accepts reads and writes, whichever others it
+//! reaches. Nodes that meet again become byte-for-byte equal, with every change that was acknowledged, and a session
+//! sees no effect without its cause.
 //!
-//! A write becomes durable in [`log`]: the replica logs it, and its client and the other replicas hear of it once the entry
-//! is on disk. Where a keyspace has fewer copies than there are nodes, requests go to a replica elsewhere (`remote`).
+//! A write becomes durable in [`log`]: the replica logs it, and its client and the other replicas hear of it once the
+//! entry is on disk. Where a keyspace has fewer copies than there are nodes, requests go to a replica elsewhere
+//! (`remote`).
 
 mod answers;
 mod batches;
@@ -39,7 +41,7 @@ use log::{ReplicaError, Replicas, Work};
 pub(crate) use requests::cannot;
 pub(crate) use rows::OnlyRead;
 
-/// Ticks before a request's deadline at which its replica says how far the request came.
+/// Ticks before a request's deadline at which its replica reports how far the request got.
 const TICKS_BEFORE_DEADLINE: u64 = 4;
 
 /// All leaderless groups of a node: their replicas here, and the way to those elsewhere.
@@ -70,7 +72,7 @@ fn fatal(group: GroupId) -> impl Fn(ReplicaError) -> Fatal {
 }
 
 impl LeaderlessGroups {
-    /// Starts a group with what the log on disk holds of it.
+    /// Starts a group from its recovered log.
     pub fn start(
         &mut self,
         host: &mut Host<'_>,
@@ -98,7 +100,7 @@ impl LeaderlessGroups {
         Ok(())
     }
 
-    /// Stops a group whose keyspace was deleted. Answers whether it ran here.
+    /// Stops a group whose keyspace was deleted. Returns whether it ran here.
     pub fn stop(&mut self, group: GroupId) -> bool {
         self.replicas.stop(group)
     }
@@ -186,7 +188,7 @@ impl LeaderlessGroups {
         Ok(())
     }
 
-    /// A request was answered: what its replica says of it does not matter any more.
+    /// Forgets a request that was answered: its replica's response no longer matters.
     pub fn forget(&mut self, id: u64) {
         self.requests.remove(&id);
     }

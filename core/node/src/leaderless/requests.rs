@@ -1,5 +1,5 @@
-//! Requests of clients, translated for a replica. What a leaderless keyspace does not support is refused with the reason, and
-//! with an alternative.
+//! Requests of clients, translated for a replica. A request that a leaderless keyspace does not support is refused with
+//! the reason, and with an alternative.
 
 use keyspace::{Command, Expect, KeyRange, Query};
 use leaderless::{Change, Request as Ask, Span};
@@ -133,7 +133,8 @@ pub(super) fn refuse_for_space(host: &Host<'_>, ask: &Ask) -> Option<Problem> {
     }
 }
 
-/// Adds the siblings that a client has read to the changes that it has seen: they are replaced where they are.
+/// Adds the siblings that a client has read to the changes that it has seen, so that they are replaced only at a
+/// replica that has them.
 fn with_what_was_read(mut after: VersionVector, op: &Op) -> Result<VersionVector, Problem> {
     let Op::Command(Command::Operate { operations, .. }) = op else { return Ok(after) };
     let read = operations.iter().filter_map(|operation| match operation {

@@ -1,6 +1,6 @@
-//! The rows of a replica in the state store, as entries of its log that are applied together change them.
+//! The rows of a replica in the state store, as a batch of its log entries changes them.
 //!
-//! Copies that merge can be longer than one row: the rest is in rows of its own.
+//! A merged value can be longer than one row. The rest is then in rows of its own.
 
 use leaderless::Rows;
 use storage::{GroupState, ReadRows, Row, RowMeta, Store, StoreError, WriteRows, rows::row_hash};
@@ -10,29 +10,29 @@ use types::GroupId;
 const WHOLE: u8 = b'r';
 /// First byte of the keys of rows that continue a long one.
 const REST: u8 = b'x';
-/// Length of every row of a long one but the last, in bytes. Part of the format on disk: with another length, stored rows
-/// would be read truncated.
+/// Length of every row of a long one but the last, in bytes. Part of the format on disk: with another length, stored
+/// rows would be read truncated.
 const ROW_PART_BYTES: usize = 1_536 * 1024;
 // The store must accept such rows.
 const _: () = assert!(ROW_PART_BYTES <= types::limits::VALUE_BYTES_MAX);
 
-/// A group's rows, which entries change that are applied together.
+/// A group's rows, for a batch of entries that are applied together.
 pub(super) struct StoreRows<'a> {
     store: &'a mut Store,
     group: GroupId,
     state: GroupState,
-    /// The first failure: rows are set without an answer.
+    /// The first failure. It is kept because setting a row returns no result.
     failed: Option<StoreError>,
 }
 
 impl<'a> StoreRows<'a> {
-    /// The rows, while the entries after the last are applied, or none.
+    /// The rows, for applying the next entries, if there are any.
     pub fn new(store: &'a mut Store, group: GroupId) -> StoreRows<'a> {
         let state = store.state(group);
         StoreRows { store, group, state, failed: None }
     }
 
-    /// So many entries are applied.
+    /// Ends the batch: records that `entries` more entries are applied.
     ///
     /// # Errors
     /// When the store failed meanwhile.
@@ -43,7 +43,7 @@ impl<'a> StoreRows<'a> {
         self.failed.map_or(Ok(()), Err)
     }
 
-    /// Sets one row, and answers what was there.
+    /// Sets one row, and returns the metadata of the previous row.
     fn set(&mut self, key: &[u8], value: Option<Vec<u8>>) -> Result<Option<RowMeta>, StoreError> {
         let old = self.store.meta(self.group, key)?;
         if let Some(old) = &old {
@@ -73,7 +73,7 @@ impl<'a> StoreRows<'a> {
         Ok(old)
     }
 
-    /// Sets a row and what of it is in others. A full part says that there is another.
+    /// Sets a row and its continuation rows. A full part means that another part follows.
     fn set_all(&mut self, key: &[u8], mut row: Option<Vec<u8>>) -> Result<(), StoreError> {
         for number in 0.. {
             let is_full = |part: &&mut Vec<u8>| part.len() >= ROW_PART_BYTES;
@@ -93,7 +93,7 @@ impl<'a> StoreRows<'a> {
     }
 }
 
-/// The same rows where nothing changes them.
+/// Read-only view of the same rows.
 pub(crate) struct OnlyRead<'a> {
     pub rows: &'a dyn ReadRows,
     pub group: GroupId,

@@ -1,5 +1,5 @@
-//! The list of superseded writes of a keyspace without a leader, as this node has it: all nodes that meet come to have the same
-//! (guarantee G-SUPERSEDED, [`leaderless::Superseded`]).
+//! This node's list of the superseded writes of a leaderless keyspace. The lists of nodes that meet converge (guarantee
+//! G-SUPERSEDED, [`leaderless::Superseded`]).
 
 use storage::Store;
 use types::{Problem, contract::Replication};
@@ -20,10 +20,10 @@ const PAGE_BYTES: usize = 256 * 1024;
 const SHARD_BYTES: usize = 4;
 
 impl LeaderlessGroups {
-    /// The list after a place, as this node has it: perhaps without what it has not heard of yet.
+    /// This node's list after position `after`. It may lack writes that this node has not heard of yet.
     ///
     /// # Errors
-    /// When the store cannot be read: the node must stop. Inside that, when the keyspace has no such list here.
+    /// Outer: the store cannot be read, and the node must stop. Inner: the keyspace has no such list here.
     pub fn superseded(
         &self,
         store: &Store,

@@ -52,12 +52,13 @@ impl Peers {
         self.unreachable.insert(peer);
     }
 
-    /// Makes a pulse to every peer due, because its content changed.
+    /// Makes a heartbeat to every peer due, because its content changed.
     pub fn hasten_pulses(&mut self, config: &NodeConfig) {
         config.peers().for_each(|peer| self.suspicion.on_back(peer));
     }
 
-    /// Sends the pulses that are due. All other messages of this poll must be in `out`, since they can replace a pulse.
+    /// Sends the heartbeats that are due. All other messages of this poll must be in `out`, since they can replace a
+    /// heartbeat.
     pub fn send_pulses(
         &mut self,
         now: Now,
@@ -97,8 +98,8 @@ impl Peers {
         others.map(|peer| self.suspicion.status(now, *peer)).collect()
     }
 
-    /// Whether to send a peer requests now. If not they wait until it is heard, or for another node. So a write that can
-    /// still be carried out elsewhere does not end as one of unknown outcome.
+    /// Whether to send a peer requests now. Otherwise the requests wait until the peer is heard, or for another node. A
+    /// write that can still be carried out elsewhere thus does not end with an unknown outcome.
     pub fn seems_there(&self, now: Now, peer: NodeId) -> bool {
         !self.unreachable.contains(&peer) && !self.suspicion.suspects(now, peer)
     }

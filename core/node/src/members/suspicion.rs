@@ -1,12 +1,12 @@
 //! Failure detector for each peer: phi accrual (Hayashibara, Défago, Yared and Katayama, "The φ accrual failure
 //! detector", SRDS 2004).
 //!
-//! Every node sends something to every other at least once per heartbeat: a pulse, if there is nothing else. Phi
-//! measures how unusual a peer's silence is, given the intervals between its messages: at phi 3, a living peer is
-//! silent for so long once in a thousand times.
+//! Every node sends something to every other at least once per heartbeat interval: a heartbeat, if there is nothing
+//! else. Phi measures how unusual a peer's silence is, given the intervals between its messages: at phi 3, a living
+//! peer is silent for so long once in a thousand times.
 //!
-//! Guarantee G-SUSPICION: a peer that falls silent is suspected, the sooner the more regularly it spoke; one message
-//! from it ends that.
+//! Guarantee G-SUSPICION: a peer that falls silent is suspected. The more regular its messages were, the sooner it is
+//! suspected. One message from the peer ends the suspicion.
 //!
 //! A suspicion is a guess. It is shown in the status, and requests are not forwarded to a suspected leader: they wait
 //! for a message from it, or for the next leader. Elections ignore suspicions, since consensus has its own timeouts.
@@ -22,12 +22,13 @@ const INTERVALS_MAX: usize = 64;
 const INTERVALS_MIN: usize = 8;
 /// Longest counted interval, in heartbeats, so that an outage does not distort the mean.
 const HEARTBEATS_MAX: u64 = 10;
-/// Pulses also say how fast the sender's log is: they come at least so often, in milliseconds.
+/// Longest interval between heartbeats, in milliseconds. They also report the speed of the sender's log.
 const PULSE_EVERY_MS: u64 = 1_000;
 /// Phi from which a peer is suspected: a living peer is silent for so long once in 100 million times.
 const SUSPECTED_FROM: Phi = Phi(800);
-/// Phi of silences that are longer than the mean interval by 0, ½, 1, 1½ … standard deviations: what is left of the normal distribution, as its
-/// negative decimal logarithm. Whole numbers, so that every machine comes to the same.
+/// Phi of silences that are longer than the mean interval by 0, ½, 1, 1½ … standard deviations: the negative decimal
+/// logarithm of the normal distribution's tail. The values are integers, so that every machine computes the same
+/// result.
 const PHI_BY_HALF_DEVIATIONS: [u64; 17] =
     [30, 51, 80, 118, 164, 221, 287, 363, 450, 547, 654, 772, 901, 1040, 1189, 1350, 1521];
 
@@ -60,7 +61,7 @@ pub struct PeerStatus {
     pub phi: Option<Phi>,
     /// Whether it seems to have failed.
     pub suspected: bool,
-    /// Typical time of its log's syncs, in microseconds, by its last pulse; `None` when it wrote little.
+    /// Typical time of its log's syncs, in microseconds, by its last heartbeat; `None` when it wrote little.
     pub log_sync_us: Option<u64>,
 }
 
@@ -76,13 +77,13 @@ struct Heard {
     log_sync_us: Option<u64>,
 }
 
-/// Failure detectors of all peers, and the pulses that this node owes them.
+/// Failure detectors of all peers, and the heartbeats that this node owes them.
 #[derive(Clone, Debug)]
 pub struct Suspicion {
     heartbeat_ms: u64,
     ticked_ms: Option<u64>,
     heard: BTreeMap<NodeId, Heard>,
-    /// Times of this node's last message and last pulse to each peer.
+    /// Times of this node's last message and last heartbeat to each peer.
     said_ms: BTreeMap<NodeId, (u64, Option<u64>)>,
 }
 
@@ -110,7 +111,8 @@ impl Suspicion {
         self.said_ms.entry(to).or_default().0 = now.mono_ms;
     }
 
-    /// Whether a peer is owed a pulse: it was told nothing for a heartbeat, or had none for a second. Then it counts as sent.
+    /// Whether a peer is owed a heartbeat: it was sent nothing for a heartbeat interval, or no heartbeat for a second.
+    /// If so, the heartbeat counts as sent.
     pub fn owes_pulse(&mut self, now: Now, to: NodeId) -> bool {
         let (said_ms, pulse_ms) = self.said_ms.entry(to).or_default();
         let owes = now.mono_ms >= *said_ms + self.heartbeat_ms
@@ -121,14 +123,15 @@ impl Suspicion {
         owes
     }
 
-    /// Takes the typical sync time of a peer's log from its pulse; 0 when the peer cannot tell.
+    /// Records the typical sync time of a peer's log from its heartbeat; 0 when the peer does not know it.
     pub fn on_pulse(&mut self, from: NodeId, log_sync_us: u64) {
         if let Some(heard) = self.heard.get_mut(&from) {
             heard.log_sync_us = (log_sync_us > 0).then_some(log_sync_us);
         }
     }
 
-    /// A peer is heard for the first time, or again: what it was told meanwhile may be lost, and it is owed a pulse.
+    /// Notes that a peer is heard for the first time, or again. Messages sent to it meanwhile may be lost, so it is
+    /// owed a heartbeat.
     pub fn on_back(&mut self, from: NodeId) {
         self.said_ms.remove(&from);
     }
@@ -151,12 +154,12 @@ impl Suspicion {
         }
     }
 
-    /// Whether a peer said anything since this node started.
+    /// Whether a peer sent a message since this node started.
     pub fn has_heard(&self, peer: NodeId) -> bool {
         self.heard.contains_key(&peer)
     }
 
-    /// Whether a peer said anything in the last `within_ms`.
+    /// Whether a peer sent a message in the last `within_ms`.
     pub fn has_heard_within(&self, now: Now, peer: NodeId, within_ms: u64) -> bool {
         self.heard.get(&peer).is_some_and(|heard| now.mono_ms.saturating_sub(heard.last_ms) <= within_ms)
     }
@@ -193,7 +196,8 @@ impl Heard {
         }
     }
 
-    /// No peer is taken for more regular than `deviation_ms_min`: a machine that is busy for a moment has not failed.
+    /// Phi of a silence. The deviation counts as at least `deviation_ms_min`: a machine that is busy for a moment has
+    /// not failed.
     fn phi(&self, silent_ms: u64, deviation_ms_min: u64) -> Option<Phi> {
         if self.intervals_ms.len() < INTERVALS_MIN {
             return None;

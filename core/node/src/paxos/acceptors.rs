@@ -1,9 +1,9 @@
-//! The acceptors of this node: their replies to proposers, and their promises and accepted registers, which are rows that the
-//! group's own log changes.
+//! The acceptors of this node: their replies to proposers, and their promises and accepted registers, which are rows
+//! that the group's own log changes.
 //!
 //! A key's register is the row of that key; a deleted key has one too, until all acceptors have forgotten it
-//! ([`super::deletions`]). Beside it is a record of two ballots: the highest promised, and that of the register. Both change in
-//! one entry. One more record is the floor of all keys without a register.
+//! ([`super::deletions`]). Beside it is a record of two ballots: the highest promised, and that of the register. Both
+//! change in one entry. One more record is the floor of all keys without a register.
 
 use paxos::{Acceptor, Ballot, Floor, Held, KEY_BYTES_MAX, Question, Register, Reply};
 use storage::{ReadRows, Store, StoreError};
@@ -20,9 +20,9 @@ use crate::{
     engine::Host,
 };
 
-/// Replies that wait for the log, per group. Beyond, none is given: the proposer repeats its question.
+/// Most replies that wait for the log, per group. Further requests get no reply: the proposer repeats them.
 const UNSENT_MAX: usize = 16_384;
-/// A register grows by no more when its key is deleted: by marks of nodes that had not changed it.
+/// Most bytes by which a register grows when its key is deleted, through the marks of nodes that had not changed it.
 const DELETION_BYTES: u64 = 256;
 /// Letter of the records with a key's ballots.
 const BALLOTS: u8 = b'b';
@@ -48,7 +48,8 @@ fn record_key(key: &[u8]) -> Vec<u8> {
     [&RESERVED_KEY_PREFIX[..], &[BALLOTS], key].concat()
 }
 
-/// A key's acceptor, and the index of the entry that changed it last. One that has accepted nothing has promised what the floor says.
+/// A key's acceptor, and the index of the entry that changed it last. An acceptor that has accepted nothing has made
+/// the floor's promise.
 pub(super) fn acceptor(store: &Store, group: GroupId, key: &[u8]) -> Result<(Acceptor, u64), AcceptorError> {
     let (mut acceptor, mut index) = (Acceptor::default(), 0);
     if let Some(record) = store.get(group, &record_key(key))? {
@@ -64,10 +65,10 @@ pub(super) fn acceptor(store: &Store, group: GroupId, key: &[u8]) -> Result<(Acc
     Ok((acceptor, index))
 }
 
-/// Some keys, and where to go on; `None` after the last.
+/// A batch of keys, and the key to continue at; `None` after the last.
 type SomeKeys = (Vec<Vec<u8>>, Option<Vec<u8>>);
 
-/// The next keys, at most so many, that this node's acceptors have anything of.
+/// The next keys for which this node's acceptors have state, at most `max`.
 pub(super) fn keys_from(
     store: &Store,
     group: GroupId,
@@ -104,7 +105,8 @@ pub(super) fn held(store: &Store, group: GroupId, key: &[u8]) -> Result<Held, Ac
 }
 
 impl PaxosGroups {
-    /// A proposer asks this node's acceptor of a key. The answer leaves once what it says is durable.
+    /// Handles a proposer's request to this node's acceptor of a key. The reply leaves once the state that it reports
+    /// is durable.
     pub(super) fn on_ask(
         &mut self,
         host: &mut Host<'_>,
@@ -137,7 +139,7 @@ impl PaxosGroups {
         Ok(())
     }
 
-    /// The answer, and the index that must be durable before it leaves. `None`: there is no room to note it.
+    /// The reply, and the index that must be durable before it leaves. `None`: there is no room to record the change.
     fn answer_question(
         &mut self,
         host: &mut Host<'_>,
@@ -205,8 +207,9 @@ impl PaxosGroups {
 }
 
 impl PaxosGroups {
-    /// A deletion is to be forgotten everywhere: this acceptor has it from now on, or has nothing, and takes nothing older. Not while a change of the
-    /// key is open here: the register says whether it was carried out.
+    /// First step of forgetting a deletion everywhere. From now on this acceptor holds the deletion or nothing, and
+    /// accepts nothing older. The step is refused while a change of the key is open here, because the register shows
+    /// whether that change was carried out.
     fn settle(
         &mut self,
         host: &mut Host<'_>,
@@ -245,7 +248,7 @@ impl PaxosGroups {
         Ok(if has_room { Some((self.note(host, group, changes)?, Reply::Accepted)) } else { None })
     }
 
-    /// Every acceptor has settled. Nobody waits for an answer.
+    /// Removes a deleted key's rows after every acceptor has settled. No proposer waits for a reply.
     fn forget_key(
         &mut self,
         host: &mut Host<'_>,
@@ -283,7 +286,7 @@ impl PaxosGroups {
         Ok(())
     }
 
-    /// Changes rows; answers the index that makes it last.
+    /// Changes rows. Returns the index of the entry that makes the change durable.
     fn note(
         &mut self,
         host: &mut Host<'_>,

@@ -15,7 +15,7 @@ use crate::{api::Fatal, engine::Host};
 
 /// Keys under way at once.
 const KEYS_MAX: usize = 256;
-/// Numbers of these operations come after it, those of requests before.
+/// Ids of these operations are above this number, and ids of requests are below it.
 const FIRST_ID: u64 = 1 << 63;
 
 /// Progress of deciding all registers anew.
@@ -30,15 +30,15 @@ pub(super) struct DecideAnew {
 #[derive(Debug)]
 struct Running {
     run: u64,
-    /// Groups to go through, the present one last.
+    /// Remaining groups, with the current group last.
     groups: Vec<GroupId>,
-    /// Where to go on in it.
+    /// Key at which the current group continues.
     next: Vec<u8>,
     open: BTreeSet<u64>,
 }
 
 impl DecideAnew {
-    /// An operation was decided. Answers whether it was one of these.
+    /// Notes that an operation was decided. Returns whether it belongs to deciding anew.
     pub(super) fn decided(&mut self, id: u64) -> bool {
         if let Some(running) = &mut self.running {
             running.open.remove(&id);
@@ -46,7 +46,8 @@ impl DecideAnew {
         id >= FIRST_ID
     }
 
-    /// No majority answers: what was asked is lost, and the run does not end.
+    /// Abandons the run, for example because no majority responds. Its open operations are lost, and the run does not
+    /// complete.
     pub(super) fn interrupt(&mut self) {
         self.running = None;
     }
@@ -58,8 +59,8 @@ impl PaxosGroups {
         self.anew.done
     }
 
-    /// Begins to decide all registers anew, under a number that [`crate::NodeStatus::decided_anew`] shows once that is done.
-    /// Another run that is under way is given up.
+    /// Begins to decide all registers anew, under a number that [`crate::NodeStatus::decided_anew`] shows once that is
+    /// done. Another run that is under way is given up.
     pub fn decide_anew(&mut self, run: u64) {
         let anew = &self.anew;
         if anew.done == run || anew.running.as_ref().is_some_and(|running| running.run == run) {

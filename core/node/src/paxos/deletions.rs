@@ -1,7 +1,9 @@
-//! Removal of what deleted keys leave behind: see [`paxos::Floor`] for why it takes all acceptors, and two steps.
+//! Removal of the rows that deleted keys leave behind. [`paxos::Floor`] explains why it takes all acceptors, and two
+//! steps.
 //!
-//! Each deletion is the business of the node whose ballot it has. That node looks through its own registers, some in each second, so that nothing is lost by a
-//! restart; while any node is away nothing is removed. A step that is lost is done again when its register comes up the next time.
+//! The node whose ballot a deletion has is responsible for it. That node scans its own registers, a batch each second,
+//! so that a restart loses nothing. Nothing is removed while any node is away. A lost step is repeated when the scan
+//! next reaches its register.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,13 +20,14 @@ const EVERY_MS: u64 = 1_000;
 const KEYS_MAX: usize = 256;
 /// Maximum length of their rows in bytes, without the last one.
 const BYTES_MAX: usize = 1024 * 1024;
-/// Acceptors that have not settled by then are asked again another time, in milliseconds.
+/// Time after which a round is abandoned if some acceptors have not settled, in milliseconds. A later scan asks them
+/// again.
 const PATIENCE_MS: u64 = 2_000;
 
 /// Deleted keys of one group that acceptors are about to forget.
 #[derive(Debug, Default)]
 pub(super) struct Deletions {
-    /// Where to go on looking.
+    /// Key at which the scan continues.
     next: Vec<u8>,
     looked_ms: u64,
     /// Deletions that acceptors were asked to settle, by the number of the round.
@@ -39,7 +42,7 @@ struct Settling {
 }
 
 impl PaxosGroups {
-    /// A tick passed: asks all acceptors to settle what this node deleted, if it is time to look for that.
+    /// On a tick: asks all acceptors to settle this node's deletions, if a scan is due.
     pub(super) fn settle_deleted(&mut self, host: &mut Host<'_>, group: GroupId) -> Result<(), Fatal> {
         let deletions = &mut self.keys(group).deletions;
         let patience_ms = if deletions.settling.is_empty() { EVERY_MS } else { PATIENCE_MS };
@@ -91,7 +94,8 @@ impl PaxosGroups {
         Ok(deleted)
     }
 
-    /// An acceptor answered in this round. Once all have settled, all may forget. Answers whether it was such a round.
+    /// Handles an acceptor's reply in this round. Once all acceptors have settled, all may forget the key. Returns
+    /// whether the round settles a deletion.
     pub(super) fn settled(
         &mut self,
         host: &mut Host<'_>,

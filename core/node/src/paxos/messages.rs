@@ -1,4 +1,5 @@
-//! Questions and answers of the crate `paxos` as peer messages, and back. What a peer says is checked here.
+//! Conversion between the requests and replies of the crate `paxos` and peer messages. Peers' messages are validated
+//! here.
 
 use bytes::Bytes;
 use paxos::{Ballot, COUNTER_MAX, Question, Reply};

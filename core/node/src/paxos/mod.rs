@@ -1,12 +1,12 @@
 //! Keyspaces with `replication = paxos`: the node that receives a request decides the key with a majority; nothing is
 //! forwarded.
 //!
-//! Each key has an acceptor on every node (`acceptors`) and, while requests for it are under way here, a proposer (crate
-//! `paxos`). Promises and accepted registers are entries of the group's own log ([`crate::own_log`]), and an acceptor's reply waits
-//! until they are on disk.
+//! Each key has an acceptor on every node (`acceptors`) and, while requests for it are under way here, a proposer
+//! (crate `paxos`). Promises and accepted registers are entries of the group's own log ([`crate::own_log`]), and an
+//! acceptor's reply waits until they are on disk.
 //!
-//! Guarantee G-PAXOS, for the node's part: no reply of an acceptor leaves before what it says is durable, and a client
-//! whose request is refused is told truly whether its change may have been carried out.
+//! Guarantee G-PAXOS, for the node's part: no reply of an acceptor leaves before the state that it reports is durable,
+//! and the refusal of a client's request states truthfully whether its change may have been carried out.
 
 mod acceptors;
 mod answers;
@@ -38,8 +38,8 @@ use crate::{
 };
 pub(crate) use requests::cannot;
 
-/// Proposers kept per group, with the promise for their next ballot. Beyond, idle ones are dropped together: the next change
-/// of their keys takes another round trip.
+/// Most proposers kept per group, with the promise for their next ballot. Above this number all idle proposers are
+/// dropped: the next change of their keys takes another round trip.
 const PROPOSERS_MAX: usize = 4_096;
 /// Wait of a request for a majority after another request was refused for lack of one, in milliseconds: long enough
 /// to notice that the majority is back.
@@ -55,7 +55,7 @@ pub(crate) struct PaxosGroups {
     rounds: u64,
     random: ChaCha8Rng,
     anew: decide_anew::DecideAnew,
-    /// A tick passed since the last poll: waits for a time are checked.
+    /// A tick passed since the last poll, so timers must be checked.
     ticked: bool,
 }
 
@@ -123,7 +123,7 @@ impl PaxosGroups {
         }
     }
 
-    /// Starts a group with what the log on disk holds of it. The revisions of a new group's keys are above `revisions_from`.
+    /// Starts a group from its recovered log. The revisions of a new group's keys are above `revisions_from`.
     pub fn start(
         &mut self,
         host: &mut Host<'_>,
@@ -135,7 +135,7 @@ impl PaxosGroups {
         self.begin_revisions(host, group, revisions_from)
     }
 
-    /// Stops a group whose keyspace was deleted. Answers whether it ran here.
+    /// Stops a group whose keyspace was deleted. Returns whether it ran here.
     pub fn stop(&mut self, group: GroupId) -> bool {
         let ran = self.logs.stop(group);
         if ran {
@@ -201,12 +201,12 @@ impl PaxosGroups {
         }
     }
 
-    /// The write-ahead log has a group's entries up to this one on disk: replies that rest on them may leave.
+    /// The write-ahead log has a group's entries up to this one on disk: replies that depend on them may leave.
     pub fn written(&mut self, group: GroupId, index: u64) {
         self.logs.written(group, index);
     }
 
-    /// A tick passed. [`PaxosGroups::poll`] looks at what waits for a time.
+    /// Notes a tick. [`PaxosGroups::poll`] checks the timers.
     pub fn tick(&mut self) {
         self.ticked = true;
     }
@@ -326,7 +326,7 @@ impl PaxosGroups {
         }
     }
 
-    /// Lets a key's proposer take a reply, if there is one, and do what it can.
+    /// Gives a key's proposer a reply, if there is one, and lets the proposer advance.
     fn step_key(
         &mut self,
         host: &mut Host<'_>,

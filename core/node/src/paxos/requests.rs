@@ -1,5 +1,5 @@
-//! Requests that a Paxos keyspace supports: reads, puts and deletes of single keys, with conditions and idempotency keys. All
-//! others are refused with the reason, and with an alternative.
+//! Requests that a Paxos keyspace supports: reads, puts and deletes of single keys, with conditions and idempotency
+//! keys. All others are refused with the reason, and with an alternative.
 
 use keyspace::{Command, Query};
 use paxos::{Change, KEY_BYTES_MAX, Once, Operation, VALUE_BYTES_MAX, restored};

@@ -1,8 +1,8 @@
 //! Carries out each forwarded request at most once, though the network may repeat it.
 //!
-//! Every try has a number of its own, and a node remembers which numbers it has taken or refused. A
-//! copy is dropped without an answer, whatever has become of the leadership meanwhile: a refusal
-//! would say that nothing happened, while the first copy may be in the log.
+//! Every try has a number of its own, and a node remembers which numbers it has accepted or refused. A copy is dropped
+//! without an answer, whatever has become of the leadership meanwhile: a refusal would say that nothing happened, while
+//! the first copy may be in the log.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -28,8 +28,8 @@ struct Boot {
 }
 
 impl ForwardsSeen {
-    /// Whether this request is new. One that is not must be dropped without an answer: the first
-    /// copy's answer is the true one.
+    /// Whether this request is new. A repeated request must be dropped without an answer: the first copy's answer is
+    /// the true one.
     pub(crate) fn first_time(&mut self, from: NodeId, boot: u64, id: u64) -> bool {
         let boots = self.peers.entry(from).or_default();
         if !boots.iter().any(|known| known.boot == boot) {

@@ -74,14 +74,14 @@ pub(crate) enum Origin {
         /// The group.
         group: GroupId,
     },
-    /// Nobody: the client was answered before, or the node needs no answer.
+    /// No receiver: the client was answered before, or the node needs no answer.
     Nobody,
     /// A client of this node, about the list of lost writes.
     LostTask {
         /// The driver's name for it.
         token: u64,
     },
-    /// This node, to put what a group's log loses onto the list of lost writes; `None`: to decide what is on it.
+    /// This node, to list the writes that a group's log loses as lost writes; `None`: to decide the listed writes.
     LostReport {
         /// The group.
         group: Option<GroupId>,

@@ -1,4 +1,4 @@
-//! Keyspaces of typed values: which operations and reads each takes.
+//! Keyspaces of typed values: the operations and reads that each kind supports.
 
 use keyspace::{Command, Query, Txn, TxnOp};
 use types::{
@@ -18,8 +18,8 @@ pub(crate) fn typed_contract(directory: &Directory, keyspace: &str, command: &Co
     directory.get(keyspace).map(|keyspace| keyspace.contract)
 }
 
-/// The refusal of a request that its keyspace's kind of values does not have. The leader decides; a node that
-/// only passes it on says so sooner.
+/// The refusal of a request that its keyspace's kind of values does not support. The leader decides. A node that would
+/// only forward the request refuses it sooner.
 pub(crate) fn refuse_other_kind(directory: &Directory, request: &Request) -> Option<Problem> {
     let keyspace = directory.get(&request.keyspace)?;
     let refused = || refuse_op(keyspace.contract.values, &request.op);
@@ -60,7 +60,7 @@ fn refuse_streams(replication: Replication, op: &Op) -> Option<Problem> {
     })
 }
 
-/// The refusal of times to live where leases are for that.
+/// The refusal of times to live in keyspaces that use leases for that purpose.
 fn refuse_time(replication: Replication, op: &Op) -> Option<Problem> {
     let is_time = |operation: &Operation| {
         matches!(operation, Operation::Expire { .. } | Operation::ExpireAt { .. } | Operation::Persist)
@@ -79,12 +79,12 @@ fn refuse_time(replication: Replication, op: &Op) -> Option<Problem> {
     })
 }
 
-/// The refusal of what a kind of values does not have.
+/// The refusal of an operation that a kind of values does not support.
 pub(crate) fn refuse_op(kind: Values, op: &Op) -> Option<Problem> {
     match op {
         Op::Command(command) | Op::Once(_, command) => refuse_command(kind, command),
         Op::Query(Query::Value { part, .. }) => refuse_part(kind, part),
-        // The key of a lock holds what its holder says, and no value. Parts are looked at one by one.
+        // The key of a lock holds its holder's data, not a typed value. The parts of a batch are checked one by one.
         Op::Query(_)
         | Op::Catalog(_)
         | Op::Lost(_)

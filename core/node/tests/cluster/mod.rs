@@ -22,10 +22,10 @@ pub struct Machine {
     pub files: MemFiles,
     /// Answers by token.
     pub answers: BTreeMap<u64, Answer>,
-    /// What watches were told, by token.
+    /// Events that watches received, by token.
     pub watched: BTreeMap<u64, Vec<WatchEvent>>,
     pub disconnected: Vec<String>,
-    /// What the log may free, as last told.
+    /// Indexes from which the log must keep entries, as the node last reported them.
     pub retained: BTreeMap<GroupId, u64>,
     /// Batches that a slow disk has not written yet, while [`Cluster::slow`] has the node.
     unwritten: Vec<WriteBatch>,
@@ -38,7 +38,7 @@ pub struct Cluster {
     pub cut: BTreeSet<(NodeId, NodeId)>,
     /// Every message is delivered this many times.
     pub copies: usize,
-    /// Every message but consensus and pulses, also those that vanished.
+    /// Every message but consensus and heartbeats, including those that vanished.
     pub sent: Vec<(NodeId, NodeId, PeerMessage)>,
     /// Whether chunks of snapshots vanish.
     pub catch_snapshots: bool,
@@ -54,13 +54,13 @@ pub struct Cluster {
     pub sync_us: BTreeMap<NodeId, u64>,
     /// Nodes whose disk has no room for checkpoints.
     pub full: BTreeSet<NodeId>,
-    /// Which leaders handed over a group since their logs are slow, and when.
+    /// Leadership transfers because of a slow log: time, old leader and group.
     pub slow_hand_overs: Vec<(u64, NodeId, GroupId)>,
     /// The newest cluster version that each node knows from its next start on; those that are not here know all.
     pub knows: BTreeMap<NodeId, u32>,
     /// For how long all nodes have to run a newer version until it is finalized.
     pub finalize_after_s: u64,
-    /// What came of requests to shorten a state file, and where.
+    /// Results of requests to shorten a state file, with their nodes.
     pub shrunk: Vec<(NodeId, Shrunk)>,
     limits: Limits,
     members: Vec<NodeId>,
@@ -130,7 +130,7 @@ impl Cluster {
         }
     }
 
-    /// A node as it finds itself on a disk.
+    /// Recovers a node from a disk.
     pub fn recover(&mut self, id: NodeId, files: &MemFiles) -> Result<(Node, Wal), Fatal> {
         self.boots += 1;
         let disk: Arc<dyn Files> = Arc::new(files.clone());
@@ -178,7 +178,7 @@ impl Cluster {
         self.settle();
     }
 
-    /// Ends the process; what it had not synced is lost with it.
+    /// Ends the process. Its unsynced data is lost.
     pub fn kill(&mut self, id: NodeId) -> MemFiles {
         let machine = self.machines.remove(&id).expect("it runs");
         for other in self.machines.values_mut() {
@@ -350,12 +350,12 @@ impl Cluster {
         }
     }
 
-    /// Tells a node that its disk is full, or that it has room again.
+    /// Notifies a node that its disk is full, or that it has room again.
     pub fn log_space(&mut self, at: NodeId, has_room: bool) {
         self.disk_free(at, if has_room { 1 << 40 } else { 0 });
     }
 
-    /// Tells a node how much of its disk is free.
+    /// Notifies a node of its disk's free space.
     pub fn disk_free(&mut self, at: NodeId, free_bytes: u64) {
         let machine = self.machines.get_mut(&at).expect("it runs");
         let input = Input::Space { free_bytes, log_is_full: false };

@@ -1,8 +1,9 @@
 //! A follower that has no room for more.
 //!
-//! The story: a follower took an entry that filled its backlog, and its acknowledgement was lost. The leader sent the
-//! entry once more, and the follower dropped it for want of room, unacknowledged. So the leader never told it that the
-//! entry is committed, so it was never applied, so there was never room: the follower stood still for ever.
+//! The original failure: a follower accepted an entry that filled its backlog, and its acknowledgement was lost. The
+//! leader sent the entry again, and the follower dropped it unacknowledged for lack of room. The leader therefore never
+//! notified the follower that the entry was committed. The follower never applied it, never had room again, and stalled
+//! forever.
 
 use keyspace::QueryAnswer;
 use node::{Input, ReplyBody};
@@ -21,11 +22,11 @@ fn applied(cluster: &Cluster, node: NodeId) -> u64 {
     cluster.machines[&node].node.group_state(cluster.group()).applied_index
 }
 
-/// It acknowledges what it has, and goes on.
+/// The follower acknowledges the entries that it has, and continues.
 #[test]
 fn a_full_backlog_drains_after_a_lost_acknowledgement() {
     let (mut cluster, leader, follower) = cluster();
-    // The follower has the entry before the leader's own disk does, so it cannot be told yet that it is committed.
+    // The follower has the entry before the leader's own disk does, so it cannot yet be notified of the commit.
     cluster.cut.insert((follower, leader));
     cluster.slow.insert(leader);
     let token = cluster.ask(leader, put("k", &"v".repeat(2_000)), 5_000);
@@ -42,10 +43,10 @@ fn a_full_backlog_drains_after_a_lost_acknowledgement() {
     cluster.call(follower, get("k")).expect("it serves");
 }
 
-/// The story: all who are left had taken an entry that filled their backlogs, and its leader was gone before it had told
-/// that the entry is committed. Only an entry of the next leader's own term commits it (Raft, section 5.4.2), and the
-/// followers refused that for want of room: the group stood still for ever, whoever led, and what waited for it filled its
-/// nodes' requests (`pending_requests_max`), so that the other groups were refused too.
+/// The original failure: all remaining nodes had accepted an entry that filled their backlogs, and its leader was lost
+/// before it announced the commit. Only an entry of the next leader's own term commits such an entry (Raft, section
+/// 5.4.2), and the followers refused that for lack of room. The group stalled forever under any leader. Its waiting
+/// requests filled the nodes' limit (`pending_requests_max`), so that requests to other groups were refused too.
 #[test]
 fn a_backlog_of_which_nothing_is_committed_takes_the_entry_that_commits_it() {
     let (mut cluster, leader, _) = cluster();
@@ -62,9 +63,10 @@ fn a_backlog_of_which_nothing_is_committed_takes_the_entry_that_commits_it() {
     cluster.call(next, put("k", "after it")).expect("two of three take writes");
 }
 
-/// The story: a follower without room had an entry more than it knew to be committed, and the next leader's log was
-/// longer. It asked for what comes behind its own last entry; the follower dropped that unanswered. So the leader never
-/// learnt where the follower's log ends, nor told it what is committed, and a checkpoint, which makes room, never came.
+/// The original failure: a follower without room had one entry beyond its commit index, and the next leader's log was
+/// longer. The leader probed after its own last entry, and the follower dropped the probe unanswered. The leader
+/// therefore never learnt where the follower's log ends, and never sent it the commit index. The checkpoint that makes
+/// room never came.
 #[test]
 fn a_follower_without_room_tells_where_its_log_ends() {
     let (mut cluster, leader, follower) = cluster();
@@ -87,7 +89,7 @@ fn a_follower_without_room_tells_where_its_log_ends() {
     cluster.call(follower, get("k")).expect("two of three serve");
 }
 
-/// Nor does it take what it has no room for.
+/// A follower accepts no entries that it has no room for.
 #[test]
 fn a_follower_without_room_takes_nothing_new() {
     let (mut cluster, leader, follower) = cluster();

@@ -19,7 +19,8 @@ fn both() -> Op {
     Op::from(Txn { then: vec![add("one"), add("other")], ..Txn::default() })
 }
 
-/// A shard as a node's checkpoint has it, once it has all that the session has seen; `meanwhile` goes on until then.
+/// A shard as a node's checkpoint has it, once the checkpoint has all that the session has seen. `meanwhile` runs until
+/// then.
 fn view(
     cluster: &mut Cluster,
     at: NodeId,
@@ -69,7 +70,7 @@ fn a_backup_is_of_one_revision_while_writes_go_on() {
         });
         views.push((view, before + written));
     }
-    // Read only now: all that was written since is not in them.
+    // Read the views only now: they must contain no later write.
     for (view, acknowledged) in &views {
         let rows = read(view);
         let values: Vec<&[u8]> = rows.iter().map(|row| &row.row.value[..]).collect();
@@ -143,7 +144,8 @@ fn what_comes_back_is_as_it_was_and_its_leases_end_in_their_time() {
         assert_eq!(row(&mut to, "short"), None, "its lease had 400 ms left");
         assert!(row(&mut to, "long").is_some() && row(&mut to, "kept").is_some());
 
-        // Conditions on what clients know hold, and new revisions are above all that they can have seen.
+        // Conditions on revisions that clients know still hold, and new revisions are above all that clients can have
+        // seen.
         let known = rows.iter().find(|row| row.key == b"kept").unwrap().row.mod_revision;
         let change = Command::Put {
             key: b"kept".into(),

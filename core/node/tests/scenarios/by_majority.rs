@@ -74,7 +74,7 @@ fn refuses(cluster: &mut Cluster, at: NodeId, op: Op, options: Options) {
     assert_eq!((refused.code, refused.applied), (ErrorCode::NoQuorum, Applied::NotApplied));
 }
 
-/// What a write waits for can be changed, and each can ask for less: neither may make others miss it.
+/// The contract's `ack` can be changed, and each write can request less. Neither may make reads miss a write.
 #[test]
 fn reads_ask_a_majority_whatever_writes_wait_for() {
     let mut cluster = cluster(Ack::All);
@@ -102,7 +102,7 @@ fn reads_ask_a_majority_whatever_writes_wait_for() {
 #[test]
 fn a_node_that_starts_alone_knows_that_it_is() {
     let mut cluster = cluster(Ack::Quorum);
-    // With what comes after it the log says that the keyspace is there for good.
+    // The entries after the creation make the log record that the keyspace is committed.
     let next = Op::Catalog(CatalogOp::Create(Contract::default()));
     assert!(created(call(&mut cluster, NodeId(0), "next", next)).1);
     cluster.isolate(NodeId(0));

@@ -87,7 +87,7 @@ fn alterations_are_compare_and_sets_on_the_version() {
     assert!(late.message.contains("version 2"), "{late}");
     let late = call(&mut cluster, NodeId(2), "orders", delete(Some(1))).expect_err("of another version");
     assert_eq!(late.code, ErrorCode::Conflict);
-    // At the same time through three nodes: one wins, the others are told.
+    // Concurrent changes through three nodes: one wins, and the others are refused.
     let asked: Vec<u64> = (0..3)
         .map(|node| {
             let change = format!(r#"{{"idempotency_ttl_s":{}}}"#, 100 + node);
@@ -155,7 +155,7 @@ fn a_deleted_keyspace_is_gone_everywhere_and_its_name_is_free() {
     );
 }
 
-/// Whoever waits when the keyspace goes is told so at once, and what may have become of the request.
+/// Requests that wait when their keyspace is deleted are answered at once, with their possible outcome.
 #[test]
 fn requests_that_wait_are_answered_when_their_keyspace_goes() {
     let mut cluster = Cluster::new(3, Limits::default());

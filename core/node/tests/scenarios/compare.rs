@@ -1,4 +1,4 @@
-//! Replicas whose state is not what their log comes to: found by comparison, not read any more, and rebuilt.
+//! Replicas whose state does not match their log: they are found by comparison, no longer read, and rebuilt.
 
 use std::sync::Arc;
 
@@ -145,7 +145,7 @@ fn without_a_majority_the_difference_is_told_and_all_go_on() {
         assert_eq!(status(&cluster, node).differs_at_index, None);
     }
     assert!(cluster.call(bad, put("k", "again")).is_ok());
-    // An operator who knows which is right says so.
+    // An operator who knows the correct replica orders the rebuild of the other.
     cluster.machines.get_mut(&bad).expect("it runs").node.rebuild("default").expect("there is another");
     cluster.run_ms(8_000);
     assert_eq!(status(&cluster, bad).state_hash, status(&cluster, leader).state_hash);

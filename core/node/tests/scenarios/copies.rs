@@ -1,4 +1,4 @@
-//! What nodes say of keyspaces that nobody leads.
+//! Status that nodes report of keyspaces without a leader.
 
 use node::{CatalogOp, LeaderlessStatus, Op, PaxosStatus};
 use types::{
@@ -39,7 +39,7 @@ fn paxos(cluster: &Cluster, at: NodeId) -> PaxosStatus {
     status.paxos.into_iter().next().expect("it runs")
 }
 
-/// What node 0 thinks that another lacks.
+/// Number of changes that another node lacks, according to node 0.
 fn lacks(cluster: &Cluster, node: NodeId) -> u64 {
     let peers = leaderless(cluster, NodeId(0)).peers;
     peers.iter().find(|peer| peer.node == node).expect("it is a member").lacks_changes

@@ -1,7 +1,7 @@
 //! Runs `testdata/degrade/*.txt`: requests to the keyspace `shop` of five nodes, through partitions and restarts.
 //!
-//! A request is `NODE [OPTION=VALUE]... VERB ARGUMENT...`. Provisional writes are named `p1`, `p2`, … in the order of their
-//! responses, and `@N` is a text of N bytes.
+//! A request is `NODE [OPTION=VALUE]... VERB ARGUMENT...`. Provisional writes are named `p1`, `p2`, … in the order of
+//! their responses, and `@N` is a text of N bytes.
 
 use keyspace::{
     Command, Expect, IdempotencyKey, KeyRange, Outcome, Query, QueryAnswer,

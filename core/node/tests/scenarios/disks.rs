@@ -10,7 +10,7 @@ use storage::{OwnDisk, PeerRecords};
 use types::{ClusterId, DiskId, NodeId, Starts};
 use wire::{Features, Hello};
 
-/// A machine: what its disk says of itself, and its running process.
+/// A machine: its disk's identity and records, and its running process.
 struct Machine {
     id: NodeId,
     members: Vec<NodeId>,
@@ -45,7 +45,7 @@ impl Machines {
         }
     }
 
-    /// Three that have begun together and hold data.
+    /// Three machines that have begun together and hold data.
     fn begun() -> Machines {
         Machines::new().begin()
     }
@@ -85,7 +85,7 @@ impl Machines {
         (self.all[node].disk, self.all[node].has_data) = (None, false);
     }
 
-    /// One dials the other. Answers what each makes of it.
+    /// One machine dials the other. Returns each side's verdict.
     fn meet(&mut self, one: usize, other: usize, now_ms: u64) -> [Result<(), Mismatch>; 2] {
         let there = self.hears(other, one, now_ms);
         let here = self.hears(one, other, now_ms);

@@ -15,7 +15,7 @@ use crate::cluster::Cluster;
 
 const NODES: [NodeId; 3] = [NodeId(0), NodeId(1), NodeId(2)];
 
-/// Creates a keyspace of counters with so many copies, and says who has them, and one who has none.
+/// Creates a keyspace of counters with `copies` copies. Returns the nodes that have a copy, and a node that has none.
 fn counters(cluster: &mut Cluster, copies: u32) -> (Vec<NodeId>, NodeId) {
     cluster.elect();
     let contract = Contract {
@@ -93,7 +93,7 @@ fn reads_find_another_copy_and_nobody_waits_for_the_only_one() {
     assert_eq!((refused.code, refused.applied), (ErrorCode::Unavailable, Applied::NotApplied), "{refused:?}");
 }
 
-/// What is counted after one addition whose request came several times, the last time after its receiver had started again.
+/// The count after one addition whose request came several times, the last time after its receiver had restarted.
 fn counted_of_one(cluster: &mut Cluster) -> i128 {
     let (have, without) = counters(cluster, 1);
     cluster.copies = 2;

@@ -46,7 +46,7 @@ fn old_tags_never_match(contract: Contract) {
             Outcome::Put { .. }
         ));
         highest = revision + 1;
-        // What is on disk says the same.
+        // The state on disk gives the same result.
         let files = cluster.kill(NodeId(round));
         cluster.boot(NodeId(round), files);
         cluster.elect();

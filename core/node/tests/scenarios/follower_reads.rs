@@ -1,4 +1,5 @@
-//! Strong reads at followers: answered there once the leader has said how far to be, by the leader where that does not help.
+//! Strong reads at followers: the follower answers once the leader has returned the index to reach. The leader answers
+//! where that does not help.
 
 use keyspace::QueryAnswer;
 use node::{Reply, ReplyBody};

@@ -156,7 +156,7 @@ fn a_write_waits_for_the_next_leader_when_the_last_has_started_again() {
     let (mut cluster, leader, asker, _) = cluster();
     let files = cluster.kill(leader);
     cluster.boot(leader, files);
-    // It is there again, whatever it says.
+    // Any message from the node makes it count as reachable again.
     cluster.inject(leader, asker, PeerMessage::default());
     let token = cluster.ask(asker, put("k", "v"), 10_000);
     cluster.run_ms(4_000);

@@ -1,4 +1,4 @@
-//! Leadership moves where an operator says, and nothing is lost on the way.
+//! Leadership moves to the node that an operator names, and nothing is lost on the way.
 
 use types::{ErrorCode, Limits, NodeId};
 
@@ -33,7 +33,7 @@ fn what_cannot_be_handed_over_stays() {
     let other = NodeId((leader.0 + 1) % 3);
     assert_eq!(hand_over(&mut cluster, leader, NodeId(7)), Err(ErrorCode::InvalidArgument));
     assert_eq!(hand_over(&mut cluster, other, other), Err(ErrorCode::NotLeader));
-    // To one that cannot be reached: writes wait for an election timeout, then this leader goes on.
+    // Transfer to an unreachable node: writes wait for an election timeout, then this leader continues.
     cluster.isolate(other);
     hand_over(&mut cluster, leader, other).expect("it is a member");
     cluster.run_ms(2_000);

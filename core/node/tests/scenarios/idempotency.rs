@@ -279,7 +279,7 @@ fn a_transaction_is_answered_again_as_it_was() {
     assert_eq!((reused.code, reused.applied), (ErrorCode::IdempotencyKeyReused, Applied::NotApplied));
 }
 
-/// What cannot be remembered is not done.
+/// A transaction whose answer cannot be remembered is not carried out.
 #[test]
 fn a_transaction_whose_answer_is_too_long_does_nothing_under_a_key() {
     let (mut cluster, leader, one, _) = cluster();

@@ -59,7 +59,7 @@ fn total(cluster: &mut Cluster, at: NodeId) -> i128 {
     }
 }
 
-/// All have seen the same, and are the same.
+/// Whether all replicas have seen the same changes, and are equal.
 fn agree(cluster: &Cluster) -> bool {
     let group = cluster.machines[&NodeId(0)].node.keyspace_group("l").expect("it exists");
     let status =

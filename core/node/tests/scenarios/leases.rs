@@ -1,4 +1,4 @@
-//! Leases, locks and fences: who counts the time, who waits, and what a change of leaders changes.
+//! Leases, locks and fences: the counting of time, waiting clients, and the effects of a change of leaders.
 
 use keyspace::{
     Command, Expect, Fence, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, LockWait, Outcome, Query,
@@ -37,7 +37,7 @@ fn exists(cluster: &mut Cluster, key: &str) -> bool {
     }
 }
 
-/// What a keep-alive came to: how long the lease lives from when it was sent.
+/// Result of a keep-alive: how long the lease lives from when the keep-alive was sent.
 fn alive_ms(answer: &Answer) -> Option<u64> {
     match &answer.as_ref().expect("it was confirmed").body {
         ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease { lease, remaining_ms, .. })) => {
@@ -205,8 +205,9 @@ fn who_gives_up_leaves_no_place_behind() {
     assert_eq!(alive_ms(&answer), Some(60_000));
 }
 
-/// The story: an acquire ran into its deadline while its node was cut off, which so gave its place up late. Meanwhile the client had
-/// asked another node, under the same lease, and had been told that it holds the lock. Then the place was removed under it.
+/// The original failure: an acquire reached its deadline while its node was cut off, so the node gave up its place in
+/// the queue late. Meanwhile the client had asked another node, under the same lease, and had been granted the lock.
+/// The first node then removed the holder's place.
 #[test]
 fn a_place_that_was_asked_for_again_is_kept() {
     let mut cluster = Cluster::new(3, Limits::default());

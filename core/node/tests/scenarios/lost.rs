@@ -1,4 +1,4 @@
-//! Writes that are acknowledged early, and what becomes of them when their leader is deposed.
+//! Writes that are acknowledged early, and their outcome when their leader is deposed.
 
 use keyspace::{Command, Expect};
 use node::{
@@ -9,7 +9,7 @@ use types::{ErrorCode, Limits, NodeId, contract::Ack};
 
 use crate::cluster::{Cluster, get, put};
 
-/// A log of which little stays in memory: who is far behind gets a snapshot.
+/// Limits that keep little of the log in memory: a follower that is far behind gets a snapshot.
 fn limits() -> Limits {
     Limits {
         segment_bytes: 64 * 1024,
@@ -19,7 +19,7 @@ fn limits() -> Limits {
     }
 }
 
-/// A put with an acknowledgement of its own; answers its token.
+/// A put with its own level of acknowledgement. Returns its token.
 fn early(cluster: &mut Cluster, at: NodeId, token: u64, key: &str, ack: Ack) -> u64 {
     let options =
         Options { ack: Some(ack), client: "test".into(), request_id: key.into(), ..Options::default() };
@@ -41,7 +41,7 @@ fn accepted(cluster: &Cluster, at: NodeId, token: u64) -> bool {
 fn deposed() -> (Cluster, NodeId, NodeId) {
     let mut cluster = Cluster::new(3, limits());
     let old = cluster.elect();
-    // The first tells all that from now on some are acknowledged early.
+    // The first write notifies all replicas that writes may be acknowledged early from now on.
     let first = early(&mut cluster, old, 1_000, "first", Ack::Leader);
     assert!(matches!(
         cluster.answer(old, first),
@@ -96,7 +96,7 @@ fn what_an_append_overwrites_is_listed() {
     assert_both_are_listed(&mut cluster, old, new, true);
 }
 
-/// A restarted node does not know what it had answered: it says so, and lists the same.
+/// A restarted node does not know which writes it had answered: it says so, and lists the same writes.
 #[test]
 fn what_an_append_overwrites_after_a_restart_is_listed() {
     let (mut cluster, old, new) = deposed();

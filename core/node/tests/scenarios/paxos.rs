@@ -128,14 +128,14 @@ fn deleted_keys_leave_nothing_once_every_node_has_heard_of_it() {
     assert!(call(&mut cluster, NodeId(2), "p", put("kept", "1")).is_ok());
     cluster.run_ms(5_000);
     assert_eq!(held(&cluster), [1, 1, 1]);
-    // Revisions go on: what was known of the old key does not hold for the new one.
+    // Revisions continue: a revision of the old key does not match the new key.
     let anew = call(&mut cluster, NodeId(2), "p", put_if("a", "2", Expect::Absent)).expect("it is written");
     assert!(
         matches!(anew.body, ReplyBody::Outcome(Outcome::Put { revision: 3, version: 1, .. })),
         "{anew:?}"
     );
 
-    // One that is away has an old value: until it is back the deletion stays.
+    // A node that is away has an old value: the deletion stays until that node is back.
     cluster.isolate(NodeId(2));
     assert!(call(&mut cluster, NodeId(0), "p", delete("a")).is_ok());
     cluster.run_ms(10_000);

@@ -149,12 +149,12 @@ fn the_contract_changes_while_the_keyspace_serves() {
     assert_eq!(read(&mut cluster, leader).receipt.read_lease, None);
 }
 
-/// A full disk makes the leader hand over: from then on it asks, whatever lease it had.
+/// A full disk makes the leader transfer leadership. From then on it asks a majority, whatever lease it had.
 #[test]
 fn a_leader_that_hands_over_has_no_lease() {
     let (mut cluster, leader) = cluster(true);
     read(&mut cluster, leader);
-    // Nobody hears of it.
+    // No other node hears of the transfer.
     cluster.isolate(leader);
     assert!(read(&mut cluster, leader).receipt.read_lease.is_some());
     cluster.log_space(leader, false);

@@ -1,4 +1,4 @@
-//! A leader whose log is slow gives way to a follower whose log is not, and not all the time.
+//! A leader whose log is slow transfers leadership to a follower whose log is fast, at a limited rate.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ fn a_leader_with_a_slow_log_hands_over_once() {
     assert_ne!(write.receipt.served_by, old);
 }
 
-/// Whether anybody hands over while all logs are as slow as each other, or nearly.
+/// Whether any leader transfers leadership while all logs are about equally slow.
 fn hands_over_among_the_slow(cluster: &mut Cluster) -> bool {
     cluster.elect();
     cluster.sync_us = [(0, 8), (1, 9), (2, 20)].map(|(node, times)| (NodeId(node), times * SLOW_US)).into();
@@ -60,7 +60,7 @@ fn a_hand_over_among_the_slow_is_noticed() {
     );
 }
 
-/// It goes on leading, for its heartbeats need no disk; but nothing that is written there is ever answered.
+/// The node keeps leading, since its heartbeats need no disk, but no write to it is ever answered.
 #[test]
 fn a_leader_whose_log_hangs_hands_over() {
     let mut cluster = Cluster::new(3, Limits::default());
@@ -76,7 +76,8 @@ fn a_leader_whose_log_hangs_hands_over() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(3))]
 
-    /// However the disks' speeds change: two hand-overs of one group for this reason are never closer than a leader takes to settle.
+    /// However the disks' speeds change, two transfers of one group for this reason are never closer than a leader
+    /// takes to settle.
     #[test]
     fn no_group_changes_hands_faster_than_leaders_settle(
         speeds in prop::collection::vec((0_u64..3, prop::sample::select(vec![100, SLOW_US, 20 * SLOW_US]), 1_u64..20), 10),

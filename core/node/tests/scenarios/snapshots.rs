@@ -5,8 +5,8 @@ use wire::{PeerBody, PeerMessage, message::SnapshotChunk};
 
 use crate::cluster::{Cluster, put};
 
-/// A cluster in which one node needs a snapshot and has just come back, cut off; its leader; that node.
-/// Every change is reason enough for a checkpoint.
+/// Returns a cluster, its leader, and a node that needs a snapshot and has just restarted, cut off. Every change
+/// triggers a checkpoint.
 fn lagging() -> (Cluster, NodeId, NodeId) {
     let limits = Limits {
         segment_bytes: 64 * 1024,
@@ -31,7 +31,7 @@ fn lagging() -> (Cluster, NodeId, NodeId) {
     (cluster, leader, lagging)
 }
 
-/// Lets the leader send its snapshot, and answers the chunk, which is the only one, undelivered.
+/// Lets the leader send its snapshot, and returns its only chunk, undelivered.
 fn caught_chunk(cluster: &mut Cluster, leader: NodeId, lagging: NodeId) -> (PeerMessage, SnapshotChunk) {
     cluster.cut.clear();
     cluster.catch_snapshots = true;

@@ -1,4 +1,4 @@
-//! Disks that get full: what is refused, what still works, and what is sent to a node without room.
+//! Disks that get full: refused requests, requests that still work, and messages to a node without room.
 
 use keyspace::{Command, Expect, Keys, Txn, TxnOp};
 use node::{Altered, CatalogOp, Op};
@@ -9,7 +9,7 @@ use super::catalog::changes;
 use crate::cluster::{Answer, Cluster, get, put};
 
 const MIB: u64 = 1 << 20;
-/// Too little for puts, and enough for what frees space.
+/// Too little for puts, and enough for requests that free space.
 const RESERVE: u64 = 40 * MIB;
 
 fn delete(key: &str) -> Op {

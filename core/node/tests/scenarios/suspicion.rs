@@ -4,7 +4,7 @@ use crate::cluster::{Cluster, get, put};
 use node::ReplyBody;
 use types::{Limits, NodeId};
 
-/// Who suspects whom.
+/// Pairs of a node and a peer that it suspects.
 fn suspicions(cluster: &Cluster) -> Vec<(NodeId, NodeId)> {
     let of = |(id, machine): (&NodeId, &crate::cluster::Machine)| {
         let peers = machine.node.status(cluster.now).peers;
@@ -42,7 +42,7 @@ fn a_suspicion_that_stays_is_noticed() {
     assert_ne!(suspicions(&cluster), [], "the bug was not noticed");
 }
 
-/// The leader falls silent now and then, never for as long as an election timeout. Answers whether anybody campaigned.
+/// The leader falls silent now and then, never for as long as an election timeout. Returns whether any node campaigned.
 fn campaigns_in_silence(cluster: &mut Cluster) -> bool {
     let old = cluster.elect();
     cluster.run_ms(2_000);

@@ -1,4 +1,5 @@
-//! Typed values through any node, while leaders come and go: added once under one key, and kept by quotas, fences and leases.
+//! Typed values through any node, while leaders come and go: added once under one key, and kept by quotas, fences and
+//! leases.
 
 use keyspace::{
     Command, Expect, Fence, IdempotencyKey, LeaseCommand, LeaseOutcome, Outcome, Query, QueryAnswer, Txn,
@@ -37,7 +38,7 @@ fn likes() -> Cluster {
     cluster
 }
 
-/// What a count came to, and whether the answer is a repeated one.
+/// The resulting count, and whether the answer is a repeated one.
 fn counted(answer: &cluster::Answer) -> (i64, bool) {
     let reply = answer.as_ref().expect("it is done");
     match &reply.body {
@@ -146,7 +147,7 @@ fn what_a_keyspace_does_not_hold_is_refused_before_it_is_in_the_log() {
         let query = Query::Value { key: b"post".to_vec(), part: Part::Whole };
         let answer = call(&mut cluster, node, "default", Op::Query(query));
         assert!(refused(&answer).starts_with("a register has no parts"));
-        // What an addition came to is known only once it is applied.
+        // The result of an addition is known only once it is applied.
         for ack in [Ack::None, Ack::Leader] {
             let early = Options { ack: Some(ack), ..Options::default() };
             let answer = call_with(&mut cluster, node, "likes", Op::Command(add("post", 1)), early);
@@ -154,7 +155,7 @@ fn what_a_keyspace_does_not_hold_is_refused_before_it_is_in_the_log() {
         }
     }
     assert_eq!(counted(&call(&mut cluster, leader, "likes", Op::Command(add("post", 1)))), (1, false));
-    // A transaction may remove what it cannot make.
+    // A transaction may remove values that it cannot create.
     let txn = Txn { then: vec![TxnOp::delete(keyspace::Keys::One(b"post".to_vec()))], ..Txn::default() };
     call(&mut cluster, leader, "likes", Op::from(txn)).expect("it is removed");
     assert_eq!(counted(&call(&mut cluster, leader, "likes", Op::Command(add("post", 1)))), (1, false));
@@ -247,7 +248,7 @@ fn a_number_that_is_added_to_stays_bound_to_its_lease() {
     cluster.call(leader, Op::Command(put)).expect("the lease is there");
     assert_eq!(counted(&cluster.call(leader, Op::Command(add("n", 1)))), (42, false));
     cluster.run_ms(3_000);
-    // Its lease has ended, and it went with it: an addition begins anew.
+    // The key was deleted when its lease ended: an addition begins anew.
     let leader = cluster.elect();
     assert_eq!(counted(&cluster.call(leader, Op::Command(add("n", 1)))), (1, false));
 }

@@ -6,7 +6,7 @@ use types::{Applied, ErrorCode, NodeId, versions};
 use super::keyspaces::{call, create, created, listed};
 use crate::cluster::{Answer, Cluster, get, put};
 
-/// Long enough that pulses of a changed release have come.
+/// Long enough for the heartbeats of a changed release to arrive.
 const HEARD_MS: u64 = 2_000;
 
 fn cluster_versions(cluster: &Cluster) -> Vec<u32> {
@@ -21,7 +21,7 @@ fn change(cluster: &mut Cluster, at: NodeId, op: UpgradeOp) -> Answer {
     call(cluster, at, "", Op::Catalog(CatalogOp::Upgrade(op)))
 }
 
-/// The node goes on with a release that knows this version.
+/// Restarts the node with a release that knows this version.
 fn restart(cluster: &mut Cluster, node: NodeId, version: u32) {
     let files = cluster.kill(node);
     cluster.knows.insert(node, version);

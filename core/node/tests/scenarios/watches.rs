@@ -1,4 +1,4 @@
-//! Watches: what they are told, when they wait, and when they end.
+//! Watches: their events, when they wait, and when they end.
 
 use keyspace::{Command, Keys, Query, QueryAnswer, history::Revision, prefix_range};
 use node::{CatalogOp, Input, Op, ReplyBody, WatchEvent, WatchRequest};
@@ -34,7 +34,7 @@ impl Cluster {
         self.machines[&at].watched.get(&token).map_or(&[], Vec::as_slice)
     }
 
-    /// The revisions told, with their keys.
+    /// The revisions that a watch received, with their keys.
     fn changes(&self, at: NodeId, token: u64) -> Vec<(u64, String)> {
         let keys = |revision: &Revision| -> Vec<String> {
             revision.events.iter().map(|event| String::from_utf8_lossy(&event.key).into_owned()).collect()
@@ -144,7 +144,7 @@ fn who_asks_how_far_a_watch_is_hears_it_after_all_changes_before() {
         cluster.tell(leader, Input::WatchCredit { token: 1, bytes });
     }
     assert_eq!((cluster.changes(leader, 1).len(), reached(&cluster, 1)), (2, Some(3)));
-    // Asked once, told once.
+    // One request for progress gets one event.
     cluster.call(leader, put("b/1", "2")).unwrap();
     assert_eq!(reached(&cluster, 1), Some(3));
     assert_eq!(cluster.told(leader, 1).len(), 4);
@@ -200,7 +200,8 @@ fn who_writes_and_then_watches_is_not_told_its_own_write() {
     assert_eq!(cluster.changes(slow, 2), pairs(&[(2, "a/1"), (3, "a/1")]));
 }
 
-/// What a node passed on just before it lost its leader may never come to it: a watch begins with what it has.
+/// Writes whose answers a node forwarded just before it lost its leader may never reach it, so a watch begins at the
+/// replica's own state.
 #[test]
 fn a_watch_without_a_leader_begins_where_the_replica_is() {
     let mut cluster = Cluster::new(3, Limits::default());

@@ -1,5 +1,5 @@
-//! Nobody waits in silence: requests and watches that come before a node knows its keyspaces, nodes that restart alone, leaders that are
-//! lost, and leaders that stop.
+//! No client waits without a response. The cases: requests and watches that come before a node knows its keyspaces,
+//! nodes that restart alone, leaders that are lost, and leaders that stop.
 
 use keyspace::{Keys, LeaseQuery, LockWait, Query, QueryAnswer};
 use node::{Input, Op, Options, ReplyBody, Request, WatchEvent, WatchRequest};
@@ -25,7 +25,7 @@ fn watch(cluster: &mut Cluster, at: NodeId, token: u64, keyspace: &str) {
     cluster.settle();
 }
 
-/// What a watch was told last: that it began, or why it ended.
+/// The last event of a watch: that it began, or why it ended.
 fn told(cluster: &Cluster, at: NodeId, token: u64) -> Option<Result<(), ErrorCode>> {
     match cluster.machines[&at].watched.get(&token)?.last()? {
         WatchEvent::Ended(problem) => Some(Err(problem.code)),
@@ -147,7 +147,8 @@ fn a_node_says_which_keyspaces_have_no_leader() {
     assert!(without_leader(&cluster).is_empty());
 }
 
-/// The longer a request has waited at a leader, the more seldom it is sent again: the loss of the leader must not wait for that.
+/// The longer a request has waited at a leader, the less often it is sent again. Noticing the loss of the leader must
+/// not wait for that.
 #[test]
 fn a_request_that_waits_for_a_lock_hears_that_the_leader_is_lost() {
     let (mut cluster, at) = cluster();
@@ -179,7 +180,7 @@ fn a_leader_that_stops_transfers_all_that_it_leads() {
     let reply =
         cluster.answer(at, asked).expect("nobody waits for an election").as_ref().expect("it is written");
     assert_eq!(reply.receipt.term, before + 1);
-    // A node that is alone has nobody to transfer to, and stops at once.
+    // A node that is alone has no peer to transfer leadership to, and stops at once.
     let last = cluster.leader().expect("one of the two leads");
     let other = (0..3).map(NodeId).find(|node| *node != leader && *node != last).expect("there were three");
     cluster.kill(other);

@@ -1,12 +1,12 @@
 //! Logs that a node keeps for itself: of the promises and registers of Paxos acceptors, and of provisional writes.
 //!
-//! A Raft group has one log, which a leader orders. Without a leader, each replica logs for itself what it must not
-//! forget. The entries are in the write-ahead log that all groups share, so that one sync serves them all, and in the
-//! same checkpoints.
+//! A Raft group has one log, which a leader orders. Without a leader, each replica keeps its own log of the state that
+//! it must not forget. The entries are in the write-ahead log that all groups share, so that one sync serves them all,
+//! and in the same checkpoints.
 //!
-//! Once [`OwnLog::durable_index`] has reached the index of an entry, its changes survive any crash. A crash keeps
-//! or loses an entry as a whole. An entry that was not durable may survive too: nobody can tell, since nothing that
-//! depends on it left the node before.
+//! Once [`OwnLog::durable_index`] has reached the index of an entry, its changes survive any crash. A crash keeps or
+//! loses an entry as a whole. An entry that was not durable may survive too. That is not observable, since nothing that
+//! depends on the entry left the node before the crash.
 //!
 //! An entry contains the new rows, not how they were decided. Replay therefore needs no state machine, and gives the
 //! same rows in every version.
@@ -32,7 +32,7 @@ use types::{
 use crate::api::Fatal;
 pub use entry::{EntryError, RowChange};
 
-/// The term of every entry and position: nobody campaigns.
+/// The term of every entry and position: there are no elections.
 const TERM: u64 = 1;
 
 /// Why a group's own log cannot be used. Nothing on disk was changed.
@@ -41,7 +41,7 @@ pub enum OwnLogError {
     /// The state store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// An entry is damaged, or was written by a newer version: start that.
+    /// An entry is damaged, or was written by a newer version. In the latter case, start that version.
     #[error("entry {index} cannot be replayed: {source}")]
     Entry {
         /// Index of the entry.
@@ -52,9 +52,9 @@ pub enum OwnLogError {
     /// Entries between the checkpoint and the log are missing.
     #[error("the log begins after entry {log_start}, and the checkpoint ends with {checkpointed}")]
     Gap {
-        /// The log begins after it.
+        /// Index after which the log begins.
         log_start: u64,
-        /// Last one in the checkpoint.
+        /// Last index in the checkpoint.
         checkpointed: u64,
     },
 }
@@ -82,7 +82,7 @@ pub struct OwnLog {
     content: Content,
 }
 
-/// A digest over keys and values alone: rows that are equal have the same on every node, whatever its log was.
+/// A digest of keys and values alone: equal rows have the same digest on every node, whatever its log was.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Content(u128);
 
@@ -188,8 +188,7 @@ pub struct OwnLogs {
 }
 
 impl OwnLogs {
-    /// Starts a group with what the log on disk holds of it, if it is not new: applies the entries that the
-    /// checkpoint lacks.
+    /// Starts a group from its recovered log, unless the group is new. Applies the entries that the checkpoint lacks.
     ///
     /// # Errors
     /// When log and checkpoint do not fit together, or an entry cannot be understood: the node must stop.
@@ -218,8 +217,8 @@ impl OwnLogs {
         self.logs.iter().map(|(group, log)| (*group, log))
     }
 
-    /// Changes rows, now, and answers the entry that makes it last: its `ready` is its index. It must reach the
-    /// write-ahead log after every one given before.
+    /// Changes rows at once, and returns the entry that makes the change durable. The entry's `ready` is its index. It
+    /// must reach the write-ahead log after all entries returned before.
     ///
     /// # Errors
     /// When the store fails.
@@ -256,7 +255,7 @@ impl OwnLogs {
     }
 }
 
-/// Makes the rows what an entry says.
+/// Applies an entry's changes to the rows.
 fn apply(
     store: &mut Store,
     group: GroupId,

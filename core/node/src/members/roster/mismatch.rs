@@ -2,7 +2,7 @@
 
 use types::NodeId;
 
-/// Each says what to do next.
+/// Reason for refusing a peer's connection. Each message names the next step.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Mismatch {
     /// The lists of members differ.
@@ -17,7 +17,7 @@ pub enum Mismatch {
         peer: NodeId,
         /// This node's members.
         ours: Vec<NodeId>,
-        /// The peer's.
+        /// The peer's members.
         theirs: Vec<NodeId>,
     },
     /// The peer runs on a disk that is not the one it voted with.

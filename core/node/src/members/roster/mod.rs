@@ -1,9 +1,9 @@
 //! Disks of the cluster's members. They decide whose connections are accepted, and whether this node may vote.
 //!
 //! A node that lost its disk, or runs on an old copy of it, has forgotten votes and acknowledgements. Each node
-//! therefore remembers the disk and the last start of every peer. A peer on another disk, or on one that does not know
-//! that start, is refused. It stops taking part as soon as one peer has told it so, and is accepted again once the
-//! others have recorded its disk (`quorate node replace`).
+//! therefore remembers the disk and the last start of every peer. A peer on another disk, or on a disk that does not
+//! know that start, is refused. The refused node stops taking part as soon as one peer has notified it, and is accepted
+//! again once the others have recorded its disk (`quorate node replace`).
 //!
 //! Guarantee G-DISK: a disk that was lost or copied never gets the votes back that were made from it.
 //!
@@ -34,7 +34,7 @@ pub struct PeerDisk {
     pub mismatch: Option<(Mismatch, u64)>,
     /// The peer's last introduction.
     pub said: Option<Introduction>,
-    /// Its release, as it last said.
+    /// The release that the peer last reported.
     pub release: Option<String>,
 }
 
@@ -45,7 +45,7 @@ pub struct Roster {
     own: OwnDisk,
     address: Option<String>,
     records: PeerRecords,
-    /// Whether the disk had entries, votes or rows when the node started, or was told not to wait.
+    /// Whether the disk had entries, votes or rows when the node started, or the node was configured not to wait.
     has_begun: bool,
     /// Members that said since the start that they are new, or know this disk.
     heard: BTreeSet<NodeId>,
@@ -55,8 +55,8 @@ pub struct Roster {
 }
 
 impl Roster {
-    /// Of a node that starts. `records` are what it remembers, if it ever did; `has_data` is whether its log or state has anything;
-    /// `first_election` lets it take part although members are missing.
+    /// Roster of a node that starts. `records` are its stored records, if it has any. `has_data` is whether its log or
+    /// state has anything. `first_election` lets it take part although members are missing.
     pub fn new(
         node: NodeId,
         own: OwnDisk,
@@ -109,7 +109,7 @@ impl Roster {
         }
     }
 
-    /// Whether a peer was configured with the same members; one that has too many does not tell them.
+    /// Whether a peer was configured with the same members. A peer that has too many members does not list them.
     fn has_our_members(&self, said: &Introduction) -> bool {
         types::planted!(if self.planted == Some(raft_group::Planted::MembersNotCompared) {
             return true;
@@ -129,8 +129,8 @@ impl Roster {
         }
     }
 
-    /// Takes in what a peer said of itself. What changed in [`Roster::records`] must be durable before
-    /// anything is sent to the peer or taken from it, and before [`Roster::standing`] is acted upon.
+    /// Checks and records a peer's introduction. Changes of [`Roster::records`] must be durable before anything is sent
+    /// to the peer or accepted from it, and before [`Roster::standing`] is acted upon.
     ///
     /// # Errors
     /// Why no message may be exchanged with it.
@@ -139,7 +139,7 @@ impl Roster {
         let judged = self.compare(peer, said);
         match &judged {
             Ok(()) => {}
-            // A peer that knows nothing of this node may have begun just now: the next hello will tell.
+            // A peer that knows nothing of this node may have only just begun: the next hello decides.
             Err(mismatch) if mismatch.is_own() && said.is_some_and(|said| said.knows.is_some()) => {
                 self.records.refused_by.insert(peer);
             }
@@ -165,7 +165,7 @@ impl Roster {
             let (ours, theirs) = (self.own.members.clone(), said.members.clone());
             return Err(Mismatch::Members { peer, ours, theirs });
         }
-        // Where neither has anything, disks may still change.
+        // Disks may still change while both nodes are new.
         let both_new = self.is_new() && said.is_new;
         let knows_us = match said.knows.as_ref().map(|known| self.check(&self.own.starts, known)) {
             Some(Ok(())) => true,
@@ -220,7 +220,8 @@ impl Roster {
         }
     }
 
-    /// A peer's disk was replaced: this start, on an empty one, is the peer's from now on. Only after [`Replacement::check`].
+    /// Accepts a peer's replaced disk: this start, on an empty disk, is the peer's from now on. Call it only after
+    /// [`Replacement::check`].
     pub fn accept(&mut self, peer: NodeId, start: KnownStart) {
         self.records.known.insert(peer, start);
         if let Some(disk) = self.peers.get_mut(&peer) {

@@ -13,8 +13,8 @@ use types::{GroupId, KnownStart, NodeId};
 use super::Roster;
 use crate::status::{GroupStatus, NodeStatus};
 
-/// Time for which a member must have been refused, in milliseconds: then no read lease rests on its acknowledgements
-/// any more.
+/// Time for which a member must have been refused, in milliseconds. After it, no read lease depends on the member's
+/// acknowledgements.
 pub const REFUSED_MS_MIN: u64 = 1_000;
 
 /// One member's report when another member is to be replaced.
@@ -132,7 +132,7 @@ pub enum Unmet {
     },
 }
 
-/// A replacement that may begin: what the others had to have when that was found.
+/// A replacement that may begin, with the state that the other members must reach, as of that moment.
 #[derive(Clone, Debug)]
 pub struct Replacement {
     node: NodeId,
@@ -176,7 +176,7 @@ impl GroupReport {
 }
 
 impl Replacement {
-    /// Looks whether a member may be replaced, by what each other member reports.
+    /// Checks whether a member may be replaced, according to the other members' reports.
     ///
     /// # Errors
     /// The first condition that is not met.
@@ -208,7 +208,7 @@ impl Replacement {
         Ok(Replacement { node, start, groups })
     }
 
-    /// Looks at later reports: whether every other member has by now what was needed.
+    /// Checks by later reports whether every other member has reached the required state.
     ///
     /// # Errors
     /// The first condition that is not met; it may be met in a moment.
@@ -218,7 +218,7 @@ impl Replacement {
             return Err(Unmet::Restarting(self.node));
         }
         for (group, needed) in &self.groups {
-            // One that is gone belonged to a keyspace that was deleted.
+            // A missing group belonged to a keyspace that was deleted.
             let Some(found) = now.groups.get(group) else { continue };
             if (found.term, found.leader) != (needed.term, needed.leader) {
                 return Err(Unmet::NoLeader { group: *group });
@@ -240,8 +240,8 @@ impl Replacement {
     }
 }
 
-/// The one start on an empty disk that all others have refused for long enough; those that accept it already, since an earlier try was cut
-/// short, need not refuse it.
+/// The one start on an empty disk that all other members have refused for long enough. Members that already accept it,
+/// because an earlier attempt was interrupted, need not refuse it.
 fn refused_start(node: NodeId, reports: &[(NodeId, &Report)]) -> Result<KnownStart, Unmet> {
     let mut found = None;
     let mut refused = false;
