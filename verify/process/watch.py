@@ -31,6 +31,13 @@ PAUSE_S = 0.06
 # rest is for memory that the node's allocator keeps, and for a checkpoint more or less than the other follower has in
 # memory.
 MEMORY_MAX = 128 * 1024 * 1024
+# With the default limits, a checkpoint takes and releases over 100 MiB, at a different moment on each follower. That
+# would hide a buffer without a limit, or look like one.
+LIMITS = f"""
+[limits]
+overlay_bytes = {8 * 1024 * 1024}
+store_cache_bytes = {8 * 1024 * 1024}
+"""
 DEADLINE_S = 30
 EVENT_ID = re.compile(rb"event: changes\nid: (\d+)\n")
 
@@ -133,8 +140,7 @@ def watch(options, scratch, dice):
     if hard != resource.RLIM_INFINITY and hard < wanted:
         raise trial.NotRun(f"{wanted} open files are needed, and {hard} are allowed")
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, wanted), hard))
-    extra = ""
-    with Servers(options.binary, scratch, extra=extra).start().wait_ready() as servers:
+    with Servers(options.binary, scratch, extra=LIMITS).start().wait_ready() as servers:
         leader = servers.wait_leader()
         watched, other = dice.sample([node for node in range(3) if node != leader], 2)
         address = servers.http_address(watched)
