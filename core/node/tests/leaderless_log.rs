@@ -11,7 +11,9 @@ use node::leaderless::log::{Replicas, Work};
 use raft_group::GroupReady;
 use storage::{Files, Identity, MemFiles, Store, StoreOptions, Wal, WalOptions};
 use types::{
-    ClusterId, GroupId, NodeId, Now, WriteBatch, WriteSeq, clock::VersionVector, limits::VALUE_BYTES_MAX,
+    ClusterId, GroupId, NodeId, Now, WriteBatch, WriteSeq,
+    clock::VersionVector,
+    limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX},
 };
 use values::{Body, Kind, Operation};
 
@@ -48,6 +50,8 @@ struct Cluster {
     batches: u64,
     /// Size of its log's segment files.
     segment_bytes: u64,
+    /// The key that all requests use.
+    key: Vec<u8>,
 }
 
 /// Opens everything on these disks, as a node does when it starts.
@@ -87,6 +91,7 @@ impl Cluster {
             boots: 0,
             batches: 0,
             segment_bytes,
+            key: b"k".to_vec(),
         };
         for node in 0..NODES {
             cluster.boots += 1;
@@ -161,7 +166,7 @@ impl Cluster {
 
     fn put(&mut self, at: usize, id: u64, field: &str, value: Vec<u8>) {
         let change = Change::Operate(vec![Operation::Put { field: field.into(), value }]);
-        let key = b"k".to_vec();
+        let key = self.key.clone();
         let request = Request::Change { key, change, copies: 1, after: VersionVector::default() };
         self.handle(at, Input::Request { id, request, deadline_ms: u64::MAX });
     }
@@ -178,7 +183,7 @@ impl Cluster {
             assert_eq!(store.scrub(GROUP), Ok(store.checkpointed(GROUP).state_hash));
         }
         let request = Request::Read {
-            key: b"k".to_vec(),
+            key: self.key.clone(),
             copies: 1,
             age_ms_max: None,
             after: VersionVector::default(),
@@ -213,6 +218,8 @@ fn what_was_acknowledged_survives_every_crash() {
 #[test]
 fn copies_that_merge_may_be_longer_than_a_row() {
     let (mut dice, mut cluster) = (Dice(1), Cluster::new(16 * 1024 * 1024));
+    // The longest key of a leaderless keyspace. The rows that continue its value have even longer keys.
+    cluster.key = vec![b'k'; KEY_BYTES_MAX - 4];
     for at in 0..3 {
         cluster.put(at, 1 + at as u64, &format!("f{at}"), vec![at as u8; VALUE_BYTES_MAX - 1_000]);
     }
@@ -221,7 +228,8 @@ fn copies_that_merge_may_be_longer_than_a_row() {
     (0..3).for_each(|at| cluster.crash(at, &mut dice));
     assert_eq!(cluster.agreed(), all);
     let change = Change::Delete;
-    let request = Request::Change { key: b"k".to_vec(), change, copies: 1, after: VersionVector::default() };
+    let request =
+        Request::Change { key: cluster.key.clone(), change, copies: 1, after: VersionVector::default() };
     cluster.handle(2, Input::Request { id: 9, request, deadline_ms: u64::MAX });
     assert!(cluster.agreed().is_empty());
 }

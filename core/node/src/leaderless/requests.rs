@@ -22,7 +22,7 @@ use crate::{
     request::value_kinds::refuse_op,
 };
 
-/// Longest key, in bytes: rows of the store repeat it behind a prefix of 4 bytes.
+/// Longest key, in bytes. The first row of a value has the key behind a prefix of 4 bytes, and further rows behind 5.
 const LEADERLESS_KEY_BYTES_MAX: usize = KEY_BYTES_MAX - 4;
 
 impl LeaderlessGroups {

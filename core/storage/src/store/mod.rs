@@ -528,8 +528,7 @@ impl ReadRows for Store {
 
 impl WriteRows for Store {
     fn put(&mut self, group: GroupId, key: &[u8], row: Row) {
-        let key_bytes_max = if is_history_key(key) { ROW_KEY_BYTES_MAX } else { KEY_BYTES_MAX };
-        assert!(key.len() <= key_bytes_max, "a key of {} bytes", key.len());
+        assert!(key.len() <= ROW_KEY_BYTES_MAX, "a key of {} bytes", key.len());
         assert!(row.value.len() <= VALUE_BYTES_MAX, "a value of {} bytes", row.value.len());
         let revision = self.state(group).revision;
         if is_reserved_key(key) && !is_history_key(key) {
