@@ -1,9 +1,10 @@
 //! Direct reads of a replica's rows, bypassing the replica. Backups of leaderless keyspaces use them.
 
 use types::clock::VersionVector;
-use values::codec::{CodecError, Reader};
+use values::codec::{CodecError, Reader, encode_value};
 
 use crate::{
+    parts::read_value,
     record::read_vector,
     rows::{Failed, OWN, Rows, key_of_row, values_end, values_prefix},
     state::corrupt,
@@ -26,23 +27,25 @@ pub fn missing<R: Rows>(rows: &R) -> Result<VersionVector, Failed<R::Error>> {
     own.map_or(Ok(VersionVector::default()), |own| after(&own).map_err(corrupt("the replica's own row")))
 }
 
-/// Visits keys with their encoded values in row order, starting at `from` (`None`: the first row), until `visit`
-/// returns false. Returns the position to continue at, or `None` after the last row. A value may belong to a key that
-/// no longer exists.
+/// Visits the existing keys with their whole encoded values in row order, starting at `from` (`None`: the first row),
+/// until `visit` returns false. Returns the position to continue at, or `None` after the last row.
 ///
 /// # Errors
-/// When rows cannot be read.
+/// When rows cannot be read or understood.
 pub fn values<R: Rows>(
     rows: &R,
     from: Option<&[u8]>,
     visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
 ) -> Result<Option<Vec<u8>>, Failed<R::Error>> {
-    let (first, mut next) = (values_prefix(None), None);
-    rows.range(from.unwrap_or(&first), Some(&values_end()), &mut |row, value| {
-        let goes_on = visit(key_of_row(row), value);
-        next = (!goes_on).then(|| [row, &[0]].concat());
-        goes_on
+    let (first, mut next) = (values_prefix(None), Ok(None));
+    rows.range(from.unwrap_or(&first), Some(&values_end()), &mut |row_key, row| {
+        let key = key_of_row(row_key);
+        next = read_value(rows, key, row, None).map(|(value, _)| {
+            let continues = value.is_empty() || visit(key, &encode_value(&value));
+            (!continues).then(|| [row_key, &[0]].concat())
+        });
+        matches!(next, Ok(None))
     })
     .map_err(Failed::Rows)?;
-    Ok(next)
+    next
 }

@@ -58,6 +58,24 @@ pub(crate) fn is_head(row: &[u8]) -> bool {
     row.first() == Some(&HEAD)
 }
 
+/// Decodes the row of a key's value. If the row is a head, the pieces with these names are read too (`None`: all).
+///
+/// # Errors
+/// When rows cannot be read or understood.
+pub(crate) fn read_value<R: Rows>(
+    rows: &R,
+    key: &[u8],
+    row: &[u8],
+    names: Option<&BTreeSet<Vec<u8>>>,
+) -> Result<(Value, Option<Parts>), Failed<R::Error>> {
+    if !is_head(row) {
+        return Ok((decode_value(row).map_err(corrupt("a value's row"))?, None));
+    }
+    let head = Head::decode(row).map_err(corrupt("a value's row"))?;
+    let (parts, value) = Parts::read(rows, key, head, names)?;
+    Ok((value, Some(parts)))
+}
+
 fn pieces_prefix(key: &[u8]) -> Vec<u8> {
     [&[PIECE][..], &xxh3_128(key).to_be_bytes()].concat()
 }

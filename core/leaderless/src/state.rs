@@ -23,7 +23,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::{
     expiry::Noted,
     message::Known,
-    parts::{Head, Parts, WHOLE_NAMES_MAX, fingerprint_in_parts, is_head},
+    parts::{Head, Parts, WHOLE_NAMES_MAX, fingerprint_in_parts, is_head, read_value},
     record::{Change, Record, Write, encode_write, read_vector, write_vector},
     rows::{Failed, OWN, Rows, key_of_row, key_row, value_row, values_prefix},
     superseded::List,
@@ -413,13 +413,7 @@ impl State {
             return Ok(Kept { value, parts: None, print: None, noted });
         };
         let print = Some(self.fingerprint(key, &row).map_err(corrupt("a value's row"))?);
-        let (value, parts) = if is_head(&row) {
-            let head = Head::decode(&row).map_err(corrupt("a value's row"))?;
-            let (parts, value) = Parts::read(rows, key, head, names)?;
-            (value, Some(parts))
-        } else {
-            (decode_value(&row).map_err(corrupt("a value's row"))?, None)
-        };
+        let (value, parts) = read_value(rows, key, &row, names)?;
         let noted = Noted::of(key, &value, parts.is_some() || !value.is_empty());
         Ok(Kept { value, parts, print, noted })
     }

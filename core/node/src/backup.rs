@@ -7,7 +7,6 @@
 use leaderless::{Failed, beside};
 use storage::{Checkpoint, ReadRows, Store, StoreError};
 use types::{Contract, ErrorCode, GroupId, NodeId, Problem, SessionToken, limits::RESERVED_KEY_PREFIX};
-use values::codec::decode_value;
 
 use crate::{api::NodeConfig, directory::Directory, engines::Engines, leaderless::OnlyRead, problems};
 
@@ -85,9 +84,7 @@ impl ShardView {
         from: Option<&[u8]>,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<Option<Vec<u8>>, StoreError> {
-        let is_there = |value: &[u8]| decode_value(value).is_ok_and(|value| !value.is_empty());
-        let each = &mut |key: &[u8], value: &[u8]| !is_there(value) || visit(key, value);
-        beside::values(&self.replica(), from, each).map_err(|error| self.unread(error))
+        beside::values(&self.replica(), from, visit).map_err(|error| self.unread(error))
     }
 
     /// Visits the keys of a Paxos keyspace for which this node has state, starting at `from`, until `visit` returns
