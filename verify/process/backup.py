@@ -16,9 +16,12 @@ import urllib.parse
 
 import trial
 from cluster import Cluster, wait_until
+from servers import Servers
 
 PAIRS = 16
 LARGE, LARGE_BYTES, AT_ONCE = 1_000, 8_000, 50
+LEADERLESS = {"replication": "leaderless", "on_partition": "accept", "ack": "leader", "read": "causal"}
+END_OF_YEAR_9999 = "253402300799"
 
 
 def path(keyspace, key, kind="keys"):
@@ -70,15 +73,14 @@ def etcd(cluster, call, body):
 
 def fill(cluster, dice):
     """Writes data of every kind. Returns what is needed to check the data later."""
-    unled = {"replication": "leaderless", "on_partition": "accept", "ack": "leader", "read": "causal"}
     contracts = {
         "wide": {"shards": 3, "quota_bytes": 50_000_000},
         "sums": {"values": "counter"},
         "seats": {"replication": "paxos"},
-        "feed": {**unled, "values": "set"},
-        "ranks": {**unled, "values": "sorted_set"},
-        "carts": {**unled, "values": "siblings"},
-        "texts": unled,
+        "feed": {**LEADERLESS, "values": "set"},
+        "ranks": {**LEADERLESS, "values": "sorted_set"},
+        "carts": {**LEADERLESS, "values": "siblings"},
+        "texts": LEADERLESS,
     }
     for name, contract in contracts.items():
         ask(cluster, "PUT", f"/v1/keyspaces/{name}", json.dumps(contract))
@@ -100,8 +102,9 @@ def fill(cluster, dice):
     changes = [
         ("sums", {"increment": {"by": 41}}),
         ("sums", {"increment": {"by": 1}}),
-        ("feed", {"add": {"members": ["b", "a"]}}),
-        ("ranks", {"score": {"member": "ann", "score": 1.5}}),
+        # Values with more than 16 members are stored in parts.
+        ("feed", {"add": {"members": [f"post {number}" for number in range(40)]}}),
+        *(("ranks", {"score": {"member": f"player {number}", "score": number + 0.5}}) for number in range(20)),
         ("carts", {"set": {"value": "milk"}}),
         ("carts", {"set": {"value": "bread"}}),
     ]
@@ -210,6 +213,56 @@ def interrupted(cluster, file):
     return process.returncode != 0
 
 
+def far_expiry(binary, scratch):
+    """Checks that an expiry beyond the longest lease is restored. Only the Redis API can set such an expiry."""
+    file, databases = os.path.join(scratch, "far.qbk"), ["--redis-database=0=ordered", "--redis-database=1=merged"]
+    with Cluster(binary, os.path.join(scratch, "far"), nodes=1, more=databases).start() as cluster:
+
+        def redis(database, *command):
+            line = ["redis-cli", "-p", str(cluster.base + 300), "-n", str(database), *command]
+            return subprocess.run(line, capture_output=True, text=True, check=True, timeout=30).stdout.strip()
+
+        for database, (name, contract) in enumerate({"ordered": {}, "merged": LEADERLESS}.items()):
+            ask(cluster, "PUT", f"/v1/keyspaces/{name}", json.dumps(contract))
+            assert [redis(database, "SET", "k", "v"), redis(database, "EXPIREAT", "k", END_OF_YEAR_9999)] == ["OK", "1"]
+            cluster.cli("backup", file, "--keyspace", name)
+            cluster.cli("restore", file, "--replace")
+            assert redis(database, "EXPIRETIME", "k") == END_OF_YEAR_9999, name
+
+
+def merged_beyond_limit(binary, scratch):
+    """Checks that a value which cannot be written again is named, and that the other keys are restored."""
+    file, large = os.path.join(scratch, "merged.qbk"), path("carts", "large", "values")
+    with Servers(binary, os.path.join(scratch, "merged"), nodes=2).start().wait_ready() as servers:
+
+        def write(node, where, value):
+            body = json.dumps({"operations": [{"set": {"value": value}}]})
+            status, _, said = servers.ask(node, "POST", where, body)
+            assert status == 200, said
+
+        def cli(*arguments):
+            line = [binary, *arguments, "--endpoints", "http://{}:{}".format(*servers.http_address(1))]
+            return subprocess.run(line, capture_output=True, text=True, timeout=120)
+
+        contract = json.dumps({**LEADERLESS, "values": "siblings"})
+        assert servers.ask(0, "PUT", "/v1/keyspaces/carts", contract)[0] == 201
+        write(1, path("carts", "small", "values") + "?ack=all", "milk")
+        # Each node accepts its write while the other is down, so neither sees the sum of the two.
+        servers.stop()
+        for node in (0, 1):
+            servers.start(node)
+            wait_until("it serves", lambda node=node: servers.ask_json(node, path("carts", "small", "values")))
+            write(node, large, str(node) * 900_000)
+            servers.kill(node)
+        servers.start().wait_ready()
+        wait_until("the writes have merged", lambda: len((servers.ask_json(1, large) or {}).get("value", ())) == 2)
+        assert cli("backup", file).returncode == 0
+        restore = cli("restore", file, "--keyspace", "carts", "--as", "again")
+        assert restore.returncode == 1 and "keyspace again, key large: " in restore.stderr, restore.stderr
+        assert servers.ask(1, "GET", path("again", "large", "values"))[0] == 404
+        assert servers.ask_json(1, path("again", "small", "values"))["value"][0]["value"] == "milk"
+
+
 def backup(options, scratch, dice):
     file = os.path.join(scratch, "cluster.qbk")
     with Cluster(options.binary, os.path.join(scratch, "from")).start() as cluster:
@@ -252,6 +305,8 @@ def backup(options, scratch, dice):
             if options.golden and nodes == 3:
                 cluster.cli("restore", options.golden, "--replace")
                 assert ask(cluster, "GET", path("default", "greeting")) == b"hello"
+    far_expiry(options.binary, scratch)
+    merged_beyond_limit(options.binary, scratch)
     if options.keep:
         shutil.copy(file, options.keep)
     state = "interrupted once" if stopped else "too quick to be interrupted"

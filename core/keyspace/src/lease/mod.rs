@@ -41,7 +41,7 @@ pub(crate) use fence::refuse as refuse_fenced;
 pub(crate) use messages::FenceBody;
 pub(crate) use queue::place_again;
 pub(crate) use records::{Records, bind, changed, end_unused, refuse as refuse_leased};
-pub(crate) use refusal::{same_shard, validate_leased};
+pub(crate) use refusal::{KEY_TTL_MS_MAX, same_shard, validate_leased};
 pub(crate) use run::{answer, run};
 
 use types::LeaseId;

@@ -16,7 +16,7 @@ use crate::placement::Placement;
 use crate::validate::invalid;
 
 /// Longest time to live of a lease that exists for its keys, in milliseconds: the maximum in Redis.
-const KEY_TTL_MS_MAX: u64 = i64::MAX as u64;
+pub(crate) const KEY_TTL_MS_MAX: u64 = i64::MAX as u64;
 
 /// The error for an outcome of a rejected command on leases, or of a fenced write; `None` for other outcomes.
 pub fn refusal(outcome: &Outcome) -> Option<Problem> {

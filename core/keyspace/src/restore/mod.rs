@@ -19,8 +19,8 @@ use storage::{GroupState, ReadRows, Row, RowMeta, StoreError, WriteRows};
 use types::{
     GroupId, LeaseId, Problem,
     limits::{
-        IDEMPOTENCY_KEY_BYTES_MAX, LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN, LEASED_KEY_BYTES_MAX,
-        OUTCOME_BYTES_MAX, RESERVED_KEY_PREFIX, VALUE_BYTES_MAX,
+        IDEMPOTENCY_KEY_BYTES_MAX, LEASE_TTL_MS_MIN, LEASED_KEY_BYTES_MAX, OUTCOME_BYTES_MAX,
+        RESERVED_KEY_PREFIX, VALUE_BYTES_MAX,
     },
 };
 
@@ -126,8 +126,9 @@ impl Restore {
             }
             Restore::Begin { .. } | Restore::Times(_) | Restore::End => Ok(()),
             Restore::Leases(leases) => {
-                let lives =
-                    |lease: &RestoredLease| (LEASE_TTL_MS_MIN..=LEASE_TTL_MS_MAX).contains(&lease.ttl_ms);
+                let lives = |lease: &RestoredLease| {
+                    (LEASE_TTL_MS_MIN..=lease::KEY_TTL_MS_MAX).contains(&lease.ttl_ms)
+                };
                 match leases.iter().find(|lease| lease.id.0 == 0 || !lives(lease)) {
                     Some(lease) => refuse(format!("no lease {} lives for {} ms", lease.id, lease.ttl_ms)),
                     None => Ok(()),

@@ -46,7 +46,6 @@ pub struct Known {
 /// # Errors
 /// If the cluster does not respond.
 pub async fn keyspaces(client: &Client) -> Result<(Vec<Known>, u32), Failure> {
-    let foreign = || Failure::error("the response does not belong to this API").next("check the address");
     let path = "/v1/keyspaces".to_owned();
     let request = Request { method: Method::GET, path, headers: Vec::new(), body: Default::default() };
     let answer = client.call(&request, Repeat::Read).await?;
@@ -60,6 +59,11 @@ pub async fn keyspaces(client: &Client) -> Result<(Vec<Known>, u32), Failure> {
         Ok(Known { name: keyspace["name"].as_str().unwrap_or_default().to_owned(), contract })
     });
     Ok((known.collect::<Result<_, Failure>>()?, nodes))
+}
+
+/// Failure for a response of another server.
+fn foreign() -> Failure {
+    Failure::error("the response does not belong to this API").next("check the address")
 }
 
 /// Runs `quorate backup`.

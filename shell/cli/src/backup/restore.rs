@@ -22,6 +22,8 @@ struct Chosen<'a> {
     /// Its name in the target cluster.
     name: String,
     keys: u64,
+    /// Keys whose values exceed a limit, each with the reason.
+    skipped: Vec<String>,
 }
 
 impl Chosen<'_> {
@@ -30,11 +32,20 @@ impl Chosen<'_> {
     }
 }
 
+/// Result of one section of rows.
+struct Sent {
+    /// Position of its keyspace among the chosen keyspaces.
+    place: usize,
+    /// Number of its keys, including the skipped keys.
+    keys: u64,
+    skipped: Vec<String>,
+}
+
 /// Runs `quorate restore`.
 ///
 /// # Errors
-/// If the file is not a complete backup, a keyspace has other data, or the cluster does not respond. The error says
-/// what was restored.
+/// If the file is not a complete backup, a keyspace has other data, a value exceeds a limit, or the cluster does not
+/// respond. The error says what was restored.
 pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
     if args.dry_run {
         return check::run(&args.file, json);
@@ -60,6 +71,20 @@ pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
         target.finish(&chosen.name).await.map_err(|failure| stopped(failure, &[]))?;
     }
     let (keyspaces, keys) = (chosen.len(), chosen.iter().map(|chosen| chosen.keys).sum::<u64>());
+    let skipped = chosen
+        .iter()
+        .flat_map(|chosen| chosen.skipped.iter().map(|key| format!("keyspace {}, key {key}", chosen.name)));
+    let skipped: Vec<String> = skipped.collect();
+    if !skipped.is_empty() {
+        let lines = [&skipped[..], &notes].concat().join("\n  ");
+        let message = format!(
+            "restored {keys} keys, but not {} whose values have merged beyond a limit:\n  {lines}",
+            skipped.len()
+        );
+        return Err(Failure::error(message).next(
+            "all other keys are ready for use; write the listed keys again, with values within the limits",
+        ));
+    }
     let seconds = started.elapsed().as_secs_f64();
     if json {
         let names: Vec<&str> = chosen.iter().map(|chosen| chosen.name.as_str()).collect();
@@ -79,7 +104,7 @@ fn choose<'a>(contents: &'a Contents, args: &Restore) -> Result<Vec<Chosen<'a>>,
     let wanted = contents.keyspaces.iter().filter(|content| only.is_empty() || content.name == *only);
     let named = |content: &'a KeyspaceContent| {
         let name = args.name.clone().unwrap_or_else(|| content.name.clone());
-        Chosen { content, name, keys: 0 }
+        Chosen { content, name, keys: 0, skipped: Vec::new() }
     };
     let chosen: Vec<_> = wanted.map(named).collect();
     if chosen.is_empty() {
@@ -99,7 +124,7 @@ async fn send(
     progress: &Progress,
 ) -> Result<Vec<String>, Failure> {
     let (mut at, mut notes) = (None, Vec::new());
-    let mut under_way: JoinSet<Result<(usize, u64), Failure>> = JoinSet::new();
+    let mut under_way = JoinSet::<Result<Sent, Failure>>::new();
     loop {
         let found = input.take()?;
         let kind = found.as_ref().map(|found| found.section.kind());
@@ -107,8 +132,9 @@ async fn send(
         while under_way.len() >= AT_ONCE || kind != Some(Kind::Rows) && !under_way.is_empty() {
             let done =
                 under_way.join_next().await.expect("some are under way").expect("sending does not panic");
-            let (at, keys) = done?;
-            chosen[at].keys += keys;
+            let Sent { place, keys, skipped } = done?;
+            chosen[place].keys += keys.saturating_sub(skipped.len() as u64);
+            chosen[place].skipped.extend(skipped);
             progress.add_paths(keys);
         }
         let Some(found) = found else { return Ok(notes) };
@@ -128,8 +154,7 @@ async fn send(
                 let keys = found.section.records::<Row>().count() as u64;
                 let (target, name) = (target.clone(), name.clone());
                 under_way.spawn(async move {
-                    target.section(&name, shard, found.bytes).await?;
-                    Ok((place, keys))
+                    Ok(Sent { place, keys, skipped: target.rows(&name, shard, found.bytes).await? })
                 });
             }
             _ => target.section(name, shard, found.bytes).await?,

@@ -3,10 +3,11 @@
 use backup::{End, KeyspaceContent, Kind, Section, Shard};
 use bytes::Bytes;
 use http::{HeaderValue, Method, header};
+use serde::Deserialize;
 use tokio::task::JoinSet;
 use types::{Contract, limits::RANGE_ITEMS_MAX};
 
-use super::{Known, keyspaces};
+use super::{Known, foreign, keyspaces};
 use crate::{
     client::{
         Answer, CallError, Client, Keyspace, Repeat, Request,
@@ -164,6 +165,21 @@ impl Target {
     /// If the cluster rejects it, or does not respond.
     pub async fn section(&self, name: &str, shard: u32, bytes: Bytes) -> Result<(), Failure> {
         Ok(self.send(name, shard, bytes).await.map(drop)?)
+    }
+
+    /// Sends a section of rows. Returns a sentence about each key that could not be restored.
+    ///
+    /// # Errors
+    /// As for [`Target::section`].
+    pub async fn rows(&self, name: &str, shard: u32, bytes: Bytes) -> Result<Vec<String>, Failure> {
+        #[derive(Deserialize)]
+        struct Restored {
+            #[serde(default)]
+            skipped: Vec<String>,
+        }
+        let answer = self.send(name, shard, bytes).await?;
+        let restored: Restored = serde_json::from_slice(&answer.body).map_err(|_| foreign())?;
+        Ok(restored.skipped)
     }
 
     /// Sends the users of the etcd API. Returns a note if there are other users, which stay.

@@ -5,6 +5,7 @@
 //! are not: of assignments on both sides of a partition only the one that reads return is restored, and of a field
 //! with two kinds only the first.
 
+use types::limits::LEASE_TTL_MS_MAX;
 use values::{Body, Operation, Value};
 
 /// Largest size of one command's members, in bytes.
@@ -13,11 +14,13 @@ const COMMAND_BYTES: usize = 256 * 1024;
 const OPERATIONS_MAX: usize = 100;
 
 /// Commands that create the value again, each a list of operations, in order. There are none for an expired key.
-/// `None`: a counter's sum does not fit 64 bits, which no operation can cause.
+/// `None`: a counter's sum does not fit 64 bits, which only a merge can cause.
 pub(super) fn commands(value: &Value, wall_ms: u64) -> Option<Vec<Vec<Operation>>> {
-    let ttl_ms = match value.expires() {
+    let expiry = match value.expires() {
         Some((ends_ms, _)) if ends_ms <= wall_ms => return Some(Vec::new()),
-        Some((ends_ms, _)) => Some(ends_ms - wall_ms),
+        // The Redis API accepts longer times than `Expire` does.
+        Some((at_ms, _)) if at_ms - wall_ms > LEASE_TTL_MS_MAX => Some(Operation::ExpireAt { at_ms }),
+        Some((ends_ms, _)) => Some(Operation::Expire { ttl_ms: ends_ms - wall_ms }),
         None => None,
     };
     let mut all = Commands::default();
@@ -58,8 +61,8 @@ pub(super) fn commands(value: &Value, wall_ms: u64) -> Option<Vec<Vec<Operation>
         }
     }
     let mut commands: Vec<Vec<Operation>> = all.0.into_iter().map(|(_, operations)| operations).collect();
-    if let (Some(ttl_ms), Some(last)) = (ttl_ms, commands.last_mut()) {
-        last.push(Operation::Expire { ttl_ms });
+    if let (Some(expiry), Some(last)) = (expiry, commands.last_mut()) {
+        last.push(expiry);
     }
     Some(commands)
 }

@@ -15,7 +15,7 @@ use types::{
     contract::{Ack, Read, Replication},
     shard_of,
 };
-use values::codec::decode_value;
+use values::{Refusal, Value, codec::decode_value};
 
 use super::rebuilt;
 use crate::run::NodeHandle;
@@ -40,11 +40,16 @@ pub(crate) struct Target<'a> {
     pub(crate) deadline: Instant,
 }
 
-/// Restores the records of a section, and returns their number.
+/// Restores the records of a section, and returns their number. A leaderless value that has merged beyond a limit
+/// cannot be written again: it is left out, and `skipped` gets a sentence with its key and the limit.
 ///
 /// # Errors
 /// If the records are invalid here, or the keyspace has other keys. It is safe to send the section again.
-pub(crate) async fn take(target: &Target<'_>, section: &Section) -> Result<u64, Problem> {
+pub(crate) async fn take(
+    target: &Target<'_>,
+    section: &Section,
+    skipped: &mut Vec<String>,
+) -> Result<u64, Problem> {
     let info = target.info().await?;
     let replication = info.contract.replication;
     if target.shard >= info.contract.shards {
@@ -84,9 +89,9 @@ pub(crate) async fn take(target: &Target<'_>, section: &Section) -> Result<u64, 
                     target.restore(Restore::Rows(rows)).await?;
                 }
                 Replication::Paxos => target.decide(rows).await?,
-                Replication::Leaderless => target.rebuild(rows).await?,
+                Replication::Leaderless => *skipped = target.rebuild(rows).await?,
             }
-            return Ok(count);
+            return Ok(count - skipped.len() as u64);
         }
         Kind::ShardEnd if replication == Replication::Paxos => {
             let end: ShardEnd = section.record().map_err(damaged)?;
@@ -343,27 +348,49 @@ impl Target<'_> {
         self.command(Command::Delete { key, expect: Expect::Anything }).await.map(drop)
     }
 
-    /// Restores values of a leaderless keyspace, each by operations that create it again.
-    async fn rebuild(&self, rows: Vec<Row>) -> Result<(), Problem> {
-        let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+    /// Restores values of a leaderless keyspace. Returns a sentence about each value that exceeds a limit.
+    async fn rebuild(&self, rows: Vec<Row>) -> Result<Vec<String>, Problem> {
+        let mut skipped = Vec::new();
         for Row { key, value, .. } in rows {
-            let readable = || format!("the value of {}", key.escape_ascii());
-            let value = decode_value(&value).map_err(|error| invalid(format!("{}: {error}", readable())))?;
-            let commands = rebuilt::commands(&value, wall_ms)
-                .ok_or_else(|| invalid(format!("{} is a counter of more than 64 bits", readable())))?;
-            // The deletion removes what an interrupted restore has left, so that nothing counts twice.
-            self.command(Command::Delete { key: key.clone(), expect: Expect::Anything }).await?;
-            for operations in commands {
-                let command = Command::Operate { key: key.clone(), operations, expect: Expect::Anything };
-                match self.command(command).await? {
-                    Outcome::Operated { .. } => {}
-                    Outcome::OperateRefused { refusal, .. } => {
-                        return Err(invalid(format!("{} cannot be restored: {refusal}", readable())));
-                    }
-                    _ => return Err(unexpected()),
-                }
+            let name = key.escape_ascii().to_string();
+            let value =
+                decode_value(&value).map_err(|error| invalid(format!("the value of {name}: {error}")))?;
+            // The deletions remove the part of a value that was written earlier, so that nothing counts twice.
+            let delete = || self.command(Command::Delete { key: key.clone(), expect: Expect::Anything });
+            delete().await?;
+            if let Some(reason) = self.write_value(&key, &value).await? {
+                delete().await?;
+                skipped.push(format!("{name}: {reason}"));
             }
         }
-        Ok(())
+        Ok(skipped)
+    }
+
+    /// Writes a leaderless value by operations that create it again. Returns the reason if it exceeds a limit.
+    async fn write_value(&self, key: &[u8], value: &Value) -> Result<Option<String>, Problem> {
+        let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
+        let Some(commands) = rebuilt::commands(value, wall_ms) else {
+            return Ok(Some("a counter exceeds 64 bits".to_owned()));
+        };
+        for operations in commands {
+            let command = Command::Operate { key: key.to_vec(), operations, expect: Expect::Anything };
+            match self.command(command).await? {
+                Outcome::Operated { .. } => {}
+                Outcome::OperateRefused {
+                    refusal: refusal @ (Refusal::TooLarge { .. } | Refusal::TooManyMembers),
+                    ..
+                } => {
+                    return Ok(Some(refusal.to_string()));
+                }
+                Outcome::OperateRefused { refusal, .. } => {
+                    return Err(invalid(format!(
+                        "the value of {} cannot be restored: {refusal}",
+                        key.escape_ascii()
+                    )));
+                }
+                _ => return Err(unexpected()),
+            }
+        }
+        Ok(None)
     }
 }

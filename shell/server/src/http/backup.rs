@@ -27,6 +27,7 @@ const ID_BYTES_MAX: usize = 32;
 #[derive(Serialize)]
 pub(super) struct Restored {
     records: u64,
+    skipped: Vec<String>,
 }
 
 /// `GET /v1/keyspaces/{keyspace}/backup`: one shard, from this node's checkpoint.
@@ -84,6 +85,7 @@ pub(super) async fn restore(
         .with_status(StatusCode::UNPROCESSABLE_ENTITY));
     };
     let target = Target { node, keyspace, shard, backup: super::list::hex(&id), replace, deadline };
-    let records = backup::take(&target, &found.section).await?;
-    Ok(Json(Restored { records }))
+    let mut skipped = Vec::new();
+    let records = backup::take(&target, &found.section, &mut skipped).await?;
+    Ok(Json(Restored { records, skipped }))
 }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::parameters::{DEADLINE, KEYSPACE, SHARD};
 use super::responses::answer;
-use super::schemas::{number, object};
+use super::schemas::{list, number, object, text};
 use super::with;
 
 const SECTIONS: &str = "application/octet-stream";
@@ -65,5 +65,5 @@ fn restore() -> Value {
 }
 
 pub(super) fn schemas() -> [(&'static str, Value); 1] {
-    [("SectionRestored", object(&[("records", number())]))]
+    [("SectionRestored", object(&[("records", number()), ("skipped", list(text()))]))]
 }

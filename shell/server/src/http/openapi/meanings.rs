@@ -224,6 +224,7 @@ const MEANINGS: &[(&str, &str)] = &[
     ("after_bytes", "Length of the file after."),
     ("acknowledged", "Number of removed items."),
     ("records", "Number of restored records."),
+    ("skipped", "Keys that were not restored, each with the limit that its value exceeds."),
 ];
 
 /// Adds descriptions to the fields of every named schema that have none.
