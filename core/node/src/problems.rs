@@ -70,6 +70,14 @@ pub(crate) fn leader_lost(leader: NodeId) -> Problem {
     )
 }
 
+pub(crate) fn too_long_to_forward(bytes: usize, limit: usize, leader: NodeId) -> Problem {
+    Problem::not_applied(
+        ErrorCode::InvalidArgument,
+        format!("the response has {bytes} bytes, more than the limit of {limit} between nodes"),
+        format!("send the request directly to the leader, node {leader}"),
+    )
+}
+
 pub(crate) fn replica_lost(node: NodeId) -> Problem {
     Problem::unknown(
         ErrorCode::Unavailable,

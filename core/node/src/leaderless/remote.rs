@@ -23,7 +23,7 @@ use crate::{
     api::Fatal,
     engine::Host,
     problems,
-    request::{FORWARD_TIMEOUT_MS_MAX, forwards_seen::ForwardsSeen},
+    request::{FORWARD_TIMEOUT_MS_MAX, forward_timeout_ms, forwards_seen::ForwardsSeen},
 };
 
 /// Requests to replicas on other nodes, and requests of other nodes to replicas here.
@@ -117,13 +117,11 @@ impl LeaderlessGroups {
         forwarded.sent = chosen.map(|chosen| (there[chosen], host.now.mono_ms));
         if let Some((to, _)) = forwarded.sent {
             forwarded.tries += 1;
-            let left_ms = forwarded.deadline_ms.saturating_sub(host.now.mono_ms);
             let ask = MergeAsk {
                 id: number,
                 boot: host.boot,
                 to_boot: self.remote.boots[&to],
-                // It gives up a little sooner, so that its answer, which knows more, arrives in time.
-                timeout_ms: left_ms - (left_ms / 8).min(100),
+                timeout_ms: forward_timeout_ms(host.now.mono_ms, forwarded.deadline_ms),
                 request: forwarded.request.encode().into(),
             };
             host.send(forwarded.group, to, PeerBody::MergeAsk(ask));

@@ -11,6 +11,13 @@ use crate::api::Request;
 /// Longest time that a forwarded request may wait here, whatever its sender says.
 pub(crate) const FORWARD_TIMEOUT_MS_MAX: u64 = 60_000;
 
+/// Timeout that a forwarded request carries, in milliseconds. The receiver gives up shortly before the sender's
+/// deadline, so that its more precise error arrives in time.
+pub(crate) fn forward_timeout_ms(now_ms: u64, deadline_ms: u64) -> u64 {
+    let left_ms = deadline_ms.saturating_sub(now_ms);
+    left_ms - (left_ms / 8).min(100)
+}
+
 /// A request on its way to the router. A part that needs a request carried out returns this to the node.
 #[derive(Debug)]
 #[must_use]

@@ -1,7 +1,9 @@
 //! Requests that another node leads: sent there, repeated, and answered from what it says.
 
 use storage::Store;
-use types::{Applied, ErrorCode, FORWARD_SILENCE_MS, GroupId, Guarantee, NodeId, Now, Problem};
+use types::{
+    Applied, ErrorCode, FORWARD_SILENCE_MS, GroupId, Guarantee, NodeId, Now, Problem, limits::FRAME_BYTES_MAX,
+};
 use wire::{
     PeerBody,
     message::{Forward, ForwardReply},
@@ -9,13 +11,16 @@ use wire::{
 
 use super::{Router, codec, routing::may_come_by, waiting::Place};
 use crate::{
-    api::{NodeConfig, Op, Options, Reply, Request},
+    api::{NodeConfig, Op, Options, Reply, ReplyBody, Request},
     directory::{Directory, META_NAME},
     outbox::Outbox,
     problems,
     raft::RaftGroups,
-    request::{FORWARD_TIMEOUT_MS_MAX, Origin, Submission},
+    request::{FORWARD_TIMEOUT_MS_MAX, Origin, Submission, forward_timeout_ms},
 };
+
+/// Longest response to a forwarded request, in bytes. The rest of a frame is enough for the message's other fields.
+const REPLY_BYTES_MAX: usize = FRAME_BYTES_MAX - 1024;
 
 impl Router {
     /// Sends a request to the leader of its group.
@@ -32,11 +37,9 @@ impl Router {
         let retried = self.get(id).is_some_and(|waiting| waiting.attempts > 1);
         let id = if retried { self.renumber(id).unwrap_or(id) } else { id };
         let Some(waiting) = self.get(id) else { return };
-        let left_ms = waiting.deadline_ms.saturating_sub(now.mono_ms);
         let forward = Forward {
             id,
-            // The leader gives up a little sooner, so that its answer, which knows more, arrives in time.
-            timeout_ms: left_ms - (left_ms / 8).min(100),
+            timeout_ms: forward_timeout_ms(now.mono_ms, waiting.deadline_ms),
             request: codec::encode_request(&without_own(&waiting.request, group_id)).into(),
             attempt: waiting.attempts,
             term: raft.get(group_id).map_or(0, |group| group.raft().term()),
@@ -175,7 +178,15 @@ pub(crate) fn refuse_deleted(from: NodeId, id: GroupId, forward: &Forward, out: 
 
 /// Sends a peer the result of the request that it forwarded under `boot` and `id`.
 pub(crate) fn reply(to: NodeId, boot: u64, id: u64, result: &Result<Reply, Problem>, out: &mut Outbox) {
-    let reply = ForwardReply { id, boot, reply: codec::encode_reply(result).into() };
+    let mut encoded = codec::encode_reply(result);
+    // The link would drop the message, and the client would wait until its deadline.
+    if let Ok(Reply { body: ReplyBody::Answer(_), receipt }) = result
+        && encoded.len() > REPLY_BYTES_MAX
+    {
+        let problem = problems::too_long_to_forward(encoded.len(), REPLY_BYTES_MAX, receipt.served_by);
+        encoded = codec::encode_reply(&Err(problem));
+    }
+    let reply = ForwardReply { id, boot, reply: encoded.into() };
     out.send(GroupId::META, to, PeerBody::ForwardReply(reply));
 }
 

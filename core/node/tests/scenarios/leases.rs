@@ -48,6 +48,21 @@ fn alive_ms(answer: &Answer) -> Option<u64> {
     }
 }
 
+#[test]
+fn a_follower_refuses_to_show_a_lease_whose_keys_exceed_a_frame() {
+    let mut cluster = Cluster::new(3, Limits::default());
+    let leader = cluster.elect();
+    let id = grant(&mut cluster, leader, 3_600_000);
+    for number in 0..2_100 {
+        cluster.call(leader, put_leased(&format!("{number:04000}"), id)).expect("there is a leader");
+    }
+    let show = || Op::Query(Query::Lease(LeaseQuery::Show { id }));
+    assert!(alive_ms(&cluster.call(leader, show())).is_some());
+    let problem = cluster.call(NodeId((leader.0 + 1) % 3), show()).unwrap_err();
+    assert_eq!(problem.code, ErrorCode::InvalidArgument, "{problem:?}");
+    assert!(problem.next_step.ends_with(&format!("node {leader}")), "{problem:?}");
+}
+
 fn acquire(name: &str, under: Under) -> Op {
     Op::Acquire(Acquire { name: name.into(), under, value: None, keep_place: false })
 }
