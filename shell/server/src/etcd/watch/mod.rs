@@ -2,11 +2,11 @@
 //!
 //! A response is built when the stream has taken the previous one, and only then does the node get credit for more, a
 //! quarter of a watch's buffer at a time. So a client that does not read costs no more than the bytes on their way to
-//! it ([`room`] sets the limit), and its watches keep their positions in the history. All watches of a stream share
+//! it (see [`limits`]), and its watches keep their positions in the history. All watches of a stream share
 //! this flow control; a client that needs independent watches opens a stream for each.
 
+mod limits;
 mod progress;
-mod room;
 mod session;
 
 use std::pin::Pin;

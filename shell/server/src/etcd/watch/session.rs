@@ -25,8 +25,8 @@ use super::{
         call::Call,
         door::{Door, refused, status},
     },
+    limits::{Room, WATCHES_MAX},
     progress::{OfStream, OfWatch, Who},
-    room::{Room, WATCHES_MAX},
 };
 use crate::{connections::Stopped, run::ManyWatching};
 

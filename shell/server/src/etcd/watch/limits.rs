@@ -1,4 +1,4 @@
-//! Flow-control credit of the watches of one stream.
+//! Limits of one stream: the number of its watches, and their flow-control credit.
 //!
 //! The first watches each have a whole buffer, so that they receive many changes at once; later watches have less.
 //! So the node sends a stream at most [`STREAM_BYTES_MAX`] that it has not taken. Beyond that, as always, each
