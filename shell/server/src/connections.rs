@@ -30,6 +30,11 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Pause after the operating system could not accept a connection, for example for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
+/// A socket with or without TLS. The APIs take it boxed, so that each protocol is compiled only once.
+pub(crate) trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
+
 /// Protocol of a client API.
 pub(crate) trait Protocol: Clone + Send + 'static {
     /// Name of the API, for the log.
@@ -38,9 +43,12 @@ pub(crate) trait Protocol: Clone + Send + 'static {
     const WRITE_TIMEOUT_MS: u32;
 
     /// Serves a connection until the client disconnects, or until the server stops and running requests have ended.
-    fn speak<S>(self, stream: S, client: Client, stopped: Stopped) -> impl Future<Output = ()> + Send
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static;
+    fn speak(
+        self,
+        stream: Box<dyn Socket>,
+        client: Client,
+        stopped: Stopped,
+    ) -> impl Future<Output = ()> + Send;
 }
 
 /// The client of a connection.
@@ -155,18 +163,28 @@ async fn admit<P: Protocol>(
     if let Err(error) = prepare(&stream, P::WRITE_TIMEOUT_MS) {
         tracing::debug!(%error, "could not prepare a connection to the {} API", P::DOOR);
     }
-    let Some(tls) = tls else {
-        return speaker.speak(stream, Client { address, certificate: None }, stopped).await;
-    };
-    match timeout(HANDSHAKE_TIMEOUT, tls.acceptor().accept(stream)).await {
+    let Some((stream, certificate)) = handshake(stream, tls, P::DOOR).await else { return };
+    speaker.speak(stream, Client { address, certificate }, stopped).await;
+}
+
+/// Returns the socket and the client's certificate, or `None` if the TLS handshake fails.
+async fn handshake(
+    stream: TcpStream,
+    tls: Option<DoorTls>,
+    door: &str,
+) -> Option<(Box<dyn Socket>, Option<CertificateDer<'static>>)> {
+    let Some(tls) = tls else { return Some((Box::new(stream), None)) };
+    // Boxed, since the task of a connection without TLS would otherwise reserve memory for the handshake too.
+    match Box::pin(timeout(HANDSHAKE_TIMEOUT, tls.acceptor().accept(stream))).await {
         Ok(Ok(stream)) => {
             let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-            let client = Client { address, certificate: shown.map(|shown| shown.clone().into_owned()) };
-            speaker.speak(stream, client, stopped).await;
+            let certificate = shown.map(|shown| shown.clone().into_owned());
+            return Some((Box::new(stream), certificate));
         }
-        Ok(Err(error)) => tracing::debug!(%error, "a client's TLS handshake with the {} API failed", P::DOOR),
-        Err(_) => tracing::debug!("a client's TLS handshake with the {} API timed out", P::DOOR),
+        Ok(Err(error)) => tracing::debug!(%error, "a client's TLS handshake with the {door} API failed"),
+        Err(_) => tracing::debug!("a client's TLS handshake with the {door} API timed out"),
     }
+    None
 }
 
 /// Sends data immediately, since responses are complete when they are written. Enables keep-alive probes, since a

@@ -7,11 +7,7 @@ use hyper_util::{
     server::conn::auto,
     service::TowerToHyperService,
 };
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpListener,
-    time::timeout,
-};
+use tokio::{net::TcpListener, time::timeout};
 
 use super::{
     App, Door,
@@ -21,7 +17,7 @@ use super::{
     streams::{Begun, WithCalls},
 };
 use crate::{
-    connections::{Client, Protocol, Server, Stopped},
+    connections::{Client, Protocol, Server, Socket, Stopped},
     idle::{self, HEAD_TIMEOUT, IDLE_TIMEOUT},
     tls::{CommonName, DoorTls},
 };
@@ -59,10 +55,7 @@ impl Protocol for App {
     const DOOR: &'static str = "etcd";
     const WRITE_TIMEOUT_MS: u32 = 20_000;
 
-    async fn speak<S>(self, stream: S, client: Client, mut stopped: Stopped)
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    async fn speak(self, stream: Box<dyn Socket>, client: Client, mut stopped: Stopped) {
         let stream = match timeout(HEAD_TIMEOUT, Opened::of(stream)).await {
             Ok(Ok(Some(stream))) => stream,
             Ok(Ok(None)) => return,

@@ -3,15 +3,12 @@
 use axum::{Extension, Router};
 use hyper::server::conn::http1;
 use hyper_util::{rt::TokioIo, service::TowerToHyperService};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpListener,
-};
+use tokio::net::TcpListener;
 use tower::Layer;
 
 use super::{AppState, options::Origin, router};
 use crate::{
-    connections::{Client, Protocol, Server, Stopped},
+    connections::{Client, Protocol, Server, Socket, Stopped},
     idle::{self, IDLE_TIMEOUT},
     tls::DoorTls,
 };
@@ -40,10 +37,7 @@ impl Protocol for Http {
     const DOOR: &'static str = "HTTP";
     const WRITE_TIMEOUT_MS: u32 = 10_000;
 
-    async fn speak<S>(self, stream: S, client: Client, mut stopped: Stopped)
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    async fn speak(self, stream: Box<dyn Socket>, client: Client, mut stopped: Stopped) {
         let app = Extension(Origin(client.address.ip().to_string().into())).layer(self.app);
         let app = Extension(stopped.clone()).layer(app);
         let (stream, timer) = idle::limited(stream);

@@ -11,12 +11,7 @@ use std::{
 };
 
 use kafka::{messages::Broker, settings::Settings};
-use tokio::{
-    io::{AsyncRead, AsyncWrite},
-    net::TcpListener,
-    sync::Semaphore,
-    time::timeout,
-};
+use tokio::{net::TcpListener, sync::Semaphore, time::timeout};
 
 use super::{
     Close, Leader, call::Session, connection, frames::Frames, groups::Coordinator, keyspace::Keyspace,
@@ -24,7 +19,7 @@ use super::{
 };
 use crate::{
     config::{KafkaDoor, ServerConfig},
-    connections::{Client, Protocol, Server, Stopped},
+    connections::{Client, Protocol, Server, Socket, Stopped},
     error::ServerError,
     http::AppState,
     log_limit::LogLimit,
@@ -166,15 +161,12 @@ impl Protocol for Arc<Door> {
     /// 0 selects the operating system's default; `frames` limits the time of a write.
     const WRITE_TIMEOUT_MS: u32 = 0;
 
-    async fn speak<S>(self, stream: S, client: Client, stopped: Stopped)
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    async fn speak(self, stream: Box<dyn Socket>, client: Client, stopped: Stopped) {
         self.metrics().connections.inc();
         let close = if admits(&self.config, &client) {
             let number = self.connections.fetch_add(1, Ordering::Relaxed);
             let session = Session::new(self.clone(), client.address.ip(), number);
-            connection::serve(Frames::new(Box::new(stream), self.memory.clone(), stopped), session).await
+            connection::serve(Frames::new(stream, self.memory.clone(), stopped), session).await
         } else {
             Close::Denied(
                 "it is anonymous and on another machine; set `sasl` or `allow_anonymous` in [kafka]",

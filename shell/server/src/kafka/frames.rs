@@ -10,13 +10,13 @@ use std::{
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink},
+    io::{AsyncReadExt, AsyncWriteExt, copy, sink},
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, timeout, timeout_at},
 };
 
 use super::{Close, Response};
-use crate::connections::Stopped;
+use crate::connections::{Socket, Stopped};
 
 const SIZE_BYTES: usize = 4;
 /// Size of the read buffer. A larger request gets its own buffer from the shared memory, once it has filled this one.
@@ -27,11 +27,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for which input is discarded before closing. Unread input would reset the connection, and lose responses.
 const LINGER: Duration = Duration::from_millis(200);
-
-/// A socket with or without TLS.
-pub(super) trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
 
 /// A large request, which holds its share of the memory until its last slice is dropped.
 struct Large {

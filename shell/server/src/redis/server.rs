@@ -2,14 +2,11 @@
 
 use std::net::IpAddr;
 
-use tokio::{
-    io::{AsyncRead, AsyncWrite, AsyncWriteExt},
-    net::TcpListener,
-};
+use tokio::{io::AsyncWriteExt, net::TcpListener};
 
 use super::{Door, connection};
 use crate::{
-    connections::{Client, Protocol, Server, Stopped},
+    connections::{Client, Protocol, Server, Socket, Stopped},
     tls::DoorTls,
 };
 
@@ -34,10 +31,7 @@ impl Protocol for Door {
     /// `channels` limit the data that waits for it.
     const WRITE_TIMEOUT_MS: u32 = 0;
 
-    async fn speak<S>(self, mut stream: S, client: Client, stopped: Stopped)
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    async fn speak(self, mut stream: Box<dyn Socket>, client: Client, stopped: Stopped) {
         let served = if self.has_password() || client.certificate.is_some() || is_local(client.address.ip()) {
             connection::serve(stream, client.address, self, stopped).await
         } else {
