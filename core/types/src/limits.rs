@@ -130,19 +130,19 @@ pub const ROW_KEY_BYTES_MAX: usize = RESERVED_KEY_PREFIX.len() + 1 + 2 * KEY_BYT
 /// Limits that depend on the machine. The simulator uses small ones to reach rare paths quickly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Size of the log entries that all groups of a node together keep in memory for lagging followers, in bytes,
-    /// besides entries that no checkpoint has yet. A follower that needs older entries gets a snapshot. While no
-    /// follower lags, an eighth of it is used.
+    /// Maximum size of the log entries that a node caches for lagging followers, in bytes, across all Raft groups.
+    /// Entries that are not yet in a checkpoint do not count. A follower that needs older entries gets a snapshot.
+    /// While no follower lags, the node uses an eighth of this limit.
     pub log_cache_bytes_max: u64,
-    /// Size of a group's entries that are proposed and not yet applied, in bytes. Beyond it, proposals are rejected
-    /// with `OVERLOADED`.
+    /// Maximum size of a Raft group's entries that are proposed but not yet applied, in bytes. Further proposals
+    /// are rejected with `OVERLOADED`.
     pub unapplied_bytes_max: u64,
-    /// Client requests that wait on one node. Further ones are rejected with `OVERLOADED`.
+    /// Maximum number of pending client requests on a node. Further requests are rejected with `OVERLOADED`.
     pub pending_requests_max: usize,
-    /// Size of the applied writes in memory at which a checkpoint begins, in bytes.
+    /// Size of the memtable (applied writes that are held in memory) that triggers a checkpoint, in bytes.
     pub overlay_bytes: u64,
-    /// Size of the log entries since the last checkpoint at which the next one begins, in bytes. So log segments
-    /// are freed even if the same key is overwritten again and again.
+    /// Log growth since the last checkpoint that triggers the next checkpoint, in bytes. This frees log segments
+    /// even if the memtable stays small because the same key is overwritten repeatedly.
     pub log_bytes_per_checkpoint: u64,
     /// Size of a segment file of the write-ahead log, in bytes.
     pub segment_bytes: u64,
@@ -150,15 +150,17 @@ pub struct Limits {
     pub store_cache_bytes: usize,
     /// Free disk space below which client writes are rejected with `NO_SPACE`, in bytes.
     pub disk_free_bytes_min: u64,
-    /// Maximum number of idempotency keys that a group remembers.
+    /// Maximum number of idempotency keys that each shard of a keyspace retains.
     pub idempotency_keys_max: u64,
-    /// Maximum number of revisions of a group that can be watched. Beyond it the oldest are removed, whatever their age.
+    /// Maximum number of revisions that each shard of a keyspace retains for watches. Beyond this limit, the oldest
+    /// revisions are compacted regardless of their age.
     pub history_revisions_max: u64,
-    /// Limit of watches per node. Further ones are rejected with `OVERLOADED`. Each takes about half a KiB in the
-    /// node, plus its pending changes ([`WATCH_BUFFER_BYTES_MAX`]), and is checked with every batch of changes.
+    /// Maximum number of watches per node. Further watches are rejected with `OVERLOADED`. Each watch uses about
+    /// half a KiB of memory plus its pending changes ([`WATCH_BUFFER_BYTES_MAX`]), and is checked against every
+    /// batch of changes.
     pub watchers_max: usize,
-    /// Share of the time that a keyspace's busy streams may use while clients also use keys on its leader, from 1 to
-    /// 100. A higher share gives streams more throughput, and keys a higher latency.
+    /// Percentage of time, from 1 to 100, that a keyspace's streams may use while its leader also serves requests
+    /// for keys. A higher share raises stream throughput, but also the latency of requests for keys.
     pub stream_share_percent: u64,
     /// Leases that a new leader reads in one poll, before it measures their time.
     pub leases_per_poll: usize,

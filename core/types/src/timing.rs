@@ -9,11 +9,11 @@ pub struct Timing {
     pub tick_ms: u64,
     /// Ticks between a leader's heartbeats.
     pub heartbeat_ticks: u64,
-    /// Ticks without a leader before a follower campaigns. The actual number is random, between this and twice
-    /// this.
+    /// Minimum number of ticks without a message from a leader before a follower starts an election. The actual
+    /// timeout is random, up to twice this number.
     pub election_ticks: u64,
-    /// Time without a leader after which requests are rejected with `NO_QUORUM`, unless their deadline is sooner,
-    /// in milliseconds.
+    /// Time without a leader after which requests are rejected with `NO_QUORUM`, in milliseconds. A request with an
+    /// earlier deadline fails sooner.
     pub no_quorum_after_ms: u64,
 }
 

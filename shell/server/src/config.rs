@@ -76,16 +76,17 @@ pub enum ConfigError {
 pub struct Member {
     /// The member's node number.
     pub node: u64,
-    /// `host:port` for other members. Required if there are several members.
+    /// `host:port` at which other members reach this member. Required if there are several members.
     pub peer: Option<String>,
-    /// `host:port` of the HTTP API, shown in status.
+    /// `host:port` of the member's HTTP API, as shown in the node status.
     pub http: Option<String>,
-    /// `host:port` of the etcd API. etcd's clients get it when they list the members.
+    /// `host:port` of the member's etcd API. etcd clients receive this address when they list the members.
     pub etcd: Option<String>,
-    /// `host:port` at which Kafka's clients reach the member. Without it: the host of `peer`, and the port of
+    /// `host:port` at which Kafka clients reach the member. The default is the host of `peer` with the port of
     /// `kafka.listen`.
     pub kafka: Option<String>,
-    /// Name of the member's zone. Nodes of a zone are close to each other, and to clients in it.
+    /// Name of the member's zone: a set of nodes that are close to each other. Clients can prefer nodes of their
+    /// own zone for reads.
     pub zone: Option<String>,
 }
 
@@ -93,7 +94,7 @@ pub struct Member {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TlsFiles {
-    /// Certificate of the cluster's authority.
+    /// Certificate of the cluster's certificate authority (CA).
     pub authority: PathBuf,
     /// This node's certificate.
     pub certificate: PathBuf,
@@ -120,7 +121,7 @@ pub struct DoorCertificates {
     pub certificate: PathBuf,
     /// Private key of the certificate.
     pub key: PathBuf,
-    /// Certificates of the authorities that sign clients' certificates. Without it, clients present none.
+    /// Certificates of the CAs that sign client certificates. Without this setting, clients present no certificate.
     pub client_authority: Option<PathBuf>,
     /// Whether clients must present a certificate: `required` or `optional`.
     #[serde(default)]
@@ -131,9 +132,9 @@ pub struct DoorCertificates {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ServerConfig {
-    /// The cluster's id, 32 hexadecimal digits.
+    /// The cluster's ID: 32 hexadecimal digits.
     pub cluster: String,
-    /// This node's number among the members.
+    /// This node's number, as listed in `members`.
     pub node: u64,
     /// Directory of the node's files. It is created if it does not exist.
     pub data_dir: PathBuf,
@@ -142,36 +143,37 @@ pub struct ServerConfig {
     pub http: String,
     /// TLS of the HTTP API. Without it, connections are not encrypted.
     pub http_tls: Option<DoorCertificates>,
-    /// File with the tokens of HTTP clients, one per line. Each request must carry one of them. Without the file,
-    /// no token is required.
+    /// File with the tokens of HTTP clients, one per line. Each request must carry one of these tokens. Without the
+    /// file, no token is required.
     pub http_tokens_file: Option<PathBuf>,
-    /// Host names under which clients of the HTTP and etcd APIs reach this node, beside `localhost` and IP addresses. Requests for other names
-    /// are rejected, which keeps out web pages that use DNS rebinding. Without it, every name is accepted.
+    /// Host names that clients of the HTTP and etcd APIs may use for this node, in addition to `localhost` and IP
+    /// addresses. Requests for other names are rejected, which prevents DNS rebinding attacks. Without this
+    /// setting, every name is accepted.
     pub allowed_hosts: Option<Vec<String>>,
-    /// Maximum number of HTTP connections; further ones wait to be accepted.
+    /// Maximum number of open HTTP connections. Additional connections wait to be accepted.
     #[serde(default = "http_connections_max_default")]
     pub http_connections_max: usize,
-    /// `host:port` of the etcd API. Without it, the API is off.
+    /// `host:port` of the etcd API. Without this setting, the etcd API is disabled.
     pub etcd: Option<String>,
     /// The keyspace that the etcd API serves.
     #[serde(default = "etcd_keyspace_default")]
     pub etcd_keyspace: String,
     /// TLS of the etcd API. Without it, connections are not encrypted.
     pub etcd_tls: Option<DoorCertificates>,
-    /// Interval of progress notifications for idle watches of etcd's clients that request them, in milliseconds.
+    /// Interval between progress notifications on an idle etcd watch, in milliseconds. Only watches that request
+    /// notifications receive them.
     #[serde(default = "etcd_progress_ms_default")]
     pub etcd_progress_ms: u64,
     /// The Redis API. Without it, the API is off.
     pub redis: Option<RedisDoor>,
     /// The Kafka API. Without it, the API is off.
     pub kafka: Option<KafkaDoor>,
-    /// `host:port` on which the node listens for peers. Without it, the node uses its own `peer` address among
-    /// `members`.
+    /// `host:port` on which the node listens for peers. The default is the node's own `peer` address in `members`.
     pub peer_listen: Option<String>,
     /// Whether messages to peers are compressed (LZ4).
     #[serde(default)]
     pub compress: bool,
-    /// Keyspaces of a new cluster.
+    /// Keyspaces to create when a new cluster first starts.
     #[serde(default = "keyspaces_default")]
     pub keyspaces: Vec<String>,
     /// All members, including this one. If empty, this node is the only one.

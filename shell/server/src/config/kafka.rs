@@ -18,16 +18,16 @@ const REBALANCE_DELAY_MS_MAX: u64 = 300_000;
 pub struct KafkaDoor {
     /// `host:port` of the Kafka API.
     pub listen: String,
-    /// The keyspace whose streams are the topics. It needs `replication = raft` and one shard.
+    /// The keyspace whose streams are served as Kafka topics. It must have `replication = raft` and one shard.
     pub keyspace: String,
-    /// Whether a topic is created when a client first asks for it.
+    /// Whether a missing topic is created when a client first requests it.
     pub auto_create_topics: bool,
     /// Number of partitions of a topic that is created without a partition count.
     pub default_partitions: u32,
     /// Time for which an empty consumer group waits for more members before its first rebalance, in milliseconds.
     pub initial_rebalance_delay_ms: u64,
-    /// Whether clients must authenticate with PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. `quorate kafka user add` creates
-    /// their users.
+    /// Whether clients must authenticate with PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. Create users with `quorate
+    /// kafka user add`.
     pub sasl: bool,
     /// Whether clients on other machines are served without SASL and without a certificate.
     pub allow_anonymous: bool,

@@ -42,8 +42,8 @@ pub struct LimitsConfig {
     pub watchers_max: Option<usize>,
     /// See [`Limits::stream_share_percent`].
     pub stream_share_percent: Option<u64>,
-    /// Free memory below which requests are rejected with `OVERLOADED`, in bytes, on the machine or within the
-    /// process's limit. 0 disables the check.
+    /// Requests are rejected with `OVERLOADED` when less memory than this is free, in bytes, either on the machine
+    /// or within the process's memory limit. 0 disables the check.
     pub memory_reserve_bytes: Option<u64>,
 }
 

@@ -12,14 +12,14 @@ use super::{ConfigError, DoorCertificates, KEYSPACE_DEFAULT, value};
 pub struct RedisDoor {
     /// `host:port` of the Redis API.
     pub listen: String,
-    /// The keyspace of each database, by the database's number.
+    /// Maps each Redis database number to a keyspace.
     #[serde(default = "databases_default")]
     pub databases: BTreeMap<String, String>,
-    /// File with the password of clients. Without it, only clients with a certificate and clients on this machine
-    /// are accepted.
+    /// File with the password that clients must send. Without the file, only clients with a certificate and clients
+    /// on this machine are accepted.
     pub password_file: Option<PathBuf>,
-    /// Whether a degraded node serves stale reads, and accepts `SET` and `DEL` provisionally. The replies look like
-    /// ordinary ones.
+    /// Whether a degraded node (a node that cannot reach a majority) serves stale reads, and accepts `SET` and
+    /// `DEL` provisionally. Clients cannot tell these replies from ordinary replies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub provisional: bool,
     /// TLS of the Redis API. Without it, connections are not encrypted.

@@ -44,11 +44,11 @@ const TABLES: [(&str, &str, &str); 8] = [
     (
         "[http_tls]",
         "DoorCertificates",
-        "TLS for HTTP clients, PEM. `[etcd_tls]`, `[redis.tls]` and `[kafka.tls]` have the same keys.",
+        "PEM files for the HTTP API. `[etcd_tls]`, `[redis.tls]` and `[kafka.tls]` have the same keys.",
     ),
     ("[redis]", "RedisDoor", "The [Redis API](../concepts/redis.md)."),
     ("[kafka]", "KafkaDoor", "The [Kafka API](../concepts/kafka.md). Enable it on every node."),
-    ("[limits]", "LimitsConfig", "Limits that depend on the machine."),
+    ("[limits]", "LimitsConfig", "Resource limits, which you can adjust to the machine."),
     ("[timing]", "TimingConfig", "These settings must be the same on every node."),
 ];
 

@@ -25,10 +25,12 @@ fn backup() -> Value {
         "parameters": [KEYSPACE.get()],
         "get": {
             "operationId": "backupShard",
-            "summary": "Read one shard at one revision, as sections of a backup file, which `quorate backup` combines",
+            "summary": "Read one shard at one revision, as sections of a backup file; `quorate backup` \
+                assembles the file",
             "parameters": [SHARD.get(), DEADLINE.get()],
             "responses": with(
-                json!({"200": bytes("The sections. The deadline applies to the first one. If the connection breaks, the backup is incomplete.")}),
+                json!({"200": bytes("The sections of the backup file; the deadline applies only to the \
+                    first section. If the connection breaks, the backup is incomplete.")}),
                 &["400", "404", "405", "429", "500", "503", "504"],
             ),
         },
@@ -37,7 +39,7 @@ fn backup() -> Value {
 
 fn restore() -> Value {
     let parameter = |name: &str, required: bool, description: &str, schema: Value| json!({"name": name, "in": "query", "required": required, "description": description, "schema": schema});
-    let mut body = bytes("The section, as in the file.");
+    let mut body = bytes("One section, exactly as it is stored in the backup file.");
     body["required"] = true.into();
     json!({
         "parameters": [KEYSPACE.get()],

@@ -15,7 +15,8 @@ pub(super) fn path() -> Value {
         "parameters": [KEYSPACE.get()],
         "get": {
             "operationId": "listConflicts",
-            "summary": "List writes to a leaderless keyspace that later concurrent writes superseded, a page at a time",
+            "summary": "List the writes in a leaderless keyspace that were superseded by a concurrent write \
+                with a later timestamp",
             "parameters": [CURSOR.get(), DEADLINE.get()],
             "responses": with(
                 json!({"200": answer("A page of the list.", "Conflicts")}),

@@ -24,7 +24,7 @@ pub(super) fn paths() -> [(&'static str, Value); 2] {
         "schema": {"type": "string", "minLength": 1},
     });
     let responses = with(
-        json!({"200": answer("The change holds for new connections.", "KafkaUserChanged")}),
+        json!({"200": answer("The change applies to new connections.", "KafkaUserChanged")}),
         &["400", "404", "405", "412", "413", "422", "429", "503", "504", "507"],
     );
     let one = json!({
@@ -55,13 +55,18 @@ pub(super) fn schemas() -> [(&'static str, Value); 4] {
         (name, schema)
     };
     let name = field("name", text(), "Name of the user.");
-    let mechanisms = field("mechanisms", list(text()), "The user's SCRAM mechanisms. PLAIN works with each.");
+    let mechanisms = field(
+        "mechanisms",
+        list(text()),
+        "The SCRAM mechanisms that the user can authenticate with. PLAIN also works, whichever \
+         mechanisms are listed.",
+    );
     let existed = field("existed", boolean(), "Whether the user existed before the request.");
     let password = json!({"type": "string", "minLength": 1, "maxLength": PASSWORD_CHARS_MAX});
     let mut password = object(&[field("password", password, "The password. Only salted hashes are stored.")]);
     password["additionalProperties"] = false.into();
     [
-        ("KafkaUsers", object(&[field("users", list(reference("KafkaUser")), "The users, by name.")])),
+        ("KafkaUsers", object(&[field("users", list(reference("KafkaUser")), "The users, sorted by name.")])),
         ("KafkaUser", object(&[name.clone(), mechanisms])),
         ("KafkaUserChanged", object(&[name, existed])),
         ("KafkaPassword", password),

@@ -30,14 +30,15 @@ const OF_LEASE: Parameter = Parameter {
 const TOKEN: Parameter = Parameter {
     name: "token",
     place: "query",
-    description: "Only if the client's place in the queue has this token.",
+    description: "Apply the request only if the client holds the lock, or waits for it, with this fencing \
+        token.",
     schema: some_number,
 };
 
 const AFTER: Parameter = Parameter {
     name: "after",
     place: "query",
-    description: "Only leases after this one: `next` of the previous page.",
+    description: "To get the next page, send the value of `next` from the previous page.",
     schema: lease_schema,
 };
 
@@ -51,23 +52,25 @@ const MOST: Parameter = Parameter {
 const NAME: Parameter = Parameter {
     name: "name",
     place: "path",
-    description: "The name: 1 to 1024 bytes, percent-encoded. `/` need not be encoded. In a keyspace with several \
-        shards it needs a tag, as in `{order-17}/lock`.",
+    description: "Name of the lock or election: 1 to 1024 bytes, percent-encoded (`/` need not be). In a \
+        keyspace with several shards, the name needs a tag in braces that selects the shard, as in \
+        `{order-17}/lock`.",
     schema: || json!({"type": "string", "minLength": 1, "example": "job"}),
 };
 
 const KNOWN_TOKEN: Parameter = Parameter {
     name: "known_token",
     place: "query",
-    description: "Wait until the leader has another token than this one, or another value; 0: no leader is known. With \
-        known_mod_revision.",
+    description: "Token of the last leader that the client saw, or 0 if it saw none; requires \
+        `known_mod_revision`. The request waits until the leader or its value changes.",
     schema: some_number,
 };
 
 const KNOWN_REVISION: Parameter = Parameter {
     name: "known_mod_revision",
     place: "query",
-    description: "Modification revision of the known value. Requires `known_token`.",
+    description: "The `mod_revision` of the last leader that the client saw, or 0 if it saw none. Requires \
+        `known_token`.",
     schema: some_number,
 };
 
@@ -102,7 +105,7 @@ fn leases() -> Value {
         "parameters": [KEYSPACE.get()],
         "get": {
             "operationId": "listLeases",
-            "summary": "List the leases of a shard by ID",
+            "summary": "List the leases of a shard, sorted by ID",
             "parameters": [SHARD.get(), AFTER.get(), MOST.get(), READ.get(), SESSION.get(), DEADLINE.get()],
             "responses": with(json!({"200": responses::answer("A page of leases.", "Leases")}), &READ_PROBLEMS),
         },
@@ -112,7 +115,7 @@ fn leases() -> Value {
             "parameters": [ACK.get(), SESSION.get(), FENCE.get(), IDEMPOTENCY_KEY.get(), DEADLINE.get()],
             "requestBody": body("LeaseGrant"),
             "responses": with(
-                json!({"201": responses::answer("The lease was granted. Its time counts from when the request was sent.", "LeaseGranted")}),
+                json!({"201": responses::answer("The lease was granted. Count its time to live from when the request was sent.", "LeaseGranted")}),
                 &write_problems(&["408", "409", "413"]),
             ),
         },
@@ -142,7 +145,7 @@ fn keep_alive() -> Value {
         "parameters": [KEYSPACE.get(), LEASE.get()],
         "post": {
             "operationId": "keepLeaseAlive",
-            "summary": "Renew a lease for its whole time to live; nothing is written",
+            "summary": "Renew a lease for its full time to live, without writing to the log",
             "parameters": [SESSION.get(), DEADLINE.get()],
             "responses": with(
                 json!({"200": responses::answer("The lease lives for at least `remaining_ms` from when the request was sent.", "LeaseKept")}),
@@ -179,7 +182,7 @@ fn acquire(id: &str, summary: &str) -> Value {
         "parameters": [ACK.get(), SESSION.get(), FENCE.get(), DEADLINE.get()],
         "requestBody": body("LockAcquire"),
         "responses": with(
-            json!({"200": responses::answer("The client holds the lock.", "LockHeld")}),
+            json!({"200": responses::answer("The client holds the lock, or leads the election.", "LockHeld")}),
             &write_problems(&["408", "409", "413"]),
         ),
     })
@@ -188,7 +191,7 @@ fn acquire(id: &str, summary: &str) -> Value {
 fn lock() -> Value {
     json!({
         "parameters": [KEYSPACE.get(), NAME.get()],
-        "post": acquire("acquireLock", "Acquire a lock: wait in a queue until it is held, or until the deadline"),
+        "post": acquire("acquireLock", "Acquire a lock: wait in a queue until the lock is granted, or until the deadline"),
         "get": {
             "operationId": "getLock",
             "summary": "Show a lock's holder and the number of waiting clients",
@@ -205,7 +208,7 @@ fn election() -> Value {
         "post": acquire("campaign", "Campaign: wait in a queue until this candidate leads, or until the deadline"),
         "put": {
             "operationId": "proclaim",
-            "summary": "Set the value of a candidate, whether it leads or waits",
+            "summary": "Set a candidate's value, whether the candidate is the leader or still in the queue",
             "parameters": [ACK.get(), SESSION.get(), FENCE.get(), IDEMPOTENCY_KEY.get(), DEADLINE.get()],
             "requestBody": body("Proclaim"),
             "responses": with(

@@ -98,11 +98,12 @@ fn most() -> Value {
             "/v1/status": {"get": {
                 "operationId": "getStatus",
                 "summary": "Show this node's view of itself and the cluster",
-                "responses": with(json!({"200": answer("The node's view.", "Status")}), &["405", "429", "503"]),
+                "responses": with(json!({"200": answer("The state as this node knows it.", "Status")}), &["405", "429", "503"]),
             }},
             "/v1/ledger": {"get": {
                 "operationId": "getLedger",
-                "summary": "List requests that clients of this node could avoid, and the requests that they have already avoided",
+                "summary": "Show this node's ledger: each client's avoidable reads, and the number of \
+                    requests that the client has saved",
                 "responses": with(json!({"200": answer("The most recent clients.", "Ledger")}), &["405", "503"]),
             }},
             "/v1/openapi.json": {"get": {
@@ -147,7 +148,7 @@ fn defragment_path() -> Value {
         "operationId": "defragment",
         "summary": "Return unused space of this node's state file to its file system",
         "responses": with(
-            json!({"200": answer("The file's length before and after.", "Defragmented")}),
+            json!({"200": answer("The state file's length before and after defragmentation.", "Defragmented")}),
             &["405", "429", "503", "504", "507"],
         ),
     }})
@@ -185,7 +186,8 @@ fn key_path() -> Value {
             "responses": with(json!({
                 "200": answer("The key was changed.", "PutAnswer"),
                 "201": answer("The key was created.", "PutAnswer"),
-                "202": answer("The write was acknowledged early, or is provisional.", "AcceptedAnswer"),
+                "202": answer("The write is not committed yet: `ack` is `none` or `leader`, or the write \
+                    was accepted provisionally, without a majority.", "AcceptedAnswer"),
             }), &[&write[..], &["408", "413"]].concat()),
         },
         "delete": {
@@ -197,7 +199,8 @@ fn key_path() -> Value {
             ],
             "responses": with(json!({
                 "200": answer("The key does not exist any more.", "DeleteAnswer"),
-                "202": answer("The write was acknowledged early, or is provisional.", "AcceptedAnswer"),
+                "202": answer("The write is not committed yet: `ack` is `none` or `leader`, or the write \
+                    was accepted provisionally, without a majority.", "AcceptedAnswer"),
             }), &write),
         },
     })
@@ -208,7 +211,7 @@ fn keys_path() -> Value {
         "parameters": [KEYSPACE.get()],
         "get": {
             "operationId": "listKeys",
-            "summary": "List keys in order, a page at a time; all given bounds apply",
+            "summary": "List keys in order, a page at a time; `prefix`, `start` and `end` can be combined",
             "parameters": [
                 PREFIX.get(), START.get(), END.get(), LIMIT.get(), CURSOR.get(), VALUES.get(), READ.get(),
                 watch::REVISION.get(), SESSION.get(), DEADLINE.get(),
@@ -227,7 +230,7 @@ fn keyspaces_path() -> Value {
         "summary": "List all keyspaces with their contracts; linearizable by default",
         "parameters": [parameters::READ_OF_CATALOG.get(), SESSION.get(), DEADLINE.get()],
         "responses": with(
-            json!({"200": answer("All keyspaces, by name.", "Keyspaces")}),
+            json!({"200": answer("All keyspaces, sorted by name.", "Keyspaces")}),
             &["400", "405", "429", "500", "503", "504"],
         ),
     }})
@@ -238,7 +241,7 @@ fn keyspace_path() -> Value {
         "parameters": [KEYSPACE.get()],
         "get": {
             "operationId": "getKeyspace",
-            "summary": "Show a keyspace's contract, and what it means when something fails",
+            "summary": "Show a keyspace's contract, and explain how the keyspace behaves under failures",
             "parameters": [parameters::READ_OF_CATALOG.get(), SESSION.get(), DEADLINE.get()],
             "responses": with(
                 json!({"200": answer("The keyspace.", "KeyspaceShown")}),
@@ -252,7 +255,8 @@ fn keyspace_path() -> Value {
             "parameters": [IF_VERSION.get(), DEADLINE.get()],
             "requestBody": {
                 "required": false,
-                "description": "The contract. Omitted fields, or all fields without a body, get their defaults.",
+                "description": "The contract. Omitted fields get their defaults; without a body, all fields \
+                    do.",
                 "content": {"application/json": {"schema": {"$ref": "#/components/schemas/Contract"}}},
             },
             "responses": with(json!({
@@ -288,7 +292,8 @@ fn lost_path() -> Value {
     json!({
         "get": {
             "operationId": "listLostWrites",
-            "summary": "List writes that were acknowledged before they were committed and lost in a failover, a page at a time",
+            "summary": "List lost writes: writes that were acknowledged before being committed, and then \
+                lost in a failover",
             "parameters": [parameters::AFTER.get(), DEADLINE.get()],
             "responses": with(
                 json!({"200": answer("A page of the list.", "LostWrites")}),

@@ -12,7 +12,7 @@ pub(super) fn paths() -> [(&'static str, Value); 2] {
     let show = json!({"get": {
         "operationId": "listNodes",
         "summary": "List the members with their disks and releases, as this node knows them",
-        "responses": with(json!({"200": answer("The node's view.", "Nodes")}), &["405", "429", "503"]),
+        "responses": with(json!({"200": answer("The state as this node knows it.", "Nodes")}), &["405", "429", "503"]),
     }});
     let node = json!({
         "name": "node",
@@ -23,11 +23,11 @@ pub(super) fn paths() -> [(&'static str, Value); 2] {
     });
     let replace = json!({"post": {
         "operationId": "replaceNode",
-        "summary": "Let a node that lost its disk continue on an empty one",
+        "summary": "Allow a node that lost its disk to rejoin the cluster with an empty disk",
         "parameters": [node],
         "requestBody": {
             "required": true,
-            "description": "What replaces the node's disk.",
+            "description": "Confirmation that the node has a new, empty disk.",
             "content": {"application/json": {"schema": reference("Replacement")}},
         },
         "responses": with(

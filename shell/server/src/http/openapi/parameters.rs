@@ -52,20 +52,24 @@ pub(super) const READ: Parameter = Parameter {
     schema: || json!({"type": "string", "pattern": READ_PATTERN, "example": "bounded(5s)"}),
 };
 
-pub(super) const READ_OF_CATALOG: Parameter =
-    Parameter { description: "With `eventual`, this node answers without a majority.", ..READ };
+pub(super) const READ_OF_CATALOG: Parameter = Parameter {
+    description: "With `eventual`, this node responds from its own replica, without contacting a majority.",
+    ..READ
+};
 
 pub(super) const READY_FOR: Parameter = Parameter {
     name: "keyspace",
     place: "query",
-    description: "Check only this keyspace, and count it as ready while it is degraded.",
+    description: "Check only this keyspace. It counts as ready even while it is degraded (served without a \
+        majority).",
     schema: || json!({"type": "string", "example": "default"}),
 };
 
 pub(super) const COPIES: Parameter = Parameter {
     name: "copies",
     place: "query",
-    description: "Number of replicas whose copies are merged, in a leaderless keyspace; default: `one`, or `quorum` with on_partition = reject.",
+    description: "In a leaderless keyspace: the number of replicas to read and merge. The default is `one`, \
+        or `quorum` with `on_partition = reject`.",
     schema: || json!({"enum": Copies::ALL.iter().map(|copies| copies.name()).collect::<Vec<_>>()}),
 };
 
@@ -75,35 +79,39 @@ const READ_PATTERN: &str = "^(strong|causal|eventual|bounded\\(([1-9][0-9]{0,2}s
 pub(super) const ACK: Parameter = Parameter {
     name: "ack",
     place: "query",
-    description: "When the write is acknowledged; default: the contract's `ack`.",
+    description: "The replicas that must have the write before it is acknowledged; default: the contract's \
+        `ack`.",
     schema: || json!({"enum": [Ack::Quorum.name(), Ack::All.name()]}),
 };
 
 pub(super) const ACK_OF_KEY: Parameter = Parameter {
     schema: || json!({"enum": Ack::ALL.iter().map(|ack| ack.name()).collect::<Vec<_>>()}),
-    description: "When the write is acknowledged; default: the contract's `ack`. `none` and `leader` are only for writes \
-        without a condition or an idempotency key. Operations on typed values support them only in leaderless keyspaces.",
+    description: "The replicas that must have the write before it is acknowledged; default: the contract's \
+        `ack`. `none` and `leader` cannot be combined with a condition or an idempotency key, and apply to \
+        typed values only in leaderless keyspaces.",
     ..ACK
 };
 
 pub(super) const CLIENT: Parameter = Parameter {
     name: "Quorate-Client",
     place: "header",
-    description: "Name of the client: for the list of lost writes, and to share the node fairly between clients.",
+    description: "Name of the client. The node uses the name to schedule clients fairly, and shows it in \
+        the list of lost writes.",
     schema: || json!({"type": "string", "pattern": "^[A-Za-z0-9._-]{0,64}$"}),
 };
 
 pub(super) const REQUEST_ID: Parameter = Parameter {
     name: "Quorate-Request-Id",
     place: "header",
-    description: "Name of the request, for the list of lost writes.",
+    description: "An ID that the client chooses. If a failover loses the write, the list of lost writes \
+        shows this ID.",
     schema: || json!({"type": "string", "pattern": "^[A-Za-z0-9._-]{0,64}$"}),
 };
 
 pub(super) const AFTER: Parameter = Parameter {
     name: "after",
     place: "query",
-    description: "Only later items: `next` of the previous page.",
+    description: "To get the next page, send the value of `next` from the previous page.",
     schema: || json!({"type": "string", "pattern": LOST_ID}),
 };
 
@@ -120,7 +128,8 @@ const LOST_ID: &str = "^(bound-[0-9]{1,9}-[0-9]{1,9}|(write|more)-[0-9]{1,9}-[0-
 pub(super) const SESSION: Parameter = Parameter {
     name: "Quorate-Session",
     place: "header",
-    description: "What the session has seen: the same header of its last response.",
+    description: "The value of `Quorate-Session` from the session's last response. It tells the node what \
+        the session has seen.",
     schema: || json!({"type": "string", "pattern": SESSION_PATTERN, "example": "64:1045"}),
 };
 
@@ -136,21 +145,23 @@ pub(super) const KEY: Parameter = Parameter {
 pub(super) const IF_MATCH: Parameter = Parameter {
     name: "If-Match",
     place: "header",
-    description: "Write only if the key exists (`*`), or is at this revision (`\"7\"`). Not with If-None-Match.",
+    description: "Write only if the key exists (`*`), or is at this revision (`\"7\"`). This header cannot \
+        be combined with `If-None-Match`.",
     schema: || any_or(json!({"type": "string", "pattern": "^\"[1-9][0-9]{0,17}\"$"})),
 };
 
 pub(super) const IF_VERSION: Parameter = Parameter {
     name: "If-Match",
     place: "header",
-    description: "Only if the keyspace exists (`*`), or its contract has this version (`\"2\"`).",
+    description: "Apply the request only if the keyspace exists (`*`), or its contract has this version \
+        (`\"2\"`).",
     schema: || any_or(json!({"type": "string", "pattern": "^\"[1-9][0-9]{0,17}\"$"})),
 };
 
 pub(super) const IF_NONE_MATCH_CREATE: Parameter = Parameter {
     name: "If-None-Match",
     place: "header",
-    description: "Write only if the key does not exist. Not with If-Match.",
+    description: "Write only if the key does not exist. This header cannot be combined with `If-Match`.",
     schema: || json!({"type": "string", "enum": ["*"]}),
 };
 
@@ -167,15 +178,17 @@ pub(super) const IF_NONE_MATCH_READ: Parameter = Parameter {
 pub(super) const IDEMPOTENCY_KEY: Parameter = Parameter {
     name: "Idempotency-Key",
     place: "header",
-    description: "Apply this request at most once, however often it is sent with this key: 1 to 255 \
-        bytes of printable ASCII in quotes, or a word without quotes. Use a new key for every new request.",
+    description: "The request is applied at most once, however often it is sent with this key, so use a new \
+        key for each new request. The key is 1 to 255 bytes of printable ASCII in quotes, or a word without \
+        quotes.",
     schema: || json!({"type": "string", "pattern": r#"^("([ !#-\[\]-~]|\\["\\]){1,255}"|[A-Za-z0-9._~+/=:-]{1,255})$"#}),
 };
 
 pub(super) const FENCE: Parameter = Parameter {
     name: "Quorate-Fence",
     place: "header",
-    description: "Apply the write only while the lock is held with this token: `fence` in the response that acquired it.",
+    description: "The value of `fence` from the response that granted a lock. The write is applied only \
+        while the lock is still held with that fencing token.",
     schema: || {
         let pattern = "^([A-Za-z0-9._~/-]{1,100}:[1-9][0-9]{0,17})$";
         json!({"anyOf": [{"type": "string", "pattern": pattern}, {"enum": ["job:17"]}]})
@@ -216,13 +229,17 @@ pub(super) const PREFIX: Parameter = Parameter {
     schema: text,
 };
 
-pub(super) const START: Parameter =
-    Parameter { name: "start", place: "query", description: "Only keys from this one on.", schema: text };
+pub(super) const START: Parameter = Parameter {
+    name: "start",
+    place: "query",
+    description: "Start of the key range, inclusive.",
+    schema: text,
+};
 
 pub(super) const END: Parameter = Parameter {
     name: "end",
     place: "query",
-    description: "Only keys before this one; empty: no upper bound.",
+    description: "End of the key range, exclusive. An empty value means no upper bound.",
     schema: text,
 };
 
@@ -236,7 +253,8 @@ pub(super) const LIMIT: Parameter = Parameter {
 pub(super) const CURSOR: Parameter = Parameter {
     name: "cursor",
     place: "query",
-    description: "`next` of the previous page, unchanged; keep the other parameters.",
+    description: "To get the next page, send the value of `next` from the previous page. Keep the other \
+        parameters unchanged.",
     schema: || json!({"type": "string", "pattern": "^([0-9a-f]{2})+$"}),
 };
 
@@ -250,7 +268,8 @@ pub(super) const VALUES: Parameter = Parameter {
 pub(super) const VERIFY: Parameter = Parameter {
     name: "verify",
     place: "query",
-    description: "Make a new checkpoint, then read and verify all of it, which takes time for large keyspaces.",
+    description: "Write a new checkpoint, then read it back and verify it. This is slow for large \
+        keyspaces.",
     schema: || json!({"type": "boolean", "default": false}),
 };
 

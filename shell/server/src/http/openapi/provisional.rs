@@ -17,7 +17,8 @@ use crate::http::provisional::answer::{OPS, UNDECIDED};
 pub(super) const RECONCILE: Parameter = Parameter {
     name: "reconcile",
     place: "query",
-    description: "Rule for this write if it becomes provisional; default: the contract's `reconcile`.",
+    description: "Reconciliation rule for this write if a node accepts it provisionally, without a \
+        majority; default: the contract's `reconcile`.",
     schema: || json!({"enum": [Reconcile::Refuse.name(), Reconcile::Hold.name()]}),
 };
 
@@ -28,19 +29,24 @@ const ID: Parameter = Parameter {
     schema: || json!({"type": "string", "pattern": "^p-[0-9]+-[0-9]+-[0-9A-Fa-f]{12,16}-[0-9]+$", "example": "p-2-0-9f3a2c10b7e4-17"}),
 };
 
-const AFTER_ID: Parameter =
-    Parameter { name: "after", place: "query", description: "The `next` of the previous page.", ..ID };
+const AFTER_ID: Parameter = Parameter {
+    name: "after",
+    place: "query",
+    description: "To get the next page, send the value of `next` from the previous page.",
+    ..ID
+};
 
 const AFTER: Parameter = Parameter {
     name: "after",
     place: "query",
-    description: "Continue after this cursor from an earlier response; `0` is the beginning.",
+    description: "A cursor from an earlier response, after which to continue; `0` starts at the beginning.",
     schema: || json!({"type": "string", "pattern": "^(0|d[0-9]+(\\.[0-9]+)*)$"}),
 };
 
 const THROUGH: Parameter = Parameter {
     name: "through",
-    description: "Cursor from the field `through` of a listing; newer differences stay on the list.",
+    description: "The value of `through` from a page of differences. Only differences up to this cursor are \
+        removed.",
     ..AFTER
 };
 
@@ -54,7 +60,8 @@ const LAST_EVENT_ID: Parameter = Parameter {
 const WAIT: Parameter = Parameter {
     name: "wait",
     place: "query",
-    description: "Wait up to this time, at most `60s`, while the write is pending or unknown.",
+    description: "Maximum time to wait while the outcome is `pending` or `unknown`, such as `500ms`; at \
+        most `60s`.",
     schema: || json!({"type": "string", "pattern": "^[0-9]+m?s$", "example": "50ms"}),
 };
 
@@ -96,7 +103,8 @@ pub(super) fn paths() -> Vec<(&'static str, Value)> {
 fn write_paths() -> Vec<(&'static str, Value)> {
     let list = read(
         "listProvisionalWrites",
-        "List the provisional writes that are pending on this node, a page at a time",
+        "List this node's pending provisional writes: writes accepted without a majority that have no \
+         outcome yet",
         &[AFTER_ID],
         success("A page of the list.", "PendingWrites"),
     );
@@ -108,13 +116,15 @@ fn write_paths() -> Vec<(&'static str, Value)> {
     );
     let decide = write(
         "decideHeldWrite",
-        "Apply or refuse a held write; an existing final outcome is not changed",
+        "Apply or refuse a provisional write that is held for a decision; a write with a final outcome \
+         stays unchanged",
         &[],
         success("The write's final outcome.", "OutcomeDecided"),
     );
     let watch = read(
         "watchOutcomes",
-        "Stream the outcomes of provisional writes as server-sent events, by default from now on",
+        "Stream the outcomes of provisional writes as server-sent events; by default, only new outcomes are \
+         sent",
         &[AFTER, watch::FOR, LAST_EVENT_ID],
         events("The events `started`, `outcome`, `degraded`, `restored` and `error`."),
     );
@@ -133,21 +143,23 @@ fn write_paths() -> Vec<(&'static str, Value)> {
 fn difference_paths() -> Vec<(&'static str, Value)> {
     let list = read(
         "listDifferences",
-        "List the provisional writes that were refused, held, merged or applied over another value, a page at a time",
+        "List the differences: provisional writes that were refused, held for a decision, merged or applied \
+         over another value",
         &[AFTER],
         success("A page of the list.", "Differences"),
     );
     let removed = || success("The number of removed differences.", "Acknowledged");
     let all = write(
         "acknowledgeDifferences",
-        "Remove all differences from the list, except held writes",
+        "Remove all differences from the list, except writes that are held for a decision",
         &[THROUGH],
         removed(),
     );
     let one = write("acknowledgeDifference", "Remove one difference from the list", &[], removed());
     let mut undo = write(
         "undoDifference",
-        "Restore the replaced value, or run the refused write, unless the key has changed since",
+        "Undo a difference: restore the replaced value or apply the refused write, unless the key has \
+         changed since reconciliation",
         &[],
         success("The difference was reversed, and removed from the list.", "Undone"),
     );
@@ -166,17 +178,19 @@ fn difference_paths() -> Vec<(&'static str, Value)> {
 fn reservations_path() -> Value {
     let show = read(
         "getReservations",
-        "List the reservations of a counter",
+        "List a counter's reservations: the amounts that nodes have set aside to spend without a majority",
         &[],
         success("The reservations.", "Reservations"),
     );
     let mut change = write(
         "changeReservation",
-        "Reserve a part of a counter for this node, spend from that part, or release the rest",
+        "Reserve part of a counter's value for this node, spend from the reservation, or release what \
+         remains of it",
         &[CLIENT, REQUEST_ID],
         success("The amount is reserved.", "Reserved"),
     );
-    change["responses"]["202"] = success("The spend or release is final, and on this node's disk.", "Drawn");
+    change["responses"]["202"] =
+        success("The spend or release is final, and is stored on this node's disk.", "Drawn");
     json!({"parameters": [KEYSPACE.get(), KEY.get()], "get": show, "post": with_body(change, "ReservationChange")})
 }
 
@@ -205,11 +219,15 @@ fn absent() -> (&'static str, Value) {
 }
 
 fn pending() -> (&'static str, Value) {
-    field("pending", number(), "Provisional writes on this node that have no outcome.")
+    field("pending", number(), "Number of provisional writes on this node that have no outcome yet.")
 }
 
 fn held() -> (&'static str, Value) {
-    field("held", number(), "Writes that wait for a decision.")
+    field(
+        "held",
+        number(),
+        "Number of provisional writes that are held until a client applies or refuses them.",
+    )
 }
 
 /// An object with the fields of an outcome, and further ones.
@@ -223,11 +241,21 @@ fn outcome(more: &[(&'static str, Value)]) -> Value {
         field(
             "reason",
             json!({"oneOf": [{"enum": reasons}, {"type": "null"}]}),
-            "Why the write was refused.",
+            "Reason why the write was refused; null for any other outcome.",
         ),
-        field("revision", nullable("integer"), "Revision of the write's effect."),
+        field(
+            "revision",
+            nullable("integer"),
+            "Revision at which the write took effect; null unless the outcome is `applied`, `merged` or \
+             `repeated`.",
+        ),
         ("shard", number()),
-        field("number", nullable("integer"), "Number of the decision in its shard."),
+        field(
+            "number",
+            nullable("integer"),
+            "Sequence number of this outcome in its shard, from 1; null if the outcome is `pending`, \
+             `unknown` or `expired`.",
+        ),
     ];
     object(&[&fields[..], more].concat())
 }
@@ -241,11 +269,16 @@ fn write_schemas() -> Vec<(&'static str, Value)> {
         object(&[("revision", json!({"type": "null"})), receipt()]),
         &[
             ("provisional", reference("Provisional")),
-            field("existed", boolean(), "For a provisional delete: whether the key existed on this side."),
+            field(
+                "existed",
+                boolean(),
+                "For a provisional delete: whether the key existed on this node's side of the network \
+                 partition.",
+            ),
             field(
                 "answers",
                 values::answers(),
-                "For provisional operations: their results on this side of the partition.",
+                "For provisional operations: their results on this node's side of the network partition.",
             ),
         ],
     );
@@ -255,16 +288,20 @@ fn write_schemas() -> Vec<(&'static str, Value)> {
         field("op", json!({"enum": OPS}), "Kind of the write."),
         field("node", number(), "Node that accepted the write."),
         field("time_ms", number(), "Time of the write, in milliseconds since 1970."),
-        field("client", text(), "The request's `Quorate-Client`, or empty."),
-        field("request_id", text(), "The request's `Quorate-Request-Id`, or empty."),
-        field("base_revision", number(), "The key's committed revision on that node; 0 if it had none."),
+        field("client", text(), "The request's `Quorate-Client` header; empty if it had none."),
+        field("request_id", text(), "The request's `Quorate-Request-Id` header; empty if it had none."),
+        field(
+            "base_revision",
+            number(),
+            "The key's committed revision on the node that accepted the write; 0 if the key had none.",
+        ),
     ]);
     let content =
         [("value", reference("Bytes")), ("operations", list(reference("Operation"))), ("amount", number())];
     let decision = field(
         "decision",
         json!({"enum": ["apply", "refuse"]}),
-        "Whether to apply the write over the current value.",
+        "Whether to apply the held write over the key's current value, or to refuse the write.",
     );
     vec![
         ("AcceptedAnswer", accepted),
@@ -291,7 +328,12 @@ fn difference_schemas() -> Vec<(&'static str, Value)> {
     let page = object(&[
         field("differences", list(reference("Difference")), "The differences of the page."),
         ("next", nullable("string")),
-        field("through", text(), "Cursor after this page."),
+        field(
+            "through",
+            text(),
+            "Cursor at the end of this page. Send it as `through` in a `DELETE` to remove only the \
+             differences listed so far.",
+        ),
         field("total", number(), "Number of all differences, held writes included."),
         held(),
         pending(),
@@ -309,9 +351,17 @@ fn difference_schemas() -> Vec<(&'static str, Value)> {
     let version = object(&[
         ("revision", number()),
         ("value_bytes", number()),
-        field("value", json!({}), "The bytes or the typed value; null if it is compacted."),
+        field(
+            "value",
+            json!({}),
+            "The value, as bytes or as a typed value; null if it has been compacted from the history.",
+        ),
     ]);
-    let key = field("key", or_null("Bytes"), "The key; null in the response to a repetition.");
+    let key = field(
+        "key",
+        or_null("Bytes"),
+        "The key; null if the request was a retry with the same idempotency key.",
+    );
     vec![
         ("Differences", page),
         ("Difference", difference),
@@ -327,20 +377,32 @@ fn reservation_schemas() -> Vec<(&'static str, Value)> {
     let parts = list(object(&[("node", number()), ("remaining", number())]));
     let available = |name| field(name, number(), "Amount that this node can still spend.");
     let all = object(&[
-        field("reservations", parts, "Each node's reservation, before its pending spends."),
+        field(
+            "reservations",
+            parts,
+            "The amount reserved for each node. Spends that are not committed yet are not subtracted.",
+        ),
         available("available"),
         receipt(),
     ]);
     let reserved = object(&[
         ("node", number()),
-        field("remaining", number(), "The node's reservation, before its pending spends."),
+        field(
+            "remaining",
+            number(),
+            "The amount reserved for the node. Spends that are not committed yet are not subtracted.",
+        ),
         ("revision", number()),
         receipt(),
     ]);
     let drawn = object(&[
         ("provisional", reference("Provisional")),
-        field("reserved", json!({"const": true}), "A reservation covers the write."),
-        field("revision", json!({"type": "null"}), "Always null."),
+        field(
+            "reserved",
+            json!({"const": true}),
+            "Always true: a reservation covers the write, so the write is final.",
+        ),
+        field("revision", json!({"type": "null"}), "Always null, because the write is not committed yet."),
         ("amount", number()),
         available("remaining"),
         receipt(),
@@ -356,20 +418,25 @@ fn reservation_schemas() -> Vec<(&'static str, Value)> {
 fn status_schemas() -> Vec<(&'static str, Value)> {
     let degraded = object(&[
         field("since_ms", number(), "Start of the degradation, in milliseconds since 1970."),
-        field("reason", text(), "Why the replica is degraded."),
+        field("reason", text(), "Reason why the replica is degraded."),
     ]);
     let status = object(&[
         ("degraded", or_null("Degraded")),
         pending(),
-        field("pending_bytes", number(), "Size of the pending writes."),
+        field("pending_bytes", number(), "Size of the pending writes, in bytes."),
         field(
             "stalled_ms",
             number(),
-            "Time for which no pending write was reconciled, although a leader was known.",
+            "Time for which reconciliation has made no progress although writes were pending and a leader \
+             was known, in milliseconds.",
         ),
         held(),
-        field("differences", number(), "Unacknowledged differences, held writes included."),
-        field("decisions", number(), "Number of the shard's last decision."),
+        field(
+            "differences",
+            number(),
+            "Number of entries in the list of differences, including held writes.",
+        ),
+        field("decisions", number(), "Sequence number of the shard's latest outcome of a provisional write."),
     ]);
     vec![("Degraded", degraded), ("ProvisionalStatus", status)]
 }

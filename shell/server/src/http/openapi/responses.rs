@@ -80,7 +80,11 @@ fn problem(status: &str) -> Value {
         "408" => ("DEADLINE_EXCEEDED", "The body did not arrive by the deadline. Nothing was applied."),
         "409" => (
             "CONFLICT, UNSUPPORTED_VERSION",
-            "The keyspace or stream exists with another contract, a group is in use or has committed a later offset, the lease's ID is in use, another client made a change at the same time, a counter or reservation is too small, a provisional write is pending or held, or a member's release does not support the version. Nothing was applied.",
+            "The request conflicts with the current state, and nothing was applied. Possible causes: the \
+             keyspace or stream exists with a different contract, a consumer group is in use or has \
+             committed a later offset, the lease ID is in use, another client made a concurrent change, a \
+             counter or reservation is too small, a provisional write is pending or held, or a member's \
+             release does not support the cluster version.",
         ),
         "410" => {
             ("COMPACTED", "The revision is compacted, or the offset is below the start of its partition.")
@@ -92,14 +96,15 @@ fn problem(status: &str) -> Value {
         "413" => ("INVALID_ARGUMENT", "The body is too large. Nothing was applied."),
         "422" => (
             "IDEMPOTENCY_KEY_REUSED, INVALID_ARGUMENT",
-            "The idempotency key was used with another request; or the contract contradicts itself, this version \
-             does not support it, or the field cannot change. Nothing was applied.",
+            "The idempotency key was used with a different request, or the contract is inconsistent, is \
+             unsupported in this release, or changes an immutable field. Nothing was applied.",
         ),
         "429" => ("OVERLOADED", "The node or the keyspace has reached a limit. Nothing was applied."),
         "500" => ("CORRUPT", "Data on this node's disk failed its checksum."),
         "503" => (
             "NO_QUORUM, NOT_LEADER, TOO_STALE, UNAVAILABLE",
-            "The node cannot serve the request now; `applied` says whether it was applied.",
+            "The node cannot serve the request now. The field `applied` says whether the request was \
+             applied.",
         ),
         "504" => {
             ("DEADLINE_EXCEEDED", "The deadline passed; `applied` says whether the request was applied.")
@@ -154,12 +159,13 @@ pub(super) fn headers() -> Value {
     json!({
         "Receipt": {"description": "The response's receipt, as JSON.", "required": true, "schema": text},
         "ReadRevision": {"description": "Revision that the response reflects, if there is one.", "required": false, "schema": number},
-        "Revision": {"description": "A revision, or a number of changes.", "required": true, "schema": number},
-        "Session": {"description": "What the session has seen; send it with the next request.", "required": true, "schema": text},
+        "Revision": {"description": "The key's creation revision, modification revision or version, as the \
+            header's name says.", "required": true, "schema": number},
+        "Session": {"description": "Session token, which records what the session has seen. Send it with the next request.", "required": true, "schema": text},
         "EntityTag": {"description": "Modification revision of the key, in quotes, if it has one.", "required": false, "schema": text},
         "Error": {"description": "Error code.", "required": true, "schema": text},
         "Allow": {"description": "Methods that the path supports.", "required": true, "schema": text},
-        "RetryAfter": {"description": "Seconds to wait.", "required": true, "schema": number},
-        "RetryAfterMs": {"description": "The same in milliseconds.", "required": true, "schema": number},
+        "RetryAfter": {"description": "Seconds to wait before a retry.", "required": true, "schema": number},
+        "RetryAfterMs": {"description": "Milliseconds to wait before a retry.", "required": true, "schema": number},
     })
 }

@@ -14,11 +14,11 @@ use crate::http::{
 pub(super) fn batch_path() -> Value {
     json!({"post": {
         "operationId": "sendBatch",
-        "summary": "Send many independent requests in one; they run concurrently",
+        "summary": "Send many independent requests in one HTTP request; they run concurrently",
         "parameters": [SESSION.get(), CLIENT.get(), DEADLINE.get()],
         "requestBody": body("Batch"),
         "responses": with(
-            json!({"200": responses::answer("A response to each request, in their order.", "BatchAnswer")}),
+            json!({"200": responses::answer("A response to each request, in the order of the requests.", "BatchAnswer")}),
             &["400", "405", "408", "413", "429"],
         ),
     }})
@@ -29,7 +29,7 @@ pub(super) fn pipeline_path() -> Value {
         "parameters": [KEYSPACE.get()],
         "post": {
             "operationId": "runPipeline",
-            "summary": "Read keys, then the keys that their values name, and so on, in one round trip",
+            "summary": "Read keys, and follow references in their values to further keys, in one round trip",
             "parameters": [READ.get(), SESSION.get(), DEADLINE.get()],
             "requestBody": body("Pipeline"),
             "responses": with(

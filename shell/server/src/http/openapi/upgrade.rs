@@ -24,15 +24,16 @@ pub(super) fn paths() -> [(&'static str, Value); 3] {
     let show = json!({"get": {
         "operationId": "getUpgrade",
         "summary": "Show the cluster's version, the members' releases and a pending upgrade, as this node knows them",
-        "responses": with(json!({"200": answer("The node's view.", "Upgrade")}), &["405", "429", "503"]),
+        "responses": with(json!({"200": answer("The state as this node knows it.", "Upgrade")}), &["405", "429", "503"]),
     }});
     let finalize = json!({"post": change(
         "finalizeUpgrade",
-        "Raise the cluster's version to the newest that this node supports; earlier releases then cannot start",
+        "Raise the cluster version to the newest version that this node supports; earlier releases then \
+         cannot start",
     )});
     let hold = json!({
-        "put": change("holdUpgrade", "Do not finalize the pending upgrade automatically"),
-        "delete": change("releaseUpgrade", "Finalize the pending upgrade automatically again"),
+        "put": change("holdUpgrade", "Suspend automatic finalization of the pending upgrade"),
+        "delete": change("releaseUpgrade", "Resume automatic finalization of the pending upgrade"),
     });
     [("/v1/upgrade", show), ("/v1/upgrade/finalize", finalize), ("/v1/upgrade/hold", hold)]
 }

@@ -23,15 +23,15 @@ pub(super) fn path() -> Value {
             "operationId": "getValue",
             "summary": "Read a typed value, or a part of it",
             "parameters": [
-                of_part("part", "Part to return.", json!({"enum": ["whole", "member", "members", "field", "scores", "expiry"]})),
-                of_part("member", "With part=member: the member.", text()),
-                of_part("field", "With part=field: the field.", text()),
-                of_part("start", "With part=members: first member of the page.", text()),
-                of_part("limit", "With part=members or scores: maximum number of items.", limit),
-                of_part("min", "With part=scores: lowest score.", json!({"type": "number"})),
-                of_part("max", "With part=scores: highest score.", json!({"type": "number"})),
-                of_part("skip", "With part=scores: number of items to skip.", number()),
-                of_part("descending", "With part=scores: highest score first.", boolean()),
+                of_part("part", "Part of the value to return; default: `whole`.", json!({"enum": ["whole", "member", "members", "field", "scores", "expiry"]})),
+                of_part("member", "With `part=member`: the member to look up.", text()),
+                of_part("field", "With `part=field`: the map field to return.", text()),
+                of_part("start", "With `part=members`: the member at which the page starts.", text()),
+                of_part("limit", "With `part=members` or `part=scores`: the maximum number of items.", limit),
+                of_part("min", "With `part=scores`: the lowest score to return.", json!({"type": "number"})),
+                of_part("max", "With `part=scores`: the highest score to return.", json!({"type": "number"})),
+                of_part("skip", "With `part=scores`: the number of items to skip.", number()),
+                of_part("descending", "With `part=scores`: return the highest score first.", boolean()),
                 READ.get(), COPIES.get(), SESSION.get(), DEADLINE.get(),
             ],
             "responses": with(
@@ -41,7 +41,7 @@ pub(super) fn path() -> Value {
         },
         "post": {
             "operationId": "operateOnValue",
-            "summary": "Apply operations to a typed value, in order and at one revision: all or none",
+            "summary": "Apply operations to a typed value atomically, in order and at one revision",
             "parameters": [
                 ACK_OF_KEY.get(), SESSION.get(), FENCE.get(), IF_MATCH.get(), IF_NONE_MATCH_CREATE.get(), IDEMPOTENCY_KEY.get(),
                 CLIENT.get(), REQUEST_ID.get(), RECONCILE.get(), DEADLINE.get(),
@@ -53,7 +53,8 @@ pub(super) fn path() -> Value {
             "responses": with(json!({
                 "200": responses::answer("The value was changed.", "OperatedAnswer"),
                 "201": responses::answer("The value was created.", "OperatedAnswer"),
-                "202": responses::answer("The write is provisional.", "AcceptedAnswer"),
+                "202": responses::answer("The write is not committed yet; for example, it was accepted \
+                    provisionally, without a majority.", "AcceptedAnswer"),
             }), &["400", "404", "405", "408", "409", "412", "413", "422", "429", "500", "503", "504", "507"]),
         },
     })

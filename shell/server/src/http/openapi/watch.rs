@@ -11,14 +11,14 @@ use super::with;
 pub(super) const REVISION: Parameter = Parameter {
     name: "revision",
     place: "query",
-    description: "Read the data of this revision; default: the newest.",
+    description: "Read the data as of this revision; default: the newest revision.",
     schema: revision,
 };
 
 const KEY: Parameter = Parameter {
     name: "key",
     place: "query",
-    description: "Watch only this key. Not with prefix, start or end.",
+    description: "Watch only this key. This parameter cannot be combined with `prefix`, `start` or `end`.",
     schema: || json!({"type": "string", "minLength": 1}),
 };
 
@@ -32,7 +32,7 @@ const FROM: Parameter = Parameter {
 const PREV: Parameter = Parameter {
     name: "prev",
     place: "query",
-    description: "Include the previous versions.",
+    description: "Include the key's previous version with each change.",
     schema: || json!({"type": "boolean", "default": false}),
 };
 
@@ -87,14 +87,15 @@ pub(super) fn compact_path() -> Value {
         "parameters": [KEYSPACE.get()],
         "post": {
             "operationId": "compactHistory",
-            "summary": "Remove the history up to a revision, which then can be neither watched nor read",
+            "summary": "Compact the history up to a revision; compacted revisions can be neither watched \
+                nor read",
             "parameters": [ACK.get(), SESSION.get(), IDEMPOTENCY_KEY.get(), DEADLINE.get()],
             "requestBody": {
                 "required": true,
                 "content": {"application/json": {"schema": reference("Compaction")}},
             },
             "responses": with(
-                json!({"200": responses::answer("The history is removed, or was removed before.", "Compacted")}),
+                json!({"200": responses::answer("The history was compacted, by this request or an earlier request.", "Compacted")}),
                 &["400", "404", "405", "408", "413", "422", "429", "500", "503", "504", "507"],
             ),
         },

@@ -10,10 +10,10 @@ use crate::http::{
 
 pub(super) const PARTITION_OF_RECORD: &str =
     "Partition; default: chosen by the key's hash, or arbitrary if the record has no key.";
-pub(super) const DELIVER_AT: &str =
-    "Time before which the record is not appended, in milliseconds since 1970.";
+pub(super) const DELIVER_AT: &str = "Delay the append until this time, in milliseconds since 1970.";
 pub(super) const MAX: &str = "Maximum number of records; a page may have fewer.";
-pub(super) const WAIT: &str = "Longest wait for a record, in milliseconds. It is added to the deadline.";
+pub(super) const WAIT: &str =
+    "Maximum time to wait for a record, in milliseconds. The request's deadline is extended by this time.";
 
 type Field = (&'static str, Value);
 
@@ -69,19 +69,20 @@ fn start() -> Field {
 }
 
 fn high_watermark() -> Field {
-    field("high_watermark", number(), "Offset of the next append.")
+    field("high_watermark", number(), "Offset that the next appended record will get.")
 }
 
 fn delivery() -> Field {
     field(
         "delivery",
         json!({"enum": ["at_most_once", "at_least_once", "exactly_once"]}),
-        "When a group's offset is committed.",
+        "Delivery guarantee. A group's offset is committed by the poll (`at_most_once`), after processing \
+         (`at_least_once`), or in a transaction (`exactly_once`).",
     )
 }
 
 fn records() -> Field {
-    field("records", list(reference("Record")), "The records, by offset.")
+    field("records", list(reference("Record")), "The records, in offset order.")
 }
 
 fn page_of(name: &'static str, schema: &str) -> Value {
@@ -95,14 +96,15 @@ pub(in crate::http::openapi) fn schemas() -> Vec<Field> {
 fn of_streams() -> Vec<Field> {
     let described = [
         field("name", text(), "Name of the stream."),
-        field("id", number(), "A number that no other stream of the keyspace ever has."),
+        field("id", number(), "ID of the stream. It is unique in the keyspace, and never reused."),
         field("version", number(), "Version of the contract."),
         field("contract", reference("StreamContract"), "The contract, with all fields."),
     ];
     let stable = field(
         "stable",
         number(),
-        "End of the committed records: the first offset of an open Kafka transaction, if any.",
+        "Last stable offset: the first offset of an open Kafka transaction, or `high_watermark` if no \
+         transaction is open.",
     );
     let partitions = field("partitions", list(reference("StreamPartition")), "All partitions.");
     vec![
@@ -118,7 +120,7 @@ fn of_streams() -> Vec<Field> {
                 start(),
                 stable,
                 high_watermark(),
-                field("bytes", number(), "Size of the segments."),
+                field("bytes", number(), "Size of the partition's segments, in bytes."),
             ]),
         ),
         ("StreamDone", answer(&[])),
@@ -128,11 +130,20 @@ fn of_streams() -> Vec<Field> {
             "StreamPosition",
             object(&[
                 field("name", text(), "Name of the stream."),
-                or_null("partition", number(), "The partition, if there is exactly one."),
-                or_null("offset", number(), "Offset of the first record."),
-                or_null("next", number(), "Offset after the records."),
-                or_null("high_watermark", number(), "Offset of the next append."),
-                or_null("lag_ms", number(), "Age of the first returned record, to within ten seconds."),
+                or_null(
+                    "partition",
+                    number(),
+                    "Partition of the records; null unless they are all in one partition.",
+                ),
+                or_null("offset", number(), "Offset of the first record; null if it is unknown."),
+                or_null("next", number(), "Offset after the last record; null if it is unknown."),
+                or_null("high_watermark", number(), "Offset that the next appended record will get."),
+                or_null(
+                    "lag_ms",
+                    number(),
+                    "Age of the first returned record in milliseconds, accurate to ten seconds; null if \
+                     it is unknown.",
+                ),
             ]),
         ),
     ]
@@ -145,57 +156,78 @@ fn contract() -> Value {
             field(
                 "partitions",
                 within(1, STREAM_PARTITIONS_MAX.into()),
-                "Number of partitions; it only grows.",
+                "Number of partitions. It can be increased, but not decreased.",
             ),
             field(
                 "cleanup",
                 list(json!({"enum": ["delete", "compact", "consumed"]})),
-                "Reasons for removing records.",
+                "Policies that remove records: by age or size (`delete`), when a newer record has the same \
+                 key (`compact`), or when all `groups` have committed them (`consumed`).",
             ),
-            field("groups", list(text()), "With `consumed`: the groups that must have committed a record."),
+            field(
+                "groups",
+                list(text()),
+                "With cleanup `consumed`: the consumer groups that must commit a record before it is \
+                 removed.",
+            ),
             or_null(
                 "retention_s",
                 number(),
-                "With `delete`: minimum time for which a record is kept; null: no limit.",
+                "With cleanup `delete`: minimum time for which a record is kept, in seconds. Null means no \
+                 time limit.",
             ),
             or_null(
                 "retention_bytes",
                 number(),
-                "With `delete`: size of a partition beyond which old segments are removed.",
+                "With cleanup `delete`: size of a partition beyond which old segments are removed, in \
+                 bytes. Null means no size limit.",
             ),
             field(
                 "ack",
                 json!({"enum": ["quorum", "all", null]}),
-                "Replicas that must store a record before it is acknowledged; null: the keyspace's `ack`.",
+                "Replicas that must store a record before it is acknowledged. If null, the keyspace's `ack` \
+                 applies.",
             ),
             delivery(),
             field(
                 "timestamps",
                 json!({"enum": ["producer", "append"]}),
-                "The clock whose timestamps readers see.",
+                "Whether readers see the producer's timestamp or the time of the append.",
             ),
             field(
                 "batch_bytes_max",
                 number(),
-                "Largest batch: the records of one request for one partition.",
+                "Maximum size of the records that one request appends to one partition, in bytes.",
             ),
-            or_null("attempts_max", number(), "Deliveries after which a record moves to `dead_letter`."),
-            or_null("dead_letter", text(), "Stream for records that have used up their attempts."),
+            or_null(
+                "attempts_max",
+                number(),
+                "Number of delivery attempts after which a record moves to the `dead_letter` stream. \
+                 Null means no limit.",
+            ),
+            or_null(
+                "dead_letter",
+                text(),
+                "Stream that receives a record after `attempts_max` delivery attempts; null if there is \
+                 none.",
+            ),
             field(
                 "tombstone_retention_s",
                 number(),
-                "With `compact`: time for which a tombstone stays after its first compaction.",
+                "With cleanup `compact`: time for which a tombstone is kept after its first compaction, in \
+                 seconds.",
             ),
-            field("segment_bytes", number(), "Size at which a segment is closed."),
+            field("segment_bytes", number(), "Size at which a segment is closed, in bytes."),
             or_null(
                 "segment_s",
                 number(),
-                "Age at which a segment is closed; null: an eighth of `retention_s`, at most a day.",
+                "Age at which a segment is closed, in seconds. Null means an eighth of `retention_s`, but \
+                 at most a day.",
             ),
             field(
                 "hints",
                 json!({"type": "object", "additionalProperties": text()}),
-                "Kafka's topic settings that have no effect.",
+                "Kafka topic settings that are stored, but have no effect.",
             ),
         ],
     )
@@ -214,12 +246,16 @@ fn new_record(required: &[Field]) -> Value {
             or_null(
                 "value",
                 text(),
-                "The value as text; null is a tombstone. It or `value_base64` is required.",
+                "The value as text; null is a tombstone. Either `value` or `value_base64` is required.",
             ),
             ("value_base64", nullable("string")),
             field("headers", list(header), "Headers, each with a name in UTF-8."),
             or_null("partition", number(), PARTITION_OF_RECORD),
-            or_null("timestamp_ms", number(), "Milliseconds since 1970; default: the time of the append."),
+            or_null(
+                "timestamp_ms",
+                number(),
+                "The record's timestamp, in milliseconds since 1970; default: the time of the append.",
+            ),
             or_null("deliver_at_ms", number(), DELIVER_AT),
         ],
     );
@@ -228,7 +264,10 @@ fn new_record(required: &[Field]) -> Value {
 }
 
 fn appended() -> [Field; 2] {
-    [numbered(), or_null("offset", number(), "Offset of the record; null if it is delayed.")]
+    [
+        numbered(),
+        or_null("offset", number(), "Offset of the record; null if `deliver_at_ms` delays the append."),
+    ]
 }
 
 fn of_records() -> Vec<Field> {
@@ -250,10 +289,10 @@ fn of_records() -> Vec<Field> {
                 field(
                     "timestamp_ms",
                     json!({"type": "integer"}),
-                    "Milliseconds since 1970; -1 if a Kafka producer set none.",
+                    "The record's timestamp, in milliseconds since 1970; -1 if a Kafka producer set none.",
                 ),
                 ("key_base64", nullable("string")),
-                or_null("value_base64", text(), "The value's bytes; null is a tombstone."),
+                or_null("value_base64", text(), "The value's bytes, in base64; null is a tombstone."),
                 field("headers", list(header), "Headers, in order."),
             ]),
         ),
@@ -266,7 +305,7 @@ fn of_records() -> Vec<Field> {
                     number(),
                     "ID of the stream; it changes if the stream is deleted and recreated.",
                 ),
-                field("next", number(), "`from` of the next page."),
+                field("next", number(), "Offset to send as `from` to get the next page."),
                 high_watermark(),
             ]),
         ),
@@ -279,10 +318,11 @@ fn of_groups() -> Vec<Field> {
         field(
             "kind",
             json!({"enum": ["native", "classic", "consumer"]}),
-            "`native`, or the protocol of its Kafka members.",
+            "`native` for a group that uses Quorate's own API; otherwise the Kafka group protocol that its \
+             members use.",
         ),
         field("generation", json!({"type": "integer"}), "Generation or epoch of a Kafka group."),
-        field("members", number(), "Number of Kafka members."),
+        field("members", number(), "Number of Kafka clients in the group."),
     ];
     let partitions =
         field("partitions", list(reference("GroupProgress")), "All partitions of the group's streams.");
@@ -304,15 +344,23 @@ fn of_groups() -> Vec<Field> {
                 ),
                 start(),
                 high_watermark(),
-                field("lag", number(), "Offsets that the group has yet to commit."),
+                field("lag", number(), "Number of offsets that the group has not committed yet."),
                 field(
                     "lag_ms",
                     number(),
-                    "Age of the oldest record that the group has not committed, to within ten seconds.",
+                    "Age of the group's oldest uncommitted record in milliseconds, accurate to ten seconds.",
                 ),
-                or_null("owner", text(), "The member whose poll has leased the partition."),
-                field("attempts", number(), "Deliveries of the next record so far."),
-                or_null("committed_at_ms", number(), "Time of the last commit, in milliseconds since 1970."),
+                or_null(
+                    "owner",
+                    text(),
+                    "The member that holds the lease on the partition; null if there is none.",
+                ),
+                field("attempts", number(), "Number of times that the next record has been delivered."),
+                or_null(
+                    "committed_at_ms",
+                    number(),
+                    "Time of the last commit, in milliseconds since 1970; null before the first commit.",
+                ),
             ]),
         ),
         (
@@ -323,8 +371,15 @@ fn of_groups() -> Vec<Field> {
 }
 
 fn of_deliveries() -> Vec<Field> {
-    let member = field("member", name(), "A name that no other running member of the group has.");
-    let lease = format!("Time after which other members can get the records; default: {LEASE_MS_DEFAULT}.");
+    let member = field(
+        "member",
+        name(),
+        "Name of the polling consumer. It must be unique among the group's running members.",
+    );
+    let lease = format!(
+        "Duration of the partition's lease, in milliseconds; default: {LEASE_MS_DEFAULT}. When the \
+         lease expires, other members can receive the records."
+    );
     vec![
         (
             "GroupPoll",
@@ -343,27 +398,50 @@ fn of_deliveries() -> Vec<Field> {
                 stream(),
                 delivery(),
                 records(),
-                or_null("partition", number(), "Partition of the records; null without records."),
-                or_null("attempt", number(), "Delivery attempt, from 1."),
-                or_null("token", number(), "Fencing token for the commit."),
+                or_null("partition", number(), "Partition of the records; null if there are no records."),
+                or_null(
+                    "attempt",
+                    number(),
+                    "Number of this delivery attempt, from 1; null if there are no records.",
+                ),
+                or_null(
+                    "token",
+                    number(),
+                    "Fencing token to send with the commit; null if there are no records.",
+                ),
                 or_null(
                     "committed",
                     number(),
-                    "Committed offset before the poll, for a transaction's compare.",
+                    "The group's committed offset before the poll, for use in a transaction's \
+                     `committed_offset` compare; null if there are no records.",
                 ),
-                or_null("next", number(), "Offset to commit after the last record."),
+                or_null(
+                    "next",
+                    number(),
+                    "Offset to commit once all records are processed; null if there are no records.",
+                ),
             ]),
         ),
         (
             "GroupCommit",
             optional(
-                object(&[stream(), numbered(), field("token", number(), "The poll's token.")]),
+                object(&[
+                    stream(),
+                    numbered(),
+                    field("token", number(), "The fencing token from the poll's response."),
+                ]),
                 &[
-                    or_null("next", number(), "Offset of the first record that is not processed."),
+                    or_null(
+                        "next",
+                        number(),
+                        "Offset of the first unprocessed record; the records before it are committed. \
+                         Without `next` and `retry_in_ms`, the request only renews the lease.",
+                    ),
                     or_null(
                         "retry_in_ms",
                         within(0, LEASE_MS_MAX),
-                        "End the lease, and deliver the other records again after this time.",
+                        "End the lease, and redeliver the uncommitted records after this time, in \
+                         milliseconds.",
                     ),
                 ],
             ),

@@ -20,9 +20,12 @@ const STREAM: Parameter =
     Parameter { place: "path", ..query("stream", bodies::stream_name, "Name of the stream.") };
 const GROUP: Parameter =
     Parameter { place: "path", ..query("group", bodies::name, "Name of the group, percent-encoded.") };
-const AFTER: Parameter = query("after", text, "Only later names: `next` of the previous page.");
-const IF_MATCH: Parameter =
-    Parameter { description: "Only if the stream's contract has this version (`\"2\"`).", ..IF_VERSION };
+const AFTER: Parameter =
+    query("after", text, "To get the next page, send the value of `next` from the previous page.");
+const IF_MATCH: Parameter = Parameter {
+    description: "Apply the request only if the stream's contract has this version (`\"2\"`).",
+    ..IF_VERSION
+};
 
 const OF_APPEND: [Parameter; 3] = [
     query("partition", bodies::partition, bodies::PARTITION_OF_RECORD),
@@ -45,7 +48,8 @@ const OF_READ: [Parameter; 6] = [
     query("max", bodies::max, bodies::MAX),
     query("wait_ms", bodies::wait_ms, bodies::WAIT),
     Parameter {
-        description: "End server-sent events after this time, in milliseconds; default: never.",
+        description: "End the stream of server-sent events after this time, in milliseconds; default: \
+            never.",
         ..watch::FOR
     },
     Parameter {
@@ -64,7 +68,7 @@ pub(super) fn paths() -> Vec<(&'static str, Value)> {
         "listStreams",
         "List streams with their contracts",
         &[AFTER],
-        answer("A page, by name.", "Streams"),
+        answer("A page of the list, sorted by name.", "Streams"),
     );
     let summary = "Show a stream's contract, and the offsets and size of each partition";
     let show = read("getStream", summary, &[], answer("The stream.", "StreamShown"));
@@ -85,7 +89,8 @@ pub(super) fn paths() -> Vec<(&'static str, Value)> {
         taking("StreamTrim", write("trimStream", "Remove the oldest records of a partition", &[], trimmed));
 
     let mut page = answer(
-        "A page. With `Accept: text/event-stream`: `started`, then a `record` event for each record.",
+        "A page of records. With `Accept: text/event-stream`, the response is a `started` event followed by \
+         a `record` event for each record.",
         "RecordPage",
     );
     page["content"]["text/event-stream"] = json!({"schema": {}});
@@ -104,20 +109,25 @@ pub(super) fn paths() -> Vec<(&'static str, Value)> {
     });
     let appended = answer("All records are committed.", "RecordsAppended");
     let batch =
-        taking("NewRecords", write("appendRecords", "Append several records, all or none", &[], appended));
+        taking("NewRecords", write("appendRecords", "Append several records atomically", &[], appended));
 
-    let groups =
-        read("listGroups", "List consumer groups", &[AFTER], answer("A page, by name.", "ConsumerGroups"));
+    let groups = read(
+        "listGroups",
+        "List consumer groups",
+        &[AFTER],
+        answer("A page of the list, sorted by name.", "ConsumerGroups"),
+    );
     let summary = "Show a group's committed offsets and lag";
     let group = read("getGroup", summary, &[], answer("The group.", "ConsumerGroupShown"));
     let forget = write("deleteGroup", "Delete a group with its offsets", &[], done("The group was deleted."));
-    let summary = "Set committed offsets, and end the leases of their partitions";
+    let summary = "Set a group's committed offsets, and end the leases on the affected partitions";
     let reset = taking("GroupReset", write("setOffsets", summary, &[], done("All offsets are set.")));
-    let polled = answer("Records of one partition, or none.", "GroupPolled");
+    let polled =
+        answer("Records of one partition; the list is empty if no records were available.", "GroupPolled");
     let mut poll =
         taking("GroupPoll", write("pollGroup", "Lease a partition, and get its next records", &[], polled));
     poll["parameters"] = json!([ACK.get(), SESSION.get(), DEADLINE.get()]);
-    let summary = "Commit polled records, return them for a later delivery, or renew their lease";
+    let summary = "Commit polled records, release them for redelivery, or renew the lease on their partition";
     let commit = taking("GroupCommit", write("commitGroup", summary, &[], done("The request was applied.")));
     vec![
         ("/v1/keyspaces/{keyspace}/streams", json!({"parameters": [KEYSPACE.get()], "get": streams})),
