@@ -109,5 +109,8 @@ fn how_to_try(supervisor: &Supervisor, base: u16) -> String {
     if nodes >= 3 {
         text += "  kill -9 PID        of any node above: reads and writes continue\n";
     }
+    if cfg!(debug_assertions) {
+        text += "This build is not optimized. To measure speed, use `cargo run --release -- dev`.\n";
+    }
     text + "Ctrl-C stops the cluster; its data stays."
 }
