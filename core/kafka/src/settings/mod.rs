@@ -7,7 +7,7 @@ mod tests;
 use std::collections::BTreeSet;
 
 use stream::{
-    Contract,
+    Cleanup, Contract,
     limits::{STREAM_PARTITIONS_MAX, TRANSACTION_MS_MAX},
 };
 
@@ -166,7 +166,12 @@ impl Settings {
     /// Sets a value; `None` sets the default.
     fn set(self, contract: &mut Contract, name: &str, value: Option<&str>) -> Result<(), Failure> {
         let (kind, effect) = find(name)?;
-        let default = self.get(&Contract::default(), name, effect);
+        let mut defaults = Contract::default();
+        // The default policy, `delete`, would remove records that the stream keeps for its groups.
+        if contract.cleanup == [Cleanup::Consumed] {
+            defaults.cleanup.clear();
+        }
+        let default = self.get(&defaults, name, effect);
         let value = value.map_or(default.as_str(), str::trim);
         let refuse =
             |takes: &str| Code::INVALID_CONFIG.because(format!("{name} cannot be {value:?}; use {takes}"));

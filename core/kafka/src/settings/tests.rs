@@ -1,6 +1,6 @@
 //! Topic settings, and the tables in the manual.
 
-use stream::{Cleanup, Delivery};
+use stream::Delivery;
 
 use super::*;
 use crate::{Api, Role};
@@ -51,6 +51,17 @@ fn replacing_the_settings_keeps_the_rest_of_the_contract() {
     let tuned =
         Contract { retention_s: None, hints: [("flush.ms".into(), "5".into())].into(), ..native.clone() };
     assert_eq!(settings().replace(tuned, &[]), Ok(native));
+}
+
+#[test]
+fn defaults_never_make_a_stream_delete_unconsumed_records() {
+    let kept =
+        Contract { cleanup: vec![Cleanup::Consumed], groups: vec!["billing".into()], ..Contract::default() };
+    assert_eq!(settings().replace(kept.clone(), &[]), Ok(kept.clone()));
+    let reset = ConfigChange { name: "cleanup.policy".into(), config_operation: DELETE, value: None };
+    assert_eq!(settings().change(kept.clone(), std::slice::from_ref(&reset)), Ok(kept.clone()));
+    let explicit = ConfigChange { config_operation: SET, value: Some("delete".into()), ..reset };
+    assert_eq!(settings().change(kept, &[explicit]).unwrap().cleanup, [Cleanup::Consumed, Cleanup::Delete]);
 }
 
 #[test]
