@@ -12,7 +12,7 @@ use crate::batch::{self, BatchError};
 use crate::consume::scan::{Stored, unreadable};
 use crate::consume::{Streams, mismatch};
 use crate::limits::REWRITE_SEGMENTS_MAX;
-use crate::{Change, Changed, SegmentInfo};
+use crate::{Change, Changed, Cleanup, Contract, SegmentInfo};
 
 /// Most bytes of a `Rewrite` with several batches. Other writes of the keyspace wait behind each entry.
 const ENTRY_BYTES: usize = 512 * 1024;
@@ -25,8 +25,11 @@ struct Run {
 }
 
 impl Run {
-    fn accepts(&self, next: &Survey, segment_bytes: u64) -> bool {
+    fn accepts(&self, next: &Survey, contract: &Contract) -> bool {
         let Some((last, survey)) = self.segments.last() else { return true };
+        let segment_bytes = contract.segment_bytes;
+        // A run gets the age of its last segment, so each pass would postpone the retention of the older records.
+        let is_aging = contract.cleanup.contains(&Cleanup::Delete) && contract.retention_s.is_some();
         // A run gets the compaction time of its last segment, so a newer segment would postpone the expiry.
         let is_expiring = survey.expires && last.compacted_for_ms.is_some();
         // The state forgets aborted transactions only in a purged run. An abort that outlived its marker would
@@ -34,7 +37,8 @@ impl Run {
         let prevents_purge = next.expires && self.segments.iter().any(|(_, survey)| survey.ends_abort);
         let is_worth_copying = |survey: &Survey| survey.changes || survey.bytes < segment_bytes / 2;
         let bytes: u64 = self.segments.iter().map(|(_, survey)| survey.bytes).sum();
-        !is_expiring
+        !is_aging
+            && !is_expiring
             && !prevents_purge
             && is_worth_copying(survey)
             && is_worth_copying(next)
@@ -64,7 +68,7 @@ impl<S: Streams> Pass<'_, S> {
             while let Some((_, batches)) = scan.next().await? {
                 sieve = self.streams.compute(move || sieve.examine(&batches)).await.map_err(unreadable)?;
             }
-            if !run.accepts(&sieve.survey(), self.stream.contract.segment_bytes) {
+            if !run.accepts(&sieve.survey(), &self.stream.contract) {
                 self.replace(mem::replace(&mut run, Run { sieve: before, segments: Vec::new() })).await?;
             }
             run.segments.push((segment, sieve.survey()));

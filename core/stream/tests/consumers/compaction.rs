@@ -107,3 +107,21 @@ fn merges_postpone_no_expiry_and_an_unchanged_segment_is_not_copied() {
     assert!(replica.records().iter().all(|record| record.value.is_some()));
     assert_eq!(segments(&replica).len(), 2);
 }
+
+#[test]
+fn merges_postpone_no_retention() {
+    let (replica, stream) = Replica::with(Contract {
+        cleanup: vec![Cleanup::Compact, Cleanup::Delete],
+        retention_s: Some(5),
+        segment_s: Some(1),
+        ..Contract::default()
+    });
+    replica.append(&[record("old", Some("v"))], Codec::None);
+    for second in 0..8 {
+        assert!(second > 3 || replica.records()[0].offset == 0, "second {second}");
+        replica.append(&vec![record("busy", Some("v")); 30], Codec::None);
+        replica.pass(1_000);
+        done(compact(&replica, &stream, 0, KEYS_MAX)).unwrap();
+    }
+    assert!(segments(&replica)[0].start > 0);
+}
