@@ -1,5 +1,7 @@
 //! Delivers records to a member of a native group: asks for an offer, reads its records, and claims them.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use super::read::read_within;
@@ -39,6 +41,8 @@ pub struct Polled {
     pub delivery: Delivery,
     /// `None` if no records were available.
     pub claim: Option<Claim>,
+    /// Whether the poll ended without records at its limit of offers, so that the next poll may find some.
+    pub more: bool,
 }
 
 /// Records of one partition that a member has claimed.
@@ -71,10 +75,10 @@ pub async fn poll<S: Streams>(streams: &S, poll: &Poll) -> Result<Polled, S::Err
             let claim = claim(streams, poll, &contract, offer).await?;
             offers += 1;
             if claim.is_some() || offers == OFFERS_MAX {
-                return Ok(Polled { delivery: contract.delivery, claim });
+                return Ok(Polled { delivery: contract.delivery, more: claim.is_none(), claim });
             }
         } else if left_ms == 0 {
-            return Ok(Polled { delivery: contract.delivery, claim: None });
+            return Ok(Polled { delivery: contract.delivery, claim: None, more: false });
         } else {
             let wait_ms = if idle.len() < contract.partitions as usize { BUSY_WAIT_MS } else { IDLE_WAIT_MS };
             // The next offer reports any refusal.
@@ -106,17 +110,17 @@ async fn claim<S: Streams>(
     // A repeated or last attempt has one record, so that a poison record does not take its neighbours along.
     let is_single = contract.attempts_max.is_some_and(|max| attempts > 0 || max == 1);
     let records = if is_single { 1 } else { poll.wanted.records };
-    let page =
-        match read_within(streams, &at, from..until, Wanted { records, wait_ms: 0, ..poll.wanted }).await? {
-            // Retention has overtaken the offer.
-            Err(Refusal::OutOfRange { .. }) => return Ok(None),
-            page => page?,
-        };
+    let wanted = Wanted { records, wait_ms: 0, ..poll.wanted };
+    let Some(page) = read_offered(streams, &at, from..until, wanted).await? else { return Ok(None) };
+    let mut is_dead = contract.attempts_max.is_some_and(|max| attempts >= max);
+    if is_dead && page.next < until {
+        // The attempts of a whole batch, made before the stream had a limit, do not show which record fails.
+        let Some(rest) = read_offered(streams, &at, page.next..until, wanted).await? else { return Ok(None) };
+        is_dead = rest.records.is_empty();
+    }
     let purpose = match page.records.first() {
         None => Purpose::Skip,
-        Some(record) if contract.attempts_max.is_some_and(|max| attempts >= max) => {
-            Purpose::DeadLetter(Box::new(dead_letter(record.clone(), poll, &offer)))
-        }
+        Some(record) if is_dead => Purpose::DeadLetter(Box::new(dead_letter(record.clone(), poll, &offer))),
         Some(_) => Purpose::Deliver { member: poll.member.clone(), lease_ms: poll.lease_ms },
     };
     let delivers = matches!(purpose, Purpose::Deliver { .. });
@@ -132,6 +136,19 @@ async fn claim<S: Streams>(
         Ok(_) => Err(mismatch()),
         Err(Refusal::Taken) => Ok(None),
         Err(refusal) => Err(refusal.into()),
+    }
+}
+
+/// Reads offered records. Returns `None` if retention has overtaken the offer.
+async fn read_offered<S: Streams>(
+    streams: &S,
+    at: &Partition,
+    offsets: Range<u64>,
+    wanted: Wanted,
+) -> Result<Option<Page>, S::Error> {
+    match read_within(streams, at, offsets, wanted).await? {
+        Err(Refusal::OutOfRange { .. }) => Ok(None),
+        page => Ok(Some(page?)),
     }
 }
 

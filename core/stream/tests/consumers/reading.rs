@@ -1,8 +1,8 @@
 //! Pages, searches by time, and polls.
 
 use stream::batch::Codec;
-use stream::consume::{self, Page, Poll, Streams, Wanted};
-use stream::{Change, Contract, NewRecord};
+use stream::consume::{self, Page, Poll, Polled, Streams, Wanted};
+use stream::{Change, Contract, NewRecord, Partition};
 
 use crate::replica::{ALL, Replica, at, done, record};
 
@@ -60,4 +60,38 @@ fn a_poll_skips_aborted_records_and_waits_for_the_end_of_a_lease() {
     assert_eq!(poll("b", 0), None);
     assert_eq!(poll("b", 60_000), Some((2, 2, (vec![2], 3))));
     assert!(replica.now_ms() <= 5_600);
+}
+
+fn poll_at_once(replica: &Replica) -> Polled {
+    let poll =
+        Poll { group: "g".into(), stream: at().stream, member: "a".into(), lease_ms: 500, wanted: ALL };
+    done(consume::poll(replica, &poll)).unwrap()
+}
+
+/// A contract that moves a record to the stream `dead` after one attempt. It creates that stream.
+fn one_attempt(replica: &Replica) -> Contract {
+    replica.change(Change::Create { stream: "dead".into(), contract: Contract::default().into() });
+    Contract { attempts_max: Some(1), dead_letter: Some("dead".into()), ..Contract::default() }
+}
+
+#[test]
+fn a_new_limit_of_attempts_tries_the_records_of_a_failed_batch_alone() {
+    let (replica, stream) = Replica::with(Contract::default());
+    let delivered = || poll_at_once(&replica).claim.map(|claim| offsets(claim.page).0);
+    replica.append(&vec![record("k", None); 3], Codec::None);
+    assert_eq!(delivered(), Some(vec![0, 1, 2]));
+    let contract = one_attempt(&replica).into();
+    replica.change(Change::Alter { stream: stream.name, id: stream.id, version: stream.version, contract });
+    assert_eq!([delivered(), delivered()], [Some(vec![0]), Some(vec![1])]);
+}
+
+#[test]
+fn a_poll_that_skips_many_partitions_says_that_more_may_follow() {
+    let (replica, _) = Replica::with(Contract { partitions: 100, ..Contract::default() });
+    for partition in 0..100 {
+        let at = Partition::new("s", partition);
+        replica.end(replica.begin_at(at, "t", &[record("k", None)]), false);
+    }
+    let polls = [poll_at_once(&replica), poll_at_once(&replica)];
+    assert_eq!(polls.map(|polled| (polled.claim, polled.more)), [(None, true), (None, false)]);
 }

@@ -64,15 +64,19 @@ impl Replica {
 
     pub fn append(&self, records: &[NewRecord], codec: Codec) {
         let plain = batch::encode(&Vec::from_iter(records), 0).into();
-        self.produce(Unpacked::new(&plain).unwrap().repack(codec, |_| true).unwrap());
+        self.produce(at(), Unpacked::new(&plain).unwrap().repack(codec, |_| true).unwrap());
     }
 
     /// Opens a transaction with these records. All transactions of an ID have the same producer ID.
     pub fn begin(&self, id: &str, records: &[NewRecord]) -> Transactional {
+        self.begin_at(at(), id, records)
+    }
+
+    pub fn begin_at(&self, at: Partition, id: &str, records: &[NewRecord]) -> Transactional {
         let init =
             Change::InitTransactions { id: id.into(), timeout_ms: limits::TRANSACTION_MS_MAX, current: None };
         let Changed::Producer(producer) = self.change(init) else { panic!("not a producer") };
-        self.produce(batch::encode_from(producer, 0, true, &Vec::from_iter(records), 0));
+        self.produce(at, batch::encode_from(producer, 0, true, &Vec::from_iter(records), 0));
         Transactional { id: id.into(), producer, connection: 1 }
     }
 
@@ -80,8 +84,8 @@ impl Replica {
         self.change(Change::End { by, commit, bumps: true });
     }
 
-    fn produce(&self, batch: Vec<u8>) {
-        let produced = self.change(Change::Produce { batches: vec![(at(), batch.into())], joins: true });
+    fn produce(&self, at: Partition, batch: Vec<u8>) {
+        let produced = self.change(Change::Produce { batches: vec![(at, batch.into())], joins: true });
         assert!(matches!(&produced, Changed::Produced(each) if each[0].is_ok()), "{produced:?}");
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate::streams::{Batch, Delivery, Group, Start, Stream};
+use quorate::streams::{Batch, Bounds, Delivery, Group, Start, Stream};
 use serde_json::json;
 use tokio::{task, time::timeout};
 use types::contract::Read as Level;
@@ -62,7 +62,22 @@ async fn from_position(remote: &Remote, stream: &Stream, args: &Read, format: Fo
         format.print(&page.records[..count as usize])?;
         left -= count;
     }
+    if left > 0 && !matches!(format, Format::Json) {
+        note_open_transactions(&remote.read(stream.describe().read(level)).await?.partitions, args.partition);
+    }
     Ok(())
+}
+
+/// Reports records that a read has left out because an open Kafka transaction precedes them.
+fn note_open_transactions(partitions: &[Bounds], only: Option<u32>) {
+    let read = partitions.iter().filter(|bounds| only.is_none_or(|only| only == bounds.partition));
+    if let count @ 1.. = read.filter(|bounds| bounds.stable < bounds.high_watermark).count() as u64 {
+        let message = format!(
+            "open Kafka transactions hold back the newest records of {}",
+            counted(count, "partition")
+        );
+        note(&message, Some("add --follow to wait until the transactions end"));
+    }
 }
 
 /// A member of a consumer group that prints its records.
@@ -79,12 +94,13 @@ impl Member {
         let poll = self.group.poll(&args.named.stream, &name).lease(LEASE).wait(wait);
         let mut left = args.limit.unwrap_or(u64::MAX);
         while left > 0 {
-            match self.remote.change(poll.clone().max(left.min(POLL_RECORDS_MAX) as u32)).await?.batch {
+            let polled = self.remote.change(poll.clone().max(left.min(POLL_RECORDS_MAX) as u32)).await?;
+            match polled.batch {
                 Some(batch) => {
                     left = left.saturating_sub(batch.records.len() as u64);
                     self.process(batch).await?;
                 }
-                None if args.follow => {}
+                None if args.follow || polled.more => {}
                 None => return self.note_leases(&args.named.stream).await,
             }
         }

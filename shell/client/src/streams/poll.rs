@@ -67,6 +67,8 @@ impl IntoFuture for PollRequest {
 pub struct Polled {
     /// The records; `None` if the poll found none in a partition that is free.
     pub batch: Option<Batch>,
+    /// Whether a poll without records stopped before it had examined all partitions. Poll again at once then.
+    pub more: bool,
     /// Guarantees of the response.
     pub receipt: Receipt,
 }
@@ -75,8 +77,9 @@ impl Polled {
     fn parse(answer: &Answer) -> Result<Polled, String> {
         let body: Value = answers::json(answer)?;
         let receipt = Receipt::deserialize(&body["receipt"]).map_err(|error| error.to_string())?;
+        let more = body["more"] == true;
         let batch = (body["records"] != json!([])).then(|| Batch::deserialize(body));
-        Ok(Polled { batch: batch.transpose().map_err(|error| error.to_string())?, receipt })
+        Ok(Polled { batch: batch.transpose().map_err(|error| error.to_string())?, more, receipt })
     }
 }
 

@@ -33,6 +33,7 @@ struct PollJson {
 struct PolledJson {
     stream: String,
     delivery: Delivery,
+    more: bool,
     #[serde(flatten)]
     claim: ClaimJson,
 }
@@ -86,7 +87,7 @@ pub(super) async fn poll(call: Call, body: Body) -> Result<Response, HttpProblem
     };
     let call = call.strong().waiting(wanted.wait_ms);
     let (access, poll) = (call.streams()?, Poll { group: call.name(), stream, member, lease_ms, wanted });
-    let Polled { delivery, claim } = tokio::select! {
+    let Polled { delivery, claim, more } = tokio::select! {
         polled = consume::poll(&access, &poll) => polled?,
         // A claim may be on its way.
         problem = call.stopped(), if wanted.wait_ms > 0 => {
@@ -97,8 +98,12 @@ pub(super) async fn poll(call: Call, body: Body) -> Result<Response, HttpProblem
         Some(claim) => Position::of_page(poll.stream.clone(), claim.partition, &claim.page),
         None => Position::unknown(poll.stream.clone()),
     };
-    let polled =
-        PolledJson { stream: poll.stream, delivery, claim: claim.map(ClaimJson::from).unwrap_or_default() };
+    let polled = PolledJson {
+        stream: poll.stream,
+        delivery,
+        more,
+        claim: claim.map(ClaimJson::from).unwrap_or_default(),
+    };
     Ok(respond(polled, &access.receipt()?, Some(position)))
 }
 

@@ -397,6 +397,11 @@ fn of_deliveries() -> Vec<Field> {
             answer(&[
                 stream(),
                 delivery(),
+                field(
+                    "more",
+                    boolean(),
+                    "Whether a poll without records stopped before it had examined all partitions. Poll again then.",
+                ),
                 records(),
                 or_null("partition", number(), "Partition of the records; null if there are no records."),
                 or_null(
