@@ -21,6 +21,7 @@ from servers import Servers
 PAIRS = 16
 LARGE, LARGE_BYTES, AT_ONCE = 1_000, 8_000, 50
 LEADERLESS = {"replication": "leaderless", "on_partition": "accept", "ack": "leader", "read": "causal"}
+COUNTERS = 5_000
 END_OF_YEAR_9999 = "253402300799"
 
 
@@ -213,21 +214,37 @@ def interrupted(cluster, file):
     return process.returncode != 0
 
 
-def far_expiry(binary, scratch):
-    """Checks that an expiry beyond the longest lease is restored. Only the Redis API can set such an expiry."""
-    file, databases = os.path.join(scratch, "far.qbk"), ["--redis-database=0=ordered", "--redis-database=1=merged"]
-    with Cluster(binary, os.path.join(scratch, "far"), nodes=1, more=databases).start() as cluster:
+def redis_values(binary, scratch):
+    """Checks values that only the Redis API writes: an expiry beyond the longest lease, and a field that was set and
+    then incremented. The counters fill more than one section.
+    """
+    file = os.path.join(scratch, "redis.qbk")
+    contracts = {
+        "ordered": {},
+        "merged": LEADERLESS,
+        "hashes": {**LEADERLESS, "values": "map"},
+        "counters": {**LEADERLESS, "values": "counter"},
+    }
+    databases = [f"--redis-database={number}={name}" for number, name in enumerate(contracts)]
+    with Cluster(binary, os.path.join(scratch, "redis"), more=databases).start() as cluster:
 
-        def redis(database, *command):
-            line = ["redis-cli", "-p", str(cluster.base + 300), "-n", str(database), *command]
-            return subprocess.run(line, capture_output=True, text=True, check=True, timeout=30).stdout.strip()
+        def redis(name, commands, *flags):
+            line = ["redis-cli", "-p", str(cluster.base + 300), "-n", str(list(contracts).index(name)), *flags]
+            ran = subprocess.run(line, input=commands, capture_output=True, text=True, check=True, timeout=60)
+            return ran.stdout.split()
 
-        for database, (name, contract) in enumerate({"ordered": {}, "merged": LEADERLESS}.items()):
+        for name, contract in contracts.items():
             ask(cluster, "PUT", f"/v1/keyspaces/{name}", json.dumps(contract))
-            assert [redis(database, "SET", "k", "v"), redis(database, "EXPIREAT", "k", END_OF_YEAR_9999)] == ["OK", "1"]
-            cluster.cli("backup", file, "--keyspace", name)
-            cluster.cli("restore", file, "--replace")
-            assert redis(database, "EXPIRETIME", "k") == END_OF_YEAR_9999, name
+        for name in ("ordered", "merged"):
+            assert redis(name, f"SET k v\nEXPIREAT k {END_OF_YEAR_9999}") == ["OK", "1"]
+        assert redis("hashes", "HSET account balance 100\nHINCRBY account balance -70") == ["1", "30"]
+        redis("counters", "".join(f"INCRBY {number} 7\r\n" for number in range(COUNTERS)), "--pipe")
+        cluster.cli("backup", file)
+        cluster.cli("restore", file, "--replace")
+        for name in ("ordered", "merged"):
+            assert redis(name, "EXPIRETIME k") == [END_OF_YEAR_9999], name
+        assert redis("hashes", "HGET account balance") == ["30"]
+        assert redis("counters", "MGET " + " ".join(map(str, range(COUNTERS)))) == ["7"] * COUNTERS
 
 
 def merged_beyond_limit(binary, scratch):
@@ -305,7 +322,7 @@ def backup(options, scratch, dice):
             if options.golden and nodes == 3:
                 cluster.cli("restore", options.golden, "--replace")
                 assert ask(cluster, "GET", path("default", "greeting")) == b"hello"
-    far_expiry(options.binary, scratch)
+    redis_values(options.binary, scratch)
     merged_beyond_limit(options.binary, scratch)
     if options.keep:
         shutil.copy(file, options.keep)

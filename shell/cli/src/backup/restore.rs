@@ -165,8 +165,7 @@ async fn send(
 /// Adds the progress so far to a failure.
 fn stopped(failure: Failure, chosen: &[Chosen<'_>]) -> Failure {
     let states = chosen.iter().map(|chosen| match (chosen.keys, chosen.all_keys()) {
-        (0, all) if all > 0 => format!("{} is empty", chosen.name),
-        (keys, all) if keys < all => format!("{} has {keys} of {all} keys", chosen.name),
+        (keys, all) if keys < all => format!("{} has at least {keys} of {all} keys", chosen.name),
         _ => format!("{} has all keys", chosen.name),
     });
     let states: Vec<String> = states.collect();

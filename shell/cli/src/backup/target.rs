@@ -27,6 +27,8 @@ const LEADER_WAITS: u32 = 5;
 #[derive(Clone)]
 pub struct Target {
     client: Client,
+    /// Sends the sections, each of which has up to thousands of keys.
+    sections: Client,
     /// The backup's id, in hexadecimal digits.
     id: String,
     replace: bool,
@@ -36,7 +38,7 @@ impl Target {
     /// A target for the backup with this id.
     pub fn new(client: Client, id: &[u8], replace: bool) -> Target {
         let id = id.iter().map(|byte| format!("{byte:02x}")).collect();
-        Target { client, id, replace }
+        Target { sections: client.for_long_requests(), client, id, replace }
     }
 
     /// Creates all keyspaces, each empty and with its contract from the backup. Nothing is changed if one of them
@@ -210,7 +212,7 @@ impl Target {
         let (name, id, replace) = (encode(name.as_bytes()), &self.id, self.replace);
         let path = format!("/v1/keyspaces/{name}/restore?backup={id}&shard={shard}&replace={replace}");
         let headers = vec![(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"))];
-        self.client.call(&Request { method: Method::POST, path, headers, body }, Repeat::Keyed).await
+        self.sections.call(&Request { method: Method::POST, path, headers, body }, Repeat::Keyed).await
     }
 }
 

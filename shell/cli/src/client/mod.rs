@@ -42,8 +42,19 @@ impl Client {
     /// # Panics
     /// If `endpoints` is empty.
     pub fn new(transport: Transport, endpoints: Vec<Endpoint>, timeout: Duration) -> Client {
-        let named = endpoints.iter().map(Endpoint::to_string);
-        let library = quorate::Client::over(transport.clone(), named, settings(timeout));
+        Client::with_settings(transport, endpoints, settings(timeout))
+    }
+
+    /// A client for requests that take long, and whose retry starts their work again. It shares connections.
+    pub fn for_long_requests(&self) -> Client {
+        let mut settings = settings(self.timeout);
+        settings.attempt_first = self.timeout / 2;
+        Client::with_settings(self.transport.clone(), self.endpoints.to_vec(), settings)
+    }
+
+    fn with_settings(transport: Transport, endpoints: Vec<Endpoint>, settings: Settings) -> Client {
+        let (named, timeout) = (endpoints.iter().map(Endpoint::to_string), settings.deadline);
+        let library = quorate::Client::over(transport.clone(), named, settings);
         let library = library.expect("there are endpoints, and each was parsed");
         Client { library, transport, endpoints: endpoints.into(), timeout }
     }

@@ -12,6 +12,10 @@ use values::{Body, Operation, Value};
 const COMMAND_BYTES: usize = 256 * 1024;
 /// Most operations of one command.
 const OPERATIONS_MAX: usize = 100;
+/// Smallest size that a member of a set counts for, so that the size of a command also limits its members.
+const MEMBER_BYTES_MIN: usize = 32;
+
+const _: () = assert!(COMMAND_BYTES / MEMBER_BYTES_MIN + OPERATIONS_MAX <= values::MEMBERS_MAX);
 
 /// Commands that create the value again, each a list of operations, in order. There are none for an expired key.
 /// `None`: a counter's sum does not fit 64 bits, which only a merge can cause.
@@ -38,7 +42,11 @@ pub(super) fn commands(value: &Value, wall_ms: u64) -> Option<Vec<Vec<Operation>
                 let within =
                     |operation| Operation::Within { field: name.to_vec(), operation: Box::new(operation) };
                 if let Some(register) = &field.register {
-                    let value = register.get().unwrap_or_default().to_vec();
+                    // After `HSET` and `HINCRBY`, a field has a register and a counter, and its value is their sum.
+                    let value = match field.number() {
+                        Ok(sum) if field.counter.is_some() => sum.to_string().into_bytes(),
+                        _ => register.get().unwrap_or_default().to_vec(),
+                    };
                     all.push(name.len() + value.len(), Operation::Put { field: name.to_vec(), value });
                 } else if let Some(counter) = &field.counter {
                     all.push(name.len(), within(Operation::Add { by: i64::try_from(counter.get()).ok()? }));
@@ -89,12 +97,13 @@ impl Commands {
 fn inserts<'a>(members: impl Iterator<Item = &'a [u8]>) -> impl Iterator<Item = (usize, Operation)> {
     let mut parts: Vec<(usize, Vec<Vec<u8>>)> = Vec::new();
     for member in members {
+        let counted = member.len().max(MEMBER_BYTES_MIN);
         match parts.last_mut() {
-            Some((bytes, part)) if *bytes + member.len() <= COMMAND_BYTES => {
-                *bytes += member.len();
+            Some((bytes, part)) if *bytes + counted <= COMMAND_BYTES => {
+                *bytes += counted;
                 part.push(member.to_vec());
             }
-            _ => parts.push((member.len(), vec![member.to_vec()])),
+            _ => parts.push((counted, vec![member.to_vec()])),
         }
     }
     parts.into_iter().map(|(bytes, members)| (bytes, Operation::Insert { members }))

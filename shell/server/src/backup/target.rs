@@ -7,6 +7,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use backup::{Kind, Lease, LeaseTime, Once, Row, Section, SectionError, Shard, ShardEnd, Users};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use keyspace::{Command, Expect, LeaseOutcome, Outcome, Query, QueryAnswer, Restore, restore};
 use node::{CatalogAnswer, CatalogOp, Fact, FactOp, KeyspaceInfo, Op, Options, ReplyBody, Request};
 use tokio::time::{Instant, sleep};
@@ -24,6 +25,8 @@ use crate::run::NodeHandle;
 /// than the backup's, of changes that are lost now. etcd recommends the same number for the same purpose.
 pub(crate) const REVISIONS_SKIPPED: u64 = 1_000_000_000;
 
+/// Keys of one section that are written concurrently in a Paxos or leaderless keyspace, where each is a request.
+const KEYS_AT_ONCE: usize = 32;
 /// Interval for checking whether the old history has been removed.
 const HISTORY_PAUSE: Duration = Duration::from_millis(20);
 
@@ -327,12 +330,12 @@ impl Target<'_> {
 
     /// Restores keys that are each decided separately. Their revisions continue above those of the backup.
     async fn decide(&self, rows: Vec<Row>) -> Result<(), Problem> {
-        for row in rows {
+        let decide = |row: Row| {
             let mod_revision = row.mod_revision.saturating_add(REVISIONS_SKIPPED);
             let row = restored(Row { create_revision: mod_revision, mod_revision, lease: 0, ..row });
-            self.restore(Restore::Rows(vec![row])).await?;
-        }
-        Ok(())
+            self.restore(Restore::Rows(vec![row]))
+        };
+        stream::iter(rows).map(decide).buffer_unordered(KEYS_AT_ONCE).try_collect().await
     }
 
     /// The revisions of keys that were deleted before or after the backup are no longer known. Deleting a key with
@@ -350,20 +353,19 @@ impl Target<'_> {
 
     /// Restores values of a leaderless keyspace. Returns a sentence about each value that exceeds a limit.
     async fn rebuild(&self, rows: Vec<Row>) -> Result<Vec<String>, Problem> {
-        let mut skipped = Vec::new();
-        for Row { key, value, .. } in rows {
-            let name = key.escape_ascii().to_string();
-            let value =
-                decode_value(&value).map_err(|error| invalid(format!("the value of {name}: {error}")))?;
-            // The deletions remove the part of a value that was written earlier, so that nothing counts twice.
-            let delete = || self.command(Command::Delete { key: key.clone(), expect: Expect::Anything });
-            delete().await?;
-            if let Some(reason) = self.write_value(&key, &value).await? {
-                delete().await?;
-                skipped.push(format!("{name}: {reason}"));
-            }
-        }
-        Ok(skipped)
+        let rebuilt = stream::iter(rows).map(|row| self.rebuild_key(row)).buffered(KEYS_AT_ONCE);
+        Ok(rebuilt.try_collect::<Vec<_>>().await?.into_iter().flatten().collect())
+    }
+
+    async fn rebuild_key(&self, Row { key, value, .. }: Row) -> Result<Option<String>, Problem> {
+        let name = key.escape_ascii().to_string();
+        let value = decode_value(&value).map_err(|error| invalid(format!("the value of {name}: {error}")))?;
+        // The deletions remove the part of a value that was written earlier, so that nothing counts twice.
+        let delete = || self.command(Command::Delete { key: key.clone(), expect: Expect::Anything });
+        delete().await?;
+        let Some(reason) = self.write_value(&key, &value).await? else { return Ok(None) };
+        delete().await?;
+        Ok(Some(format!("{name}: {reason}")))
     }
 
     /// Writes a leaderless value by operations that create it again. Returns the reason if it exceeds a limit.
@@ -377,7 +379,8 @@ impl Target<'_> {
             match self.command(command).await? {
                 Outcome::Operated { .. } => {}
                 Outcome::OperateRefused {
-                    refusal: refusal @ (Refusal::TooLarge { .. } | Refusal::TooManyMembers),
+                    refusal:
+                        refusal @ (Refusal::TooLarge { .. } | Refusal::TooManyMembers | Refusal::TooManySiblings),
                     ..
                 } => {
                     return Ok(Some(refusal.to_string()));
