@@ -156,6 +156,18 @@ def test_a_failing_record_becomes_a_dead_letter(keyspace: Keyspace) -> None:
     assert [record.text for record in failed.scan()] == ["poison"]
 
 
+def test_a_poll_continues_past_more_dead_letters_than_one_request_moves(keyspace: Keyspace) -> None:
+    failed, count = keyspace.stream("failed"), 70
+    failed.create()
+    stream = jobs(keyspace, partitions=count, attempts_max=1, dead_letter="failed")
+    stream.append_many([NewRecord("poison", partition=partition) for partition in range(count)])
+    members = [worker(keyspace, f"member {number}") for number in range(count)]
+    for member, delivery in [(member, delivered(member, "poison")) for member in members]:
+        member.retry(delivery)
+    assert worker(keyspace).poll(wait_s=0) is None
+    assert len(list(failed.scan())) == count
+
+
 def test_at_most_once_repeats_only_after_a_reset(keyspace: Keyspace) -> None:
     jobs(keyspace, "a", "b", delivery="at_most_once")
     ann = worker(keyspace)

@@ -196,11 +196,12 @@ def record_page(answer: Answer) -> RecordPage:
     return _parse(RecordPage, said, records=tuple(map(_record, said["records"])), receipt=_receipt(said))
 
 
-def polled(answer: Answer) -> Delivery | None:
-    """Parses the response to a poll."""
+def polled(answer: Answer) -> tuple[Delivery | None, bool]:
+    """Parses the response to a poll. The flag is set if the poll stopped before it had examined all partitions."""
     said = answer.json
     records = tuple(map(_record, said["records"]))
-    return _parse(Delivery, said, records=records, receipt=_receipt(said)) if records else None
+    delivery = _parse(Delivery, said, records=records, receipt=_receipt(said)) if records else None
+    return delivery, said.get("more", False)
 
 
 def stream_info(said: Mapping[str, Any], receipt: Receipt) -> StreamInfo:

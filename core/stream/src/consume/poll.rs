@@ -116,7 +116,7 @@ async fn claim<S: Streams>(
     if is_dead && page.next < until {
         // The attempts of a whole batch, made before the stream had a limit, do not show which record fails.
         let Some(rest) = read_offered(streams, &at, page.next..until, wanted).await? else { return Ok(None) };
-        is_dead = rest.records.is_empty();
+        is_dead = rest.records.is_empty() && rest.next >= until;
     }
     let purpose = match page.records.first() {
         None => Purpose::Skip,

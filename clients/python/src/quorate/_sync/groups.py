@@ -86,7 +86,10 @@ class Consumer:
             repeatable=True,
             wait_s=wait_s,
         )
-        return self.group.keyspace.client.call(request, deadline_s=deadline_s)
+        while True:
+            delivery, more = self.group.keyspace.client.call(request, deadline_s=deadline_s)
+            if not more:
+                return delivery
 
     def commit(self, delivery: Delivery, *, through: Record | None = None) -> Receipt:
         """Commits the records, and ends the lease. With `through`, the records after that record stay leased."""
