@@ -33,7 +33,3 @@ pub use config::{ConfigError, ServerConfig};
 pub use error::ServerError;
 pub use explain::explain;
 pub use run::{EXIT_BROKEN_INVARIANT, EXIT_DISK, Ready, check, run};
-
-/// The threads of a node free each other's memory all the time, which is slow with glibc's allocator.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -8,6 +8,7 @@
 //! The parts start in an order that finds mistakes early: the data directory's lock, the ports, the identity of the
 //! data, the log, the store, the node, its peers. HTTP responds with `UNAVAILABLE` until the node runs.
 
+mod allocator;
 mod clock;
 mod degradation;
 mod descriptors;
@@ -94,6 +95,7 @@ pub async fn run(
     ready: impl FnOnce(Ready),
 ) -> Result<(), ServerError> {
     config.check()?;
+    allocator::avoid_huge_pages();
     descriptors::raise_limit();
     let clock = Clock::start();
     let data_dir = DataDir::open(&config.data_dir)?;
