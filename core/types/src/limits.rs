@@ -130,25 +130,29 @@ pub const ROW_KEY_BYTES_MAX: usize = RESERVED_KEY_PREFIX.len() + 1 + 2 * KEY_BYT
 /// Limits that depend on the machine. The simulator uses small ones to reach rare paths quickly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Maximum size of the log entries that a node caches for lagging followers, in bytes, across all Raft groups.
-    /// Entries that are not yet in a checkpoint do not count. A follower that needs older entries gets a snapshot.
-    /// While no follower lags, the node uses an eighth of this limit.
+    /// Maximum size of the log entries that a node caches for lagging followers, in bytes. All Raft groups on the
+    /// node share this limit. An entry counts toward the limit only after a checkpoint has saved the entry's
+    /// changes. If a follower needs entries that are no longer cached, the follower gets a snapshot. While no
+    /// follower lags, the node uses only one eighth of this limit.
     pub log_cache_bytes_max: u64,
     /// Maximum size of a Raft group's entries that are proposed but not yet applied, in bytes. Further proposals
     /// are rejected with `OVERLOADED`.
     pub unapplied_bytes_max: u64,
     /// Maximum number of pending client requests on a node. Further requests are rejected with `OVERLOADED`.
     pub pending_requests_max: usize,
-    /// Size of the memtable (applied writes that are held in memory) that triggers a checkpoint, in bytes.
+    /// Memtable size at which the node starts a checkpoint, in bytes. The memtable holds applied writes in memory
+    /// until a checkpoint saves them to the state file.
     pub overlay_bytes: u64,
-    /// Log growth since the last checkpoint that triggers the next checkpoint, in bytes. This frees log segments
-    /// even if the memtable stays small because the same key is overwritten repeatedly.
+    /// The node starts a checkpoint when the log has grown by this many bytes since the last checkpoint. A
+    /// checkpoint lets the node free old log segments. This limit matters when clients overwrite the same key
+    /// repeatedly: the log then grows, but the memtable stays too small to trigger a checkpoint.
     pub log_bytes_per_checkpoint: u64,
     /// Size of a segment file of the write-ahead log, in bytes.
     pub segment_bytes: u64,
-    /// Memory for the state store's page cache, in bytes.
+    /// Size of the page cache for the state file, which stores the node's keys and values, in bytes.
     pub store_cache_bytes: usize,
-    /// Free disk space below which client writes are rejected with `NO_SPACE`, in bytes.
+    /// Minimum free disk space, in bytes. If less space is free, client writes are rejected with `NO_SPACE`, except
+    /// writes that free space.
     pub disk_free_bytes_min: u64,
     /// Maximum number of idempotency keys that each shard of a keyspace retains.
     pub idempotency_keys_max: u64,
@@ -156,11 +160,13 @@ pub struct Limits {
     /// revisions are compacted regardless of their age.
     pub history_revisions_max: u64,
     /// Maximum number of watches per node. Further watches are rejected with `OVERLOADED`. Each watch uses about
-    /// half a KiB of memory plus its pending changes ([`WATCH_BUFFER_BYTES_MAX`]), and is checked against every
-    /// batch of changes.
+    /// half a KiB of memory, plus a buffer for its undelivered changes. The constant [`WATCH_BUFFER_BYTES_MAX`] (64
+    /// KiB) limits this buffer. Watches also cost CPU time, because the node checks every batch of changes against
+    /// each watch.
     pub watchers_max: usize,
-    /// Percentage of time, from 1 to 100, that a keyspace's streams may use while its leader also serves requests
-    /// for keys. A higher share raises stream throughput, but also the latency of requests for keys.
+    /// Percentage of time, from 1 to 100, that a leader may spend replicating appends to a keyspace's streams. The
+    /// limit applies only while the leader also serves key-value requests. A higher percentage increases stream
+    /// throughput, but also increases the latency of key-value requests.
     pub stream_share_percent: u64,
     /// Leases that a new leader reads in one poll, before it measures their time.
     pub leases_per_poll: usize,

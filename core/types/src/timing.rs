@@ -9,11 +9,11 @@ pub struct Timing {
     pub tick_ms: u64,
     /// Ticks between a leader's heartbeats.
     pub heartbeat_ticks: u64,
-    /// Minimum number of ticks without a message from a leader before a follower starts an election. The actual
-    /// timeout is random, up to twice this number.
+    /// Minimum election timeout, in ticks. A follower starts an election if it receives no message from a leader
+    /// within the timeout. The actual timeout is chosen at random, between this number and twice this number.
     pub election_ticks: u64,
-    /// Time without a leader after which requests are rejected with `NO_QUORUM`, in milliseconds. A request with an
-    /// earlier deadline fails sooner.
+    /// If a node has had no leader for this many milliseconds, it rejects requests with `NO_QUORUM`. A request
+    /// fails sooner if its deadline passes first.
     pub no_quorum_after_ms: u64,
 }
 

@@ -82,11 +82,11 @@ pub struct Member {
     pub http: Option<String>,
     /// `host:port` of the member's etcd API. etcd clients receive this address when they list the members.
     pub etcd: Option<String>,
-    /// `host:port` at which Kafka clients reach the member. The default is the host of `peer` with the port of
-    /// `kafka.listen`.
+    /// `host:port` at which Kafka clients reach the member. By default, the host is taken from the member's `peer`
+    /// address, and the port is taken from `kafka.listen`.
     pub kafka: Option<String>,
-    /// Name of the member's zone: a set of nodes that are close to each other. Clients can prefer nodes of their
-    /// own zone for reads.
+    /// Name of the member's zone. A zone is a set of nodes that are close to each other. Clients can prefer to read
+    /// from nodes in their own zone.
     pub zone: Option<String>,
 }
 
@@ -117,11 +117,12 @@ pub enum ClientCertificates {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DoorCertificates {
-    /// The server's certificate, with any intermediates after it.
+    /// The server's certificate, followed by any intermediate certificates.
     pub certificate: PathBuf,
     /// Private key of the certificate.
     pub key: PathBuf,
-    /// Certificates of the CAs that sign client certificates. Without this setting, clients present no certificate.
+    /// Certificates of the CAs that sign client certificates. Without this setting, the server does not ask clients
+    /// for a certificate.
     pub client_authority: Option<PathBuf>,
     /// Whether clients must present a certificate: `required` or `optional`.
     #[serde(default)]
@@ -143,12 +144,12 @@ pub struct ServerConfig {
     pub http: String,
     /// TLS of the HTTP API. Without it, connections are not encrypted.
     pub http_tls: Option<DoorCertificates>,
-    /// File with the tokens of HTTP clients, one per line. Each request must carry one of these tokens. Without the
-    /// file, no token is required.
+    /// File with the bearer tokens that HTTP clients may use, one per line. Each request must carry one of these
+    /// tokens, except requests for `/healthz` and `/readyz`. Without the file, no token is required.
     pub http_tokens_file: Option<PathBuf>,
-    /// Host names that clients of the HTTP and etcd APIs may use for this node, in addition to `localhost` and IP
-    /// addresses. Requests for other names are rejected, which prevents DNS rebinding attacks. Without this
-    /// setting, every name is accepted.
+    /// Host names that clients may use to address this node's HTTP and etcd APIs. `localhost` and IP addresses are
+    /// always allowed. Requests for any other host name are rejected, which prevents DNS rebinding attacks. Without
+    /// this setting, every host name is accepted.
     pub allowed_hosts: Option<Vec<String>>,
     /// Maximum number of open HTTP connections. Additional connections wait to be accepted.
     #[serde(default = "http_connections_max_default")]
@@ -160,8 +161,8 @@ pub struct ServerConfig {
     pub etcd_keyspace: String,
     /// TLS of the etcd API. Without it, connections are not encrypted.
     pub etcd_tls: Option<DoorCertificates>,
-    /// Interval between progress notifications on an idle etcd watch, in milliseconds. Only watches that request
-    /// notifications receive them.
+    /// Interval between progress notifications on an idle etcd watch, in milliseconds. A watch receives progress
+    /// notifications only if its client asked for them.
     #[serde(default = "etcd_progress_ms_default")]
     pub etcd_progress_ms: u64,
     /// The Redis API. Without it, the API is off.

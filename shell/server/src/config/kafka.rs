@@ -22,14 +22,15 @@ pub struct KafkaDoor {
     pub keyspace: String,
     /// Whether a missing topic is created when a client first requests it.
     pub auto_create_topics: bool,
-    /// Number of partitions of a topic that is created without a partition count.
+    /// Number of partitions that a new topic gets if the client does not specify a number.
     pub default_partitions: u32,
-    /// Time for which an empty consumer group waits for more members before its first rebalance, in milliseconds.
+    /// Delay before the first rebalance when a consumer joins an empty group, in milliseconds. The delay gives more
+    /// consumers time to join, and starts again whenever another consumer joins.
     pub initial_rebalance_delay_ms: u64,
     /// Whether clients must authenticate with PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512. Create users with `quorate
     /// kafka user add`.
     pub sasl: bool,
-    /// Whether clients on other machines are served without SASL and without a certificate.
+    /// Whether clients on other machines may connect without authenticating by SASL or by a certificate.
     pub allow_anonymous: bool,
     /// TLS of the Kafka API. Without it, connections are not encrypted.
     pub tls: Option<DoorCertificates>,

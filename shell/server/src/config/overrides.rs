@@ -42,8 +42,9 @@ pub struct LimitsConfig {
     pub watchers_max: Option<usize>,
     /// See [`Limits::stream_share_percent`].
     pub stream_share_percent: Option<u64>,
-    /// Requests are rejected with `OVERLOADED` when less memory than this is free, in bytes, either on the machine
-    /// or within the process's memory limit. 0 disables the check.
+    /// Minimum free memory, in bytes. If less memory is free, requests are rejected with `OVERLOADED`. The node
+    /// checks both the machine's free memory and the memory that remains under the process's cgroup limit. A value
+    /// of 0 disables the check.
     pub memory_reserve_bytes: Option<u64>,
 }
 

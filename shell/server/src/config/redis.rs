@@ -15,11 +15,12 @@ pub struct RedisDoor {
     /// Maps each Redis database number to a keyspace.
     #[serde(default = "databases_default")]
     pub databases: BTreeMap<String, String>,
-    /// File with the password that clients must send. Without the file, only clients with a certificate and clients
-    /// on this machine are accepted.
+    /// File with the password that clients must send. Without the file, a client is accepted only if it has a
+    /// certificate or runs on this machine.
     pub password_file: Option<PathBuf>,
-    /// Whether a degraded node (a node that cannot reach a majority) serves stale reads, and accepts `SET` and
-    /// `DEL` provisionally. Clients cannot tell these replies from ordinary replies.
+    /// Whether a degraded node (a node that cannot reach a majority) keeps serving Redis clients. If true, the node
+    /// serves stale reads, and accepts `SET` and `DEL` as provisional writes, which the leader may refuse later.
+    /// Clients cannot distinguish a degraded node's replies from ordinary replies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub provisional: bool,
     /// TLS of the Redis API. Without it, connections are not encrypted.

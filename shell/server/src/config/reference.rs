@@ -12,8 +12,10 @@ const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/co
 
 const BEGINNING: &str = "# Configuration file
 
-`quorate server --config FILE` reads TOML. A key that is not in these tables is an error, which names the nearest known key. `quorate server --config FILE --check` says
-whether a node could start with the file. [Deploy three nodes](../operating/deploy.md) shows a complete file. Flags of `quorate server` override the file.
+`quorate server --config FILE` reads a TOML file. Any key that is not listed on this page causes an error.
+The error message suggests the most similar known key. `quorate server --config FILE --check` reports
+whether a node could start with the file. The page [Deploy three nodes](../operating/deploy.md) shows a complete file.
+Command-line flags of `quorate server` override the settings in the file.
 
 This page is generated from the code.
 ";
@@ -34,17 +36,19 @@ const TABLES: [(&str, &str, &str); 8] = [
     (
         "[[members]]",
         "Member",
-        "One table for each member, including this node. The tables are the same on every node.",
+        "Add one table for each cluster member, including this node. Use the same tables on every node.",
     ),
     (
         "[tls]",
         "TlsFiles",
-        "Certificates for connections between nodes, in PEM format. Required with several nodes.",
+        "Certificates for connections between nodes, in PEM format. This table is required if the cluster \
+         has several nodes.",
     ),
     (
         "[http_tls]",
         "DoorCertificates",
-        "PEM files for the HTTP API. `[etcd_tls]`, `[redis.tls]` and `[kafka.tls]` have the same keys.",
+        "TLS certificates for the HTTP API, in PEM format. The tables `[etcd_tls]`, `[redis.tls]` and \
+         `[kafka.tls]` have the same settings.",
     ),
     ("[redis]", "RedisDoor", "The [Redis API](../concepts/redis.md)."),
     ("[kafka]", "KafkaDoor", "The [Kafka API](../concepts/kafka.md). Enable it on every node."),

@@ -25,12 +25,12 @@ fn backup() -> Value {
         "parameters": [KEYSPACE.get()],
         "get": {
             "operationId": "backupShard",
-            "summary": "Read one shard at one revision, as sections of a backup file; `quorate backup` \
-                assembles the file",
+            "summary": "Back up one shard at a single revision. The response consists of sections of a \
+                backup file. The command `quorate backup` assembles these sections into the file",
             "parameters": [SHARD.get(), DEADLINE.get()],
             "responses": with(
-                json!({"200": bytes("The sections of the backup file; the deadline applies only to the \
-                    first section. If the connection breaks, the backup is incomplete.")}),
+                json!({"200": bytes("The sections of the backup file. Only the first section must arrive by \
+                    the request's deadline. If the connection breaks, the backup is incomplete.")}),
                 &["400", "404", "405", "429", "500", "503", "504"],
             ),
         },
@@ -45,7 +45,8 @@ fn restore() -> Value {
         "parameters": [KEYSPACE.get()],
         "post": {
             "operationId": "restoreSection",
-            "summary": "Restore one section of a backup file into an empty keyspace; `quorate restore` sends all sections",
+            "summary": "Restore one section of a backup file into an empty keyspace. The command `quorate \
+                restore` sends this request for each section of the file",
             "parameters": [
                 parameter(
                     "backup", true, "ID of the backup, in hexadecimal.",

@@ -15,8 +15,8 @@ pub(super) fn path() -> Value {
         "parameters": [KEYSPACE.get()],
         "get": {
             "operationId": "listConflicts",
-            "summary": "List the writes in a leaderless keyspace that were superseded by a concurrent write \
-                with a later timestamp",
+            "summary": "List the superseded writes of a leaderless keyspace. A write is superseded when a \
+                concurrent write has a later timestamp",
             "parameters": [CURSOR.get(), DEADLINE.get()],
             "responses": with(
                 json!({"200": answer("A page of the list.", "Conflicts")}),

@@ -24,7 +24,7 @@ pub(super) fn paths() -> [(&'static str, Value); 2] {
         "schema": {"type": "string", "minLength": 1},
     });
     let responses = with(
-        json!({"200": answer("The change applies to new connections.", "KafkaUserChanged")}),
+        json!({"200": answer("The change was made, and applies to new connections.", "KafkaUserChanged")}),
         &["400", "404", "405", "412", "413", "422", "429", "503", "504", "507"],
     );
     let one = json!({
@@ -58,8 +58,8 @@ pub(super) fn schemas() -> [(&'static str, Value); 4] {
     let mechanisms = field(
         "mechanisms",
         list(text()),
-        "The SCRAM mechanisms that the user can authenticate with. PLAIN also works, whichever \
-         mechanisms are listed.",
+        "The SCRAM mechanisms with which the user can authenticate. The user can always authenticate with \
+         PLAIN too, although PLAIN is not listed.",
     );
     let existed = field("existed", boolean(), "Whether the user existed before the request.");
     let password = json!({"type": "string", "minLength": 1, "maxLength": PASSWORD_CHARS_MAX});

@@ -23,15 +23,15 @@ const LEASE: Parameter = Parameter {
 const OF_LEASE: Parameter = Parameter {
     name: "lease",
     place: "query",
-    description: "Lease under which the client holds the lock, or waits for it.",
+    description: "ID of the lease that the client uses to hold the lock or to wait for the lock.",
     schema: lease_schema,
 };
 
 const TOKEN: Parameter = Parameter {
     name: "token",
     place: "query",
-    description: "Apply the request only if the client holds the lock, or waits for it, with this fencing \
-        token.",
+    description: "The client's fencing token, as the lock's holder or as a waiter. The request is applied \
+        only if the token matches.",
     schema: some_number,
 };
 
@@ -52,25 +52,26 @@ const MOST: Parameter = Parameter {
 const NAME: Parameter = Parameter {
     name: "name",
     place: "path",
-    description: "Name of the lock or election: 1 to 1024 bytes, percent-encoded (`/` need not be). In a \
-        keyspace with several shards, the name needs a tag in braces that selects the shard, as in \
-        `{order-17}/lock`.",
+    description: "Name of the lock or election: 1 to 1024 bytes, percent-encoded. A `/` does not need to be \
+        encoded. In a keyspace with several shards, the name must contain a hash tag in braces, such as \
+        `{order-17}` in `{order-17}/lock`. The tag selects the shard.",
     schema: || json!({"type": "string", "minLength": 1, "example": "job"}),
 };
 
 const KNOWN_TOKEN: Parameter = Parameter {
     name: "known_token",
     place: "query",
-    description: "Token of the last leader that the client saw, or 0 if it saw none; requires \
-        `known_mod_revision`. The request waits until the leader or its value changes.",
+    description: "Fencing token of the last leader that the client saw, or 0 if the client saw no leader. \
+        Send this parameter together with `known_mod_revision`. The request then waits until the leader or \
+        the leader's value changes.",
     schema: some_number,
 };
 
 const KNOWN_REVISION: Parameter = Parameter {
     name: "known_mod_revision",
     place: "query",
-    description: "The `mod_revision` of the last leader that the client saw, or 0 if it saw none. Requires \
-        `known_token`.",
+    description: "The `mod_revision` of the last leader that the client saw, or 0 if the client saw no \
+        leader. Send this parameter together with `known_token`.",
     schema: some_number,
 };
 
@@ -111,11 +112,12 @@ fn leases() -> Value {
         },
         "post": {
             "operationId": "grantLease",
-            "summary": "Grant a lease; the keys bound to it are deleted when it ends",
+            "summary": "Grant a lease. When the lease ends, the keys that are bound to it are deleted",
             "parameters": [ACK.get(), SESSION.get(), FENCE.get(), IDEMPOTENCY_KEY.get(), DEADLINE.get()],
             "requestBody": body("LeaseGrant"),
             "responses": with(
-                json!({"201": responses::answer("The lease was granted. Count its time to live from when the request was sent.", "LeaseGranted")}),
+                json!({"201": responses::answer("The lease was granted. The client should measure the \
+                    lease's time to live from the moment when it sent the request.", "LeaseGranted")}),
                 &write_problems(&["408", "409", "413"]),
             ),
         },
@@ -133,7 +135,7 @@ fn lease() -> Value {
         },
         "delete": {
             "operationId": "revokeLease",
-            "summary": "Revoke a lease, and delete its keys at one revision",
+            "summary": "Revoke a lease, and delete all its keys atomically, in a single revision",
             "parameters": [ACK.get(), SESSION.get(), FENCE.get(), IDEMPOTENCY_KEY.get(), DEADLINE.get()],
             "responses": with(json!({"200": responses::answer("The lease was revoked.", "LeaseRevoked")}), &WRITE_PROBLEMS),
         },
@@ -145,10 +147,11 @@ fn keep_alive() -> Value {
         "parameters": [KEYSPACE.get(), LEASE.get()],
         "post": {
             "operationId": "keepLeaseAlive",
-            "summary": "Renew a lease for its full time to live, without writing to the log",
+            "summary": "Renew a lease for its full time to live. The renewal is not written to the Raft log",
             "parameters": [SESSION.get(), DEADLINE.get()],
             "responses": with(
-                json!({"200": responses::answer("The lease lives for at least `remaining_ms` from when the request was sent.", "LeaseKept")}),
+                json!({"200": responses::answer("The lease stays valid for at least `remaining_ms`, \
+                    measured from the moment when the client sent the request.", "LeaseKept")}),
                 &READ_PROBLEMS,
             ),
         },
@@ -169,7 +172,8 @@ fn release(id: &str, summary: &str) -> Value {
             DEADLINE.get(),
         ],
         "responses": with(
-            json!({"200": responses::answer("The lease no longer holds the lock or waits for it.", "LockReleased")}),
+            json!({"200": responses::answer("The client with this lease is no longer the lock's holder, and \
+                is no longer in the queue.", "LockReleased")}),
             &WRITE_PROBLEMS,
         ),
     })
@@ -205,10 +209,12 @@ fn lock() -> Value {
 fn election() -> Value {
     json!({
         "parameters": [KEYSPACE.get(), NAME.get()],
-        "post": acquire("campaign", "Campaign: wait in a queue until this candidate leads, or until the deadline"),
+        "post": acquire("campaign", "Become a candidate in the election. The request waits in a queue until \
+            this candidate becomes the leader, or until the deadline passes"),
         "put": {
             "operationId": "proclaim",
-            "summary": "Set a candidate's value, whether the candidate is the leader or still in the queue",
+            "summary": "Set the value that a candidate publishes in the election. The candidate can be the \
+                leader, or can still be waiting in the queue",
             "parameters": [ACK.get(), SESSION.get(), FENCE.get(), IDEMPOTENCY_KEY.get(), DEADLINE.get()],
             "requestBody": body("Proclaim"),
             "responses": with(
@@ -218,14 +224,14 @@ fn election() -> Value {
         },
         "get": {
             "operationId": "observeElection",
-            "summary": "Show the leader, or wait until the leader or its value changes",
+            "summary": "Show the election's leader, or wait until the leader or the leader's value changes",
             "parameters": [KNOWN_TOKEN.get(), KNOWN_REVISION.get(), READ.get(), SESSION.get(), DEADLINE.get()],
             "responses": with(
                 json!({"200": responses::answer("The leader.", "Lock")}),
                 &[&READ_PROBLEMS[..], &["422"]].concat(),
             ),
         },
-        "delete": release("resign", "Resign, or leave the queue of candidates"),
+        "delete": release("resign", "Resign as the election's leader, or leave the queue of candidates"),
     })
 }
 

@@ -98,13 +98,17 @@ fn most() -> Value {
             "/v1/status": {"get": {
                 "operationId": "getStatus",
                 "summary": "Show this node's view of itself and the cluster",
-                "responses": with(json!({"200": answer("The state as this node knows it.", "Status")}), &["405", "429", "503"]),
+                "responses": with(json!({"200": answer("This node's view of the current \
+                    state.", "Status")}), &["405", "429", "503"]),
             }},
             "/v1/ledger": {"get": {
                 "operationId": "getLedger",
-                "summary": "Show this node's ledger: each client's avoidable reads, and the number of \
-                    requests that the client has saved",
-                "responses": with(json!({"200": answer("The most recent clients.", "Ledger")}), &["405", "503"]),
+                "summary": "Show this node's ledger, which has request statistics for each client. The \
+                    ledger counts the reads that a client could have avoided, such as repeated reads of an \
+                    unchanged key. It also counts the requests that the client saved by using batches and \
+                    pipelines",
+                "responses": with(json!({"200": answer("Statistics for the most recent \
+                    clients.", "Ledger")}), &["405", "503"]),
             }},
             "/v1/openapi.json": {"get": {
                 "operationId": "getDescription",
@@ -146,7 +150,8 @@ fn most() -> Value {
 fn defragment_path() -> Value {
     json!({"post": {
         "operationId": "defragment",
-        "summary": "Return unused space of this node's state file to its file system",
+        "summary": "Defragment this node's state file, which stores the keys and values. The file's unused \
+            space is returned to the file system",
         "responses": with(
             json!({"200": answer("The state file's length before and after defragmentation.", "Defragmented")}),
             &["405", "429", "503", "504", "507"],
@@ -186,8 +191,9 @@ fn key_path() -> Value {
             "responses": with(json!({
                 "200": answer("The key was changed.", "PutAnswer"),
                 "201": answer("The key was created.", "PutAnswer"),
-                "202": answer("The write is not committed yet: `ack` is `none` or `leader`, or the write \
-                    was accepted provisionally, without a majority.", "AcceptedAnswer"),
+                "202": answer("The write was accepted, but is not committed yet. Either `ack` is `none` or \
+                    `leader`, or the node accepted the write provisionally, without a \
+                    majority.", "AcceptedAnswer"),
             }), &[&write[..], &["408", "413"]].concat()),
         },
         "delete": {
@@ -199,8 +205,9 @@ fn key_path() -> Value {
             ],
             "responses": with(json!({
                 "200": answer("The key does not exist any more.", "DeleteAnswer"),
-                "202": answer("The write is not committed yet: `ack` is `none` or `leader`, or the write \
-                    was accepted provisionally, without a majority.", "AcceptedAnswer"),
+                "202": answer("The write was accepted, but is not committed yet. Either `ack` is `none` or \
+                    `leader`, or the node accepted the write provisionally, without a \
+                    majority.", "AcceptedAnswer"),
             }), &write),
         },
     })
@@ -211,7 +218,8 @@ fn keys_path() -> Value {
         "parameters": [KEYSPACE.get()],
         "get": {
             "operationId": "listKeys",
-            "summary": "List keys in order, a page at a time; `prefix`, `start` and `end` can be combined",
+            "summary": "List keys in order, one page at a time. The filters `prefix`, `start` and `end` can \
+                be combined",
             "parameters": [
                 PREFIX.get(), START.get(), END.get(), LIMIT.get(), CURSOR.get(), VALUES.get(), READ.get(),
                 watch::REVISION.get(), SESSION.get(), DEADLINE.get(),
@@ -227,7 +235,7 @@ fn keys_path() -> Value {
 fn keyspaces_path() -> Value {
     json!({"get": {
         "operationId": "listKeyspaces",
-        "summary": "List all keyspaces with their contracts; linearizable by default",
+        "summary": "List all keyspaces with their contracts. By default, this read is linearizable",
         "parameters": [parameters::READ_OF_CATALOG.get(), SESSION.get(), DEADLINE.get()],
         "responses": with(
             json!({"200": answer("All keyspaces, sorted by name.", "Keyspaces")}),
@@ -250,13 +258,13 @@ fn keyspace_path() -> Value {
         },
         "put": {
             "operationId": "createKeyspace",
-            "summary": "Create a keyspace, unless it exists with an equal contract. With If-Match: replace the contract \
-                of an existing keyspace",
+            "summary": "Create a keyspace, unless it already exists with the same contract. With the header \
+                `If-Match`, the request instead replaces the contract of an existing keyspace",
             "parameters": [IF_VERSION.get(), DEADLINE.get()],
             "requestBody": {
                 "required": false,
-                "description": "The contract. Omitted fields get their defaults; without a body, all fields \
-                    do.",
+                "description": "The contract. Omitted fields get their default values. If the request has \
+                    no body, all fields get their default values.",
                 "content": {"application/json": {"schema": {"$ref": "#/components/schemas/Contract"}}},
             },
             "responses": with(json!({
@@ -266,7 +274,7 @@ fn keyspace_path() -> Value {
         },
         "patch": {
             "operationId": "alterKeyspace",
-            "summary": "Change fields of a keyspace's contract while it is in use",
+            "summary": "Change fields of a keyspace's contract while the keyspace is in use",
             "parameters": [IF_VERSION.get(), DEADLINE.get()],
             "requestBody": {
                 "required": true,
@@ -274,7 +282,8 @@ fn keyspace_path() -> Value {
                 "content": {"application/json": {"schema": {"$ref": "#/components/schemas/Contract"}}},
             },
             "responses": with(json!({
-                "200": answer("The contract was changed, and this node applies it.", "KeyspaceAltered"),
+                "200": answer("The contract was changed, and the new contract is in effect on this \
+                    node.", "KeyspaceAltered"),
             }), &["400", "404", "405", "408", "409", "412", "413", "422", "429", "500", "503", "504", "507"]),
         },
         "delete": {
@@ -282,7 +291,8 @@ fn keyspace_path() -> Value {
             "summary": "Delete a keyspace with all its data",
             "parameters": [IF_VERSION.get(), DEADLINE.get()],
             "responses": with(json!({
-                "200": answer("The keyspace was deleted. The body has its last state.", "KeyspaceDeleted"),
+                "200": answer("The keyspace was deleted. The body describes the keyspace as it was before \
+                    the deletion.", "KeyspaceDeleted"),
             }), &["400", "404", "405", "409", "412", "422", "429", "500", "503", "504", "507"]),
         },
     })
@@ -317,7 +327,8 @@ fn hash_path() -> Value {
         "parameters": [KEYSPACE.get()],
         "get": {
             "operationId": "getHash",
-            "summary": "Return the hash of this node's replica; replicas with the same applied index have the same hash",
+            "summary": "Return the state hash of this node's replica. Replicas that have applied the log up \
+                to the same index have the same hash",
             "parameters": [VERIFY.get(), SHARD.get()],
             "responses": with(
                 json!({"200": answer("The hash.", "Hash")}),
@@ -332,9 +343,10 @@ fn rebuild_path() -> Value {
         "parameters": [KEYSPACE.get()],
         "post": {
             "operationId": "rebuildReplica",
-            "summary": "Replace this node's replica by a snapshot from its leader",
+            "summary": "Rebuild this node's replica from a snapshot that the leader sends",
             "responses": with(
-                json!({"202": answer("The rebuild has started; the node's status shows when it is done.", "Rebuilding")}),
+                json!({"202": answer("The rebuild has started. `GET /v1/status` shows when the rebuild is \
+                    done.", "Rebuilding")}),
                 &["400", "404", "405", "422", "429", "500", "503"],
             ),
         },

@@ -11,8 +11,10 @@ use super::{
 pub(super) fn paths() -> [(&'static str, Value); 2] {
     let show = json!({"get": {
         "operationId": "listNodes",
-        "summary": "List the members with their disks and releases, as this node knows them",
-        "responses": with(json!({"200": answer("The state as this node knows it.", "Nodes")}), &["405", "429", "503"]),
+        "summary": "List the cluster's members as this node knows them, including each member's disk ID and \
+            software release",
+        "responses": with(json!({"200": answer("This node's view of the current \
+            state.", "Nodes")}), &["405", "429", "503"]),
     }});
     let node = json!({
         "name": "node",

@@ -48,7 +48,7 @@ pub(super) const SHARD: Parameter = Parameter {
 pub(super) const READ: Parameter = Parameter {
     name: "read",
     place: "query",
-    description: "Consistency of the read; default: the contract's `read`.",
+    description: "Consistency level of the read. By default, the contract's `read` setting applies.",
     schema: || json!({"type": "string", "pattern": READ_PATTERN, "example": "bounded(5s)"}),
 };
 
@@ -60,16 +60,16 @@ pub(super) const READ_OF_CATALOG: Parameter = Parameter {
 pub(super) const READY_FOR: Parameter = Parameter {
     name: "keyspace",
     place: "query",
-    description: "Check only this keyspace. It counts as ready even while it is degraded (served without a \
-        majority).",
+    description: "Check only this keyspace. A degraded keyspace, which the node serves without reaching a \
+        majority, counts as ready.",
     schema: || json!({"type": "string", "example": "default"}),
 };
 
 pub(super) const COPIES: Parameter = Parameter {
     name: "copies",
     place: "query",
-    description: "In a leaderless keyspace: the number of replicas to read and merge. The default is `one`, \
-        or `quorum` with `on_partition = reject`.",
+    description: "Number of replicas whose copies are read and merged, in a leaderless keyspace. The \
+        default is `quorum` if the contract has `on_partition = reject`, and `one` otherwise.",
     schema: || json!({"enum": Copies::ALL.iter().map(|copies| copies.name()).collect::<Vec<_>>()}),
 };
 
@@ -79,32 +79,33 @@ const READ_PATTERN: &str = "^(strong|causal|eventual|bounded\\(([1-9][0-9]{0,2}s
 pub(super) const ACK: Parameter = Parameter {
     name: "ack",
     place: "query",
-    description: "The replicas that must have the write before it is acknowledged; default: the contract's \
-        `ack`.",
+    description: "Selects which replicas must have the write before it is acknowledged. By default, the \
+        contract's `ack` setting applies.",
     schema: || json!({"enum": [Ack::Quorum.name(), Ack::All.name()]}),
 };
 
 pub(super) const ACK_OF_KEY: Parameter = Parameter {
     schema: || json!({"enum": Ack::ALL.iter().map(|ack| ack.name()).collect::<Vec<_>>()}),
-    description: "The replicas that must have the write before it is acknowledged; default: the contract's \
-        `ack`. `none` and `leader` cannot be combined with a condition or an idempotency key, and apply to \
-        typed values only in leaderless keyspaces.",
+    description: "Selects which replicas must have the write before it is acknowledged. By default, the \
+        contract's `ack` setting applies. The levels `none` and `leader` cannot be combined with a \
+        condition or an idempotency key. Operations on typed values, such as counters and sets, support \
+        these two levels only in leaderless keyspaces.",
     ..ACK
 };
 
 pub(super) const CLIENT: Parameter = Parameter {
     name: "Quorate-Client",
     place: "header",
-    description: "Name of the client. The node uses the name to schedule clients fairly, and shows it in \
-        the list of lost writes.",
+    description: "Name of the client. The node uses the name to schedule requests fairly among clients. If \
+        a failover loses one of the client's writes, the list of lost writes shows this name.",
     schema: || json!({"type": "string", "pattern": "^[A-Za-z0-9._-]{0,64}$"}),
 };
 
 pub(super) const REQUEST_ID: Parameter = Parameter {
     name: "Quorate-Request-Id",
     place: "header",
-    description: "An ID that the client chooses. If a failover loses the write, the list of lost writes \
-        shows this ID.",
+    description: "A request ID that the client chooses. If the write is acknowledged but then lost in a \
+        failover, the list of lost writes shows this ID.",
     schema: || json!({"type": "string", "pattern": "^[A-Za-z0-9._-]{0,64}$"}),
 };
 
@@ -128,8 +129,8 @@ const LOST_ID: &str = "^(bound-[0-9]{1,9}-[0-9]{1,9}|(write|more)-[0-9]{1,9}-[0-
 pub(super) const SESSION: Parameter = Parameter {
     name: "Quorate-Session",
     place: "header",
-    description: "The value of `Quorate-Session` from the session's last response. It tells the node what \
-        the session has seen.",
+    description: "Session token, which tells the node which writes the client's session has already seen. \
+        Copy the token from the `Quorate-Session` header of the session's last response.",
     schema: || json!({"type": "string", "pattern": SESSION_PATTERN, "example": "64:1045"}),
 };
 
@@ -145,16 +146,17 @@ pub(super) const KEY: Parameter = Parameter {
 pub(super) const IF_MATCH: Parameter = Parameter {
     name: "If-Match",
     place: "header",
-    description: "Write only if the key exists (`*`), or is at this revision (`\"7\"`). This header cannot \
-        be combined with `If-None-Match`.",
+    description: "With `*`, the write is applied only if the key exists. With a revision such as `\"7\"`, \
+        the write is applied only if the key is at that revision. This header cannot be combined with \
+        `If-None-Match`.",
     schema: || any_or(json!({"type": "string", "pattern": "^\"[1-9][0-9]{0,17}\"$"})),
 };
 
 pub(super) const IF_VERSION: Parameter = Parameter {
     name: "If-Match",
     place: "header",
-    description: "Apply the request only if the keyspace exists (`*`), or its contract has this version \
-        (`\"2\"`).",
+    description: "With `*`, the request is applied only if the keyspace exists. With a version such as \
+        `\"2\"`, the request is applied only if the keyspace's contract has that version.",
     schema: || any_or(json!({"type": "string", "pattern": "^\"[1-9][0-9]{0,17}\"$"})),
 };
 
@@ -168,7 +170,8 @@ pub(super) const IF_NONE_MATCH_CREATE: Parameter = Parameter {
 pub(super) const IF_NONE_MATCH_READ: Parameter = Parameter {
     name: "If-None-Match",
     place: "header",
-    description: "Return 304 if the key is at one of these revisions, or, with `*`, if it exists.",
+    description: "With a list of revisions, the response is 304 if the key's current revision is in the \
+        list. With `*`, the response is 304 if the key exists.",
     schema: || {
         let tag = "(W/)?\"[1-9][0-9]{0,17}\"";
         any_or(json!({"type": "string", "pattern": format!("^{tag}(, *{tag})*$")}))
@@ -178,17 +181,19 @@ pub(super) const IF_NONE_MATCH_READ: Parameter = Parameter {
 pub(super) const IDEMPOTENCY_KEY: Parameter = Parameter {
     name: "Idempotency-Key",
     place: "header",
-    description: "The request is applied at most once, however often it is sent with this key, so use a new \
-        key for each new request. The key is 1 to 255 bytes of printable ASCII in quotes, or a word without \
-        quotes.",
+    description: "Makes retries safe: the request is applied at most once, even if it is sent repeatedly \
+        with the same idempotency key. Use a new idempotency key for each new request. An idempotency key \
+        is a quoted string of 1 to 255 printable ASCII characters. The quotes are optional if the string \
+        contains only letters, digits and the characters `-._~+/=:`.",
     schema: || json!({"type": "string", "pattern": r#"^("([ !#-\[\]-~]|\\["\\]){1,255}"|[A-Za-z0-9._~+/=:-]{1,255})$"#}),
 };
 
 pub(super) const FENCE: Parameter = Parameter {
     name: "Quorate-Fence",
     place: "header",
-    description: "The value of `fence` from the response that granted a lock. The write is applied only \
-        while the lock is still held with that fencing token.",
+    description: "Fencing token that makes the write conditional on a lock. Copy the token from the `fence` \
+        field of the response that granted the lock. The write is applied only if the lock is still held \
+        with that token.",
     schema: || {
         let pattern = "^([A-Za-z0-9._~/-]{1,100}:[1-9][0-9]{0,17})$";
         json!({"anyOf": [{"type": "string", "pattern": pattern}, {"enum": ["job:17"]}]})
@@ -198,7 +203,7 @@ pub(super) const FENCE: Parameter = Parameter {
 pub(super) const OF_KEY: Parameter = Parameter {
     name: "lease",
     place: "query",
-    description: "Lease to bind the key to; default: none.",
+    description: "ID of a lease to bind the key to. By default, the key has no lease.",
     schema: lease_schema,
 };
 
@@ -225,7 +230,7 @@ pub(super) const TRACE_PARENT: Parameter = Parameter {
 pub(super) const PREFIX: Parameter = Parameter {
     name: "prefix",
     place: "query",
-    description: "Only keys that begin with these bytes.",
+    description: "Include only keys that begin with these bytes.",
     schema: text,
 };
 
@@ -268,8 +273,8 @@ pub(super) const VALUES: Parameter = Parameter {
 pub(super) const VERIFY: Parameter = Parameter {
     name: "verify",
     place: "query",
-    description: "Write a new checkpoint, then read it back and verify it. This is slow for large \
-        keyspaces.",
+    description: "Write the replica's state to disk as a new checkpoint, then read the checkpoint back and \
+        verify it. Verification is slow for large keyspaces.",
     schema: || json!({"type": "boolean", "default": false}),
 };
 

@@ -17,8 +17,9 @@ use crate::http::provisional::answer::{OPS, UNDECIDED};
 pub(super) const RECONCILE: Parameter = Parameter {
     name: "reconcile",
     place: "query",
-    description: "Reconciliation rule for this write if a node accepts it provisionally, without a \
-        majority; default: the contract's `reconcile`.",
+    description: "Applies only if a node accepts this write provisionally, without a majority. If another \
+        writer has changed the key by the time of reconciliation, `refuse` refuses the write, and `hold` \
+        keeps the write until a client decides. By default, the contract's `reconcile` setting applies.",
     schema: || json!({"enum": [Reconcile::Refuse.name(), Reconcile::Hold.name()]}),
 };
 
@@ -39,29 +40,30 @@ const AFTER_ID: Parameter = Parameter {
 const AFTER: Parameter = Parameter {
     name: "after",
     place: "query",
-    description: "A cursor from an earlier response, after which to continue; `0` starts at the beginning.",
+    description: "Continue after this cursor, which comes from an earlier response. Send `0` to start at \
+        the beginning.",
     schema: || json!({"type": "string", "pattern": "^(0|d[0-9]+(\\.[0-9]+)*)$"}),
 };
 
 const THROUGH: Parameter = Parameter {
     name: "through",
-    description: "The value of `through` from a page of differences. Only differences up to this cursor are \
-        removed.",
+    description: "Remove only the differences up to this cursor. Copy the cursor from the `through` field \
+        of a response that lists differences.",
     ..AFTER
 };
 
 const LAST_EVENT_ID: Parameter = Parameter {
     name: "Last-Event-ID",
     place: "header",
-    description: "ID of the last event received; it overrides `after`.",
+    description: "ID of the last event that the client received. This header overrides `after`.",
     ..AFTER
 };
 
 const WAIT: Parameter = Parameter {
     name: "wait",
     place: "query",
-    description: "Maximum time to wait while the outcome is `pending` or `unknown`, such as `500ms`; at \
-        most `60s`.",
+    description: "Maximum time to wait, such as `500ms`. The request waits only while the outcome is \
+        `pending` or `unknown`. The limit is `60s`.",
     schema: || json!({"type": "string", "pattern": "^[0-9]+m?s$", "example": "50ms"}),
 };
 
@@ -103,30 +105,31 @@ pub(super) fn paths() -> Vec<(&'static str, Value)> {
 fn write_paths() -> Vec<(&'static str, Value)> {
     let list = read(
         "listProvisionalWrites",
-        "List this node's pending provisional writes: writes accepted without a majority that have no \
-         outcome yet",
+        "List this node's pending provisional writes. A provisional write is a write that a node accepted \
+         without a majority. The write is pending until the node learns its outcome",
         &[AFTER_ID],
         success("A page of the list.", "PendingWrites"),
     );
     let show = read(
         "getOutcome",
-        "Show the outcome of a provisional write, as this node knows it",
+        "Show what this node knows about the outcome of a provisional write (a write that a node accepted \
+         without a majority)",
         &[WAIT],
         success("The write's state.", "OutcomeShown"),
     );
     let decide = write(
         "decideHeldWrite",
-        "Apply or refuse a provisional write that is held for a decision; a write with a final outcome \
-         stays unchanged",
+        "Apply or refuse a held write: a provisional write that waits for a client's decision because of a \
+         conflict. If the write already has a final outcome, the request changes nothing",
         &[],
         success("The write's final outcome.", "OutcomeDecided"),
     );
     let watch = read(
         "watchOutcomes",
-        "Stream the outcomes of provisional writes as server-sent events; by default, only new outcomes are \
-         sent",
+        "Stream the outcomes of provisional writes (writes that a node accepted without a majority) as \
+         server-sent events. By default, only new outcomes are sent",
         &[AFTER, watch::FOR, LAST_EVENT_ID],
-        events("The events `started`, `outcome`, `degraded`, `restored` and `error`."),
+        events("A stream of events with the types `started`, `outcome`, `degraded`, `restored` and `error`."),
     );
     let of_write = [KEYSPACE.get(), ID.get()];
     vec![
@@ -143,25 +146,38 @@ fn write_paths() -> Vec<(&'static str, Value)> {
 fn difference_paths() -> Vec<(&'static str, Value)> {
     let list = read(
         "listDifferences",
-        "List the differences: provisional writes that were refused, held for a decision, merged or applied \
-         over another value",
+        "List the keyspace's differences. During a network partition, a node can accept provisional writes \
+         without a majority, and the leader reconciles these writes later. A difference is a provisional \
+         write that the leader refused, held for a client's decision, merged, or applied over another \
+         writer's value",
         &[AFTER],
         success("A page of the list.", "Differences"),
     );
     let removed = || success("The number of removed differences.", "Acknowledged");
     let all = write(
         "acknowledgeDifferences",
-        "Remove all differences from the list, except writes that are held for a decision",
+        "Clear the list of differences (provisional writes that met a conflict or were refused). Writes \
+         that still wait for a client's decision stay in the list",
         &[THROUGH],
         removed(),
     );
-    let one = write("acknowledgeDifference", "Remove one difference from the list", &[], removed());
+    let one = write(
+        "acknowledgeDifference",
+        "Remove one entry from the list of differences (provisional writes that met a conflict or were \
+         refused)",
+        &[],
+        removed(),
+    );
     let mut undo = write(
         "undoDifference",
-        "Undo a difference: restore the replaced value or apply the refused write, unless the key has \
-         changed since reconciliation",
+        "Undo the reconciliation of a provisional write that is in the list of differences. If the write \
+         took effect, the request restores the previous value. If the write was refused, the request \
+         applies the write. The request fails if the key has changed since the reconciliation",
         &[],
-        success("The difference was reversed, and removed from the list.", "Undone"),
+        success(
+            "The reconciliation was undone, and the write was removed from the list of differences.",
+            "Undone",
+        ),
     );
     undo["responses"] = with(undo["responses"].take(), &["410"]);
     let of_write = [KEYSPACE.get(), ID.get()];
@@ -178,19 +194,24 @@ fn difference_paths() -> Vec<(&'static str, Value)> {
 fn reservations_path() -> Value {
     let show = read(
         "getReservations",
-        "List a counter's reservations: the amounts that nodes have set aside to spend without a majority",
+        "List a counter's reservations. A reservation is a part of the counter's value that is set aside \
+         for one node. That node can spend the reserved amount without a majority",
         &[],
         success("The reservations.", "Reservations"),
     );
     let mut change = write(
         "changeReservation",
-        "Reserve part of a counter's value for this node, spend from the reservation, or release what \
-         remains of it",
+        "Change this node's reservation: a part of a counter's value that the node can spend without a \
+         majority. The request reserves an amount, spends part of the reserved amount, or releases the \
+         unspent amount back to the counter",
         &[CLIENT, REQUEST_ID],
         success("The amount is reserved.", "Reserved"),
     );
-    change["responses"]["202"] =
-        success("The spend or release is final, and is stored on this node's disk.", "Drawn");
+    change["responses"]["202"] = success(
+        "The amount was spent or released, and this change is stored on this node's disk. The change is \
+         final: it cannot be refused later.",
+        "Drawn",
+    );
     json!({"parameters": [KEYSPACE.get(), KEY.get()], "get": show, "post": with_body(change, "ReservationChange")})
 }
 
@@ -215,7 +236,12 @@ fn id() -> (&'static str, Value) {
 
 fn absent() -> (&'static str, Value) {
     let nodes = list(object(&[("node", number()), ("since_ms", nullable("integer"))]));
-    field("absent", nodes, "Unreachable nodes, which may hold provisional writes.")
+    field(
+        "absent",
+        nodes,
+        "Nodes that are unreachable. These nodes may store provisional writes that this node has not \
+         received.",
+    )
 }
 
 fn pending() -> (&'static str, Value) {
@@ -226,7 +252,7 @@ fn held() -> (&'static str, Value) {
     field(
         "held",
         number(),
-        "Number of provisional writes that are held until a client applies or refuses them.",
+        "Number of provisional writes that are waiting for a client to apply or refuse them.",
     )
 }
 
@@ -241,20 +267,20 @@ fn outcome(more: &[(&'static str, Value)]) -> Value {
         field(
             "reason",
             json!({"oneOf": [{"enum": reasons}, {"type": "null"}]}),
-            "Reason why the write was refused; null for any other outcome.",
+            "Reason why the write was refused; null if the outcome is not `refused`.",
         ),
         field(
             "revision",
             nullable("integer"),
-            "Revision at which the write took effect; null unless the outcome is `applied`, `merged` or \
-             `repeated`.",
+            "Revision at which the write took effect. The field is null unless the outcome is `applied`, \
+             `merged` or `repeated`.",
         ),
         ("shard", number()),
         field(
             "number",
             nullable("integer"),
-            "Sequence number of this outcome in its shard, from 1; null if the outcome is `pending`, \
-             `unknown` or `expired`.",
+            "Sequence number of this outcome among the shard's outcomes, starting at 1. The field is null \
+             if the outcome is `pending`, `unknown` or `expired`.",
         ),
     ];
     object(&[&fields[..], more].concat())
@@ -272,13 +298,14 @@ fn write_schemas() -> Vec<(&'static str, Value)> {
             field(
                 "existed",
                 boolean(),
-                "For a provisional delete: whether the key existed on this node's side of the network \
-                 partition.",
+                "Whether the key existed, if the node accepted a delete provisionally (without a majority). \
+                 The result reflects only the data on this node's side of the network partition.",
             ),
             field(
                 "answers",
                 values::answers(),
-                "For provisional operations: their results on this node's side of the network partition.",
+                "Results of the operations, if the node accepted them provisionally (without a majority). \
+                 The results reflect only the data on this node's side of the network partition.",
             ),
         ],
     );
@@ -288,12 +315,21 @@ fn write_schemas() -> Vec<(&'static str, Value)> {
         field("op", json!({"enum": OPS}), "Kind of the write."),
         field("node", number(), "Node that accepted the write."),
         field("time_ms", number(), "Time of the write, in milliseconds since 1970."),
-        field("client", text(), "The request's `Quorate-Client` header; empty if it had none."),
-        field("request_id", text(), "The request's `Quorate-Request-Id` header; empty if it had none."),
+        field(
+            "client",
+            text(),
+            "The request's `Quorate-Client` header; empty if the request had no such header.",
+        ),
+        field(
+            "request_id",
+            text(),
+            "The request's `Quorate-Request-Id` header; empty if the request had no such header.",
+        ),
         field(
             "base_revision",
             number(),
-            "The key's committed revision on the node that accepted the write; 0 if the key had none.",
+            "Revision of the key's last committed change, as known to the node when it accepted the write; \
+             0 if the key did not exist.",
         ),
     ]);
     let content =
@@ -301,7 +337,7 @@ fn write_schemas() -> Vec<(&'static str, Value)> {
     let decision = field(
         "decision",
         json!({"enum": ["apply", "refuse"]}),
-        "Whether to apply the held write over the key's current value, or to refuse the write.",
+        "`apply` applies the held write on top of the key's current value. `refuse` refuses the held write.",
     );
     vec![
         ("AcceptedAnswer", accepted),
@@ -331,10 +367,14 @@ fn difference_schemas() -> Vec<(&'static str, Value)> {
         field(
             "through",
             text(),
-            "Cursor at the end of this page. Send it as `through` in a `DELETE` to remove only the \
-             differences listed so far.",
+            "Cursor that marks the end of this page. To remove only the differences that you have listed so \
+             far, send this cursor as the `through` parameter of a `DELETE` request.",
         ),
-        field("total", number(), "Number of all differences, held writes included."),
+        field(
+            "total",
+            number(),
+            "Total number of differences, including the writes that are waiting for a client's decision.",
+        ),
         held(),
         pending(),
         absent(),
@@ -345,7 +385,8 @@ fn difference_schemas() -> Vec<(&'static str, Value)> {
         field(
             "found",
             or_null("KeyVersion"),
-            "The key's state at the time of reconciliation; null if it did not exist.",
+            "The key's state at the moment when the leader reconciled the provisional write; null if the \
+             key did not exist.",
         ),
     ]);
     let version = object(&[
@@ -354,13 +395,15 @@ fn difference_schemas() -> Vec<(&'static str, Value)> {
         field(
             "value",
             json!({}),
-            "The value, as bytes or as a typed value; null if it has been compacted from the history.",
+            "The value, either as bytes or as a typed value such as a counter or set. The field is null if \
+             compaction has removed the value from the history.",
         ),
     ]);
     let key = field(
         "key",
         or_null("Bytes"),
-        "The key; null if the request was a retry with the same idempotency key.",
+        "The key that the undo changed. The field is null if the request was a retry of an earlier request \
+         with the same idempotency key.",
     );
     vec![
         ("Differences", page),
@@ -380,7 +423,8 @@ fn reservation_schemas() -> Vec<(&'static str, Value)> {
         field(
             "reservations",
             parts,
-            "The amount reserved for each node. Spends that are not committed yet are not subtracted.",
+            "The amount reserved for each node. If a node has spent part of its amount, that part is \
+             subtracted only once the spending is committed.",
         ),
         available("available"),
         receipt(),
@@ -390,7 +434,8 @@ fn reservation_schemas() -> Vec<(&'static str, Value)> {
         field(
             "remaining",
             number(),
-            "The amount reserved for the node. Spends that are not committed yet are not subtracted.",
+            "The amount reserved for the node. If the node has spent part of this amount, that part is \
+             subtracted only once the spending is committed.",
         ),
         ("revision", number()),
         receipt(),
@@ -400,7 +445,7 @@ fn reservation_schemas() -> Vec<(&'static str, Value)> {
         field(
             "reserved",
             json!({"const": true}),
-            "Always true: a reservation covers the write, so the write is final.",
+            "Always true. The amount was reserved in advance, so the write cannot be refused later.",
         ),
         field("revision", json!({"type": "null"}), "Always null, because the write is not committed yet."),
         ("amount", number()),
@@ -417,7 +462,12 @@ fn reservation_schemas() -> Vec<(&'static str, Value)> {
 
 fn status_schemas() -> Vec<(&'static str, Value)> {
     let degraded = object(&[
-        field("since_ms", number(), "Start of the degradation, in milliseconds since 1970."),
+        field(
+            "since_ms",
+            number(),
+            "Time at which the replica began to serve requests without a majority, in milliseconds since \
+             1970.",
+        ),
         field("reason", text(), "Reason why the replica is degraded."),
     ]);
     let status = object(&[
@@ -427,16 +477,23 @@ fn status_schemas() -> Vec<(&'static str, Value)> {
         field(
             "stalled_ms",
             number(),
-            "Time for which reconciliation has made no progress although writes were pending and a leader \
-             was known, in milliseconds.",
+            "Time for which the reconciliation of provisional writes has been stalled, in milliseconds. \
+             Reconciliation is stalled if writes are pending and a leader is known, but no write gets \
+             reconciled.",
         ),
         held(),
         field(
             "differences",
             number(),
-            "Number of entries in the list of differences, including held writes.",
+            "Number of differences: provisional writes that met a conflict or were refused. The count \
+             includes writes that are waiting for a client's decision.",
         ),
-        field("decisions", number(), "Sequence number of the shard's latest outcome of a provisional write."),
+        field(
+            "decisions",
+            number(),
+            "Sequence number of the shard's latest outcome. An outcome records the decision about one \
+             provisional write.",
+        ),
     ]);
     vec![("Degraded", degraded), ("ProvisionalStatus", status)]
 }

@@ -10,9 +10,11 @@ const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/ap
 
 const BEGINNING: &str = "# API reference
 
-Every request of the HTTP API with its parameters, statuses and bodies. [HTTP API](http-api.md) explains the requests, with examples.
+This page lists every request of the HTTP API, with its parameters, statuses and bodies.
+The page [HTTP API](http-api.md) explains the requests, with examples.
 
-This page is generated from the OpenAPI document that each node serves at `/v1/openapi.json`. `verify/process/api_contract.py` tests the server against that document.
+This page is generated from the OpenAPI document that each node serves at `/v1/openapi.json`.
+The script `verify/process/api_contract.py` tests the server against that document.
 
 Every request also accepts the header `traceparent`, for [traces](http-api.md#traces).
 ";

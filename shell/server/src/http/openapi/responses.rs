@@ -58,7 +58,8 @@ pub(super) fn events(description: &str) -> Value {
 
 /// Response to a client that already has the current version.
 pub(super) fn not_modified() -> Value {
-    json!({"description": "The key is still at a revision in If-None-Match.", "headers": key_headers()})
+    json!({"description": "The key has not changed: its revision matches the `If-None-Match` \
+        header.", "headers": key_headers()})
 }
 
 /// Errors by status.
@@ -71,33 +72,39 @@ fn problem(status: &str) -> Value {
         "400" => ("INVALID_ARGUMENT, UNSUPPORTED_VERSION", "The request is invalid, or exceeds a limit."),
         "404" => (
             "KEY_NOT_FOUND, KEYSPACE_NOT_FOUND, LEASE_NOT_FOUND, STREAM_NOT_FOUND, GROUP_NOT_FOUND, INVALID_ARGUMENT",
-            "The key, keyspace, lease, stream, group, difference or path does not exist.",
+            "The requested key, keyspace, lease, stream, consumer group, entry in the list of differences, \
+             or URL path does not exist.",
         ),
         "405" => (
             "INVALID_ARGUMENT",
-            "The path does not support this method; the Allow header lists the supported ones.",
+            "The path does not support this method. The `Allow` header lists the supported methods.",
         ),
         "408" => ("DEADLINE_EXCEEDED", "The body did not arrive by the deadline. Nothing was applied."),
         "409" => (
             "CONFLICT, UNSUPPORTED_VERSION",
-            "The request conflicts with the current state, and nothing was applied. Possible causes: the \
-             keyspace or stream exists with a different contract, a consumer group is in use or has \
-             committed a later offset, the lease ID is in use, another client made a concurrent change, a \
-             counter or reservation is too small, a provisional write is pending or held, or a member's \
-             release does not support the cluster version.",
+            "The request conflicts with the current state, and nothing was applied. There are several \
+             possible causes. The keyspace or stream already exists with a different contract. A consumer \
+             group is in use, or has already committed a later offset. The lease ID is in use. Another \
+             client made a concurrent change. A counter or a reservation is too small for the requested \
+             amount. A provisional write still waits for reconciliation or for a client's decision. A \
+             member runs a release that does not support the cluster version.",
         ),
-        "410" => {
-            ("COMPACTED", "The revision is compacted, or the offset is below the start of its partition.")
-        }
+        "410" => (
+            "COMPACTED",
+            "The requested revision has been compacted, or the requested offset is lower than the \
+             partition's first remaining offset.",
+        ),
         "412" => (
             "CONFLICT, FENCED",
-            "The condition does not hold, or the fencing token is stale. Nothing was applied.",
+            "The request's condition, such as `If-Match`, does not hold, or the fencing token is stale. \
+             Nothing was applied.",
         ),
         "413" => ("INVALID_ARGUMENT", "The body is too large. Nothing was applied."),
         "422" => (
             "IDEMPOTENCY_KEY_REUSED, INVALID_ARGUMENT",
-            "The idempotency key was used with a different request, or the contract is inconsistent, is \
-             unsupported in this release, or changes an immutable field. Nothing was applied.",
+            "Either the idempotency key was already used for a different request, or the contract was \
+             rejected. A contract is rejected if it is inconsistent, if this release does not support it, \
+             or if it changes an immutable field. Nothing was applied.",
         ),
         "429" => ("OVERLOADED", "The node or the keyspace has reached a limit. Nothing was applied."),
         "500" => ("CORRUPT", "Data on this node's disk failed its checksum."),
@@ -106,9 +113,10 @@ fn problem(status: &str) -> Value {
             "The node cannot serve the request now. The field `applied` says whether the request was \
              applied.",
         ),
-        "504" => {
-            ("DEADLINE_EXCEEDED", "The deadline passed; `applied` says whether the request was applied.")
-        }
+        "504" => (
+            "DEADLINE_EXCEEDED",
+            "The deadline passed. The field `applied` says whether the request was applied.",
+        ),
         "507" => (
             "NO_SPACE, QUOTA_EXCEEDED",
             "The disk is too full, or the keyspace has reached its quota. Nothing was applied.",

@@ -29,7 +29,8 @@ pub(super) fn pipeline_path() -> Value {
         "parameters": [KEYSPACE.get()],
         "post": {
             "operationId": "runPipeline",
-            "summary": "Read keys, and follow references in their values to further keys, in one round trip",
+            "summary": "Read a chain of keys in one round trip. The node reads the given keys, finds the \
+                names of further keys in their values, and then reads those keys too",
             "parameters": [READ.get(), SESSION.get(), DEADLINE.get()],
             "requestBody": body("Pipeline"),
             "responses": with(

@@ -13,7 +13,8 @@ pub(super) fn path() -> Value {
         "parameters": [KEYSPACE.get()],
         "post": {
             "operationId": "runTransaction",
-            "summary": "Compare keys, then apply one of two lists of operations atomically",
+            "summary": "Run an atomic transaction. The transaction checks conditions on keys, and then \
+                applies one of two lists of operations, depending on the result",
             "parameters": [
                 READ.get(), ACK.get(), SESSION.get(), FENCE.get(), IDEMPOTENCY_KEY.get(), DEADLINE.get(),
             ],
@@ -22,7 +23,8 @@ pub(super) fn path() -> Value {
                 "content": {"application/json": {"schema": reference("Txn")}},
             },
             "responses": with(
-                json!({"200": responses::answer("One of the branches was applied completely.", "TxnAnswer")}),
+                json!({"200": responses::answer("The transaction applied all operations of one branch, \
+                    either `then` or `else`.", "TxnAnswer")}),
                 &["400", "404", "405", "408", "409", "410", "412", "413", "422", "429", "500", "503", "504", "507"],
             ),
         },

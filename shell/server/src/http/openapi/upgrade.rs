@@ -23,13 +23,15 @@ pub(super) fn paths() -> [(&'static str, Value); 3] {
     };
     let show = json!({"get": {
         "operationId": "getUpgrade",
-        "summary": "Show the cluster's version, the members' releases and a pending upgrade, as this node knows them",
-        "responses": with(json!({"200": answer("The state as this node knows it.", "Upgrade")}), &["405", "429", "503"]),
+        "summary": "Show this node's view of the upgrade state: the cluster version, the software release \
+            of each member, and any pending upgrade",
+        "responses": with(json!({"200": answer("This node's view of the current \
+            state.", "Upgrade")}), &["405", "429", "503"]),
     }});
     let finalize = json!({"post": change(
         "finalizeUpgrade",
-        "Raise the cluster version to the newest version that this node supports; earlier releases then \
-         cannot start",
+        "Finalize an upgrade: raise the cluster version to the newest version that this node supports. \
+         Afterwards, nodes that run an earlier release cannot start",
     )});
     let hold = json!({
         "put": change("holdUpgrade", "Suspend automatic finalization of the pending upgrade"),

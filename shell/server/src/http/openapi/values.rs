@@ -21,7 +21,7 @@ pub(super) fn path() -> Value {
         "parameters": [KEYSPACE.get(), KEY.get()],
         "get": {
             "operationId": "getValue",
-            "summary": "Read a typed value, or a part of it",
+            "summary": "Read all or part of a typed value, such as a counter, set or map",
             "parameters": [
                 of_part("part", "Part of the value to return; default: `whole`.", json!({"enum": ["whole", "member", "members", "field", "scores", "expiry"]})),
                 of_part("member", "With `part=member`: the member to look up.", text()),
@@ -41,7 +41,8 @@ pub(super) fn path() -> Value {
         },
         "post": {
             "operationId": "operateOnValue",
-            "summary": "Apply operations to a typed value atomically, in order and at one revision",
+            "summary": "Apply a list of operations to a typed value, such as a counter, set or map. The \
+                operations are applied in order and atomically, in a single revision",
             "parameters": [
                 ACK_OF_KEY.get(), SESSION.get(), FENCE.get(), IF_MATCH.get(), IF_NONE_MATCH_CREATE.get(), IDEMPOTENCY_KEY.get(),
                 CLIENT.get(), REQUEST_ID.get(), RECONCILE.get(), DEADLINE.get(),
@@ -53,8 +54,8 @@ pub(super) fn path() -> Value {
             "responses": with(json!({
                 "200": responses::answer("The value was changed.", "OperatedAnswer"),
                 "201": responses::answer("The value was created.", "OperatedAnswer"),
-                "202": responses::answer("The write is not committed yet; for example, it was accepted \
-                    provisionally, without a majority.", "AcceptedAnswer"),
+                "202": responses::answer("The write is not committed yet. For example, the node may have \
+                    accepted the write provisionally, without a majority.", "AcceptedAnswer"),
             }), &["400", "404", "405", "408", "409", "412", "413", "422", "429", "500", "503", "504", "507"]),
         },
     })

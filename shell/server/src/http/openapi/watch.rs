@@ -39,7 +39,8 @@ const PREV: Parameter = Parameter {
 const SHARD: Parameter = Parameter {
     name: "shard",
     place: "query",
-    description: "Shard to watch; required for a range in a keyspace with several shards.",
+    description: "Shard to watch. This parameter is required to watch a key range in a keyspace with \
+        several shards.",
     schema: || json!({"type": "integer", "minimum": 0, "maximum": SHARDS_MAX - 1}),
 };
 
@@ -53,7 +54,8 @@ pub(super) const FOR: Parameter = Parameter {
 const LAST_EVENT_ID: Parameter = Parameter {
     name: "Last-Event-ID",
     place: "header",
-    description: "ID of the last event received: continue after this revision, regardless of from_revision.",
+    description: "ID of the last event that the client received, which is a revision. The watch continues \
+        after that revision, and `from_revision` is ignored.",
     schema: || json!({"type": "string", "pattern": "^[0-9]{1,18}$"}),
 };
 
@@ -66,7 +68,8 @@ pub(super) fn path() -> Value {
         "parameters": [KEYSPACE.get()],
         "get": {
             "operationId": "watchKeys",
-            "summary": "Stream every change of the keys in order, as server-sent events whose IDs are revisions",
+            "summary": "Stream every change to the selected keys in order, as server-sent events. The ID of \
+                each event is a revision",
             "description": "Events: `started`, then `changes` (all changes of one revision) and `progress` (everything up to a \
                 revision was sent), `degraded` and `restored` (the node serves without a majority, or no longer does), \
                 and at the end `error` with a problem. Comments keep a quiet connection open.",
@@ -87,15 +90,16 @@ pub(super) fn compact_path() -> Value {
         "parameters": [KEYSPACE.get()],
         "post": {
             "operationId": "compactHistory",
-            "summary": "Compact the history up to a revision; compacted revisions can be neither watched \
-                nor read",
+            "summary": "Remove the keyspace's history up to a given revision. Afterwards, the removed \
+                revisions cannot be watched or read",
             "parameters": [ACK.get(), SESSION.get(), IDEMPOTENCY_KEY.get(), DEADLINE.get()],
             "requestBody": {
                 "required": true,
                 "content": {"application/json": {"schema": reference("Compaction")}},
             },
             "responses": with(
-                json!({"200": responses::answer("The history was compacted, by this request or an earlier request.", "Compacted")}),
+                json!({"200": responses::answer("The history was compacted, either by this request or by an \
+                    earlier request.", "Compacted")}),
                 &["400", "404", "405", "408", "413", "422", "429", "500", "503", "504", "507"],
             ),
         },

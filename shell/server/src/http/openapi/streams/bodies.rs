@@ -8,8 +8,8 @@ use crate::http::{
     streams::{LEASE_MS_DEFAULT, RECORDS_DEFAULT, RECORDS_MAX, WAIT_MS_MAX},
 };
 
-pub(super) const PARTITION_OF_RECORD: &str =
-    "Partition; default: chosen by the key's hash, or arbitrary if the record has no key.";
+pub(super) const PARTITION_OF_RECORD: &str = "Partition to append the record to. By default, the hash of \
+    the record's key selects the partition. A record without a key goes to an arbitrary partition.";
 pub(super) const DELIVER_AT: &str = "Delay the append until this time, in milliseconds since 1970.";
 pub(super) const MAX: &str = "Maximum number of records; a page may have fewer.";
 pub(super) const WAIT: &str =
@@ -76,8 +76,10 @@ fn delivery() -> Field {
     field(
         "delivery",
         json!({"enum": ["at_most_once", "at_least_once", "exactly_once"]}),
-        "Delivery guarantee. A group's offset is committed by the poll (`at_most_once`), after processing \
-         (`at_least_once`), or in a transaction (`exactly_once`).",
+        "Delivery guarantee, which determines when a consumer group's offset is committed. With \
+         `at_most_once`, the poll itself commits the offset. With `at_least_once`, the consumer commits the \
+         offset after it has processed the records. With `exactly_once`, the consumer commits the offset in \
+         a transaction.",
     )
 }
 
@@ -133,7 +135,8 @@ fn of_streams() -> Vec<Field> {
                 or_null(
                     "partition",
                     number(),
-                    "Partition of the records; null unless they are all in one partition.",
+                    "Partition that contains the records. The field is set only if all records are in the \
+                     same partition.",
                 ),
                 or_null("offset", number(), "Offset of the first record; null if it is unknown."),
                 or_null("next", number(), "Offset after the last record; null if it is unknown."),
@@ -161,26 +164,28 @@ fn contract() -> Value {
             field(
                 "cleanup",
                 list(json!({"enum": ["delete", "compact", "consumed"]})),
-                "Policies that remove records: by age or size (`delete`), when a newer record has the same \
-                 key (`compact`), or when all `groups` have committed them (`consumed`).",
+                "Policies for removing records. `delete` removes records by age or by partition size. \
+                 `compact` removes a record when a newer record has the same key. `consumed` removes a \
+                 record once every consumer group listed in `groups` has committed it.",
             ),
             field(
                 "groups",
                 list(text()),
-                "With cleanup `consumed`: the consumer groups that must commit a record before it is \
-                 removed.",
+                "The consumer groups that must commit a record before it is removed. This setting applies \
+                 if `cleanup` includes `consumed`.",
             ),
             or_null(
                 "retention_s",
                 number(),
-                "With cleanup `delete`: minimum time for which a record is kept, in seconds. Null means no \
-                 time limit.",
+                "Minimum time for which a record is kept, in seconds. This setting applies if `cleanup` \
+                 includes `delete`. Null means no time limit.",
             ),
             or_null(
                 "retention_bytes",
                 number(),
-                "With cleanup `delete`: size of a partition beyond which old segments are removed, in \
-                 bytes. Null means no size limit.",
+                "Size limit of a partition, in bytes. When a partition exceeds the limit, its oldest \
+                 segment files are removed. This setting applies if `cleanup` includes `delete`. Null means \
+                 no size limit.",
             ),
             field(
                 "ack",
@@ -208,21 +213,25 @@ fn contract() -> Value {
             or_null(
                 "dead_letter",
                 text(),
-                "Stream that receives a record after `attempts_max` delivery attempts; null if there is \
-                 none.",
+                "Dead-letter stream, to which a record is moved after `attempts_max` delivery attempts; \
+                 null if there is no dead-letter stream.",
             ),
             field(
                 "tombstone_retention_s",
                 number(),
-                "With cleanup `compact`: time for which a tombstone is kept after its first compaction, in \
-                 seconds.",
+                "Time for which a tombstone is kept after compaction first processes it, in seconds. This \
+                 setting applies if `cleanup` includes `compact`.",
             ),
-            field("segment_bytes", number(), "Size at which a segment is closed, in bytes."),
+            field(
+                "segment_bytes",
+                number(),
+                "Size at which a partition's current segment file is closed, in bytes.",
+            ),
             or_null(
                 "segment_s",
                 number(),
-                "Age at which a segment is closed, in seconds. Null means an eighth of `retention_s`, but \
-                 at most a day.",
+                "Age at which a partition's current segment file is closed, in seconds. If null, the age is \
+                 one eighth of `retention_s` or one day, whichever is shorter.",
             ),
             field(
                 "hints",
@@ -246,10 +255,11 @@ fn new_record(required: &[Field]) -> Value {
             or_null(
                 "value",
                 text(),
-                "The value as text; null is a tombstone. Either `value` or `value_base64` is required.",
+                "The value as text. A null value makes the record a tombstone. Either `value` or \
+                 `value_base64` is required.",
             ),
             ("value_base64", nullable("string")),
-            field("headers", list(header), "Headers, each with a name in UTF-8."),
+            field("headers", list(header), "The record's headers. Header names must be UTF-8."),
             or_null("partition", number(), PARTITION_OF_RECORD),
             or_null(
                 "timestamp_ms",
@@ -289,10 +299,15 @@ fn of_records() -> Vec<Field> {
                 field(
                     "timestamp_ms",
                     json!({"type": "integer"}),
-                    "The record's timestamp, in milliseconds since 1970; -1 if a Kafka producer set none.",
+                    "The record's timestamp, in milliseconds since 1970; -1 if a Kafka producer sent the \
+                     record without a timestamp.",
                 ),
                 ("key_base64", nullable("string")),
-                or_null("value_base64", text(), "The value's bytes, in base64; null is a tombstone."),
+                or_null(
+                    "value_base64",
+                    text(),
+                    "The value's bytes, in base64. Null means that the record is a tombstone.",
+                ),
                 field("headers", list(header), "Headers, in order."),
             ]),
         ),
@@ -318,14 +333,17 @@ fn of_groups() -> Vec<Field> {
         field(
             "kind",
             json!({"enum": ["native", "classic", "consumer"]}),
-            "`native` for a group that uses Quorate's own API; otherwise the Kafka group protocol that its \
-             members use.",
+            "The group's protocol. `native` means that the group uses Quorate's own API. `classic` and \
+             `consumer` are Kafka's group protocols.",
         ),
         field("generation", json!({"type": "integer"}), "Generation or epoch of a Kafka group."),
         field("members", number(), "Number of Kafka clients in the group."),
     ];
-    let partitions =
-        field("partitions", list(reference("GroupProgress")), "All partitions of the group's streams.");
+    let partitions = field(
+        "partitions",
+        list(reference("GroupProgress")),
+        "The group's progress in each partition of the streams that it consumes.",
+    );
     let offsets =
         field("offsets", list(object(&[stream(), numbered(), ("next", number())])), "The new offsets.");
     vec![
@@ -365,7 +383,14 @@ fn of_groups() -> Vec<Field> {
         ),
         (
             "GroupReset",
-            optional(object(&[offsets]), &[field("backwards", boolean(), "Whether offsets may decrease.")]),
+            optional(
+                object(&[offsets]),
+                &[field(
+                    "backwards",
+                    boolean(),
+                    "Whether the new offsets may be lower than the currently committed offsets.",
+                )],
+            ),
         ),
     ]
 }
@@ -374,11 +399,13 @@ fn of_deliveries() -> Vec<Field> {
     let member = field(
         "member",
         name(),
-        "Name of the polling consumer. It must be unique among the group's running members.",
+        "Name of the consumer that sends the poll. The name must be unique among the group's running \
+         members.",
     );
     let lease = format!(
-        "Duration of the partition's lease, in milliseconds; default: {LEASE_MS_DEFAULT}. When the \
-         lease expires, other members can receive the records."
+        "Duration of the consumer's lease on the partition, in milliseconds; default: \
+            {LEASE_MS_DEFAULT}. When the lease expires, other members of the group can receive the \
+            records."
     );
     vec![
         (
@@ -400,14 +427,15 @@ fn of_deliveries() -> Vec<Field> {
                 field(
                     "more",
                     boolean(),
-                    "Whether a poll without records stopped before it had examined all partitions. Poll again then.",
+                    "True if the poll returned no records, but stopped before it had examined all \
+                     partitions. In that case, poll again.",
                 ),
                 records(),
                 or_null("partition", number(), "Partition of the records; null if there are no records."),
                 or_null(
                     "attempt",
                     number(),
-                    "Number of this delivery attempt, from 1; null if there are no records.",
+                    "Number of this delivery attempt, starting at 1; null if there are no records.",
                 ),
                 or_null(
                     "token",
@@ -417,8 +445,9 @@ fn of_deliveries() -> Vec<Field> {
                 or_null(
                     "committed",
                     number(),
-                    "The group's committed offset before the poll, for use in a transaction's \
-                     `committed_offset` compare; null if there are no records.",
+                    "The group's committed offset before the poll; null if there are no records. A \
+                     transaction can use a `committed_offset` condition to check that this offset has not \
+                     changed.",
                 ),
                 or_null(
                     "next",
@@ -439,14 +468,15 @@ fn of_deliveries() -> Vec<Field> {
                     or_null(
                         "next",
                         number(),
-                        "Offset of the first unprocessed record; the records before it are committed. \
-                         Without `next` and `retry_in_ms`, the request only renews the lease.",
+                        "Offset of the first unprocessed record. The request commits all records before \
+                         this offset. If both `next` and `retry_in_ms` are omitted, the request only renews \
+                         the consumer's lease on the partition.",
                     ),
                     or_null(
                         "retry_in_ms",
                         within(0, LEASE_MS_MAX),
-                        "End the lease, and redeliver the uncommitted records after this time, in \
-                         milliseconds.",
+                        "Delay before the uncommitted records are delivered again, in milliseconds. Sending \
+                         this field also ends the consumer's lease on the partition.",
                     ),
                 ],
             ),

@@ -43,7 +43,8 @@ const OF_READ: [Parameter; 6] = [
     query(
         "from",
         || json!({"type": "string", "pattern": "^(earliest|latest|(time:)?[0-9]+)$"}),
-        "An offset, `earliest` (default), `latest`, or `time:MS` for the first record with at least this timestamp.",
+        "Position at which to start reading: an offset, `earliest` (the default), `latest`, or `time:MS`. \
+         With `time:MS`, the read starts at the first record whose timestamp is at least `MS`.",
     ),
     query("max", bodies::max, bodies::MAX),
     query("wait_ms", bodies::wait_ms, bodies::WAIT),
@@ -55,7 +56,8 @@ const OF_READ: [Parameter; 6] = [
     Parameter {
         name: "Last-Event-ID",
         place: "header",
-        description: "ID of the last event received: continue after this offset, regardless of `from`.",
+        description: "ID of the last event that the client received, which is a record's offset. The read \
+            continues after that offset, and `from` is ignored.",
         schema: || json!({"type": "string", "pattern": "^(-1|[0-9]+)$"}),
     },
 ];
@@ -72,7 +74,7 @@ pub(super) fn paths() -> Vec<(&'static str, Value)> {
     );
     let summary = "Show a stream's contract, and the offsets and size of each partition";
     let show = read("getStream", summary, &[], answer("The stream.", "StreamShown"));
-    let summary = "Create a stream, unless it exists with an equal contract";
+    let summary = "Create a stream, unless it already exists with the same contract";
     let existed = answer("The stream existed already.", "StreamChanged");
     let mut create = taking("StreamContract", write("createStream", summary, &[], existed));
     create["requestBody"]["required"] = json!(false);
@@ -104,7 +106,8 @@ pub(super) fn paths() -> Vec<(&'static str, Value)> {
     );
     append["requestBody"] = json!({
         "required": false,
-        "description": "The value: any bytes, within the stream's `batch_bytes_max`.",
+        "description": "The record's value, which can be any bytes. The stream's `batch_bytes_max` setting \
+            limits the size.",
         "content": {"application/octet-stream": {"schema": {"type": "string", "format": "binary"}}},
     });
     let appended = answer("All records are committed.", "RecordsAppended");
@@ -117,17 +120,31 @@ pub(super) fn paths() -> Vec<(&'static str, Value)> {
         &[AFTER],
         answer("A page of the list, sorted by name.", "ConsumerGroups"),
     );
-    let summary = "Show a group's committed offsets and lag";
+    let summary = "Show a consumer group's committed offsets and lag";
     let group = read("getGroup", summary, &[], answer("The group.", "ConsumerGroupShown"));
-    let forget = write("deleteGroup", "Delete a group with its offsets", &[], done("The group was deleted."));
-    let summary = "Set a group's committed offsets, and end the leases on the affected partitions";
+    let forget = write(
+        "deleteGroup",
+        "Delete a consumer group and its committed offsets",
+        &[],
+        done("The group was deleted."),
+    );
+    let summary = "Set a consumer group's committed offsets. The request also ends the leases that the \
+        group's consumers hold on the affected partitions";
     let reset = taking("GroupReset", write("setOffsets", summary, &[], done("All offsets are set.")));
     let polled =
         answer("Records of one partition; the list is empty if no records were available.", "GroupPolled");
-    let mut poll =
-        taking("GroupPoll", write("pollGroup", "Lease a partition, and get its next records", &[], polled));
+    let mut poll = taking(
+        "GroupPoll",
+        write(
+            "pollGroup",
+            "Get the next records of one partition. The consumer also gets a lease on that partition",
+            &[],
+            polled,
+        ),
+    );
     poll["parameters"] = json!([ACK.get(), SESSION.get(), DEADLINE.get()]);
-    let summary = "Commit polled records, release them for redelivery, or renew the lease on their partition";
+    let summary = "Commit the records that a poll returned, or release these records for redelivery. The \
+        request can also renew the consumer's lease on the partition";
     let commit = taking("GroupCommit", write("commitGroup", summary, &[], done("The request was applied.")));
     vec![
         ("/v1/keyspaces/{keyspace}/streams", json!({"parameters": [KEYSPACE.get()], "get": streams})),
