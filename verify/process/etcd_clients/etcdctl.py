@@ -43,6 +43,8 @@ MASKS = [
     (r'"(ClusterID|MemberID|RaftTerm)" : \d+', r'"\1" : N'),
     (r"took = [\d.]+[µnm]?s|took [\d.]+[µnm]?s", "took TIME"),
     (r"\b[0-9a-f]{15,16}\b", "ID"),
+    # A candidate's key has the lease ID without leading zeros. etcd's IDs begin with a hash of its peer URL.
+    (r"^leader/[0-9a-f]+$", "leader/ID"),
     (r'"ts":[\d.]+|"took":[\d.]+', "WHEN"),
     (r"^(HOST:PORT|http://HOST:PORT), \d+$", r"\1, HASH"),
     (r"^[0-9a-f]{7,8}, (\d+, \d+, SIZE)$", r"HASH, \1"),
