@@ -318,7 +318,8 @@ def draw(dice):
     group = dice.choices([group for _, group in GROUPS], [weight for weight, _ in GROUPS])[0]
     name = dice.choice(list(group))
     arguments = group[name](dice)
-    if dice.random() < 0.01:
+    # SPOP without its count is valid, and removes a random member.
+    if dice.random() < 0.01 and name != "spop":
         arguments = arguments[:-1]
     return [dice.choice([name, name.upper()]), *arguments]
 
