@@ -94,6 +94,24 @@ def put(servers: Servers, node: int, key: str, value: bytes) -> tuple[int, str]:
     return status, json.loads(body).get("code", "")
 
 
+def delete(servers: Servers, node: int, key: str) -> int:
+    """Returns the revision of the deletion. A node rejects all writes with 429 while its memtable is full."""
+
+    def admitted() -> tuple[int, bytes] | None:
+        status, _, body = servers.ask(node, "DELETE", key_path(key))
+        return None if status == 429 else (status, body)
+
+    status, body = wait_until(f"the deletion of {key} is admitted", admitted)
+    assert status == 200, f"{key} is not deleted: {status} {body[:300]!r}"
+    return json.loads(body)["revision"]
+
+
+def readiness(servers: Servers, node: int) -> tuple[int, dict] | None:
+    """Returns the status and body of `/readyz`; None while the node knows no leader."""
+    status, _, body = servers.ask(node, "GET", "/readyz")
+    return None if b"no leader is known" in body else (status, json.loads(body))
+
+
 def state_file_bytes(servers: Servers, node: int) -> int:
     return servers.ask_json(node, "/v1/status", timeout=10)["disk"]["state_file_bytes"]
 
@@ -137,16 +155,14 @@ def way_out(servers: Servers, disks: Disks, dice: Random) -> str:
     leader = servers.wait_leader()
     pids = [process.pid for process in servers.processes]
     keys = fill(servers, leader, dice)
-    status, _, body = servers.ask(leader, "GET", "/readyz")
-    assert status == 200 and json.loads(body)["warnings"], (status, body)
+    # A leader with a nearly full disk transfers its leadership, so this node may be a follower from here on.
+    status, said = wait_until("the node knows a leader", lambda: readiness(servers, leader))
+    assert status == 200 and said["warnings"], (status, said)
     assert servers.ask(leader, "GET", key_path(keys[0]))[0] == 200, "reads go on"
     before = max(state_file_bytes(servers, node) for node in range(3))
     print(f"  {len(keys) * VALUE_BYTES >> 20} MiB of values fill disks of {DISK_MIB} MiB", flush=True)
 
-    for key in keys:
-        status, _, body = servers.ask(leader, "DELETE", key_path(key))
-        assert status == 200, f"{key} is not deleted: {status} {body[:300]!r}"
-    revision = servers.ask_json(leader, "/v1/status")["groups"][-1]["revision"]
+    revision = max(delete(servers, leader, key) for key in keys)
     document = json.dumps({"revision": revision})
     status, _, body = servers.ask(leader, "POST", "/v1/keyspaces/default/compact", document)
     assert status == 200, body
@@ -155,6 +171,9 @@ def way_out(servers: Servers, disks: Disks, dice: Random) -> str:
         """Returns the length of the longest state file once all are short. Nodes may have begun by themselves."""
         for node in range(3):
             status, _, body = servers.ask(node, "POST", "/v1/defragment", timeout=120)
+            # A node without room for a copy cannot shrink the file in place either while a background job uses it.
+            if status == 507:
+                return None
             assert status == 200, body
         longest = max(state_file_bytes(servers, node) for node in range(3))
         return longest if longest < before / 4 else None
@@ -207,6 +226,8 @@ def full_follower(servers: Servers, disks: Disks, dice: Random) -> str:
     assert servers.ask(full, "POST", "/v1/defragment", timeout=120)[0] == 200
     filler = disks.fill(full)
     wait_until("the follower notices", lambda: not servers.ask_json(full, "/v1/status")["disk_has_space"], 10)
+    warnings = json.loads(servers.ask(full, "GET", "/readyz")[2])["warnings"]
+    assert any(warning.startswith("the disk is") for warning in warnings), warnings
     for number in range(60):
         status, code = put(servers, leader, f"behind-{number % 20}", dice.randbytes(VALUE_BYTES))
         assert status in (200, 201), f"a majority has room: {status} {code}"
