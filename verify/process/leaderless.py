@@ -108,8 +108,6 @@ class Clients:
             shown.append(json.loads(said)["value"] if status == 200 else None)
         if shown[0] != self.total or shown[1] is None or set(shown[1]) != self.members:
             return False
-        if not self.lists_superseded(node):
-            return False
         found = {key: self.ask(node, "GET", f"feed/keys/{key}") for key in self.values}
         return all(found[key][0] == 200 and found[key][2].decode() == value for key, value in self.values.items())
 
@@ -131,6 +129,8 @@ class Clients:
         took_s = time.monotonic() - began
         for node in self.nodes:
             assert self.shows_all(node), f"node {node} lacks something that was acknowledged"
+            # The hashes do not cover the lists, which replicas exchange separately.
+            wait_until(f"node {node} lists the superseded writes", lambda node=node: self.lists_superseded(node))
         return took_s
 
 
