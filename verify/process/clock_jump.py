@@ -95,14 +95,17 @@ class Lease(threading.Thread):
     def __init__(self, servers, node):
         super().__init__(daemon=True)
         self.servers, self.node, self.lived_s, self.failure = servers, node, None, None
+        self.grant_s = None
 
     def run(self):
         try:
             client = Client(self.servers.http_address(self.node))
             body = json.dumps({"ttl_ms": LEASE_TTL_MS})
             path = "/v1/keyspaces/default/leases"
+            sent = time.monotonic()
             status, _, said = client.request("POST", path, body, {"Content-Type": "application/json"})
             granted = time.monotonic()
+            self.grant_s = granted - sent
             assert status == 201, said
             lease = json.loads(said)["id"]
             key = f"leased-{lease}"
@@ -117,7 +120,8 @@ class Lease(threading.Thread):
         self.join(40)
         if self.failure:
             raise self.failure
-        early = self.lived_s < LEASE_TTL_MS / 1000 - 0.05
+        # G-LEASE counts from the time at which the grant was sent.
+        early = self.grant_s + self.lived_s < LEASE_TTL_MS / 1000 - 0.01
         late = self.lived_s > LEASE_TTL_MS / 1000 + LEASE_LATE_S
         assert not early and not late, f"{where}: a lease of {LEASE_TTL_MS} ms lived {self.lived_s:.2f} s"
         return self.lived_s
