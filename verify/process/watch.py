@@ -38,7 +38,8 @@ LIMITS = f"""
 overlay_bytes = {8 * 1024 * 1024}
 store_cache_bytes = {8 * 1024 * 1024}
 """
-DEADLINE_S = 30
+# Time limit that detects a hang. The writes take 12 s, and over 20 s on a busy machine.
+DEADLINE_S = 60
 EVENT_ID = re.compile(rb"event: changes\nid: (\d+)\n")
 
 
@@ -95,7 +96,12 @@ class Writer(threading.Thread):
             self.failure = error
 
     def put(self, key, value):
-        status, _, said = self.client.request("PUT", key_path(key), value)
+        def admitted():
+            """The small memtable fills during a slow checkpoint, and the leader then rejects writes with 429."""
+            status, _, said = self.client.request("PUT", key_path(key), value)
+            return None if status == 429 else (status, said)
+
+        status, said = wait_until(f"the write of {key} is admitted", admitted)
         assert status in (200, 201), said
         revision = int(re.search(rb'"revision":(\d+)', said)[1])
         self.all.append(revision)
@@ -147,7 +153,8 @@ def watch(options, scratch, dice):
         pids = [process.pid for process in servers.processes]
         watches = [Watch(address, "prefix=small/") for _ in range(options.watchers - 1)]
         stalled = Watch(address, "", receive_bytes=4096)
-        read_all(watches, lambda: all(one.started for one in watches))
+        # A watch that starts after the first write would not receive that write.
+        read_all([*watches, stalled], lambda: stalled.started and all(one.started for one in watches))
         writer = Writer(servers.http_address(leader))
         most = 0
         writer.start()
