@@ -112,8 +112,10 @@ def emptied_disk(servers):
     code, said = replace(servers, 1, 2)
     assert code != 0 and "node 0 does not answer" in said, (code, said)
     servers.start(0).wait_ready([0, 2])
-    for (keyspace, key), value in expected.items():
-        assert wait_until(f"{key} in {keyspace}", lambda: read(servers, 0, key, keyspace), 20) == value
+    # The leaderless write is only on node 0 at first, and must reach node 2 before node 0 is killed again.
+    for node in (0, 2):
+        for (keyspace, key), value in expected.items():
+            assert wait_until(f"{key} in {keyspace}", lambda: read(servers, node, key, keyspace), 20) == value
     repaired(servers, 1, 0, expected)
     return expected
 
