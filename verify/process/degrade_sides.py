@@ -47,6 +47,9 @@ class Sides:
         return self.ask(node, method, path, body, 202, headers)["provisional"]["id"]
 
     def create(self, keyspace, contract):
+        # Links return one by one after a heal. A node rejects the request until it hears the meta group's leader.
+        wait_until("all links are up", lambda: links_up(self.servers))
+        self.servers.wait_ready()
         for node in NODES:
             self.ask(node, "PUT", keyspace, contract)
 
