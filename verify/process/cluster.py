@@ -85,6 +85,7 @@ class Cluster:
         threading.Thread(target=self._read_errors, args=(self.process.stderr,), daemon=True).start()
         if wait_ready:
             self.wait_ready(range(self.nodes))
+            wait_until("the pids of all nodes", lambda: len(self.pids) == self.nodes)
         return self
 
     def _read_events(self, stream):
@@ -150,6 +151,8 @@ class Cluster:
 
     def kill(self, node):
         """Kills a node with SIGKILL, and waits until the process is gone."""
+        # A restarted node can serve before the event with its new pid is read.
+        wait_until(f"the pid of node {node}", lambda: alive(self.pids[node]), 10)
         pid = self.pids[node]
         os.kill(pid, signal.SIGKILL)
         wait_until(f"node {node} is gone", lambda: self.pids.get(node) != pid or not alive(pid), 10)
