@@ -8,8 +8,9 @@
 //! A watch is a position in the history, not a queue: one that falls behind costs no memory. Those at the
 //! newest revisions share a copy of them (`recent`); those behind read the history from the store, in
 //! bounded pages. What is on its way to a client is bounded by credit, which the driver gives back as the
-//! client takes it.
+//! client takes it. A poll visits only the watches that may need an event (`due`).
 
+mod due;
 mod recent;
 mod registry;
 
@@ -32,8 +33,6 @@ use registry::{Served, Watcher};
 pub use crate::api::watch::{WatchEvent, WatchRequest};
 pub(crate) use registry::Watches;
 
-/// Longest time in which a watch receives nothing though there are new revisions.
-const PROGRESS_MS: u64 = 1_000;
 /// Pages of the history read in one poll, for all watches together: bounds how long they hold up others.
 const PAGES_MAX: usize = 16;
 /// Events that are looked at for one page.
@@ -115,21 +114,22 @@ impl Watches {
         // A watch that begins now waits for the writes that this node has answered, so that it does not report them.
         let known = raft.get(id).map_or(0, |group| group.known_index());
         watched.recent.fill(store, id, state.revision)?;
-        for token in watched.in_turn() {
+        for token in watched.in_turn(now.mono_ms, floor) {
             let Some(watcher) = watched.watchers.get_mut(&token) else { continue };
             if watcher.position.is_none() {
-                if watcher.request.session.seen(id) > state.applied_index {
+                let waits_for_session = watcher.request.session.seen(id) > state.applied_index;
+                if waits_for_session {
                     types::mark!("watch_waits_for_session");
-                    continue;
                 }
-                if watcher.request.from.is_none() && known > state.applied_index {
+                if waits_for_session || watcher.request.from.is_none() && known > state.applied_index {
+                    watched.visited(token, now.mono_ms);
                     continue;
                 }
                 let from = watcher.request.from.unwrap_or(state.revision + 1);
                 types::planted!(let from = crate::planted::watch_from(config, from, state.revision, floor));
                 if from <= floor {
                     types::mark!("watch_began_too_late");
-                    watched.watchers.remove(&token);
+                    watched.remove(token);
                     self.forget(token);
                     out.notify(token, WatchEvent::Ended(problems::compacted(floor, from)));
                     continue;
@@ -152,16 +152,17 @@ impl Watches {
                 out.notify(token, event);
             }
             if ended {
-                watched.watchers.remove(&token);
+                watched.remove(token);
                 self.forget(token);
                 continue;
             }
             while let Some(reached) = watcher.reached(now.mono_ms, state.revision) {
                 out.notify(token, reached);
             }
-            if let Some(progress) = watcher.progress(now.mono_ms, PROGRESS_MS) {
+            if let Some(progress) = watcher.progress(now.mono_ms) {
                 out.notify(token, progress);
             }
+            watched.visited(token, now.mono_ms);
         }
         Ok(())
     }

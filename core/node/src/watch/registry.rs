@@ -11,9 +11,13 @@ use types::GroupId;
 
 use super::{
     PAGE_EVENTS_MAX, WatchEvent, WatchRequest,
+    due::Due,
     recent::{Recent, within},
 };
 use crate::problems;
+
+/// Longest time in which a watch receives nothing though there are new revisions.
+const PROGRESS_MS: u64 = 1_000;
 
 /// All watches, by group.
 #[derive(Debug, Default)]
@@ -23,13 +27,16 @@ pub(crate) struct Watches {
 }
 
 /// The watches of one group.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Watched {
     pub(super) watchers: BTreeMap<u64, Watcher>,
     pub(super) recent: Recent,
+    due: Due,
+    /// Every idle watch has received all its changes before this revision.
+    idle_from: u64,
     /// The group's revision when they were last served.
     revision: u64,
-    /// Whether one of them may have something to be told though the revision is the same.
+    /// Whether a watch may need an event though the revision is the same.
     pub(super) unfinished: bool,
     /// Token that is served first: the one that was second before, so that no watch is always last when pages are
     /// short.
@@ -41,15 +48,17 @@ pub(super) struct Watched {
 pub(super) struct Watcher {
     pub(super) request: WatchRequest,
     range: KeyRange,
-    /// The first revision that it was not told of; `None` before it begins.
+    /// The first revision that the watch has not received; `None` before it begins.
     pub(super) position: Option<u64>,
-    /// The revision that it knows to be complete.
+    /// Whether the watch only waits for new changes. Polls skip it meanwhile, so its `position` is out of date.
+    is_idle: bool,
+    /// The revision that the client knows to be complete.
     known: u64,
     /// Time of the last event to the watch.
     told_ms: u64,
-    /// Bytes that it may still be told; below 0 after a revision of more.
+    /// Bytes that may still be sent; below 0 after a larger revision.
     credit: i64,
-    /// Questions how far it is that wait for their answers.
+    /// Number of unanswered requests for progress.
     asked: u32,
 }
 
@@ -69,15 +78,9 @@ impl Watches {
     }
 
     pub(super) fn insert(&mut self, group: GroupId, token: u64, watcher: Watcher) {
-        let fresh = || Watched {
-            watchers: BTreeMap::new(),
-            recent: Recent::default(),
-            revision: 0,
-            unfinished: true,
-            first: 0,
-        };
-        let watched = self.groups.entry(group).or_insert_with(fresh);
+        let watched = self.groups.entry(group).or_default();
         watched.unfinished = true;
+        watched.due.insert(token, &watcher.range);
         assert!(watched.watchers.insert(token, watcher).is_none(), "the driver used token {token} twice");
         self.tokens.insert(token, group);
     }
@@ -85,7 +88,7 @@ impl Watches {
     pub(crate) fn remove(&mut self, token: u64) {
         let Some(group) = self.tokens.remove(&token) else { return };
         if let Some(watched) = self.groups.get_mut(&group) {
-            watched.watchers.remove(&token);
+            watched.remove(token);
             if watched.watchers.is_empty() {
                 self.groups.remove(&group);
             }
@@ -113,6 +116,7 @@ impl Watches {
         let most = watcher.request.buffer_bytes as i64;
         watcher.credit = watcher.credit.saturating_add_unsigned(bytes).min(most);
         watched.unfinished = true;
+        watched.due.at_next_poll(token);
     }
 
     /// Notes a client's request for the progress of a watch.
@@ -123,10 +127,11 @@ impl Watches {
         if let Some(watcher) = watched.watchers.get_mut(&token) {
             watcher.asked = watcher.asked.saturating_add(1);
             watched.unfinished = true;
+            watched.due.at_next_poll(token);
         }
     }
 
-    /// Marks all watches as due, since some may need a progress event.
+    /// Marks all groups as due, since some watches may need a progress event.
     pub(crate) fn on_tick(&mut self) {
         self.groups.values_mut().for_each(|watched| watched.unfinished = true);
     }
@@ -135,7 +140,7 @@ impl Watches {
         self.groups.keys().copied().collect()
     }
 
-    /// Takes out the watches of a group if any may have something to be told.
+    /// Takes out the watches of a group if any of them may need an event.
     pub(super) fn take_due(&mut self, group: GroupId, revision: u64) -> Option<Watched> {
         let watched = self.groups.get(&group)?;
         if watched.revision == revision && !watched.unfinished {
@@ -154,23 +159,60 @@ impl Watches {
 }
 
 impl Watched {
-    /// Every token, beginning with another one each time.
-    pub(super) fn in_turn(&mut self) -> Vec<u64> {
-        let mut tokens: Vec<u64> = self.watchers.range(self.first..).map(|(token, _)| *token).collect();
-        tokens.extend(self.watchers.range(..self.first).map(|(token, _)| *token));
-        self.first = tokens.get(1).copied().unwrap_or(0);
+    /// Returns the watches to visit after [`Recent::fill`], beginning with another one each time. Each must be passed
+    /// to [`Watched::visited`] or [`Watched::remove`].
+    pub(super) fn in_turn(&mut self, now_ms: u64, floor: u64) -> Vec<u64> {
+        let idle_from = std::mem::replace(&mut self.idle_from, self.recent.next());
+        if idle_from < self.recent.from() || idle_from <= floor {
+            // The changed keys are unknown, or compaction has overtaken the idle watches.
+            self.watchers.keys().for_each(|token| self.due.at_next_poll(*token));
+        } else if idle_from < self.recent.next() {
+            let events = self.recent.since(idle_from).flat_map(|revision| &revision.events);
+            self.due.on_revisions(events.map(|event| &event.key[..]));
+        }
+        let mut tokens = self.due.take(now_ms);
+        tokens.retain(|token| self.watchers.get_mut(token).map(|watcher| watcher.wake(idle_from)).is_some());
+        let earlier = tokens.partition_point(|token| *token < self.first);
+        tokens.rotate_left(earlier);
+        let mut all = self.watchers.range(self.first..).chain(self.watchers.range(..self.first));
+        self.first = all.nth(1).map_or(0, |(token, _)| *token);
         tokens
+    }
+
+    /// Schedules the next visit of a watch.
+    pub(super) fn visited(&mut self, token: u64, now_ms: u64) {
+        let watcher = self.watchers.get_mut(&token).expect("a watch that continues is registered");
+        let is_current = watcher.position.is_some_and(|position| position >= self.recent.next());
+        watcher.is_idle = is_current && watcher.credit > 0 && watcher.asked == 0;
+        match watcher.told_ms + PROGRESS_MS {
+            _ if !watcher.is_idle => self.due.at_next_poll(token),
+            progress_ms if progress_ms > now_ms => self.due.at_time(token, progress_ms),
+            _ => self.due.at_next_revision(token),
+        }
+    }
+
+    pub(super) fn remove(&mut self, token: u64) {
+        if let Some(watcher) = self.watchers.remove(&token) {
+            self.due.remove(token, &watcher.range);
+        }
     }
 }
 
 impl Watcher {
     pub(super) fn new(request: WatchRequest) -> Watcher {
         let (range, credit) = (request.range(), request.buffer_bytes as i64);
-        Watcher { request, range, position: None, known: 0, told_ms: 0, credit, asked: 0 }
+        Watcher { request, range, position: None, is_idle: false, known: 0, told_ms: 0, credit, asked: 0 }
     }
 
     pub(super) fn begin(&mut self, from: u64, now_ms: u64) {
         (self.position, self.known, self.told_ms) = (Some(from), from - 1, now_ms);
+    }
+
+    /// Brings the position of an idle watch up to date: no revision before `idle_from` has new changes for it.
+    fn wake(&mut self, idle_from: u64) {
+        if std::mem::take(&mut self.is_idle) {
+            self.position = self.position.max(Some(idle_from));
+        }
     }
 
     /// The next events, within the watch's credit; a page of the store is taken from `pages`.
@@ -184,7 +226,7 @@ impl Watcher {
     ) -> Result<Served, StoreError> {
         let mut served = Served { events: Vec::new(), behind: false };
         let Some(mut position) = self.position else { return Ok(served) };
-        // What is below the floor is on its way out, or gone: nobody can say any more what it was.
+        // Revisions up to the floor are compacted, even if their rows are not removed yet.
         if position <= floor {
             types::mark!("watch_overtaken");
             served.events.push(WatchEvent::Ended(problems::compacted(floor, position)));
@@ -255,10 +297,10 @@ impl Watcher {
         served.events.push(event);
     }
 
-    /// The progress event for a watch that has received nothing for `quiet_ms`.
-    pub(super) fn progress(&mut self, now_ms: u64, quiet_ms: u64) -> Option<WatchEvent> {
+    /// The progress event for a watch that has received nothing for [`PROGRESS_MS`].
+    pub(super) fn progress(&mut self, now_ms: u64) -> Option<WatchEvent> {
         let complete = self.position? - 1;
-        if complete <= self.known || self.credit <= 0 || now_ms < self.told_ms + quiet_ms {
+        if complete <= self.known || self.credit <= 0 || now_ms < self.told_ms + PROGRESS_MS {
             return None;
         }
         (self.known, self.told_ms) = (complete, now_ms);
