@@ -204,10 +204,10 @@ impl Heard {
         }
         let count = self.intervals_ms.len() as u64;
         let mean_ms = self.total_ms / count;
+        let Some(beyond_ms) = silent_ms.checked_sub(mean_ms) else { return Some(Phi::default()) };
         let squares: u64 =
             self.intervals_ms.iter().map(|interval_ms| interval_ms.abs_diff(mean_ms).pow(2)).sum();
         let deviation_ms = (squares / count).isqrt().max(deviation_ms_min).max(1);
-        let Some(beyond_ms) = silent_ms.checked_sub(mean_ms) else { return Some(Phi::default()) };
         let (step, part) = (2 * beyond_ms / deviation_ms, 2 * beyond_ms % deviation_ms);
         let [.., most] = PHI_BY_HALF_DEVIATIONS;
         let at = |step: u64| PHI_BY_HALF_DEVIATIONS.get(step as usize).copied().unwrap_or(most);
