@@ -203,16 +203,17 @@ fn borrow_command(body: &[u8]) -> Option<(&[u8], EntryBody)> {
     (is_canonical && terms.command.is_empty()).then_some((command, terms))
 }
 
-/// Whether an entry has the positions that its writer had seen of other groups. False if the bytes are not an
+/// The positions that an entry's writer had seen of other groups. `None` if it has none, or if the bytes are not an
 /// entry.
-pub fn has_seen(data: &[u8]) -> bool {
+pub fn seen(data: &[u8]) -> Option<SessionToken> {
     #[derive(Clone, PartialEq, prost::Message)]
     struct SeenAlone {
         #[prost(message, repeated, tag = "3")]
         seen: Vec<SeenBody>,
     }
-    let seen = |body| SeenAlone::decode(body).is_ok_and(|body| !body.seen.is_empty());
-    open(COMMAND, data).is_ok_and(|(kind, body)| kind == kind::ENTRY && seen(body))
+    let (_, body) = open(COMMAND, data).ok().filter(|(kind, _)| *kind == kind::ENTRY)?;
+    let seen = SeenAlone::decode(body).ok()?.seen;
+    (!seen.is_empty()).then(|| seen.iter().map(|seen| (GroupId(seen.group), seen.index)).collect())
 }
 
 /// Whether an entry may be acknowledged before its commit. False if the bytes are not an entry.

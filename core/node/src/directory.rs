@@ -1,10 +1,10 @@
 //! The keyspaces that this node knows, as its replica of the meta group has them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use storage::{ReadRows, Store};
 use types::{
-    Contract, GroupId, Guarantee,
+    Contract, GroupId, Guarantee, SessionToken,
     contract::{Read, Replication},
 };
 
@@ -15,6 +15,9 @@ use crate::{
 
 /// Name under which the meta group appears in status; no keyspace may have it.
 pub const META_NAME: &str = "meta";
+
+/// Number of groups up to which a session token is left as it is, which saves the lookups for usual tokens.
+const SHORT_SESSION_GROUPS_MAX: usize = 32;
 
 /// A keyspace that runs on this node.
 #[derive(Clone, Debug)]
@@ -41,6 +44,10 @@ impl Keyspace {
 #[derive(Debug, Default)]
 pub(crate) struct Directory {
     keyspaces: BTreeMap<String, Keyspace>,
+    /// The groups of all these keyspaces.
+    groups: BTreeSet<GroupId>,
+    /// Revision of the meta group up to which every created keyspace is either here or deleted.
+    revision: u64,
 }
 
 impl Directory {
@@ -57,11 +64,34 @@ impl Directory {
     }
 
     pub fn insert(&mut self, name: String, keyspace: Keyspace) {
+        self.groups.extend(keyspace.groups());
         self.keyspaces.insert(name, keyspace);
     }
 
     pub fn remove(&mut self, name: &str) -> Option<Keyspace> {
-        self.keyspaces.remove(name)
+        let keyspace = self.keyspaces.remove(name)?;
+        for group in keyspace.groups() {
+            self.groups.remove(&group);
+        }
+        Some(keyspace)
+    }
+
+    /// Records that the directory has the keyspaces of this revision of the meta group.
+    pub fn set_revision(&mut self, revision: u64) {
+        self.revision = revision;
+    }
+
+    /// Removes the groups of deleted keyspaces from a long token. Frontiers collect such groups forever, and neither
+    /// peers nor clients accept a token with more groups than a cluster can have.
+    pub fn shorten(&self, session: &mut SessionToken) {
+        if session.groups() <= SHORT_SESSION_GROUPS_MAX {
+            return;
+        }
+        session.retain(|group| self.groups.contains(&group) || group.create_revision() > self.revision);
+        if session.validate().is_err() {
+            // A client has forged groups that seem to be new.
+            session.retain(|group| self.groups.contains(&group));
+        }
     }
 
     /// Every keyspace with its name, in the order of names.
@@ -85,7 +115,7 @@ impl Directory {
     /// Whether a group belongs to a deleted keyspace, according to the meta group's state in `store`.
     pub fn is_deleted(&self, store: &Store, group: GroupId) -> bool {
         group != GroupId::META
-            && self.of_group(group).is_none()
+            && !self.groups.contains(&group)
             && group.create_revision() <= store.state(GroupId::META).revision
     }
 

@@ -92,6 +92,17 @@ impl SessionToken {
         self
     }
 
+    /// Keeps only the groups for which `keep` holds, and their provisional logs.
+    pub fn retain(&mut self, keep: impl Fn(GroupId) -> bool) {
+        self.seen.retain(|group, _| keep(*group));
+        self.vectors.retain(|group, _| keep(group.provisional_log_of().unwrap_or(*group)));
+    }
+
+    /// Number of groups and provisional logs that the token names.
+    pub fn groups(&self) -> usize {
+        self.seen.len() + self.vectors.len()
+    }
+
     /// Groups with their seen indexes, in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = (GroupId, u64)> + '_ {
         self.seen.iter().map(|(group, index)| (*group, *index))
@@ -107,7 +118,7 @@ impl SessionToken {
     /// # Errors
     /// `INVALID_ARGUMENT` with more than [`SESSION_GROUPS_MAX`] groups.
     pub fn validate(&self) -> Result<(), Problem> {
-        let groups = self.seen.len() + self.vectors.len();
+        let groups = self.groups();
         if groups <= SESSION_GROUPS_MAX {
             return Ok(());
         }

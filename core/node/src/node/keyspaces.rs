@@ -1,5 +1,6 @@
 //! Start and stop of groups, as the meta group's list of keyspaces changes.
 
+use storage::ReadRows;
 use types::{Applied, GroupId, Now, contract::OnPartition};
 
 use super::Node;
@@ -24,6 +25,8 @@ impl Node {
                 None => self.start_keyspace(now, info)?,
             }
         }
+        self.directory.set_revision(self.disk.store().state(GroupId::META).revision);
+        self.engines.raft.shorten_frontiers(&self.directory);
         let shards = self.directory.values().flat_map(|keyspace| {
             keyspace.groups().map(|group| (group, keyspace.contract.on_partition == OnPartition::Degrade))
         });

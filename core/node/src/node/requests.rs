@@ -207,7 +207,10 @@ impl Node {
     }
 
     /// Gives a result to the client, the peer or the part of this node that made the request.
-    fn reply(&mut self, origin: Origin, result: Result<Reply, Problem>) {
+    fn reply(&mut self, origin: Origin, mut result: Result<Reply, Problem>) {
+        if let Ok(reply) = &mut result {
+            self.directory.shorten(&mut reply.receipt.session);
+        }
         let (raft, out) = (&mut self.engines.raft, &mut self.outbox);
         match origin {
             Origin::Client { token } => out.reply(token, result),

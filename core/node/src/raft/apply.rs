@@ -38,8 +38,9 @@ impl RaftGroups {
             if group.comparing.wants(entry.index) {
                 self.tell_hash(host, group)?;
             }
-            if keyspace::entry::has_seen(&entry.data) {
-                group.frontier = keyspace::frontier(host.store, group.id)?;
+            if let Some(seen) = keyspace::entry::seen(&entry.data) {
+                group.frontier.join(&seen);
+                host.directory.shorten(&mut group.frontier);
             }
             if group.id == GroupId::META && !entry.data.is_empty() {
                 self.lost.dirty = true;

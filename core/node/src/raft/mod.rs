@@ -41,6 +41,7 @@ use wire::message::{Forward, RaftKind, RaftMessage, SegmentBlock, SnapshotAck, S
 
 use crate::{
     api::{Fatal, NodeConfig, Op, Request},
+    directory::Directory,
     engine::{Host, ReceiptFacts},
     problems,
 };
@@ -394,6 +395,11 @@ impl RaftGroups {
     /// A peer's disk was replaced by an empty disk: its acknowledgements no longer count.
     pub fn forget_acknowledged(&mut self, peer: NodeId) {
         self.groups.values_mut().for_each(|group| group.raft.forget_acknowledged(peer));
+    }
+
+    /// Removes the groups of deleted keyspaces from long frontiers.
+    pub fn shorten_frontiers(&mut self, directory: &Directory) {
+        self.groups.values_mut().for_each(|group| directory.shorten(&mut group.frontier));
     }
 
     /// Proposes a command of the node's own in a group that it leads. Returns whether it entered the log.

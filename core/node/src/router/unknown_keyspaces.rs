@@ -1,9 +1,10 @@
 //! Requests and watches for keyspaces that this node does not know.
 //!
-//! Guarantee G-KEYSPACE: no node denies a keyspace that exists. A node that has just started, or was cut off, may not know it yet. A request
-//! for an unknown name therefore waits, within its deadline, until the keyspace is known here, or until this node's list of keyspaces is
-//! proved to be current: the leader of the meta group, confirmed by a majority, named its revision, and this replica has reached it. Only then
-//! `KEYSPACE_NOT_FOUND` is true. Without a leader of the meta group nobody can tell, and the answer is `NO_QUORUM`.
+//! Guarantee G-KEYSPACE: no node denies a keyspace that has existed for a second. A node that has just
+//! started, or was cut off, may not know the keyspace yet. A request for an unknown name therefore waits, within its
+//! deadline, until the keyspace is known here or this node's list of keyspaces is proved to be current. The proof is a
+//! revision that the meta group's leader named, confirmed by a majority, and that this replica has reached. Without a
+//! leader of the meta group there is no proof, and the answer is `NO_QUORUM`.
 //!
 //! Requests wait as they came, since what becomes of one depends on its keyspace's contract.
 

@@ -59,7 +59,8 @@ impl Due {
     /// Records that there are new revisions, which change these keys.
     pub(super) fn on_revisions<'a>(&mut self, keys: impl Iterator<Item = &'a [u8]>) {
         self.at_next_poll.extend(std::mem::take(&mut self.at_next_revision));
-        let prefixes = keys.flat_map(|key| self.lengths.range(..=key.len()).map(|(length, _)| &key[..*length]));
+        let prefixes =
+            keys.flat_map(|key| self.lengths.range(..=key.len()).map(|(length, _)| &key[..*length]));
         let mut hashes: Vec<u64> = prefixes.map(hash).collect();
         hashes.sort_unstable();
         hashes.dedup();

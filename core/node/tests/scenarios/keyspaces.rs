@@ -251,3 +251,46 @@ fn their_number_is_limited() {
     assert!(!created(call(&mut cluster, at, "made-7", create(60))).1, "those that exist still do");
     assert_eq!(listed(&mut cluster, at).len(), limit);
 }
+
+/// Writes to the keyspace `home` through a node, and returns the groups of the response's session token.
+fn groups_after_write(
+    cluster: &mut Cluster,
+    at: NodeId,
+    seen: impl Iterator<Item = GroupId>,
+) -> Vec<GroupId> {
+    let options = Options { session: seen.map(|group| (group, 1)).collect(), ..Options::default() };
+    let reply = call_with(cluster, at, "home", put("k", "v"), options).expect("it is written");
+    reply.receipt.session.iter().map(|(group, _)| group).collect()
+}
+
+#[test]
+fn a_long_frontier_loses_the_groups_of_deleted_keyspaces_and_no_others() {
+    let mut cluster = Cluster::new(3, Limits::default());
+    let at = cluster.elect();
+    let home = created(call(&mut cluster, at, "home", create(60))).0.group;
+    let wide = Op::Catalog(CatalogOp::Create(Contract { shards: 40, ..Contract::default() }));
+    let wide = created(call(&mut cluster, at, "wide", wide)).0.group;
+    let unknown = GroupId::of_keyspace(1_000);
+    let seen = (0..40).map(|shard| wide.shard(shard)).chain([unknown]);
+    assert_eq!(groups_after_write(&mut cluster, at, seen).len(), 42);
+    call(&mut cluster, at, "wide", Op::Catalog(CatalogOp::Delete { version: None })).expect("it exists");
+    cluster.run_ms(200);
+    for node in (0..3).map(NodeId) {
+        assert_eq!(groups_after_write(&mut cluster, node, [].into_iter()), [home, unknown]);
+    }
+}
+
+#[test]
+fn forged_groups_in_a_frontier_leave_a_keyspace_usable_at_every_node() {
+    let mut cluster = Cluster::new(3, Limits::default());
+    let at = cluster.elect();
+    let home = created(call(&mut cluster, at, "home", create(60))).0.group;
+    for (node, first) in [(0, 100_000), (1, 200_000), (2, 300_000)] {
+        let groups = groups_after_write(&mut cluster, NodeId(node), (first..first + 1_025).map(GroupId));
+        assert!(groups.len() <= 1_025 && groups.contains(&home), "{groups:?}");
+    }
+    for node in (0..3).map(NodeId) {
+        let groups = groups_after_write(&mut cluster, node, [].into_iter());
+        assert!(groups.len() <= 1_025 && groups.contains(&home), "{groups:?}");
+    }
+}
