@@ -9,7 +9,7 @@ from typing import Any
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListener, TopicPartition
 from aiokafka.admin import AIOKafkaAdminClient, NewPartitions, NewTopic, RecordsToDelete
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
-from aiokafka.errors import ProducerFenced
+from aiokafka.errors import PolicyViolationError, ProducerFenced
 from aiokafka.helpers import create_ssl_context
 
 from brokers import MECHANISMS, USER, Brokers
@@ -110,6 +110,21 @@ async def transactions(brokers: Brokers) -> None:
 
 
 @blocking
+async def exactly_once(brokers: Brokers) -> None:
+    """A member can neither commit nor clear the offset of such a stream outside a transaction."""
+    topic, partition = "aio-once", TopicPartition("aio-once", 0)
+    brokers.api("PUT", f"streams/{topic}", {"delivery": "exactly_once"})
+    brokers.kafka.wait_partitions(topic, 1)
+    async with producer_of(brokers, transactional_id=topic) as producer, producer.transaction():
+        await producer.send_and_wait(topic, b"processed")
+        await producer.send_offsets_to_transaction({partition: 1}, topic)
+    async with consumer_of(brokers, topic, group_id=topic) as consumer:
+        outcomes = [await asyncio.gather(consumer.commit({partition: to}), return_exceptions=True) for to in (0, -1)]
+    equal([type(outcome) for (outcome,) in outcomes], [PolicyViolationError] * 2)
+    equal(brokers.kafka.committed(topic, topic), 1)
+
+
+@blocking
 async def admin(brokers: Brokers) -> None:
     topic, partition = "aio-admin", TopicPartition("aio-admin", 0)
     client = AIOKafkaAdminClient(bootstrap_servers=brokers.bootstrap)
@@ -149,4 +164,4 @@ async def sasl(brokers: Brokers) -> None:
             equal((await producer.send_and_wait(topic, b"x")).offset, offset)
 
 
-PARTS = [group, admin, records, transactions]
+PARTS = [group, admin, records, transactions, exactly_once]

@@ -112,6 +112,8 @@ impl Machine<'_> {
             self.void_claim(progress);
         }
         progress.deliveries.retain(|(end, _)| *end > offset.next);
+        // The end of an open transaction must not undo this commit.
+        progress.staged.retain(|(_, staged)| staged.next >= offset.next);
         if progress.claim.is_some_and(|(_, until)| until <= offset.next) {
             self.end_lease(progress);
         }
@@ -164,6 +166,10 @@ impl Machine<'_> {
         require(progress.staged.is_empty(), Refusal::GroupBusy)?;
         let once = stream.contract.delivery == Delivery::ExactlyOnce;
         require(is_guarded || !once, Refusal::NeedsTransaction)?;
+        if once {
+            // A Kafka member may have the same records, and its transaction compares no offset.
+            self.rows.native_group(group)?;
+        }
         let least = committed + u64::from(once);
         require(next >= least, Refusal::Backwards { committed })?;
         self.set_next(&stream, &mut progress, next)?;

@@ -12,7 +12,7 @@ use kafka::{
     },
 };
 use stream::{
-    Answer, Change, Changed, Commit, GroupOffset, Partition, Query, Refusal, Transactional,
+    Answer, Change, Changed, Commit, Delivery, GroupOffset, Partition, Query, Refusal, Transactional,
     limits::COMMITTED_PARTITIONS_MAX,
 };
 use types::contract::Read;
@@ -53,7 +53,14 @@ pub(super) async fn commit(term: Leading, request: OffsetCommitRequest) -> Offse
 
 async fn try_commit(term: Leading, request: &OffsetCommitRequest) -> Result<Verdicts, Failure> {
     let (term, group, mut verdicts) = (term?, &request.group_id, Verdicts::default());
-    let (offsets, cleared) = verdicts.sort(&request.topics, &*term.leader().topics().await?);
+    let topics = term.leader().topics().await?;
+    let (offsets, mut cleared) = verdicts.sort(&request.topics, &topics);
+    // A member that cleared such an offset would receive the committed records again.
+    let needs_transaction = |at: &mut Partition| {
+        request.generation_id_or_member_epoch >= 0
+            && topics.get(&at.stream).is_some_and(|topic| topic.contract.delivery == Delivery::ExactlyOnce)
+    };
+    cleared.extract_if(.., needs_transaction).for_each(|at| verdicts.refuse(at, Code::POLICY_VIOLATION));
     let by = Committer {
         member: &request.member_id,
         instance: request.group_instance_id.as_deref(),
