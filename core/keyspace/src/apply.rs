@@ -98,6 +98,7 @@ pub fn apply(
             once: terms.once.as_ref(),
             position,
             now: terms.now.unwrap_or_default(),
+            ids_from: terms.ids_from.unwrap_or(0),
         };
         // The cluster's own group cannot be watched, and restored rows were recorded before.
         let recorded = group != GroupId::META && !matches!(command, Command::Restore { .. });
@@ -147,6 +148,8 @@ pub(crate) struct Bounds<'a> {
     pub at_least: Option<u64>,
     /// See [`crate::Terms::once`].
     pub once: Option<&'a Once>,
+    /// See [`crate::Terms::ids_from`].
+    pub ids_from: u64,
     /// Position of the entry.
     pub position: LogPosition,
     /// See [`crate::Terms::now`].

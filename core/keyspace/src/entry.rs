@@ -94,6 +94,9 @@ pub struct Terms {
     pub at_least: Option<u64>,
     /// The leader's clocks at the proposal, for commands on streams. Written from cluster version 4 on.
     pub now: Option<Now>,
+    /// Number above which the command chooses IDs of leases and streams, and fencing tokens of streams. Deleted
+    /// keyspaces have used lower numbers. Written from cluster version 5 on.
+    pub ids_from: Option<u64>,
 }
 
 impl From<Once> for Terms {
@@ -117,7 +120,7 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
     if *terms == Terms::default() {
         return command;
     }
-    let Terms { once, seen, quota_bytes, early, fence, shards, values, at_least, now } = terms;
+    let Terms { once, seen, quota_bytes, early, fence, shards, values, at_least, now, ids_from } = terms;
     let now = now.map(|Now { mono_ms, wall_ms }| NowBody { mono_ms, wall_ms });
     let once = once.as_ref().map(|once| OnceBody {
         key: once.key.0.clone(),
@@ -148,6 +151,7 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
             values,
             at_least: *at_least,
             now,
+            ids_from: *ids_from,
         },
     )
 }
@@ -185,6 +189,7 @@ pub fn decode_entry(data: &[u8]) -> Result<LogCommand, DecodeError> {
         values,
         at_least: body.at_least,
         now: body.now.map(|NowBody { mono_ms, wall_ms }| Now { mono_ms, wall_ms }),
+        ids_from: body.ids_from,
     };
     // The terms may be empty: releases of cluster versions 1 and 2 wrote such an entry for a session that had seen
     // only leaderless groups.

@@ -65,6 +65,8 @@ pub struct EntryBody {
     pub at_least: Option<u64>,
     #[prost(message, optional, tag = "14")]
     pub now: Option<NowBody>,
+    #[prost(uint64, optional, tag = "15")]
+    pub ids_from: Option<u64>,
 }
 
 /// The leader's clocks.

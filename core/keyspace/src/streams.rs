@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
-use storage::{GroupState, StoreError, WriteRows};
+use storage::{GroupState, ReadRows, StoreError, WriteRows};
 use stream::{Appended, Machine, Transacted, TxnPart, Writes};
 use types::{GroupId, Problem};
 
@@ -24,7 +24,7 @@ pub(crate) fn run(
     command: stream::Command,
     bounds: Bounds<'_>,
 ) -> Result<Outcome, StoreError> {
-    let result = match Machine::begin(rows, group, bounds.position.term, bounds.now)?.run(command)? {
+    let result = match begin(rows, group, bounds)?.run(command)? {
         Ok((changed, _)) if exceeds(&(state.revision, Ok::<_, ()>(&changed)), bounds) => {
             Err(stream::Refusal::Invalid(
                 "the result is too long for an idempotency key; omit the key".to_owned(),
@@ -34,6 +34,10 @@ pub(crate) fn run(
         Err(refusal) => Err(refusal),
     };
     Ok(Outcome::Stream { revision: state.revision, result })
+}
+
+fn begin<'a>(rows: &'a dyn ReadRows, group: GroupId, bounds: Bounds<'_>) -> Result<Machine<'a>, StoreError> {
+    Ok(Machine::begin(rows, group, bounds.position.term, bounds.now)?.with_ids_from(bounds.ids_from))
 }
 
 fn exceeds(outcome: &impl Serialize, bounds: Bounds<'_>) -> bool {
@@ -52,7 +56,7 @@ pub(crate) fn transact(
         TxnOutcome::Done { succeeded, .. } => succeeded,
         txn => return Ok(Outcome::StreamTxn { txn, appended: Vec::new() }),
     };
-    let machine = Machine::begin(rows, group, bounds.position.term, bounds.now)?;
+    let machine = begin(rows, group, bounds)?;
     let Transacted { succeeded, appended, writes } = match machine.transact(streams, keys_hold)? {
         Ok(transacted) => transacted,
         Err(refusal) => return Ok(Outcome::Stream { revision: state.revision, result: Err(refusal) }),

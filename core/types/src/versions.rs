@@ -20,8 +20,11 @@ pub const THIRD: u32 = 3;
 /// Streams: their log entries, rows and segment files.
 pub const FOURTH: u32 = 4;
 
+/// IDs of leases and streams that continue above those of deleted keyspaces.
+pub const FIFTH: u32 = 5;
+
 /// The newest version that this release knows. New clusters begin with it.
-pub const NEWEST: u32 = FOURTH;
+pub const NEWEST: u32 = FIFTH;
 
 /// Time for which all members must run a newer version until the upgrade is finalized automatically, in seconds.
 pub const FINALIZE_AFTER_S: u64 = 24 * 60 * 60;

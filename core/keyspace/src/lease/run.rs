@@ -20,7 +20,8 @@ pub(crate) fn run(
     let outcome = match command {
         LeaseCommand::Grant { id, ttl_ms, beside } => {
             let shard = shard_of(&beside, bounds.shards);
-            match id.or_else(|| LeaseId::granted(bounds.position.index, shard, bounds.shards)) {
+            let number = bounds.ids_from.saturating_add(bounds.position.index);
+            match id.or_else(|| LeaseId::granted(number, shard, bounds.shards)) {
                 None => LeaseOutcome::Full { revision: state.revision, id: None },
                 Some(id) => grant(rows, group, state, id, begun(ttl_ms, None))?,
             }

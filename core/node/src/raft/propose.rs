@@ -2,7 +2,7 @@
 
 use keyspace::{Command, IdempotencyKey, LeaseCommand, Once, Terms, entry::encode_entry};
 use raft_group::ProposeError;
-use types::GroupId;
+use types::{GroupId, versions};
 
 #[cfg(feature = "planted")]
 use super::planted;
@@ -73,6 +73,7 @@ impl RaftGroups {
                 values: typed.map(|contract| contract.values),
                 at_least: typed.and_then(|contract| contract.at_least),
                 now: matches!(command, Command::Stream(_) | Command::StreamTxn { .. }).then_some(host.now),
+                ids_from: ids_from_of(host, group, command),
             };
             let early = terms.early.is_some();
             stamped |= key.is_some();
@@ -140,6 +141,19 @@ fn shards_of(host: &Host<'_>, group: &Group, command: &Command) -> Option<u32> {
     let chooses = matches!(command, Command::Lease(LeaseCommand::Grant { id: None, .. }));
     let shards = host.directory.get(&group.name).filter(|_| chooses)?.contract.shards;
     (shards > 1).then_some(shards)
+}
+
+/// Number above which a command chooses IDs, so that a client of a deleted keyspace cannot act on those of its
+/// successor. A group uses fewer than a million IDs per second, so the first revision is high enough.
+fn ids_from_of(host: &Host<'_>, group: &Group, command: &Command) -> Option<u64> {
+    let chooses = matches!(
+        command,
+        Command::Lease(LeaseCommand::Grant { id: None, .. }) | Command::Stream(_) | Command::StreamTxn { .. }
+    );
+    if !chooses || host.cluster_version < versions::FIFTH {
+        return None;
+    }
+    host.directory.get(&group.name).map(|keyspace| keyspace.revisions_from).filter(|from| *from > 0)
 }
 
 /// Idempotency terms of an entry. The first such entry of a proposal carries the time since the last stamped proposal

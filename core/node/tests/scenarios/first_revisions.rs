@@ -1,6 +1,6 @@
 //! Keyspaces that are created again under the name of a deleted one.
 
-use keyspace::{Command, Expect, Outcome};
+use keyspace::{Command, Expect, LeaseCommand, LeaseOutcome, Outcome};
 use node::{CatalogOp, Op, ReplyBody};
 use types::{Contract, Limits, NodeId, contract::Replication};
 
@@ -74,4 +74,36 @@ fn tags_of_a_deleted_paxos_keyspace_hold_no_more() {
 #[test]
 fn tags_of_a_deleted_sharded_keyspace_hold_no_more() {
     old_tags_never_match(Contract { shards: 4, ..Contract::default() });
+}
+
+/// Returns the outcomes of a command in three successive keyspaces of one name.
+fn in_each_life(command: &Command) -> [Outcome; 3] {
+    let mut cluster = Cluster::new(3, Limits::default());
+    cluster.elect();
+    [0, 1, 2].map(NodeId).map(|at| {
+        created(call(&mut cluster, at, "jobs", Op::Catalog(CatalogOp::Create(Contract::default()))));
+        let outcome = outcome(call(&mut cluster, at, "jobs", Op::Command(command.clone())));
+        call(&mut cluster, at, "jobs", Op::Catalog(CatalogOp::Delete { version: None })).expect("it exists");
+        outcome
+    })
+}
+
+#[test]
+fn lease_ids_of_a_deleted_keyspace_are_not_granted_again() {
+    let grant = Command::Lease(LeaseCommand::Grant { id: None, ttl_ms: 60_000, beside: Vec::new() });
+    let ids = in_each_life(&grant).map(|outcome| match outcome {
+        Outcome::Lease(LeaseOutcome::Granted { id, .. }) => id,
+        other => panic!("{other:?}"),
+    });
+    assert!(ids.is_sorted_by(|old, new| old < new), "{ids:?}");
+}
+
+#[test]
+fn stream_ids_of_a_deleted_keyspace_are_not_used_again() {
+    let create = stream::Change::Create { stream: "s".into(), contract: Box::default() };
+    let ids = in_each_life(&Command::Stream(create.into())).map(|outcome| match outcome {
+        Outcome::Stream { result: Ok(stream::Changed::Stream(stream)), .. } => stream.id,
+        other => panic!("{other:?}"),
+    });
+    assert!(ids.is_sorted_by(|old, new| old < new), "{ids:?}");
 }

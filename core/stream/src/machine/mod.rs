@@ -76,6 +76,8 @@ pub struct Machine<'a> {
     rows: Rows<'a>,
     head: Head,
     wall_ms: u64,
+    /// New IDs are above this number.
+    ids_from: u64,
     /// The group of the entry's last offset, as in its row. A group of many streams is costly to decode.
     last_group: Option<schema::Group>,
     segments: Vec<SegmentChange>,
@@ -97,10 +99,17 @@ impl<'a> Machine<'a> {
             rows,
             head,
             wall_ms: now.wall_ms,
+            ids_from: 0,
             last_group: None,
             segments: Vec::new(),
             touched: BTreeSet::new(),
         })
+    }
+
+    /// Keeps new IDs and fencing tokens above a number, up to which deleted keyspaces may have used them.
+    pub fn with_ids_from(mut self, ids_from: u64) -> Machine<'a> {
+        (self.ids_from, self.head.last_id) = (ids_from, self.head.last_id.max(ids_from));
+        self
     }
 
     /// Runs a command.

@@ -148,7 +148,8 @@ impl Machine<'_> {
             row.open.is_none() && self.head.clock_ms >= row.used_ms + USE_NOTED_MS + PRODUCER_EVICTED_MS
         };
         // The oldest producers first. They may all be in use, so the second search begins anywhere.
-        let anywhere = self.head.clock_ms.wrapping_mul(0x9e37_79b9_7f4a_7c15) % self.head.last_id;
+        let used = (self.head.last_id - self.ids_from).max(1);
+        let anywhere = self.ids_from + self.head.clock_ms.wrapping_mul(0x9e37_79b9_7f4a_7c15) % used;
         for from in [0, (self.head.producer_base + anywhere) as i64] {
             let rows = self.rows.take(key::producer(from).onwards(0), EXAMINED_MAX)?;
             if let Some((_, row)) = rows.iter().find(|(_, row)| is_idle(row)) {

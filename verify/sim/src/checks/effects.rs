@@ -150,7 +150,7 @@ impl Model {
         if terms.fence.is_some_and(|fence| !self.tenure.admits(index, &fence.name, fence.token)) {
             return Ok(false);
         }
-        let at = At { index, term, shards: terms.shards.unwrap_or(1) };
+        let at = At { index, term, shards: terms.shards.unwrap_or(1), ids_from: terms.ids_from.unwrap_or(0) };
         let (key, expect) = match &command {
             Command::Put { key, expect, .. }
             | Command::Delete { key, expect }

@@ -31,6 +31,8 @@ pub struct At {
     pub term: u64,
     /// Number of shards of the keyspace, on which the IDs of granted leases depend.
     pub shards: u32,
+    /// Added to the index for the ID of a granted lease.
+    pub ids_from: u64,
 }
 
 /// Effect of a command about leases.
@@ -108,7 +110,7 @@ impl Tenure {
         match command {
             LeaseCommand::Grant { id, beside, .. } => {
                 let shard = shard_of(beside, at.shards);
-                if let Some(id) = id.or_else(|| LeaseId::granted(at.index, shard, at.shards)) {
+                if let Some(id) = id.or_else(|| LeaseId::granted(at.ids_from + at.index, shard, at.shards)) {
                     self.leases.entry(id).or_insert((at.index, BTreeSet::new()));
                 }
                 Step::Nothing
