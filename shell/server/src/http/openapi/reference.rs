@@ -129,7 +129,9 @@ fn kind(schema: &Value) -> String {
         }
     }
     if let Some(words) = schema["enum"].as_array() {
-        return words.iter().map(|word| format!("`{}`", text(word))).collect::<Vec<_>>().join(", ");
+        let shown =
+            |word: &Value| if word.is_null() { "null".to_owned() } else { format!("`{}`", text(word)) };
+        return words.iter().map(shown).collect::<Vec<_>>().join(", ");
     }
     if let Some(only) = schema.get("const") {
         return format!("`{}`", text(only));
