@@ -224,6 +224,10 @@ impl Run {
             ) => {
                 // It was answered at that time at the earliest.
                 let lost_disk = self.world.lost_disk;
+                if lost_disk {
+                    // The disk may have been lost while the read was under way.
+                    due.clear();
+                }
                 let old = |at_ms: &u64| !lost_disk && age_ms.is_some_and(|age_ms| at_ms + age_ms < asked_ms);
                 let known = self.account.known_ms.iter().filter(|((of, _), at_ms)| *of == key && old(at_ms));
                 due.extend(known.map(|((_, mark), _)| *mark));
