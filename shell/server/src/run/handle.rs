@@ -1,7 +1,7 @@
 //! Asynchronous calls from the APIs to the node's thread.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, VecDeque},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -323,7 +323,7 @@ impl NodeHandle {
     /// A set of watches whose events arrive in one sequence.
     pub(crate) fn watch_many(&self) -> ManyWatching {
         let (sender, events) = mpsc::unbounded_channel();
-        let (sender, told, tokens) = (sender.downgrade(), VecDeque::new(), BTreeSet::new());
+        let (sender, told, tokens) = (sender.downgrade(), VecDeque::new(), BTreeMap::new());
         ManyWatching { node: self.clone(), sender, events, told, tokens }
     }
 
@@ -408,6 +408,17 @@ fn refused(refused: Refused) -> Problem {
     }
 }
 
+/// Credit is returned once it amounts to this part of a watch's buffer, instead of waking the node for each event. The
+/// node sends while a watch has any credit, and the remaining parts are always enough.
+const CREDIT_PARTS: u64 = 4;
+
+/// Credit of one watch that was not returned to the node yet.
+#[derive(Debug)]
+struct Credit {
+    taken_bytes: u64,
+    buffer_bytes: u64,
+}
+
 /// A running watch. The node sends no more than this side has taken. Dropping it ends the watch.
 #[derive(Debug)]
 pub(crate) struct Watching {
@@ -422,7 +433,7 @@ impl Watching {
     }
 
     /// Returns credit for `bytes` bytes of events.
-    pub(crate) fn taken(&self, bytes: u64) {
+    pub(crate) fn taken(&mut self, bytes: u64) {
         self.all.taken(self.token, bytes);
     }
 }
@@ -437,7 +448,7 @@ pub(crate) struct ManyWatching {
     events: mpsc::UnboundedReceiver<ToldTogether>,
     /// Events that were received and not taken yet.
     told: VecDeque<(u64, WatchEvent)>,
-    tokens: BTreeSet<u64>,
+    tokens: BTreeMap<u64, Credit>,
 }
 
 impl ManyWatching {
@@ -445,8 +456,9 @@ impl ManyWatching {
     pub(crate) fn begin(&mut self, request: WatchRequest) -> Result<u64, Problem> {
         let token = self.node.watches.fetch_add(1, Ordering::Relaxed) + 1;
         let events = self.sender.upgrade().unwrap_or_else(|| self.renewed());
+        let credit = Credit { taken_bytes: 0, buffer_bytes: request.buffer_bytes };
         self.node.push(NodeMessage::Watch { token, request, events })?;
-        self.tokens.insert(token);
+        self.tokens.insert(token, credit);
         Ok(token)
     }
 
@@ -501,15 +513,20 @@ impl ManyWatching {
     /// Passes on an event, or drops it if its watch was ended here.
     fn noted(&mut self, token: u64, event: WatchEvent) -> Option<(u64, WatchEvent)> {
         let told = match event {
-            WatchEvent::Ended(_) => self.tokens.remove(&token),
-            _ => self.tokens.contains(&token),
+            WatchEvent::Ended(_) => self.tokens.remove(&token).is_some(),
+            _ => self.tokens.contains_key(&token),
         };
         told.then_some((token, event))
     }
 
     /// Returns credit for `bytes` bytes of a watch's events.
-    pub(crate) fn taken(&self, token: u64, bytes: u64) {
-        self.node.inbox.push_input(Input::WatchCredit { token, bytes });
+    pub(crate) fn taken(&mut self, token: u64, bytes: u64) {
+        let Some(credit) = self.tokens.get_mut(&token) else { return };
+        credit.taken_bytes += bytes;
+        if credit.taken_bytes >= credit.buffer_bytes / CREDIT_PARTS {
+            let bytes = std::mem::take(&mut credit.taken_bytes);
+            self.node.inbox.push_input(Input::WatchCredit { token, bytes });
+        }
     }
 
     /// Requests the progress of a watch.
@@ -519,7 +536,7 @@ impl ManyWatching {
 
     /// Ends a watch.
     pub(crate) fn end(&mut self, token: u64) {
-        if self.tokens.remove(&token) {
+        if self.tokens.remove(&token).is_some() {
             self.node.inbox.push_input(Input::Unwatch { token });
         }
     }
@@ -527,7 +544,7 @@ impl ManyWatching {
 
 impl Drop for ManyWatching {
     fn drop(&mut self) {
-        for token in std::mem::take(&mut self.tokens) {
+        for token in std::mem::take(&mut self.tokens).into_keys() {
             self.node.inbox.push_input(Input::Unwatch { token });
         }
     }

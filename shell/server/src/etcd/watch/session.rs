@@ -33,10 +33,6 @@ use crate::{connections::Stopped, run::ManyWatching};
 /// Approximate size of one response, which combines all available changes of a watch.
 const ANSWER_BYTES: u64 = 64 * 1024;
 
-/// Credit is returned once it amounts to this part of a watch's buffer, instead of waking the node's thread for each
-/// response. The node sends while a watch has any credit, and the remaining parts are always enough.
-const CREDIT_PARTS: u64 = 4;
-
 /// The watches of one stream.
 pub(super) struct Session {
     door: Door,
@@ -75,8 +71,6 @@ struct Watch {
     token: u64,
     telling: Telling,
     buffer_bytes: u64,
-    /// Bytes that the stream has taken, and whose credit was not returned yet.
-    taken_bytes: u64,
     progress: OfWatch,
 }
 
@@ -135,12 +129,7 @@ impl Session {
     /// The stream has taken all responses.
     fn return_credit(&mut self) {
         while let Some((token, bytes)) = self.untaken.pop_first() {
-            let id = self.by_token.get(&token);
-            let Some(watch) = id.and_then(|id| self.watches.get_mut(id)) else { continue };
-            watch.taken_bytes += bytes;
-            if watch.taken_bytes >= watch.buffer_bytes / CREDIT_PARTS {
-                self.watching.taken(token, std::mem::take(&mut watch.taken_bytes));
-            }
+            self.watching.taken(token, bytes);
         }
     }
 
@@ -213,7 +202,7 @@ impl Session {
         match begun {
             Ok(token) => {
                 let progress = OfWatch::of(asked.progress);
-                let watch = Watch { token, telling: asked.telling, buffer_bytes, taken_bytes: 0, progress };
+                let watch = Watch { token, telling: asked.telling, buffer_bytes, progress };
                 self.watches.insert(id, watch);
                 self.by_token.insert(token, id);
                 self.beginning = Some(id);
