@@ -26,7 +26,7 @@ import trial
 from servers import Client, Servers, key_path, wait_until
 
 NODES = 3
-NEWEST = 4
+NEWEST = 5
 KEYSPACE = "/v1/keyspaces/default"
 # Message of the old release when it stops. The first release takes the text from the row with the cluster's version.
 REFUSAL = re.compile(f"cluster was upgraded.* cluster version {NEWEST}")
