@@ -82,16 +82,19 @@ impl Directory {
     }
 
     /// Removes the groups of deleted keyspaces from a long token. Frontiers collect such groups forever, and neither
-    /// peers nor clients accept a token with more groups than a cluster can have.
-    pub fn shorten(&self, session: &mut SessionToken) {
+    /// peers nor clients accept a token with more groups than a cluster can have. Returns whether unknown
+    /// groups had to be removed too.
+    pub fn shorten(&self, session: &mut SessionToken) -> bool {
         if session.groups() <= SHORT_SESSION_GROUPS_MAX {
-            return;
+            return false;
         }
         session.retain(|group| self.groups.contains(&group) || group.create_revision() > self.revision);
-        if session.validate().is_err() {
-            // A client has forged groups that seem to be new.
+        // A client has forged the groups, or this node's list of keyspaces is far behind.
+        let is_too_long = session.validate().is_err();
+        if is_too_long {
             session.retain(|group| self.groups.contains(&group));
         }
+        is_too_long
     }
 
     /// Every keyspace with its name, in the order of names.

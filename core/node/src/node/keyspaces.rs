@@ -26,7 +26,7 @@ impl Node {
             }
         }
         self.directory.set_revision(self.disk.store().state(GroupId::META).revision);
-        self.engines.raft.shorten_frontiers(&self.directory);
+        self.engines.raft.follow_directory(self.disk.store(), &self.directory)?;
         let shards = self.directory.values().flat_map(|keyspace| {
             keyspace.groups().map(|group| (group, keyspace.contract.on_partition == OnPartition::Degrade))
         });

@@ -42,7 +42,8 @@ impl Node {
         self.expire(now);
         let (config, store, raft) = (&self.config, self.disk.store(), &self.engines.raft);
         self.catalog.poll(now, config, &self.directory, store, raft, &mut self.outbox);
-        self.watches.serve(now, Replicas { config, store, raft }, &mut self.clock, &mut self.outbox)?;
+        let replicas = Replicas { config, directory: &self.directory, store, raft };
+        self.watches.serve(now, replicas, &mut self.clock, &mut self.outbox)?;
         self.poll_disk(now)?;
         let pulse =
             || with_release(&self.config, Pulse { boot: self.boot, ..self.disk.pulse(now, &self.config) });

@@ -195,7 +195,8 @@ impl Node {
     }
 
     fn receipt(&self, hlc: Hlc, request: &Request, attempts: u32, facts: ReceiptFacts) -> Receipt {
-        let replicas = Replicas { config: &self.config, store: self.disk.store(), raft: &self.engines.raft };
+        let (config, directory) = (&self.config, &self.directory);
+        let replicas = Replicas { config, directory, store: self.disk.store(), raft: &self.engines.raft };
         replicas.receipt(hlc, &request.keyspace, &request.options.session, attempts, facts)
     }
 
@@ -208,6 +209,7 @@ impl Node {
 
     /// Gives a result to the client, the peer or the part of this node that made the request.
     fn reply(&mut self, origin: Origin, mut result: Result<Reply, Problem>) {
+        // Forwarding and gathering join tokens after their receipts were built.
         if let Ok(reply) = &mut result {
             self.directory.shorten(&mut reply.receipt.session);
         }

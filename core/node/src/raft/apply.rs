@@ -40,7 +40,7 @@ impl RaftGroups {
             }
             if let Some(seen) = keyspace::entry::seen(&entry.data) {
                 group.frontier.join(&seen);
-                host.directory.shorten(&mut group.frontier);
+                group.shorten_frontier(host.directory);
             }
             if group.id == GroupId::META && !entry.data.is_empty() {
                 self.lost.dirty = true;

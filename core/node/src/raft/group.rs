@@ -7,6 +7,7 @@ use storage::StoreError;
 use types::{GroupId, LogPosition, NodeId, Now, ReadLease, Role, SessionToken};
 
 use crate::{
+    directory::Directory,
     raft::{
         blocked_reads::BlockedReads, compare::Comparing, early_acks::EarlyWrites,
         history_retention::HistoryRetention, lag::Appended, leases::Leases, lost_writes::LostOfGroup,
@@ -56,6 +57,8 @@ pub(crate) struct Group {
     pub(super) staleness: Staleness,
     /// State of other groups that this replica's state depends on.
     pub(super) frontier: SessionToken,
+    /// Whether `frontier` lacks stored groups that this node did not know.
+    pub(super) is_frontier_partial: bool,
     /// Highest index of the leader's answers that this node passed on. It may not have applied that index itself.
     pub(super) passed_on: u64,
     /// The term that recovery found. This node no longer knows its actions as a leader up to that term.
@@ -187,6 +190,7 @@ impl Group {
             forwards: ForwardsSeen::default(),
             staleness: Staleness::default(),
             frontier: SessionToken::default(),
+            is_frontier_partial: false,
             passed_on: 0,
             recovered_term,
             #[cfg(feature = "planted")]
@@ -200,6 +204,11 @@ impl Group {
             streams: Streams::default(),
             pace: Default::default(),
         }
+    }
+
+    /// Keeps the frontier within the limit of a session token.
+    pub(super) fn shorten_frontier(&mut self, directory: &Directory) {
+        self.is_frontier_partial |= directory.shorten(&mut self.frontier);
     }
 
     /// Session of a client that was answered from this replica's state at an index. Facts of the cluster are always

@@ -397,9 +397,15 @@ impl RaftGroups {
         self.groups.values_mut().for_each(|group| group.raft.forget_acknowledged(peer));
     }
 
-    /// Removes the groups of deleted keyspaces from long frontiers.
-    pub fn shorten_frontiers(&mut self, directory: &Directory) {
-        self.groups.values_mut().for_each(|group| directory.shorten(&mut group.frontier));
+    /// Adapts the frontiers to a changed list of keyspaces.
+    pub fn follow_directory(&mut self, store: &Store, directory: &Directory) -> Result<(), Fatal> {
+        for group in self.groups.values_mut() {
+            if std::mem::take(&mut group.is_frontier_partial) {
+                group.frontier.join(&keyspace::frontier(store, group.id)?);
+            }
+            group.shorten_frontier(directory);
+        }
+        Ok(())
     }
 
     /// Proposes a command of the node's own in a group that it leads. Returns whether it entered the log.

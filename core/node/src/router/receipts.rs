@@ -4,12 +4,13 @@ use keyspace::provisional::Records;
 use storage::Store;
 use types::{GroupId, Hlc, Receipt, SessionToken};
 
-use crate::{api::NodeConfig, engine::ReceiptFacts, raft::RaftGroups};
+use crate::{api::NodeConfig, directory::Directory, engine::ReceiptFacts, raft::RaftGroups};
 
-/// Read access to this node's Raft replicas, which is all that a receipt needs of the node.
+/// Read access to this node's keyspaces and Raft replicas, which is all that a receipt needs of the node.
 #[derive(Clone, Copy)]
 pub(crate) struct Replicas<'a> {
     pub config: &'a NodeConfig,
+    pub directory: &'a Directory,
     pub store: &'a Store,
     pub raft: &'a RaftGroups,
 }
@@ -29,6 +30,7 @@ impl Replicas<'_> {
         let mut session = session.clone();
         session.join(&facts.seen);
         session.see_hlc(hlc);
+        self.directory.shorten(&mut session);
         Receipt {
             keyspace: keyspace.to_owned(),
             requested: facts.requested,

@@ -108,7 +108,7 @@ impl Watches {
         pages: &mut usize,
         out: &mut Outbox,
     ) -> Result<(), Fatal> {
-        let Replicas { config, store, raft } = replicas;
+        let Replicas { config, store, raft, .. } = replicas;
         let state = store.state(id);
         let floor = history::floor(store, id)?.revision;
         // A watch that begins now waits for the writes that this node has answered, so that it does not report them.

@@ -294,3 +294,17 @@ fn forged_groups_in_a_frontier_leave_a_keyspace_usable_at_every_node() {
         assert!(groups.len() <= 1_025 && groups.contains(&home), "{groups:?}");
     }
 }
+
+#[test]
+fn a_group_that_an_overfull_frontier_dropped_returns_once_it_is_known() {
+    let mut cluster = Cluster::new(3, Limits::default());
+    let at = cluster.elect();
+    let home = created(call(&mut cluster, at, "home", create(60))).0.group;
+    let next = GroupId::of_keyspace(home.create_revision() + 1);
+    groups_after_write(&mut cluster, at, (100_000..101_025).map(GroupId));
+    groups_after_write(&mut cluster, at, [next].into_iter());
+    assert_eq!(groups_after_write(&mut cluster, at, [].into_iter()), [home]);
+    assert_eq!(created(call(&mut cluster, at, "next", create(60))).0.group, next);
+    cluster.run_ms(200);
+    assert_eq!(groups_after_write(&mut cluster, at, [].into_iter()), [home, next]);
+}

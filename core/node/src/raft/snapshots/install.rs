@@ -260,6 +260,7 @@ impl RaftGroups {
         }
         group.wake_fetches();
         group.frontier = keyspace::frontier(host.store, id)?;
+        group.shorten_frontier(host.directory);
         group.early.open = keyspace::acknowledges_early(host.store, id)?;
         let ack = SnapshotAck {
             transfer: installing.transfer,
