@@ -20,7 +20,7 @@ pub const THIRD: u32 = 3;
 /// Streams: their log entries, rows and segment files.
 pub const FOURTH: u32 = 4;
 
-/// IDs of leases and streams that continue above those of deleted keyspaces.
+/// IDs of leases and streams that continue above those of deleted keyspaces, and leaderless messages in parts.
 pub const FIFTH: u32 = 5;
 
 /// The newest version that this release knows. New clusters begin with it.

@@ -212,6 +212,7 @@ fn message_items(message: &PeerMessage) -> usize {
             | PeerBody::PaxosAsk(_)
             | PeerBody::PaxosReply(_)
             | PeerBody::Merge(_)
+            | PeerBody::MergePart(_)
             | PeerBody::Pulse(_)
             | PeerBody::MergeAsk(_)
             | PeerBody::MergeTold(_)

@@ -8,7 +8,7 @@ pub struct PeerMessage {
     #[prost(uint64, tag = "1")]
     pub group: u64,
     /// The content. It is missing if a newer peer sends an unknown kind; such a message is ignored and counted.
-    #[prost(oneof = "PeerBody", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 20")]
+    #[prost(oneof = "PeerBody", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 20")]
     pub body: Option<PeerBody>,
     /// The sender's hybrid logical clock ([`types::Hlc`]) at the time of sending; 0 if it sends none. The message
     /// is valid with any value.
@@ -68,6 +68,26 @@ pub enum PeerBody {
     /// A request for a block of a stream's segment, or the response.
     #[prost(message, tag = "16")]
     Block(SegmentBlock),
+    /// A part of a `Merge` that may not fit into a frame.
+    #[prost(message, tag = "17")]
+    MergePart(MergePart),
+}
+
+/// A part of a long message between leaderless replicas. The parts are sent in order.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct MergePart {
+    /// Number of the message, which the sender does not use again.
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// Position of this part in the message, in bytes.
+    #[prost(uint64, tag = "2")]
+    pub position: u64,
+    /// Whether the message ends with this part.
+    #[prost(bool, tag = "3")]
+    pub is_last: bool,
+    /// The bytes of the part.
+    #[prost(bytes = "bytes", tag = "4")]
+    pub data: bytes::Bytes,
 }
 
 /// A block of a segment file of the message's group.

@@ -105,6 +105,9 @@ impl Engines {
             PeerBody::Compare(compare) => self.raft.on_compare(host, from, group, &compare),
             PeerBody::PaxosAsk(ask) => self.paxos.step(host, from, group, paxos::Message::Ask(ask)),
             PeerBody::PaxosReply(reply) => self.paxos.step(host, from, group, paxos::Message::Reply(reply)),
+            PeerBody::MergePart(part) => {
+                self.leaderless.step(host, from, group, leaderless::Message::Part(part))
+            }
             PeerBody::Merge(bytes) => {
                 self.leaderless.step(host, from, group, leaderless::Message::Merge(bytes))
             }

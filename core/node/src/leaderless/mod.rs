@@ -13,6 +13,7 @@ mod answers;
 mod batches;
 mod copies;
 pub mod log;
+mod long_messages;
 mod remote;
 mod requests;
 mod rows;
@@ -27,7 +28,7 @@ use storage::wal::RecoveredGroup;
 use types::{Contract, GroupId, NodeId, versions};
 use wire::{
     PeerBody,
-    message::{MergeAsk, MergeTold},
+    message::{MergeAsk, MergePart, MergeTold},
 };
 
 pub use crate::api::superseded::{SupersededPage, SupersededWrite};
@@ -38,6 +39,7 @@ use crate::{
 use answers::Failed;
 pub(crate) use batches::validate;
 use log::{ReplicaError, Replicas, Work};
+use long_messages::LongMessages;
 pub(crate) use requests::cannot;
 pub(crate) use rows::OnlyRead;
 
@@ -52,12 +54,15 @@ pub(crate) struct LeaderlessGroups {
     requests: BTreeMap<u64, Arc<Request>>,
     batches: batches::Batches,
     remote: remote::RemoteReplicas,
+    long_messages: LongMessages,
 }
 
 /// A message of another node's engine.
 pub(crate) enum Message {
     /// Between replicas of a group.
     Merge(bytes::Bytes),
+    /// A part of a long `Merge`.
+    Part(MergePart),
     /// A request to a replica here.
     Ask(MergeAsk),
     /// A replica's answer to such a request.
@@ -161,6 +166,10 @@ impl LeaderlessGroups {
     ) -> Result<(), Fatal> {
         match message {
             Message::Merge(bytes) => self.give(host, group, Input::Message { from, bytes: &bytes }),
+            Message::Part(part) => match self.long_messages.join(from, &part) {
+                Some(bytes) => self.give(host, group, Input::Message { from, bytes: &bytes }),
+                None => Ok(()),
+            },
             Message::Ask(ask) => self.on_ask(host, from, group, &ask),
             Message::Reply(told) => {
                 self.on_reply(host, from, &told);
@@ -203,6 +212,13 @@ impl LeaderlessGroups {
         work.writes.into_iter().for_each(|write| host.log.push(write));
         for output in work.outputs {
             match output {
+                Output::Send { to, bytes }
+                    if LongMessages::splits(bytes.len()) && host.cluster_version >= versions::FIFTH =>
+                {
+                    for part in self.long_messages.split(host.boot, bytes.into()) {
+                        host.send(group, to, part);
+                    }
+                }
                 Output::Send { to, bytes } => host.send(group, to, PeerBody::Merge(bytes.into())),
                 Output::Reply { id, reply } => {
                     if !self.tell_peer(host, group, id, &reply) {

@@ -242,6 +242,7 @@ impl Cluster {
                 } if self.catch_snapshots => {}
                 Output::Send { message: PeerMessage { body: Some(PeerBody::Compare(_)), .. }, .. }
                     if self.catch_comparisons => {}
+                Output::Send { message, .. } if wire::frame::message_bytes(&message).is_err() => {}
                 Output::Send { message, .. } if Some(GroupId(message.group)) == self.mute => {}
                 Output::Send { to, message } if !self.cut.contains(&(id, to)) => {
                     for _ in 0..self.copies {

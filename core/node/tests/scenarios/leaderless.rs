@@ -283,3 +283,38 @@ fn requests_of_single_keys_go_together_and_copies_are_counted() {
         );
     }
 }
+
+#[test]
+fn a_merged_value_longer_than_a_frame_does_not_stop_replication() {
+    let mut cluster = Cluster::new(3, Limits::default());
+    cluster.elect();
+    let contract = Contract {
+        replication: Replication::Leaderless,
+        on_partition: OnPartition::Accept,
+        ack: Ack::Leader,
+        read: Read::Causal,
+        values: Values::Siblings,
+        ..Contract::default()
+    };
+    created(call(&mut cluster, NodeId(0), "l", Op::Catalog(CatalogOp::Create(contract))));
+    cluster.run_ms(1_000);
+    let mut read = values::Context::default();
+    // In each round, all nodes replace the same sibling by a shorter value. The last round sends 9.8 MB.
+    for round in 0..4 {
+        NODES.iter().for_each(|node| cluster.isolate(*node));
+        let outcomes = NODES.map(|node| {
+            let value = Some(vec![node.0 as u8; 1_400_000 - 1_000 * round]);
+            let operations = vec![Operation::Replace { read: read.clone(), value }];
+            let set = Command::Operate { key: "k".into(), operations, expect: Expect::Anything };
+            call(&mut cluster, node, "l", Op::Command(set)).expect("it is written").body
+        });
+        let ReplyBody::Outcome(Outcome::Operated { answers, .. }) = &outcomes[0] else {
+            panic!("no outcome")
+        };
+        let [values::Answer::Beside { written: Some(dot), .. }] = answers[..] else { panic!("{answers:?}") };
+        read = values::Context::of(dot);
+        cluster.cut.clear();
+        cluster.run_ms(1_500);
+        assert!(agree(&cluster), "after round {round}");
+    }
+}

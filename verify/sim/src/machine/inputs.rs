@@ -45,6 +45,7 @@ impl std::fmt::Display for Brief<'_> {
                     }
                     Some(wire::PeerBody::Published(_)) => f.write_str("a message on a channel"),
                     Some(wire::PeerBody::Members(_)) => f.write_str("a message about members"),
+                    Some(wire::PeerBody::MergePart(part)) => write!(f, "a part at byte {}", part.position),
                     Some(wire::PeerBody::Block(block)) => {
                         write!(f, "block at {} of segment {}", block.position, block.file)
                     }
