@@ -183,6 +183,13 @@ pub(super) async fn undo(
     let (write, _) = final_state(&mut call, id).await?;
     // The repetition of a successful undo finds no difference, and gets the remembered outcome.
     let listed = if let WriteState::Decided(_, listed) = &write { listed.as_deref() } else { None };
+    // Only the holder may lower its reservation: it may have spent the amount since.
+    if listed.is_some_and(|listed| listed.write.draw.is_some()) {
+        let message =
+            format!("{id} is a spend or a release, which only the node with the reservation can make");
+        let next_step = "send the request to that node again, then acknowledge the difference";
+        return Err(Problem::not_applied(ErrorCode::InvalidArgument, message, next_step).into());
+    }
     let Reply { body, receipt } = call.command(idempotency_key, ProvisionalCommand::Undo { id }).await?;
     let ReplyBody::Outcome(outcome) = body else { return Err(keys::unexpected().into()) };
     match (outcome, listed) {

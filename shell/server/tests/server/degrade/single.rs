@@ -42,6 +42,19 @@ async fn a_reservation_is_spent_once_and_its_rest_returns() {
 }
 
 #[tokio::test]
+async fn a_refused_release_cannot_be_undone() {
+    let (_directory, node) = shop().await;
+    send(&node, r#"POST stock/reservations/tea {"reserve":10}"#).await.with(200);
+    send(&node, &add(i64::MAX)).await.with(200);
+    let id = send(&node, r#"POST stock/reservations/tea {"release":true}"#).await.id();
+    let mut outcomes = Events::open(&node, "GET stock/outcomes?after=0", &[]).await;
+    assert_eq!(fields(&outcomes.next("outcome").await.1, "id outcome"), json!([id, "refused"]));
+    let undone = send(&node, &format!("POST stock/differences/{id}/undo")).await;
+    assert!(undone.with(400)["detail"].as_str().unwrap().contains("a spend or a release"));
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn invalid_requests_are_rejected_and_not_applied() {
     let (_directory, node) = shop().await;
     send(&node, r#"PUT loose {"replication":"leaderless","read":"eventual"}"#).await.with(201);
