@@ -20,6 +20,13 @@ use crate::{
 /// Longest time that a durable write waits for copies on other disks, in milliseconds.
 const COPIES_WAIT_MS: u64 = 200;
 
+/// Whether the outcome with these answers fits the record of an idempotency key, at any revision.
+fn can_remember(answers: &[values::Answer]) -> bool {
+    let (most, answers) = (u64::MAX, answers.to_vec());
+    let longest = Outcome::Operated { revision: most, create_revision: most, version: most, answers };
+    keyspace::codec::encode_outcome(&longest).len() <= types::limits::OUTCOME_BYTES_MAX
+}
+
 /// An accepted write whose response waits for disks.
 #[derive(Debug)]
 pub(super) struct Unanswered {
@@ -139,6 +146,10 @@ impl Fallback {
                 Err(refusal) => {
                     return Ok(Admission::Answered(Outcome::OperateRefused { revision, refusal }));
                 }
+            }
+            if idempotency_key.is_some() && !can_remember(&response.answers) {
+                let refusal = values::Refusal::AnswerTooLong;
+                return Ok(Admission::Answered(Outcome::OperateRefused { revision, refusal }));
             }
             follows = self.predecessor(key, key_revision);
         }

@@ -189,6 +189,10 @@ impl Shop {
             ["compact", revision] => {
                 Op::Command(Command::Compact { revision: revision.parse().unwrap(), shard: None })
             }
+            ["repeat", times, "on", key, ref words @ ..] => {
+                let operations = vec![operation(words); times.parse().unwrap()];
+                Op::Command(Command::Operate { key: key.into(), operations, expect })
+            }
             ["on", key, ref words @ ..] => {
                 Op::Command(Command::Operate { key: key.into(), operations: vec![operation(words)], expect })
             }
