@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use types::{NodeId, limits::FRAME_BYTES_MAX};
+use types::{Limits, NodeId, limits::FRAME_BYTES_MAX};
 use wire::{PeerBody, message::MergePart};
 
 const PART_BYTES: usize = FRAME_BYTES_MAX / 2;
@@ -25,8 +25,14 @@ pub(super) struct LongMessages {
 
 impl LongMessages {
     /// Whether a message of this length is sent in parts.
-    pub(super) fn splits(bytes: usize) -> bool {
-        (PART_BYTES + 1..=MESSAGE_BYTES_MAX).contains(&bytes)
+    pub(super) fn splits(bytes: usize, limits: &Limits) -> bool {
+        bytes > PART_BYTES && LongMessages::fits(bytes, limits)
+    }
+
+    /// Whether a replica can take a message of this length. Its value becomes one entry, which must fit into a segment
+    /// of the log.
+    pub(super) fn fits(bytes: usize, limits: &Limits) -> bool {
+        bytes <= PART_BYTES || bytes <= MESSAGE_BYTES_MAX && bytes as u64 <= limits.segment_bytes / 4 * 3
     }
 
     /// Returns the parts of a message. `boot` is the random number of this node's start.

@@ -165,9 +165,9 @@ impl LeaderlessGroups {
         message: Message,
     ) -> Result<(), Fatal> {
         match message {
-            Message::Merge(bytes) => self.give(host, group, Input::Message { from, bytes: &bytes }),
+            Message::Merge(bytes) => self.on_merge(host, from, group, &bytes),
             Message::Part(part) => match self.long_messages.join(from, &part) {
-                Some(bytes) => self.give(host, group, Input::Message { from, bytes: &bytes }),
+                Some(bytes) => self.on_merge(host, from, group, &bytes),
                 None => Ok(()),
             },
             Message::Ask(ask) => self.on_ask(host, from, group, &ask),
@@ -176,6 +176,19 @@ impl LeaderlessGroups {
                 Ok(())
             }
         }
+    }
+
+    fn on_merge(
+        &mut self,
+        host: &mut Host<'_>,
+        from: NodeId,
+        group: GroupId,
+        bytes: &[u8],
+    ) -> Result<(), Fatal> {
+        if !LongMessages::fits(bytes.len(), &host.config.limits) {
+            return Ok(());
+        }
+        self.give(host, group, Input::Message { from, bytes })
     }
 
     /// The write-ahead log has a group's entries up to this one on disk: they take effect.
@@ -213,7 +226,8 @@ impl LeaderlessGroups {
         for output in work.outputs {
             match output {
                 Output::Send { to, bytes }
-                    if LongMessages::splits(bytes.len()) && host.cluster_version >= versions::FIFTH =>
+                    if LongMessages::splits(bytes.len(), &host.config.limits)
+                        && host.cluster_version >= versions::FIFTH =>
                 {
                     for part in self.long_messages.split(host.boot, bytes.into()) {
                         host.send(group, to, part);

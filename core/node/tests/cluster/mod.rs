@@ -136,7 +136,8 @@ impl Cluster {
         let disk: Arc<dyn Files> = Arc::new(files.clone());
         let identity = Identity { cluster: CLUSTER, node: id };
         // Filling segments of the default size with zeros would take half of the time of these tests.
-        let segment_bytes = self.limits.segment_bytes.min(2 << 20);
+        let is_default = self.limits.segment_bytes == Limits::default().segment_bytes;
+        let segment_bytes = if is_default { 2 << 20 } else { self.limits.segment_bytes };
         let options = WalOptions {
             segment_bytes,
             entry_reserve_bytes: segment_bytes / 8,

@@ -284,9 +284,9 @@ fn requests_of_single_keys_go_together_and_copies_are_counted() {
     }
 }
 
-#[test]
-fn a_merged_value_longer_than_a_frame_does_not_stop_replication() {
-    let mut cluster = Cluster::new(3, Limits::default());
+/// Grows one value by concurrent writes, and returns whether the replicas agree after each round.
+fn agreement_on_growing_value<const ROUNDS: usize>(segment_bytes: u64) -> [bool; ROUNDS] {
+    let mut cluster = Cluster::new(3, Limits { segment_bytes, ..Limits::default() });
     cluster.elect();
     let contract = Contract {
         replication: Replication::Leaderless,
@@ -299,8 +299,8 @@ fn a_merged_value_longer_than_a_frame_does_not_stop_replication() {
     created(call(&mut cluster, NodeId(0), "l", Op::Catalog(CatalogOp::Create(contract))));
     cluster.run_ms(1_000);
     let mut read = values::Context::default();
-    // In each round, all nodes replace the same sibling by a shorter value. The last round sends 9.8 MB.
-    for round in 0..4 {
+    // In each round, all nodes replace the same sibling by a shorter value. The fourth round sends 9.8 MB.
+    std::array::from_fn(|round| {
         NODES.iter().for_each(|node| cluster.isolate(*node));
         let outcomes = NODES.map(|node| {
             let value = Some(vec![node.0 as u8; 1_400_000 - 1_000 * round]);
@@ -315,6 +315,16 @@ fn a_merged_value_longer_than_a_frame_does_not_stop_replication() {
         read = values::Context::of(dot);
         cluster.cut.clear();
         cluster.run_ms(1_500);
-        assert!(agree(&cluster), "after round {round}");
-    }
+        agree(&cluster)
+    })
+}
+
+#[test]
+fn a_merged_value_longer_than_a_frame_does_not_stop_replication() {
+    assert_eq!(agreement_on_growing_value(16 << 20), [true; 4]);
+}
+
+#[test]
+fn a_merged_value_longer_than_a_segment_of_the_log_stops_no_node() {
+    assert_eq!(agreement_on_growing_value(6_307_840), [true, true, false]);
 }
