@@ -73,6 +73,9 @@ pub enum PeerBody {
     MergePart(MergePart),
 }
 
+/// Longest message that is sent in parts.
+pub const MERGE_BYTES_MAX: usize = 24 * 1024 * 1024;
+
 /// A part of a long message between leaderless replicas. The parts are sent in order.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct MergePart {

@@ -504,6 +504,13 @@ pub enum NodeEvent {
         /// Log index of the snapshot.
         index: u64,
     },
+    /// A leaderless value is too long to be exchanged with a peer, so the group's replication has stopped.
+    ValueTooLong {
+        /// The group.
+        group: GroupId,
+        /// Length of the dropped message.
+        bytes: usize,
+    },
     /// A block of a stream cannot be read, and is requested from peers.
     BlockDamaged {
         /// Name of the segment's file.

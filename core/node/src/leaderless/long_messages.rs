@@ -8,11 +8,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use types::{Limits, NodeId, limits::FRAME_BYTES_MAX};
-use wire::{PeerBody, message::MergePart};
+use wire::{
+    PeerBody,
+    message::{MERGE_BYTES_MAX, MergePart},
+};
 
 const PART_BYTES: usize = FRAME_BYTES_MAX / 2;
-/// Longest message that is sent in parts. It must fit into the server's queue for one peer.
-const MESSAGE_BYTES_MAX: usize = 6 * PART_BYTES;
 
 /// Splits and joins long messages.
 #[derive(Debug, Default)]
@@ -24,15 +25,15 @@ pub(super) struct LongMessages {
 }
 
 impl LongMessages {
-    /// Whether a message of this length is sent in parts.
-    pub(super) fn splits(bytes: usize, limits: &Limits) -> bool {
-        bytes > PART_BYTES && LongMessages::fits(bytes, limits)
+    /// Whether a message of this length needs several parts.
+    pub(super) fn is_long(bytes: usize) -> bool {
+        bytes > PART_BYTES
     }
 
     /// Whether a replica can take a message of this length. Its value becomes one entry, which must fit into a segment
     /// of the log.
     pub(super) fn fits(bytes: usize, limits: &Limits) -> bool {
-        bytes <= PART_BYTES || bytes <= MESSAGE_BYTES_MAX && bytes as u64 <= limits.segment_bytes / 4 * 3
+        bytes <= PART_BYTES || bytes <= MERGE_BYTES_MAX && bytes as u64 <= limits.segment_bytes / 4 * 3
     }
 
     /// Returns the parts of a message. `boot` is the random number of this node's start.
@@ -50,7 +51,7 @@ impl LongMessages {
     pub(super) fn join(&mut self, from: NodeId, part: &MergePart) -> Option<Vec<u8>> {
         let incomplete = self.incomplete.remove(&from).filter(|(id, _)| *id == part.id);
         let mut message = incomplete.map(|(_, message)| message).unwrap_or_default();
-        if message.len() as u64 != part.position || message.len() + part.data.len() > MESSAGE_BYTES_MAX {
+        if message.len() as u64 != part.position || message.len() + part.data.len() > MERGE_BYTES_MAX {
             return None;
         }
         message.extend_from_slice(&part.data);

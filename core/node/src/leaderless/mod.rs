@@ -33,7 +33,7 @@ use wire::{
 
 pub use crate::api::superseded::{SupersededPage, SupersededWrite};
 use crate::{
-    api::{Fatal, Op, Request},
+    api::{Fatal, NodeEvent, Op, Request},
     engine::Host,
 };
 use answers::Failed;
@@ -186,6 +186,7 @@ impl LeaderlessGroups {
         bytes: &[u8],
     ) -> Result<(), Fatal> {
         if !LongMessages::fits(bytes.len(), &host.config.limits) {
+            host.event(NodeEvent::ValueTooLong { group, bytes: bytes.len() });
             return Ok(());
         }
         self.give(host, group, Input::Message { from, bytes })
@@ -221,19 +222,23 @@ impl LeaderlessGroups {
         Ok(())
     }
 
+    fn send(&mut self, host: &mut Host<'_>, group: GroupId, to: NodeId, message: bytes::Bytes) {
+        if !LongMessages::fits(message.len(), &host.config.limits) {
+            host.event(NodeEvent::ValueTooLong { group, bytes: message.len() });
+        } else if LongMessages::is_long(message.len()) && host.cluster_version >= versions::FIFTH {
+            for part in self.long_messages.split(host.boot, message) {
+                host.send(group, to, part);
+            }
+        } else {
+            host.send(group, to, PeerBody::Merge(message));
+        }
+    }
+
     fn carry_out(&mut self, host: &mut Host<'_>, group: GroupId, work: Work) {
         work.writes.into_iter().for_each(|write| host.log.push(write));
         for output in work.outputs {
             match output {
-                Output::Send { to, bytes }
-                    if LongMessages::splits(bytes.len(), &host.config.limits)
-                        && host.cluster_version >= versions::FIFTH =>
-                {
-                    for part in self.long_messages.split(host.boot, bytes.into()) {
-                        host.send(group, to, part);
-                    }
-                }
-                Output::Send { to, bytes } => host.send(group, to, PeerBody::Merge(bytes.into())),
+                Output::Send { to, bytes } => self.send(host, group, to, bytes.into()),
                 Output::Reply { id, reply } => {
                     if !self.tell_peer(host, group, id, &reply) {
                         self.answer(host, group, id, None, reply.map_err(Failed::Refused));

@@ -7,7 +7,7 @@ use std::{
 };
 
 use tokio::sync::Notify;
-use wire::{PeerMessage, frame::message_bytes};
+use wire::{PeerBody, PeerMessage, frame::message_bytes, message::MERGE_BYTES_MAX};
 
 use super::LinkMetrics;
 
@@ -52,13 +52,20 @@ impl SendQueue {
         SendQueue { state: Mutex::default(), wake: Notify::new(), metrics }
     }
 
-    /// Queues messages, or drops and counts them.
+    /// Queues messages, or drops and counts them. The parts of a long message are queued all or not at all: on a slow
+    /// link, incomplete repetitions would otherwise keep the queue full.
     pub fn push(&self, messages: Vec<PeerMessage>) {
         let mut dropped = 0;
         {
             let mut state = self.state();
+            let mut takes_parts = false;
             for message in messages {
-                if !state.push(message) {
+                let part =
+                    if let Some(PeerBody::MergePart(part)) = &message.body { Some(part) } else { None };
+                if part.is_some_and(|part| part.position == 0) {
+                    takes_parts = state.bytes + MERGE_BYTES_MAX + BATCH_BYTES <= QUEUE_BYTES_MAX;
+                }
+                if part.is_some() && !takes_parts || !state.push(message) {
                     dropped += 1;
                 }
             }
@@ -156,5 +163,23 @@ impl State {
         }
         self.bytes -= batch_bytes;
         batch
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parts_of_a_long_message_are_queued_all_or_not_at_all() {
+        let queue = SendQueue::new(Arc::default());
+        queue.open();
+        let part = |number: u64| {
+            let (position, data) = (number << 22, vec![0; 1 << 22].into());
+            let part = wire::message::MergePart { id: 1, position, is_last: number == 4, data };
+            PeerMessage { body: Some(PeerBody::MergePart(part)), ..PeerMessage::default() }
+        };
+        queue.push((0..5).chain(0..5).map(part).collect());
+        assert_eq!(queue.state().messages.len(), 5);
     }
 }

@@ -47,6 +47,9 @@ pub(super) fn log_event(event: &NodeEvent) {
         NodeEvent::SnapshotInstalled { group, index } => {
             tracing::info!(%group, index, "installed a snapshot");
         }
+        NodeEvent::ValueTooLong { group, bytes } => {
+            tracing::error!(%group, bytes, "a leaderless value is too long to replicate; delete its key on every node");
+        }
         NodeEvent::BlockDamaged { file, position } => {
             tracing::error!(file, position, "a block of a stream is damaged; requesting it from peers");
         }

@@ -275,6 +275,7 @@ impl World {
                         }
                     }
                     NodeEvent::GroupStarted { .. }
+                    | NodeEvent::ValueTooLong { .. }
                     | NodeEvent::Degraded { .. }
                     | NodeEvent::Reconciled { .. } => {}
                     NodeEvent::ProvisionalDropped { writes, .. } => {
