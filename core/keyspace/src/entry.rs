@@ -217,8 +217,7 @@ pub fn seen(data: &[u8]) -> Option<SessionToken> {
         seen: Vec<SeenBody>,
     }
     let (_, body) = open(COMMAND, data).ok().filter(|(kind, _)| *kind == kind::ENTRY)?;
-    let seen = SeenAlone::decode(body).ok()?.seen;
-    (!seen.is_empty()).then(|| seen.iter().map(|seen| (GroupId(seen.group), seen.index)).collect())
+    decode_seen(&SeenAlone::decode(body).ok()?.seen).ok().filter(|seen| !seen.is_empty())
 }
 
 /// Whether an entry may be acknowledged before its commit. False if the bytes are not an entry.

@@ -2,15 +2,14 @@
 
 use keyspace::{Command, Expect, Query, QueryAnswer};
 use node::{CatalogOp, Op, ReplyBody};
-use types::{
-    Applied, Contract, ErrorCode, Limits, NodeId,
-    contract::{Ack, OnPartition, Read, Replication, Values},
-    placement::holders,
-};
+use types::{Applied, Contract, ErrorCode, Limits, NodeId, contract::Values, placement::holders};
 use values::{Body, Operation, Part, Shown};
 use wire::PeerBody;
 
-use super::keyspaces::{call, created};
+use super::{
+    keyspaces::{call, created},
+    leaderless::accepting,
+};
 use crate::cluster::Cluster;
 
 const NODES: [NodeId; 3] = [NodeId(0), NodeId(1), NodeId(2)];
@@ -18,15 +17,7 @@ const NODES: [NodeId; 3] = [NodeId(0), NodeId(1), NodeId(2)];
 /// Creates a keyspace of counters with `copies` copies. Returns the nodes that have a copy, and a node that has none.
 fn counters(cluster: &mut Cluster, copies: u32) -> (Vec<NodeId>, NodeId) {
     cluster.elect();
-    let contract = Contract {
-        replication: Replication::Leaderless,
-        on_partition: OnPartition::Accept,
-        ack: Ack::Leader,
-        read: Read::Causal,
-        values: Values::Counter,
-        replicas: Some(copies),
-        ..Contract::default()
-    };
+    let contract = Contract { replicas: Some(copies), ..accepting(Values::Counter) };
     assert!(created(call(cluster, NodeId(0), "counts", Op::Catalog(CatalogOp::Create(contract)))).1);
     cluster.run_ms(1_000);
     let group = cluster.machines[&NodeId(0)].node.keyspace_group("counts").expect("it exists");

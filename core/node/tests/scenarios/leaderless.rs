@@ -13,18 +13,23 @@ use crate::cluster::{Cluster, get, put};
 
 const NODES: [NodeId; 3] = [NodeId(0), NodeId(1), NodeId(2)];
 
+/// The contract of a leaderless keyspace in which every node accepts writes alone.
+pub fn accepting(values: Values) -> Contract {
+    Contract {
+        replication: Replication::Leaderless,
+        on_partition: OnPartition::Accept,
+        ack: Ack::Leader,
+        read: Read::Causal,
+        values,
+        ..Contract::default()
+    }
+}
+
 fn cluster(limits: Limits) -> Cluster {
     let mut cluster = Cluster::new(3, limits);
     cluster.elect();
     for (name, values) in [("l", Values::Register), ("counts", Values::Counter)] {
-        let contract = Contract {
-            replication: Replication::Leaderless,
-            on_partition: OnPartition::Accept,
-            ack: Ack::Leader,
-            read: Read::Causal,
-            values,
-            ..Contract::default()
-        };
+        let contract = accepting(values);
         assert!(created(call(&mut cluster, NodeId(0), name, Op::Catalog(CatalogOp::Create(contract)))).1);
     }
     cluster.run_ms(1_000);
@@ -288,14 +293,7 @@ fn requests_of_single_keys_go_together_and_copies_are_counted() {
 fn agreement_on_growing_value<const ROUNDS: usize>(segment_bytes: u64) -> [bool; ROUNDS] {
     let mut cluster = Cluster::new(3, Limits { segment_bytes, ..Limits::default() });
     cluster.elect();
-    let contract = Contract {
-        replication: Replication::Leaderless,
-        on_partition: OnPartition::Accept,
-        ack: Ack::Leader,
-        read: Read::Causal,
-        values: Values::Siblings,
-        ..Contract::default()
-    };
+    let contract = accepting(Values::Siblings);
     created(call(&mut cluster, NodeId(0), "l", Op::Catalog(CatalogOp::Create(contract))));
     cluster.run_ms(1_000);
     let mut read = values::Context::default();

@@ -196,8 +196,7 @@ pub(super) async fn undo(
         (
             Outcome::Put { revision, .. }
             | Outcome::Deleted { revision, .. }
-            | Outcome::Operated { revision, .. }
-            | Outcome::Provisional { revision, outcome: ProvisionalOutcome::Drawn { .. } },
+            | Outcome::Operated { revision, .. },
             _,
         ) => Ok(ok(
             json!({"key": listed.map(|listed| text(listed.write.key())), "revision": revision}),
