@@ -14,6 +14,8 @@ use wire::{
 };
 
 const PART_BYTES: usize = FRAME_BYTES_MAX / 2;
+/// Space in a segment of the log for its header, the state of every group, and the framing of an entry.
+const SEGMENT_OVERHEAD_BYTES: u64 = 256 * 1024;
 
 /// Splits and joins long messages.
 #[derive(Debug, Default)]
@@ -33,7 +35,8 @@ impl LongMessages {
     /// Whether a replica can take a message of this length. Its value becomes one entry, which must fit into a segment
     /// of the log.
     pub(super) fn fits(bytes: usize, limits: &Limits) -> bool {
-        bytes <= PART_BYTES || bytes <= MERGE_BYTES_MAX && bytes as u64 <= limits.segment_bytes / 4 * 3
+        !LongMessages::is_long(bytes)
+            || bytes <= MERGE_BYTES_MAX && bytes as u64 + SEGMENT_OVERHEAD_BYTES <= limits.segment_bytes
     }
 
     /// Returns the parts of a message. `boot` is the random number of this node's start.

@@ -62,6 +62,8 @@ pub struct Cluster {
     pub finalize_after_s: u64,
     /// Results of requests to shorten a state file, with their nodes.
     pub shrunk: Vec<(NodeId, Shrunk)>,
+    /// Whether a node has reported a leaderless value that is too long to replicate.
+    pub saw_too_long: bool,
     limits: Limits,
     members: Vec<NodeId>,
     network: VecDeque<(NodeId, NodeId, PeerMessage)>,
@@ -120,6 +122,7 @@ impl Cluster {
             knows: BTreeMap::new(),
             finalize_after_s: versions::FINALIZE_AFTER_S,
             shrunk: Vec::new(),
+            saw_too_long: false,
             limits,
             members,
             network: VecDeque::new(),
@@ -291,6 +294,7 @@ impl Cluster {
                     self.slow_hand_overs.push((self.now.mono_ms, id, group));
                 }
                 Output::Event(NodeEvent::Shrunk { asked: true, shrunk }) => self.shrunk.push((id, shrunk)),
+                Output::Event(NodeEvent::ValueTooLong { .. }) => self.saw_too_long = true,
                 Output::Event(_) => {}
             }
         }

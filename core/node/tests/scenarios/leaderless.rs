@@ -313,6 +313,7 @@ fn agreement_on_growing_value<const ROUNDS: usize>(segment_bytes: u64) -> [bool;
         read = values::Context::of(dot);
         cluster.cut.clear();
         cluster.run_ms(1_500);
+        assert_eq!(cluster.saw_too_long, !agree(&cluster), "a node reports why replication has stopped");
         agree(&cluster)
     })
 }
@@ -325,4 +326,9 @@ fn a_merged_value_longer_than_a_frame_does_not_stop_replication() {
 #[test]
 fn a_merged_value_longer_than_a_segment_of_the_log_stops_no_node() {
     assert_eq!(agreement_on_growing_value(6_307_840), [true, true, false]);
+}
+
+#[test]
+fn a_merged_value_that_nearly_fills_a_segment_of_the_log_is_replicated() {
+    assert_eq!(agreement_on_growing_value(7 << 20), [true; 3]);
 }
