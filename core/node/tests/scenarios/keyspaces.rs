@@ -290,6 +290,10 @@ fn forged_groups_in_a_frontier_leave_a_keyspace_usable_at_every_node() {
         assert!(groups.len() <= 1_025 && groups.contains(&home), "{groups:?}");
     }
     for node in (0..3).map(NodeId) {
+        // The rows of the frontier still have all groups.
+        let files = cluster.kill(node);
+        cluster.boot(node, files);
+        cluster.run_ms(3_000);
         let groups = groups_after_write(&mut cluster, node, [].into_iter());
         assert!(groups.len() <= 1_025 && groups.contains(&home), "{groups:?}");
     }
