@@ -245,6 +245,8 @@ class Servers:
         def agreed():
             path = f"/v1/keyspaces/{keyspace}/hash?verify=true"
             answers = [self.ask_json(node, path, timeout=20) for node in range(self.nodes)]
+            for answer in filter(None, answers):
+                assert answer.get("verified", {}).get("matches") is not False, f"files differ from the hash: {answer}"
             return all(answers) and len({(a["applied_index"], a["state_hash"]) for a in answers}) == 1
 
         wait_until("one state hash on all replicas", agreed, seconds)

@@ -38,8 +38,7 @@ LIMITS = f"""
 overlay_bytes = {8 * 1024 * 1024}
 store_cache_bytes = {8 * 1024 * 1024}
 """
-# Time limit that detects a hang. The writes take 12 s, and over 20 s on a busy machine.
-DEADLINE_S = 60
+DEADLINE_S = 30
 EVENT_ID = re.compile(rb"event: changes\nid: (\d+)\n")
 
 
