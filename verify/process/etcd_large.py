@@ -19,8 +19,8 @@ from bulk import MIB, memory_mib
 from cluster import Cluster
 
 # Largest memory that a range or a snapshot may add to a node: the store's page cache, which reading fills
-# (`store_cache_bytes`, 128 MiB by default), and the memory for the response itself.
-ADDED_MIB_MAX = 128 + 64
+# (`store_cache_bytes`, 64 MiB by default), and the memory for the response itself.
+ADDED_MIB_MAX = 64 + 64
 VALUE_BYTES = 256
 LARGE_VALUE_BYTES = 64 * 1024
 

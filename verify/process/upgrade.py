@@ -26,10 +26,11 @@ import trial
 from servers import Client, Servers, key_path, wait_until
 
 NODES = 3
-NEWEST = 5
+NEWEST = 6
 KEYSPACE = "/v1/keyspaces/default"
-# Message of the old release when it stops. The first release takes the text from the row with the cluster's version.
-REFUSAL = re.compile(f"cluster was upgraded.* cluster version {NEWEST}")
+# Message of the old release when it stops. The first release takes the text from the row with the cluster's version,
+# unless a checkpoint has raised the format of the state file.
+REFUSAL = re.compile(f"cluster was upgraded.* cluster version {NEWEST}|state.redb has format 2")
 
 
 class Writer(threading.Thread):

@@ -28,8 +28,8 @@ pub use records::RecordError;
 pub use rows::{GroupState, ReadRows, Row, RowMeta, WriteRows};
 pub use snapshot::{SnapshotPiece, SnapshotReader};
 pub use store::{
-    Checkpoint, CheckpointDone, CheckpointJob, InstallDone, InstallJob, LacksRoom, ReclaimDone, ReclaimJob,
-    STATE_FILE, ScrubJob, ShrinkDone, ShrinkJob, Shrunk, Staging, Store, StoreOptions,
+    Checkpoint, CheckpointDone, CheckpointJob, Format, InstallDone, InstallJob, LacksRoom, ReclaimDone,
+    ReclaimJob, STATE_FILE, ScrubJob, ShrinkDone, ShrinkJob, Shrunk, Staging, Store, StoreOptions,
 };
 pub use wal::{AppendError, OpenError, Recovered, RecoveredGroup, TornTail, Wal, WalOptions, WalStats};
 
@@ -51,13 +51,13 @@ pub enum StoreError {
     },
     /// The file was written by an unknown version of this program. Nothing was changed. The version that wrote it,
     /// or a newer one, can read it.
-    #[error("state store: {file} has format {found}, this build reads format {supported}")]
+    #[error("state store: {file} has format {found}, this build reads formats up to {supported}")]
     UnsupportedFormat {
         /// The file.
         file: String,
         /// Its format.
         found: u32,
-        /// The format of this build.
+        /// The newest format that this build reads.
         supported: u32,
     },
     /// A peer's snapshot is malformed, or not the expected one. This is not final: the group's rows are untouched.

@@ -20,7 +20,8 @@ use crate::{
     store::{
         engine::corrupt,
         format::{STATE_BYTES, array, decode_state, encode_state, u64_at},
-        view::{GroupSum, View, ViewRange},
+        range::ViewRange,
+        view::{GroupSum, View},
     },
 };
 

@@ -112,6 +112,7 @@ pub const DIFFERENCES_BYTES_MAX: u64 = 256 * 1024 * 1024;
 pub const RESERVED_KEY_PREFIX: [u8; 8] = [0xff; 8];
 
 /// Whether a key is reserved for the group's own records: see [`RESERVED_KEY_PREFIX`].
+#[inline]
 pub fn is_reserved_key(key: &[u8]) -> bool {
     key.starts_with(&RESERVED_KEY_PREFIX)
 }
@@ -119,6 +120,7 @@ pub fn is_reserved_key(key: &[u8]) -> bool {
 /// Whether a key belongs to a record of the group's history. Such a record is written once, at a revision of its
 /// own, by the entry that changes a client's key. Its key may be longer than a client's, and its value as long as a
 /// client's.
+#[inline]
 pub fn is_history_key(key: &[u8]) -> bool {
     key.strip_prefix(&RESERVED_KEY_PREFIX).is_some_and(|rest| matches!(rest, [b'h' | b'v', ..]))
 }
@@ -189,7 +191,7 @@ impl Default for Limits {
             overlay_bytes: 32 * MIB,
             log_bytes_per_checkpoint: 64 * MIB,
             segment_bytes: 32 * MIB,
-            store_cache_bytes: 128 * MIB as usize,
+            store_cache_bytes: 64 * MIB as usize,
             disk_free_bytes_min: 128 * MIB,
             idempotency_keys_max: 100_000,
             history_revisions_max: 1_000_000,

@@ -23,8 +23,11 @@ pub const FOURTH: u32 = 4;
 /// IDs of leases and streams that continue above those of deleted keyspaces, and leaderless messages in parts.
 pub const FIFTH: u32 = 5;
 
+/// Format 2 of the state file, which has the packed history.
+pub const SIXTH: u32 = 6;
+
 /// The newest version that this release knows. New clusters begin with it.
-pub const NEWEST: u32 = FIFTH;
+pub const NEWEST: u32 = SIXTH;
 
 /// Time for which all members must run a newer version until the upgrade is finalized automatically, in seconds.
 pub const FINALIZE_AFTER_S: u64 = 24 * 60 * 60;

@@ -15,8 +15,8 @@ pub mod space;
 use std::collections::BTreeMap;
 
 use keyspace::provisional::Records;
-use storage::{ReadRows, Store, StoreError, wal::RecoveredGroup};
-use types::{GroupId, Limits, Now, WriteBatch, WriteSeq};
+use storage::{Format, ReadRows, Store, StoreError, wal::RecoveredGroup};
+use types::{GroupId, Limits, Now, WriteBatch, WriteSeq, versions};
 
 use self::log_speed::LogSpeed;
 use crate::api::NodeConfig;
@@ -57,6 +57,13 @@ impl Disk {
 
     pub fn store(&self) -> &Store {
         &self.store
+    }
+
+    /// Lets the store write the formats of this cluster version.
+    pub fn follow_version(&mut self, cluster_version: u32) {
+        if cluster_version >= versions::SIXTH {
+            self.store.allow_format(Format::PackedHistory);
+        }
     }
 
     /// Lends the store, the log and the space to an engine for one call.

@@ -24,6 +24,11 @@ use crate::{
 };
 
 impl Node {
+    /// The format of the state file at the last checkpoint.
+    pub fn state_format(&self) -> storage::Format {
+        self.disk.store().format()
+    }
+
     /// Everything that this node knows of itself.
     pub fn status(&self, now: Now) -> NodeStatus {
         let Node { config, directory, engines, peers, .. } = self;

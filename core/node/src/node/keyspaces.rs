@@ -16,6 +16,7 @@ impl Node {
     pub(super) fn follow_catalog(&mut self, now: Now) -> Result<(), Fatal> {
         let recorded = self.known_keyspaces()?;
         self.catalog.follow_version(&self.config, self.disk.store())?;
+        self.disk.follow_version(self.catalog.cluster_version());
         for name in catalog::deleted_names(&self.config, &self.directory, &recorded) {
             self.stop_keyspace(&name)?;
         }

@@ -3,17 +3,18 @@
 use std::{collections::BTreeSet, fmt, ops::Bound, sync::Arc};
 
 use redb::{CursorError, Key, ReadableTable, Table};
-use types::GroupId;
+use types::{GroupId, limits::is_history_key};
 
 use crate::{
     DiskError, StoreError,
     segments::SegmentFiles,
     store::{
-        engine::{Engine, GROUPS, ROWS, Rows, VALUES, Values, engine_error, guarded},
+        engine::{Engine, GROUPS, ROWS, Rows, VALUES, Values, engine_error, guarded, open_history},
         format::{
-            Head, Place, corrupt_row, decode_row, decode_stored_state, encode_row, encode_stored_state,
-            is_inline, row_key,
+            Format, Head, Place, corrupt_row, decode_row, decode_stored_state, encode_row,
+            encode_stored_state, is_inline, is_inline_in_block, row_key,
         },
+        history::Packer,
         overlay::{Change, GroupOverlay, Overlay, StoredRow, Value},
         shrink::Slot,
         view::View,
@@ -22,6 +23,9 @@ use crate::{
 
 /// Number of consecutive new keys after which a cursor is tried. For a few keys it costs more than single inserts.
 const CURSOR_AFTER_KEYS: usize = 32;
+/// A run of the history takes at least one version for each such part of the cache. Checkpoints rewrite the newest run,
+/// which is cheap while the run is a small part of the cache.
+const CACHE_BYTES_PER_RUN_ROW: u64 = 2_048;
 
 /// Job that writes an immutable memtable to disk. Jobs of one store run one at a time, in the order in which they
 /// were begun.
@@ -30,6 +34,7 @@ pub struct CheckpointJob {
     pub(super) slot: Arc<Slot>,
     pub(super) segments: Arc<SegmentFiles>,
     pub(super) frozen: Arc<Overlay>,
+    pub(super) allowed: Format,
     pub(super) number: u64,
 }
 
@@ -77,14 +82,18 @@ impl CheckpointJob {
     fn write(&self, engine: &Engine) -> Result<(), StoreError> {
         let write = engine.begin_write()?;
         {
-            let mut rows = write.open_table(ROWS).map_err(engine_error)?;
-            let mut values = write.open_table(VALUES).map_err(engine_error)?;
+            let mut tables = Tables {
+                rows: write.open_table(ROWS).map_err(engine_error)?,
+                values: write.open_table(VALUES).map_err(engine_error)?,
+                history: open_history(&write, self.allowed)?,
+                run_rows_min: self.slot.options().cache_bytes as u64 / CACHE_BYTES_PER_RUN_ROW,
+            };
             let mut groups = write.open_table(GROUPS).map_err(engine_error)?;
             for (&group, overlay) in &self.frozen.groups {
                 let before = groups.get(group.0).map_err(engine_error)?;
                 let before = before.map(|stored| decode_stored_state(group, stored.value())).transpose()?;
                 let before = before.map_or(0, |state| state.revision);
-                write_group(&mut rows, &mut values, (group, before), overlay)?;
+                tables.write_group(group, before, overlay)?;
                 if let Some(state) = &overlay.state {
                     let stored = encode_stored_state(group, state);
                     groups.insert(group.0, stored.as_slice()).map_err(engine_error)?;
@@ -95,69 +104,115 @@ impl CheckpointJob {
     }
 }
 
-/// Writes rows in key order, then deletes the values that they replaced, then writes new values in revision order.
-/// A restored row may be older than the state `before`, but its value gets a new place, since the places of old
-/// revisions may be in use.
-/// The value of a moved row stays where it is.
-fn write_group(
-    rows: &mut Rows<'_>,
-    values: &mut Values<'_>,
-    (group, before): (GroupId, u64),
-    overlay: &GroupOverlay,
-) -> Result<(), StoreError> {
-    let moved: BTreeSet<_> =
-        overlay.changes.entries().filter_map(|(_, change)| place_of_moved(change)).collect();
-    let mut replaced = Vec::new();
-    let mut placed = Vec::new();
-    let changes = (0..).zip(overlay.changes.range(&[], None)).map(|(number, (key, change))| {
-        let row_key = row_key(group, key);
-        let Change::Put(row) = change else { return (row_key, None) };
-        let (place, value) = match &row.value {
-            Value::Placed(place) => (Some(*place), &[][..]),
-            Value::Held(value) if is_inline(&row_key, row.meta.value_bytes) => (None, &value[..]),
-            Value::Held(value) => {
-                let place = Place { revision: row.meta.mod_revision.max(before + 1), number };
-                placed.push((place, &value[..]));
-                (Some(place), &value[..])
-            }
-        };
-        let bytes = encode_row(&row_key, &Head { meta: row.meta, place }, value);
-        (row_key, Some(bytes))
-    });
-    write_sorted(rows, changes, |row_key, old| {
-        if let Some(place) = decode_row(&row_key, old)?.0.place.filter(|place| !moved.contains(place)) {
-            replaced.push((place, row_key));
-        }
-        Ok(())
-    })?;
-    replaced.sort_unstable();
-    for (place, row_key) in replaced {
-        if values.remove(&place.key(group)).map_err(engine_error)?.is_none() {
-            return Err(corrupt_row(&row_key, "its value is missing"));
-        }
-    }
-    placed.sort_unstable_by_key(|(place, _)| *place);
-    let placed = placed.into_iter().map(|(place, value)| (place.key(group), Some(value)));
-    write_sorted(values, placed, |_, _| panic!("two values of group {group} in one place"))
+/// The tables that a checkpoint changes.
+struct Tables<'txn> {
+    rows: Rows<'txn>,
+    values: Values<'txn>,
+    /// `None` in format 1, whose history is in `rows`.
+    history: Option<Packer<'txn>>,
+    /// See [`Packer::insert`].
+    run_rows_min: u64,
 }
 
-/// Writes changes whose keys ascend; a change without a value removes its key. `replaced` gets each previous value.
+impl Tables<'_> {
+    /// Writes rows in key order, then deletes the values that they replaced, then writes new values in revision order.
+    /// `before` is the group's revision in the last checkpoint. A restored row may be older, but its value gets a new
+    /// place, since the places of old revisions may be in use. The value of a moved row stays where it is.
+    fn write_group(&mut self, group: GroupId, before: u64, overlay: &GroupOverlay) -> Result<(), StoreError> {
+        let moved: BTreeSet<_> =
+            overlay.changes.entries().filter_map(|(_, change)| place_of_moved(change)).collect();
+        let (mut placed, mut freed) = (Vec::new(), Vec::new());
+        let (mut packed, mut deleted) = (Vec::new(), Vec::new());
+        let packs = self.history.is_some();
+        let changes = (0..).zip(overlay.changes.sorted()).filter_map(|(number, (key, change))| {
+            let is_packed = packs && is_history_key(key);
+            let table_key = if is_packed { Vec::new() } else { row_key(group, key) };
+            let Change::Put(StoredRow { meta, value }) = change else {
+                deleted.extend(is_packed.then_some(key));
+                return (!is_packed).then_some((table_key, None, key));
+            };
+            let fits = match is_packed {
+                true => is_inline_in_block(key, meta.value_bytes),
+                false => is_inline(&table_key, meta.value_bytes),
+            };
+            let (place, inline) = match value {
+                Value::Placed(place) => (Some(*place), &[][..]),
+                Value::Held(value) if fits => (None, &value[..]),
+                Value::Held(value) => {
+                    let place = Place { revision: meta.mod_revision.max(before + 1), number };
+                    placed.push((place, &value[..]));
+                    (Some(place), &[][..])
+                }
+            };
+            let head = Head { meta: *meta, place };
+            if is_packed {
+                packed.push((key, head, inline));
+                return None;
+            }
+            let bytes = encode_row(&table_key, &head, inline);
+            Some((table_key, Some(bytes), key))
+        });
+        write_sorted(&mut self.rows, changes, |key, table_key, old| {
+            freed.extend(decode_row(table_key, old)?.0.place.map(|place| (place, key)));
+            Ok(())
+        })?;
+        if let Some(history) = &mut self.history {
+            deleted.extend(overlay.rewritten.iter().map(Vec::as_slice));
+            deleted.sort_unstable();
+            deleted.dedup();
+            let deleted = remove_rows(&mut self.rows, group, deleted, &mut freed)?;
+            history.remove(group, deleted, &mut freed)?;
+            history.insert((group, before + 1), &packed, self.run_rows_min)?;
+        }
+        freed.retain(|(place, _)| !moved.contains(place));
+        freed.sort_unstable_by_key(|(place, _)| *place);
+        for (place, key) in freed {
+            if self.values.remove(&place.key(group)).map_err(engine_error)?.is_none() {
+                return Err(corrupt_row(&row_key(group, key), "its value is missing"));
+            }
+        }
+        placed.sort_unstable_by_key(|(place, _)| *place);
+        let placed = placed.into_iter().map(|(place, value)| (place.key(group), Some(value), ()));
+        write_sorted(&mut self.values, placed, |(), _, _| panic!("two values of group {group} in one place"))
+    }
+}
+
+/// Removes rows of the history that format 1 wrote. Returns the keys that the table does not have.
+fn remove_rows<'a>(
+    rows: &mut Rows<'_>,
+    group: GroupId,
+    keys: Vec<&'a [u8]>,
+    freed: &mut Vec<(Place, &'a [u8])>,
+) -> Result<Vec<&'a [u8]>, StoreError> {
+    let mut absent = Vec::new();
+    for key in keys {
+        let row_key = row_key(group, key);
+        match rows.remove(row_key.as_slice()).map_err(engine_error)? {
+            Some(old) => freed.extend(decode_row(&row_key, old.value())?.0.place.map(|place| (place, key))),
+            None => absent.push(key),
+        }
+    }
+    Ok(absent)
+}
+
+/// Writes changes whose keys ascend; a change without a value removes its key. `replaced` gets the tag and the key
+/// of each change that had a previous value, and that value.
 ///
-/// Many new keys fall between the same two old ones: events of the history, values, imported keys. A cursor builds
+/// Many new keys fall between the same two old ones: values and imported keys. A cursor builds
 /// their pages once, where single inserts would each search the tree and rewrite a page.
-fn write_sorted<K: Key + 'static, B: AsRef<[u8]>>(
+fn write_sorted<K: Key + 'static, Tag>(
     table: &mut Table<'_, K, &'static [u8]>,
-    changes: impl Iterator<Item = (B, Option<impl AsRef<[u8]>>)>,
-    mut replaced: impl FnMut(B, &[u8]) -> Result<(), StoreError>,
+    changes: impl Iterator<Item = (impl AsRef<[u8]>, Option<impl AsRef<[u8]>>, Tag)>,
+    mut replaced: impl FnMut(Tag, &[u8], &[u8]) -> Result<(), StoreError>,
 ) -> Result<(), StoreError> {
     let (mut changes, mut new_keys) = (changes.peekable(), 0);
-    while let Some((key, value)) = changes.next() {
+    while let Some((key, value, tag)) = changes.next() {
         let old = match value {
             Some(value) => table.insert(K::from_bytes(key.as_ref()), value.as_ref()),
             None => table.remove(K::from_bytes(key.as_ref())),
         };
         if let Some(old) = old.map_err(engine_error)? {
-            replaced(key, old.value())?;
+            replaced(tag, key.as_ref(), old.value())?;
             new_keys = 0;
             continue;
         }
@@ -166,7 +221,7 @@ fn write_sorted<K: Key + 'static, B: AsRef<[u8]>>(
             new_keys = 0;
             let mut gap =
                 table.lower_bound_mut(Bound::Excluded(K::from_bytes(key.as_ref()))).map_err(engine_error)?;
-            while let Some((key, Some(value))) = changes.peek() {
+            while let Some((key, Some(value), _)) = changes.peek() {
                 match gap.insert_before(K::from_bytes(key.as_ref()), value.as_ref()) {
                     Err(CursorError::UnorderedKey) => break,
                     inserted => inserted.map_err(engine_error)?,

@@ -9,13 +9,17 @@ use std::{
     sync::Arc,
 };
 
-use redb::{Database, ReadableDatabase, StorageBackend, Table, TableDefinition, WriteTransaction};
+use redb::{
+    Database, ReadTransaction, ReadableDatabase, ReadableTable, StorageBackend, Table, TableDefinition,
+    WriteTransaction,
+};
 
 use crate::{
     DiskError, File, Files, StoreError,
     store::{
         StoreOptions,
-        format::{FORMAT, ValueKey},
+        format::{Format, ValueKey},
+        history::Packer,
     },
 };
 
@@ -70,22 +74,9 @@ impl Engine {
         guarded(|| {
             let database = open_database(&file, options.cache_bytes)?;
             let engine = Engine { database, file, files };
-            engine.check_format()?;
+            read_format(&engine.database.begin_read().map_err(engine_error)?)?;
             Ok(engine)
         })
-    }
-
-    fn check_format(&self) -> Result<(), StoreError> {
-        let read = self.database.begin_read().map_err(engine_error)?;
-        let table = read.open_table(META).map_err(engine_error)?;
-        let found = table.get(FORMAT_KEY).map_err(engine_error)?;
-        match found.map(|found| found.value()) {
-            Some(FORMAT) => Ok(()),
-            Some(found) => {
-                Err(StoreError::UnsupportedFormat { file: STATE_FILE.into(), found, supported: FORMAT })
-            }
-            None => Err(corrupt("it does not say which format it has".into())),
-        }
     }
 
     /// Creates a database without tables under the temporary name. The caller fills and renames it.
@@ -139,20 +130,47 @@ pub(super) fn required_bytes(rows: u64, value_bytes: u64, file_bytes: u64) -> u6
 fn create(files: &Arc<dyn Files>) -> Result<(), StoreError> {
     let database = open_database(&files.create(NEW_STATE_FILE)?, 0)?;
     let write = begin_write(&database)?;
-    create_tables(&write)?;
+    create_tables(&write, Format::First)?;
     write.commit().map_err(engine_error)?;
     database.close().map_err(engine_error)?;
     Ok(files.rename(NEW_STATE_FILE, STATE_FILE)?)
 }
 
 /// Creates the tables, and records their format.
-pub(super) fn create_tables(write: &WriteTransaction) -> Result<(), StoreError> {
+pub(super) fn create_tables(write: &WriteTransaction, format: Format) -> Result<(), StoreError> {
     write.open_table(ROWS).map_err(engine_error)?;
     write.open_table(VALUES).map_err(engine_error)?;
     write.open_table(GROUPS).map_err(engine_error)?;
     let mut table = write.open_table(META).map_err(engine_error)?;
-    table.insert(FORMAT_KEY, FORMAT).map_err(engine_error)?;
+    table.insert(FORMAT_KEY, format as u32).map_err(engine_error)?;
     Ok(())
+}
+
+/// Returns the format of the database.
+pub(super) fn read_format(read: &ReadTransaction) -> Result<Format, StoreError> {
+    format_in(&read.open_table(META).map_err(engine_error)?)
+}
+
+fn format_in(meta: &impl ReadableTable<&'static str, u32>) -> Result<Format, StoreError> {
+    let found = meta.get(FORMAT_KEY).map_err(engine_error)?;
+    let found = found.ok_or_else(|| corrupt("it does not say which format it has".into()))?.value();
+    let [.., newest] = Format::ALL;
+    let unsupported =
+        || StoreError::UnsupportedFormat { file: STATE_FILE.into(), found, supported: newest as u32 };
+    Format::ALL.into_iter().find(|format| *format as u32 == found).ok_or_else(unsupported)
+}
+
+/// Raises the database's format to `allowed`, if it is lower. Returns the packed history, if the format has one.
+pub(super) fn open_history(
+    write: &WriteTransaction,
+    allowed: Format,
+) -> Result<Option<Packer<'_>>, StoreError> {
+    let mut meta = write.open_table(META).map_err(engine_error)?;
+    let found = format_in(&meta)?;
+    if found < allowed {
+        meta.insert(FORMAT_KEY, allowed as u32).map_err(engine_error)?;
+    }
+    (found.max(allowed) >= Format::PackedHistory).then(|| Packer::open(write)).transpose()
 }
 
 fn open_database(file: &Arc<dyn File>, cache_bytes: usize) -> Result<Database, StoreError> {

@@ -9,11 +9,23 @@ use crate::{
     GroupState, RowMeta, StoreError,
     rows::{RECORD_BYTES_MAX, lease_number, lease_of_number},
     segments::is_stream_key,
-    store::engine::corrupt,
+    store::{engine::corrupt, history::is_event_key},
 };
 
-/// The version of the layout that this build writes and reads.
-pub(super) const FORMAT: u32 = 1;
+/// Version of the state file's layout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Format {
+    /// The layout of commit b7708da. A new file has it.
+    First = 1,
+    /// Adds the packed history. Rows that format 1 wrote stay where they are.
+    PackedHistory = 2,
+}
+
+impl Format {
+    /// All formats that this build reads, the newest last.
+    pub(super) const ALL: [Format; 2] = [Format::First, Format::PackedHistory];
+}
+
 /// Longest value that is stored in the row itself.
 pub(super) const INLINE_BYTES_MAX: u64 = RECORD_BYTES_MAX as u64;
 /// Bytes of a row before an inline value.
@@ -55,6 +67,11 @@ pub(super) struct Head {
 /// Whether a value of this length is stored in its row.
 pub(super) fn is_inline(row_key: &[u8], value_bytes: u64) -> bool {
     value_bytes <= INLINE_BYTES_MAX || row_key.get(8..).is_some_and(is_stream_key)
+}
+
+/// Whether a value of this length is stored in its block of the packed history.
+pub(super) fn is_inline_in_block(key: &[u8], value_bytes: u64) -> bool {
+    value_bytes <= INLINE_BYTES_MAX || is_event_key(key)
 }
 
 /// Key in the `rows` table: the group big-endian, then the key.
@@ -128,7 +145,7 @@ fn group_text(bytes: &[u8]) -> String {
     }
 }
 
-fn checksum(row_key: &[u8], fields: &[u8]) -> u32 {
+pub(super) fn checksum(row_key: &[u8], fields: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(row_key);
     hasher.update(fields);

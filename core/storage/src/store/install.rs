@@ -3,15 +3,21 @@
 
 use std::{fmt, sync::Arc};
 
-use types::{GroupId, LogPosition};
+use types::{GroupId, LogPosition, limits::is_history_key};
 
 use crate::{
     File, Files, GroupState, RowMeta, StoreError,
     segments::{Block, SegmentFiles},
     snapshot::{HEADER_BYTES, PIECE_BYTES_MAX, SnapshotDecoder, piece_bytes},
     store::{
-        engine::{Engine, GROUPS, ROWS, Rows, VALUES, Values, engine_error, guarded, required_bytes},
-        format::{Head, Place, ValueKey, encode_row, encode_stored_state, is_inline, row_key},
+        engine::{
+            Engine, GROUPS, ROWS, Rows, VALUES, Values, engine_error, guarded, open_history, required_bytes,
+        },
+        format::{
+            Format, Head, Place, ValueKey, encode_row, encode_stored_state, is_inline, is_inline_in_block,
+            row_key,
+        },
+        history::Appender,
         shrink::Slot,
         view::View,
     },
@@ -143,6 +149,7 @@ pub struct InstallJob {
     pub(super) segments: Arc<SegmentFiles>,
     pub(super) staged: Staging,
     pub(super) state: GroupState,
+    pub(super) allowed: Format,
     pub(super) number: u64,
 }
 
@@ -201,7 +208,11 @@ impl InstallJob {
             let mut values = write.open_table(VALUES).map_err(engine_error)?;
             let mut groups = write.open_table(GROUPS).map_err(engine_error)?;
             remove_group(&mut rows, &mut values, group)?;
-            self.insert_staged(&mut rows, &mut values)?;
+            let mut history = open_history(&write, self.allowed)?;
+            history.as_mut().map_or(Ok(()), |history| history.remove_all(group))?;
+            let mut history = history.map(|history| Appender::new(history, group));
+            self.insert_staged(&mut rows, &mut values, history.as_mut())?;
+            history.map_or(Ok(()), Appender::finish)?;
             let stored = encode_stored_state(group, &self.state);
             groups.insert(group.0, stored.as_slice()).map_err(engine_error)?;
         }
@@ -210,19 +221,33 @@ impl InstallJob {
 
     /// Reads the staged pieces, and inserts their rows in key order. Values get places in the same order, under the
     /// snapshot's revision; later writes have higher revisions.
-    fn insert_staged(&self, rows: &mut Rows<'_>, values: &mut Values<'_>) -> Result<(), StoreError> {
+    fn insert_staged(
+        &self,
+        rows: &mut Rows<'_>,
+        values: &mut Values<'_>,
+        mut history: Option<&mut Appender<'_>>,
+    ) -> Result<(), StoreError> {
         let group = self.staged.group;
         let mut decoder = SnapshotDecoder::new(group);
         let mut number = 0;
         let mut insert = |key: &[u8], meta: &RowMeta, value: &[u8]| {
             let row_key = row_key(group, key);
             let revision = self.state.revision;
-            let place = (!is_inline(&row_key, meta.value_bytes)).then_some(Place { revision, number });
+            let history = history.as_mut().filter(|_| is_history_key(key));
+            let fits = match history {
+                Some(_) => is_inline_in_block(key, meta.value_bytes),
+                None => is_inline(&row_key, meta.value_bytes),
+            };
+            let place = (!fits).then_some(Place { revision, number });
             if let Some(place) = place {
                 values.insert(&place.key(group), value).map_err(engine_error)?;
                 number += 1;
             }
-            let bytes = encode_row(&row_key, &Head { meta: *meta, place }, value);
+            let head = Head { meta: *meta, place };
+            if let Some(history) = history {
+                return history.push((key, head, value));
+            }
+            let bytes = encode_row(&row_key, &head, value);
             rows.insert(row_key.as_slice(), bytes.as_slice()).map_err(engine_error)?;
             Ok(())
         };

@@ -1,9 +1,9 @@
 //! The memtable: applied writes that are not in a checkpoint yet, as an ordered table in memory.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use types::GroupId;
+use types::{GroupId, limits::is_history_key};
 
 use crate::{
     GroupState, Row, RowMeta,
@@ -44,6 +44,8 @@ pub(super) struct GroupOverlay {
     /// State after the last entry; `None` before the first entry ended.
     pub state: Option<GroupState>,
     pub changes: Table<Change>,
+    /// Keys of the history that were deleted and then written again. The checkpoint may have their old rows.
+    pub rewritten: BTreeSet<Vec<u8>>,
     pub tails: Tails,
     bytes: u64,
 }
@@ -105,9 +107,9 @@ impl Overlay {
     pub fn range<'a>(
         &'a self,
         group: GroupId,
-        start: &[u8],
-        end: Option<&[u8]>,
-    ) -> Option<impl Iterator<Item = (&'a [u8], &'a Change)> + use<'a>> {
+        start: &'a [u8],
+        end: Option<&'a [u8]>,
+    ) -> Option<impl Iterator<Item = (&'a [u8], &'a Change)>> {
         Some(self.groups.get(&group)?.changes.range(start, end))
     }
 
@@ -143,6 +145,7 @@ impl Overlay {
             let group = self.groups.entry(id).or_default();
             group.state = newer.state.or(group.state);
             group.tails.merge(newer.tails);
+            group.rewritten.extend(newer.rewritten);
             for (key, change) in newer.changes.entries() {
                 self.set(id, key, change.clone());
             }
@@ -153,7 +156,11 @@ impl Overlay {
         let group = self.groups.entry(group).or_default();
         let key_bytes = key.len();
         let added = counted_bytes(key_bytes, &change);
+        let is_put = matches!(change, Change::Put(_));
         let old = group.changes.insert(key, change);
+        if is_put && matches!(old, Some(Change::Delete)) && is_history_key(key) {
+            group.rewritten.insert(key.to_vec());
+        }
         let removed = old.map_or(0, |old| counted_bytes(key_bytes, &old));
         group.bytes = group.bytes + added - removed;
         self.bytes = self.bytes + added - removed;

@@ -12,8 +12,8 @@ use crate::{
     StoreError,
     segments::SegmentFiles,
     store::{
-        engine::{Engine, GROUPS, ROWS, VALUES, engine_error, guarded},
-        format::{Place, ValueKey, decode_row, row_key},
+        engine::{Engine, GROUPS, ROWS, VALUES, engine_error, guarded, open_history},
+        format::{Format, Place, ValueKey, decode_row, row_key},
         shrink::Slot,
         view::View,
     },
@@ -76,18 +76,24 @@ impl ReclaimJob {
                 for row in range.take(ROWS_PER_JOB) {
                     let (key, row) = row.map_err(engine_error)?;
                     let (head, _) = decode_row(key.value(), row.value())?;
-                    places.extend(head.place.map(|place| place.key(self.group)));
+                    places.extend(head.place);
                     keys.push(key.value().to_vec());
                 }
             }
             for key in &keys {
                 rows.remove(key.as_slice()).map_err(engine_error)?;
             }
+            let rows_left = ROWS_PER_JOB - keys.len();
+            over = match open_history(&write, Format::First)? {
+                Some(mut history) if rows_left > 0 => {
+                    history.remove_some(self.group, rows_left, &mut places)?
+                }
+                _ => rows_left > 0,
+            };
             places.sort_unstable();
             for place in &places {
-                values.remove(place).map_err(engine_error)?;
+                values.remove(&place.key(self.group)).map_err(engine_error)?;
             }
-            over = keys.len() < ROWS_PER_JOB;
             if over {
                 // Also removes values without a row, if there are any.
                 let first = Place { revision: 0, number: 0 }.key(self.group);

@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
-use redb::{ReadableDatabase, ReadableTable, WriteTransaction};
+use redb::{Key, ReadTransaction, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
 
 use crate::{
     DiskError, StoreError,
@@ -18,9 +18,10 @@ use crate::{
         StoreOptions,
         engine::{
             Engine, GROUPS, NEW_STATE_FILE, ROWS, STATE_FILE, VALUES, create_tables, engine_error, guarded,
-            is_out_of_space,
+            is_out_of_space, read_format,
         },
-        format::ValueKey,
+        format::Format,
+        history::{BLOCKS, RUNS},
         view::View,
     },
 };
@@ -44,6 +45,10 @@ impl Slot {
 
     fn lock(&self) -> MutexGuard<'_, Arc<Engine>> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn options(&self) -> StoreOptions {
+        self.options
     }
 
     pub fn engine(&self) -> Arc<Engine> {
@@ -201,26 +206,31 @@ fn copy(old: &Engine, options: StoreOptions, leaves_bytes: u64) -> Result<Engine
 fn copy_tables(old: &Engine, write: &WriteTransaction, leaves_bytes: u64) -> Result<bool, StoreError> {
     let read = old.database.begin_read().map_err(engine_error)?;
     let mut room = Room { engine: old, leaves_bytes, copied_bytes: 0 };
-    create_tables(write)?;
-    let mut groups = write.open_table(GROUPS).map_err(engine_error)?;
-    for entry in read.open_table(GROUPS).map_err(engine_error)?.iter().map_err(engine_error)? {
-        let (group, state) = entry.map_err(engine_error)?;
-        groups.insert(group.value(), state.value()).map_err(engine_error)?;
+    let format = read_format(&read)?;
+    create_tables(write, format)?;
+    let mut copied = copy_table(&read, write, GROUPS, &mut room)?
+        && copy_table(&read, write, ROWS, &mut room)?
+        && copy_table(&read, write, VALUES, &mut room)?;
+    if format >= Format::PackedHistory {
+        copied = copied
+            && copy_table(&read, write, RUNS, &mut room)?
+            && copy_table(&read, write, BLOCKS, &mut room)?;
     }
-    let mut rows = write.open_table(ROWS).map_err(engine_error)?;
-    for entry in read.open_table(ROWS).map_err(engine_error)?.iter().map_err(engine_error)? {
-        let (key, row) = entry.map_err(engine_error)?;
-        rows.insert(key.value(), row.value()).map_err(engine_error)?;
-        if !room.is_left_after(key.value().len() + row.value().len())? {
-            return Ok(false);
-        }
-    }
-    let mut values = write.open_table(VALUES).map_err(engine_error)?;
-    for entry in read.open_table(VALUES).map_err(engine_error)?.iter().map_err(engine_error)? {
-        let (place, value) = entry.map_err(engine_error)?;
-        let place: &ValueKey = place.value();
-        values.insert(place, value.value()).map_err(engine_error)?;
-        if !room.is_left_after(value.value().len())? {
+    Ok(copied)
+}
+
+/// Copies one table. Returns false if the disk became too full.
+fn copy_table<K: Key + 'static>(
+    read: &ReadTransaction,
+    write: &WriteTransaction,
+    table: TableDefinition<'_, K, &'static [u8]>,
+    room: &mut Room<'_>,
+) -> Result<bool, StoreError> {
+    let mut copy = write.open_table(table).map_err(engine_error)?;
+    for entry in read.open_table(table).map_err(engine_error)?.iter().map_err(engine_error)? {
+        let (key, value) = entry.map_err(engine_error)?;
+        copy.insert(key.value(), value.value()).map_err(engine_error)?;
+        if !room.is_left_after(K::as_bytes(&key.value()).as_ref().len() + value.value().len())? {
             return Ok(false);
         }
     }

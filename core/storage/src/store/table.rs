@@ -1,86 +1,140 @@
-//! The table of a memtable: ordered by key, with an index by hash.
+//! The table of a memtable: keys are found by hash, and are ordered only when a scan needs them.
 //!
-//! One put of a client looks its key up five times. A search in key order follows a pointer for each of some thirty
-//! comparisons, and a search among hashes follows none. Keys with equal hashes cost one search in key order, so no
-//! choice of keys makes the table slow.
+//! One put of a client looks its key up five times, and adds two rows to the history. A search in key order follows a
+//! pointer for each of some thirty comparisons, and a search by hash reads one cache line. Keys that do not fit into
+//! their bucket cost one search in key order, so no choice of keys makes the table slow.
 
 use std::{
-    collections::{BTreeMap, btree_map::Entry},
-    mem,
+    collections::BTreeMap,
+    iter, mem,
     ops::Bound,
-    sync::Arc,
+    sync::{Mutex, MutexGuard, PoisonError},
 };
 
-use types::limits::is_history_key;
+use types::limits::RESERVED_KEY_PREFIX;
 use xxhash_rust::xxh3::xxh3_64;
+
+use super::key::Key;
 
 /// Entries of one allocation. A table that grows copies no more than these.
 const CHUNK_ENTRIES: usize = 256;
+/// Slots of a bucket. On average, at most half of them are in use.
+const SLOTS: usize = 8;
+/// Fewest and most entries that a scan takes from the order at once.
+const BATCH_MIN: usize = 4;
+const BATCH_MAX: usize = 256;
 
 /// Values by key. Entries are never removed, so each keeps its number.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Table<V> {
-    chunks: Vec<Vec<(Arc<[u8]>, V)>>,
-    by_key: BTreeMap<Arc<[u8]>, usize>,
-    /// The first entry with each hash.
-    by_hash: BTreeMap<u32, usize>,
+    chunks: Vec<Vec<(Key, V)>>,
+    len: usize,
+    /// Empty, or a power of two of buckets. The low bits of a key's hash select its bucket.
+    buckets: Vec<Bucket>,
+    /// Entries whose bucket is full.
+    spilled: BTreeMap<Key, u32>,
+    order: Mutex<Order>,
 }
 
-/// The hash of a key; `None` for records of the history, which are written once and seldom read.
-fn hash(key: &[u8]) -> Option<u32> {
-    (!is_history_key(key)).then(|| xxh3_64(key) as u32)
+/// Hashes and numbers of entries, filled from the front.
+#[derive(Clone, Copy, Debug)]
+#[repr(align(64))]
+struct Bucket([(u32, u32); SLOTS]);
+
+/// The number in an unused slot.
+const UNUSED: u32 = u32::MAX;
+
+/// The order of the keys. Each entry is in one of the two fields.
+#[derive(Clone, Debug, Default)]
+struct Order {
+    by_key: BTreeMap<Key, u32>,
+    /// Entries that no scan has needed yet, by their [`section`].
+    waiting: BTreeMap<u16, Vec<u32>>,
+}
+
+/// The part of the key order that a key is in: clients' keys, or one kind of reserved key.
+fn section(key: &[u8]) -> u16 {
+    key.strip_prefix(&RESERVED_KEY_PREFIX).and_then(<[u8]>::first).map_or(0, |kind| 1 + u16::from(*kind))
+}
+
+fn hash(key: &[u8]) -> u32 {
+    xxh3_64(key) as u32
 }
 
 impl<V> Default for Table<V> {
     fn default() -> Table<V> {
-        Table { chunks: Vec::new(), by_key: BTreeMap::new(), by_hash: BTreeMap::new() }
+        Table {
+            chunks: Vec::new(),
+            len: 0,
+            buckets: Vec::new(),
+            spilled: BTreeMap::new(),
+            order: Mutex::default(),
+        }
+    }
+}
+
+impl<V: Clone> Clone for Table<V> {
+    fn clone(&self) -> Table<V> {
+        let (chunks, buckets, spilled) = (self.chunks.clone(), self.buckets.clone(), self.spilled.clone());
+        Table { chunks, len: self.len, buckets, spilled, order: Mutex::new(self.order().clone()) }
     }
 }
 
 impl<V> Table<V> {
     pub fn len(&self) -> usize {
-        self.by_key.len()
+        self.len
     }
 
     pub fn get(&self, key: &[u8]) -> Option<&V> {
-        if let Some(hash) = hash(key) {
-            let (first, value) = self.entry(*self.by_hash.get(&hash)?);
-            if first == key {
-                return Some(value);
-            }
-        }
-        self.by_key.get(key).map(|number| self.entry(*number).1)
+        self.find(hash(key), key).map(|number| &self.entry(number).1)
     }
 
     /// Sets the value of a key, and returns the previous value.
     pub fn insert(&mut self, key: &[u8], value: V) -> Option<V> {
-        let next = self.len();
-        let first = hash(key).map(|hash| *self.by_hash.entry(hash).or_insert(next));
-        let number = match first.filter(|first| *first < next && self.entry(*first).0 == key) {
-            Some(first) => first,
-            None => match self.by_key.entry(key.into()) {
-                Entry::Occupied(known) => *known.get(),
-                Entry::Vacant(new) => {
-                    self.chunks.resize_with(next / CHUNK_ENTRIES + 1, || {
-                        Vec::with_capacity(next.min(CHUNK_ENTRIES))
-                    });
-                    self.chunks[next / CHUNK_ENTRIES].push((new.key().clone(), value));
-                    new.insert(next);
-                    return None;
-                }
-            },
-        };
-        Some(mem::replace(&mut self.chunks[number / CHUNK_ENTRIES][number % CHUNK_ENTRIES].1, value))
+        let hash = hash(key);
+        if let Some(number) = self.find(hash, key) {
+            let number = number as usize;
+            return Some(mem::replace(
+                &mut self.chunks[number / CHUNK_ENTRIES][number % CHUNK_ENTRIES].1,
+                value,
+            ));
+        }
+        if self.len >= self.buckets.len() * SLOTS / 2 {
+            self.grow();
+        }
+        let number = u32::try_from(self.len).expect("a memtable has fewer than 4 billion keys");
+        let capacity = self.len.min(CHUNK_ENTRIES);
+        self.chunks.resize_with(self.len / CHUNK_ENTRIES + 1, || Vec::with_capacity(capacity));
+        self.chunks[self.len / CHUNK_ENTRIES].push((key.into(), value));
+        self.len += 1;
+        self.index(hash, number);
+        let order = self.order.get_mut().unwrap_or_else(PoisonError::into_inner);
+        order.waiting.entry(section(key)).or_default().push(number);
+        None
     }
 
     /// The entries from `start` to before `end`, in key order. `start` is not above `end`.
     pub fn range<'a>(
         &'a self,
-        start: &[u8],
-        end: Option<&[u8]>,
-    ) -> impl Iterator<Item = (&'a [u8], &'a V)> + use<'a, V> {
-        let bounds = (Bound::Included(start), end.map_or(Bound::Unbounded, Bound::Excluded));
-        self.by_key.range::<[u8], _>(bounds).map(|(key, number)| (&**key, self.entry(*number).1))
+        start: &'a [u8],
+        end: Option<&'a [u8]>,
+    ) -> impl Iterator<Item = (&'a [u8], &'a V)> {
+        let Order { by_key, waiting } = &mut *self.order();
+        for (_, numbers) in waiting.range_mut(section(start)..=end.map_or(u16::MAX, section)) {
+            by_key.extend(numbers.drain(..).map(|number| (self.entry(number).0.clone(), number)));
+        }
+        // The lock is not held between batches, so the caller may start other scans.
+        let (mut from, end) = (Some(Bound::Included(start)), end.map_or(Bound::Unbounded, Bound::Excluded));
+        let mut most = BATCH_MIN;
+        let batches = iter::from_fn(move || {
+            let bounds = (from?, end);
+            let batch: Vec<u32> =
+                self.order().by_key.range::<[u8], _>(bounds).take(most).map(|(_, number)| *number).collect();
+            from = batch.get(most - 1).map(|last| Bound::Excluded(&*self.entry(*last).0));
+            most = BATCH_MAX.min(4 * most);
+            Some(batch)
+        });
+        batches.flatten().map(|number| self.entry(number)).map(|(key, value)| (&**key, value))
     }
 
     /// All entries, the oldest key first.
@@ -88,14 +142,59 @@ impl<V> Table<V> {
         self.chunks.iter().flatten().map(|(key, value)| (&**key, value))
     }
 
-    fn entry(&self, number: usize) -> (&[u8], &V) {
-        let (key, value) = &self.chunks[number / CHUNK_ENTRIES][number % CHUNK_ENTRIES];
-        (key, value)
+    /// All entries in key order. It takes no lock, so it delays no scan of another thread.
+    pub fn sorted(&self) -> Vec<(&[u8], &V)> {
+        let mut sections: BTreeMap<u16, Vec<_>> = BTreeMap::new();
+        self.entries().for_each(|entry| sections.entry(section(entry.0)).or_default().push(entry));
+        // Some sections are in order already, which the sort notices at once.
+        sections.values_mut().for_each(|entries| entries.sort_unstable_by_key(|(key, _)| *key));
+        sections.into_values().flatten().collect()
+    }
+
+    fn find(&self, hash: u32, key: &[u8]) -> Option<u32> {
+        let bucket = self.buckets.get(hash as usize & self.buckets.len().wrapping_sub(1))?;
+        for (other, number) in bucket.0 {
+            if number == UNUSED {
+                return None;
+            }
+            if other == hash && *self.entry(number).0 == *key {
+                return Some(number);
+            }
+        }
+        self.spilled.get(key).copied()
+    }
+
+    fn index(&mut self, hash: u32, number: u32) {
+        let bucket = hash as usize & (self.buckets.len() - 1);
+        match self.buckets[bucket].0.iter_mut().find(|(_, number)| *number == UNUSED) {
+            Some(slot) => *slot = (hash, number),
+            None => drop(self.spilled.insert(self.entry(number).0.clone(), number)),
+        }
+    }
+
+    /// Doubles the number of buckets.
+    fn grow(&mut self) {
+        let buckets = vec![Bucket([(0, UNUSED); SLOTS]); (2 * self.buckets.len()).max(1)];
+        let slots = mem::replace(&mut self.buckets, buckets).into_iter().flat_map(|bucket| bucket.0);
+        let spilled = mem::take(&mut self.spilled).into_iter().map(|(key, number)| (hash(&key), number));
+        for (hash, number) in slots.filter(|(_, number)| *number != UNUSED).chain(spilled) {
+            self.index(hash, number);
+        }
+    }
+
+    fn entry(&self, number: u32) -> &(Key, V) {
+        &self.chunks[number as usize / CHUNK_ENTRIES][number as usize % CHUNK_ENTRIES]
+    }
+
+    fn order(&self) -> MutexGuard<'_, Order> {
+        self.order.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::{collection::vec, prelude::*};
+
     use super::*;
 
     #[test]
@@ -111,5 +210,47 @@ mod tests {
         );
         assert_eq!([table.get(&one), table.get(&other)], [Some(&3), Some(&4)]);
         assert!(table.range(&[], None).eq([(&one[..], &3), (&other[..], &4)]));
+    }
+
+    #[test]
+    fn keys_of_a_full_bucket_are_found_while_the_table_grows() {
+        let keys: Vec<_> =
+            (0_u64..).map(u64::to_be_bytes).filter(|key| hash(key) & 31 == 0).take(600).collect();
+        let mut table = Table::default();
+        for (count, key) in keys.iter().enumerate() {
+            assert_eq!(table.insert(key, count), None);
+            assert!(keys.iter().enumerate().all(|(at, key)| table.get(key) == (at <= count).then_some(&at)));
+        }
+        assert!(table.spilled.len() > 500);
+    }
+
+    fn key() -> impl Strategy<Value = Vec<u8>> {
+        let prefix = prop_oneof![Just(0), Just(7), Just(8), Just(8)];
+        let rest = vec(prop_oneof![Just(0_u8), Just(b'h'), Just(b'v'), Just(0xff)], 0..4);
+        let padding = prop_oneof![Just(0), 35..40_usize];
+        (prefix, rest, padding).prop_map(|(prefix, rest, padding)| {
+            [&RESERVED_KEY_PREFIX[..prefix], &rest, &vec![1; padding]].concat()
+        })
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn scans_between_inserts_equal_those_of_an_ordered_map(
+            steps in vec((vec(key(), 0..60), key(), proptest::option::of(key())), 1..8),
+        ) {
+            let (mut table, mut map) = (Table::default(), BTreeMap::new());
+            for (step, (keys, start, end)) in steps.into_iter().enumerate() {
+                for key in keys {
+                    prop_assert_eq!(table.insert(&key, step), map.insert(key, step));
+                }
+                let all = || map.iter().map(|(key, step)| (&key[..], step));
+                let end = end.as_deref().filter(|end| *end >= &start[..]);
+                let within = all().filter(|(key, _)| *key >= &start[..] && end.is_none_or(|end| *key < end));
+                prop_assert!(table.range(&start, end).eq(within));
+                prop_assert!(table.sorted().into_iter().eq(all()));
+            }
+        }
     }
 }

@@ -11,17 +11,22 @@ use std::{
 };
 
 use bytes::Bytes;
-use redb::{AccessGuard, Range, ReadOnlyTable, ReadableDatabase, ReadableTable};
-use types::{GroupId, limits::is_reserved_key};
+use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable};
+use types::{
+    GroupId,
+    limits::{is_history_key, is_reserved_key},
+};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     GroupState, Row, RowMeta, StoreError,
     rows::row_hash,
     store::{
-        engine::{Engine, GROUPS, ROWS, VALUES, corrupt, engine_error, guarded},
-        format::{Head, Place, ValueKey, corrupt_row, decode_row, decode_stored_state, row_key},
+        engine::{Engine, GROUPS, ROWS, VALUES, corrupt, engine_error, guarded, read_format},
+        format::{Format, Head, Place, ValueKey, corrupt_row, decode_row, decode_stored_state, row_key},
+        history::Packed,
         overlay::{StoredRow, Value},
+        range::{ViewRange, ViewRow},
     },
 };
 
@@ -29,6 +34,9 @@ use crate::{
 pub(crate) struct View {
     rows: ReadOnlyTable<&'static [u8], &'static [u8]>,
     values: ReadOnlyTable<&'static ValueKey, &'static [u8]>,
+    format: Format,
+    /// `None` in format 1.
+    packed: Option<Packed>,
     states: BTreeMap<GroupId, GroupState>,
     /// Length of the file when the view was opened.
     file_bytes: u64,
@@ -61,11 +69,30 @@ impl View {
         let rows = read.open_table(ROWS).map_err(engine_error)?;
         let values = read.open_table(VALUES).map_err(engine_error)?;
         let file_bytes = engine.file_bytes()?;
-        Ok(View { rows, values, states, file_bytes, last_found: Mutex::default(), _engine: engine })
+        let format = read_format(&read)?;
+        let packed = (format >= Format::PackedHistory).then(|| Packed::open(&read)).transpose()?;
+        Ok(View {
+            rows,
+            values,
+            format,
+            packed,
+            states,
+            file_bytes,
+            last_found: Mutex::default(),
+            _engine: engine,
+        })
     }
 
     pub(super) fn file_bytes(&self) -> u64 {
         self.file_bytes
+    }
+
+    pub(super) fn format(&self) -> Format {
+        self.format
+    }
+
+    pub(super) fn history_runs(&self, group: GroupId) -> usize {
+        self.packed.as_ref().map_or(0, |packed| packed.run_count(group))
     }
 
     pub(super) fn groups(&self) -> impl Iterator<Item = GroupId> {
@@ -81,14 +108,26 @@ impl View {
     }
 
     pub(super) fn get(&self, group: GroupId, key: &[u8]) -> Result<Option<Row>, StoreError> {
-        let row_key = row_key(group, key);
         guarded(|| {
-            let Some(row) = self.rows.get(row_key.as_slice()).map_err(engine_error)? else {
-                return Ok(None);
-            };
-            let (head, inline) = decode_row(&row_key, row.value())?;
-            Ok(Some(self.load(group, &row_key, &head, inline)?))
+            let row = self.look_up(group, key, &row_key(group, key))?;
+            row.map(|(head, inline)| self.load(group, key, &head, inline)).transpose()
         })
+    }
+
+    /// Returns the head of a key's row and its inline value.
+    fn look_up(
+        &self,
+        group: GroupId,
+        key: &[u8],
+        row_key: &[u8],
+    ) -> Result<Option<(Head, Vec<u8>)>, StoreError> {
+        if let Some(row) = self.rows.get(row_key).map_err(engine_error)? {
+            return decode_row(row_key, row.value()).map(|(head, inline)| Some((head, inline.to_vec())));
+        }
+        match &self.packed {
+            Some(packed) if is_history_key(key) => packed.get(group, key),
+            _ => Ok(None),
+        }
     }
 
     /// Returns a key's row for the overlay. A value that is not inline stays in the file.
@@ -109,11 +148,7 @@ impl View {
         let mut last = self.last_found.lock().unwrap_or_else(PoisonError::into_inner);
         if last.row_key.strip_prefix(&group.0.to_be_bytes()) != Some(key) {
             let row_key = row_key(group, key);
-            let row = guarded(|| {
-                let row = self.rows.get(row_key.as_slice()).map_err(engine_error)?;
-                row.map(|row| decode_row(&row_key, row.value()).map(|(head, inline)| (head, inline.to_vec())))
-                    .transpose()
-            })?;
+            let row = guarded(|| self.look_up(group, key, &row_key))?;
             *last = Found { row_key, row };
         }
         Ok(last.row.as_ref().map(|(head, inline)| take(*head, inline)))
@@ -125,7 +160,7 @@ impl View {
             Value::Held(value) => Ok(row.meta.with_value(value.to_vec())),
             Value::Placed(place) => {
                 let head = Head { meta: row.meta, place: Some(*place) };
-                guarded(|| self.load(group, &row_key(group, key), &head, &[]))
+                guarded(|| self.load(group, key, &head, Vec::new()))
             }
         }
     }
@@ -137,47 +172,49 @@ impl View {
         start: &[u8],
         end: Option<&[u8]>,
     ) -> Result<ViewRange, StoreError> {
-        let start = row_key(group, start);
-        let end = match (end, group.0.checked_add(1)) {
+        let first = row_key(group, start);
+        let after = match (end, group.0.checked_add(1)) {
             (Some(end), _) => Some(row_key(group, end)),
             (None, Some(next)) => Some(row_key(GroupId(next), &[])),
             (None, None) => None,
         };
-        let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-        let range = guarded(|| {
-            self.rows.range::<&[u8]>((Bound::Included(start.as_slice()), end)).map_err(engine_error)
-        });
-        Ok(ViewRange { range: range? })
+        let bounds =
+            (Bound::Included(first.as_slice()), after.as_deref().map_or(Bound::Unbounded, Bound::Excluded));
+        guarded(|| {
+            let cursors = self.packed.as_ref().map(|packed| packed.cursors(group, start, end)).transpose()?;
+            let rows = self.rows.range::<&[u8]>(bounds).map_err(engine_error)?;
+            Ok(ViewRange::new(rows, cursors.unwrap_or_default(), end))
+        })
     }
 
     /// The row at a range's position, with its value.
     pub(crate) fn row(&self, group: GroupId, at: &ViewRow) -> Result<Row, StoreError> {
         guarded(|| {
-            let (head, inline) = decode_row(at.key.value(), at.row.value())?;
-            self.load(group, at.key.value(), &head, inline)
+            let (head, inline) = at.decode()?;
+            self.load(group, at.key(), &head, inline.to_vec())
         })
     }
 
     /// The row at a range's position, without its value.
     pub(crate) fn row_meta(&self, at: &ViewRow) -> Result<RowMeta, StoreError> {
-        guarded(|| Ok(decode_row(at.key.value(), at.row.value())?.0.meta))
+        guarded(|| Ok(at.decode()?.0.meta))
     }
 
-    fn load(&self, group: GroupId, row_key: &[u8], head: &Head, inline: &[u8]) -> Result<Row, StoreError> {
+    fn load(&self, group: GroupId, key: &[u8], head: &Head, inline: Vec<u8>) -> Result<Row, StoreError> {
         let value = match head.place {
-            None => inline.to_vec(),
-            Some(place) => self.value(group, row_key, place)?,
+            None => inline,
+            Some(place) => self.value(group, key, place)?,
         };
         let meta = &head.meta;
         if value.len() as u64 != meta.value_bytes || xxh3_64(&value) != meta.value_hash {
-            return Err(corrupt_row(row_key, "its value does not match its hash"));
+            return Err(corrupt_row(&row_key(group, key), "its value does not match its hash"));
         }
         Ok(meta.with_value(value))
     }
 
-    fn value(&self, group: GroupId, row_key: &[u8], place: Place) -> Result<Vec<u8>, StoreError> {
+    fn value(&self, group: GroupId, key: &[u8], place: Place) -> Result<Vec<u8>, StoreError> {
         let value = self.values.get(&place.key(group)).map_err(engine_error)?;
-        Ok(value.ok_or_else(|| corrupt_row(row_key, "its value is missing"))?.value().to_vec())
+        Ok(value.ok_or_else(|| corrupt_row(&row_key(group, key), "its value is missing"))?.value().to_vec())
     }
 
     /// Verifies all rows of a group against its state, and returns their hash.
@@ -190,8 +227,8 @@ impl View {
         let mut placed = 0u64;
         let mut range = self.range(group, &[], None)?;
         while let Some(at) = range.next()? {
-            let (head, inline) = decode_row(at.key.value(), at.row.value())?;
-            self.load(group, at.key.value(), &head, inline)?;
+            let (head, inline) = at.decode()?;
+            self.load(group, at.key(), &head, inline.to_vec())?;
             sum.add(at.key(), &head.meta);
             placed += u64::from(head.place.is_some());
         }
@@ -214,37 +251,6 @@ impl View {
 impl fmt::Debug for View {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("View").field("states", &self.states).finish_non_exhaustive()
-    }
-}
-
-/// A position in a [`ViewRange`].
-pub(crate) struct ViewRow {
-    key: AccessGuard<'static, &'static [u8]>,
-    row: AccessGuard<'static, &'static [u8]>,
-}
-
-impl ViewRow {
-    /// The key, without its group.
-    pub(crate) fn key(&self) -> &[u8] {
-        &self.key.value()[8..]
-    }
-}
-
-/// Rows of one group in key order.
-pub(crate) struct ViewRange {
-    range: Range<'static, &'static [u8], &'static [u8]>,
-}
-
-impl ViewRange {
-    pub(crate) fn next(&mut self) -> Result<Option<ViewRow>, StoreError> {
-        guarded(|| {
-            let Some(entry) = self.range.next() else { return Ok(None) };
-            let (key, row) = entry.map_err(engine_error)?;
-            if key.value().len() < 8 {
-                return Err(corrupt("a row has no group".into()));
-            }
-            Ok(Some(ViewRow { key, row }))
-        })
     }
 }
 

@@ -3,6 +3,7 @@
 
 mod crash;
 mod faults;
+mod history;
 mod model;
 mod reclaim;
 mod shrink;

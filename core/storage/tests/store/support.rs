@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use storage::{
-    GroupState, MemFiles, ReadRows, Row, RowMeta, SnapshotPiece, Store, StoreError, StoreOptions, WriteRows,
-    rows::row_hash,
+    Format, GroupState, MemFiles, ReadRows, Row, RowMeta, SnapshotPiece, Store, StoreError, StoreOptions,
+    WriteRows, rows::row_hash,
 };
 use types::{
     GroupId, LeaseId,
@@ -15,7 +15,14 @@ use types::{
 pub const OPTIONS: StoreOptions = StoreOptions { cache_bytes: 64 * 1024 };
 
 pub fn open(files: &MemFiles) -> Result<Store, StoreError> {
-    Store::open(Arc::new(files.clone()), OPTIONS)
+    open_with(files, Format::PackedHistory)
+}
+
+/// Opens a store whose jobs may write this format.
+pub fn open_with(files: &MemFiles, format: Format) -> Result<Store, StoreError> {
+    let mut store = Store::open(Arc::new(files.clone()), OPTIONS)?;
+    store.allow_format(format);
+    Ok(store)
 }
 
 /// SplitMix64.
@@ -57,7 +64,7 @@ pub fn apply(store: &mut Store, model: &mut GroupModel, group: GroupId, key: &[u
     change(store, model, group, key, value, false);
 }
 
-/// Like [`apply`]. If `keep` is true, the previous version moves to the history.
+/// Like [`apply`]. If `keep` is true, the previous version moves to the history, with an event.
 pub fn change(
     store: &mut Store,
     model: &mut GroupModel,
@@ -81,7 +88,11 @@ pub fn change(
         state.state_hash = state.state_hash.wrapping_add(row_hash(&to, &RowMeta::of(&row)));
         store.move_row(group, key, &to, row.mod_revision).expect("the disk is good");
         assert_eq!(store.get(group, key).expect("the disk is good"), None, "the row was moved");
-        model.rows.insert(to, row);
+        let event = Row { value: key.repeat(1 + row.mod_revision as usize % 2 * 30), ..row.clone() };
+        let event_key = [&RESERVED_KEY_PREFIX[..], b"h", &row.mod_revision.to_be_bytes()].concat();
+        state.state_hash = state.state_hash.wrapping_add(row_hash(&event_key, &RowMeta::of(&event)));
+        store.put(group, &event_key, event.clone());
+        model.rows.extend([(to, row), (event_key, event)]);
     }
     match value {
         Some(value) => {
@@ -116,16 +127,38 @@ fn kept_key(key: &[u8], revision: u64) -> Vec<u8> {
     [&RESERVED_KEY_PREFIX[..], b"v", key, &revision.to_be_bytes()].concat()
 }
 
-/// Applies one entry that removes the first version from the history.
-pub fn forget(store: &mut Store, model: &mut GroupModel, group: GroupId) {
-    let Some(key) = model.rows.keys().find(|key| is_history_key(key)).cloned() else { return };
-    let row = model.rows.remove(&key).expect("it was just found");
+/// Applies one entry that removes these rows from the history.
+pub fn forget(store: &mut Store, model: &mut GroupModel, group: GroupId, keys: &[Vec<u8>]) {
     let mut state = store.state(group);
-    state.state_hash = state.state_hash.wrapping_sub(row_hash(&key, &RowMeta::of(&row)));
+    for key in keys {
+        let row = model.rows.remove(key).expect("the model has it");
+        assert_eq!(store.meta(group, key).expect("the disk is good"), Some(RowMeta::of(&row)));
+        state.state_hash = state.state_hash.wrapping_sub(row_hash(key, &RowMeta::of(&row)));
+        store.delete(group, key);
+    }
     state.applied_index += 1;
-    store.delete(group, &key);
     store.set_state(group, state);
     model.state = state;
+}
+
+/// Applies one entry that writes a row of the history again after its removal, as a restored backup can.
+pub fn write_again(store: &mut Store, model: &mut GroupModel, group: GroupId, key: &[u8]) {
+    let mut state = store.state(group);
+    state.applied_index += 1;
+    state.revision += 1;
+    let value = value(state.revision as usize % 2 * 100, state.revision);
+    let row = Row { create_revision: 1, mod_revision: state.revision, version: 1, lease: None, value };
+    state.state_hash = state.state_hash.wrapping_add(row_hash(key, &RowMeta::of(&row)));
+    model.rows.insert(key.to_vec(), row.clone());
+    store.put(group, key, row);
+    store.set_state(group, state);
+    model.state = state;
+}
+
+/// The keys of a group's history that were written up to this revision.
+pub fn history_keys(model: &GroupModel, revision: u64) -> Vec<Vec<u8>> {
+    let rows = model.rows.iter().filter(|(key, row)| is_history_key(key) && row.mod_revision <= revision);
+    rows.map(|(key, _)| key.clone()).collect()
 }
 
 /// Writes a checkpoint.
@@ -158,7 +191,7 @@ pub fn snapshot(store: &Store, group: GroupId) -> Result<Vec<SnapshotPiece>, Sto
     Ok(pieces)
 }
 
-/// Fills a group with rows of every size class, some overwritten and some deleted.
+/// Fills a group with rows of every size class, some overwritten and some deleted, and with a history.
 pub fn fill(store: &mut Store, group: GroupId, entries: u64, seed: u64) -> GroupModel {
     let mut model = GroupModel::default();
     let mut random = random(seed);
@@ -166,7 +199,7 @@ pub fn fill(store: &mut Store, group: GroupId, entries: u64, seed: u64) -> Group
         let key = format!("key/{:04}", random() % (entries / 2 + 1));
         let bytes = [0, 3, 64, 65, 300, 5_000, 40_000][(random() % 7) as usize];
         let value = (!random().is_multiple_of(5)).then(|| value(bytes, random()));
-        apply(store, &mut model, group, key.as_bytes(), value);
+        change(store, &mut model, group, key.as_bytes(), value, bytes % 2 == 1 || bytes == 300);
     }
     model
 }

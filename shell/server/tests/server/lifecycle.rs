@@ -1,9 +1,13 @@
 //! Start and stop of a server, and hostile connections.
 
-use std::{fs, net::TcpListener};
+use std::{fs, net::TcpListener, sync::Arc};
 
 use reqwest::Client;
-use server::{ServerError, disk::DataDirError};
+use server::{
+    ServerError,
+    disk::{DataDirError, RealFiles},
+};
+use storage::{Format, Store, StoreOptions};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -11,7 +15,7 @@ use tokio::{
 
 use crate::{
     released,
-    support::{config, start},
+    support::{Running, config, start},
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -78,6 +82,49 @@ async fn data_of_the_first_release_opens_whole_before_and_after_the_upgrade() {
         }
         node.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_history_of_the_first_release_continues_in_format_2() {
+    let directory = tempfile::tempdir().unwrap();
+    released::unpack("b7708da", directory.path());
+    let mut config = config(directory.path());
+    config.limits.segment_bytes = Some(6_307_840);
+    let client = Client::new();
+    let ask = async |request: reqwest::RequestBuilder| {
+        let response = request.send().await.unwrap();
+        (response.status().as_u16(), response.text().await.unwrap())
+    };
+    let key = |node: &Running, query: &str| node.url(&format!("/v1/keyspaces/default/keys/{query}"));
+    let checkpoint_and_stop = async |node: Running| {
+        let verified = ask(client.get(node.url("/v1/keyspaces/default/hash?verify=true"))).await;
+        assert!(verified.1.contains("\"matches\":true"), "{verified:?}");
+        node.stop().await;
+        let files = Arc::new(RealFiles::open(directory.path()).unwrap());
+        Store::open(files, StoreOptions { cache_bytes: 1 << 20 }).unwrap().format()
+    };
+
+    let node = start(config.clone()).await.unwrap();
+    assert_eq!(ask(client.put(key(&node, "k1")).body("second")).await.0, 200);
+    assert_eq!(checkpoint_and_stop(node).await, Format::First, "the first release can still open it");
+
+    let node = start(config.clone()).await.unwrap();
+    assert_eq!(ask(client.post(node.url("/v1/upgrade/finalize"))).await.0, 200);
+    let (_, put) = ask(client.put(key(&node, "k1")).body("third")).await;
+    let third = serde_json::from_str::<serde_json::Value>(&put).unwrap()["revision"].as_u64().unwrap();
+    assert_eq!(checkpoint_and_stop(node).await, Format::PackedHistory);
+
+    let node = start(config).await.unwrap();
+    for (name, revision, value) in
+        [("k7", 300, "v7"), ("k1", 300, "v1"), ("k1", third - 1, "second"), ("k1", third, "third")]
+    {
+        let old = key(&node, &format!("{name}?revision={revision}"));
+        assert_eq!(ask(client.get(old)).await, (200, value.to_owned()));
+    }
+    let compact = client.post(node.url("/v1/keyspaces/default/compact"));
+    assert_eq!(ask(compact.body(format!("{{\"revision\":{third}}}"))).await.0, 200);
+    assert_eq!(ask(client.get(key(&node, "k1?revision=300"))).await.0, 410);
+    checkpoint_and_stop(node).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,10 +1,11 @@
 //! Clusters with nodes of two releases, and an operator who upgrades and downgrades them. One release knows only
 //! the first cluster version, the other knows all.
 //!
-//! `nothing_above_cluster_version`: no node writes an entry that the first version lacks before the cluster's
-//! version is raised, and it is raised only after every member has run a release that knows it. A node that is
+//! `nothing_above_cluster_version`: no node writes an entry or a state file that the first version lacks before the
+//! cluster's version is raised, and it is raised only after every member has run a release that knows it. A node that is
 //! downgraded at that moment stops, and its operator installs the newer release again.
 
+use storage::Format;
 use types::{GroupId, NodeId, WriteBatch, versions};
 
 use crate::{
@@ -80,10 +81,15 @@ impl World {
     /// Checks the cluster version that a node knows after a poll. The node may be the first with a higher version.
     pub(crate) fn check_version(&mut self, node: NodeId) -> Result<(), Broken> {
         let process = self.hosts[node.0 as usize].process.as_ref();
-        match process.map(|process| process.node.cluster_version()) {
-            Some(version) if version > self.version => self.raised(version),
-            _ => Ok(()),
+        let Some(process) = process else { return Ok(()) };
+        let (version, format) = (process.node.cluster_version(), process.node.state_format());
+        if version > self.version {
+            self.raised(version)?;
         }
+        if format > Format::First && self.version == versions::FIRST {
+            return Err(broken(format!("node {node} has a state file of format {format:?} under version 1")));
+        }
+        Ok(())
     }
 
     fn raised(&mut self, version: u32) -> Result<(), Broken> {

@@ -1,0 +1,59 @@
+//! A key in the memtable. Short keys are stored in place, which saves an allocation and a cache miss for each access.
+
+use std::{borrow::Borrow, cmp::Ordering, ops::Deref, sync::Arc};
+
+/// Longest key that is stored in place, in bytes. The type then has 48 bytes.
+const SHORT_BYTES_MAX: usize = 46;
+
+/// Bytes that compare like a slice. Clones of a long key share its bytes.
+#[derive(Clone, Debug)]
+pub(super) enum Key {
+    Short { len: u8, bytes: [u8; SHORT_BYTES_MAX] },
+    Long(Arc<[u8]>),
+}
+
+impl From<&[u8]> for Key {
+    fn from(key: &[u8]) -> Key {
+        let mut bytes = [0; SHORT_BYTES_MAX];
+        let Some(own) = bytes.get_mut(..key.len()) else { return Key::Long(key.into()) };
+        own.copy_from_slice(key);
+        Key::Short { len: key.len() as u8, bytes }
+    }
+}
+
+impl Deref for Key {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Key::Short { len, bytes } => &bytes[..usize::from(*len)],
+            Key::Long(bytes) => bytes,
+        }
+    }
+}
+
+impl Borrow<[u8]> for Key {
+    fn borrow(&self) -> &[u8] {
+        self
+    }
+}
+
+impl Ord for Key {
+    fn cmp(&self, other: &Key) -> Ordering {
+        (**self).cmp(other)
+    }
+}
+
+impl PartialOrd for Key {
+    fn partial_cmp(&self, other: &Key) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Key {
+    fn eq(&self, other: &Key) -> bool {
+        **self == **other
+    }
+}
+
+impl Eq for Key {}
