@@ -4,6 +4,8 @@
 //! timestamp more than [`types::clock::HLC_DRIFT_MS_MAX`] ahead of this node's wall clock: it is counted, and its
 //! message or request is processed like any other. No decision depends on timestamps.
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 use types::{Hlc, HybridClock, Now};
 
 use crate::api::NodeConfig;
@@ -11,7 +13,8 @@ use crate::api::NodeConfig;
 /// The node's hybrid logical clock, with its last reading of the wall clock.
 #[derive(Debug, Default)]
 pub(crate) struct NodeClock {
-    clock: HybridClock,
+    /// The lock is only for [`NodeClock::shared_answer_hlc`].
+    clock: Mutex<HybridClock>,
     wall_ms: u64,
     refused: u64,
 }
@@ -25,7 +28,7 @@ impl NodeClock {
 
     /// The timestamp of something that this node does now.
     pub(crate) fn tick(&mut self) -> Hlc {
-        self.clock.tick(self.wall_ms)
+        own(&mut self.clock).tick(self.wall_ms)
     }
 
     /// The timestamp of an answer.
@@ -36,20 +39,38 @@ impl NodeClock {
         self.tick()
     }
 
+    /// Observes a session's timestamp, and returns the timestamp of an answer. `None` if the session is too far ahead,
+    /// which only [`NodeClock::observe`] counts.
+    pub(crate) fn shared_answer_hlc(&self, now: Now, _config: &NodeConfig, session: Hlc) -> Option<Hlc> {
+        let wall_ms = self.wall_ms.max(now.wall_ms);
+        types::planted!(if _config.has_bug(raft_group::Planted::HlcIsWallClock) {
+            return Some(Hlc::at_ms(wall_ms));
+        });
+        self.lock().observe(session, wall_ms).ok()
+    }
+
     /// Advances the clock to the timestamp of a peer or a session. [`Hlc::ZERO`] is ignored.
     pub(crate) fn observe(&mut self, remote: Hlc) {
-        if remote != Hlc::ZERO && self.clock.observe(remote, self.wall_ms).is_err() {
+        if remote != Hlc::ZERO && own(&mut self.clock).observe(remote, self.wall_ms).is_err() {
             self.refused = self.refused.saturating_add(1);
         }
     }
 
     /// The timestamp of the last event.
     pub(crate) fn last(&self) -> Hlc {
-        self.clock.last()
+        self.lock().last()
     }
 
     /// Number of timestamps that were too far ahead to be followed.
     pub(crate) fn refused(&self) -> u64 {
         self.refused
     }
+
+    fn lock(&self) -> MutexGuard<'_, HybridClock> {
+        self.clock.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn own(clock: &mut Mutex<HybridClock>) -> &mut HybridClock {
+    clock.get_mut().unwrap_or_else(PoisonError::into_inner)
 }

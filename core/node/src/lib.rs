@@ -14,6 +14,8 @@
 //!      on a write that is not on disk yet.
 //! 4. Stop the process when a call returns [`Fatal`], and keep its files.
 //!
+//! After a poll, any number of threads may call [`Node::read`], which answers some reads without an input.
+//!
 //! Rules for the driver: time is an argument, and its monotonic part never goes back. Writes reach the log in the order
 //! given. A failed sync is never repeated. Messages may be lost, repeated and reordered.
 //!

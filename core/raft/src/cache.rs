@@ -4,8 +4,8 @@
 //! to read every entry that it has output. They leave from the front, by [`LogCache::compact`], and from the back
 //! when a newer leader overwrites them.
 
-use std::cell::Cell;
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use raft::eraftpb::{self, ConfState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
@@ -32,7 +32,7 @@ pub(crate) struct LogCache {
     applied: u64,
     unapplied_bytes: u64,
     snapshot: LogPosition,
-    wants_checkpoint: Cell<bool>,
+    wants_checkpoint: AtomicBool,
 }
 
 impl LogCache {
@@ -48,7 +48,7 @@ impl LogCache {
             applied: log.start.index,
             unapplied_bytes: bytes,
             snapshot: log.applied,
-            wants_checkpoint: Cell::new(false),
+            wants_checkpoint: AtomicBool::new(false),
         };
         cache.set_applied(log.applied.index);
         cache
@@ -142,7 +142,7 @@ impl LogCache {
 
     /// Whether a snapshot was requested that is not available. Returns true once for each request.
     pub fn take_wants_checkpoint(&self) -> bool {
-        self.wants_checkpoint.take()
+        self.wants_checkpoint.swap(false, Ordering::Relaxed)
     }
 
     /// Drops applied entries up to `index`, while the cache has more than `bytes_max`.
@@ -211,7 +211,7 @@ impl Storage for LogCache {
         if index == 0 || index < request_index || index < self.start.index {
             // No leader gets here: a log begins after its snapshot only until a snapshot's installation is durable,
             // and until then a node neither campaigns nor accepts a transfer.
-            self.wants_checkpoint.set(true);
+            self.wants_checkpoint.store(true, Ordering::Relaxed);
             return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         }
         let mut snapshot = Snapshot::default();

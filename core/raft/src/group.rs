@@ -348,12 +348,15 @@ impl RaftGroup {
     /// The index at which a read that arrived before `now_ms` can be served without a round, while this leader has
     /// a lease. A leader has one for a while after each of its rounds, which the caller must begin.
     pub fn read_by_lease(&self, now_ms: u64) -> Option<LeasedRead> {
+        let index = self.committed_in_term()?;
+        Some(LeasedRead { index, left_ms: self.read_lease.left_ms(self.term(), now_ms)? })
+    }
+
+    /// The commit index of a leader that has committed an entry in its term. It includes everything that earlier
+    /// leaders committed.
+    pub fn committed_in_term(&self) -> Option<u64> {
         let raft = &self.engine.raft;
-        if raft.state != StateRole::Leader || !raft.commit_to_current_term() {
-            return None;
-        }
-        let left_ms = self.read_lease.left_ms(raft.term, now_ms)?;
-        Some(LeasedRead { index: raft.raft_log.committed, left_ms })
+        (raft.state == StateRole::Leader && raft.commit_to_current_term()).then_some(raft.raft_log.committed)
     }
 
     /// Records that the state machine has applied every entry up to `index`. Reports may repeat.

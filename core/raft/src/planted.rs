@@ -107,6 +107,8 @@ catalogue! {
     ReadContextReused,
     /// A leader serves strong reads without confirming its leadership. A bug in the node.
     ReadUnconfirmed,
+    /// A follower's request confirms the leader, although two nodes are no majority. A bug in the node.
+    FollowerIsMajority,
     /// A strong read at a follower joins a request to the leader that was sent before the read arrived. A bug in
     /// the node.
     QuestionJoined,

@@ -31,6 +31,11 @@ pub const MARKS: &[(&str, &str)] = &[
     ("proposal_replaced", "Another leader's entry took the place of a proposal"),
     ("strong_read_at_follower", "A follower answered a strong read from its own state"),
     ("follower_too_far_behind_to_read", "A strong read went to the leader, since the follower was behind"),
+    (
+        "read_confirmed_by_forward",
+        "A follower's request confirmed the leader for a strong read, without a round",
+    ),
+    ("read_without_poll", "A weak read was answered between polls"),
     ("history_in_several_runs", "A checkpoint added versions to a history that had older runs"),
     ("read_round_repeated", "A round that confirms reads was asked once more"),
     ("write_held_for_snapshot", "A write to the log waited for a snapshot to be installed"),

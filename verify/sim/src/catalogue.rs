@@ -106,6 +106,7 @@ pub fn search(bug: Planted) -> Search {
         Planted::SeedOfTheProcess => Twice("quiet"),
         Planted::RefusesAtDeadline | Planted::EventualNeedsLeader => Experiments,
         Planted::KeepAliveUnconfirmed => Directed("core/node/tests/scenarios/leases.rs"),
+        Planted::FollowerIsMajority => Directed("core/node/tests/scenarios/follower_reads.rs"),
         Planted::AgeByArrival => Directed("core/leaderless/tests/leaderless/ages.rs"),
         Planted::DotReused => Directed("core/leaderless/tests/leaderless/properties.rs"),
         Planted::AskTakenTwice => Directed("core/node/tests/scenarios/elsewhere.rs"),

@@ -1,5 +1,5 @@
-//! Checks that the documentation is complete: every error code has a page, every dependency has a reason, and every
-//! relative link leads to an existing file and heading.
+//! Checks that the documentation is complete: every error code has a page, every dependency has a reason, every
+//! relative link leads to an existing file and heading, and no table was wrapped like a paragraph.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,6 +13,7 @@ pub fn check(files: &[SourceFile]) -> Vec<String> {
     let mut findings = check_error_pages(files);
     findings.extend(check_dependencies(files));
     findings.extend(check_links(files));
+    findings.extend(check_tables(files));
     findings
 }
 
@@ -43,6 +44,12 @@ fn check_dependencies(files: &[SourceFile]) -> Vec<String> {
         .filter(|name| !reasons.contains(&format!("`{name}`")))
         .map(|name| format!("{DEPENDENCIES}: `{name}` has no line saying why it is there"))
         .collect()
+}
+
+fn check_tables(files: &[SourceFile]) -> Vec<String> {
+    let is_wrapped = |line: &str| line.contains("|---") && line.contains(char::is_alphabetic);
+    let pages = files.iter().filter(|file| file.path.ends_with(".md") && file.text.lines().any(is_wrapped));
+    pages.map(|page| format!("{}: a table has several rows in one line", page.path)).collect()
 }
 
 fn check_links(files: &[SourceFile]) -> Vec<String> {

@@ -3,6 +3,7 @@
 //! | module | content |
 //! |---|---|
 //! | `handle`, `poll` | the driver's two calls |
+//! | `read` | reads between those calls, on any thread |
 //! | `arrivals` | clients' requests and watches, until their keyspace is known |
 //! | `requests` | the way of a request: submit, route, answer |
 //! | `keyspaces` | start and stop of groups |
@@ -14,6 +15,7 @@ mod inspect;
 mod keyspaces;
 mod operations;
 mod poll;
+mod read;
 mod requests;
 
 use keyspace::{Query, Txn};

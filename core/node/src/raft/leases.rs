@@ -12,7 +12,9 @@
 //! - A keep-alive is acknowledged once a ReadIndex round has confirmed this leader. It counts from when the round
 //!   *began*, which is after the keep-alive was sent. A majority answered the round in this term after it began. No
 //!   later term therefore had a leader by then, and the whole time that a later leader gives begins afterwards. A
-//!   leader that is deposed or paused gets no confirmation, and acknowledges nothing.
+//!   leader that was deposed before the keep-alive was sent gets no confirmation. A follower's request
+//!   ([`super::read_index`]) or a read lease ([`super::read_leases`]) can replace the round: each proves that no later
+//!   term had a leader when the keep-alive was sent.
 //! - When the time is up the leader proposes an expiry entry. From then on it acknowledges no keep-alive of the lease:
 //!   keep-alives wait until the entry is applied, or until another leader may decide.
 //! - An expiry cannot hit a lease that a later leader renewed. An expiry proposed in term T is in the log before the

@@ -48,7 +48,6 @@ use crate::{
 use follower_reads::ReadIndexAnswer;
 use group::Group;
 use lost_writes::Lost;
-use reads::Reading;
 use requests::{Requests, Stage, Taken};
 use slow_log::HandOvers;
 use snapshots::Sending;
@@ -75,7 +74,7 @@ pub(crate) struct RaftGroups {
 pub(crate) struct Asked {
     pub request: Arc<Request>,
     pub deadline_ms: u64,
-    /// A peer forwarded it: it is not forwarded again.
+    /// A peer forwarded it, in a term in which this node led when it arrived. It is not forwarded again.
     pub from_peer: bool,
     /// Whether a read may be answered by this replica though it does not lead.
     pub may_read_here: bool,
@@ -199,10 +198,7 @@ impl RaftGroups {
         if self.groups[&group_id].differs().is_some() {
             return Ok(self.route_around(host, id, group_id, asked));
         }
-        if let Op::Query(_) = asked.request.op
-            && let Reading::Here(kept) = self.where_to_read(host, asked, &self.groups[&group_id])
-        {
-            self.read_here(host, id, group_id, &asked.request, kept)?;
+        if asked.may_read_here && self.read_here(host, id, group_id, &asked.request)? {
             return Ok(Next::Done);
         }
         let asks_leader = self.may_read_at_follower(host, asked, group_id);
@@ -218,7 +214,7 @@ impl RaftGroups {
                     Stage::Queued
                 }
                 Op::Query(_) => {
-                    group.reads.waiting.push(id);
+                    group.take_read(host, id, asked);
                     Stage::Reading
                 }
                 _ => unreachable!("the router answers it, or turns it into others"),

@@ -24,8 +24,8 @@ use crate::{
 };
 
 /// The applied index and the age that a node with a bug believes its replica to have.
-pub(super) fn read(host: &Host<'_>, applied: u64, staleness_ms: Option<u64>) -> (u64, Option<u64>) {
-    match host.config.planted {
+pub(super) fn read(config: &NodeConfig, applied: u64, staleness_ms: Option<u64>) -> (u64, Option<u64>) {
+    match config.planted {
         Some(Planted::SessionIgnored) => (u64::MAX, staleness_ms),
         Some(Planted::FreshByHearsay) => (applied, Some(0)),
         _ => (applied, staleness_ms),
@@ -72,8 +72,8 @@ pub(super) fn speed(config: &NodeConfig, sync_us: u64) -> u64 {
 }
 
 /// The query that a node with a bug runs for a read of a past revision.
-pub(super) fn query(host: &Host<'_>, query: &Query) -> Query {
-    match (host.config.planted, query) {
+pub(super) fn query(config: &NodeConfig, query: &Query) -> Query {
+    match (config.planted, query) {
         (Some(Planted::PastIsNewest), Query::At { query, .. }) => (**query).clone(),
         _ => query.clone(),
     }

@@ -1,4 +1,8 @@
 //! Strong reads at the leader: one ReadIndex round confirms for all waiting reads that this node still leads.
+//!
+//! A read that a follower forwarded needs no round if two nodes are a majority. The follower sent it after the read
+//! began, and was then in this leader's term, as the leader was when the read arrived. So no later term had a leader
+//! when the read began, which is all that a round proves.
 
 use raft_group::ReadError;
 use storage::ReadRows;
@@ -7,9 +11,9 @@ use types::Role;
 #[cfg(feature = "planted")]
 use super::planted;
 use super::{
-    RaftGroups,
+    Asked, RaftGroups,
     blocked_reads::{ends_wait, is_leaders},
-    group::{Group, ReadBacking},
+    group::{Confirmed, Group, ReadBacking},
     leases::tell_time,
 };
 use crate::{
@@ -26,6 +30,23 @@ const READ_RETRY_MS: u64 = 300;
 /// Reads answered by their deadline, such as while a full disk holds up applying, that may be kept
 /// beside those that still wait.
 const READS_ANSWERED_MAX: usize = 1_024;
+
+impl Group {
+    /// Takes a strong read at the leader. It waits for a confirmation, unless it brings its own.
+    pub(super) fn take_read(&mut self, host: &Host<'_>, id: u64, asked: &Asked) {
+        let is_majority = host.config.quorum() <= 2
+            || types::has_bug!(host.has_bug(raft_group::Planted::FollowerIsMajority));
+        // Reads by lease must come to the queue, since they renew the lease.
+        let is_confirmed =
+            asked.from_peer && is_majority && !host.directory.contract_of(&asked.request).lease_reads;
+        let Some(index) = self.raft.committed_in_term().filter(|_| is_confirmed) else {
+            return self.reads.waiting.push(id);
+        };
+        types::mark!("read_confirmed_by_forward");
+        let (term, asked_ms, backing) = (self.raft.term(), host.now.mono_ms, ReadBacking::Majority);
+        self.reads.confirmed.push_back(Confirmed { index, term, asked_ms, ids: vec![id], backing });
+    }
+}
 
 impl RaftGroups {
     /// Has the waiting reads confirmed, by the lease or by a round.
@@ -85,7 +106,7 @@ impl RaftGroups {
             for id in confirmed.ids {
                 let Some(waiting) = self.requests.get(id) else { continue };
                 let Op::Query(query) = &waiting.request.op else { unreachable!("only queries are read") };
-                types::planted!(let query = &planted::query(host, query));
+                types::planted!(let query = &planted::query(host.config, query));
                 let mut answer = keyspace::answer(host.store, group.id, query)?;
                 let leads = group.leases.counts_in(confirmed.term) && group.raft.role() == Role::Leader;
                 if is_leaders(query) && !leads {

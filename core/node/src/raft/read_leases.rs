@@ -2,13 +2,14 @@
 //!
 //! Guarantee G-READ-LEASE of `raft_group::read_lease`, and here: a read is answered by a lease only if it came before
 //! the moment at which the lease was checked, and from a state that has reached the index of that moment. Its receipt
-//! says so. Queries about the time of leases and locks always need a majority's confirmation.
+//! says so. A keep-alive is acknowledged in the same way. Other queries about leases and locks always need a majority's
+//! confirmation.
 //!
 //! An ordinary round renews the lease. A read that finds less than half of the lease left requests that round. A client
 //! that reads often enough therefore never waits for a round, and a keyspace without reads has no lease and costs
 //! nothing.
 
-use keyspace::Query;
+use keyspace::{LeaseQuery, Query};
 use storage::ReadRows;
 use types::{Acks, ReadLease, Role, limits::READ_LEASE_DRIFT};
 
@@ -34,11 +35,13 @@ impl RaftGroups {
         }
         // Everything that waits came in before this poll began, and `now` was read after it did.
         let Some(leased) = group.raft.read_by_lease(host.now.mono_ms) else { return };
-        let asks_no_time = |id: &mut u64| {
-            let taken = self.requests.get(*id);
-            taken.is_some_and(|taken| !matches!(taken.request.op, Op::Query(Query::Lease(_))))
+        let is_allowed = |id: &mut u64| {
+            self.requests.get(*id).is_some_and(|taken| match &taken.request.op {
+                Op::Query(Query::Lease(query)) => matches!(query, LeaseQuery::KeepAlive { .. }),
+                _ => true,
+            })
         };
-        let ids: Vec<u64> = group.reads.waiting.extract_if(.., asks_no_time).collect();
+        let ids: Vec<u64> = group.reads.waiting.extract_if(.., is_allowed).collect();
         if ids.is_empty() {
             return;
         }

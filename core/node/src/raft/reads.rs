@@ -7,89 +7,122 @@
 //! A read that a peer forwarded is always answered as a strong read, at the leader. Strong reads depend on clocks only
 //! where the contract says so: see [`crate::raft::read_leases`].
 
-use storage::{ReadRows, Store};
+use storage::{ReadRows, Store, StoreError};
 use types::{
-    Acks, GroupId, Guarantee, Role, SessionToken,
+    Acks, GroupId, Guarantee, Now, Role, SessionToken,
     contract::{OnPartition, Read},
 };
 
 #[cfg(feature = "planted")]
 use super::planted;
-use super::{Asked, RaftGroups, group::Group, staleness::PROOF_EVERY_MS};
+use super::{RaftGroups, group::Group, staleness::PROOF_EVERY_MS};
 use crate::{
     api::{Fatal, Op, ReplyBody, Request},
     engine::{Effect, Host, ReceiptFacts},
     request::Origin,
+    router::receipts::Replicas,
 };
 
-/// Where a read is answered.
-pub(crate) enum Reading {
-    /// This replica answers.
-    Here(Guarantee),
-    /// The leader must.
-    Leader,
-}
-
-impl RaftGroups {
-    /// Whether this replica, as it is now, meets a read's requested level.
-    pub(super) fn where_to_read(&self, host: &Host<'_>, asked: &Asked, group: &Group) -> Reading {
-        if !asked.may_read_here {
-            return Reading::Leader;
-        }
-        let applied = host.store.state(group.id).applied_index;
-        let staleness_ms = group.staleness.staleness_ms(applied, host.now.mono_ms);
-        types::planted!(let (applied, staleness_ms) = planted::read(host, applied, staleness_ms));
-        match host.directory.read_level(&asked.request) {
-            Read::Strong => Reading::Leader,
-            Read::Eventual if types::has_bug!(host.has_bug(raft_group::Planted::EventualNeedsLeader)) => {
-                Reading::Leader
+impl Replicas<'_> {
+    /// The level that a group's replica, as it is now, delivers for a read. `None`: the leader must answer.
+    fn level_here(&self, now: Now, group: &Group, request: &Request) -> Option<Guarantee> {
+        let applied = self.store.state(group.id).applied_index;
+        let staleness_ms = group.staleness.staleness_ms(applied, now.mono_ms);
+        types::planted!(let (applied, staleness_ms) = planted::read(self.config, applied, staleness_ms));
+        match self.directory.read_level(request) {
+            Read::Strong => None,
+            Read::Eventual
+                if types::has_bug!(self.config.has_bug(raft_group::Planted::EventualNeedsLeader)) =>
+            {
+                None
             }
-            Read::Eventual => Reading::Here(Guarantee::Eventual),
-            Read::Causal if asked.request.options.session.seen(group.id) <= applied => {
-                Reading::Here(Guarantee::Causal)
-            }
+            Read::Eventual => Some(Guarantee::Eventual),
+            Read::Causal if request.options.session.seen(group.id) <= applied => Some(Guarantee::Causal),
             Read::Bounded(bound_ms) if staleness_ms.is_some_and(|staleness_ms| staleness_ms <= bound_ms) => {
-                Reading::Here(Guarantee::Bounded)
+                Some(Guarantee::Bounded)
             }
             Read::Causal => {
                 types::mark!("causal_read_at_leader");
-                Reading::Leader
+                None
             }
             Read::Bounded(_) => {
                 types::mark!("bounded_read_at_leader");
-                Reading::Leader
+                None
             }
         }
     }
 
-    /// Answers a read from this replica.
-    pub(super) fn read_here(
-        &mut self,
-        host: &mut Host<'_>,
-        id: u64,
-        group_id: GroupId,
+    /// The answer of a group's replica to a query. `None` if the replica does not meet the requested level.
+    fn answer_here(
+        &self,
+        now: Now,
+        group: &Group,
         request: &Request,
-        delivered: Guarantee,
-    ) -> Result<(), Fatal> {
-        let Op::Query(query) = &request.op else { unreachable!("only queries are read") };
-        types::planted!(let query = &planted::query(host, query));
-        let answer = keyspace::answer(host.store, group_id, query)?;
-        let applied = host.store.state(group_id).applied_index;
-        let group = &self.groups[&group_id];
-        let staleness_ms = group.staleness.staleness_ms(applied, host.now.mono_ms);
-        types::planted!(let staleness_ms = planted::staleness(host.config, staleness_ms));
-        let acks = Acks { required: 0, got: 0, of: host.config.nodes(), durable: 0 };
+    ) -> Result<Option<Answered>, StoreError> {
+        let Op::Query(query) = &request.op else { return Ok(None) };
+        let Some(delivered) = self.level_here(now, group, request) else { return Ok(None) };
+        types::planted!(let query = &planted::query(self.config, query));
+        let answer = keyspace::answer(self.store, group.id, query)?;
+        let applied = self.store.state(group.id).applied_index;
+        let staleness_ms = group.staleness.staleness_ms(applied, now.mono_ms);
+        types::planted!(let staleness_ms = planted::staleness(self.config, staleness_ms));
+        let acks = Acks { required: 0, got: 0, of: self.config.nodes(), durable: 0 };
         let facts = ReceiptFacts {
             revision: Some(answer.revision()),
             staleness_ms,
             role: group.raft.role(),
             term: group.raft.term(),
             seen: group.seen_at(applied),
-            ..ReceiptFacts::new(host.directory.requested(request), delivered, acks)
+            ..ReceiptFacts::new(self.directory.requested(request), delivered, acks)
         };
-        host.answer(id, ReplyBody::Answer(answer), facts);
-        self.ask_for_proof(host, group_id, PROOF_EVERY_MS);
-        Ok(())
+        Ok(Some((ReplyBody::Answer(answer), facts)))
+    }
+
+    /// Answers a read without changing the engine. `None` if the read must take the usual path. That includes a few
+    /// reads a second, which request proofs of the replica's age and keep the appends of streams paced.
+    pub fn read_shared(
+        &self,
+        now: Now,
+        group: GroupId,
+        request: &Request,
+    ) -> Result<Option<Answered>, StoreError> {
+        let is_ready = |group: &&Group| {
+            group.differs().is_none()
+                && !group.is_proof_due(now, PROOF_EVERY_MS)
+                && self.raft.key_use.is_recent(now.mono_ms)
+        };
+        self.raft.get(group).filter(is_ready).map_or(Ok(None), |group| self.answer_here(now, group, request))
+    }
+}
+
+/// The body of a response, and the facts for its receipt.
+type Answered = (ReplyBody, ReceiptFacts);
+
+impl Group {
+    /// Whether the replica should ask its leader for a proof of its age.
+    fn is_proof_due(&self, now: Now, every_ms: u64) -> bool {
+        let led = self.raft.leader().is_some() && self.raft.role() != Role::Candidate;
+        led && self.staleness.is_due(now.mono_ms, every_ms)
+    }
+}
+
+impl RaftGroups {
+    /// Answers a read from this replica if that meets the requested level. Returns whether it did.
+    pub(super) fn read_here(
+        &mut self,
+        host: &mut Host<'_>,
+        id: u64,
+        group: GroupId,
+        request: &Request,
+    ) -> Result<bool, Fatal> {
+        let replicas =
+            Replicas { config: host.config, directory: host.directory, store: host.store, raft: self };
+        let Some((body, facts)) = replicas.answer_here(host.now, &self.groups[&group], request)? else {
+            return Ok(false);
+        };
+        host.answer(id, body, facts);
+        self.ask_for_proof(host, group, PROOF_EVERY_MS);
+        Ok(true)
     }
 
     /// Keeps a recent proof for each replica that may degrade, so that it can state its age once it is cut off.
@@ -104,14 +137,13 @@ impl RaftGroups {
     /// Asks the leader for nothing but the proof of this replica's age, if none is recent.
     fn ask_for_proof(&mut self, host: &mut Host<'_>, id: GroupId, every_ms: u64) {
         let Some(group) = self.groups.get_mut(&id) else { return };
-        let led = group.raft.leader().is_some() && group.raft.role() != Role::Candidate;
         // The read that was just answered still counts as pending.
-        if !led || host.pending_requests > host.config.limits.pending_requests_max {
+        if !group.is_proof_due(host.now, every_ms)
+            || host.pending_requests > host.config.limits.pending_requests_max
+        {
             return;
         }
-        if !group.staleness.should_ask(host.now.mono_ms, every_ms) {
-            return;
-        }
+        group.staleness.asked(host.now.mono_ms);
         host.effects.push(Effect::ProbeLeader {
             origin: Origin::Probe { group: id },
             keyspace: group.name.clone(),

@@ -57,15 +57,16 @@ impl Staleness {
         Some(elapsed_ms + elapsed_ms.div_ceil(DRIFT) + 1)
     }
 
-    /// Whether to ask for a proof now; then it counts as asked.
-    pub fn should_ask(&mut self, now_ms: u64, every_ms: u64) -> bool {
+    /// Whether to ask for a proof now: none was received or requested within `every_ms`.
+    pub fn is_due(&self, now_ms: u64, every_ms: u64) -> bool {
         let newest_ms = self.proofs.back().map(|(_, asked_ms)| *asked_ms);
         let recent = |at_ms: Option<u64>| at_ms.is_some_and(|at_ms| now_ms < at_ms + every_ms);
-        if recent(newest_ms) || recent(self.asked_ms) {
-            return false;
-        }
+        !recent(newest_ms) && !recent(self.asked_ms)
+    }
+
+    /// Records that a proof was requested.
+    pub fn asked(&mut self, now_ms: u64) {
         self.asked_ms = Some(now_ms);
-        true
     }
 }
 
@@ -106,11 +107,12 @@ mod tests {
     #[test]
     fn proofs_are_asked_for_now_and_then() {
         let mut staleness = Staleness::default();
-        assert!(staleness.should_ask(1_000, PROOF_EVERY_MS));
-        assert!(!staleness.should_ask(1_199, PROOF_EVERY_MS));
-        assert!(staleness.should_ask(1_200, PROOF_EVERY_MS));
+        assert!(staleness.is_due(1_000, PROOF_EVERY_MS));
+        staleness.asked(1_000);
+        assert!(!staleness.is_due(1_199, PROOF_EVERY_MS));
+        assert!(staleness.is_due(1_200, PROOF_EVERY_MS));
         staleness.prove(1, 1_300, 1);
-        assert!(!staleness.should_ask(1_450, PROOF_EVERY_MS));
-        assert!(staleness.should_ask(1_500, PROOF_EVERY_MS));
+        assert!(!staleness.is_due(1_450, PROOF_EVERY_MS));
+        assert!(staleness.is_due(1_500, PROOF_EVERY_MS));
     }
 }

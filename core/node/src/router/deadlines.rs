@@ -64,7 +64,7 @@ impl Router {
         let no_leader = |group: GroupId| raft.get(group).is_none_or(|group| group.raft().leader().is_none());
         match waiting.place {
             Place::Unrouted => {
-                let group = group_of(directory, waiting).and_then(Result::ok);
+                let group = group_of(directory, &waiting.request, waiting.group).and_then(Result::ok);
                 if group.and_then(|group| raft.get(group)?.differs()).is_some() {
                     problems::replica_differs(name, config.node)
                 } else if no_leader(group.unwrap_or(GroupId::META)) {

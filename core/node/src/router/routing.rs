@@ -26,24 +26,19 @@ impl Waiting {
     ) -> Result<Option<GroupId>, Problem> {
         let (request, name) = (&self.request, &self.request.keyspace);
         let own = name == META_NAME && !matches!(self.origin, Origin::Client { .. });
-        let group = match if own { Some(Ok(GroupId::META)) } else { group_of(directory, self) } {
+        let group = match if own { Some(Ok(GroupId::META)) } else { group_of(directory, request, self.group) }
+        {
             Some(group) => group?,
             None if name != META_NAME && config.keyspaces.contains(name) => return Ok(None),
             None => return Err(problems::keyspace_not_found(name)),
         };
-        let contract = directory.contract_of(request);
-        value_kinds::refuse_other_kind(directory, request)
-            .or_else(|| value_kinds::refuse_copies(&contract, request))
-            .or_else(|| degrade::refuse_by_contract(&contract, request))
-            .or_else(|| refuse_restore(directory, request, cluster_version))
-            .map_or(Ok(Some(group)), Err)
+        refuse_by_contract(directory, request, cluster_version).map_or(Ok(Some(group)), Err)
     }
 
     /// Whether the fallback of a Raft shard sees the request before the Raft engine does.
     pub fn is_for_fallback(&self, engines: &Engines, group: GroupId) -> bool {
         let is_clients = matches!(self.origin, Origin::Client { .. } | Origin::Gather { .. });
-        let may_degrade = self.request.options.may_degrade && engines.has_fallback(group);
-        is_clients && (may_degrade || self.request.op.is_for_fallback())
+        is_clients && is_for_fallback(engines, &self.request, group)
     }
 
     /// The request as the Raft engine takes it.
@@ -64,14 +59,36 @@ impl Waiting {
     }
 }
 
-/// The group that a waiting request concerns; `None` when this node knows no such keyspace.
-pub(super) fn group_of(directory: &Directory, waiting: &Waiting) -> Option<Result<GroupId, Problem>> {
-    let keyspace = directory.get(&waiting.request.keyspace)?;
-    if let Some(group) = waiting.group {
+/// The refusal of a request that its keyspace cannot carry out in any state.
+pub(crate) fn refuse_by_contract(
+    directory: &Directory,
+    request: &Request,
+    cluster_version: u32,
+) -> Option<Problem> {
+    let contract = directory.contract_of(request);
+    value_kinds::refuse_other_kind(directory, request)
+        .or_else(|| value_kinds::refuse_copies(&contract, request))
+        .or_else(|| degrade::refuse_by_contract(&contract, request))
+        .or_else(|| refuse_restore(directory, request, cluster_version))
+}
+
+/// Whether the fallback of a Raft shard sees a client's request before the Raft engine does.
+pub(crate) fn is_for_fallback(engines: &Engines, request: &Request, group: GroupId) -> bool {
+    request.options.may_degrade && engines.has_fallback(group) || request.op.is_for_fallback()
+}
+
+/// The group that a request concerns, unless that is `known` already. `None` when this node knows no such keyspace.
+pub(crate) fn group_of(
+    directory: &Directory,
+    request: &Request,
+    known: Option<GroupId>,
+) -> Option<Result<GroupId, Problem>> {
+    let keyspace = directory.get(&request.keyspace)?;
+    if let Some(group) = known {
         return Some(Ok(group));
     }
     let shards = keyspace.contract.shards;
-    let shard = match &waiting.request.op {
+    let shard = match &request.op {
         Op::Command(command) | Op::Once(_, command) => command.shard(shards),
         Op::Query(query) => query.placement(shards).map(|placement| match placement {
             Placement::One(shard) => shard,
@@ -91,7 +108,7 @@ pub(super) fn group_of(directory: &Directory, waiting: &Waiting) -> Option<Resul
             unreachable!("it was turned into other requests")
         }
     };
-    let fenced = |shard| match &waiting.request.options.fence {
+    let fenced = |shard| match &request.options.fence {
         Some(fence) => fence.check_shard(shard, shards).map(|()| shard),
         None => Ok(shard),
     };

@@ -72,3 +72,59 @@ fn a_read_that_arrives_during_a_round_is_confirmed_before_the_next_tick() {
     cluster.settle();
     assert!((1_000..1_005).all(|token| shown(cluster.answer(leader, token).unwrap()).1 == b"old"));
 }
+
+#[test]
+fn a_follower_of_three_nodes_confirms_the_leader_by_asking() {
+    let (mut cluster, leader, follower) = cluster();
+    let (request, deadline_ms) = (node::Request::new("default", get("k")), cluster.now.mono_ms + 1_000);
+    let mut input = node::Input::Client { token: 1_000, request, deadline_ms };
+    for (at, next) in [(follower, leader), (leader, follower)] {
+        let (node, mut outputs) = (&mut cluster.machines.get_mut(&at).unwrap().node, Vec::new());
+        node.handle(cluster.now, input).unwrap();
+        node.poll(cluster.now, &mut outputs).unwrap();
+        let Ok([node::Output::Send { to, message }]) = <[_; 1]>::try_from(outputs) else {
+            panic!("node {at} sends one message")
+        };
+        assert_eq!(to, next);
+        input = node::Input::Peer { from: at, message };
+    }
+    let (node, mut outputs) = (&mut cluster.machines.get_mut(&follower).unwrap().node, Vec::new());
+    node.handle(cluster.now, input).unwrap();
+    node.poll(cluster.now, &mut outputs).unwrap();
+    let [node::Output::Reply { result, .. }] = &outputs[..] else { panic!("{outputs:?}") };
+    let (reply, value) = shown(result);
+    assert_eq!((reply.receipt.delivered, value), (Guarantee::Linearizable, &b"old"[..]));
+}
+
+/// Pauses the leader and one follower while the other three nodes elect a leader and overwrite a key. Returns whether
+/// the follower then reads the old value.
+fn two_of_five_read_an_old_value(mut cluster: Cluster) -> bool {
+    let leader = cluster.elect();
+    let follower = NodeId((leader.0 + 1) % 5);
+    cluster.call(leader, put("k", "old")).expect("it leads");
+    cluster.run_ms(40);
+    let paused = [leader, follower].map(|node| (node, cluster.machines.remove(&node).unwrap()));
+    let others: Vec<NodeId> = cluster.machines.keys().copied().collect();
+    for (node, other) in others.iter().flat_map(|other| [(leader, *other), (follower, *other)]) {
+        cluster.cut.extend([(node, other), (other, node)]);
+    }
+    let next = cluster.elect();
+    cluster.call(next, put("k", "new")).expect("three of five have it");
+    cluster.machines.extend(paused);
+    let asked = cluster.ask(follower, get("k"), 2_000);
+    cluster.run_ms(2_100);
+    let answer = cluster.answer(follower, asked).expect("its deadline passed");
+    answer.is_ok() && shown(answer).1 == b"old"
+}
+
+#[test]
+fn a_follower_of_five_nodes_does_not_confirm_the_leader() {
+    assert!(!two_of_five_read_an_old_value(Cluster::new(5, Limits::default())));
+}
+
+#[cfg(feature = "planted")]
+#[test]
+fn a_leader_that_one_follower_of_five_confirmed_is_noticed() {
+    let cluster = Cluster::planted(5, Limits::default(), raft_group::Planted::FollowerIsMajority);
+    assert!(two_of_five_read_an_old_value(cluster), "the bug was not noticed");
+}

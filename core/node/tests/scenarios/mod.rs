@@ -22,6 +22,7 @@ mod lost;
 mod paxos;
 mod read_leases;
 mod shards;
+mod shared_reads;
 mod slow_log;
 mod snapshots;
 mod space;

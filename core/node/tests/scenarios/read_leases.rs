@@ -117,7 +117,7 @@ fn reads_renew_the_lease_before_it_ends() {
 }
 
 #[test]
-fn what_counts_the_time_of_leases_asks_a_majority() {
+fn a_leader_with_a_lease_acknowledges_keep_alives_alone() {
     let (mut cluster, leader) = cluster(true);
     let grant = Op::Command(keyspace::Command::Lease(keyspace::LeaseCommand::Grant {
         id: None,
@@ -131,9 +131,15 @@ fn what_counts_the_time_of_leases_asks_a_majority() {
         panic!("not the answer to a grant: {granted:?}")
     };
     read(&mut cluster, leader);
+    let show = Op::Query(keyspace::Query::Lease(keyspace::LeaseQuery::Show { id }));
+    let shown = call(&mut cluster, leader, "quotes", show).expect("it lives");
+    assert_eq!((shown.receipt.read_lease, shown.receipt.acks.got), (None, 2));
+    cluster.isolate(leader);
     let keep_alive = Op::Query(keyspace::Query::Lease(keyspace::LeaseQuery::KeepAlive { id }));
-    let kept = call(&mut cluster, leader, "quotes", keep_alive).expect("it lives");
-    assert_eq!((kept.receipt.read_lease, kept.receipt.acks.got), (None, 2));
+    let kept = call(&mut cluster, leader, "quotes", keep_alive.clone()).expect("the read lease holds");
+    assert_eq!((kept.receipt.read_lease.is_some(), kept.receipt.acks.got), (true, 0));
+    outlive(&mut cluster);
+    call(&mut cluster, leader, "quotes", keep_alive).expect_err("the read lease has ended");
 }
 
 #[test]

@@ -227,7 +227,13 @@ impl Case<'_> {
             },
             Asked::Transaction | Asked::Lock => Outcome::served(majority_ms, Stale::No),
             // A leader with a lease needs no other node.
-            Asked::Strong if self.contract.lease_reads => {
+            Asked::Strong | Asked::KeepAlive if self.contract.lease_reads => {
+                Outcome::served(there_ms, Stale::No).or_slower(read_ms)
+            }
+            // A follower's request confirms the leader, unless the leader is new, or the operation is a write.
+            Asked::Strong | Asked::KeepAlive | Asked::Keyspaces
+                if node != leader && reach.majority() <= 2 =>
+            {
                 Outcome::served(there_ms, Stale::No).or_slower(read_ms)
             }
             Asked::Strong | Asked::KeepAlive | Asked::Keyspaces => {

@@ -1,7 +1,6 @@
 //! Asynchronous calls from the APIs to the node's thread.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
@@ -10,12 +9,11 @@ use std::{
 };
 
 use keyspace::{Command, Query};
-use node::{
-    Input, NodeStatus, Op, Reply, Request, WatchEvent, WatchRequest, backup::Viewed, degrade::Lookup,
-};
+use node::{Input, NodeStatus, Op, Reply, Request, backup::Viewed, degrade::Lookup};
 use storage::Shrunk;
 use tokio::{
-    sync::{mpsc, oneshot, watch},
+    runtime::Handle,
+    sync::{oneshot, watch},
     time::{Instant, sleep, timeout, timeout_at},
 };
 use types::{Contract, ErrorCode, NodeId, Problem, SessionToken};
@@ -23,9 +21,10 @@ use types::{Contract, ErrorCode, NodeId, Problem, SessionToken};
 use super::{
     clock::Clock,
     degradation::Degradation,
-    inbox::{ClientRequest, Inbox, NodeMessage, Refused, Scrub, ToldTogether},
+    inbox::{ClientRequest, Inbox, NodeMessage, Refused, Scrub},
     leadership::Leadership,
     rounds::{Contracts, Facts, Leaderless},
+    shared::Shared,
     verifying,
 };
 use crate::{
@@ -61,6 +60,7 @@ fn turns(op: &Op) -> u64 {
 #[derive(Clone, Debug)]
 pub(crate) struct NodeHandle {
     inbox: Arc<Inbox>,
+    shared: Arc<Shared>,
     clock: Clock,
     watches: Arc<AtomicU64>,
     facts: watch::Receiver<Facts>,
@@ -90,6 +90,7 @@ impl NodeHandle {
         let flight = Arc::new(Flight::new());
         NodeHandle {
             inbox,
+            shared: Arc::new(Shared::new(Handle::current().metrics().num_workers())),
             clock,
             watches,
             facts,
@@ -108,6 +109,11 @@ impl NodeHandle {
     /// A handle whose requests do not count for a contract's `requests_per_s`.
     pub(crate) fn unpaced(&self) -> NodeHandle {
         NodeHandle { paces: None, ..self.clone() }
+    }
+
+    /// The lock through which the node's thread lets requests read the node.
+    pub(super) fn shared(&self) -> &Arc<Shared> {
+        &self.shared
     }
 
     /// Sends the node an input that has no response.
@@ -250,6 +256,11 @@ impl NodeHandle {
     ) -> Result<Reply, Problem> {
         let deadline = Instant::now() + time_limit;
         let asked = self.admit(&request, time_limit).await?;
+        if let Op::Query(Query::Get { .. }) = request.op
+            && let Some(reply) = self.shared.read(&request)
+        {
+            return Ok(reply);
+        }
         let _room = match bytes {
             0 => None,
             _ => Some(self.flight.enter(bytes, deadline.saturating_duration_since(Instant::now())).await?),
@@ -313,18 +324,9 @@ impl NodeHandle {
         })
     }
 
-    /// Starts a watch.
-    pub(crate) fn watch(&self, request: WatchRequest) -> Result<Watching, Problem> {
-        let mut all = self.watch_many();
-        let token = all.begin(request)?;
-        Ok(Watching { all, token })
-    }
-
-    /// A set of watches whose events arrive in one sequence.
-    pub(crate) fn watch_many(&self) -> ManyWatching {
-        let (sender, events) = mpsc::unbounded_channel();
-        let (sender, told, tokens) = (sender.downgrade(), VecDeque::new(), BTreeMap::new());
-        ManyWatching { node: self.clone(), sender, events, told, tokens }
+    /// A token that no other watch has.
+    pub(super) fn watch_token(&self) -> u64 {
+        self.watches.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     /// Status of the node.
@@ -384,7 +386,7 @@ impl NodeHandle {
         own_answer(answer, STATUS_TIMEOUT).await?
     }
 
-    fn push(&self, message: NodeMessage) -> Result<(), Problem> {
+    pub(super) fn push(&self, message: NodeMessage) -> Result<(), Problem> {
         self.inbox.push_client(message).map_err(refused)
     }
 }
@@ -405,148 +407,6 @@ fn refused(refused: Refused) -> Problem {
     match refused {
         Refused::Closed => stopping(),
         Refused::Full => admission::overloaded(admission::RETRY_AFTER_MS),
-    }
-}
-
-/// Credit is returned once it amounts to this part of a watch's buffer, instead of waking the node for each event. The
-/// node sends while a watch has any credit, and the remaining parts are always enough.
-const CREDIT_PARTS: u64 = 4;
-
-/// Credit of one watch that was not returned to the node yet.
-#[derive(Debug)]
-struct Credit {
-    taken_bytes: u64,
-    buffer_bytes: u64,
-}
-
-/// A running watch. The node sends no more than this side has taken. Dropping it ends the watch.
-#[derive(Debug)]
-pub(crate) struct Watching {
-    all: ManyWatching,
-    token: u64,
-}
-
-impl Watching {
-    /// The next event; `None` when the node has stopped or the watch has ended.
-    pub(crate) async fn next(&mut self) -> Option<WatchEvent> {
-        self.all.next().await.map(|(_, event)| event)
-    }
-
-    /// Returns credit for `bytes` bytes of events.
-    pub(crate) fn taken(&mut self, bytes: u64) {
-        self.all.taken(self.token, bytes);
-    }
-}
-
-/// Running watches, each with a token. The node sends each no more than this side has taken, so the sum of their
-/// buffers bounds the waiting events. Dropping it ends all watches.
-#[derive(Debug)]
-pub(crate) struct ManyWatching {
-    node: NodeHandle,
-    /// The node has the strong references, so the channel ends with the node's watches.
-    sender: mpsc::WeakUnboundedSender<ToldTogether>,
-    events: mpsc::UnboundedReceiver<ToldTogether>,
-    /// Events that were received and not taken yet.
-    told: VecDeque<(u64, WatchEvent)>,
-    tokens: BTreeMap<u64, Credit>,
-}
-
-impl ManyWatching {
-    /// Starts a watch, and returns its token.
-    pub(crate) fn begin(&mut self, request: WatchRequest) -> Result<u64, Problem> {
-        let token = self.node.watches.fetch_add(1, Ordering::Relaxed) + 1;
-        let events = self.sender.upgrade().unwrap_or_else(|| self.renewed());
-        let credit = Credit { taken_bytes: 0, buffer_bytes: request.buffer_bytes };
-        self.node.push(NodeMessage::Watch { token, request, events })?;
-        self.tokens.insert(token, credit);
-        Ok(token)
-    }
-
-    /// The next event of any watch; `None` when the node has stopped or the last watch has ended.
-    pub(crate) async fn next(&mut self) -> Option<(u64, WatchEvent)> {
-        loop {
-            if self.tokens.is_empty() {
-                return None;
-            }
-            match self.told.pop_front() {
-                Some((token, event)) => {
-                    if let Some(told) = self.noted(token, event) {
-                        return Some(told);
-                    }
-                }
-                None => {
-                    let together = self.events.recv().await?;
-                    self.receive(together);
-                }
-            }
-        }
-    }
-
-    /// Like [`ManyWatching::next`], but only returns an event that is already available.
-    pub(crate) fn ready(&mut self) -> Option<(u64, WatchEvent)> {
-        loop {
-            let Some((token, event)) = self.told.pop_front() else {
-                let together = self.events.try_recv().ok()?;
-                self.receive(together);
-                continue;
-            };
-            if let Some(told) = self.noted(token, event) {
-                return Some(told);
-            }
-        }
-    }
-
-    fn receive(&mut self, (token, events): ToldTogether) {
-        self.told.extend(events.into_iter().map(|event| (token, event)));
-    }
-
-    /// A new channel. The old one ended with the last watch, so the node has none of these watches.
-    fn renewed(&mut self) -> mpsc::UnboundedSender<ToldTogether> {
-        while let Ok(together) = self.events.try_recv() {
-            self.receive(together);
-        }
-        let (sender, events) = mpsc::unbounded_channel();
-        (self.sender, self.events) = (sender.downgrade(), events);
-        sender
-    }
-
-    /// Passes on an event, or drops it if its watch was ended here.
-    fn noted(&mut self, token: u64, event: WatchEvent) -> Option<(u64, WatchEvent)> {
-        let told = match event {
-            WatchEvent::Ended(_) => self.tokens.remove(&token).is_some(),
-            _ => self.tokens.contains_key(&token),
-        };
-        told.then_some((token, event))
-    }
-
-    /// Returns credit for `bytes` bytes of a watch's events.
-    pub(crate) fn taken(&mut self, token: u64, bytes: u64) {
-        let Some(credit) = self.tokens.get_mut(&token) else { return };
-        credit.taken_bytes += bytes;
-        if credit.taken_bytes >= credit.buffer_bytes / CREDIT_PARTS {
-            let bytes = std::mem::take(&mut credit.taken_bytes);
-            self.node.inbox.push_input(Input::WatchCredit { token, bytes });
-        }
-    }
-
-    /// Requests the progress of a watch.
-    pub(crate) fn ask(&self, token: u64) {
-        self.node.inbox.push_input(Input::WatchAsk { token });
-    }
-
-    /// Ends a watch.
-    pub(crate) fn end(&mut self, token: u64) {
-        if self.tokens.remove(&token).is_some() {
-            self.node.inbox.push_input(Input::Unwatch { token });
-        }
-    }
-}
-
-impl Drop for ManyWatching {
-    fn drop(&mut self) {
-        for token in std::mem::take(&mut self.tokens).into_keys() {
-            self.node.inbox.push_input(Input::Unwatch { token });
-        }
     }
 }
 

@@ -228,14 +228,15 @@ impl Inbox {
         self.wake_task.notified().await;
     }
 
-    /// Ends the turn of the node's task.
-    pub(crate) fn task_done(&self) {
+    /// Ends the turn of the node's task. If readers kept the task from running a round, the thread takes over. The
+    /// thread waits for these readers, and no further reads start meanwhile.
+    pub(crate) fn task_done(&self, ran: bool) {
         let mut queue = self.lock();
         if queue.taker == Some(Taker::Task) {
             queue.taker = None;
             if !queue.is_empty() {
                 let few = queue.messages.len() + queue.requests.len() < BACKLOG_MIN;
-                self.wake(queue, if few { Taker::Task } else { Taker::Thread });
+                self.wake(queue, if ran && few { Taker::Task } else { Taker::Thread });
             }
         }
     }
@@ -406,13 +407,25 @@ mod tests {
             assert!(is_task_wanted());
             inbox.take(&mut Vec::new());
             (0..arrivals).for_each(|_| inbox.push_input(Input::Tick));
-            inbox.task_done();
+            inbox.task_done(true);
             assert_eq!(is_task_wanted(), stays_with_task);
             inbox.take(&mut Vec::new());
-            inbox.task_done();
+            inbox.task_done(true);
         }
         inbox.push_input(Input::Tick);
         assert!(!is_task_wanted(), "the thread continues until it waits");
+    }
+
+    #[test]
+    fn the_thread_takes_the_messages_of_a_task_that_could_not_run() {
+        use futures_util::FutureExt;
+        let inbox = inbox(1);
+        inbox.task_started();
+        inbox.push_input(Input::Tick);
+        assert!(inbox.task_wanted().now_or_never().is_some());
+        inbox.task_done(false);
+        assert!(inbox.task_wanted().now_or_never().is_none());
+        assert_eq!(inbox.lock().taker, Some(Taker::Thread));
     }
 
     #[test]

@@ -20,9 +20,11 @@ mod log_thread;
 mod node_thread;
 mod recover;
 mod rounds;
+mod shared;
 mod stop;
 mod store_thread;
 mod verifying;
+mod watching;
 
 use std::{collections::BTreeMap, future::Future, io, net::SocketAddr, sync::Arc, thread, time::Duration};
 
@@ -55,10 +57,11 @@ use clock::Clock;
 use inbox::Inbox;
 
 pub(crate) use degradation::Decisions;
-pub(crate) use handle::{ManyWatching, NodeHandle, Watching};
+pub(crate) use handle::NodeHandle;
 pub(crate) use inbox::Scrub;
 pub(crate) use leadership::Lead;
 pub use stop::{EXIT_BROKEN_INVARIANT, EXIT_DISK};
+pub(crate) use watching::{ManyWatching, Watching};
 
 /// A running server. It may not know a leader yet; `/readyz` reports when it does.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -217,21 +220,24 @@ pub async fn run(
         memory,
     );
     background.spawn(streams::compact_forever(node.clone(), state.fetch_budget().clone(), metrics.clone()));
-    let node_thread = node_thread::start(rounds::Parts {
-        node: recovered.node,
-        clock,
-        tick: Duration::from_millis(config.timing.timing().tick_ms),
-        inbox: inbox.clone(),
-        log,
-        store,
-        peers: transport.as_ref().map(PeerTransport::handle),
-        facts,
-        contracts,
-        metrics,
-        leaderless,
-        degradation: node.degradation().clone(),
-        leadership: node.leadership().clone(),
-    });
+    let node_thread = node_thread::start(
+        rounds::Parts {
+            node: recovered.node,
+            clock,
+            tick: Duration::from_millis(config.timing.timing().tick_ms),
+            inbox: inbox.clone(),
+            log,
+            store,
+            peers: transport.as_ref().map(PeerTransport::handle),
+            facts,
+            contracts,
+            metrics,
+            leaderless,
+            degradation: node.degradation().clone(),
+            leadership: node.leadership().clone(),
+        },
+        node.shared().clone(),
+    );
     members.connect(node.clone(), transport.as_ref().map(PeerTransport::handle));
     state.set_node(node.clone());
     let kafka_address = kafka.as_ref().map(kafka::Listener::address);

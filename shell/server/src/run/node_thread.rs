@@ -4,12 +4,7 @@
 //! the runtime of the sockets, and a request is often read, answered and sent by one thread. The node's thread runs the
 //! ticks, and all rounds of a backlog, so that busy connections cannot starve the node.
 
-use std::{
-    future::poll_fn,
-    sync::{Arc, Mutex, Weak},
-    task::Poll,
-    thread,
-};
+use std::{future::poll_fn, sync::Arc, task::Poll, thread};
 
 use node::Fatal;
 use tokio::runtime::Handle;
@@ -17,37 +12,40 @@ use tokio::runtime::Handle;
 use super::{
     inbox::Inbox,
     rounds::{Parts, Rounds},
+    shared::Shared,
     stop::{EXIT_BROKEN_INVARIANT, guard, stop_process, store_exit_code},
 };
 
 /// Starts the thread and the task. They end when the inbox is closed and empty.
-pub(crate) fn start(parts: Parts) -> thread::JoinHandle<()> {
+pub(crate) fn start(parts: Parts, shared: Arc<Shared>) -> thread::JoinHandle<()> {
     let runtime = Handle::current();
-    let body = move || or_stop(|| run_thread(parts, &runtime));
+    let body = move || or_stop(|| run_thread(parts, &shared, &runtime));
     let thread = thread::Builder::new().name("quorate-node".to_owned()).spawn(body);
     thread.expect("the operating system gives the node its threads")
 }
 
-fn run_thread(parts: Parts, runtime: &Handle) -> Result<(), Fatal> {
+fn run_thread(parts: Parts, shared: &Arc<Shared>, runtime: &Handle) -> Result<(), Fatal> {
     let (inbox, mut rounds) = (parts.inbox.clone(), Rounds::new(parts));
     rounds.catch_up()?;
     let mut next_tick = rounds.run()?;
-    let rounds = Arc::new(Mutex::new(rounds));
-    let task = runtime.spawn(run_task(Arc::downgrade(&rounds), inbox.clone()));
+    *shared.lock() = Some(rounds);
+    let task = runtime.spawn(run_task(shared.clone(), inbox.clone()));
     while inbox.wait(next_tick) {
-        let mut rounds = rounds.try_lock().unwrap_or_else(|_| {
-            // The task may be waiting for the disk. An empty task wakes another worker, which then serves the sockets.
+        let mut rounds = shared.try_lock().unwrap_or_else(|| {
+            // A worker may be waiting for the disk. An empty task wakes another worker, which then serves the sockets.
             runtime.spawn(async {});
-            rounds.lock().expect("a panic in a round ends the process")
+            shared.lock()
         });
-        // The process ends before the lock is released, so that no round follows a failed one.
+        let rounds = rounds.as_mut().expect("only this thread takes the rounds away");
+        // The process ends before the lock is released, so that no round or read follows a failed round.
         next_tick = or_stop(|| rounds.run());
     }
     task.abort();
+    *shared.lock() = None;
     Ok(())
 }
 
-async fn run_task(rounds: Weak<Mutex<Rounds>>, inbox: Arc<Inbox>) {
+async fn run_task(shared: Arc<Shared>, inbox: Arc<Inbox>) {
     // A round may wait for the disk, and must not block the only worker.
     if Handle::current().metrics().num_workers() == 1 {
         return;
@@ -56,12 +54,9 @@ async fn run_task(rounds: Weak<Mutex<Rounds>>, inbox: Arc<Inbox>) {
     loop {
         inbox.task_wanted().await;
         after_ready_tasks().await;
-        if let Some(rounds) = rounds.upgrade()
-            && let Ok(mut rounds) = rounds.try_lock()
-        {
-            or_stop(|| rounds.run());
-        }
-        inbox.task_done();
+        let ran =
+            shared.try_lock().and_then(|mut rounds| rounds.as_mut().map(|rounds| or_stop(|| rounds.run())));
+        inbox.task_done(ran.is_some());
     }
 }
 
@@ -79,7 +74,7 @@ async fn after_ready_tasks() {
 }
 
 /// Ends the process if the work fails or panics.
-fn or_stop<T>(work: impl FnOnce() -> Result<T, Fatal>) -> T {
+pub(super) fn or_stop<T>(work: impl FnOnce() -> Result<T, Fatal>) -> T {
     guard("node", work).unwrap_or_else(|fatal| {
         let code = match &fatal {
             Fatal::Store(error) => store_exit_code(error),

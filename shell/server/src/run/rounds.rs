@@ -7,7 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use node::{Fact, Fatal, Input, Node, NodeEvent, Output, Reply, WatchEvent};
+use node::{Fact, Fatal, Input, Node, NodeEvent, Output, Reply, Request, WatchEvent};
 use storage::Shrunk;
 use tokio::sync::{mpsc::UnboundedSender, oneshot, watch};
 use types::{Contract, NodeId, Now, Problem};
@@ -124,6 +124,11 @@ impl Rounds {
             let _ = done.send(());
         }
         Ok(self.next_tick)
+    }
+
+    /// Answers a read between rounds: see [`Node::read`].
+    pub(super) fn read(&self, request: &Request) -> Result<Option<Reply>, Fatal> {
+        self.parts.node.read(self.parts.clock.now(), request)
     }
 
     /// Applies everything that was committed before the start, so that the first read includes it, even at a node

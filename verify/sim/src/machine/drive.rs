@@ -125,6 +125,9 @@ impl World {
             (self.degraders.with_named_level(waiting.request.clone()), waiting.timeout_ms);
         self.queue.push(self.overdue_us(node, timeout_ms), Event::Overdue { node, token });
         let deadline_ms = now.mono_ms + timeout_ms;
+        if self.read_without_poll(node, token, &request)? {
+            return Ok(());
+        }
         self.input_or_stop(node, Input::Client { token, request, deadline_ms })
     }
 
@@ -363,7 +366,12 @@ impl World {
         }
     }
 
-    fn on_reply(&mut self, node: NodeId, token: u64, result: Result<Reply, Problem>) -> Result<(), Broken> {
+    pub(super) fn on_reply(
+        &mut self,
+        node: NodeId,
+        token: u64,
+        result: Result<Reply, Problem>,
+    ) -> Result<(), Broken> {
         match &result {
             Ok(reply) => {
                 let receipt = Content(|| serde_json::to_vec(&reply.receipt).expect("a receipt is JSON"));
@@ -559,7 +567,7 @@ fn read_name(read: Read) -> &'static str {
     }
 }
 
-fn fatal(fatal: Fatal) -> Stop {
+pub(super) fn fatal(fatal: Fatal) -> Stop {
     match fatal {
         Fatal::Store(error) => store_stop(error),
         error @ Fatal::ClusterVersion { .. } => Stop::TooOld(error.to_string()),

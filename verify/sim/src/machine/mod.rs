@@ -8,5 +8,6 @@ pub(crate) mod host;
 mod inputs;
 pub(crate) mod network;
 pub(crate) mod process;
-pub(crate) mod releases;
+pub(crate) mod reads;
+pub mod releases;
 pub(crate) mod rosters;

@@ -40,6 +40,11 @@ impl KeyUse {
         }
     }
 
+    /// Whether a request for keys was noted so recently that another need not be.
+    pub fn is_recent(&self, now_ms: u64) -> bool {
+        now_ms + SHARED_FOR_MS / 2 <= self.until_ms
+    }
+
     /// Whether appends are paced now.
     pub fn paces(&self, host: &Host<'_>) -> bool {
         host.now.mono_ms < self.until_ms && host.config.limits.stream_share_percent < 100

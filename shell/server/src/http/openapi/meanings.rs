@@ -149,7 +149,7 @@ const MEANINGS: &[(&str, &str)] = &[
     ),
     (
         "lease_reads",
-        "Whether a leader that holds a read lease serves strong reads without contacting a majority.",
+        "Whether a leader that holds a read lease serves strong reads and keep-alives without contacting a majority.",
     ),
     ("values", "Type of the values."),
     ("shards", "Number of shards."),
