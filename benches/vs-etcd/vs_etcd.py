@@ -54,9 +54,13 @@ CPU_AIMS = {
     ("watch", 256): 1 / 2,
     ("lease-keep-alive", 16): 1 / 2,
 }
+FEW_AND_MANY = [("put", 1), ("put", 1000), ("range", 1), ("range", 1000)]
 AIMS = [
     *(("CPU time of {}, {} clients".format(*load), load, CPU, "at most", aim) for load, aim in CPU_AIMS.items()),
-    *(("throughput of {}, {} clients".format(*load), load, ("per_second",), "at least", 2) for load in CPU_AIMS),
+    *(
+        ("throughput of {}, {} clients".format(*load), load, ("per_second",), "at least", 2)
+        for load in [*CPU_AIMS, *FEW_AND_MANY]
+    ),
     ("disk bytes per put, 256 clients", ("put", 256), ("servers", "written_bytes_per_operation"), "at most", 1),
     ("p99 of puts, 64 clients that send 2,000 a second", ("paced",), ("p99_ms",), "at most", 0.5),
     ("p99 of puts, 64 clients that send all they can", ("put", 64), ("p99_ms",), "at most", 0.5),

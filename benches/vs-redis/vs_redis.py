@@ -128,6 +128,21 @@ class Quorate:
         self.cluster.stop()
 
 
+class Raft(Quorate):
+    """Three nodes with the default Raft keyspace. The clients send `command` to its leader."""
+
+    def __init__(self, binary, command):
+        self.binary, self.command = binary, command
+
+    def start(self, folder):
+        self.cluster = Cluster(self.binary, folder).start()
+        return self
+
+    def run(self, pipeline, clients, requests):
+        port = self.cluster.base + REDIS_PORT_OFFSET + self.cluster.leader_node()
+        return benchmark(port, pipeline, clients, requests, test=self.command)
+
+
 def systems(binary):
     return {
         "Redis, `always`": lambda: Redis("always"),
@@ -135,6 +150,8 @@ def systems(binary):
         "Redis, `always`, one replica, `WAIT 1`": lambda: Redis("always", replica=True),
         "Quorate, one durable": lambda: Quorate(binary, waits=False),
         "Quorate, two of three durable by `WAIT 1`": lambda: Quorate(binary, waits=True),
+        "Quorate, Raft": lambda: Raft(binary, "SET"),
+        "Quorate, Raft, `INCR`": lambda: Raft(binary, "INCR"),
     }
 
 
@@ -143,12 +160,12 @@ def answers(port):
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
-def benchmark(port, pipeline, clients, requests, *more):
+def benchmark(port, pipeline, clients, requests, *more, test="SET"):
     """Returns the writes per second, and the times in milliseconds that 50 and 99 of 100 requests do not exceed."""
-    command = [find("redis-benchmark"), "-p", str(port), "--csv", "-t", "set", "-r", str(KEYS), "-d", str(VALUE_BYTES)]
+    command = [find("redis-benchmark"), "-p", str(port), "--csv", "-t", test, "-r", str(KEYS), "-d", str(VALUE_BYTES)]
     command += ["-c", str(clients), "-P", str(pipeline), "-n", str(requests), *more]
     ran = subprocess.run(command, capture_output=True, text=True, timeout=RUN_SECONDS_MAX)
-    found = re.findall(r'^"SET",(.*)$', ran.stdout, re.M)
+    found = re.findall(rf'^"{test}",(.*)$', ran.stdout, re.M)
     if ran.returncode != 0 or not found:
         raise AssertionError(f"redis-benchmark: {ran.stdout}\n{ran.stderr}")
     rate, _, _, p50, _, p99, _ = (float(part.strip('"')) for part in found[0].split(","))
