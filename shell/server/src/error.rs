@@ -41,7 +41,7 @@ pub enum ServerError {
         source: OpenError,
     },
     /// The state store cannot be opened.
-    #[error("{data_dir}: {source}; nothing was changed; restore the file, or {REPLACE_THE_DISK}")]
+    #[error("{data_dir}: {source}; nothing was changed; {}", store_next_step(source))]
     Store {
         /// The directory.
         data_dir: String,
@@ -99,5 +99,26 @@ impl ServerError {
             _ => "check the address",
         };
         ServerError::Bind { address, source, next_step }
+    }
+}
+
+fn store_next_step(error: &StoreError) -> String {
+    match error {
+        StoreError::UnsupportedFormat { .. } => {
+            "a later release wrote the file: start that release again".into()
+        }
+        _ => format!("restore the file, or {REPLACE_THE_DISK}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_of_a_later_release_is_not_reported_as_damaged() {
+        let source = StoreError::UnsupportedFormat { file: "state.redb".into(), found: 9, supported: 2 };
+        let text = ServerError::Store { data_dir: "data".into(), source }.to_string();
+        assert!(text.ends_with("start that release again") && !text.contains(REPLACE_THE_DISK), "{text}");
     }
 }
