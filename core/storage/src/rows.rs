@@ -117,6 +117,19 @@ pub trait ReadRows {
     fn meta(&self, group: GroupId, key: &[u8]) -> Result<Option<RowMeta>, StoreError>;
     /// A key's row.
     fn get(&self, group: GroupId, key: &[u8]) -> Result<Option<Row>, StoreError>;
+    /// Like [`ReadRows::meta`], for a caller that knows the row's `mod_revision`. That saves a search in the history.
+    fn meta_written(
+        &self,
+        group: GroupId,
+        key: &[u8],
+        _mod_revision: u64,
+    ) -> Result<Option<RowMeta>, StoreError> {
+        self.meta(group, key)
+    }
+    /// Like [`ReadRows::get`], for a caller that knows the row's `mod_revision`. That saves a search in the history.
+    fn get_written(&self, group: GroupId, key: &[u8], _mod_revision: u64) -> Result<Option<Row>, StoreError> {
+        self.get(group, key)
+    }
     /// Visits rows with `start <= key`, and `key < end` if there is an end, in key order, until `visit` returns
     /// false.
     fn scan(

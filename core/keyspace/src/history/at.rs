@@ -106,17 +106,22 @@ fn key_at(rows: &dyn ReadRows, group: GroupId, revision: u64, key: &[u8]) -> Res
     let Some((version, meta)) = found else { return Ok(None) };
     let (_, mod_revision) =
         split_version_key(&version).ok_or_else(|| corrupt(group, "a version has no key"))?;
-    load(rows, group, RowMeta { mod_revision, ..meta }, &version).map(Some)
+    load(rows, group, RowMeta { mod_revision, ..meta }, (&version, meta.mod_revision)).map(Some)
 }
+
+/// The key and the modification revision of the record that has a value.
+pub(crate) type Record<'a> = (&'a [u8], u64);
 
 /// The row with this metadata, whose value is in the record `record`: the row's own, or that of a version.
 pub(crate) fn load(
     rows: &dyn ReadRows,
     group: GroupId,
     meta: RowMeta,
-    record: &[u8],
+    (key, written): Record<'_>,
 ) -> Result<Row, StoreError> {
-    let row = rows.get(group, record)?.ok_or_else(|| corrupt(group, "a version that was found is gone"))?;
+    let row = rows
+        .get_written(group, key, written)?
+        .ok_or_else(|| corrupt(group, "a version that was found is gone"))?;
     Ok(meta.with_value(row.value))
 }
 
@@ -134,11 +139,13 @@ struct Superseded {
     key: Vec<u8>,
     meta: RowMeta,
     version: Vec<u8>,
+    /// The revision that superseded it.
+    by: u64,
 }
 
-/// Receives a key, its row at the revision, and the key of the record with its value. Returns whether it took the
+/// Receives a key, its row at the revision, and the record with its value. Returns whether it took the
 /// key.
-type Visit<'a> = dyn FnMut(&[u8], RowMeta, &[u8]) -> Result<bool, StoreError> + 'a;
+type Visit<'a> = dyn FnMut(&[u8], RowMeta, Record<'_>) -> Result<bool, StoreError> + 'a;
 
 /// Visits the keys of a range as they were at a revision from the floor on, in key order. They come from the newest
 /// rows that are old enough, and from versions that were superseded later; each key has at most one of these. The
@@ -177,8 +184,8 @@ pub(crate) fn walk(
         }
         walked.looked_at += 1;
         if mod_revision <= revision && revision < meta.mod_revision {
-            let (meta, version) = (RowMeta { mod_revision, ..meta }, version.to_vec());
-            superseded.push_back(Superseded { key, meta, version });
+            let (by, meta, version) = (meta.mod_revision, RowMeta { mod_revision, ..meta }, version.to_vec());
+            superseded.push_back(Superseded { key, meta, version, by });
         }
         true
     })?;
@@ -188,7 +195,7 @@ pub(crate) fn walk(
     // This page has no versions of later keys.
     let end = known_to.as_deref().unwrap_or(end);
     let mut stopped = None;
-    let mut show = |key: &[u8], meta: RowMeta, record: &[u8]| match visit(key, meta, record) {
+    let mut show = |key: &[u8], meta: RowMeta, record: Record<'_>| match visit(key, meta, record) {
         Ok(true) => true,
         Ok(false) => {
             stopped = Some(Ok(key.to_vec()));
@@ -202,10 +209,10 @@ pub(crate) fn walk(
     let (mut newest, mut going_on, mut full_at) = (0, true, None);
     rows.scan_meta(group, &range.start, Some(end), &mut |key, meta| {
         while going_on
-            && let Some(Superseded { key, meta, version }) =
+            && let Some(Superseded { key, meta, version, by }) =
                 superseded.pop_front_if(|earlier: &mut Superseded| earlier.key.as_slice() < key)
         {
-            going_on = show(&key, meta, &version);
+            going_on = show(&key, meta, (&version, by));
         }
         if going_on && newest == VERSIONS_MAX {
             full_at = Some(key.to_vec());
@@ -213,15 +220,15 @@ pub(crate) fn walk(
         }
         newest += 1;
         if going_on && meta.mod_revision <= revision {
-            going_on = show(key, meta, key);
+            going_on = show(key, meta, (key, meta.mod_revision));
         }
         going_on
     })?;
     while going_on
-        && let Some(Superseded { key, meta, version }) =
+        && let Some(Superseded { key, meta, version, by }) =
             superseded.pop_front_if(|later| later.key.as_slice() < end)
     {
-        going_on = show(&key, meta, &version);
+        going_on = show(&key, meta, (&version, by));
     }
     walked.looked_at += newest as u64;
     walked.next = match stopped {

@@ -188,12 +188,15 @@ impl Reader<'_> {
         let mut prev = None;
         if self.wanted.prev && before > 0 {
             let version = version_key(key, before);
-            let meta = self.rows.meta(self.group, &version)?;
+            let meta = self.rows.meta_written(self.group, &version, revision)?;
             let value_bytes =
                 meta.ok_or_else(|| bad("a version that was replaced is missing"))?.value_bytes as usize;
             let open = self.open.as_ref().map_or(0, |open| open.prev_bytes);
             if open + value_bytes <= WATCH_PREV_BYTES_MAX {
-                prev = self.rows.get(self.group, &version)?.map(|row| Version::of(before, row));
+                prev = self
+                    .rows
+                    .get_written(self.group, &version, revision)?
+                    .map(|row| Version::of(before, row));
             }
         }
         let open = self.open.get_or_insert_with(|| Open {

@@ -31,7 +31,7 @@ pub use compact::{Floor, begin_above, count_records, floor};
 pub use events::{Events, KeyEvent, Revision, Version, Wanted, events};
 pub use messages::RECLAIM_EVENTS_MAX;
 
-pub(crate) use at::{has_no_version_after, load, not_readable, walk};
+pub(crate) use at::{Record, has_no_version_after, load, not_readable, walk};
 pub(crate) use compact::{compact, is_empty, reclaim};
 pub(crate) use messages::{AtBody, CompactBody, CompactedBody, NotReadableBody, ReclaimBody, ReclaimedBody};
 pub(crate) use record::Recorder;

@@ -109,6 +109,10 @@ impl ReadRows for Recorder<'_> {
         self.rows.get(group, key)
     }
 
+    fn get_written(&self, group: GroupId, key: &[u8], mod_revision: u64) -> Result<Option<Row>, StoreError> {
+        self.rows.get_written(group, key, mod_revision)
+    }
+
     fn scan(
         &self,
         group: GroupId,

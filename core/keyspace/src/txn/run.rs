@@ -330,15 +330,15 @@ impl Run<'_, '_> {
         keys_only: bool,
     ) -> Result<Page, Stop> {
         let mut found = Vec::new();
-        self.staged.scan_at(revision, range, page.keys_max(), &mut |key, meta, record| {
-            page.see(key, found.len(), || found.push((key.to_vec(), meta, record.to_vec())))
+        self.staged.scan_at(revision, range, page.keys_max(), &mut |key, meta, (record, written)| {
+            page.see(key, found.len(), || found.push((key.to_vec(), meta, record.to_vec(), written)))
         })?;
-        for (key, meta, record) in found {
+        for (key, meta, record, written) in found {
             let row = if keys_only {
                 self.staged.count_bytes(&key, 0)?;
                 meta.with_value(Vec::new())
             } else {
-                self.staged.load(&key, meta, &record)?
+                self.staged.load(&key, meta, (&record, written))?
             };
             page.items.push(Item { key, row, value_bytes: meta.value_bytes });
         }

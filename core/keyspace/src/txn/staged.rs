@@ -33,8 +33,8 @@ impl From<StoreError> for Stop {
     }
 }
 
-/// Receives a key, its row at the revision, and the key of the record with its value. Returns whether to continue.
-type VisitAt<'a> = dyn FnMut(&[u8], RowMeta, &[u8]) -> bool + 'a;
+/// Receives a key, its row at the revision, and the record with its value. Returns whether to continue.
+type VisitAt<'a> = dyn FnMut(&[u8], RowMeta, history::Record<'_>) -> bool + 'a;
 
 /// One key's change.
 pub(super) struct Change {
@@ -134,7 +134,7 @@ impl<'a> Staged<'a> {
     }
 
     /// Visits the rows of a range at an earlier revision, without the transaction's changes: their metadata, and
-    /// the keys of the records with their values. All examined rows and versions count against the limit.
+    /// the records with their values. All examined rows and versions count against the limit.
     pub fn scan_at(
         &mut self,
         revision: u64,
@@ -169,7 +169,7 @@ impl<'a> Staged<'a> {
     }
 
     /// The row with this metadata, from a record. Its size counts against the read limit.
-    pub fn load(&mut self, key: &[u8], meta: RowMeta, record: &[u8]) -> Result<Row, Stop> {
+    pub fn load(&mut self, key: &[u8], meta: RowMeta, record: history::Record<'_>) -> Result<Row, Stop> {
         self.count_bytes(key, meta.value_bytes)?;
         Ok(history::load(self.rows, self.group, meta, record)?)
     }

@@ -91,18 +91,31 @@ impl ReadRows for Store {
     }
 
     fn meta(&self, group: GroupId, key: &[u8]) -> Result<Option<RowMeta>, StoreError> {
-        match self.change(group, key) {
-            Some(Change::Put(row)) => Ok(Some(row.meta)),
-            Some(Change::Delete) => Ok(None),
-            None => self.view().meta(group, key),
-        }
+        self.meta_written(group, key, 0)
     }
 
     fn get(&self, group: GroupId, key: &[u8]) -> Result<Option<Row>, StoreError> {
+        self.get_written(group, key, 0)
+    }
+
+    fn meta_written(
+        &self,
+        group: GroupId,
+        key: &[u8],
+        mod_revision: u64,
+    ) -> Result<Option<RowMeta>, StoreError> {
+        match self.change(group, key) {
+            Some(Change::Put(row)) => Ok(Some(row.meta)),
+            Some(Change::Delete) => Ok(None),
+            None => self.view().meta(group, key, mod_revision),
+        }
+    }
+
+    fn get_written(&self, group: GroupId, key: &[u8], mod_revision: u64) -> Result<Option<Row>, StoreError> {
         match self.change(group, key) {
             Some(Change::Put(row)) => self.view().load_stored(group, key, row).map(Some),
             Some(Change::Delete) => Ok(None),
-            None => self.view().get(group, key),
+            None => self.view().get(group, key, mod_revision),
         }
     }
 

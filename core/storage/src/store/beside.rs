@@ -19,11 +19,11 @@ impl ReadRows for Checkpoint {
     }
 
     fn meta(&self, group: GroupId, key: &[u8]) -> Result<Option<RowMeta>, StoreError> {
-        self.0.meta(group, key)
+        self.0.meta(group, key, 0)
     }
 
     fn get(&self, group: GroupId, key: &[u8]) -> Result<Option<Row>, StoreError> {
-        self.0.get(group, key)
+        self.0.get(group, key, 0)
     }
 
     fn scan(

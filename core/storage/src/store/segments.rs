@@ -55,7 +55,7 @@ impl Store {
         let (group, mut missing) = (staging.group(), Vec::new());
         for (key, block) in staging.blocks.drain(..) {
             self.segments.hold(group);
-            let own = self.view().get(group, &key)?;
+            let own = self.view().get(group, &key, 0)?;
             if own.and_then(|own| Some(Block::of_row(&key, &own.value)?.0)) != Some(block) {
                 missing.push(block);
             }

@@ -103,13 +103,20 @@ impl View {
         self.states.get(&group).copied()
     }
 
-    pub(super) fn meta(&self, group: GroupId, key: &[u8]) -> Result<Option<RowMeta>, StoreError> {
-        self.find(group, key, |head, _| head.meta)
+    /// Returns a key's row without its value. A search in the history starts at `revision`.
+    pub(super) fn meta(
+        &self,
+        group: GroupId,
+        key: &[u8],
+        revision: u64,
+    ) -> Result<Option<RowMeta>, StoreError> {
+        self.find(group, key, revision, |head, _| head.meta)
     }
 
-    pub(super) fn get(&self, group: GroupId, key: &[u8]) -> Result<Option<Row>, StoreError> {
+    /// Returns a key's row. A search in the history starts at `revision`.
+    pub(super) fn get(&self, group: GroupId, key: &[u8], revision: u64) -> Result<Option<Row>, StoreError> {
         guarded(|| {
-            let row = self.look_up(group, key, &row_key(group, key))?;
+            let row = self.look_up(group, key, &row_key(group, key), revision)?;
             row.map(|(head, inline)| self.load(group, key, &head, inline)).transpose()
         })
     }
@@ -120,19 +127,20 @@ impl View {
         group: GroupId,
         key: &[u8],
         row_key: &[u8],
+        revision: u64,
     ) -> Result<Option<(Head, Vec<u8>)>, StoreError> {
         if let Some(row) = self.rows.get(row_key).map_err(engine_error)? {
             return decode_row(row_key, row.value()).map(|(head, inline)| Some((head, inline.to_vec())));
         }
         match &self.packed {
-            Some(packed) if is_history_key(key) => packed.get(group, key),
+            Some(packed) if is_history_key(key) => packed.get(group, key, revision),
             _ => Ok(None),
         }
     }
 
     /// Returns a key's row for the overlay. A value that is not inline stays in the file.
     pub(super) fn stored(&self, group: GroupId, key: &[u8]) -> Result<Option<StoredRow>, StoreError> {
-        self.find(group, key, |Head { meta, place }, inline| {
+        self.find(group, key, 0, |Head { meta, place }, inline| {
             let value = place.map_or_else(|| Value::Held(Bytes::copy_from_slice(inline)), Value::Placed);
             StoredRow { meta, value }
         })
@@ -143,12 +151,13 @@ impl View {
         &self,
         group: GroupId,
         key: &[u8],
+        revision: u64,
         take: impl FnOnce(Head, &[u8]) -> T,
     ) -> Result<Option<T>, StoreError> {
         let mut last = self.last_found.lock().unwrap_or_else(PoisonError::into_inner);
         if last.row_key.strip_prefix(&group.0.to_be_bytes()) != Some(key) {
             let row_key = row_key(group, key);
-            let row = guarded(|| self.look_up(group, key, &row_key))?;
+            let row = guarded(|| self.look_up(group, key, &row_key, revision))?;
             *last = Found { row_key, row };
         }
         Ok(last.row.as_ref().map(|(head, inline)| take(*head, inline)))

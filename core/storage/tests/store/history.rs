@@ -33,6 +33,9 @@ fn check(store: &Store, model: &GroupModel) {
         let at = random() as usize % keys.len();
         let (key, after) = (keys[at], [keys[at], &[0][..]].concat());
         assert_eq!(store.get(GROUP, key).unwrap().as_ref(), model.rows.get(key));
+        for revision in [model.rows[key].mod_revision, u64::MAX] {
+            assert_eq!(store.get_written(GROUP, key, revision).unwrap().as_ref(), model.rows.get(key));
+        }
         assert_eq!(store.get(GROUP, &after).unwrap(), None);
         let end = keys.get(at + 1 + random() as usize % 200).map_or(vec![0xff; 10], |end| end.to_vec());
         let start = if random().is_multiple_of(2) { key } else { &after };

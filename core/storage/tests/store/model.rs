@@ -45,7 +45,8 @@ fn op() -> impl Strategy<Value = Op> {
         12 => (group(), key(), bytes, any::<bool>())
             .prop_map(|(group, key, bytes, keep)| Op::Put { group, key, bytes, keep }),
         4 => (group(), key(), any::<bool>()).prop_map(|(group, key, keep)| Op::Delete { group, key, keep }),
-        4 => (group(), any::<(prop::sample::Index, bool)>()).prop_map(|(group, (row, again))| Op::Forget { group, row, again }),
+        4 => (group(), any::<(prop::sample::Index, bool)>())
+            .prop_map(|(group, (row, again))| Op::Forget { group, row, again }),
         1 => Just(Op::Upgrade),
         4 => Just(Op::BeginCheckpoint),
         1 => group().prop_map(|group| Op::BeginInstall { group }),

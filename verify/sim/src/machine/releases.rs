@@ -2,8 +2,8 @@
 //! the first cluster version, the other knows all.
 //!
 //! `nothing_above_cluster_version`: no node writes an entry or a state file that the first version lacks before the
-//! cluster's version is raised, and it is raised only after every member has run a release that knows it. A node that is
-//! downgraded at that moment stops, and its operator installs the newer release again.
+//! cluster's version is raised, and it is raised only after every member has run a release that knows it. A node that
+//! is downgraded at that moment stops, and its operator installs the newer release again.
 
 use storage::Format;
 use types::{GroupId, NodeId, WriteBatch, versions};

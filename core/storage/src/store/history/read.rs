@@ -28,14 +28,19 @@ impl Packed {
         Ok(Packed { blocks: read.open_table(BLOCKS).map_err(engine_error)?, runs })
     }
 
-    /// Returns the head and the inline value of a row of the history.
-    pub fn get(&self, group: GroupId, key: &[u8]) -> Result<Option<(Head, Vec<u8>)>, StoreError> {
+    /// Returns the head and the inline value of a row of the history. The search starts with the run that covers
+    /// `revision`, and continues with later runs.
+    pub fn get(
+        &self,
+        group: GroupId,
+        key: &[u8],
+        revision: u64,
+    ) -> Result<Option<(Head, Vec<u8>)>, StoreError> {
         if is_event_key(key) {
             return self.get_in(Run::events(group), key);
         }
-        // A version's key ends with the revision that wrote the version. The search starts with the runs of later
-        // revisions, since one of them replaced it.
-        let written = key.last_chunk().map_or(0, |revision| u64::from_be_bytes(*revision));
+        // A version's key ends with the revision that wrote the version. It was replaced later.
+        let written = key.last_chunk().map_or(0, |written| u64::from_be_bytes(*written)).max(revision);
         let runs = self.runs(group);
         let (earlier, later) =
             runs.split_at(runs.partition_point(|run| run.number <= written).saturating_sub(1));
