@@ -92,6 +92,8 @@ impl World {
                 (by_us, String::new())
             }
             Stage::Settling { by_us } => match self.all_settled() {
+                // A stalled disk can make a provisional write durable after the previous stage has ended.
+                Ok(()) if self.awaits_outcomes() => (by_us, "a provisional write has no outcome".into()),
                 Ok(()) => {
                     self.check_outcomes()?;
                     self.begin_reading(by_us);
