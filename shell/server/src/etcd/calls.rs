@@ -1,65 +1,116 @@
-//! Processing common to all gRPC calls: counts them, decompresses their messages, and rejects unknown methods with
-//! etcd's error.
+//! The path of every gRPC call, in this order: metrics, compression, the need for a leader, permissions, the service.
+//!
+//! These steps are one function and not a stack of layers, since each layer would allocate a future and a body for
+//! each call.
 
 use std::{
     convert::Infallible,
-    pin::Pin,
-    task::{Context, Poll, ready},
+    sync::Arc,
+    task::{Context, Poll},
 };
 
 use axum::{
-    body::{Body, HttpBody},
-    http::{HeaderMap, Request, Response},
+    Router,
+    body::Body,
+    http::{Request, Response},
 };
-use bytes::Bytes;
-use hyper::body::Frame;
-use tonic::{Code, Status};
+use futures_util::future::BoxFuture;
+use tonic::Status;
 use tower::Service;
 
-use super::{door::Door, messages};
-use crate::metrics::{GrpcCall, GrpcMetrics};
+use super::{
+    auth::{self, Keeper},
+    direct,
+    door::Door,
+    kv::Kv,
+    leader, messages,
+    receipt::{Trailing, Wanted},
+    sending::{Content, Sending},
+};
+use crate::metrics::GrpcMetrics;
 
-/// The outermost layer around all services.
+/// All gRPC services. Clones share them.
 #[derive(Clone, Debug)]
-pub(super) struct Calls<S> {
-    pub inner: S,
-    pub door: Door,
+pub(super) struct Services(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    door: Door,
+    keeper: Keeper,
+    kv: Arc<Kv>,
+    /// Routes of all services, `KV` included.
+    router: Router,
 }
 
-impl<S> Service<Request<Body>> for Calls<S>
-where
-    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
-    S::Future: Send + 'static,
-{
+impl Services {
+    pub fn new(door: Door, keeper: Keeper, kv: Arc<Kv>, router: Router) -> Services {
+        Services(Arc::new(Inner { door, keeper, kv, router }))
+    }
+
+    /// Responds to a call.
+    pub fn serve(&self, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
+        let inner = self.0.clone();
+        Box::pin(async move {
+            let metrics = &inner.door.metrics().grpc;
+            let Some(call) = metrics.begin(request.uri().path()) else {
+                return Ok(unknown(metrics, request.uri().path()).into_http());
+            };
+            let mut sending = Sending::new(call, Wanted::of(request.headers()));
+            let response = inner.respond(request, &mut sending).await;
+            Ok(sending.begin(response.unwrap_or_else(|status| status.into_http().map(Content::Frames))))
+        })
+    }
+}
+
+impl Inner {
+    async fn respond(
+        &self,
+        mut request: Request<Body>,
+        sending: &mut Sending,
+    ) -> Result<Response<Content>, Status> {
+        let is_compressed = messages::negotiate(request.headers_mut())?;
+        sending.end_on(leader::require(&self.door, request.headers())?);
+        let received = &self.door.metrics().grpc.received_bytes;
+        if !is_compressed && let Some((call, message)) = direct::take(&mut request).await {
+            received.inc_by((messages::PREFIX_BYTES + message.len()) as u64);
+            let (parts, _) = request.into_parts();
+            if self.keeper.is_enabled()? {
+                Box::pin(auth::check_message(&self.keeper, &parts, message)).await?;
+            }
+            let (content, trailing) = call.answer(&self.kv, parts.headers).await?;
+            sending.end_with(Some(trailing));
+            return Ok(direct::response(content));
+        }
+        // Boxed, so that the future of a direct call stays small.
+        Box::pin(self.route(messages::plain(request, is_compressed, received.clone()), sending)).await
+    }
+
+    async fn route(
+        &self,
+        request: Request<Body>,
+        sending: &mut Sending,
+    ) -> Result<Response<Content>, Status> {
+        let (request, refusals) = auth::check(&self.keeper, request).await?;
+        sending.merge(refusals);
+        let Ok(mut response) = self.router.clone().call(request).await;
+        let mut trailing = Trailing::take(response.extensions_mut());
+        let long = trailing.as_mut().and_then(Trailing::take_long_body);
+        sending.end_with(trailing);
+        Ok(response.map(|body| Content::Frames(long.unwrap_or(body))))
+    }
+}
+
+impl Service<Request<Body>> for Services {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
+    type Future = BoxFuture<'static, Result<Response<Body>, Infallible>>;
 
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        self.inner.poll_ready(context)
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let metrics = &self.door.metrics().grpc;
-        let Some(mut call) = metrics.begin(request.uri().path()) else {
-            let refused = unknown(metrics, request.uri().path());
-            return Box::pin(std::future::ready(Ok(refused.into_http())));
-        };
-        match messages::plain(request, metrics.received_bytes.clone()) {
-            Ok(request) => {
-                let response = self.inner.call(request);
-                Box::pin(async move {
-                    let response = response.await?;
-                    // A call that fails immediately has its status in the headers.
-                    call.ended(status(response.headers()));
-                    Ok(response.map(|body| Body::new(Counted { body, call })))
-                })
-            }
-            Err(refused) => {
-                call.ended(Some(refused.code()));
-                Box::pin(std::future::ready(Ok(refused.into_http())))
-            }
-        }
+        self.serve(request)
     }
 }
 
@@ -70,40 +121,4 @@ fn unknown(metrics: &GrpcMetrics, path: &str) -> Status {
         true => format!("unknown method {method} for service {service}"),
         false => format!("unknown service {service}"),
     })
-}
-
-fn status(headers: &HeaderMap) -> Option<Code> {
-    headers.get(Status::GRPC_STATUS).map(|code| Code::from_bytes(code.as_bytes()))
-}
-
-/// A response that is being sent. The call ends when it has been sent, or when the client disconnects.
-struct Counted {
-    body: Body,
-    call: GrpcCall,
-}
-
-impl HttpBody for Counted {
-    type Data = Bytes;
-    type Error = axum::Error;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let this = self.get_mut();
-        let frame = ready!(Pin::new(&mut this.body).poll_frame(context));
-        if let Some(Ok(frame)) = &frame {
-            if let Some(data) = frame.data_ref() {
-                this.call.sent(data.len());
-            }
-            if let Some(trailers) = frame.trailers_ref() {
-                this.call.ended(status(trailers));
-            }
-        }
-        Poll::Ready(frame)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
 }

@@ -11,7 +11,7 @@ use std::{
 
 use axum::{
     body::{Body, HttpBody},
-    http::{HeaderValue, Request, header::HeaderName},
+    http::{HeaderMap, HeaderValue, Request, header::HeaderName},
 };
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flate2::read::GzDecoder;
@@ -24,16 +24,15 @@ use types::limits::ETCD_REQUEST_BYTES_MAX;
 pub(super) const PREFIX_BYTES: usize = 5;
 const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 /// Header with the compression that the services support.
-pub(super) const ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
+const ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 
-/// The request with decompressed messages. `received` counts the bytes of its body.
+/// Returns whether a request is compressed, and changes its headers so that the response is compressed in that case.
 ///
 /// # Errors
 /// If the compression is not supported.
-pub(super) fn plain(mut request: Request<Body>, received: Counter) -> Result<Request<Body>, Status> {
-    let headers = request.headers_mut();
+pub(super) fn negotiate(headers: &mut HeaderMap) -> Result<bool, Status> {
     headers.remove(ACCEPT_ENCODING);
-    let is_compressed = match headers.remove(ENCODING) {
+    Ok(match headers.remove(ENCODING) {
         None => false,
         Some(encoding) if encoding == "identity" => false,
         Some(encoding) if encoding == "gzip" => {
@@ -45,10 +44,14 @@ pub(super) fn plain(mut request: Request<Body>, received: Counter) -> Result<Req
             let message = format!("grpc: Decompressor is not installed for grpc-encoding {encoding:?}");
             return Err(Status::unimplemented(message));
         }
-    };
+    })
+}
+
+/// The request with decompressed messages. `received` counts the bytes of its body.
+pub(super) fn plain(request: Request<Body>, is_compressed: bool, received: Counter) -> Request<Body> {
     let messages =
         if is_compressed { Messages::Compressed(BytesMut::new()) } else { Messages::Plain(Ends::default()) };
-    Ok(request.map(|body| Body::new(Incoming { body, messages, received })))
+    request.map(|body| Body::new(Incoming { body, messages, received }))
 }
 
 struct Incoming {
@@ -127,9 +130,10 @@ fn length(bytes: &[u8]) -> Option<usize> {
     Some(u32::from_be_bytes(length.try_into().expect("four bytes")) as usize)
 }
 
-/// The message in these bytes, if they are exactly one uncompressed message.
+/// The message in these bytes, if they are exactly one uncompressed message within the limit.
 pub(super) fn single(bytes: &Bytes) -> Option<Bytes> {
-    (length(bytes)? == bytes.len() - PREFIX_BYTES && bytes[0] == 0).then(|| bytes.slice(PREFIX_BYTES..))
+    let length = length(bytes).filter(|length| *length <= ETCD_REQUEST_BYTES_MAX)?;
+    (length == bytes.len() - PREFIX_BYTES && bytes[0] == 0).then(|| bytes.slice(PREFIX_BYTES..))
 }
 
 fn fitting(length: usize, state: &str) -> Result<usize, Status> {
@@ -208,8 +212,9 @@ mod tests {
         let pieces: Vec<_> =
             body.chunks(piece_bytes).map(|piece| Ok::<_, Status>(Bytes::copy_from_slice(piece))).collect();
         let body = Body::from_stream(stream::iter(pieces));
-        let request = Request::builder().header(ENCODING, encoding).body(body).unwrap();
-        let request = plain(request, Counter::default())?;
+        let mut request = Request::builder().header(ENCODING, encoding).body(body).unwrap();
+        let is_compressed = negotiate(request.headers_mut())?;
+        let request = plain(request, is_compressed, Counter::default());
         assert!(request.headers().get(ENCODING).is_none());
         let collected = request.into_body().collect().await;
         collected.map(|body| body.to_bytes().to_vec()).map_err(|error| Status::from_error(error.into()))

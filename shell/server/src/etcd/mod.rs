@@ -8,7 +8,7 @@ mod call;
 mod calls;
 mod cluster;
 mod cork;
-mod dispatch;
+mod direct;
 mod door;
 mod election;
 mod gateway;
@@ -22,6 +22,8 @@ mod messages;
 mod opening;
 mod place;
 mod receipt;
+mod seldom;
+mod sending;
 mod server;
 mod streams;
 mod watch;
@@ -42,13 +44,10 @@ use tonic_health::pb::health_server::HealthServer;
 use types::limits::ETCD_REQUEST_BYTES_MAX;
 
 use crate::connections::Stopped;
-use dispatch::Dispatch;
+use calls::Services;
 pub(crate) use door::{Door, member_id};
 use gateway::App;
 pub(crate) use server::serve;
-
-/// All services behind their layers. The layers are outside the router, which would box and clone each for every call.
-type Services = calls::Calls<leader::Led<receipt::Receipts<auth::Guarded<Dispatch>>>>;
 
 fn services(door: &Door, stopped: Stopped) -> Services {
     /// Creates a service whose responses may have any length, and are compressed if the request was.
@@ -73,7 +72,5 @@ fn services(door: &Door, stopped: Stopped) -> Services {
         .add_service(service!(HealthServer, Arc::new(health::Health(door.clone()))))
         .into_axum_router()
         .layer(Extension(stopped));
-    let inner = auth::Guarded { inner: Dispatch { kv, router }, keeper };
-    let inner = leader::Led { inner: receipt::Receipts { inner }, door: door.clone() };
-    calls::Calls { inner, door: door.clone() }
+    Services::new(door.clone(), keeper, kv, router)
 }

@@ -1,26 +1,18 @@
 //! Receipts in the trailing metadata of responses: `quorate-receipt`, as JSON, and `quorate-session`. The request
 //! metadata `quorate-receipt` can leave them out.
 //!
-//! tonic sends a service's metadata before the response, so the trailers are added here. So is the body of a
-//! response that is too long to be one message in memory.
+//! tonic sends a service's metadata before the response, so the server adds the trailers ([`super::sending`]).
 
-use std::{
-    fmt,
-    pin::Pin,
-    sync::Arc,
-    task::{self, Context, Poll},
-};
+use std::sync::{Arc, Mutex};
 
 use axum::{
-    body::{Body, HttpBody},
-    http::{HeaderMap, HeaderName, HeaderValue, Request, Response},
+    body::Body,
+    http::{Extensions, HeaderMap, HeaderName, HeaderValue},
 };
 use bytes::Bytes;
-use hyper::body::Frame;
-use tower::Service;
 use types::Receipt;
 
-use super::kv::LongBody;
+use super::kv::Room;
 use crate::receipt_json;
 
 const RECEIPT: HeaderName = HeaderName::from_static("quorate-receipt");
@@ -28,33 +20,59 @@ const SESSION: HeaderName = HeaderName::from_static("quorate-session");
 
 /// A response with its receipt.
 pub(super) fn answer<T>(message: T, receipt: Receipt) -> tonic::Response<T> {
-    let mut response = tonic::Response::new(message);
-    response.extensions_mut().insert(Trailing(Box::new(receipt)));
-    response
+    Trailing::new(receipt).attach(message)
 }
 
-/// Like [`answer`], for a response that holds a resource until it is sent or dropped, such as reserved memory.
-pub(super) fn answer_holding<T>(
-    message: T,
-    receipt: Receipt,
-    held: impl fmt::Debug + Send + Sync + 'static,
-) -> tonic::Response<T> {
-    let mut response = answer(message, receipt);
-    response.extensions_mut().insert(Holding(Arc::new(held)));
-    response
+/// Everything that belongs to a response besides its message.
+pub(super) struct Trailing {
+    receipt: Box<Receipt>,
+    /// Memory that stays reserved until the response is sent or dropped.
+    _room: Option<Room>,
+    /// A body that replaces the message, since the response is too long to be one message in memory.
+    long_body: Option<Body>,
 }
 
-/// A receipt for the trailers.
-#[derive(Clone, Debug)]
-struct Trailing(Box<Receipt>);
+/// A [`Trailing`] in the extensions of tonic's response, which must be `Clone` and `Sync`.
+#[derive(Clone)]
+struct Attached(Arc<Mutex<Option<Trailing>>>);
 
-/// A resource that is released after the response.
-#[derive(Clone, Debug)]
-struct Holding(Arc<dyn fmt::Debug + Send + Sync>);
+impl Trailing {
+    pub fn new(receipt: Receipt) -> Trailing {
+        Trailing { receipt: Box::new(receipt), _room: None, long_body: None }
+    }
+
+    pub fn with_room(self, room: Room) -> Trailing {
+        Trailing { _room: Some(room), ..self }
+    }
+
+    pub fn with_long_body(self, body: Body) -> Trailing {
+        Trailing { long_body: Some(body), ..self }
+    }
+
+    pub fn take_long_body(&mut self) -> Option<Body> {
+        self.long_body.take()
+    }
+
+    /// A response for tonic, from which [`Trailing::take`] gets this back.
+    pub fn attach<T>(self, message: T) -> tonic::Response<T> {
+        let mut response = tonic::Response::new(message);
+        response.extensions_mut().insert(Attached(Arc::new(Mutex::new(Some(self)))));
+        response
+    }
+
+    pub fn take(extensions: &mut Extensions) -> Option<Trailing> {
+        extensions.remove::<Attached>()?.0.lock().ok()?.take()
+    }
+
+    /// Adds the requested parts of the receipt to the trailers.
+    pub fn add_to(&self, trailers: &mut HeaderMap, wanted: Wanted) {
+        insert(trailers, wanted, &self.receipt);
+    }
+}
 
 /// The trailers that a client requests, with the metadata `quorate-receipt`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wanted {
+pub(super) enum Wanted {
     /// The receipt and the session token.
     Full,
     /// The session token.
@@ -64,78 +82,12 @@ enum Wanted {
 
 impl Wanted {
     /// Other values are ignored: a proxy may pass on the receipt of an earlier response under the same name.
-    fn of(metadata: &HeaderMap) -> Wanted {
+    pub fn of(metadata: &HeaderMap) -> Wanted {
         match metadata.get(RECEIPT).map(HeaderValue::as_bytes) {
             Some(b"session") => Wanted::Session,
             Some(b"none") => Wanted::None,
             _ => Wanted::Full,
         }
-    }
-}
-
-/// Layer that adds receipts to trailers.
-#[derive(Clone, Debug)]
-pub(super) struct Receipts<S> {
-    pub inner: S,
-}
-
-type Answering<E> = Pin<Box<dyn Future<Output = Result<Response<Body>, E>> + Send>>;
-
-impl<S> Service<Request<Body>> for Receipts<S>
-where
-    S: Service<Request<Body>, Response = Response<Body>>,
-    S::Future: Send + 'static,
-{
-    type Response = Response<Body>;
-    type Error = S::Error;
-    type Future = Answering<S::Error>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
-        self.inner.poll_ready(context)
-    }
-
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let wanted = Wanted::of(request.headers());
-        let response = self.inner.call(request);
-        Box::pin(async move {
-            let mut response = response.await?;
-            let Some(Trailing(receipt)) = response.extensions_mut().remove::<Trailing>() else {
-                return Ok(response);
-            };
-            let holding = response.extensions_mut().remove().map(|Holding(held)| held);
-            let long = response.extensions_mut().remove::<LongBody>().and_then(|long| long.take());
-            let response = response.map(|body| long.unwrap_or(body));
-            Ok(response.map(|body| Body::new(WithReceipt { body, wanted, receipt, _holding: holding })))
-        })
-    }
-}
-
-struct WithReceipt {
-    body: Body,
-    wanted: Wanted,
-    receipt: Box<Receipt>,
-    _holding: Option<Arc<dyn fmt::Debug + Send + Sync>>,
-}
-
-impl HttpBody for WithReceipt {
-    type Data = Bytes;
-    type Error = axum::Error;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let this = self.get_mut();
-        let frame = task::ready!(Pin::new(&mut this.body).poll_frame(context));
-        Poll::Ready(frame.map(|frame| {
-            frame.map(|frame| match frame.into_trailers() {
-                Ok(mut trailers) => {
-                    insert(&mut trailers, this.wanted, &this.receipt);
-                    Frame::trailers(trailers)
-                }
-                Err(frame) => frame,
-            })
-        }))
     }
 }
 

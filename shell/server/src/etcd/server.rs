@@ -5,7 +5,6 @@ use std::time::Duration;
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
     server::conn::auto,
-    service::TowerToHyperService,
 };
 use tokio::{net::TcpListener, time::timeout};
 
@@ -73,6 +72,7 @@ impl Protocol for App {
         builder.http1().timer(timer).header_read_timeout(IDLE_TIMEOUT);
         builder
             .http2()
+            .auto_date_header(false)
             .timer(TokioTimer::new())
             .keep_alive_interval(PING_EVERY)
             .keep_alive_timeout(PING_TIMEOUT)
@@ -84,7 +84,7 @@ impl Protocol for App {
             .max_header_list_size(HEAD_BYTES_MAX)
             .max_send_buf_size(SEND_BUFFER_BYTES_MAX);
         let app = self.of_client(client.certificate.as_ref().and_then(CommonName::of));
-        let connection = builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(app));
+        let connection = builder.serve_connection(TokioIo::new(stream), app);
         let mut connection = WithCalls::new(connection, begun, cork);
         let ended = tokio::select! {
             ended = &mut connection => ended,

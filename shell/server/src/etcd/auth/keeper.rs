@@ -73,6 +73,11 @@ impl Keeper {
         Ok(self.known_fact()?.store)
     }
 
+    /// Whether calls are checked, according to this node's copy.
+    pub fn is_enabled(&self) -> Result<bool, Status> {
+        Ok(self.known()?.is_enabled())
+    }
+
     fn known_fact(&self) -> Result<Kept, Status> {
         // While the node starts, it answers no calls and knows no users.
         let Ok(node) = self.0.door.node() else { return Ok(Kept::default()) };

@@ -1,4 +1,4 @@
-//! Users, roles and permissions: the service `Auth`, and the layer before all services that authenticates callers
+//! Users, roles and permissions: the service `Auth`, and the check before all services that authenticates callers
 //! and checks their permissions. The rules are in `doors::etcd::auth`.
 //!
 //! The users and roles are a record in the meta group: replicated, the same on every node, changed by
@@ -7,8 +7,8 @@
 //! copy also says whether checks are on, so an API without users has no extra cost. A call that was checked before
 //! a change of permissions may still run after it.
 
+mod check;
 mod keeper;
-mod layer;
 mod passwords;
 mod refusals;
 mod token;
@@ -21,7 +21,11 @@ use doors::etcd::{
 use etcd_rpc::etcdserverpb::auth_server;
 use tonic::{Request, Response, Status};
 
-pub(super) use self::{keeper::Keeper, layer::Guarded};
+pub(super) use self::{
+    check::{check, check_message},
+    keeper::Keeper,
+    refusals::Refusals,
+};
 use super::door::refused;
 
 /// The service `Auth`.

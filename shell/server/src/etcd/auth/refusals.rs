@@ -1,13 +1,10 @@
 //! Rejected watches of callers without permission. Each gets etcd's response, created and canceled at once. The
 //! service never sees them, and the other watches of the stream continue.
 
-use std::{
-    pin::Pin,
-    task::{Context, Poll},
-};
+use std::task::{Context, Poll};
 
 use axum::{
-    body::{Body, HttpBody},
+    body::Body,
     http::{Extensions, HeaderMap, Request},
 };
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -16,15 +13,17 @@ use doors::etcd::{
     error::{AUTH_OLD_REVISION, INVALID_AUTH_TOKEN, PERMISSION_DENIED, Refused, USER_EMPTY},
     pb::etcdserverpb::{self as pb, watch_request::RequestUnion},
 };
-use futures_util::stream;
+use futures_util::{StreamExt, stream};
 use http_body_util::BodyExt;
-use hyper::body::Frame;
 use prost::Message;
 use tokio::sync::mpsc;
 use tonic::Status;
 use types::limits::ETCD_REQUEST_BYTES_MAX;
 
-use super::{super::messages::PREFIX_BYTES, Keeper};
+use super::{
+    super::{messages::PREFIX_BYTES, seldom::Seldom},
+    Keeper,
+};
 
 /// Rejections of one stream that its client has not received yet. At the limit nothing more is read from the
 /// client.
@@ -46,20 +45,23 @@ struct Asked {
 }
 
 /// Responses to the rejected watches.
-pub(super) struct Refusals(mpsc::Receiver<Bytes>);
+pub(in crate::etcd) struct Refusals(Seldom<Bytes>);
 
 /// The request without the watches that its caller may not create, and the responses to those. Each watch is
 /// checked when it is requested, since checks may be switched on during a stream.
 pub(super) fn checked(keeper: Keeper, request: Request<Body>) -> (Request<Body>, Refusals) {
     let (parts, body) = request.into_parts();
     let (headers, extensions) = (parts.headers.clone(), parts.extensions.clone());
-    let (refusals, receiver) = mpsc::channel(REFUSALS_MAX);
+    let (refusals, mut receiver) = mpsc::channel(REFUSALS_MAX);
     let asked = Asked { body, buffer: BytesMut::new(), keeper, headers, extensions, refusals };
     let admitted = stream::unfold(asked, |mut asked| async {
         let next = asked.next().await?;
         Some((next, asked))
     });
-    (Request::from_parts(parts, Body::from_stream(admitted)), Refusals(receiver))
+    (
+        Request::from_parts(parts, Body::from_stream(admitted)),
+        Refusals(Seldom::new(stream::poll_fn(move |context| receiver.poll_recv(context)))),
+    )
 }
 
 impl Asked {
@@ -129,30 +131,8 @@ fn denied(refused: &Status) -> Bytes {
 }
 
 impl Refusals {
-    /// Merges these responses into the service's. Each frame of the service consists of whole messages, so they fit
-    /// in between.
-    pub(super) fn beside(self, body: Body) -> Body {
-        Body::new(Beside { body, refusals: self.0 })
-    }
-}
-
-struct Beside {
-    body: Body,
-    refusals: mpsc::Receiver<Bytes>,
-}
-
-impl HttpBody for Beside {
-    type Data = Bytes;
-    type Error = axum::Error;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
-        let this = self.get_mut();
-        if let Poll::Ready(Some(refusal)) = this.refusals.poll_recv(context) {
-            return Poll::Ready(Some(Ok(Frame::data(refusal))));
-        }
-        Pin::new(&mut this.body).poll_frame(context)
+    /// The next response, with its prefix.
+    pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
+        self.0.poll_next_unpin(context)
     }
 }

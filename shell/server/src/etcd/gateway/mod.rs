@@ -15,20 +15,20 @@ mod probes;
 #[cfg(test)]
 mod tests;
 
-use std::task::{Context, Poll};
+use std::convert::Infallible;
 
 use axum::{
-    BoxError, Json, Router,
-    body::{Body, HttpBody},
+    Json, Router,
+    body::Body,
     extract::{Request, State},
     http::{StatusCode, header},
     middleware::{self, Next},
     response::{IntoResponse, Response},
     routing::{MethodRouter, get, post},
 };
-use bytes::Bytes;
 use doors::etcd::pb::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use futures_util::{FutureExt, future::BoxFuture};
+use hyper::body::Incoming;
 use prost::Message;
 use serde::{Serialize, de::DeserializeOwned};
 use tonic::Status;
@@ -71,29 +71,21 @@ impl App {
     }
 }
 
-impl<B> Service<Request<B>> for App
-where
-    B: HttpBody<Data = Bytes> + Send + 'static,
-    B::Error: Into<BoxError>,
-{
-    type Response = <Router as Service<Request<B>>>::Response;
-    type Error = <Router as Service<Request<B>>>::Error;
-    type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
+impl hyper::service::Service<Request<Incoming>> for App {
+    type Response = Response;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response, Infallible>>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, mut request: Request<B>) -> Self::Future {
+    fn call(&self, mut request: Request<Incoming>) -> Self::Future {
         let kind = request.headers().get(header::CONTENT_TYPE);
         let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
         if !is_grpc {
-            return self.web.call(request).boxed();
+            return self.web.clone().call(request).boxed();
         }
         if let Some(client) = &self.client {
             request.extensions_mut().insert(client.clone());
         }
-        self.grpc.call(request.map(Body::new))
+        self.grpc.serve(request.map(Body::new))
     }
 }
 

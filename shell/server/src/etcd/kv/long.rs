@@ -5,11 +5,6 @@
 //! as the client receives it. The history at a revision does not change, so both passes give the same bytes. If the
 //! revision is compacted in between, the call is aborted.
 
-use std::{
-    fmt,
-    sync::{Arc, Mutex},
-};
-
 use axum::{
     body::Body,
     http::{HeaderMap, HeaderValue},
@@ -36,23 +31,6 @@ pub(super) const KEPT_BYTES: usize = 8 * 1024 * 1024;
 /// Longest message that gRPC's length prefix can express.
 const MESSAGE_BYTES_MAX: usize = u32::MAX as usize;
 
-/// The body of a long response, for the layer that sends it instead of the service's message.
-#[derive(Clone)]
-pub(in super::super) struct LongBody(Arc<Mutex<Option<Body>>>);
-
-impl LongBody {
-    /// The body, on the first call.
-    pub fn take(&self) -> Option<Body> {
-        self.0.lock().expect("nothing panics under it").take()
-    }
-}
-
-impl fmt::Debug for LongBody {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("LongBody")
-    }
-}
-
 /// The remaining part of a response.
 struct Left {
     /// Data that is ready to be sent first.
@@ -71,7 +49,7 @@ pub(super) async fn body(
     mut filling: Filling,
     header: ResponseHeader,
     room: Room,
-) -> Result<LongBody, Status> {
+) -> Result<Body, Status> {
     let kept = pairs(filling.piece());
     let (again, unfilled) = (reading.clone(), filling.clone());
     let mut rest = 0;
@@ -101,7 +79,7 @@ pub(super) async fn body(
         let frame = left.next().await?;
         Ok::<_, Status>(frame.map(|frame| (frame, left)))
     });
-    Ok(LongBody(Arc::new(Mutex::new(Some(Body::new(StreamBody::new(frames)))))))
+    Ok(Body::new(StreamBody::new(frames)))
 }
 
 impl Left {

@@ -15,23 +15,18 @@ use doors::etcd::{
     pb::etcdserverpb as pb,
 };
 use etcd_rpc::etcdserverpb::kv_server;
-use keyspace::{Outcome, QueryAnswer, TxnOutcome};
+use keyspace::{Item, Keys, Outcome, Query, QueryAnswer, TxnOutcome};
 use node::{Op, Reply, ReplyBody};
 use prost::Message;
 use tonic::{Request, Response, Status};
 use types::Receipt;
 
-pub(super) use self::long::LongBody;
-use self::{
-    long::KEPT_BYTES,
-    reading::Reading,
-    room::{Room, Rooms},
-    stream::Pieces,
-};
+pub(super) use self::room::Room;
+use self::{long::KEPT_BYTES, reading::Reading, room::Rooms, stream::Pieces};
 use super::{
     call::Call,
     door::{Door, refused},
-    receipt::{answer, answer_holding},
+    receipt::{Trailing, answer},
 };
 
 /// The service `KV`.
@@ -46,6 +41,8 @@ const COMPRESSED_BYTES_MAX: usize = 1024 * 1024;
 
 /// Outcome of a command; `None` if it was acknowledged before it was applied.
 type Done = Option<Outcome>;
+/// The response to a unary call.
+type Answered<T> = Result<(T, Trailing), Status>;
 
 impl Kv {
     pub fn new(door: Door) -> Kv {
@@ -66,13 +63,27 @@ impl Kv {
             None => Ok((Some(outcome), receipt)),
         }
     }
-}
 
-#[tonic::async_trait]
-impl kv_server::Kv for Kv {
-    async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
-        let call = Call::of(request.metadata())?;
-        let range = Range::of(request.get_ref()).map_err(refused)?;
+    pub async fn range(&self, call: Call, request: pb::RangeRequest) -> Answered<pb::RangeResponse> {
+        let range = Range::of(&request).map_err(refused)?;
+        let (Keys::One(key), None) = (range.keys(), range.revision()) else {
+            // Boxed, so that the future of a read of one key stays small.
+            return Box::pin(self.read_pages(call, range)).await;
+        };
+        let call = if range.serializable() { call.serializable() } else { call };
+        let Reply { body, receipt } = self.door.ask(&call, Op::Query(Query::Get { key })).await?;
+        let ReplyBody::Answer(QueryAnswer::Get { row, .. }) = body else { return Err(unexpected(&body)) };
+        let (count, mut filling, mut room) = (row.is_some().into(), Filling::new(range), self.rooms.open());
+        filling.take(row.map(|row| Item {
+            value_bytes: row.value.len() as u64,
+            key: request.key.to_vec(),
+            row,
+        }));
+        room.fit(filling.keys(), filling.bytes())?;
+        Ok((filling.finish(Some(self.door.header(&receipt)), count), Trailing::new(receipt).with_room(room)))
+    }
+
+    async fn read_pages(&self, call: Call, range: Range) -> Answered<pb::RangeResponse> {
         let mut reading = Reading::begin(&self.door, call, range.clone()).await?;
         let in_key_order = range.is_in_key_order();
         let mut room = self.rooms.open();
@@ -85,15 +96,61 @@ impl kv_server::Kv for Kv {
             if in_key_order && filling.bytes() > KEPT_BYTES && !reading.is_at_end() {
                 let receipt = reading.receipt().clone();
                 let body = Box::pin(long::body(reading, filling, self.door.header(&receipt), room)).await?;
-                let mut response = answer(pb::RangeResponse::default(), receipt);
-                response.extensions_mut().insert(body);
-                return Ok(response);
+                return Ok((pb::RangeResponse::default(), Trailing::new(receipt).with_long_body(body)));
             }
         }
         let count = reading.count().await?;
         let receipt = reading.receipt().clone();
+        Ok((filling.finish(Some(self.door.header(&receipt)), count), Trailing::new(receipt).with_room(room)))
+    }
+
+    pub async fn put(&self, call: Call, put: pb::PutRequest) -> Answered<pb::PutResponse> {
+        let command = change::put(&put).map_err(refused)?;
+        let (done, receipt) = self.change(&call, call.command(command), put.encoded_len()).await?;
         let header = Some(self.door.header(&receipt));
-        Ok(quickly(answer_holding(filling.finish(header, count), receipt, room)))
+        let response = match done {
+            None => Some(pb::PutResponse { header, prev_kv: None }),
+            Some(outcome) => change::put_response(&put, header, outcome),
+        };
+        Ok((response.ok_or_else(mismatch)?, Trailing::new(receipt)))
+    }
+
+    pub async fn delete_range(
+        &self,
+        call: Call,
+        delete: pb::DeleteRangeRequest,
+    ) -> Answered<pb::DeleteRangeResponse> {
+        let command = change::delete(&delete).map_err(refused)?;
+        let (done, receipt) = self.change(&call, call.command(command), delete.encoded_len()).await?;
+        let header = Some(self.door.header(&receipt));
+        let response = match done {
+            None => Some(pb::DeleteRangeResponse { header, ..pb::DeleteRangeResponse::default() }),
+            Some(outcome) => change::delete_response(header, outcome),
+        };
+        Ok((response.ok_or_else(mismatch)?, Trailing::new(receipt)))
+    }
+
+    pub async fn txn(&self, call: Call, message: pb::TxnRequest) -> Answered<pb::TxnResponse> {
+        let txn = txn::txn(&message).map_err(refused)?;
+        let call = if txn::is_serializable(&message) { call.serializable() } else { call };
+        let (done, receipt) = self.change(&call, call.txn(txn), message.encoded_len()).await?;
+        let header = Some(self.door.header(&receipt));
+        let response = match done {
+            None => Some(pb::TxnResponse { header, ..pb::TxnResponse::default() }),
+            Some(Outcome::Txn(TxnOutcome::Done { revision, succeeded, results })) => {
+                txn::response(&message, header, (revision, succeeded), results)
+            }
+            Some(_) => None,
+        };
+        Ok((response.ok_or_else(mismatch)?, Trailing::new(receipt)))
+    }
+}
+
+/// Calls that are not [direct](super::direct).
+#[tonic::async_trait]
+impl kv_server::Kv for Kv {
+    async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
+        self.range(Call::of(request.metadata())?, request.into_inner()).await.map(for_tonic)
     }
 
     type RangeStreamStream = Pieces;
@@ -106,49 +163,18 @@ impl kv_server::Kv for Kv {
     }
 
     async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
-        let call = Call::of(request.metadata())?;
-        let put = request.into_inner();
-        let command = change::put(&put).map_err(refused)?;
-        let (done, receipt) = self.change(&call, call.command(command), put.encoded_len()).await?;
-        let header = Some(self.door.header(&receipt));
-        let response = match done {
-            None => Some(pb::PutResponse { header, prev_kv: None }),
-            Some(outcome) => change::put_response(&put, header, outcome),
-        };
-        Ok(answer(response.ok_or_else(mismatch)?, receipt))
+        self.put(Call::of(request.metadata())?, request.into_inner()).await.map(for_tonic)
     }
 
     async fn delete_range(
         &self,
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
-        let call = Call::of(request.metadata())?;
-        let delete = request.into_inner();
-        let command = change::delete(&delete).map_err(refused)?;
-        let (done, receipt) = self.change(&call, call.command(command), delete.encoded_len()).await?;
-        let header = Some(self.door.header(&receipt));
-        let response = match done {
-            None => Some(pb::DeleteRangeResponse { header, ..pb::DeleteRangeResponse::default() }),
-            Some(outcome) => change::delete_response(header, outcome),
-        };
-        Ok(quickly(answer(response.ok_or_else(mismatch)?, receipt)))
+        self.delete_range(Call::of(request.metadata())?, request.into_inner()).await.map(for_tonic)
     }
 
     async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
-        let call = Call::of(request.metadata())?;
-        let message = request.into_inner();
-        let txn = txn::txn(&message).map_err(refused)?;
-        let call = if txn::is_serializable(&message) { call.serializable() } else { call };
-        let (done, receipt) = self.change(&call, call.txn(txn), message.encoded_len()).await?;
-        let header = Some(self.door.header(&receipt));
-        let response = match done {
-            None => Some(pb::TxnResponse { header, ..pb::TxnResponse::default() }),
-            Some(Outcome::Txn(TxnOutcome::Done { revision, succeeded, results })) => {
-                txn::response(&message, header, (revision, succeeded), results)
-            }
-            Some(_) => None,
-        };
-        Ok(quickly(answer(response.ok_or_else(mismatch)?, receipt)))
+        self.txn(Call::of(request.metadata())?, request.into_inner()).await.map(for_tonic)
     }
 
     async fn compact(
@@ -165,8 +191,9 @@ impl kv_server::Kv for Kv {
     }
 }
 
-/// Leaves a long response uncompressed, since compressing it would delay the connection's other calls.
-fn quickly<T: Message>(mut response: Response<T>) -> Response<T> {
+/// A response for tonic. A long one stays uncompressed, since compressing it would delay the connection's other calls.
+fn for_tonic<T: Message>((message, trailing): (T, Trailing)) -> Response<T> {
+    let mut response = trailing.attach(message);
     if response.get_ref().encoded_len() > COMPRESSED_BYTES_MAX {
         response.disable_compression();
     }

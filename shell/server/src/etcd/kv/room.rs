@@ -33,7 +33,7 @@ impl Rooms {
 
 /// Memory that a response has reserved. It is released on drop.
 #[derive(Debug)]
-pub(super) struct Room {
+pub(in crate::etcd) struct Room {
     of: Arc<Semaphore>,
     units: usize,
     held: Option<OwnedSemaphorePermit>,

@@ -10,10 +10,7 @@ use doors::etcd::{
     revision::shown,
     watch::{self, DUPLICATE_ID, Ids, NO_WATCH, Telling},
 };
-use futures_util::{
-    StreamExt,
-    stream::{self, BoxStream, SelectAll},
-};
+use futures_util::{StreamExt, stream};
 use keyspace::{Query, history::Revision};
 use node::{Op, WatchEvent};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
@@ -24,6 +21,7 @@ use super::{
     super::{
         call::Call,
         door::{Door, refused, status},
+        seldom::Seldom,
     },
     limits::{Room, WATCHES_MAX},
     progress::{OfStream, OfWatch, Who},
@@ -37,10 +35,9 @@ const ANSWER_BYTES: u64 = 64 * 1024;
 pub(super) struct Session {
     door: Door,
     call: Call,
-    /// Sources that are seldom ready are in a `SelectAll`, which polls them only when they are, not for each event.
-    signals: SelectAll<BoxStream<'static, Signal>>,
+    signals: Seldom<Signal>,
     /// The client's requests; empty after the last one. The watches continue after it.
-    requests: SelectAll<Streaming<WatchRequest>>,
+    requests: Seldom<Result<WatchRequest, Status>>,
     watching: ManyWatching,
     ids: Ids,
     watches: BTreeMap<i64, Watch>,
@@ -91,8 +88,8 @@ impl Session {
             watching: door.node()?.watch_many(),
             door,
             call,
-            signals: stream::select_all([ticks.boxed(), stop.boxed()]),
-            requests: stream::select_all([requests]),
+            signals: Seldom::new(stream::select(ticks, stop)),
+            requests: Seldom::new(requests),
             ids: Ids::default(),
             watches: BTreeMap::new(),
             by_token: BTreeMap::new(),
@@ -139,12 +136,13 @@ impl Session {
             return self.tell(token, event).await;
         }
         let asks = self.beginning.is_none();
+        // The rare cases are boxed, since the future of `next` is moved for each response.
         tokio::select! {
             event = self.watching.next(), if !self.watches.is_empty() => match event {
                 Some((token, event)) => self.tell(token, event).await?,
                 None => return Err(refused(error::STOPPED)),
             },
-            Some(request) = self.requests.next(), if asks => self.obey(request?).await,
+            Some(request) = self.requests.next(), if asks => Box::pin(self.obey(request?)).await,
             signal = self.signals.next() => match signal {
                 Some(Signal::ProgressDue) => {
                     for watch in self.watches.values_mut() {
@@ -251,7 +249,7 @@ impl Session {
             }
             // Clients treat a cancellation as final, but restart their watches after an error of the stream.
             WatchEvent::Ended(problem) if is_passing(&problem) => return Err(status(&problem)),
-            WatchEvent::Ended(problem) => self.end(id, &problem).await,
+            WatchEvent::Ended(problem) => Box::pin(self.end(id, &problem)).await,
         }
         Ok(())
     }
@@ -337,7 +335,7 @@ impl Session {
         self.begin_progress();
         while let Some(answer) = self.progress.answer() {
             if answer.is_none() {
-                self.look().await;
+                Box::pin(self.look()).await;
             }
             let revision = answer.unwrap_or(self.revision);
             self.answers.push_back(self.at(NO_WATCH, revision));
@@ -360,8 +358,7 @@ impl Session {
     /// Reads the revision of this node's replica. After an error the last known revision is used.
     async fn look(&mut self) {
         let call = self.call.clone().serializable();
-        // Boxed, since the future of `next` is moved for each response.
-        if let Ok(reply) = Box::pin(self.door.ask(&call, Op::Query(Query::Get { key: vec![0] }))).await {
+        if let Ok(reply) = self.door.ask(&call, Op::Query(Query::Get { key: vec![0] })).await {
             self.note(&reply.receipt);
         }
     }
