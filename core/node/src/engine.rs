@@ -11,8 +11,7 @@
 //! After each call the node carries out the [`Effect`]s, in order. Answers come with [`ReceiptFacts`], since only the
 //! router knows the waiting clients and writes receipts.
 //!
-//! Engines share only the parts that [`Host`] lends them for one call, and never call each other. Groups can therefore
-//! be divided among several threads, each with its own engines, store and log, behind one router.
+//! Engines share only the parts that [`Host`] lends them for one call, and never call each other.
 
 use storage::Store;
 use types::{Acks, Degraded, GroupId, Guarantee, NodeId, Now, Problem, ReadLease, Role, SessionToken};

@@ -109,6 +109,10 @@ catalogue! {
     ReadUnconfirmed,
     /// A follower's request confirms the leader, although two nodes are no majority. A bug in the node.
     FollowerIsMajority,
+    /// A strong read that shares another read's proof is answered below the proven index. A bug in the node.
+    ReadSkipsIndex,
+    /// A lane applies entries beyond the index at which replicas compare their states. A bug in the node.
+    LanePassesComparison,
     /// A strong read at a follower joins a request to the leader that was sent before the read arrived. A bug in
     /// the node.
     QuestionJoined,

@@ -28,8 +28,9 @@ pub use records::RecordError;
 pub use rows::{GroupState, ReadRows, Row, RowMeta, WriteRows};
 pub use snapshot::{SnapshotPiece, SnapshotReader};
 pub use store::{
-    Checkpoint, CheckpointDone, CheckpointJob, Format, InstallDone, InstallJob, LacksRoom, ReclaimDone,
-    ReclaimJob, STATE_FILE, ScrubJob, ShrinkDone, ShrinkJob, Shrunk, Staging, Store, StoreOptions,
+    Checkpoint, CheckpointDone, CheckpointJob, Format, InstallDone, InstallJob, LacksRoom, LentRows,
+    ReclaimDone, ReclaimJob, STATE_FILE, ScrubJob, ShrinkDone, ShrinkJob, Shrunk, Staging, Store,
+    StoreOptions,
 };
 pub use wal::{AppendError, OpenError, Recovered, RecoveredGroup, TornTail, Wal, WalOptions, WalStats};
 

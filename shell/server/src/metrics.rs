@@ -6,6 +6,7 @@ mod groups;
 mod grpc;
 mod http;
 mod kafka;
+mod lanes;
 mod leaderless;
 mod peers;
 mod process;
@@ -31,6 +32,7 @@ pub(crate) use groups::GroupMetrics;
 pub(crate) use grpc::{GrpcCall, GrpcMetrics};
 pub(crate) use http::HttpMetrics;
 pub(crate) use kafka::KafkaMetrics;
+pub(crate) use lanes::{LaneCounters, LaneMetrics};
 
 use crate::{
     credentials::{Credentials, ExpiryCollector},
@@ -53,6 +55,9 @@ pub struct Metrics {
     pub(crate) http: HttpMetrics,
     pub(crate) kafka: KafkaMetrics,
     pub(crate) groups: GroupMetrics,
+    pub(crate) lanes: LaneMetrics,
+    pub(crate) round_seconds: Counter<f64, AtomicU64>,
+    pub(crate) reads_with_shared_proof: Counter<u64, AtomicU64>,
     pub(crate) provisional: ProvisionalMetrics,
     pub(crate) streams: StreamMetrics,
     pub(crate) log_syncs: Counter<u64, AtomicU64>,
@@ -81,6 +86,13 @@ impl Metrics {
             http: HttpMetrics::register(of),
             kafka: KafkaMetrics::register(of),
             groups: GroupMetrics::register(of),
+            lanes: LaneMetrics::register(of),
+            round_seconds: Counter::default(),
+            reads_with_shared_proof: counter(
+                of,
+                "reads_with_shared_proof",
+                "Strong reads that an API's thread answered with another read's confirmation",
+            ),
             provisional: ProvisionalMetrics::register(of),
             streams: StreamMetrics::register(of),
             log_syncs: counter(
@@ -113,6 +125,8 @@ impl Metrics {
         };
         let append = metrics.log_append_seconds.clone();
         registry.register_with_unit("log_append", "Time of one append with its sync", Unit::Seconds, append);
+        let rounds = metrics.round_seconds.clone();
+        registry.register_with_unit("round", "Time in rounds of the event loop", Unit::Seconds, rounds);
         let checkpoint = metrics.checkpoint_seconds.clone();
         registry.register_with_unit("checkpoint", "Time of one checkpoint", Unit::Seconds, checkpoint);
         Metrics { registry: Mutex::new(registry), ..metrics }

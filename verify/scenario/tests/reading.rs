@@ -79,7 +79,7 @@ fn what_is_wrong_is_said_with_what_there_is() {
         ("about = \"x", "expected `\"`"),
         ("about = 1", "expected a string"),
         ("about = \"x\"\nnodes = [3]", "unknown field `nodes`, expected one of `about`, `cluster`"),
-        ("about = \"x\"\n[cluster]\nnode = 3", "expected `nodes` or `clock_drift_ppm`"),
+        ("about = \"x\"\n[cluster]\nnode = 3", "expected one of `nodes`, `clock_drift_ppm`"),
         ("about = \"x\"\n[cluster]\nnodes = 3", "expected a sequence"),
         ("about = \"x\"\n[cluster]\nnodes = []", "cluster.nodes is an empty list"),
         ("about = \"x\"\n[cluster]\nnodes = [3, 0]", "cluster.nodes is 0; it can be 1 to 9"),

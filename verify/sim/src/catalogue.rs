@@ -93,6 +93,8 @@ pub fn search(bug: Planted) -> Search {
         | Planted::ExpiredInSilence => Outcomes("leaderless"),
         Planted::FirstOperationOverwritten => Outcomes("quiet"),
         Planted::ReadUnconfirmed | Planted::QuestionJoined => Outcomes("one_key"),
+        Planted::ReadSkipsIndex => Outcomes("threads_lagging_reads"),
+        Planted::LanePassesComparison => Directed("core/node/tests/scenarios/lanes.rs"),
         Planted::EntryLostInCrash => Outcomes("kills"),
         Planted::DifferenceIgnored => Outcomes("foreign_rows"),
         Planted::DamageTruncated | Planted::RefusalLeavesNote => Outcomes("rotten_logs"),
@@ -188,8 +190,10 @@ pub struct Found {
 pub fn options(like: Planted, bug: Option<Planted>, left_out: LeftOut) -> Result<Options, String> {
     let looks = search(like);
     let file = |name: &str| {
-        let folder =
-            ["degrade", "streams"].into_iter().find(|folder| name.starts_with(folder)).unwrap_or("fast");
+        let folder = ["degrade", "streams", "threads"]
+            .into_iter()
+            .find(|folder| name.starts_with(folder))
+            .unwrap_or("fast");
         Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("scenarios/{folder}/{name}.toml"))
     };
     let scenarios = looks.scenario().map(|name| Constraints::load(&file(name)).map(Arc::new)).transpose()?;

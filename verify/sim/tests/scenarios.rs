@@ -39,6 +39,11 @@ fn stream_scenarios_run() {
 }
 
 #[test]
+fn thread_scenarios_run() {
+    run_each("threads", 1_000);
+}
+
+#[test]
 fn slow_scenarios_run() {
     assert!(folder("slow").len() >= 6);
     run_each("slow", 1_000);

@@ -1,6 +1,8 @@
 //! The order in which the parts work in one poll.
 
-use types::Now;
+use std::collections::BTreeMap;
+
+use types::{GroupId, Now};
 use wire::message::Pulse;
 
 use super::Node;
@@ -8,6 +10,7 @@ use crate::{
     api::{Fatal, NodeEvent, Output},
     catalog::cluster_version::with_release,
     degrade::Fallback,
+    lanes::Lanes,
     router::receipts::Replicas,
 };
 
@@ -18,6 +21,19 @@ impl Node {
     /// # Errors
     /// [`Fatal`]: stop the process and keep the files.
     pub fn poll(&mut self, now: Now, out: &mut Vec<Output>) -> Result<(), Fatal> {
+        self.poll_on(now, None, out)
+    }
+
+    /// Like [`Node::poll`]. With `lanes`, the committed entries of Raft groups are applied there.
+    ///
+    /// # Errors
+    /// [`Fatal`]: stop the process and keep the files.
+    pub fn poll_on(
+        &mut self,
+        now: Now,
+        mut lanes: Option<&mut (dyn Lanes + 'static)>,
+        out: &mut Vec<Output>,
+    ) -> Result<(), Fatal> {
         self.clock.set_wall(now);
         self.follow_space(now);
         // Roles come first, so that requests released by a change of leaders find the new leader in this poll.
@@ -26,11 +42,11 @@ impl Node {
         self.route(now)?;
         // Only steps that begin from here on cause a second round.
         self.router.take_more_to_do();
-        self.poll_raft(now)?;
+        self.poll_raft(now, lanes.as_deref_mut())?;
         let reconciles = self.poll_fallbacks(now)?;
         if self.router.take_more_to_do() || reconciles {
             self.route(now)?;
-            self.poll_raft(now)?;
+            self.poll_raft(now, lanes)?;
         }
         self.with_engines(now, |engines, host| engines.paxos.poll(host))?;
         if self.catalog.take_changed() {
@@ -53,9 +69,20 @@ impl Node {
         Ok(())
     }
 
-    fn poll_raft(&mut self, now: Now) -> Result<(), Fatal> {
+    /// Gives each group its turn. With lanes, turns that have entries to apply pause until the lanes have done so.
+    fn poll_raft(&mut self, now: Now, lanes: Option<&mut (dyn Lanes + 'static)>) -> Result<(), Fatal> {
+        let mut paused = BTreeMap::new();
         for group in self.engines.raft.ids() {
-            self.with_engines(now, |engines, host| engines.raft.poll(host, group))?;
+            // Other groups read the meta group's state in their turns.
+            let may_pause = lanes.is_some() && group != GroupId::META;
+            let turn = self.with_engines(now, |engines, host| engines.raft.poll(host, group, may_pause))?;
+            paused.extend(turn.map(|turn| (group, turn)));
+        }
+        if let Some(lanes) = lanes.filter(|_| paused.len() > 1) {
+            self.with_engines(now, |engines, host| engines.raft.apply_on(host, lanes, &mut paused));
+        }
+        for (group, turn) in paused {
+            self.with_engines(now, |engines, host| engines.raft.resume(host, group, turn))?;
         }
         Ok(())
     }

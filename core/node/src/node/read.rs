@@ -6,33 +6,47 @@ use types::{GroupId, Now, contract::Read};
 use super::Node;
 use crate::{
     api::{Fatal, Op, Reply, Request, standing::Standing},
+    raft::read_proof::ReadProof,
     router::{receipts::Replicas, routing},
 };
 
 impl Node {
-    /// Answers a causal, bounded or eventual read of one key, if this node's Raft replica meets the level now. The
-    /// reply equals that of [`Input::Client`](crate::Input::Client). Several threads may read at once, but not between
-    /// a call of [`Node::handle`] and the next [`Node::poll`].
+    /// Answers a read of one key, if this node's Raft replica meets the level now. A strong read needs a `proof`, and
+    /// a replica that has applied the proof's index. The reply has the same guarantees as that of
+    /// [`Input::Client`](crate::Input::Client). Several threads may read at once, but not between a call of
+    /// [`Node::handle`] and the next [`Node::poll`].
     ///
     /// `None`: the request must be passed to [`Node::handle`], which also refuses invalid requests.
     ///
     /// # Errors
     /// [`Fatal`]: stop the process and keep the files.
-    pub fn read(&self, now: Now, request: &Request) -> Result<Option<Reply>, Fatal> {
-        let Some(group) = self.group_of_weak_read(request) else { return Ok(None) };
+    pub fn read(
+        &self,
+        now: Now,
+        request: &Request,
+        proof: Option<&ReadProof>,
+    ) -> Result<Option<Reply>, Fatal> {
         let (config, directory, session) = (&self.config, &self.directory, &request.options.session);
+        let is_strong = directory.read_level(request) == Read::Strong;
+        if is_strong != proof.is_some() {
+            return Ok(None);
+        }
+        let Some(group) = self.group_of_read(request) else { return Ok(None) };
         let replicas = Replicas { config, directory, store: self.disk.store(), raft: &self.engines.raft };
-        let Some((body, facts)) = replicas.read_shared(now, group, request)? else { return Ok(None) };
+        let answered = match proof {
+            Some(proof) => replicas.read_proven(group, request, proof)?,
+            None => replicas.read_shared(now, group, request)?,
+        };
+        let Some((body, facts)) = answered else { return Ok(None) };
         let Some(hlc) = self.clock.shared_answer_hlc(now, config, session.hlc()) else { return Ok(None) };
         types::mark!("read_without_poll");
         Ok(Some(Reply { body, receipt: replicas.receipt(hlc, &request.keyspace, session, 1, facts) }))
     }
 
-    /// The group of a valid weak read of one key, unless a fallback must see the read.
-    fn group_of_weak_read(&self, request: &Request) -> Option<GroupId> {
+    /// The group of a valid read of one key, unless a fallback must see the read.
+    pub fn group_of_read(&self, request: &Request) -> Option<GroupId> {
         let (directory, version) = (&self.directory, self.cluster_version());
-        let is_get = matches!(request.op, Op::Query(Query::Get { .. }));
-        if !is_get || directory.read_level(request) == Read::Strong || self.standing != Standing::Member {
+        if !matches!(request.op, Op::Query(Query::Get { .. })) || self.standing != Standing::Member {
             return None;
         }
         self.router.check(&self.config, directory, version, request).ok()?;

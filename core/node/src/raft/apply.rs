@@ -9,6 +9,7 @@ use super::{RaftGroups, group::Group, leases::time_restored, pending_acks::Pendi
 use crate::{
     api::{Fatal, NodeEvent, ReplyBody},
     engine::{Host, ReceiptFacts},
+    lanes::Applied,
     problems,
 };
 
@@ -20,22 +21,24 @@ pub(crate) struct AckSummary {
 }
 
 impl RaftGroups {
-    /// Applies committed entries, in order.
+    /// Applies committed entries, in order. A lane has applied the first ones already, with the results `applied`.
     pub(super) fn apply(
         &mut self,
         host: &mut Host<'_>,
         group: &mut Group,
         entries: &[Entry],
+        applied: Vec<Applied>,
     ) -> Result<(), Fatal> {
-        let role = group.raft.role();
+        let (role, mut applied) = (group.raft.role(), applied.into_iter());
         for entry in entries {
             let position = LogPosition { index: entry.index, term: entry.term };
             types::planted!(let entry = &planted::damage(host.config.planted, group, entry));
             types::planted!(let entry = &crate::degrade::planted::entry(host, group.id, entry)?);
-            let effect = keyspace::apply(host.store, group.id, position, &entry.data)
+            let effect = (applied.next())
+                .unwrap_or_else(|| keyspace::apply(host.store, group.id, position, &entry.data))
                 .map_err(|error| fatal(group.id, entry.index, error))?;
             group.applied_bytes += entry.data.len() as u64;
-            if group.comparing.wants(entry.index) {
+            if group.comparing.wanted_index() == Some(entry.index) {
                 self.tell_hash(host, group)?;
             }
             if let Some(seen) = keyspace::entry::seen(&entry.data) {

@@ -21,6 +21,7 @@ pub mod planted;
 mod propose;
 mod read_index;
 mod read_leases;
+pub mod read_proof;
 mod reads;
 mod requests;
 mod roles;
@@ -316,15 +317,6 @@ impl RaftGroups {
     pub fn written(&mut self, id: GroupId, ready: u64) -> bool {
         let group = self.groups.get_mut(&id);
         group.map(|group| group.raft.persisted(ready)).is_some()
-    }
-
-    /// Gives a group its turn: everything that has become possible is done.
-    pub fn poll(&mut self, host: &mut Host<'_>, id: GroupId) -> Result<(), Fatal> {
-        self.request_blocks(host, id)?;
-        let mut group = self.groups.remove(&id).expect("the caller found it");
-        let done = self.turn(host, &mut group);
-        self.groups.insert(id, group);
-        done
     }
 
     /// Lets time pass. Without `takes_part` this node neither campaigns nor answers.

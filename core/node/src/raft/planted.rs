@@ -315,3 +315,8 @@ fn apply_in_part(txn: &mut Txn) {
     });
     additions.skip(1).for_each(|by| *by = 0);
 }
+
+/// The last entry that a lane may apply before the node sees the state.
+pub(super) fn last_on_lane(host: &Host<'_>, index: u64) -> u64 {
+    if host.has_bug(Planted::LanePassesComparison) { u64::MAX } else { index }
+}

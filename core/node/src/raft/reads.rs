@@ -15,7 +15,7 @@ use types::{
 
 #[cfg(feature = "planted")]
 use super::planted;
-use super::{RaftGroups, group::Group, staleness::PROOF_EVERY_MS};
+use super::{RaftGroups, group::Group, read_proof::ReadProof, staleness::PROOF_EVERY_MS};
 use crate::{
     api::{Fatal, Op, ReplyBody, Request},
     engine::{Effect, Host, ReceiptFacts},
@@ -92,6 +92,34 @@ impl Replicas<'_> {
                 && self.raft.key_use.is_recent(now.mono_ms)
         };
         self.raft.get(group).filter(is_ready).map_or(Ok(None), |group| self.answer_here(now, group, request))
+    }
+
+    /// Answers a strong read with the proof of a read that began later. `None` if the read must take the usual path.
+    pub fn read_proven(
+        &self,
+        id: GroupId,
+        request: &Request,
+        proof: &ReadProof,
+    ) -> Result<Option<Answered>, StoreError> {
+        let group = self.raft.get(id).filter(|group| id == proof.group && group.differs().is_none());
+        let (Some(group), Op::Query(query)) = (group, &request.op) else { return Ok(None) };
+        let applied = self.store.state(id).applied_index;
+        if applied < proof.index && !types::has_bug!(self.config.has_bug(raft_group::Planted::ReadSkipsIndex))
+        {
+            types::mark!("proof_ahead_of_replica");
+            return Ok(None);
+        }
+        types::mark!("strong_read_without_poll");
+        let answer = keyspace::answer(self.store, id, query)?;
+        let facts = ReceiptFacts {
+            revision: Some(answer.revision()),
+            staleness_ms: Some(0),
+            role: if proof.leader == Some(self.config.node) { Role::Leader } else { Role::Follower },
+            term: proof.term,
+            seen: group.seen_at(applied),
+            ..ReceiptFacts::new(self.directory.requested(request), Guarantee::Linearizable, proof.acks)
+        };
+        Ok(Some((ReplyBody::Answer(answer), facts)))
     }
 }
 

@@ -1,32 +1,93 @@
 //! One group's turn in a poll, in this order: commands enter the log ([`propose`](super::propose)), the consensus
 //! engine says what to send, write and apply ([`apply`](super::apply)), and requests are answered.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use raft_group::GroupOutput;
 use storage::ReadRows;
+use types::GroupId;
 use wire::PeerBody;
 
 use super::{
     RaftGroups,
     group::{Confirmed, Group, ReadBacking},
 };
-use crate::{api::Fatal, engine::Host};
+use crate::{
+    api::Fatal,
+    engine::Host,
+    lanes::{Applied, ApplyJob, Lanes},
+};
+
+/// A turn whose consensus engine has given its first output.
+#[derive(Debug, Default)]
+pub(crate) struct Turn {
+    output: GroupOutput,
+    /// Whether appends to streams wait for room.
+    appends_wait: bool,
+    /// Results of the first committed entries, which a lane has applied.
+    applied: Vec<Applied>,
+    /// Partitions of streams that these entries touched.
+    touched: BTreeSet<(u64, u32)>,
+}
 
 impl RaftGroups {
-    /// Gives a group its turn.
-    pub(super) fn turn(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<(), Fatal> {
+    /// Gives a group its turn: everything that has become possible is done. With `may_pause`, a turn that has
+    /// committed entries is returned instead, and must be [resumed](RaftGroups::resume) in the same poll.
+    pub fn poll(&mut self, host: &mut Host<'_>, id: GroupId, may_pause: bool) -> Result<Option<Turn>, Fatal> {
+        self.request_blocks(host, id)?;
+        self.with_group(id, |engine, group| {
+            let turn = engine.begin_turn(host, group)?;
+            if may_pause && !turn.output.committed.is_empty() {
+                return Ok(Some(turn));
+            }
+            engine.finish_turn(host, group, turn).map(|()| None)
+        })
+    }
+
+    /// Applies the committed entries of paused turns on the lanes.
+    pub fn apply_on(&self, host: &mut Host<'_>, lanes: &mut dyn Lanes, turns: &mut BTreeMap<GroupId, Turn>) {
+        types::mark!("entries_applied_on_lanes");
+        let job = |(id, turn): (&GroupId, &mut Turn)| {
+            let last_index = self.groups[id].comparing.wanted_index().unwrap_or(u64::MAX);
+            types::planted!(let last_index = super::planted::last_on_lane(host, last_index));
+            ApplyJob::new(*id, host.store.lend(*id), std::mem::take(&mut turn.output.committed), last_index)
+        };
+        let jobs = lanes.run(turns.iter_mut().map(job).collect());
+        assert_eq!(jobs.len(), turns.len(), "the lanes return every job");
+        for (id, rows, entries, applied) in jobs.into_iter().map(ApplyJob::into_parts) {
+            let turn = turns.get_mut(&id).expect("each job belongs to a turn");
+            (turn.touched, turn.output.committed, turn.applied) =
+                (host.store.take_back(rows), entries, applied);
+        }
+    }
+
+    /// Finishes a paused turn.
+    pub fn resume(&mut self, host: &mut Host<'_>, id: GroupId, turn: Turn) -> Result<(), Fatal> {
+        self.with_group(id, |engine, group| engine.finish_turn(host, group, turn))
+    }
+
+    fn with_group<T>(&mut self, id: GroupId, work: impl FnOnce(&mut RaftGroups, &mut Group) -> T) -> T {
+        let mut group = self.groups.remove(&id).expect("the caller found it");
+        let done = work(self, &mut group);
+        self.groups.insert(id, group);
+        done
+    }
+
+    fn begin_turn(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<Turn, Fatal> {
         self.take_read_index_answers(host, group);
-        let mut appends_wait = self.propose(host, group);
+        let mut turn = Turn { appends_wait: self.propose(host, group), ..Turn::default() };
         self.keep_time(host, group)?;
         self.keep_history(host, group)?;
         self.ask_reads(host, group);
-        let mut output = GroupOutput::default();
-        loop {
-            group.raft.poll(&mut output);
-            let progressed = self.carry_out(host, group, &mut output)?;
-            if !progressed {
-                break;
-            }
+        group.raft.poll(&mut turn.output);
+        Ok(turn)
+    }
+
+    fn finish_turn(&mut self, host: &mut Host<'_>, group: &mut Group, turn: Turn) -> Result<(), Fatal> {
+        let Turn { mut output, mut appends_wait, mut applied, mut touched } = turn;
+        while self.carry_out(host, group, &mut output, std::mem::take(&mut applied))? {
             appends_wait = appends_wait && self.propose(host, group);
+            group.raft.poll(&mut output);
         }
         self.answer_early(host, group);
         self.count_leases(host, group)?;
@@ -36,16 +97,19 @@ impl RaftGroups {
             self.leave_to_others(host, group);
         }
         self.answer_reads(host, group)?;
-        self.answer_fetches(host, group)?;
+        touched.append(&mut host.store.take_touched());
+        self.answer_fetches(host, group, touched)?;
         Ok(self.answer_blocked(host, group)?)
     }
 
-    /// Carries out the engine's output. Returns whether there was any.
+    /// Carries out the engine's output, whose first committed entries are `applied` already. Returns whether there
+    /// was any output.
     fn carry_out(
         &mut self,
         host: &mut Host<'_>,
         group: &mut Group,
         output: &mut GroupOutput,
+        applied: Vec<Applied>,
     ) -> Result<bool, Fatal> {
         let mut progressed = false;
         for (to, message) in output.messages.drain(..) {
@@ -56,7 +120,7 @@ impl RaftGroups {
         // Entries come before a snapshot in the same round, never after it.
         if !output.committed.is_empty() {
             progressed = true;
-            self.apply(host, group, &output.committed)?;
+            self.apply(host, group, &output.committed, applied)?;
             output.committed.clear();
         }
         if let Some((ready, position)) = output.install.take() {

@@ -7,7 +7,10 @@ use std::{
 };
 
 use keyspace::{Command, Expect, Query};
-use node::{Fatal, Input, Node, NodeConfig, NodeEvent, Op, Output, Reply, Request, Timing, WatchEvent};
+use node::{
+    ApplyJob, Fatal, Input, Lanes, Node, NodeConfig, NodeEvent, Op, Output, Reply, Request, Timing,
+    WatchEvent,
+};
 use storage::{Files, Identity, MemFiles, Shrunk, Store, StoreOptions, Wal, WalOptions};
 use types::{ClusterId, GroupId, Limits, NodeId, Now, Problem, Role, WriteBatch, versions};
 use wire::{PeerBody, PeerMessage};
@@ -29,6 +32,21 @@ pub struct Machine {
     pub retained: BTreeMap<GroupId, u64>,
     /// Batches that a slow disk has not written yet, while [`Cluster::slow`] has the node.
     unwritten: Vec<WriteBatch>,
+}
+
+/// Lanes that run the last job first.
+#[derive(Default)]
+pub struct Backwards {
+    /// Number of entries that they have applied.
+    pub entries: usize,
+}
+
+impl Lanes for Backwards {
+    fn run(&mut self, mut jobs: Vec<ApplyJob>) -> Vec<ApplyJob> {
+        jobs.reverse();
+        self.entries += jobs.iter_mut().map(ApplyJob::run).sum::<usize>();
+        jobs
+    }
 }
 
 pub struct Cluster {
@@ -64,6 +82,10 @@ pub struct Cluster {
     pub shrunk: Vec<(NodeId, Shrunk)>,
     /// Whether a node has reported a leaderless value that is too long to replicate.
     pub saw_too_long: bool,
+    /// Number of times that a node has reported replicas that differ.
+    pub differences: usize,
+    /// The lanes of all nodes.
+    pub lanes: Option<Backwards>,
     limits: Limits,
     members: Vec<NodeId>,
     network: VecDeque<(NodeId, NodeId, PeerMessage)>,
@@ -123,6 +145,8 @@ impl Cluster {
             finalize_after_s: versions::FINALIZE_AFTER_S,
             shrunk: Vec::new(),
             saw_too_long: false,
+            differences: 0,
+            lanes: None,
             limits,
             members,
             network: VecDeque::new(),
@@ -232,7 +256,8 @@ impl Cluster {
             outputs.extend(unwritten.drain(..).map(Output::Write));
         }
         machine.unwritten = unwritten;
-        machine.node.poll(self.now, &mut outputs).expect("no node fails");
+        let lanes = self.lanes.as_mut().map(|lanes| lanes as &mut dyn Lanes);
+        machine.node.poll_on(self.now, lanes, &mut outputs).expect("no node fails");
         let worked = !outputs.is_empty();
         for output in outputs {
             if let Output::Send { to, message } = &output
@@ -295,6 +320,7 @@ impl Cluster {
                 }
                 Output::Event(NodeEvent::Shrunk { asked: true, shrunk }) => self.shrunk.push((id, shrunk)),
                 Output::Event(NodeEvent::ValueTooLong { .. }) => self.saw_too_long = true,
+                Output::Event(NodeEvent::ReplicasDiffer { .. }) => self.differences += 1,
                 Output::Event(_) => {}
             }
         }

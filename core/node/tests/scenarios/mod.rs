@@ -16,6 +16,7 @@ mod forwards;
 mod hand_over;
 mod idempotency;
 mod keyspaces;
+mod lanes;
 mod leaderless;
 mod leases;
 mod lost;

@@ -1,6 +1,7 @@
-//! `Node::read`: weak reads get the usual reply without a poll, and all other requests are left to `Node::handle`.
+//! `Node::read`: weak reads, and strong reads with a proof, get the usual reply without a poll. All other requests are
+//! left to `Node::handle`.
 
-use node::{Op, Reply, Request};
+use node::{Op, ReadProof, Reply, Request};
 use types::{Hlc, Limits, NodeId, Receipt, SessionToken, contract::Read};
 
 use crate::cluster::{Cluster, get, put};
@@ -18,7 +19,7 @@ fn usual(cluster: &mut Cluster, node: NodeId, request: &Request) -> Reply {
 }
 
 fn shared(cluster: &Cluster, node: NodeId, request: &Request) -> Option<Reply> {
-    cluster.machines[&node].node.read(cluster.now, request).expect("the disk is good")
+    cluster.machines[&node].node.read(cluster.now, request, None).expect("the disk is good")
 }
 
 /// A follower that has applied a write and has a recent proof of its age, and the session of that write.
@@ -83,4 +84,34 @@ fn a_replica_that_only_serves_weak_reads_keeps_proving_its_age() {
         assert!(reply.receipt.staleness_ms.is_some_and(|age_ms| age_ms < 300), "{:?}", reply.receipt);
     }
     assert!(answered > 100, "{answered} of 200");
+}
+
+#[test]
+fn a_strong_read_needs_a_proof_of_its_group_that_the_replica_has_reached() {
+    let (mut cluster, node, session) = follower();
+    let (leader, group) = (cluster.leader().expect("it was elected"), cluster.group());
+    let strong = request(get("k"), Read::Strong, &session);
+    let proven = |cluster: &Cluster, node: NodeId, group, receipt: &Receipt| {
+        let proof = ReadProof::of(group, receipt)?;
+        cluster.machines[&node].node.read(cluster.now, &strong, Some(&proof)).expect("the disk is good")
+    };
+    for node in [leader, node] {
+        let first = usual(&mut cluster, node, &strong);
+        let second = proven(&cluster, node, group, &first.receipt).expect("the replica has the index");
+        let (hlc, mut session) = (second.receipt.hlc, first.receipt.session.clone());
+        session.see_hlc(hlc);
+        assert_eq!(second.receipt, Receipt { hlc, session, ..first.receipt.clone() });
+        assert_eq!(format!("{:?}", second.body), format!("{:?}", first.body));
+
+        let (mut of_other, other) = (first.receipt, group.shard(1));
+        of_other.session.see(other, 1);
+        assert!(proven(&cluster, node, other, &of_other).is_none());
+    }
+    let weak = usual(&mut cluster, node, &request(get("k"), Read::Eventual, &session));
+    assert!(proven(&cluster, node, group, &weak.receipt).is_none());
+
+    cluster.isolate(node);
+    cluster.call(leader, put("k", "new")).expect("two of three have it");
+    let ahead = usual(&mut cluster, leader, &strong);
+    assert!(proven(&cluster, node, group, &ahead.receipt).is_none());
 }

@@ -20,6 +20,7 @@ pub(crate) mod format;
 mod history;
 mod install;
 mod key;
+mod lent;
 mod overlay;
 pub(crate) mod range;
 mod reclaim;
@@ -41,6 +42,7 @@ pub use checkpoint::{CheckpointDone, CheckpointJob};
 pub use engine::STATE_FILE;
 pub use format::Format;
 pub use install::{InstallDone, InstallJob, Staging};
+pub use lent::LentRows;
 pub use reclaim::{ReclaimDone, ReclaimJob};
 pub use scrub::ScrubJob;
 pub use shrink::{LacksRoom, ShrinkDone, ShrinkJob, Shrunk};
@@ -49,7 +51,7 @@ use crate::{Files, GroupState, SnapshotReader, StoreError, segments::SegmentFile
 use engine::{Engine, required_bytes};
 use overlay::Overlay;
 use shrink::Slot;
-use view::View;
+use view::{LastFound, View};
 
 /// Options of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +69,8 @@ pub struct Store {
     touched: BTreeSet<(u64, u32)>,
     /// Rows of the last checkpoint. `None` only within [`Store::compact`], and after it failed.
     view: Option<Arc<View>>,
+    /// Replaced together with `view`.
+    last_found: LastFound,
     active: Overlay,
     frozen: Option<Frozen>,
     /// Groups with an unfinished installation, each with the job's number.
@@ -85,7 +89,7 @@ pub struct Store {
 }
 
 /// The overlay that a checkpoint job is writing.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Frozen {
     overlay: Arc<Overlay>,
     job: u64,
@@ -108,6 +112,7 @@ impl Store {
             touched: BTreeSet::new(),
             slot: Arc::new(Slot::new(engine.clone(), options)),
             view: Some(Arc::new(View::open(engine)?)),
+            last_found: LastFound::default(),
             active: Overlay::default(),
             frozen: None,
             installing: BTreeMap::new(),
@@ -228,7 +233,7 @@ impl Store {
     pub fn abort_checkpoint(&mut self) {
         let frozen = self.frozen.take().expect("only a running checkpoint is aborted");
         let mut overlay = Arc::unwrap_or_clone(frozen.overlay);
-        frozen.void.iter().for_each(|group| overlay.remove_group(*group));
+        frozen.void.iter().for_each(|group| drop(overlay.remove_group(*group)));
         overlay.merge(std::mem::take(&mut self.active));
         self.active = overlay;
         self.check_invariants();
@@ -385,7 +390,7 @@ impl Store {
             return Ok(None);
         }
         let before_bytes = self.file_bytes();
-        self.view = None;
+        (self.view, self.last_found) = (None, LastFound::default());
         let compacted = self.slot.compact()?;
         self.view = Some(Arc::new(View::open(self.slot.engine())?));
         Ok(compacted.then(|| (before_bytes, self.file_bytes())))
@@ -403,7 +408,7 @@ impl Store {
     fn replace_view(&mut self, job: u64, view: View) {
         assert!(job > self.job_finished, "jobs are finished in the order in which they were begun");
         self.job_finished = job;
-        self.view = Some(Arc::new(view));
+        (self.view, self.last_found) = (Some(Arc::new(view)), LastFound::default());
         self.check_invariants();
     }
 

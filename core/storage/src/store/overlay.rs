@@ -130,10 +130,22 @@ impl Overlay {
         self.groups.entry(group).or_default().state = Some(state);
     }
 
-    pub fn remove_group(&mut self, group: GroupId) {
-        if let Some(removed) = self.groups.remove(&group) {
-            self.bytes -= removed.bytes;
-            self.tail_bytes -= removed.tails.bytes();
+    /// Removes a group's changes, and returns them.
+    pub fn remove_group(&mut self, group: GroupId) -> Overlay {
+        let Some(removed) = self.groups.remove(&group) else { return Overlay::default() };
+        let (bytes, tail_bytes) = (removed.bytes, removed.tails.bytes());
+        self.bytes -= bytes;
+        self.tail_bytes -= tail_bytes;
+        Overlay { groups: BTreeMap::from([(group, removed)]), bytes, tail_bytes, releases_segments: false }
+    }
+
+    /// Adds the changes of groups that have none here.
+    pub fn add_groups(&mut self, other: Overlay) {
+        self.bytes += other.bytes;
+        self.tail_bytes += other.tail_bytes;
+        self.releases_segments |= other.releases_segments;
+        for (group, changes) in other.groups {
+            assert!(self.groups.insert(group, changes).is_none(), "group {group} has changes in two places");
         }
     }
 

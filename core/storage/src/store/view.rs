@@ -40,14 +40,16 @@ pub(crate) struct View {
     states: BTreeMap<GroupId, GroupState>,
     /// Length of the file when the view was opened.
     file_bytes: u64,
-    /// The last lookup. A write looks its key up three times in a row.
-    last_found: Mutex<Found>,
     /// Keeps the file open.
     _engine: Arc<Engine>,
 }
 
+/// The last lookup in one view. A write looks its key up three times in a row.
+#[derive(Debug, Default)]
+pub(super) struct LastFound(Mutex<Found>);
+
 /// Result of a lookup: the head of the row and its inline value.
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Found {
     row_key: Vec<u8>,
     row: Option<(Head, Vec<u8>)>,
@@ -71,16 +73,7 @@ impl View {
         let file_bytes = engine.file_bytes()?;
         let format = read_format(&read)?;
         let packed = (format >= Format::PackedHistory).then(|| Packed::open(&read)).transpose()?;
-        Ok(View {
-            rows,
-            values,
-            format,
-            packed,
-            states,
-            file_bytes,
-            last_found: Mutex::default(),
-            _engine: engine,
-        })
+        Ok(View { rows, values, format, packed, states, file_bytes, _engine: engine })
     }
 
     pub(super) fn file_bytes(&self) -> u64 {
@@ -106,11 +99,12 @@ impl View {
     /// Returns a key's row without its value. A search in the history starts at `revision`.
     pub(super) fn meta(
         &self,
+        last: &LastFound,
         group: GroupId,
         key: &[u8],
         revision: u64,
     ) -> Result<Option<RowMeta>, StoreError> {
-        self.find(group, key, revision, |head, _| head.meta)
+        self.find(last, group, key, revision, |head, _| head.meta)
     }
 
     /// Returns a key's row. A search in the history starts at `revision`.
@@ -139,8 +133,13 @@ impl View {
     }
 
     /// Returns a key's row for the overlay. A value that is not inline stays in the file.
-    pub(super) fn stored(&self, group: GroupId, key: &[u8]) -> Result<Option<StoredRow>, StoreError> {
-        self.find(group, key, 0, |Head { meta, place }, inline| {
+    pub(super) fn stored(
+        &self,
+        last: &LastFound,
+        group: GroupId,
+        key: &[u8],
+    ) -> Result<Option<StoredRow>, StoreError> {
+        self.find(last, group, key, 0, |Head { meta, place }, inline| {
             let value = place.map_or_else(|| Value::Held(Bytes::copy_from_slice(inline)), Value::Placed);
             StoredRow { meta, value }
         })
@@ -149,12 +148,13 @@ impl View {
     /// Passes the head of a key's row and its inline value to `take`.
     fn find<T>(
         &self,
+        last: &LastFound,
         group: GroupId,
         key: &[u8],
         revision: u64,
         take: impl FnOnce(Head, &[u8]) -> T,
     ) -> Result<Option<T>, StoreError> {
-        let mut last = self.last_found.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = last.0.lock().unwrap_or_else(PoisonError::into_inner);
         if last.row_key.strip_prefix(&group.0.to_be_bytes()) != Some(key) {
             let row_key = row_key(group, key);
             let row = guarded(|| self.look_up(group, key, &row_key, revision))?;

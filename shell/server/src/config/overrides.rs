@@ -13,6 +13,9 @@ use super::{ConfigError, value};
 /// Part of a segment that is reserved for votes and commits when the disk is full.
 const ENTRY_RESERVE_BYTES_MAX: u64 = 1024 * 1024;
 const MEMORY_RESERVE_BYTES_DEFAULT: u64 = 64 * 1024 * 1024;
+/// Most lanes that can be configured, and the most by default.
+const LANES_MAX: usize = 64;
+const LANES_DEFAULT_MAX: usize = 8;
 
 /// [`Limits`], where every field is optional.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,6 +49,9 @@ pub struct LimitsConfig {
     /// checks both the machine's free memory and the memory that remains under the process's cgroup limit. A value
     /// of 0 disables the check.
     pub memory_reserve_bytes: Option<u64>,
+    /// Number of threads that apply the committed writes of different shards at the same time, from 1 to 64. By
+    /// default, a node has one lane for every two processors, and at most 8.
+    pub lanes: Option<usize>,
 }
 
 impl LimitsConfig {
@@ -83,7 +89,16 @@ impl LimitsConfig {
         self.memory_reserve_bytes.unwrap_or(MEMORY_RESERVE_BYTES_DEFAULT)
     }
 
+    /// The number of lanes. By default, half of the processors are left for the APIs and the disk.
+    pub(crate) fn lanes(&self) -> usize {
+        let processors = || std::thread::available_parallelism().map_or(1, usize::from);
+        self.lanes.unwrap_or_else(|| (processors() / 2).clamp(1, LANES_DEFAULT_MAX))
+    }
+
     pub(super) fn check(&self) -> Result<(), ConfigError> {
+        if !(1..=LANES_MAX).contains(&self.lanes()) {
+            return Err(value("limits.lanes", format!("must be from 1 to {LANES_MAX}")));
+        }
         let limits = self.limits();
         // The largest entry, with its overhead, must fit into a segment beside the reserve.
         let segment_bytes_min = SEGMENT_BYTES_MIN.max(4 * (KEY_BYTES_MAX + VALUE_BYTES_MAX) as u64);

@@ -155,6 +155,7 @@ fn limits() -> LimitsConfig {
         watchers_max: Some(watchers_max),
         stream_share_percent: Some(stream_share_percent),
         memory_reserve_bytes: Some(LimitsConfig::default().memory_reserve_bytes()),
+        lanes: None,
     }
 }
 

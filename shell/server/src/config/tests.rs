@@ -85,6 +85,7 @@ fn every_key_that_can_be_written_can_be_read() {
         watchers_max: Some(limits.watchers_max),
         stream_share_percent: Some(limits.stream_share_percent),
         memory_reserve_bytes: Some(1),
+        lanes: Some(1),
     };
     let timing = config.timing.timing();
     config.timing = TimingConfig {

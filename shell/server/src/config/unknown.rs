@@ -58,6 +58,7 @@ const LIMITS: &[&str] = &[
     "watchers_max",
     "stream_share_percent",
     "memory_reserve_bytes",
+    "lanes",
 ];
 const TIMING: &[&str] = &["tick_ms", "heartbeat_ticks", "election_ticks", "no_quorum_after_ms"];
 

@@ -9,7 +9,7 @@ use std::{
 };
 
 use keyspace::{Command, Query};
-use node::{Input, NodeStatus, Op, Reply, Request, backup::Viewed, degrade::Lookup};
+use node::{Input, NodeStatus, Op, ReadProof, Reply, Request, backup::Viewed, degrade::Lookup};
 use storage::Shrunk;
 use tokio::{
     runtime::Handle,
@@ -23,6 +23,8 @@ use super::{
     degradation::Degradation,
     inbox::{ClientRequest, Inbox, NodeMessage, Refused, Scrub},
     leadership::Leadership,
+    node_thread::after_ready_tasks,
+    proofs::{Prover, Provers, Share},
     rounds::{Contracts, Facts, Leaderless},
     shared::Shared,
     verifying,
@@ -41,6 +43,15 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time limit for shortening the state file. A large file takes minutes on a slow disk.
 const SHRINK_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Time after which a strong read no longer relies on the proof of another read alone.
+const PROOF_LATE: Duration = Duration::from_millis(25);
+/// Attempts of a read with a proof to find the node between two rounds.
+const PROVEN_TRIES_MAX: usize = 4;
+
+fn is_get(request: &Request) -> bool {
+    matches!(request.op, Op::Query(Query::Get { .. }))
+}
 
 /// Number of requests that an operation counts as, for a contract's limit. Operations on leases and locks count as
 /// 0, so that no client loses one because of many other requests.
@@ -61,6 +72,7 @@ fn turns(op: &Op) -> u64 {
 pub(crate) struct NodeHandle {
     inbox: Arc<Inbox>,
     shared: Arc<Shared>,
+    provers: Arc<Provers>,
     clock: Clock,
     watches: Arc<AtomicU64>,
     facts: watch::Receiver<Facts>,
@@ -91,6 +103,7 @@ impl NodeHandle {
         NodeHandle {
             inbox,
             shared: Arc::new(Shared::new(Handle::current().metrics().num_workers())),
+            provers: Arc::new(Provers::new()),
             clock,
             watches,
             facts,
@@ -256,16 +269,78 @@ impl NodeHandle {
     ) -> Result<Reply, Problem> {
         let deadline = Instant::now() + time_limit;
         let asked = self.admit(&request, time_limit).await?;
-        if let Op::Query(Query::Get { .. }) = request.op
-            && let Some(reply) = self.shared.read(&request)
-        {
-            return Ok(reply);
-        }
+        let prover = match self.share(&request) {
+            Some(Share::Prover(prover)) => Some(prover),
+            Some(Share::Follower(proof)) => return self.follow(request, proof, asked, deadline).await,
+            None if is_get(&request) => match self.shared.read(&request, None) {
+                Ok(Some(reply)) => return Ok(reply),
+                _ => None,
+            },
+            None => None,
+        };
         let _room = match bytes {
             0 => None,
             _ => Some(self.flight.enter(bytes, deadline.saturating_duration_since(Instant::now())).await?),
         };
-        self.enqueue(request, asked, deadline)?.await
+        self.enqueue(request, prover, asked, deadline)?.await
+    }
+
+    /// The part of a strong read in sharing a confirmation of the leader.
+    fn share(&self, request: &Request) -> Option<Share> {
+        if !is_get(request) || !self.shared.allows_reads() {
+            return None;
+        }
+        self.provers.join(&self.contract(&request.keyspace)?, request)
+    }
+
+    /// Answers a strong read with the proof of another read. If the proof is late, the read also takes the usual path,
+    /// and the first response counts. So a read keeps its own place in the fair queue, and its own errors.
+    async fn follow(
+        &self,
+        request: Box<Request>,
+        mut proof: oneshot::Receiver<ReadProof>,
+        asked: Asked,
+        deadline: Instant,
+    ) -> Result<Reply, Problem> {
+        let now = Instant::now();
+        let late = now + PROOF_LATE.min(deadline.saturating_duration_since(now) / 4);
+        let proof = match timeout_at(late, &mut proof).await {
+            Ok(proof) => proof.ok(),
+            // Boxed, so that the future of the other requests stays small.
+            Err(_) => return Box::pin(self.race(request, proof, asked, deadline)).await,
+        };
+        match self.read_proven(&request, proof).await {
+            Some(reply) => Ok(reply),
+            None => self.enqueue(request, None, asked, deadline)?.await,
+        }
+    }
+
+    /// Queues a read that still waits for its proof.
+    async fn race(
+        &self,
+        request: Box<Request>,
+        proof: oneshot::Receiver<ReadProof>,
+        asked: Asked,
+        deadline: Instant,
+    ) -> Result<Reply, Problem> {
+        let usual = self.enqueue(request.clone(), None, asked, deadline)?;
+        tokio::select! {
+            result = usual => result,
+            Some(reply) = async { self.read_proven(&request, proof.await.ok()).await } => Ok(reply),
+        }
+    }
+
+    /// Answers a strong read on this thread. `None`: the read must take the usual path.
+    async fn read_proven(&self, request: &Request, proof: Option<ReadProof>) -> Option<Reply> {
+        let proof = proof?;
+        for _ in 0..PROVEN_TRIES_MAX {
+            if let Ok(reply) = self.shared.read(request, Some(&proof)) {
+                self.metrics.reads_with_shared_proof.inc_by(reply.is_some().into());
+                return reply;
+            }
+            after_ready_tasks().await;
+        }
+        None
     }
 
     /// Queues a request, and returns the future of its response. Requests that a task submits one after another reach
@@ -277,7 +352,7 @@ impl NodeHandle {
     ) -> Result<impl Future<Output = Result<Reply, Problem>> + use<>, Problem> {
         let deadline = Instant::now() + time_limit;
         let asked = self.admit(&request, time_limit).await?;
-        self.enqueue(request, asked, deadline)
+        self.enqueue(request, None, asked, deadline)
     }
 
     /// Waits for a request's turn, and returns its place in the queue.
@@ -299,13 +374,14 @@ impl NodeHandle {
     fn enqueue(
         &self,
         request: Box<Request>,
+        prover: Option<Prover>,
         asked: Asked,
         deadline: Instant,
     ) -> Result<impl Future<Output = Result<Reply, Problem>> + use<>, Problem> {
         let time_limit = deadline.saturating_duration_since(Instant::now());
         let (reply, answer) = oneshot::channel();
         let deadline_ms = self.clock.mono_ms() + time_limit.as_millis() as u64;
-        let request = ClientRequest { request, deadline_ms, reply };
+        let request = ClientRequest { request, deadline_ms, reply, prover };
         self.inbox.push_request(asked, time_limit, request).map_err(refused)?;
         Ok(async move {
             match timeout_at(deadline + GRACE, answer).await {

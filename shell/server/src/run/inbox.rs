@@ -17,6 +17,7 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use types::{NodeId, Problem, SessionToken};
 use wire::PeerMessage;
 
+use super::proofs::Prover;
 use crate::{
     admission::{self, Asked, FairQueue, Outcome},
     metrics::Metrics,
@@ -72,6 +73,8 @@ pub(crate) struct ClientRequest {
     pub(crate) request: Box<Request>,
     pub(crate) deadline_ms: u64,
     pub(crate) reply: oneshot::Sender<Result<Reply, Problem>>,
+    /// Set for a strong read whose proof other reads can share.
+    pub(crate) prover: Option<Prover>,
 }
 
 /// The response to a [`NodeMessage::Scrub`].
@@ -380,6 +383,7 @@ mod tests {
                 request: Request::new("a", Op::Query(Query::Get { key: vec![1] })).into(),
                 deadline_ms: 0,
                 reply,
+                prover: None,
             };
             inbox.push_request(Asked::new(client, "a", Priority::Normal), time_limit, request).unwrap();
             answer

@@ -1,4 +1,4 @@
-//! A running server: three threads of its own (node, log, store), and peers and APIs on tokio.
+//! A running server: threads of its own (node, log, store, lanes), and peers and APIs on tokio.
 //!
 //! The channels to the log and store threads have no limit of their own, since the node's limits bound their
 //! content. Batches wait for one sync. They contain at most the entries that groups have proposed and not applied
@@ -15,9 +15,11 @@ mod descriptors;
 mod event_log;
 mod handle;
 mod inbox;
+mod lanes;
 mod leadership;
 mod log_thread;
 mod node_thread;
+mod proofs;
 mod recover;
 mod rounds;
 mod shared;
@@ -223,6 +225,7 @@ pub async fn run(
     let node_thread = node_thread::start(
         rounds::Parts {
             node: recovered.node,
+            lanes: lanes::LaneThreads::start(config.limits.lanes(), &metrics.lanes),
             clock,
             tick: Duration::from_millis(config.timing.timing().tick_ms),
             inbox: inbox.clone(),

@@ -4,7 +4,7 @@
 //! the runtime of the sockets, and a request is often read, answered and sent by one thread. The node's thread runs the
 //! ticks, and all rounds of a backlog, so that busy connections cannot starve the node.
 
-use std::{future::poll_fn, sync::Arc, task::Poll, thread};
+use std::{future::poll_fn, sync::Arc, task::Poll, thread, time::Instant};
 
 use node::Fatal;
 use tokio::runtime::Handle;
@@ -12,7 +12,7 @@ use tokio::runtime::Handle;
 use super::{
     inbox::Inbox,
     rounds::{Parts, Rounds},
-    shared::Shared,
+    shared::{Locked, Shared},
     stop::{EXIT_BROKEN_INVARIANT, guard, stop_process, store_exit_code},
 };
 
@@ -31,14 +31,12 @@ fn run_thread(parts: Parts, shared: &Arc<Shared>, runtime: &Handle) -> Result<()
     *shared.lock() = Some(rounds);
     let task = runtime.spawn(run_task(shared.clone(), inbox.clone()));
     while inbox.wait(next_tick) {
-        let mut rounds = shared.try_lock().unwrap_or_else(|| {
+        let rounds = shared.try_lock().unwrap_or_else(|| {
             // A worker may be waiting for the disk. An empty task wakes another worker, which then serves the sockets.
             runtime.spawn(async {});
             shared.lock()
         });
-        let rounds = rounds.as_mut().expect("only this thread takes the rounds away");
-        // The process ends before the lock is released, so that no round or read follows a failed round.
-        next_tick = or_stop(|| rounds.run());
+        next_tick = run_round(rounds).expect("only this thread takes the rounds away");
     }
     task.abort();
     *shared.lock() = None;
@@ -54,14 +52,22 @@ async fn run_task(shared: Arc<Shared>, inbox: Arc<Inbox>) {
     loop {
         inbox.task_wanted().await;
         after_ready_tasks().await;
-        let ran =
-            shared.try_lock().and_then(|mut rounds| rounds.as_mut().map(|rounds| or_stop(|| rounds.run())));
-        inbox.task_done(ran.is_some());
+        inbox.task_done(shared.try_lock().and_then(run_round).is_some());
     }
 }
 
-/// Lets the other ready connections add their requests to the round. tokio's `yield_now` would also poll the sockets.
-async fn after_ready_tasks() {
+/// Runs a round, unless the node has stopped. Returns the time of the next tick.
+fn run_round(mut locked: Locked<'_>) -> Option<Instant> {
+    let rounds = locked.as_mut()?;
+    // The process ends before the lock is released, so that no round or read follows a failed round.
+    let (next_tick, proven) = (or_stop(|| rounds.run()), rounds.take_proven());
+    drop(locked);
+    proven.into_iter().for_each(|(proof, followers)| followers.send(proof));
+    Some(next_tick)
+}
+
+/// Lets the other ready tasks run, so that connections add their requests to the round. tokio's `yield_now` would also poll the sockets.
+pub(super) async fn after_ready_tasks() {
     let mut has_waited = false;
     let wait = poll_fn(|context| {
         if std::mem::replace(&mut has_waited, true) {

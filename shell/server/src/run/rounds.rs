@@ -7,10 +7,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use node::{Fact, Fatal, Input, Node, NodeEvent, Output, Reply, Request, WatchEvent};
+use node::{Fact, Fatal, Input, Lanes, Node, NodeEvent, Output, ReadProof, Reply, Request, WatchEvent};
 use storage::Shrunk;
 use tokio::sync::{mpsc::UnboundedSender, oneshot, watch};
-use types::{Contract, NodeId, Now, Problem};
+use types::{Contract, GroupId, NodeId, Now, Problem};
 use wire::PeerMessage;
 
 use super::{
@@ -18,8 +18,10 @@ use super::{
     degradation::Degradation,
     event_log::log_event,
     inbox::{ClientRequest, Inbox, NodeMessage, ToldTogether},
+    lanes::LaneThreads,
     leadership::Leadership,
     log_thread::LogJob,
+    proofs::{Followers, Prover},
     store_thread::StoreJob,
     verifying::Verifying,
 };
@@ -50,6 +52,8 @@ pub(crate) type Leaderless = Arc<BTreeSet<String>>;
 /// Parts that a round works with.
 pub(crate) struct Parts {
     pub(crate) node: Node,
+    /// `None` with a single lane.
+    pub(crate) lanes: Option<LaneThreads>,
     pub(crate) clock: Clock,
     pub(crate) tick: Duration,
     pub(crate) inbox: Arc<Inbox>,
@@ -74,6 +78,10 @@ pub(crate) struct Parts {
 pub(super) struct Rounds {
     parts: Parts,
     waiting: BTreeMap<u64, oneshot::Sender<Result<Reply, Problem>>>,
+    /// Reads that wait for the proof of a strong read, with that read's group, by its token.
+    followers: BTreeMap<u64, (GroupId, Followers)>,
+    /// Proofs of this round, with the reads that wait for them.
+    proven: Vec<(ReadProof, Followers)>,
     /// Channels for the events of watches, by token.
     watches: BTreeMap<u64, UnboundedSender<ToldTogether>>,
     /// Requests to shorten the state file that wait for its end.
@@ -94,6 +102,8 @@ impl Rounds {
         Rounds {
             parts,
             waiting: BTreeMap::new(),
+            followers: BTreeMap::new(),
+            proven: Vec::new(),
             watches: BTreeMap::new(),
             shrinks: Vec::new(),
             last_token: 0,
@@ -109,13 +119,13 @@ impl Rounds {
 
     /// Runs one round, and returns the time of the next tick.
     pub(super) fn run(&mut self) -> Result<Instant, Fatal> {
-        let mut inputs = std::mem::take(&mut self.inputs);
+        let (begun, mut inputs) = (Instant::now(), std::mem::take(&mut self.inputs));
         self.parts.inbox.take(&mut inputs);
         inputs.drain(..).try_for_each(|message| self.take(message))?;
         self.inputs = inputs;
         self.tick()?;
         let now = self.parts.clock.now();
-        self.parts.node.poll(now, &mut self.outputs)?;
+        self.poll(now)?;
         self.tell_facts()?;
         self.tell_leaderless(now);
         self.verifying.answer(now, &self.parts.node);
@@ -123,12 +133,18 @@ impl Rounds {
         if let Some(done) = self.stopping.take_if(|_| self.parts.node.may_stop(now)) {
             let _ = done.send(());
         }
+        self.parts.metrics.round_seconds.inc_by(begun.elapsed().as_secs_f64());
         Ok(self.next_tick)
     }
 
+    /// Takes the proofs of the last round. The caller sends them after it has let readers in again.
+    pub(super) fn take_proven(&mut self) -> Vec<(ReadProof, Followers)> {
+        std::mem::take(&mut self.proven)
+    }
+
     /// Answers a read between rounds: see [`Node::read`].
-    pub(super) fn read(&self, request: &Request) -> Result<Option<Reply>, Fatal> {
-        self.parts.node.read(self.parts.clock.now(), request)
+    pub(super) fn read(&self, request: &Request, proof: Option<&ReadProof>) -> Result<Option<Reply>, Fatal> {
+        self.parts.node.read(self.parts.clock.now(), request, proof)
     }
 
     /// Applies everything that was committed before the start, so that the first read includes it, even at a node
@@ -136,7 +152,7 @@ impl Rounds {
     pub(super) fn catch_up(&mut self) -> Result<(), Fatal> {
         let mut applied = None;
         loop {
-            self.parts.node.poll(self.parts.clock.now(), &mut self.outputs)?;
+            self.poll(self.parts.clock.now())?;
             self.tell_facts()?;
             self.carry_out();
             let node = &self.parts.node;
@@ -153,6 +169,11 @@ impl Rounds {
             }
             applied = Some(groups);
         }
+    }
+
+    fn poll(&mut self, now: Now) -> Result<(), Fatal> {
+        let lanes = self.parts.lanes.as_mut().map(|lanes| lanes as &mut dyn Lanes);
+        self.parts.node.poll_on(now, lanes, &mut self.outputs)
     }
 
     fn tick(&mut self) -> Result<(), Fatal> {
@@ -183,9 +204,14 @@ impl Rounds {
             NodeMessage::Peer(from, message, _) => self.handle(Input::Peer { from, message }),
             // The client has disconnected, so the cluster need not do the work.
             NodeMessage::Client(ClientRequest { reply, .. }) if reply.is_closed() => Ok(()),
-            NodeMessage::Client(ClientRequest { request, deadline_ms, reply }) => {
+            NodeMessage::Client(ClientRequest { request, deadline_ms, reply, prover }) => {
                 self.last_token += 1;
                 let token = self.last_token;
+                if let Some(followers) = prover.and_then(Prover::close)
+                    && let Some(group) = self.parts.node.group_of_read(&request)
+                {
+                    self.followers.insert(token, (group, followers));
+                }
                 self.waiting.insert(token, reply);
                 self.handle(Input::Client { token, request: *request, deadline_ms })
             }
@@ -261,6 +287,10 @@ impl Rounds {
                 Output::Shrink(job) => drop(self.parts.store.send(StoreJob::Shrink(job))),
                 Output::Reply { token, result } => {
                     let reply = self.waiting.remove(&token).expect("a client is answered once");
+                    if let (Some((group, followers)), Ok(reply)) = (self.followers.remove(&token), &result) {
+                        self.proven
+                            .extend(ReadProof::of(group, &reply.receipt).map(|proof| (proof, followers)));
+                    }
                     let _ = reply.send(result);
                 }
                 Output::Watch { token, event } => to_watches.entry(token).or_default().push(event),

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicUsize, Ordering},
 };
 
-use node::{Reply, Request};
+use node::{ReadProof, Reply, Request};
 
 use super::{node_thread::or_stop, rounds::Rounds};
 
@@ -15,7 +15,11 @@ pub(crate) struct Shared {
     rounds: RwLock<Option<Rounds>>,
     /// Number of further threads that may read now.
     readers_left: AtomicUsize,
+    allows_reads: bool,
 }
+
+/// A round is running, or too many threads are reading.
+pub(super) struct Busy;
 
 /// Exclusive access to the rounds.
 pub(super) type Locked<'a> = RwLockWriteGuard<'a, Option<Rounds>>;
@@ -23,19 +27,29 @@ pub(super) type Locked<'a> = RwLockWriteGuard<'a, Option<Rounds>>;
 impl Shared {
     /// A read may wait for the disk, so one of the runtime's `workers` is always left for the sockets.
     pub(crate) fn new(workers: usize) -> Shared {
-        Shared { rounds: RwLock::new(None), readers_left: AtomicUsize::new(workers.saturating_sub(1)) }
+        let readers = workers.saturating_sub(1);
+        Shared {
+            rounds: RwLock::new(None),
+            readers_left: AtomicUsize::new(readers),
+            allows_reads: readers > 0,
+        }
     }
 
     /// Answers a read on the calling thread, if the node can do so and runs no round: see [`node::Node::read`].
-    pub(super) fn read(&self, request: &Request) -> Option<Reply> {
-        let rounds = self.rounds.try_read().ok()?;
-        let rounds = rounds.as_ref()?;
+    pub(super) fn read(&self, request: &Request, proof: Option<&ReadProof>) -> Result<Option<Reply>, Busy> {
+        let rounds = self.rounds.try_read().map_err(|_| Busy)?;
+        let Some(rounds) = rounds.as_ref() else { return Ok(None) };
         self.readers_left
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
-            .ok()?;
-        let reply = or_stop(|| rounds.read(request));
+            .map_err(|_| Busy)?;
+        let reply = or_stop(|| rounds.read(request, proof));
         self.readers_left.fetch_add(1, Ordering::Relaxed);
-        reply
+        Ok(reply)
+    }
+
+    /// Whether any thread may read between rounds.
+    pub(super) fn allows_reads(&self) -> bool {
+        self.allows_reads
     }
 
     /// Locks the rounds, unless another thread uses them.

@@ -21,6 +21,7 @@ mod redis;
 mod released;
 mod streams;
 mod support;
+mod threads;
 mod three;
 mod tls;
 mod together;

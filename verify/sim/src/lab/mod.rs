@@ -307,6 +307,7 @@ fn said(broken: &Broken) -> String {
 fn quiet(nodes: u64) -> Plan {
     Plan {
         nodes,
+        threads: false,
         chaos_us: 0,
         faults: Vec::new(),
         fault_every_us: 0,

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use node::{Fatal, Input, NodeEvent, Output, Reply, ReplyBody};
+use node::{Fatal, Input, Lanes, NodeEvent, Output, Reply, ReplyBody};
 use types::{
     Applied, Guarantee, NodeId, Now, Problem, Role,
     contract::{Ack, Read},
@@ -105,6 +105,9 @@ impl World {
         if StreamClients::owns(token) {
             return self.on_stream_request(node, token);
         }
+        if self.delay_read(node, token) {
+            return Ok(());
+        }
         let now = self.now(node);
         let host = &self.hosts[node.0 as usize];
         let running = host.process.is_some();
@@ -163,7 +166,8 @@ impl World {
         process.poll_due = false;
         let silent = self.oracle.silent_group(now, node, &process.node);
         let mut outputs = Vec::new();
-        process.node.poll(now, &mut outputs).map_err(fatal)?;
+        let lanes = self.plan.threads.then_some(&mut self.dice as &mut dyn Lanes);
+        process.node.poll_on(now, lanes, &mut outputs).map_err(fatal)?;
         // The checks must know the entries applied and committed in this poll before they see its responses.
         let troubles = self.hosts[node.0 as usize].troubles.clone();
         troubles.look(true);
@@ -383,6 +387,7 @@ impl World {
                 self.note(format_args!("node {node} answers {token}: {problem} ({applied:?}), {outcome}"));
             }
         }
+        self.proofs.on_reply(node, token, &result);
         if self.book.owns(token) {
             self.book.on_reply(self.now_us, token, result);
             return Ok(());

@@ -6,6 +6,7 @@ mod drive;
 pub(crate) mod durable;
 pub(crate) mod host;
 mod inputs;
+mod lanes;
 pub(crate) mod network;
 pub(crate) mod process;
 pub(crate) mod reads;

@@ -114,6 +114,7 @@ impl Constraints {
         let dice = &mut dice;
         pick(dice, &cluster.nodes, 1, &mut plan.nodes);
         pick(dice, &cluster.clock_drift_ppm, 1, &mut plan.clock_drift_ppm);
+        plan.threads = cluster.threads;
         if let Some(kinds) = &workload.kinds {
             self.apply_kinds(plan, dice, kinds);
         }

@@ -36,6 +36,7 @@ use crate::{
         host::Host,
         network::{Frame, Network},
         process::Stop,
+        reads::Proofs,
         releases::{self, Release},
     },
     world::{
@@ -162,6 +163,7 @@ pub struct World {
     pub(crate) degradable: Vec<degrade::Shard>,
     pub(crate) streams: StreamClients,
     pub(crate) early: EarlyWrites,
+    pub(crate) proofs: Proofs,
     pub(crate) silence: Silence,
     pub(crate) times: Times,
     pub(crate) counts: Counts,
@@ -258,6 +260,7 @@ impl World {
             degradable: Vec::new(),
             streams: StreamClients::new(Dice::new(seed ^ 0x5742ea), &plan),
             early: EarlyWrites::default(),
+            proofs: Proofs::default(),
             silence: Silence::default(),
             times: Times::default(),
             watchers: Watchers::new(dice.fork(), &plan),

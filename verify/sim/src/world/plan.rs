@@ -101,6 +101,8 @@ impl NetworkPlan {
 pub struct Plan {
     /// Number of nodes.
     pub nodes: u64,
+    /// Whether nodes work as on several threads. Only a scenario can demand it.
+    pub threads: bool,
     /// Time during which faults occur, in microseconds.
     pub chaos_us: u64,
     /// Kinds of fault that occur. Empty in a quiet world.
@@ -234,6 +236,7 @@ impl Plan {
         let wide = clock_drift_ppm > CLOCK_DRIFT_PPM;
         Plan {
             nodes: dice.pick(&[1, 3, 3, 3, 3, 3, 5, 5]),
+            threads: false,
             chaos_us: dice.between(6, 24) * SECOND,
             faults,
             fault_every_us: dice.between(100, 1_200) * MS,

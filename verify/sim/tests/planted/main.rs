@@ -461,6 +461,12 @@ fn counting_in_the_process_is_caught() {
     is_caught(Planted::SeedOfTheProcess, "two_runs_are_equal");
 }
 
+/// A follower answers a strong read with a shared proof before it has applied the proof's index.
+#[test]
+fn a_read_that_skips_the_index_is_caught() {
+    is_caught(Planted::ReadSkipsIndex, "linearizable");
+}
+
 /// For each family of invariants, a bug that only this family finds in the given seeds.
 const ALONE: [(&str, Planted); 19] = [
     ("linearizability", Planted::ReadUnconfirmed),

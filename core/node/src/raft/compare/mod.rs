@@ -88,9 +88,9 @@ impl Comparing {
         self.ordered || self.differs.is_some()
     }
 
-    /// Whether to send the hash after this entry.
-    pub fn wants(&self, index: u64) -> bool {
-        self.asked.is_some_and(|(asked, _)| asked == index)
+    /// Index of the entry after which the hash must be sent.
+    pub fn wanted_index(&self) -> Option<u64> {
+        self.asked.map(|(index, _)| index)
     }
 
     fn is_due(&self, now: Now, last_index: u64, members: usize) -> bool {

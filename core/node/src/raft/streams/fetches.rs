@@ -102,8 +102,8 @@ impl RaftGroups {
         &mut self,
         host: &mut Host<'_>,
         group: &mut Group,
+        touched: BTreeSet<(u64, u32)>,
     ) -> Result<(), StoreError> {
-        let touched = host.store.take_touched();
         if group.streams.fetches.waiting.is_empty() {
             return Ok(());
         }

@@ -1,0 +1,57 @@
+//! Three nodes with several lanes, under concurrent writes and strong reads.
+
+use std::time::{Duration, Instant};
+
+use futures_util::future::join_all;
+use reqwest::Client;
+
+use crate::{cluster::configs, support::Running, three::start_all};
+
+const CLIENTS: usize = 48;
+/// Fewest writes of each client.
+const WRITES_MIN: u64 = 10;
+/// A generous limit for a loaded machine.
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// The sum of a counter over all nodes and labels.
+async fn total(nodes: &[Running], name: &str) -> u64 {
+    let mut total = 0;
+    for node in nodes {
+        let text = reqwest::get(node.url("/metrics")).await.unwrap().text().await.unwrap();
+        let lines = text.lines().filter(|line| line.starts_with(name));
+        total += lines.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum::<u64>();
+    }
+    total
+}
+
+/// Writes a number at one node, and reads it at another. Requests may fail during an election.
+async fn write_and_read(client: &Client, nodes: &[Running], own: usize, number: u64) {
+    let url = |node: usize| nodes[node % 3].url(&format!("/v1/keyspaces/wide/keys/k{own}"));
+    let put = client.put(url(own)).body(number.to_string()).send().await.unwrap();
+    let read = client.get(url(own + 1)).send().await.unwrap();
+    if put.status().is_success() && !read.status().is_server_error() {
+        assert_eq!(read.text().await.unwrap(), number.to_string(), "client {own}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn reads_with_shared_proofs_see_the_writes_that_lanes_applied() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut configs = configs(directory.path());
+    configs.iter_mut().for_each(|config| config.limits.lanes = Some(3));
+    let (nodes, client) = (start_all(&configs).await, Client::new());
+    let create = client.put(nodes[0].url("/v1/keyspaces/wide")).header("quorate-timeout-ms", "30000");
+    assert_eq!(create.json(&serde_json::json!({"shards": 4})).send().await.unwrap().status(), 201);
+
+    let end = Instant::now() + PATIENCE;
+    for number in 1.. {
+        join_all((0..CLIENTS).map(|own| write_and_read(&client, &nodes, own, number))).await;
+        let on_lanes = total(&nodes, "quorate_lane_entries_total").await;
+        let shared = total(&nodes, "quorate_reads_with_shared_proof_total").await;
+        if number >= WRITES_MIN && on_lanes > 0 && shared > 0 {
+            break;
+        }
+        assert!(Instant::now() < end, "{on_lanes} entries on lanes, {shared} reads with a shared proof");
+    }
+    join_all(nodes.map(Running::stop)).await;
+}
