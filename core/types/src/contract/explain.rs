@@ -232,7 +232,7 @@ impl Contract {
                          the lease that lets it serve strong reads without contacting other nodes (lease_reads = \
                          true). The lease relies on two assumptions: the clocks of two nodes differ in speed by at \
                          most {}%, and no clock stops while its machine is suspended. Otherwise a strong read can be \
-                         stale.",
+                         stale, and a keep-alive can be acknowledged although its lease has ended.",
                         100 / READ_LEASE_DRIFT
                     ),
                 },
