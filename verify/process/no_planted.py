@@ -8,6 +8,7 @@ python3 verify/process/no_planted.py [target/release/quorate]
 import re
 import subprocess
 import sys
+import tempfile
 import tomllib
 from pathlib import Path
 
@@ -23,15 +24,24 @@ def crates():
             yield found["package"]["name"], manifest.parent
 
 
-def refuses(crate):
-    """Returns whether a release build of the crate with the feature fails with the expected error, and builds
-    nothing.
+def refuses(folder):
+    """Returns whether the compiler rejects the crate with the feature and without debug assertions. The rejection
+    precedes the search for dependencies, so they need not be built.
     """
-    command = ["cargo", "build", "--release", "--locked", "--lib", "-p", crate, "--features", f"{crate}/planted"]
-    # With the packages of CI's release build, dependencies keep their features and are not built again.
-    command += ["-p", "quorate-cli", "-p", "check", "-p", "etcd-diff"]
-    ran = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
-    return ran.returncode != 0 and REFUSAL in ran.stderr
+    with tempfile.TemporaryDirectory() as scratch:
+        command = ["rustc", "--edition=2024", "--crate-type=lib", "--emit=metadata", "--out-dir", scratch]
+        command += ["--cfg", 'feature="planted"', "-C", "debug-assertions=off", folder / "src/lib.rs"]
+        ran = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    return ran.returncode != 0 and f"error: {REFUSAL}" in ran.stderr
+
+
+def check_profiles():
+    """Checks that the profiles of releases have no debug assertions, also for single crates."""
+    profiles = tomllib.loads((ROOT / "Cargo.toml").read_text())["profile"]
+    assert profiles["dist"]["inherits"] == "release"
+    for name in ("release", "dist"):
+        for settings in (profiles[name], *profiles[name].get("package", {}).values()):
+            assert not settings.get("debug-assertions"), f"the profile {name} has debug assertions"
 
 
 def names():
@@ -41,13 +51,11 @@ def names():
 
 
 def main():
+    check_profiles()
     found = list(crates())
     assert {"raft-group", "node", "storage", "sim"} <= {name for name, _ in found}, found
     for name, folder in found:
-        source = (folder / "src/lib.rs").read_text()
-        guard = '#[cfg(all(feature = "planted", not(debug_assertions)))]\ncompile_error!('
-        assert guard in source, f"{name} has the feature and does not refuse a release build"
-        assert refuses(name), f"{name} builds with planted bugs in a release"
+        assert refuses(folder), f"{name} builds with planted bugs in a release"
         print(f"{name}: a release build with planted bugs is refused")
     bugs = names()
     assert len(bugs) >= 20, bugs
