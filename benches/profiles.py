@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
 """Shows where the CPU time of three nodes goes, beside the time that each workload's target allows.
 
-profiles.py QUORATE --etcd PATH [--workloads watch,redis-set-16,...] [--seconds 5]
+profiles.py QUORATE --etcd PATH [--workloads watch,redis-set-16,...] [--rounds 3] [--seconds 3]
 
 `perf` samples the nodes under the loads of in_turn.py. Each sample counts for the function that was running. The
-allowed time comes from a run of etcd or Redis just before. Needs `perf`, `redis-server` and `redis-benchmark`, and a
-binary with symbols. Ends only processes that it started.
+allowed time comes from runs of etcd or Redis, in turn with Quorate.
+
+Needs `perf`, `redis-server`, `redis-benchmark`, and a binary with symbols. Ends only processes that it started.
 """
 
 import argparse
@@ -15,6 +16,7 @@ import os
 import re
 import resource
 import signal
+import statistics
 import subprocess
 import sys
 import tempfile
@@ -53,11 +55,9 @@ def part_of(symbol: str) -> str:
     return next((PART_OF_CRATE.get(crate, "rest") for crate in crates if crate not in ("core", "alloc", "std")), "rest")
 
 
-def profiled(workload: str, options: argparse.Namespace, cluster: Any, data: str) -> tuple[float, dict[str, float]]:
-    """Returns the CPU µs of an operation, and the share of each part."""
-    _, micros = in_turn.WORKLOADS[workload](options, cluster)
+def profiled(workload: str, options: argparse.Namespace, cluster: Any, data: str) -> dict[str, float]:
+    """Returns the share of each part."""
     pids = ",".join(map(str, cluster.pids.values()))
-    # Sampling takes CPU time itself, so the shares come from a second run.
     with subprocess.Popen(["perf", "record", "-q", "-F", "1999", "-o", data, "-p", pids]) as perf:
         try:
             in_turn.WORKLOADS[workload](options, cluster)
@@ -67,7 +67,7 @@ def profiled(workload: str, options: argparse.Namespace, cluster: Any, data: str
     samples: collections.Counter[str] = collections.Counter()
     for _, count, symbol, *_ in (line.split("\t") for line in report.splitlines() if line.count("\t") >= 2):
         samples[part_of(symbol.strip())] += int(count)
-    return micros, {part: samples[part] / samples.total() for part in PARTS}
+    return {part: samples[part] / samples.total() for part in PARTS}
 
 
 def allowed_by_etcd(workload: str, aim: float, options: argparse.Namespace, etcd: Any) -> float:
@@ -91,7 +91,8 @@ def main() -> None:
     parser.add_argument("before", metavar="quorate", type=os.path.abspath)
     parser.add_argument("--etcd", help="path of etcd's binary")
     parser.add_argument("--workloads", default=",".join([*etcd_aims, *redis_aims]), help="[default: %(default)s]")
-    parser.add_argument("--seconds", type=int, default=5, help="of each measurement")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--seconds", type=int, default=3, help="of each measurement")
     options = parser.parse_args()
     if unknown := set(options.workloads.split(",")) - {*etcd_aims, *redis_aims}:
         parser.error(f"unknown workloads: {', '.join(sorted(unknown))}; --help lists them")
@@ -104,12 +105,17 @@ def main() -> None:
         cluster = stack.enter_context(etcd_servers.Quorate(options.before, os.path.join(folder, "quorate")).start())
         print(f"| workload | allowed µs | µs | {' | '.join(PARTS)} |\n|---|" + "---:|" * (len(PARTS) + 2))
         for workload in options.workloads.split(","):
-            if workload in etcd_aims:
-                name, options.clients, aim = etcd_aims[workload]
-                allowed = allowed_by_etcd(name, aim, options, etcd)
-            else:
-                allowed = allowed_by_redis(redis_aims[workload], redis)
-            micros, shares = profiled(workload, options, cluster, os.path.join(folder, "perf.data"))
+            rounds = []
+            for _ in range(options.rounds):
+                if workload in etcd_aims:
+                    name, options.clients, aim = etcd_aims[workload]
+                    allowed = allowed_by_etcd(name, aim, options, etcd)
+                else:
+                    allowed = allowed_by_redis(redis_aims[workload], redis)
+                rounds.append((allowed, in_turn.WORKLOADS[workload](options, cluster)[1]))
+            allowed, micros = map(statistics.median, zip(*rounds, strict=True))
+            # Sampling takes CPU time itself, so the shares come from a separate run.
+            shares = profiled(workload, options, cluster, os.path.join(folder, "perf.data"))
             cells = [f"{time:.1f}" for time in (allowed, micros, *(micros * share for share in shares.values()))]
             print(f"| `{workload}` | {' | '.join(cells)} |", flush=True)
 

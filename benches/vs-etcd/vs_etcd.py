@@ -204,7 +204,8 @@ def failover(options, system):
     """
     seconds = KILL_AFTER_SECONDS + OUTAGE_SECONDS
     found = []
-    # `quorate bench` gets no pids, since it cannot measure a process that ends.
+    # `quorate bench` gets no pids, since it cannot measure a process that ends. It keeps its keys, since it would
+    # delete them through the first endpoint, which may be the killed one.
     command = [
         options.driver,
         "bench",
@@ -215,6 +216,7 @@ def failover(options, system):
         ",".join(system.endpoints()),
         "--workload",
         "outage",
+        "--keep",
         "--clients",
         "3",
         "--warm-up",
