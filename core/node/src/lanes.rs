@@ -10,7 +10,7 @@ use types::{Entry, GroupId, LogPosition};
 
 /// The driver's threads.
 pub trait Lanes {
-    /// Calls [`ApplyJob::run`] on each job, in any order and on any thread. Returns all jobs, in any order.
+    /// Calls [`ApplyJob::run`] once on each job, in any order and on any thread. Returns all jobs, in any order.
     fn run(&mut self, jobs: Vec<ApplyJob>) -> Vec<ApplyJob>;
 }
 
@@ -42,7 +42,7 @@ impl ApplyJob {
     /// Applies the entries. It stops after an entry whose state the node must read, and the node applies the rest.
     /// Returns the number of applied entries.
     pub fn run(&mut self) -> usize {
-        for entry in &self.entries[self.results.len()..] {
+        for entry in &self.entries {
             let position = LogPosition { index: entry.index, term: entry.term };
             let result = keyspace::apply(self.rows.rows(), self.group, position, &entry.data);
             let stops = entry.index == self.last_index || needs_state(&result);

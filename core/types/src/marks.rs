@@ -35,7 +35,7 @@ pub const MARKS: &[(&str, &str)] = &[
         "read_confirmed_by_forward",
         "A follower's request confirmed the leader for a strong read, without a round",
     ),
-    ("read_without_poll", "A weak read was answered between polls"),
+    ("read_without_poll", "A read was answered between polls"),
     ("strong_read_without_poll", "A strong read was answered between polls, with the proof of another read"),
     ("proof_ahead_of_replica", "A strong read could not use a proof, since the replica was behind it"),
     ("entries_applied_on_lanes", "Lanes applied the entries of several groups"),

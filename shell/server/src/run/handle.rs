@@ -271,7 +271,7 @@ impl NodeHandle {
         let asked = self.admit(&request, time_limit).await?;
         let prover = match self.share(&request) {
             Some(Share::Prover(prover)) => Some(prover),
-            Some(Share::Follower(proof)) => return self.follow(request, proof, asked, deadline).await,
+            Some(Share::Sharer(proof)) => return self.await_proof(request, proof, asked, deadline).await,
             None if is_get(&request) => match self.shared.read(&request, None) {
                 Ok(Some(reply)) => return Ok(reply),
                 _ => None,
@@ -295,7 +295,7 @@ impl NodeHandle {
 
     /// Answers a strong read with the proof of another read. If the proof is late, the read also takes the usual path,
     /// and the first response counts. So a read keeps its own place in the fair queue, and its own errors.
-    async fn follow(
+    async fn await_proof(
         &self,
         request: Box<Request>,
         mut proof: oneshot::Receiver<ReadProof>,

@@ -62,11 +62,12 @@ fn run_round(mut locked: Locked<'_>) -> Option<Instant> {
     // The process ends before the lock is released, so that no round or read follows a failed round.
     let (next_tick, proven) = (or_stop(|| rounds.run()), rounds.take_proven());
     drop(locked);
-    proven.into_iter().for_each(|(proof, followers)| followers.send(proof));
+    proven.into_iter().for_each(|(proof, sharers)| sharers.send(proof));
     Some(next_tick)
 }
 
-/// Lets the other ready tasks run, so that connections add their requests to the round. tokio's `yield_now` would also poll the sockets.
+/// Lets the other ready tasks run, so that connections add their requests to the round. tokio's `yield_now` would also
+/// poll the sockets.
 pub(super) async fn after_ready_tasks() {
     let mut has_waited = false;
     let wait = poll_fn(|context| {

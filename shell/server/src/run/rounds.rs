@@ -21,7 +21,7 @@ use super::{
     lanes::LaneThreads,
     leadership::Leadership,
     log_thread::LogJob,
-    proofs::{Followers, Prover},
+    proofs::{Prover, Sharers},
     store_thread::StoreJob,
     verifying::Verifying,
 };
@@ -79,9 +79,9 @@ pub(super) struct Rounds {
     parts: Parts,
     waiting: BTreeMap<u64, oneshot::Sender<Result<Reply, Problem>>>,
     /// Reads that wait for the proof of a strong read, with that read's group, by its token.
-    followers: BTreeMap<u64, (GroupId, Followers)>,
+    sharers: BTreeMap<u64, (GroupId, Sharers)>,
     /// Proofs of this round, with the reads that wait for them.
-    proven: Vec<(ReadProof, Followers)>,
+    proven: Vec<(ReadProof, Sharers)>,
     /// Channels for the events of watches, by token.
     watches: BTreeMap<u64, UnboundedSender<ToldTogether>>,
     /// Requests to shorten the state file that wait for its end.
@@ -102,7 +102,7 @@ impl Rounds {
         Rounds {
             parts,
             waiting: BTreeMap::new(),
-            followers: BTreeMap::new(),
+            sharers: BTreeMap::new(),
             proven: Vec::new(),
             watches: BTreeMap::new(),
             shrinks: Vec::new(),
@@ -138,7 +138,7 @@ impl Rounds {
     }
 
     /// Takes the proofs of the last round. The caller sends them after it has let readers in again.
-    pub(super) fn take_proven(&mut self) -> Vec<(ReadProof, Followers)> {
+    pub(super) fn take_proven(&mut self) -> Vec<(ReadProof, Sharers)> {
         std::mem::take(&mut self.proven)
     }
 
@@ -207,10 +207,10 @@ impl Rounds {
             NodeMessage::Client(ClientRequest { request, deadline_ms, reply, prover }) => {
                 self.last_token += 1;
                 let token = self.last_token;
-                if let Some(followers) = prover.and_then(Prover::close)
+                if let Some(sharers) = prover.and_then(Prover::close)
                     && let Some(group) = self.parts.node.group_of_read(&request)
                 {
-                    self.followers.insert(token, (group, followers));
+                    self.sharers.insert(token, (group, sharers));
                 }
                 self.waiting.insert(token, reply);
                 self.handle(Input::Client { token, request: *request, deadline_ms })
@@ -287,9 +287,9 @@ impl Rounds {
                 Output::Shrink(job) => drop(self.parts.store.send(StoreJob::Shrink(job))),
                 Output::Reply { token, result } => {
                     let reply = self.waiting.remove(&token).expect("a client is answered once");
-                    if let (Some((group, followers)), Ok(reply)) = (self.followers.remove(&token), &result) {
+                    if let (Some((group, sharers)), Ok(reply)) = (self.sharers.remove(&token), &result) {
                         self.proven
-                            .extend(ReadProof::of(group, &reply.receipt).map(|proof| (proof, followers)));
+                            .extend(ReadProof::of(group, &reply.receipt).map(|proof| (proof, sharers)));
                     }
                     let _ = reply.send(result);
                 }
