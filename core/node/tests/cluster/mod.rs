@@ -34,16 +34,19 @@ pub struct Machine {
     unwritten: Vec<WriteBatch>,
 }
 
-/// Lanes that run the last job first.
-#[derive(Default)]
-pub struct Backwards {
+/// Lanes that run one job after the other.
+pub struct InTurn {
+    /// Whether the last job runs first.
+    pub backwards: bool,
     /// Number of entries that they have applied.
     pub entries: usize,
 }
 
-impl Lanes for Backwards {
+impl Lanes for InTurn {
     fn run(&mut self, mut jobs: Vec<ApplyJob>) -> Vec<ApplyJob> {
-        jobs.reverse();
+        if self.backwards {
+            jobs.reverse();
+        }
         self.entries += jobs.iter_mut().map(ApplyJob::run).sum::<usize>();
         jobs
     }
@@ -85,7 +88,7 @@ pub struct Cluster {
     /// Number of times that a node has reported replicas that differ.
     pub differences: usize,
     /// The lanes of all nodes.
-    pub lanes: Option<Backwards>,
+    pub lanes: Option<InTurn>,
     limits: Limits,
     members: Vec<NodeId>,
     network: VecDeque<(NodeId, NodeId, PeerMessage)>,

@@ -108,6 +108,8 @@ fn mistakes_are_named_with_what_would_be_right() {
         (single("[[members]]\nnode = 0\npeers = 'a:1'"), "did you mean `members.peer`?"),
         (single("[limits]\nsegment_bytes = 1000"), "limits.segment_bytes: must be a multiple of 4096"),
         (single("[limits]\noverlay_bytes = 0"), "limits.overlay_bytes: must be at least 1"),
+        (single("[limits]\nlanes = 0"), "limits.lanes: must be from 1 to 64"),
+        (single("[limits]\nlanes = 65"), "limits.lanes: must be from 1 to 64"),
         (single("[timing]\nelection_ticks = 2"), "timing.election_ticks: must be more than"),
         (single("keyspaces = []"), "keyspaces: name at least one"),
         (single("keyspaces = ['a b']"), "\"a b\" is not a valid keyspace name"),

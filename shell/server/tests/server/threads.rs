@@ -53,5 +53,17 @@ async fn reads_with_shared_proofs_see_the_writes_that_lanes_applied() {
         }
         assert!(Instant::now() < end, "{on_lanes} entries on lanes, {shared} reads with a shared proof");
     }
-    join_all(nodes.map(Running::stop)).await;
+
+    // Without a majority no proof comes, and each read gets its own error.
+    let [first, second, third] = nodes;
+    tokio::join!(second.stop(), third.stop());
+    let read = async |own: usize| {
+        let read = client.get(first.url(&format!("/v1/keyspaces/wide/keys/k{own}")));
+        let response = read.header("quorate-timeout-ms", "10000").send().await.unwrap();
+        response.json::<serde_json::Value>().await.unwrap()
+    };
+    for problem in join_all((0..CLIENTS).map(read)).await {
+        assert_eq!(problem["code"], "NO_QUORUM", "{problem}");
+    }
+    first.stop().await;
 }
