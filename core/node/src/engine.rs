@@ -25,6 +25,9 @@ use crate::{
     request::{Origin, RequestIds},
 };
 
+/// Most items for which a reused buffer keeps its memory after a burst.
+pub(crate) const SPARE_ITEMS_MAX: usize = 4_096;
+
 /// Parts of a node that an engine may use during one call.
 pub(crate) struct Host<'a> {
     pub now: Now,

@@ -139,21 +139,35 @@ impl Decoder {
     }
 
     fn advance(&mut self, input: &mut &[u8]) -> Result<Option<Vec<PeerMessage>>, FrameError> {
-        if !self.fill(HEADER_BYTES, input) {
-            return Ok(None);
-        }
-        let header = self.header()?;
-        self.pending.reserve(HEADER_BYTES + header.length as usize - self.pending.len());
-        if !self.fill(HEADER_BYTES + header.length as usize, input) {
-            return Ok(None);
-        }
-        let payload = std::mem::take(&mut self.pending).freeze().split_off(HEADER_BYTES);
+        let Some((header, payload)) = self.take_frame(input)? else { return Ok(None) };
         let computed = checksum(header.length.to_le_bytes(), header.flags, &payload);
         if computed != header.crc && !self.ignores_checksums() {
             return Err(FrameError::BadChecksum { stated: header.crc, computed });
         }
         let payload = if header.flags & FLAG_LZ4 == 0 { payload } else { decompress(&payload)? };
         messages(&payload).map(Some)
+    }
+
+    /// Returns the next frame's header and payload, if they are complete.
+    fn take_frame(&mut self, input: &mut &[u8]) -> Result<Option<(Header, Bytes)>, FrameError> {
+        // Most frames arrive whole, and need only one allocation.
+        if self.pending.is_empty()
+            && let Some((header, rest)) = input.split_at_checked(HEADER_BYTES)
+            && let header = self.header(header)?
+            && let Some((payload, rest)) = rest.split_at_checked(header.length as usize)
+        {
+            *input = rest;
+            return Ok(Some((header, Bytes::copy_from_slice(payload))));
+        }
+        if !self.fill(HEADER_BYTES, input) {
+            return Ok(None);
+        }
+        let header = self.header(&self.pending)?;
+        self.pending.reserve(HEADER_BYTES + header.length as usize - self.pending.len());
+        if !self.fill(HEADER_BYTES + header.length as usize, input) {
+            return Ok(None);
+        }
+        Ok(Some((header, std::mem::take(&mut self.pending).freeze().split_off(HEADER_BYTES))))
     }
 
     /// Moves bytes from `input` until `pending` has `bytes`. Returns false if there are too few.
@@ -165,9 +179,9 @@ impl Decoder {
         self.pending.len() >= bytes
     }
 
-    fn header(&self) -> Result<Header, FrameError> {
-        let field = |at: usize| u32::from_le_bytes(self.pending[at..at + 4].try_into().expect("four bytes"));
-        let header = Header { length: field(0), crc: field(4), flags: self.pending[8] };
+    fn header(&self, bytes: &[u8]) -> Result<Header, FrameError> {
+        let field = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"));
+        let header = Header { length: field(0), crc: field(4), flags: bytes[8] };
         if header.length == 0 {
             return Err(FrameError::BadLength);
         }
@@ -208,8 +222,10 @@ fn messages(payload: &Bytes) -> Result<Vec<PeerMessage>, FrameError> {
     if contents.items > FRAME_ITEMS_MAX {
         return Err(FrameError::TooManyItems { items: contents.items });
     }
-    let decode = |message: Bytes| PeerMessage::decode(message).map_err(|_| FrameError::Malformed);
-    let mut messages: Vec<_> = contents.messages.into_iter().map(decode).collect::<Result<_, _>>()?;
+    let mut messages = vec![PeerMessage::default(); contents.messages.len()];
+    for (message, encoded) in messages.iter_mut().zip(contents.messages) {
+        message.merge(encoded).map_err(|_| FrameError::Malformed)?;
+    }
     detach_entries(&mut messages, payload.len());
     Ok(messages)
 }

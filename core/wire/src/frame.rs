@@ -20,6 +20,8 @@ use crate::{
     message::{PeerBody, PeerMessage, RaftMessage},
 };
 
+/// Memory that a new frame reserves. Most frames need no more.
+const SMALL_FRAME_BYTES: usize = 256;
 /// Length of the header before the payload.
 pub const HEADER_BYTES: usize = 9;
 /// Largest payload, both as sent and after decompression: a frame has at most `FRAME_BYTES_MAX`.
@@ -89,7 +91,9 @@ pub struct FrameBuilder {
 impl FrameBuilder {
     /// An empty frame for a connection that negotiated `features`.
     pub fn new(features: Features) -> FrameBuilder {
-        FrameBuilder { features, bytes: vec![0; HEADER_BYTES], messages: 0, items: 0 }
+        let mut bytes = Vec::with_capacity(SMALL_FRAME_BYTES);
+        bytes.resize(HEADER_BYTES, 0);
+        FrameBuilder { features, bytes, messages: 0, items: 0 }
     }
 
     /// Adds a message if it fits.

@@ -54,6 +54,9 @@ impl LogWrites {
     /// Batches the collected writes. A group appears at most once in a batch, and its writes keep their order.
     pub(crate) fn drain(&mut self) -> Vec<WriteBatch> {
         let mut batches = Vec::new();
+        if self.collected.is_empty() {
+            return batches;
+        }
         let mut open = Open::default();
         for ready in std::mem::take(&mut self.collected) {
             let parts = split(ready.write, self.batch_bytes_max);

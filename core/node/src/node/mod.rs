@@ -31,7 +31,7 @@ use crate::{
     degrade::{self, Fallback},
     directory::{Directory, META_NAME},
     disk::Disk,
-    engine::{Effect, Host},
+    engine::{Effect, Host, SPARE_ITEMS_MAX},
     engines::Engines,
     members::Peers,
     outbox::Outbox,
@@ -57,6 +57,8 @@ pub struct Node {
     peers: Peers,
     watches: Watches,
     outbox: Outbox,
+    /// An empty buffer, which saves an allocation in each call of an engine.
+    spare_effects: Vec<Effect>,
 }
 
 impl Node {
@@ -80,6 +82,7 @@ impl Node {
             peers: Peers::new(&config.timing),
             watches: Watches::default(),
             outbox: Outbox::default(),
+            spare_effects: Vec::new(),
             config,
         };
         let log = node.disk.claim_log(GroupId::META);
@@ -92,7 +95,7 @@ impl Node {
 
     /// Calls the engines, and then carries out their effects.
     fn with_engines<T>(&mut self, now: Now, call: impl FnOnce(&mut Engines, &mut Host<'_>) -> T) -> T {
-        let mut effects = Vec::new();
+        let mut effects = std::mem::take(&mut self.spare_effects);
         let (store, log, space) = self.disk.lend();
         let mut host = Host {
             now,
@@ -109,7 +112,11 @@ impl Node {
             effects: &mut effects,
         };
         let result = call(&mut self.engines, &mut host);
-        self.carry_out(now, effects);
+        if !effects.is_empty() {
+            self.carry_out(now, &mut effects);
+            effects.shrink_to(SPARE_ITEMS_MAX);
+        }
+        self.spare_effects = effects;
         result
     }
 
@@ -124,8 +131,8 @@ impl Node {
         self.with_engines(now, |engines, host| engines.with_fallback(host, standing, group, call))
     }
 
-    fn carry_out(&mut self, now: Now, effects: Vec<Effect>) {
-        for effect in effects {
+    fn carry_out(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        for effect in effects.drain(..) {
             match effect {
                 Effect::Output(output) => self.outbox.push(output),
                 Effect::Answer { id, body, facts } => self.answer_with(id, body, *facts),

@@ -76,7 +76,9 @@ impl Node {
             // Other groups read the meta group's state in their turns.
             let may_pause = lanes.is_some() && group != GroupId::META;
             let turn = self.with_engines(now, |engines, host| engines.raft.poll(host, group, may_pause))?;
-            paused.extend(turn.map(|turn| (group, turn)));
+            if let Some(turn) = turn {
+                paused.insert(group, turn);
+            }
         }
         if let Some(lanes) = lanes.filter(|_| paused.len() > 1) {
             self.with_engines(now, |engines, host| engines.raft.apply_on(host, lanes, &mut paused));

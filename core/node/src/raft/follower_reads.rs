@@ -61,9 +61,9 @@ impl RaftGroups {
             let leader = group.raft.leader().filter(|leader| host.peers.seems_there(host.now, *leader));
             asks.then_some((group.id, leader?))
         };
-        let ready: Vec<(GroupId, NodeId)> = self.groups.values().filter_map(|group| ready(group)).collect();
+        let ready: Vec<(GroupId, NodeId)> = self.groups.values().filter_map(ready).collect();
         for (id, leader) in ready {
-            let group = self.groups.get_mut(&id).expect("it was just listed");
+            let group = self.groups.get_mut(id).expect("it was just listed");
             group.reads.last_read_index += 1;
             let number = group.reads.last_read_index;
             let ids = std::mem::take(&mut group.reads.for_read_index);
@@ -80,7 +80,7 @@ impl RaftGroups {
 
     /// The outcome of a ReadIndex request: kept until its group's turn.
     pub fn on_read_index_answer(&mut self, group: GroupId, number: u64, result: Result<Reply, Problem>) {
-        if !self.groups.contains_key(&group) {
+        if self.groups.get(group).is_none() {
             return;
         }
         let confirmed = result.ok().filter(|reply| reply.receipt.delivered == Guarantee::Linearizable);
@@ -94,6 +94,9 @@ impl RaftGroups {
     /// Handles the outcomes of ReadIndex requests. Reads of answered requests wait for the state to reach the returned
     /// index. Other reads, and reads that have waited too long, go to the leader.
     pub(crate) fn take_read_index_answers(&mut self, host: &mut Host<'_>, group: &mut Group) {
+        if self.read_index_answers.is_empty() && group.reads.confirmed.is_empty() {
+            return;
+        }
         let of_group = |answered: &mut ReadIndexAnswer| answered.group == group.id;
         let answered: Vec<ReadIndexAnswer> = self.read_index_answers.extract_if(.., of_group).collect();
         for ReadIndexAnswer { number, found, .. } in answered {

@@ -110,6 +110,11 @@ impl Leases {
         self.timed.contains_key(&id)
     }
 
+    /// Whether there is nothing to forget, as on a follower.
+    fn is_empty(&self) -> bool {
+        self.term.is_none() && self.timed.is_empty() && self.held.is_empty()
+    }
+
     /// Forgets all leases, since this node no longer leads. Returns the keep-alives that were held.
     pub(crate) fn clear(&mut self) -> Vec<u64> {
         std::mem::take(self).held.into_iter().map(|(_, request)| request).collect()
@@ -289,6 +294,9 @@ impl RaftGroups {
         types::planted!(if host.config.planted == Some(raft_group::Planted::LeasesOfOldTerm) {
             return;
         });
+        if group.leases.is_empty() {
+            return;
+        }
         for id in group.leases.clear() {
             self.retry(host, id);
         }

@@ -10,6 +10,7 @@ pub mod compare;
 pub mod early_acks;
 pub mod follower_reads;
 pub mod group;
+mod groups;
 mod history_retention;
 mod lag;
 mod leases;
@@ -48,6 +49,7 @@ use crate::{
 };
 use follower_reads::ReadIndexAnswer;
 use group::Group;
+use groups::Groups;
 use lost_writes::Lost;
 use requests::{Requests, Stage, Taken};
 use slow_log::HandOvers;
@@ -56,8 +58,7 @@ use snapshots::Sending;
 /// All Raft groups of a node, the meta group included.
 #[derive(Debug)]
 pub(crate) struct RaftGroups {
-    /// Boxed: each is taken out and put back for its turn of every poll, and is kilobytes long.
-    groups: BTreeMap<GroupId, Box<Group>>,
+    groups: Groups,
     requests: Requests,
     lost: Lost,
     sending: Sending,
@@ -65,6 +66,8 @@ pub(crate) struct RaftGroups {
     read_index_answers: Vec<ReadIndexAnswer>,
     /// Replicas that were found to differ before the last stop, with the index, until their groups start.
     differing: BTreeMap<GroupId, u64>,
+    /// A finished turn. It is empty, and the next turn reuses its buffers.
+    spare_turn: Option<Box<turn::Turn>>,
     slow_log: HandOvers,
     key_use: streams::pace::KeyUse,
     /// While the disk is full: when this node next tries to transfer the leadership of its groups.
@@ -107,12 +110,13 @@ pub(crate) enum Message {
 impl RaftGroups {
     pub fn new(now: Now, differing: BTreeMap<GroupId, u64>) -> RaftGroups {
         RaftGroups {
-            groups: BTreeMap::new(),
+            groups: Groups::default(),
             requests: Requests::default(),
             lost: Lost { dirty: true, ..Lost::default() },
             sending: Sending::new(now.wall_ms << 16),
             read_index_answers: Vec::new(),
             differing,
+            spare_turn: None,
             slow_log: HandOvers::default(),
             key_use: streams::pace::KeyUse::default(),
             hand_over_not_before_ms: 0,
@@ -163,14 +167,14 @@ impl RaftGroups {
         self.recover_differing(&mut group);
         group.frontier = keyspace::frontier(host.store, id)?;
         group.early.open = keyspace::acknowledges_early(host.store, id)?;
-        self.groups.insert(id, Box::new(group));
+        self.groups.insert(Box::new(group));
         types::planted!(planted::lose_records(host, id, raft_group::Planted::KeyApartFromEffect)?);
         Ok(())
     }
 
     /// Stops a group whose keyspace was deleted. Returns whether it ran here.
     pub fn stop(&mut self, store: &Store, id: GroupId) -> Result<bool, Fatal> {
-        let Some(mut group) = self.groups.remove(&id) else { return Ok(false) };
+        let Some(mut group) = self.groups.remove(id) else { return Ok(false) };
         group.abandon_snapshot()?;
         self.forget_differing(store, &group)?;
         self.read_index_answers.retain(|answered| answered.group != id);
@@ -196,14 +200,14 @@ impl RaftGroups {
         if let Op::Fetch(fetch) = &asked.request.op {
             return Ok(self.take_fetch(host, group_id, id, asked, fetch.wait_ms));
         }
-        if self.groups[&group_id].differs().is_some() {
+        if self.groups[group_id].differs().is_some() {
             return Ok(self.route_around(host, id, group_id, asked));
         }
         if asked.may_read_here && self.read_here(host, id, group_id, &asked.request)? {
             return Ok(Next::Done);
         }
         let asks_leader = self.may_read_at_follower(host, asked, group_id);
-        let group = self.groups.get_mut(&group_id).expect("a keyspace's group runs");
+        let group = self.groups.get_mut(group_id).expect("a keyspace's group runs");
         let stage = match (group.raft.role(), group.raft.leader()) {
             (Role::Leader, _) => match &asked.request.op {
                 Op::Command(command) | Op::Once(_, command) => {
@@ -250,7 +254,7 @@ impl RaftGroups {
         forward: &Forward,
         is_command: bool,
     ) -> Option<Result<(), Problem>> {
-        let group = self.groups.get_mut(&group).expect("the caller found it");
+        let group = self.groups.get_mut(group).expect("the caller found it");
         if !group.forwards.first_time(from, forward.boot, forward.id) {
             types::mark!("forward_repeated");
             return None;
@@ -293,7 +297,7 @@ impl RaftGroups {
             types::mark!("append_waits_for_lost_list");
             return;
         }
-        let group = self.groups.get_mut(&id).expect("the caller found it");
+        let group = self.groups.get_mut(id).expect("the caller found it");
         if matches!(raft.kind(), RaftKind::Append | RaftKind::Heartbeat) {
             group.lost.heard(host.now);
             group.leader_down = false;
@@ -315,7 +319,7 @@ impl RaftGroups {
 
     /// The write-ahead log has a group's writes up to this one on disk. Returns whether the group runs here.
     pub fn written(&mut self, id: GroupId, ready: u64) -> bool {
-        let group = self.groups.get_mut(&id);
+        let group = self.groups.get_mut(id);
         group.map(|group| group.raft.persisted(ready)).is_some()
     }
 
@@ -344,7 +348,7 @@ impl RaftGroups {
 
     /// The refusal of a request that was not answered by its deadline.
     pub fn why_late(&self, config: &NodeConfig, id: GroupId, request: u64) -> Problem {
-        let (Some(taken), Some(group)) = (self.requests.get(request), self.groups.get(&id)) else {
+        let (Some(taken), Some(group)) = (self.requests.get(request), self.groups.get(id)) else {
             return problems::deadline_unknown();
         };
         let name = &taken.request.keyspace;
@@ -398,17 +402,17 @@ impl RaftGroups {
 
     /// Proposes a command of the node's own in a group that it leads. Returns whether it entered the log.
     pub fn propose_own(&mut self, group: GroupId, command: &Command) -> bool {
-        let group = self.groups.get_mut(&group);
+        let group = self.groups.get_mut(group);
         group.is_some_and(|group| group.raft.propose(vec![encode_command(command).into()]).is_ok())
     }
 
     /// All groups that run here, the meta group first.
     pub fn ids(&self) -> Vec<GroupId> {
-        self.groups.keys().copied().collect()
+        self.groups.ids()
     }
 
     pub fn get(&self, id: GroupId) -> Option<&Group> {
-        self.groups.get(&id).map(AsRef::as_ref)
+        self.groups.get(id)
     }
 
     pub fn meta(&self) -> &Group {
@@ -417,7 +421,7 @@ impl RaftGroups {
 
     /// Asks for a checkpoint: it has the states of all groups.
     pub fn request_checkpoint(&mut self) {
-        self.groups.get_mut(&GroupId::META).expect("the meta group always runs").wants_checkpoint = true;
+        self.groups.get_mut(GroupId::META).expect("the meta group always runs").wants_checkpoint = true;
     }
 
     /// Whether a checkpoint was asked for since the last one began.
@@ -459,7 +463,7 @@ impl RaftGroups {
 
     /// Facts for the receipt of a watch or a degraded read, which see a group's state as it is here.
     pub fn watch_facts(&self, rows: &Store, config: &NodeConfig, now: Now, id: GroupId) -> ReceiptFacts {
-        let (group, state) = (&self.groups[&id], rows.state(id));
+        let (group, state) = (&self.groups[id], rows.state(id));
         let staleness_ms = group.staleness.staleness_ms(state.applied_index, now.mono_ms);
         types::planted!(let staleness_ms = planted::staleness(config, staleness_ms));
         let acks = types::Acks { required: 0, got: 0, of: config.nodes(), durable: 0 };

@@ -24,7 +24,7 @@ impl Group {
 impl RaftGroups {
     /// Time for which this node has known no leader of a group; `None` if it knows one.
     pub fn no_leader_ms(&self, now: Now, group: GroupId) -> Option<u64> {
-        self.groups.get(&group).and_then(|group| group.no_leader_ms(now))
+        self.groups.get(group).and_then(|group| group.no_leader_ms(now))
     }
 
     /// Names of keyspaces of which a shard has had no leader for `limit_ms`.
@@ -32,7 +32,7 @@ impl RaftGroups {
         let is_lost = |group: &&Group| {
             group.name != META_NAME && group.no_leader_ms(now).is_some_and(|silent_ms| silent_ms >= limit_ms)
         };
-        self.groups.values().map(AsRef::as_ref).filter(is_lost).map(|group| group.name.clone()).collect()
+        self.groups.values().filter(is_lost).map(|group| group.name.clone()).collect()
     }
 
     /// Commands that this node proposed in groups that have had no leader for `limit_ms`, with the groups' names. Their

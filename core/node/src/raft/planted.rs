@@ -118,11 +118,11 @@ pub(super) fn keep_alive(
     let Op::Query(query @ Query::Lease(LeaseQuery::KeepAlive { .. })) = &asked.request.op else {
         return Ok(false);
     };
-    let leads = engine.groups[&id].raft.role() == Role::Leader;
+    let leads = engine.groups[id].raft.role() == Role::Leader;
     if !host.has_bug(Planted::KeepAliveUnconfirmed) || !leads {
         return Ok(false);
     }
-    let mut group = engine.groups.remove(&id).expect("it was just there");
+    let mut group = engine.groups.take(id).expect("it was just there");
     let mut answer = keyspace::answer(host.store, id, query)?;
     if tell_time(&mut group.leases, host.now, host.now.mono_ms, query, &mut answer).is_none() {
         let term = group.raft.term();
@@ -130,7 +130,7 @@ pub(super) fn keep_alive(
         engine.requests.insert(request, Taken { request: taken, deadline_ms, stage: Stage::Reading });
         engine.answer_confirmed(host, request, &group, ReplyBody::Answer(answer), (Role::Leader, term));
     }
-    engine.groups.insert(id, group);
+    engine.groups.insert(group);
     Ok(true)
 }
 

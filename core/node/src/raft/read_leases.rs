@@ -5,7 +5,7 @@
 //! says so. A keep-alive is acknowledged in the same way. Other queries about leases and locks always need a majority's
 //! confirmation.
 //!
-//! An ordinary round renews the lease. A read that finds less than half of the lease left requests that round. A client
+//! An ordinary round renews the lease. A read requests that round if less than `RENEW_LEFT_MS` is left. A client
 //! that reads often enough therefore never waits for a round, and a keyspace without reads has no lease and costs
 //! nothing.
 
@@ -29,8 +29,9 @@ const RENEW_LEFT_MS: u64 = 200;
 impl RaftGroups {
     /// Takes the reads that the lease allows out of those that wait for a round.
     pub(crate) fn read_by_lease(&mut self, host: &mut Host<'_>, group: &mut Group) {
-        let contract = host.directory.get(&group.name).map(|keyspace| keyspace.contract);
-        if group.reads.waiting.is_empty() || !contract.is_some_and(|contract| contract.lease_reads) {
+        let has_lease_reads =
+            || host.directory.get(&group.name).is_some_and(|keyspace| keyspace.contract.lease_reads);
+        if group.reads.waiting.is_empty() || !has_lease_reads() {
             return;
         }
         // Everything that waits came in before this poll began, and `now` was read after it did.

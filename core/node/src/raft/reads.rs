@@ -145,7 +145,7 @@ impl RaftGroups {
     ) -> Result<bool, Fatal> {
         let replicas =
             Replicas { config: host.config, directory: host.directory, store: host.store, raft: self };
-        let Some((body, facts)) = replicas.answer_here(host.now, &self.groups[&group], request)? else {
+        let Some((body, facts)) = replicas.answer_here(host.now, &self.groups[group], request)? else {
             return Ok(false);
         };
         host.answer(id, body, facts);
@@ -164,7 +164,7 @@ impl RaftGroups {
 
     /// Asks the leader for nothing but the proof of this replica's age, if none is recent.
     fn ask_for_proof(&mut self, host: &mut Host<'_>, id: GroupId, every_ms: u64) {
-        let Some(group) = self.groups.get_mut(&id) else { return };
+        let Some(group) = self.groups.get_mut(id) else { return };
         // The read that was just answered still counts as pending.
         if !group.is_proof_due(host.now, every_ms)
             || host.pending_requests > host.config.limits.pending_requests_max
@@ -184,7 +184,7 @@ impl RaftGroups {
     /// Learns from a leader's answer to a forwarded request, which was served from this state. If the request was a
     /// strong read sent at `read_sent_ms`, the answer proves this replica's age.
     pub fn learn(&mut self, rows: &Store, group: GroupId, read_sent_ms: Option<u64>, state: &SessionToken) {
-        let Some(group) = self.groups.get_mut(&group) else { return };
+        let Some(group) = self.groups.get_mut(group) else { return };
         let index = state.seen(group.id);
         if let Some(sent_ms) = read_sent_ms.filter(|_| index > 0) {
             let applied = rows.state(group.id).applied_index;

@@ -13,9 +13,9 @@ impl RaftGroups {
     /// the new leader.
     pub fn follow_roles(&mut self, host: &mut Host<'_>) {
         for id in self.ids() {
-            let mut group = self.groups.remove(&id).expect("its id was just listed");
+            let mut group = self.groups.take(id).expect("its id was just listed");
             self.follow_role(host, &mut group);
-            self.groups.insert(id, group);
+            self.groups.insert(group);
         }
     }
 

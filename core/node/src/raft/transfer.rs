@@ -31,7 +31,7 @@ impl RaftGroups {
         let mut leader = None;
         let mut led = false;
         for id in groups {
-            let Some(group) = self.groups.get_mut(id) else { continue };
+            let Some(group) = self.groups.get_mut(*id) else { continue };
             leader = group.raft.leader();
             if group.raft.role() == Role::Leader {
                 led = true;
@@ -48,7 +48,7 @@ impl RaftGroups {
             Role::Leader => heir(now, config, peers, &group.raft).is_none(),
             _ => group.no_leader_ms(now).is_none_or(|silent_ms| silent_ms >= SUCCESSION_MS),
         };
-        self.groups.values().all(|group| is_left(group)) && !self.requests.has_open_writes()
+        self.groups.values().all(is_left) && !self.requests.has_open_writes()
     }
 
     /// Transfers the leadership of all groups that this node leads, since it is about to stop.

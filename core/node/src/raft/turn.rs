@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     api::Fatal,
-    engine::Host,
+    engine::{Host, SPARE_ITEMS_MAX},
     lanes::{Applied, ApplyJob, Lanes},
 };
 
@@ -33,10 +33,16 @@ pub(crate) struct Turn {
 impl RaftGroups {
     /// Gives a group its turn: everything that has become possible is done. With `may_pause`, a turn that has
     /// committed entries is returned instead, and must be [resumed](RaftGroups::resume) in the same poll.
-    pub fn poll(&mut self, host: &mut Host<'_>, id: GroupId, may_pause: bool) -> Result<Option<Turn>, Fatal> {
+    pub fn poll(
+        &mut self,
+        host: &mut Host<'_>,
+        id: GroupId,
+        may_pause: bool,
+    ) -> Result<Option<Box<Turn>>, Fatal> {
         self.request_blocks(host, id)?;
         self.with_group(id, |engine, group| {
-            let turn = engine.begin_turn(host, group)?;
+            let mut turn = engine.spare_turn.take().unwrap_or_default();
+            engine.begin_turn(host, group, &mut turn)?;
             if may_pause && !turn.output.committed.is_empty() {
                 return Ok(Some(turn));
             }
@@ -45,10 +51,15 @@ impl RaftGroups {
     }
 
     /// Applies the committed entries of paused turns on the lanes.
-    pub fn apply_on(&self, host: &mut Host<'_>, lanes: &mut dyn Lanes, turns: &mut BTreeMap<GroupId, Turn>) {
+    pub fn apply_on(
+        &self,
+        host: &mut Host<'_>,
+        lanes: &mut dyn Lanes,
+        turns: &mut BTreeMap<GroupId, Box<Turn>>,
+    ) {
         types::mark!("entries_applied_on_lanes");
-        let job = |(id, turn): (&GroupId, &mut Turn)| {
-            let last_index = self.groups[id].comparing.wanted_index().unwrap_or(u64::MAX);
+        let job = |(id, turn): (&GroupId, &mut Box<Turn>)| {
+            let last_index = self.groups[*id].comparing.wanted_index().unwrap_or(u64::MAX);
             types::planted!(let last_index = super::planted::last_on_lane(host, last_index));
             ApplyJob::new(*id, host.store.lend(*id), std::mem::take(&mut turn.output.committed), last_index)
         };
@@ -62,33 +73,41 @@ impl RaftGroups {
     }
 
     /// Finishes a paused turn.
-    pub fn resume(&mut self, host: &mut Host<'_>, id: GroupId, turn: Turn) -> Result<(), Fatal> {
+    pub fn resume(&mut self, host: &mut Host<'_>, id: GroupId, turn: Box<Turn>) -> Result<(), Fatal> {
         self.with_group(id, |engine, group| engine.finish_turn(host, group, turn))
     }
 
     fn with_group<T>(&mut self, id: GroupId, work: impl FnOnce(&mut RaftGroups, &mut Group) -> T) -> T {
-        let mut group = self.groups.remove(&id).expect("the caller found it");
+        let mut group = self.groups.take(id).expect("the caller found it");
         let done = work(self, &mut group);
-        self.groups.insert(id, group);
+        self.groups.insert(group);
         done
     }
 
-    fn begin_turn(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<Turn, Fatal> {
+    fn begin_turn(&mut self, host: &mut Host<'_>, group: &mut Group, turn: &mut Turn) -> Result<(), Fatal> {
         self.take_read_index_answers(host, group);
-        let mut turn = Turn { appends_wait: self.propose(host, group), ..Turn::default() };
+        turn.appends_wait = self.propose(host, group);
         self.keep_time(host, group)?;
         self.keep_history(host, group)?;
         self.ask_reads(host, group);
         group.raft.poll(&mut turn.output);
-        Ok(turn)
+        Ok(())
     }
 
-    fn finish_turn(&mut self, host: &mut Host<'_>, group: &mut Group, turn: Turn) -> Result<(), Fatal> {
-        let Turn { mut output, mut appends_wait, mut applied, mut touched } = turn;
-        while self.carry_out(host, group, &mut output, std::mem::take(&mut applied))? {
-            appends_wait = appends_wait && self.propose(host, group);
-            group.raft.poll(&mut output);
+    fn finish_turn(
+        &mut self,
+        host: &mut Host<'_>,
+        group: &mut Group,
+        mut turn: Box<Turn>,
+    ) -> Result<(), Fatal> {
+        let Turn { output, appends_wait, applied, touched } = &mut *turn;
+        while self.carry_out(host, group, output, std::mem::take(applied))? {
+            *appends_wait = *appends_wait && self.propose(host, group);
+            group.raft.poll(output);
         }
+        let mut touched = std::mem::take(touched);
+        output.committed.shrink_to(SPARE_ITEMS_MAX);
+        self.spare_turn = Some(turn);
         self.answer_early(host, group);
         self.count_leases(host, group)?;
         self.answer_pending(host, group);

@@ -131,7 +131,7 @@ fn decode(bytes: &[u8]) -> Option<Hashes> {
 impl RaftGroups {
     /// The last comparison of a group.
     pub fn compared(&self, now: Now, config: &NodeConfig, group: GroupId) -> Option<Compared> {
-        let (index, at_ms, hashes) = self.groups.get(&group)?.comparing.result.as_ref()?;
+        let (index, at_ms, hashes) = self.groups.get(group)?.comparing.result.as_ref()?;
         let right = majority(hashes, config.members.len());
         let differs = |(_, hash): &(&NodeId, &u128)| right.is_some_and(|right| **hash != right);
         Some(Compared {
@@ -145,14 +145,14 @@ impl RaftGroups {
 
     /// Requests a checkpoint of a group's present state, and a comparison of its replicas if the group has leaders.
     pub fn begin_verify(&mut self, host: &mut Host<'_>, id: GroupId) {
-        let Some(mut group) = self.groups.remove(&id) else {
+        let Some(mut group) = self.groups.take(id) else {
             // A checkpoint has all groups.
             self.request_checkpoint();
             return;
         };
         (group.comparing.anew, group.wants_checkpoint) = (true, true);
         self.urge(host, &mut group);
-        self.groups.insert(id, group);
+        self.groups.insert(group);
     }
 
     /// A peer is back: its replicas may have another state than before.
@@ -171,14 +171,14 @@ impl RaftGroups {
         let due: Vec<GroupId> =
             self.groups.values().filter(|group| due(group)).map(|group| group.id).collect();
         for id in due {
-            let mut group = self.groups.remove(&id).expect("its number was just listed");
+            let mut group = self.groups.take(id).expect("its number was just listed");
             let done = if leads(&group) && !group.comparing.is_replaced() {
                 self.begin_comparison(host, &mut group)
             } else {
                 self.replace_state(host, &mut group);
                 Ok(())
             };
-            self.groups.insert(id, group);
+            self.groups.insert(group);
             done?;
         }
         Ok(())
@@ -291,7 +291,7 @@ impl RaftGroups {
             host.disconnect(from, "state hashes that cannot be read");
             return Ok(());
         };
-        let Some(mut group) = self.groups.remove(&id) else { return Ok(()) };
+        let Some(mut group) = self.groups.take(id) else { return Ok(()) };
         let done = match hashes.get(&from) {
             _ if compare.index == 0 => {
                 group.comparing.anew = true;
@@ -306,7 +306,7 @@ impl RaftGroups {
                 self.ask_hash(host, &mut group, compare.index, from)
             }
         };
-        self.groups.insert(id, group);
+        self.groups.insert(group);
         done
     }
 

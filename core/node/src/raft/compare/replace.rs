@@ -88,7 +88,7 @@ impl RaftGroups {
 
     /// A snapshot replaced this replica's state: hashes of the old state no longer count.
     pub(crate) fn state_replaced(&mut self, host: &mut Host<'_>, id: GroupId) -> Result<(), Fatal> {
-        let Some(mut group) = self.groups.remove(&id) else { return Ok(()) };
+        let Some(mut group) = self.groups.take(id) else { return Ok(()) };
         (group.comparing.asked, group.comparing.told) = (None, None);
         let done = if group.comparing.is_replaced() {
             types::mark!("replica_rebuilt");
@@ -99,7 +99,7 @@ impl RaftGroups {
         } else {
             Ok(())
         };
-        self.groups.insert(id, group);
+        self.groups.insert(group);
         done
     }
 
@@ -145,7 +145,7 @@ impl RaftGroups {
         group_id: GroupId,
         asked: &Asked,
     ) -> Next {
-        let group = &self.groups[&group_id];
+        let group = &self.groups[group_id];
         let leader = group.raft.leader().filter(|leader| *leader != host.config.node);
         let silent_ms = group.no_leader_ms(host.now);
         match leader {

@@ -61,9 +61,9 @@ impl RaftGroups {
     /// Lists the bounds of the groups that this node leads, and removes them when all nodes are back. Called on every
     /// tick.
     pub(crate) fn bound_lost(&mut self, host: &mut Host<'_>) {
-        let ids: Vec<GroupId> = self.groups.keys().copied().filter(|id| *id != GroupId::META).collect();
+        let ids: Vec<GroupId> = self.groups.ids().into_iter().filter(|id| *id != GroupId::META).collect();
         for id in ids {
-            let group = self.groups.get_mut(&id).expect("its id was just listed");
+            let group = self.groups.get_mut(id).expect("its id was just listed");
             let leads = |led: &Led| group.raft.role() == Role::Leader && group.raft.term() == led.term;
             let Some(led) = group.lost.bound.led.filter(leads) else { continue };
             let early = host.now.mono_ms < led.since_ms + GRACE_MS;
@@ -97,7 +97,7 @@ impl RaftGroups {
     /// Handles the meta group's answer to a bound, or to its removal. A change that was not accepted is requested
     /// again.
     pub fn on_lost_bound(&mut self, group: GroupId, taken: bool) {
-        let group = self.groups.get_mut(&group);
+        let group = self.groups.get_mut(group);
         if let Some(led) = group.and_then(|group| group.lost.bound.led.as_mut()).filter(|_| !taken) {
             (led.listed, led.done) = (false, false);
         }

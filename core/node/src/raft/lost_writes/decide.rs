@@ -30,7 +30,7 @@ impl RaftGroups {
         if self.lost.dirty {
             self.look_at_list(host)?;
         }
-        let leads = self.groups[&GroupId::META].raft.role() == Role::Leader;
+        let leads = self.groups[GroupId::META].raft.role() == Role::Leader;
         if !leads || self.lost.open == 0 || self.lost.deciding {
             return Ok(());
         }

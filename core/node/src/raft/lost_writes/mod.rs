@@ -142,7 +142,7 @@ impl RaftGroups {
             self.lost.dirty = true;
             return;
         };
-        let Some(group) = self.groups.get_mut(&group) else { return };
+        let Some(group) = self.groups.get_mut(group) else { return };
         let reported = group.lost.reporting.take().unwrap_or_default();
         if is_taken {
             group.lost.listed.extend(reported);

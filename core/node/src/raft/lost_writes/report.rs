@@ -30,7 +30,7 @@ impl RaftGroups {
         id: GroupId,
         append: &RaftMessage,
     ) -> bool {
-        let Some(group) = self.groups.get(&id) else { return false };
+        let Some(group) = self.groups.get(id) else { return false };
         types::planted!(if host.has_bug(raft_group::Planted::LostForgottenAtAppend) {
             return false;
         });
@@ -40,7 +40,7 @@ impl RaftGroups {
 
     /// Lists the early writes that a snapshot replaces: all in the log that are not known to be committed.
     pub(crate) fn list_before_snapshot(&mut self, host: &mut Host<'_>, id: GroupId) -> bool {
-        let Some(group) = self.groups.get(&id) else { return false };
+        let Some(group) = self.groups.get(id) else { return false };
         let doomed = self.unlisted(host, group, uncommitted(&group.raft));
         self.list_first(host, id, doomed)
     }
@@ -88,7 +88,7 @@ impl RaftGroups {
             return false;
         }
         let full = self.lost.writes + doomed.len() as u64 > LOST_WRITES_MAX as u64;
-        let group = self.groups.get_mut(&id).expect("the caller found it");
+        let group = self.groups.get_mut(id).expect("the caller found it");
         if group.lost.reporting.is_some() {
             return true;
         }

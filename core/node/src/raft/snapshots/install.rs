@@ -52,7 +52,7 @@ impl RaftGroups {
 
     pub(in crate::raft) fn report_ended(&mut self, ended: impl IntoIterator<Item = Ended>) {
         for Ended { group, to, ok } in ended {
-            if let Some(group) = self.groups.get_mut(&group) {
+            if let Some(group) = self.groups.get_mut(group) {
                 group.raft.report_snapshot(to, ok);
             }
         }
@@ -66,7 +66,7 @@ impl RaftGroups {
         chunk: SnapshotChunk,
     ) -> Result<(), Fatal> {
         let transfer = chunk.transfer;
-        let group = self.groups.get_mut(&id).expect("the caller found it");
+        let group = self.groups.get_mut(id).expect("the caller found it");
         // Once the engine has accepted the snapshot, the staged file must stay as it is.
         if group.raft.is_installing() {
             let installing = group.installing.as_ref();
@@ -107,7 +107,7 @@ impl RaftGroups {
                 if !host.has_room_for_snapshot(0) {
                     return self.refuse_snapshot(host, id, from, transfer, DiskError::NoSpace.into());
                 }
-                let group = self.groups.get_mut(&id).expect("the caller found it");
+                let group = self.groups.get_mut(id).expect("the caller found it");
                 let staging = match host.store.begin_staging(id) {
                     Ok(staging) => staging,
                     Err(error) => return self.refuse_snapshot(host, id, from, transfer, error),
@@ -125,7 +125,7 @@ impl RaftGroups {
             }
             ChunkStep::Append => {}
         }
-        let group = self.groups.get_mut(&id).expect("the caller found it");
+        let group = self.groups.get_mut(id).expect("the caller found it");
         let receiving = group.receiving.as_mut().expect("a transfer is under way");
         if let Err(error) = receiving.staging.append(&chunk.data) {
             return self.fail_snapshot(host, id, error);
@@ -157,7 +157,7 @@ impl RaftGroups {
 
     /// Gives the announcement to the consensus engine, if the staged snapshot is whole and all its blocks are here.
     pub(in crate::raft) fn offer_snapshot(&mut self, host: &mut Host<'_>, id: GroupId) -> Result<(), Fatal> {
-        let group = self.groups.get_mut(&id).expect("the caller found it");
+        let group = self.groups.get_mut(id).expect("the caller found it");
         let Some(receiving) = group.receiving.as_mut().filter(|receiving| receiving.blocks.is_empty()) else {
             return Ok(());
         };
@@ -165,13 +165,13 @@ impl RaftGroups {
         let Receiving { from, transfer, next, .. } = *receiving;
         if self.list_before_snapshot(host, id) {
             types::mark!("snapshot_waits_for_lost_list");
-            let group = self.groups.get_mut(&id).expect("the caller found it");
+            let group = self.groups.get_mut(id).expect("the caller found it");
             group.abandon_snapshot()?;
             let ack = SnapshotAck { transfer, next: 0, failed: true, done: false, no_space: false };
             host.send(id, from, PeerBody::SnapshotAck(ack));
             return Ok(());
         }
-        let group = self.groups.get_mut(&id).expect("the caller found it");
+        let group = self.groups.get_mut(id).expect("the caller found it");
         // The snapshot is complete, so the engine may see it. If the engine accepts it, the next poll begins the
         // installation.
         if let Err(error) = group.raft.step(host.now.mono_ms, from, announce) {
@@ -193,7 +193,7 @@ impl RaftGroups {
         id: GroupId,
         error: StoreError,
     ) -> Result<(), Fatal> {
-        let group = self.groups.get_mut(&id).expect("the caller found it");
+        let group = self.groups.get_mut(id).expect("the caller found it");
         let Some(Receiving { from, transfer, .. }) = group.receiving else { return Ok(()) };
         group.abandon_snapshot()?;
         self.refuse_snapshot(host, id, from, transfer, error)
@@ -248,7 +248,7 @@ impl RaftGroups {
         let id = done.group();
         host.store.finish_install(done);
         types::planted!(planted::lose_records(host, id, raft_group::Planted::SnapshotWithoutKeys)?);
-        let Some(group) = self.groups.get_mut(&id) else { return Ok(false) };
+        let Some(group) = self.groups.get_mut(id) else { return Ok(false) };
         let installing = group.installing.take().expect("an installation was begun");
         assert_eq!(
             host.store.state(id).applied_index,

@@ -147,12 +147,12 @@ impl RaftGroups {
         let (block, now_ms) = (Block { file, position, bytes, checksum }, host.now.mono_ms);
         let Some(data) = message.data else {
             // A follower may just be behind, while a leader has to repair its copy.
-            let (read, leads) = (host.store.block(id, block), self.groups[&id].raft.role() == Role::Leader);
+            let (read, leads) = (host.store.block(id, block), self.groups[id].raft.role() == Role::Leader);
             let data = if leads { read.load().ok() } else { read.try_load() }.unwrap_or_default().concat();
             host.send(id, from, PeerBody::Block(SegmentBlock { data: Some(data.into()), ..message }));
             return Ok(());
         };
-        let group = self.groups.get_mut(&id).expect("the caller found it");
+        let group = self.groups.get_mut(id).expect("the caller found it");
         if group.streams.repairs.receive(now_ms, from, block, &data) && host.store.has_segment(id, file)? {
             match host.store.segments().restore(id, block, &data) {
                 Ok(()) => {
@@ -183,7 +183,7 @@ impl RaftGroups {
     /// Begins to repair the blocks whose read has failed.
     pub(in crate::raft) fn find_damage(&mut self, host: &mut Host<'_>) -> Result<(), StoreError> {
         for (id, block) in host.store.segments().take_damaged() {
-            let Some(repairs) = self.groups.get_mut(&id).map(|group| &mut group.streams.repairs) else {
+            let Some(repairs) = self.groups.get_mut(id).map(|group| &mut group.streams.repairs) else {
                 continue;
             };
             if !repairs.is_full() && host.store.has_segment(id, block.file)? && repairs.add(block) {
@@ -198,7 +198,7 @@ impl RaftGroups {
 
     /// Requests the blocks that a group needs.
     pub(in crate::raft) fn request_blocks(&mut self, host: &mut Host<'_>, id: GroupId) -> Result<(), Fatal> {
-        let group = self.groups.get_mut(&id).expect("the caller found it");
+        let group = self.groups.get_mut(id).expect("the caller found it");
         if !group.streams.repairs.is_empty() {
             group.streams.repairs.request(host, id);
         }

@@ -84,7 +84,7 @@ impl RaftGroups {
         asked: &Asked,
         wait_ms: u64,
     ) -> Next {
-        let fetches = &mut self.groups.get_mut(&group).expect("a keyspace's group runs").streams.fetches;
+        let fetches = &mut self.groups.get_mut(group).expect("a keyspace's group runs").streams.fetches;
         if fetches.waiting.len() >= FETCHES_WAITING_MAX {
             host.refuse(id, problems::overloaded("fetches waiting for records", FETCHES_WAITING_MAX));
             return Next::Done;
