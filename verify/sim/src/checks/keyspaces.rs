@@ -26,6 +26,8 @@ const YOUNG_US: u64 = 2 * SECOND;
 pub struct Catalog {
     /// Group of each keyspace, as first seen on a node or in a response.
     groups: BTreeMap<String, GroupId>,
+    /// Group of each of [`KEYSPACES`] that passed the check after a poll, and needs no further check.
+    checked: [Option<GroupId>; KEYSPACES.len()],
     /// Time at which each keyspace was first seen on a node, in virtual microseconds.
     since_us: BTreeMap<&'static str, u64>,
     /// Each keyspace as it was acknowledged to a client.
@@ -37,9 +39,12 @@ pub struct Catalog {
 impl Catalog {
     /// Records the groups that a node runs after a poll.
     pub fn after_poll(&mut self, now_us: u64, node: NodeId, state: &Node) -> Result<(), Broken> {
-        for name in KEYSPACES {
-            if let Some(group) = state.known_keyspace_group(name) {
+        for (at, name) in KEYSPACES.into_iter().enumerate() {
+            if let Some(group) =
+                state.known_keyspace_group(name).filter(|group| self.checked[at] != Some(*group))
+            {
                 self.see(&format_args!("node {node}"), name, group)?;
+                self.checked[at] = Some(group);
                 self.since_us.entry(name).or_insert(now_us);
             }
         }

@@ -232,8 +232,6 @@ impl Oracle {
             }
             let state = process.node.group_state(group);
             self.check_quota(host.id, group, state.bytes).unless_left_out()?;
-            let revision = state.revision;
-            self.revisions.entry((group, revision)).or_insert(now_us);
         }
         Ok(())
     }
@@ -369,6 +367,7 @@ impl Oracle {
             }
         }
         self.seen.insert((host.id, group), (host.boot, now));
+        self.revisions.entry((group, state.revision)).or_insert(now_us);
         Ok(())
     }
 

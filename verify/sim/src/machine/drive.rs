@@ -165,7 +165,7 @@ impl World {
         self.times.on_clock(node, host.boot, now.wall_ms);
         process.poll_due = false;
         let silent = self.oracle.silent_group(now, node, &process.node);
-        let mut outputs = Vec::new();
+        let mut outputs = std::mem::take(&mut self.spare_outputs);
         let lanes = self.plan.threads.then_some(&mut self.dice as &mut dyn Lanes);
         process.node.poll_on(now, lanes, &mut outputs).map_err(fatal)?;
         // The checks must know the entries applied and committed in this poll before they see its responses.
@@ -177,7 +177,7 @@ impl World {
         seen.unless_left_out().map_err(Stop::Broken)?;
         self.check_version(node).unless_left_out().map_err(Stop::Broken)?;
         let mut sends: BTreeMap<NodeId, Vec<PeerMessage>> = BTreeMap::new();
-        for output in outputs {
+        for output in outputs.drain(..) {
             if let (Some(group), Output::Reply { token, result: Ok(reply) }) = (silent, &output) {
                 let shard = self.answering_shard(*token);
                 self.oracle
@@ -201,6 +201,7 @@ impl World {
                 },
             }
         }
+        self.spare_outputs = outputs;
         for (to, messages) in sends {
             self.trace.line(self.now_us, format_args!("node {node} -> {to}: {} messages", messages.len()));
             for (delay, frame) in self.network.send(self.now_us, (node, to), &messages, &mut self.counts) {

@@ -12,3 +12,4 @@ pub(crate) mod process;
 pub(crate) mod reads;
 pub mod releases;
 pub(crate) mod rosters;
+mod start;

@@ -14,7 +14,7 @@ pub(crate) mod trace;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use node::{NodeConfig, Request};
+use node::Request;
 use types::{Applied, ClusterId, NodeId, versions};
 
 use crate::{
@@ -35,9 +35,8 @@ use crate::{
     machine::{
         host::Host,
         network::{Frame, Network},
-        process::Stop,
         reads::Proofs,
-        releases::{self, Release},
+        releases::Release,
     },
     world::{
         constrain::{Constraints, Cut},
@@ -46,7 +45,7 @@ use crate::{
         event::{Event, ProcessEvent, Queue, Recovery},
         failure::{Broken, Failure, Verdict},
         injection::{Injected, Numbers},
-        plan::{FaultKind, KEYSPACES, MS, Plan, SECOND},
+        plan::{FaultKind, MS, Plan, SECOND},
         trace::Trace,
     },
 };
@@ -164,6 +163,8 @@ pub struct World {
     pub(crate) streams: StreamClients,
     pub(crate) early: EarlyWrites,
     pub(crate) proofs: Proofs,
+    /// An empty buffer for the outputs of the next poll.
+    pub(crate) spare_outputs: Vec<node::Output>,
     pub(crate) silence: Silence,
     pub(crate) times: Times,
     pub(crate) counts: Counts,
@@ -175,7 +176,7 @@ pub struct World {
     pub(crate) injector: Injector,
     /// Responses to the requests of experiments.
     pub(crate) book: Book,
-    cluster: ClusterId,
+    pub(crate) cluster: ClusterId,
     /// The highest cluster version that any node has used.
     pub(crate) version: u32,
 }
@@ -261,6 +262,7 @@ impl World {
             streams: StreamClients::new(Dice::new(seed ^ 0x5742ea), &plan),
             early: EarlyWrites::default(),
             proofs: Proofs::default(),
+            spare_outputs: Vec::new(),
             silence: Silence::default(),
             times: Times::default(),
             watchers: Watchers::new(dice.fork(), &plan),
@@ -505,91 +507,6 @@ impl World {
             self.note(format_args!("client {} loses request {token}: {applied:?}", ended.client));
             self.wake(ended.client, self.plan.think_us + 10 * MS);
         }
-    }
-
-    /// Starts a process on a machine that has none.
-    pub(crate) fn start(&mut self, node: NodeId) -> Result<(), Broken> {
-        let number = node.0 as usize;
-        if self.hosts[number].process.is_some() || self.hosts[number].gone {
-            return Ok(());
-        }
-        if !self.may_start(node) {
-            self.start_later(node, 100 * MS);
-            return Ok(());
-        }
-        let Some(members) = self.configured_members(node) else {
-            self.start_later(node, 100 * MS);
-            return Ok(());
-        };
-        let config = NodeConfig {
-            cluster: self.cluster,
-            node,
-            members,
-            keyspaces: KEYSPACES[..self.plan.configured()].iter().map(|name| name.to_string()).collect(),
-            timing: self.plan.timing,
-            limits: self.plan.limits,
-            newest_version: self.hosts[number].release.newest,
-            finalize_after_s: releases::FINALIZE_AFTER_S,
-            seed: self.dice.next(),
-            #[cfg(feature = "planted")]
-            planted: self.options.planted,
-        };
-        let started = self.hosts[number].start(self.now_us, config, &mut self.counts);
-        self.note(format_args!("node {node} starts: {started:?}"));
-        let damage = started.as_ref().is_err_and(|stop| self.is_of_damage(node, stop));
-        let host = &mut self.hosts[number];
-        match (started, host.rot.take()) {
-            (Ok(()), None) => {
-                self.counts.add("starts", 1);
-                self.schedule(node, ProcessEvent::Tick, 0);
-                self.meet_all(node);
-                self.on_return(node)
-            }
-            (Err(stop), None) if damage => self.on_damage(node, &stop),
-            (Err(Stop::Corrupt { file, offset }), Some(rot)) if file == rot.file && offset <= rot.offset => {
-                if !rot.untouched(&host.files) {
-                    return Err(Broken::safety(
-                        "corrupt_logs_stay_as_they_are",
-                        format!("node {node}: {rot:?}"),
-                    ));
-                }
-                self.counts.add("corruption_refused", 1);
-                rot.repair(&host.files);
-                self.start_later(node, 100 * MS);
-                Ok(())
-            }
-            // The process did not read the damaged byte, or did not notice the damage. The next start must find it.
-            (Err(Stop::Disk(reason)), rot) => {
-                self.note(format_args!("node {node} does not start: {reason}"));
-                self.counts.add("starts_failed", 1);
-                let host = &mut self.hosts[number];
-                host.rot = rot;
-                // A lying disk is found out later, after a process has worked on it.
-                let power = host.halt_in_start.take().is_none_or(|(_, power)| power) && !host.troubles.lies();
-                host.stop(&mut self.dice, power, None);
-                self.start_later(node, 200 * MS);
-                Ok(())
-            }
-            (started, Some(rot)) => Err(Broken::safety(
-                "corruption_is_refused",
-                format!(
-                    "node {node}: {} byte {} rotted, and starting gave {started:?}",
-                    rot.file, rot.offset
-                ),
-            )),
-            (Err(Stop::TooOld(_)), None) => self.on_too_old(node),
-            (Err(Stop::Broken(broken)), None) => Err(broken),
-            (Err(stop @ (Stop::Corrupt { .. } | Stop::Damaged { .. } | Stop::Refused(_))), None) => {
-                Err(Broken::crash("good_logs_are_accepted", format!("node {node}: {stop:?}")))
-            }
-        }
-    }
-
-    /// Schedules the start of a node's process after a random time around `mean_us`.
-    pub(crate) fn start_later(&mut self, node: NodeId, mean_us: u64) {
-        let delay = self.dice.delay_us(mean_us);
-        self.injector.passes_at(self.now_us + delay);
-        self.queue.push(self.now_us + delay, Event::Recover(Recovery::Start(node)));
     }
 
     /// Schedules an event inside a node's process.

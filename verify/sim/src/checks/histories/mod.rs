@@ -203,7 +203,8 @@ fn add<F: check::ledger::Form>(
 
 /// Shortens a value by the filler at its end.
 pub fn short(value: &str) -> String {
-    value.trim_end_matches('.').to_owned()
+    let kept = value.bytes().rposition(|byte| byte != b'.').map_or(0, |last| last + 1);
+    value[..kept].to_owned()
 }
 
 /// Returns the idempotency key of a request and the text of the request.
