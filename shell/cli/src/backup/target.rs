@@ -9,6 +9,7 @@ use types::{Contract, limits::RANGE_ITEMS_MAX};
 
 use super::{Known, foreign, keyspaces};
 use crate::{
+    args::DEFAULT_KEYSPACE,
     client::{
         Answer, CallError, Client, Keyspace, Repeat, Request,
         api::{PageRequest, encode},
@@ -64,15 +65,30 @@ impl Target {
                 }
             }
         }
+        let fixed = |content: &KeyspaceContent, name: &str| {
+            found(name)?.contract.refuses_change(&fitted(content, nodes).resolved(nodes))
+        };
+        // Only an attempt shows whether a keyspace can be deleted, so those that must be deleted come first.
+        let mut wanted = wanted.to_vec();
+        wanted.sort_by_key(|(content, name)| (fixed(content, name).is_none(), *name != DEFAULT_KEYSPACE));
+        let mut prepared = Vec::new();
         for (content, name) in wanted {
             let contract = fitted(content, nodes);
             match found(name) {
                 Some(Known { contract: old, .. }) if !self.replace && *old == contract.resolved(nodes) => {
                     continue;
                 }
-                Some(_) => self.remove(name).await?,
-                None => {}
+                Some(_) if !self.delete(name).await? => match fixed(content, name) {
+                    Some((field, _)) => {
+                        // The check for other data has begun a restore.
+                        self.finish(name).await?;
+                        return Err(unalterable(name, field, &prepared));
+                    }
+                    None => self.empty(name).await?,
+                },
+                _ => {}
             }
+            prepared.push(name);
             let body = Bytes::from(serde_json::to_vec(&contract).expect("a contract is plain data"));
             let mut made = self.make(name, &body).await;
             // The keyspace exists, and its leaders are being elected. The same request waits for them.
@@ -84,8 +100,11 @@ impl Target {
             }
             made.map_err(|error| {
                 let failure = Failure::from(error);
-                let message =
-                    format!("the keyspace {name} cannot be created with its contract: {}", failure.message);
+                let message = format!(
+                    "the keyspace {name} cannot be created with its contract: {}; {}",
+                    failure.message,
+                    state_of(&prepared)
+                );
                 Failure { message, ..failure }
             })?;
         }
@@ -115,12 +134,16 @@ impl Target {
         }
     }
 
-    /// Deletes a keyspace. One that the nodes' configuration names is emptied instead.
-    async fn remove(&self, name: &str) -> Result<(), CallError> {
+    /// Deletes a keyspace. Returns false if the nodes' configuration names it, which prevents its deletion.
+    async fn delete(&self, name: &str) -> Result<bool, CallError> {
         match self.keyspace(Method::DELETE, name, Bytes::new(), false).await {
-            Err(error) if error.code() == Some("INVALID_ARGUMENT") => {}
-            deleted => return deleted.map(drop),
+            Err(error) if error.code() == Some("INVALID_ARGUMENT") => Ok(false),
+            deleted => deleted.map(|_| true),
         }
+    }
+
+    /// Deletes all keys of a keyspace.
+    async fn empty(&self, name: &str) -> Result<(), CallError> {
         let keyspace = Keyspace::new(self.client.clone(), name).undegraded();
         let request = PageRequest { prefix: &[], limit: RANGE_ITEMS_MAX, cursor: None, values: false };
         loop {
@@ -213,6 +236,27 @@ impl Target {
         let path = format!("/v1/keyspaces/{name}/restore?backup={id}&shard={shard}&replace={replace}");
         let headers = vec![(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"))];
         self.sections.call(&Request { method: Method::POST, path, headers, body }, Repeat::Keyed).await
+    }
+}
+
+/// Failure for a keyspace that can neither be deleted nor get the backup's value of `field`.
+fn unalterable(name: &str, field: &str, prepared: &[&str]) -> Failure {
+    let message = format!(
+        "keyspace {name} differs from the backup in `{field}`, which cannot be changed, and the nodes' configuration \
+         prevents its deletion; {}",
+        state_of(prepared)
+    );
+    Failure::error(message).next("restore it under another name with --keyspace and --as")
+}
+
+/// Describes the cluster after a preparation that failed.
+fn state_of(prepared: &[&str]) -> String {
+    match prepared {
+        [] => "no keys were changed".to_owned(),
+        names => format!(
+            "nothing was restored, and these keyspaces are now empty or deleted: {}",
+            names.join(", ")
+        ),
     }
 }
 

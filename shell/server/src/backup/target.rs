@@ -260,6 +260,10 @@ impl Target<'_> {
             match self.command(command).await? {
                 Outcome::Restored { .. } => return Ok(()),
                 Outcome::Conflict { revision, .. } => {
+                    if self.replace {
+                        // A keyspace that was only emptied may still be in the restore of another backup.
+                        self.command(Command::Restore { shard: self.shard, restore: Restore::End }).await?;
+                    }
                     let compact = Command::Compact { revision, shard: Some(self.shard) };
                     self.command(compact).await?;
                     sleep(HISTORY_PAUSE).await;
