@@ -92,7 +92,8 @@ pub async fn delete(args: Delete, json: bool) -> Result<(), Failure> {
     // A provisional deletion is recorded even if this side lacks the key.
     if body["existed"] == false && notices::accepted(&body).is_none() {
         let message = format!("key {} does not exist; nothing was changed", readable(&key));
-        return Err(Failure::new(Exit::NotFound, message).next("list the keys with `quorate list`"));
+        let failure = Failure::new(Exit::NotFound, message).next("check the key, and --keyspace");
+        return Err(Failure { code: Some(types::ErrorCode::KeyNotFound.name().to_owned()), ..failure });
     }
     print_change("deleted", &key, &answer, &args.change, json)
 }
@@ -145,9 +146,8 @@ pub async fn list(args: List, json: bool) -> Result<(), Failure> {
     let (mut left, mut cursor) = (args.limit.unwrap_or(u64::MAX), None::<String>);
     let mut out = io::BufWriter::new(io::stdout());
     let (mut count, mut receipt) = (0_u64, None);
-    if json {
-        write!(out, "{{\"items\":[")?;
-    }
+    // The JSON document begins with the first item, so that a rejected request prints nothing.
+    let opening = "{\"items\":[";
     while left > 0 {
         let limit = RANGE_ITEMS_MAX.min(u32::try_from(left).unwrap_or(u32::MAX));
         let request = PageRequest { prefix: &prefix, limit, cursor: cursor.as_deref(), values: args.values };
@@ -155,7 +155,7 @@ pub async fn list(args: List, json: bool) -> Result<(), Failure> {
         left -= (page.items.len() as u64).min(left);
         for item in &page.items {
             if json {
-                write!(out, "{}{}", if count == 0 { "" } else { "," }, item.json)?;
+                write!(out, "{}{}", if count == 0 { opening } else { "," }, item.json)?;
             } else {
                 writeln!(out, "{}", list_line(item))?;
             }
@@ -170,7 +170,8 @@ pub async fn list(args: List, json: bool) -> Result<(), Failure> {
     if json {
         writeln!(
             out,
-            "],\"count\":{count},\"complete\":{},\"receipt\":{}}}",
+            "{}],\"count\":{count},\"complete\":{},\"receipt\":{}}}",
+            if count == 0 { opening } else { "" },
             cursor.is_none(),
             json!(receipt)
         )?;

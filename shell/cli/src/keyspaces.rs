@@ -377,7 +377,8 @@ fn body_of(answer: &Answer) -> Result<Value, Failure> {
         .map_err(|_| Failure::error("the response is not from a Quorate node").next("check the address"))
 }
 
-async fn get(client: &Client, path: &str) -> Result<Value, Failure> {
+/// Sends a GET request for a path below `/v1/keyspaces`.
+pub(crate) async fn get(client: &Client, path: &str) -> Result<Value, Failure> {
     let path = format!("/v1/keyspaces{path}");
     let request = Request { method: Method::GET, path, headers: Vec::new(), body: Bytes::new() };
     body_of(&client.call(&request, Repeat::Read).await?)

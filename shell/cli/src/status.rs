@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use crate::{
-    args::{Connection, DEV_HTTP_PORT, DEV_NODES_MAX, dev_endpoint},
+    args::{Connection, DEFAULT_KEYSPACE, DEV_HTTP_PORT, DEV_NODES_MAX, dev_endpoint},
     client::{CallError, Client, Endpoint, api},
     copies::{Copies, copies},
     failure::{Exit, Failure},
@@ -45,12 +45,33 @@ pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     .concat();
     let shown = match copies(&connection.keyspace, &endpoints, &answers) {
         Some(copies) => show_copies(&copies, json),
-        None => show_overview(&overview(&connection.keyspace, &endpoints, answers), json),
+        None => {
+            let is_unknown = is_unknown(&connection.keyspace, &answers);
+            // A cluster without a majority may only be waiting to create the keyspace.
+            match show_overview(&overview(&connection.keyspace, &endpoints, answers), json) {
+                Ok(()) if is_unknown => {
+                    let message =
+                        format!("no node that answers knows the keyspace {:?}", connection.keyspace);
+                    Err(Failure::error(message).next("`quorate keyspace list` shows the keyspaces"))
+                }
+                shown => shown,
+            }
+        }
     };
     if !json {
         notes.iter().for_each(|note| say!("{note}"));
     }
     shown
+}
+
+/// Whether nodes answer, and none runs the Raft keyspace. The default keyspace stands for the whole cluster, even
+/// before it is created.
+fn is_unknown(keyspace: &str, answers: &[Result<Value, CallError>]) -> bool {
+    let mut groups =
+        answers.iter().flatten().filter_map(|status| status["groups"].as_array()).flatten().peekable();
+    keyspace != DEFAULT_KEYSPACE
+        && groups.peek().is_some()
+        && groups.all(|group| group["keyspace"] != keyspace)
 }
 
 fn show_overview(overview: &Overview, json: bool) -> Result<(), Failure> {

@@ -1,6 +1,9 @@
 //! Refusals of changes to the list of keyspaces.
 
-use types::{Contract, ErrorCode, Problem};
+use types::{
+    Contract, ErrorCode, Problem,
+    contract::{Replication, Values},
+};
 
 use crate::api::catalog::KeyspaceInfo;
 
@@ -41,11 +44,16 @@ pub(super) fn upgraded_meanwhile(current: u64) -> Problem {
 }
 
 pub(super) fn fixed(found: &KeyspaceInfo, field: &str, reason: &str) -> Problem {
-    Problem::not_applied(
-        ErrorCode::InvalidArgument,
-        format!("{field} of keyspace {:?} cannot be changed: {reason}", found.name),
-        "create a keyspace with the other contract, and copy the keys (quorate export, quorate import)",
-    )
+    let is_exportable =
+        found.contract.values == Values::Register && found.contract.replication != Replication::Paxos;
+    let next_step = match is_exportable {
+        true => {
+            "create a keyspace with the other contract, and copy the keys (quorate export, quorate import)"
+        }
+        false => "create a keyspace with the other contract, and write the values to it with your own client",
+    };
+    let message = format!("{field} of keyspace {:?} cannot be changed: {reason}", found.name);
+    Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)
 }
 
 pub(super) fn other_contract(existing: &KeyspaceInfo, asked: &Contract, revision: u64) -> Problem {

@@ -89,7 +89,7 @@ impl From<Refusal> for Problem {
             Refusal::Fenced => (Fenced, "poll again: another member may have got these records"),
             Refusal::Backwards { .. } => (
                 Conflict,
-                "continue from that offset; to go back: quorate stream reset GROUP STREAM --backwards",
+                "continue from that offset; to go back: quorate stream reset GROUP STREAM --to POSITION --backwards",
             ),
             Refusal::NeedsTransaction => (
                 InvalidArgument,

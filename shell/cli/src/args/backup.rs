@@ -6,10 +6,14 @@ use clap::Args;
 
 use super::Connection;
 
+const TIMEOUT_HELP: &str =
+    "Give up a request after this many milliseconds, but not before a minute has passed";
+
 /// `quorate backup`.
 #[derive(Clone, Debug, Args)]
 #[command(
     mut_arg("keyspace", |keyspace| keyspace.default_value("").hide_default_value(true).help("Only this keyspace [default: all]")),
+    mut_arg("timeout_ms", |timeout| timeout.help(TIMEOUT_HELP).hide_default_value(true)),
     after_help = "\
 Examples:
   quorate backup cluster.qbk                       all keyspaces, while they are in use
@@ -37,6 +41,7 @@ pub struct Backup {
 #[derive(Clone, Debug, Args)]
 #[command(
     mut_arg("keyspace", |keyspace| keyspace.default_value("").hide_default_value(true).help("Only this keyspace of the backup [default: all]")),
+    mut_arg("timeout_ms", |timeout| timeout.help(TIMEOUT_HELP).hide_default_value(true)),
     after_help = "\
 Examples:
   quorate restore cluster.qbk                      into a new cluster, of any number of nodes

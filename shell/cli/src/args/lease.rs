@@ -117,7 +117,8 @@ The environment of the command has QUORATE_LOCK, QUORATE_FENCING_TOKEN and QUORA
 the other writes use this fence, so writes after the loss of the lock are rejected with FENCED. If the lease is lost, the
 command is ended; the exit code is then 6 if the command reported success. Otherwise the exit code is the command's own,
 128 plus the signal's number if a signal ended it, or 5 if the lock was not acquired in time.
-Only fenced writes are safe, because a paused process does not notice the loss of its lock.")]
+Only fenced writes are safe, because a paused process does not notice the loss of its lock.
+A fence is valid only in the lock's keyspace: if you give --keyspace here, give it to the command's writes too.")]
 pub struct Lock {
     /// The lock
     #[arg(allow_negative_numbers = true)]

@@ -7,7 +7,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     thread,
     time::{Duration, Instant},
@@ -104,6 +104,8 @@ impl Measured {
 pub struct Load {
     keyspaces: Arc<[Keyspace]>,
     keys: Arc<[Vec<u8>]>,
+    /// Number of keys whose first write was started.
+    started: Arc<AtomicUsize>,
     value: Bytes,
 }
 
@@ -111,7 +113,7 @@ impl Load {
     /// A load on these keyspaces in turn, with `keys` different keys.
     pub fn new(keyspaces: Vec<Keyspace>, prefix: &str, keys: u32, value: Bytes) -> Load {
         let keys = (0..keys).map(|number| format!("{prefix}{number:07}").into_bytes()).collect();
-        Load { keyspaces: keyspaces.into(), keys, value }
+        Load { keyspaces: keyspaces.into(), keys, started: Arc::default(), value }
     }
 
     /// Writes every key once, so that every read finds one.
@@ -120,8 +122,21 @@ impl Load {
     /// The first failure.
     pub async fn fill(&self) -> Result<(), CallError> {
         each(0..self.keys.len(), |at| {
+            self.started.store(at + 1, Ordering::Relaxed);
             let load = self.clone();
             async move { load.request(Operation::Write, at, at).await }
+        })
+        .await
+    }
+
+    /// Deletes every written key by its name, since a Paxos keyspace cannot list its keys.
+    ///
+    /// # Errors
+    /// The first failure.
+    pub async fn remove_keys(&self, keyspace: &Keyspace) -> Result<(), CallError> {
+        each(self.keys[..self.started.load(Ordering::Relaxed)].iter().cloned(), |key| {
+            let keyspace = keyspace.clone();
+            async move { keyspace.remove(&key).await }
         })
         .await
     }
@@ -224,7 +239,7 @@ fn tickets(start: Instant, rate: f64, seconds: Duration) -> Arc<Semaphore> {
 ///
 /// # Errors
 /// The first failure; remaining items are not started.
-pub async fn each<T, F>(items: impl Iterator<Item = T>, act: impl Fn(T) -> F) -> Result<(), CallError>
+async fn each<T, F>(items: impl Iterator<Item = T>, act: impl Fn(T) -> F) -> Result<(), CallError>
 where
     F: Future<Output = Result<(), CallError>> + Send + 'static,
 {

@@ -11,11 +11,10 @@ use bytes::Bytes;
 use load::{Load, Operation, Run};
 use report::Report;
 use serde_json::json;
-use types::limits::RANGE_ITEMS_MAX;
 
 use crate::{
     args::{Bench, Target},
-    client::{Client, Endpoint, Keyspace, api::PageRequest},
+    client::{Client, Endpoint, Keyspace},
     failure::Failure,
     output::say,
     status,
@@ -55,7 +54,7 @@ pub async fn run(args: Bench, json: bool) -> Result<(), Failure> {
             say!("keys kept below {prefix}");
         }
     } else {
-        clean_up(&keyspace, &prefix).await?;
+        load.remove_keys(&keyspace).await?;
     }
     let reports = result?;
     if json {
@@ -127,21 +126,5 @@ async fn targets(args: &Bench, client: &Client) -> Result<(Vec<Endpoint>, String
         Some(at) => Ok((vec![endpoints[at].clone()], format!("the leader, {}", endpoints[at]))),
         None => Err(Failure::new(crate::failure::Exit::Unavailable, "no endpoint leads")
             .next("wait for a leader (`quorate status`), or use --target spread")),
-    }
-}
-
-async fn clean_up(keyspace: &Keyspace, prefix: &str) -> Result<(), Failure> {
-    loop {
-        let request =
-            PageRequest { prefix: prefix.as_bytes(), limit: RANGE_ITEMS_MAX, cursor: None, values: false };
-        let page = keyspace.page(request).await?;
-        if page.items.is_empty() {
-            return Ok(());
-        }
-        load::each(page.items.into_iter().map(|item| item.key), |key| {
-            let keyspace = keyspace.clone();
-            async move { keyspace.remove(&key).await }
-        })
-        .await?;
     }
 }

@@ -7,9 +7,9 @@
 
 use std::{io, path::Path, time::Instant};
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::task;
-use types::limits::RANGE_ITEMS_MAX;
+use types::{Contract, contract::Values, limits::RANGE_ITEMS_MAX};
 
 use super::{
     assemble::Assembler,
@@ -18,9 +18,13 @@ use super::{
     progress::Progress,
 };
 use crate::{
-    args::Export,
-    client::api::{Page, PageRequest},
-    failure::Failure,
+    args::{DEFAULT_KEYSPACE, Export},
+    client::{
+        Client,
+        api::{Page, PageRequest, encode},
+    },
+    failure::{Failure, note},
+    keyspaces,
     output::say,
     streams::Omitted,
 };
@@ -32,6 +36,12 @@ use crate::{
 /// exported.
 pub async fn run(args: Export, json: bool) -> Result<(), Failure> {
     if let Some(file) = &args.etcd_snapshot {
+        if args.connection.keyspace != DEFAULT_KEYSPACE && !json {
+            note(
+                "--keyspace has no effect: the snapshot is of the keyspace that the etcd API serves",
+                Some("save another keyspace with `quorate backup FILE --keyspace NAME`"),
+            );
+        }
         return super::etcd_snapshot::run(file, &args.etcd, json).await;
     }
     let started = Instant::now();
@@ -40,6 +50,9 @@ pub async fn run(args: Export, json: bool) -> Result<(), Failure> {
     let keyspace = args.connection.keyspace()?.undegraded();
     let prefix = crate::args::bytes_of(&args.prefix);
     let omitted = Omitted::of(keyspace.client(), [&*args.connection.keyspace]).await?;
+    if !json {
+        note_typed_values(keyspace.client(), &args.connection.keyspace).await;
+    }
     let place = Place::open(&dir).map_err(|error| unwritable(&dir, &error))?;
     let mut assembler = Assembler::new(place);
     let progress = Progress::new("export", None, json);
@@ -94,6 +107,22 @@ pub async fn run(args: Export, json: bool) -> Result<(), Failure> {
         say!("exported {files} files ({size}), {links} links, {dirs} empty directories in {seconds:.1} s");
     }
     refusal("exported", &written.refused, json)
+}
+
+/// Warns if the keyspace has typed values, whose files an import cannot restore.
+async fn note_typed_values(client: &Client, name: &str) {
+    // The export also works without a majority, and for clients that may not read the contract.
+    let found = keyspaces::get(client, &format!("/{}?read=eventual", encode(name.as_bytes()))).await;
+    let values =
+        |found: &Value| Some(serde_json::from_value::<Contract>(found["contract"].clone()).ok()?.values);
+    if found.ok().as_ref().and_then(values).is_some_and(|values| values != Values::Register) {
+        note(
+            &format!(
+                "keyspace {name} has typed values: the files hold their internal encoding, which no import restores"
+            ),
+            Some(&format!("save the values with `quorate backup FILE --keyspace {name}`")),
+        );
+    }
 }
 
 fn write_page(mut assembler: Assembler, page: &Page, prefix_bytes: usize) -> io::Result<Assembler> {

@@ -315,6 +315,9 @@ impl Job {
             failure.message = format!("no progress for {seconds} s: {}", failure.message);
         }
         failure.message = format!("import stopped after {done} paths: {}", failure.message);
+        if !temporary && failure.next_step.is_some() {
+            return failure;
+        }
         failure.next("see `quorate status`; then run the same import again: it replaces existing files")
     }
 

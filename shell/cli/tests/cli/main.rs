@@ -2,6 +2,7 @@
 
 mod cluster;
 mod degrade;
+mod keyspaces;
 mod limits;
 #[path = "../../../server/tests/server/ports/mod.rs"]
 mod ports;
