@@ -91,7 +91,7 @@ impl Metrics {
             reads_with_shared_proof: counter(
                 of,
                 "reads_with_shared_proof",
-                "Strong reads that an API's thread answered with another read's confirmation",
+                "Strong reads that reused the leadership confirmation of a concurrent read",
             ),
             provisional: ProvisionalMetrics::register(of),
             streams: StreamMetrics::register(of),

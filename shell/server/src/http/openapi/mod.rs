@@ -105,7 +105,7 @@ fn most() -> Value {
                 "operationId": "getLedger",
                 "summary": "Show this node's ledger, which has request statistics for each client. The \
                     ledger counts the reads that a client could have avoided, such as repeated reads of an \
-                    unchanged key. It also counts the requests that the client saved by using batches and \
+                    unchanged key. It also counts the requests that the client avoided by using batches and \
                     pipelines",
                 "responses": with(json!({"200": answer("Statistics for the most recent \
                     clients.", "Ledger")}), &["405", "503"]),
@@ -327,8 +327,8 @@ fn hash_path() -> Value {
         "parameters": [KEYSPACE.get()],
         "get": {
             "operationId": "getHash",
-            "summary": "Return the state hash of this node's replica. Replicas that have applied the log up \
-                to the same index have the same hash",
+            "summary": "Return a hash of the data in this node's replica. Replicas that have applied the log \
+                up to the same index have the same hash",
             "parameters": [VERIFY.get(), SHARD.get()],
             "responses": with(
                 json!({"200": answer("The hash.", "Hash")}),

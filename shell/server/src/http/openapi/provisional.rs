@@ -170,9 +170,10 @@ fn difference_paths() -> Vec<(&'static str, Value)> {
     );
     let mut undo = write(
         "undoDifference",
-        "Undo the reconciliation of a provisional write that is in the list of differences. If the write \
-         took effect, the request restores the previous value. If the write was refused, the request \
-         applies the write. The request fails if the key has changed since the reconciliation",
+        "Reverse the leader's decision about a provisional write (a write that a node accepted without a \
+         majority). The write must be in the list of differences. If the write took effect, the request \
+         restores the previous value. If the write was refused, the request applies the write. The request \
+         fails if the key has changed since the leader's decision",
         &[],
         success(
             "The reconciliation was undone, and the write was removed from the list of differences.",

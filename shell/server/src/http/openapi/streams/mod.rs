@@ -143,8 +143,9 @@ pub(super) fn paths() -> Vec<(&'static str, Value)> {
         ),
     );
     poll["parameters"] = json!([ACK.get(), SESSION.get(), DEADLINE.get()]);
-    let summary = "Commit the records that a poll returned, or release these records for redelivery. The \
-        request can also renew the consumer's lease on the partition";
+    let summary = "Mark the records that a poll returned as processed by committing the group's offset, or \
+        release these records for redelivery. The request can also renew the consumer's lease on the \
+        partition";
     let commit = taking("GroupCommit", write("commitGroup", summary, &[], done("The request was applied.")));
     vec![
         ("/v1/keyspaces/{keyspace}/streams", json!({"parameters": [KEYSPACE.get()], "get": streams})),
