@@ -1,17 +1,15 @@
 //! Tasks of the repository: `cargo xtask tidy` checks the layout and the two rules of the architecture, and
 //! `cargo xtask dist` makes packages.
 
-use std::{
-    path::{Path, PathBuf},
-    process::ExitCode,
-};
+use std::{path::PathBuf, process::ExitCode};
 
 mod dist;
 mod tidy;
 
-const USAGE: &str = "usage: cargo xtask tidy | cargo xtask dist [BINARY]
+const USAGE: &str = "usage: cargo xtask tidy | cargo xtask dist [BINARY | --guided]
 
-  dist   make a tarball and a Debian package in target/dist, from BINARY or an optimized build
+  dist   make a tarball and a Debian package in target/dist, from BINARY or an optimized build;
+         --guided builds twice, and optimizes the second build for the loads of benches/train.py
   tidy   check the layout, the documentation and the laws that the compiler cannot check;
          prints one line per finding and exits 1 if there is any";
 
@@ -32,8 +30,9 @@ fn main() -> ExitCode {
                 ExitCode::FAILURE
             }
         },
-        ["dist"] => made(dist::run(&root(), None)),
-        ["dist", binary] => made(dist::run(&root(), Some(Path::new(binary)))),
+        ["dist"] => package(dist::build::plain(&root())),
+        ["dist", "--guided"] => package(dist::build::guided(&root())),
+        ["dist", binary] if !binary.starts_with('-') => package(Ok(binary.into())),
         _ => {
             eprintln!("{USAGE}");
             ExitCode::from(2)
@@ -41,8 +40,8 @@ fn main() -> ExitCode {
     }
 }
 
-fn made(packages: Result<Vec<PathBuf>, String>) -> ExitCode {
-    match packages {
+fn package(binary: Result<PathBuf, String>) -> ExitCode {
+    match binary.and_then(|binary| dist::run(&root(), &binary)) {
         Ok(packages) => {
             packages.iter().for_each(|package| println!("{}", package.display()));
             ExitCode::SUCCESS

@@ -1,5 +1,7 @@
 //! `cargo xtask dist`: a tarball for any Linux, and a Debian package with a systemd unit. Needs `tar` and `dpkg-deb`.
 
+pub mod build;
+
 use std::{
     fs, io,
     path::{Path, PathBuf},
@@ -23,15 +25,11 @@ const COMPLETIONS: [(&str, &str); 3] = [
 
 const BINARY: &str = "usr/bin/quorate";
 
-/// Builds both packages from `binary`, or from a build with the profile `dist`. Returns their paths.
+/// Builds both packages from `binary`. Returns their paths.
 ///
 /// # Errors
 /// If a file cannot be written, or a program fails or is missing; the error names it.
-pub fn run(root: &Path, binary: Option<&Path>) -> Result<Vec<PathBuf>, String> {
-    let binary = match binary {
-        Some(binary) => binary.to_path_buf(),
-        None => build(root)?,
-    };
+pub fn run(root: &Path, binary: &Path) -> Result<Vec<PathBuf>, String> {
     let version = env!("CARGO_PKG_VERSION");
     let architecture = output(Command::new("dpkg").arg("--print-architecture"))?;
     let name = format!("quorate_{version}_{architecture}");
@@ -40,36 +38,23 @@ pub fn run(root: &Path, binary: Option<&Path>) -> Result<Vec<PathBuf>, String> {
     if tree.exists() {
         fs::remove_dir_all(&tree).map_err(|error| failed(&tree, &error))?;
     }
-    install(&binary, &tree.join(BINARY), 0o755)?;
+    install(binary, &tree.join(BINARY), 0o755)?;
     for (from, to, mode) in FILES {
         install(&root.join(from), &tree.join(to), mode)?;
     }
     for (shell, to) in COMPLETIONS {
-        let script = output(Command::new(&binary).args(["completions", shell]))?;
+        let script = output(Command::new(binary).args(["completions", shell]))?;
         write(&tree.join(to), &(script + "\n"), 0o644)?;
     }
     let tarball = out.join(format!("{name}.tar.gz"));
     let owned = ["--owner=0", "--group=0", "--numeric-owner", "--sort=name"];
     output(Command::new("tar").args(owned).arg("-czf").arg(&tarball).arg("-C").arg(&out).arg(&name))?;
-    let bytes = fs::read(&binary).map_err(|error| failed(&binary, &error))?;
+    let bytes = fs::read(binary).map_err(|error| failed(binary, &error))?;
     write(&tree.join("DEBIAN/control"), &control(version, &architecture, newest_libc(&bytes)), 0o644)?;
     install(&root.join("packaging/postinst"), &tree.join("DEBIAN/postinst"), 0o755)?;
     let package = out.join(format!("{name}.deb"));
     output(Command::new("dpkg-deb").args(["--root-owner-group", "-z3", "--build"]).arg(&tree).arg(&package))?;
     Ok(vec![tarball, package])
-}
-
-fn build(root: &Path) -> Result<PathBuf, String> {
-    let built = Command::new("cargo")
-        .args(["build", "--locked", "--profile", "dist", "-p", "quorate-cli"])
-        .current_dir(root)
-        .status()
-        .map_err(|error| format!("cargo cannot be started: {error}"))?;
-    if !built.success() {
-        return Err("the build failed".to_owned());
-    }
-    let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
-    Ok(target.join("dist/quorate"))
 }
 
 fn control(version: &str, architecture: &str, libc: (u32, u32)) -> String {
