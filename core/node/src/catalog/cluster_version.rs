@@ -166,7 +166,7 @@ impl Catalog {
 
     /// The first leader of a new cluster's meta group records the newest version, before anything else is in its log.
     /// Returns false if it could not do so yet. Nothing else may be recorded until then.
-    pub(super) fn record_first_version(
+    pub(crate) fn record_first_version(
         &self,
         config: &NodeConfig,
         store: &Store,
@@ -182,7 +182,9 @@ impl Catalog {
             return true;
         }
         let last = meta.last_index();
-        if !(1..=last).all(|index| meta.entry(index).is_some_and(|entry| entry.data.is_empty())) {
+        // The empty entry that opens the term cannot be read before the group's next turn.
+        let is_empty = |index| meta.entry(index).map_or(index == last, |entry| entry.data.is_empty());
+        if !(1..=last).all(is_empty) {
             return true;
         }
         raft.propose_own(GroupId::META, &records::raise_version(newest, 0))

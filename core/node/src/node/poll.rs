@@ -71,6 +71,10 @@ impl Node {
 
     /// Gives each group its turn. With lanes, turns that have entries to apply pause until the lanes have done so.
     fn poll_raft(&mut self, now: Now, lanes: Option<&mut (dyn Lanes + 'static)>) -> Result<(), Fatal> {
+        if self.engines.raft.meta().has_commands_waiting() {
+            // A client's request may have waited for the first election. It must not precede the cluster's version.
+            self.catalog.record_first_version(&self.config, self.disk.store(), &mut self.engines.raft);
+        }
         let mut paused = BTreeMap::new();
         for group in self.engines.raft.ids() {
             // Other groups read the meta group's state in their turns.

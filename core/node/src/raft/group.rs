@@ -206,6 +206,11 @@ impl Group {
         }
     }
 
+    /// Whether commands wait to enter the log.
+    pub fn has_commands_waiting(&self) -> bool {
+        !self.proposing.is_empty()
+    }
+
     /// Keeps the frontier within the limit of a session token.
     pub(super) fn shorten_frontier(&mut self, directory: &Directory) {
         self.is_frontier_partial |= directory.shorten(&mut self.frontier);

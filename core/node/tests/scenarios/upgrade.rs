@@ -55,6 +55,16 @@ fn a_new_cluster_begins_at_the_newest_version() {
 }
 
 #[test]
+fn a_request_that_waits_for_the_first_election_does_not_keep_the_first_version() {
+    for at in (0..3).map(NodeId) {
+        let mut cluster = Cluster::new(3, Default::default());
+        created(call(&mut cluster, at, "orders", create(60)));
+        cluster.run_ms(HEARD_MS);
+        assert_eq!(cluster_versions(&cluster), [versions::NEWEST; 3], "requested at node {at}");
+    }
+}
+
+#[test]
 fn an_upgrade_finalizes_once_all_nodes_have_run_it_for_long_enough() {
     let mut cluster = upgraded(20);
     let pending = status(&cluster, NodeId(1));
