@@ -366,7 +366,8 @@ pub async fn apply(args: &Apply, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-fn contract_of(json: &Value) -> Result<Contract, Failure> {
+/// Reads a contract from its JSON form.
+pub(crate) fn contract_of(json: &Value) -> Result<Contract, Failure> {
     serde_json::from_value(json.clone()).map_err(|error| {
         Failure::usage(error.to_string()).next("docs/concepts/contracts.md describes the fields")
     })

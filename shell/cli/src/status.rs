@@ -7,10 +7,11 @@ use std::{
 
 use comfy_table::{Attribute, Cell, Color, Table, presets};
 use serde_json::{Value, json};
+use server::config::KEYSPACE_DEFAULT;
 use tokio::task::JoinSet;
 
 use crate::{
-    args::{Connection, DEFAULT_KEYSPACE, DEV_HTTP_PORT, DEV_NODES_MAX, dev_endpoint},
+    args::{Connection, DEV_HTTP_PORT, DEV_NODES_MAX, dev_endpoint},
     client::{CallError, Client, Endpoint, api},
     copies::{Copies, copies},
     failure::{Exit, Failure},
@@ -69,7 +70,7 @@ pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
 fn is_unknown(keyspace: &str, answers: &[Result<Value, CallError>]) -> bool {
     let mut groups =
         answers.iter().flatten().filter_map(|status| status["groups"].as_array()).flatten().peekable();
-    keyspace != DEFAULT_KEYSPACE
+    keyspace != KEYSPACE_DEFAULT
         && groups.peek().is_some()
         && groups.all(|group| group["keyspace"] != keyspace)
 }

@@ -4,6 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 use quorate::wire::Transport;
+use server::config::KEYSPACE_DEFAULT;
 
 use crate::{
     client::{Client, Endpoint, Keyspace},
@@ -12,8 +13,6 @@ use crate::{
 
 /// Default HTTP port of the first node of `quorate dev`.
 pub const DEV_HTTP_PORT: u16 = 7400;
-/// The keyspace that every cluster has, unless its configuration names others.
-pub const DEFAULT_KEYSPACE: &str = "default";
 /// Number of endpoints that are tried if none are named: those of `quorate dev`.
 const DEV_ENDPOINTS: u16 = 3;
 
@@ -38,7 +37,7 @@ pub struct Connection {
     #[arg(long, env = "QUORATE_TOKEN_FILE", value_name = "FILE")]
     pub token_file: Option<PathBuf>,
     /// Keyspace to read and write
-    #[arg(long, default_value = DEFAULT_KEYSPACE, value_name = "NAME")]
+    #[arg(long, default_value = KEYSPACE_DEFAULT, value_name = "NAME")]
     pub keyspace: String,
     /// Give up after this many milliseconds, including retries. A write that was sent and has no response by then
     /// is reported as having an unknown outcome

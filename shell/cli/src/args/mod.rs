@@ -35,7 +35,7 @@ pub use cluster::{
     DEV_NODES_MAX, Dev, ETCD_PORT_OFFSET, KAFKA_PORT_OFFSET, PEER_PORT_OFFSET, REDIS_PORT_OFFSET, Server,
 };
 pub use conflicts::Conflicts;
-pub use connection::{Connection, DEFAULT_KEYSPACE, DEV_HTTP_PORT, dev_endpoint};
+pub use connection::{Connection, DEV_HTTP_PORT, dev_endpoint};
 pub use data::{Change, Delete, Export, Get, Import, List, Put, Reading, Writing};
 pub use kafka::{KafkaArgs, KafkaCommand, KafkaUserCommand};
 pub use keyspace::{Alter, Apply, Create, DeleteKeyspace, KeyspaceArgs, KeyspaceCommand, Named};

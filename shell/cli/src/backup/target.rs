@@ -4,12 +4,12 @@ use backup::{End, KeyspaceContent, Kind, Section, Shard};
 use bytes::Bytes;
 use http::{HeaderValue, Method, header};
 use serde::Deserialize;
+use server::config::KEYSPACE_DEFAULT;
 use tokio::task::JoinSet;
 use types::{Contract, limits::RANGE_ITEMS_MAX};
 
 use super::{Known, foreign, keyspaces};
 use crate::{
-    args::DEFAULT_KEYSPACE,
     client::{
         Answer, CallError, Client, Keyspace, Repeat, Request,
         api::{PageRequest, encode},
@@ -70,7 +70,7 @@ impl Target {
         };
         // Only an attempt shows whether a keyspace can be deleted, so those that must be deleted come first.
         let mut wanted = wanted.to_vec();
-        wanted.sort_by_key(|(content, name)| (fixed(content, name).is_none(), *name != DEFAULT_KEYSPACE));
+        wanted.sort_by_key(|(content, name)| (fixed(content, name).is_none(), *name != KEYSPACE_DEFAULT));
         let mut prepared = Vec::new();
         for (content, name) in wanted {
             let contract = fitted(content, nodes);

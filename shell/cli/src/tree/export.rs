@@ -7,9 +7,10 @@
 
 use std::{io, path::Path, time::Instant};
 
-use serde_json::{Value, json};
+use serde_json::json;
+use server::config::KEYSPACE_DEFAULT;
 use tokio::task;
-use types::{Contract, contract::Values, limits::RANGE_ITEMS_MAX};
+use types::{contract::Values, limits::RANGE_ITEMS_MAX};
 
 use super::{
     assemble::Assembler,
@@ -18,7 +19,7 @@ use super::{
     progress::Progress,
 };
 use crate::{
-    args::{DEFAULT_KEYSPACE, Export},
+    args::Export,
     client::{
         Client,
         api::{Page, PageRequest, encode},
@@ -36,7 +37,7 @@ use crate::{
 /// exported.
 pub async fn run(args: Export, json: bool) -> Result<(), Failure> {
     if let Some(file) = &args.etcd_snapshot {
-        if args.connection.keyspace != DEFAULT_KEYSPACE && !json {
+        if args.connection.keyspace != KEYSPACE_DEFAULT && !json {
             note(
                 "--keyspace has no effect: the snapshot is of the keyspace that the etcd API serves",
                 Some("save another keyspace with `quorate backup FILE --keyspace NAME`"),
@@ -113,9 +114,8 @@ pub async fn run(args: Export, json: bool) -> Result<(), Failure> {
 async fn note_typed_values(client: &Client, name: &str) {
     // The export also works without a majority, and for clients that may not read the contract.
     let found = keyspaces::get(client, &format!("/{}?read=eventual", encode(name.as_bytes()))).await;
-    let values =
-        |found: &Value| Some(serde_json::from_value::<Contract>(found["contract"].clone()).ok()?.values);
-    if found.ok().as_ref().and_then(values).is_some_and(|values| values != Values::Register) {
+    let contract = found.and_then(|found| keyspaces::contract_of(&found["contract"]));
+    if contract.is_ok_and(|contract| contract.values != Values::Register) {
         note(
             &format!(
                 "keyspace {name} has typed values: the files hold their internal encoding, which no import restores"
