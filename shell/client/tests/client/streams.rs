@@ -143,4 +143,8 @@ async fn a_failover_neither_loses_nor_repeats(mut nodes: Vec<Running>) {
     stream.append(NewRecord::new("last")).await.unwrap();
     let rest = drained(stream.read(Start::Earliest).resume(reader.positions()).await.unwrap()).await;
     assert_eq!(rest.iter().map(Record::text).collect::<Vec<_>>(), [Some("last")]);
+    drop(reader);
+    for node in nodes {
+        node.stop().await;
+    }
 }

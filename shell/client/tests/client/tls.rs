@@ -1,7 +1,5 @@
 //! Tests TLS between the client and a real node in this process.
 
-use std::time::Duration;
-
 use quorate::{AccessError, Applied, Client, Code, Settings, Tls, Transport};
 use server::config::ClientCertificates;
 
@@ -38,19 +36,19 @@ async fn nodes_and_clients_know_each_other_by_their_certificates() {
     assert_eq!(watch.next().await.unwrap().unwrap().events[0].text(), Some("1.0842"));
 
     // A client is rejected if it has no certificate or one of another authority, or if it trusts another authority.
-    let mut hasty = Settings::default();
-    hasty.deadline = Duration::from_secs(1);
+    let mut once = Settings::default();
+    (once.retry_percent, once.retry_burst) = (0, 0);
     let stranger = showing(&trusting_it, &authority.issue("alice", NOW));
     let elsewhere = showing(&trusting(&clients), &clients.issue("alice", NOW));
     for tls in [trusting_it.clone(), stranger, elsewhere] {
-        let client = Client::over(Transport::with_tls(tls), [&url], hasty).unwrap();
+        let client = Client::over(Transport::with_tls(tls), [&url], once).unwrap();
         let refused = client.keyspace("default").get("price/EURUSD").await;
         assert_eq!(refused.unwrap_err().code(), Code::Unavailable);
     }
 
     // The same client uses no TLS for an `http://` address.
     let clear = start(support::config(&directory.path().join("clear"))).await.unwrap();
-    let both = Client::over(Transport::with_tls(trusting_it.clone()), [clear.url("")], hasty).unwrap();
+    let both = Client::over(Transport::with_tls(trusting_it.clone()), [clear.url("")], once).unwrap();
     assert!(both.keyspace("default").get("price/EURUSD").await.unwrap().value.is_none());
     clear.stop().await;
 

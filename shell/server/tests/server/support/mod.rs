@@ -10,6 +10,20 @@ pub struct Running {
     pub ready: Ready,
     shutdown: oneshot::Sender<()>,
     task: JoinHandle<Result<(), ServerError>>,
+    unstopped: Unstopped,
+}
+
+/// Fails a test that does not stop its server. The server's threads would outlive their directory, and their next write
+/// would end the process with all its other tests.
+struct Unstopped;
+
+impl Drop for Unstopped {
+    fn drop(&mut self) {
+        assert!(
+            std::thread::panicking(),
+            "a server is still running; call `Running::stop` before the test ends"
+        );
+    }
 }
 
 /// Configuration of a single-node cluster in `data_dir`.
@@ -36,7 +50,7 @@ pub async fn launch(config: ServerConfig) -> Result<Running, ServerError> {
     let stopped = async { drop(stopped.await) };
     let task = tokio::spawn(server::run(config, stopped, |is_ready| drop(ready.send(is_ready))));
     match started.await {
-        Ok(ready) => Ok(Running { ready, shutdown, task }),
+        Ok(ready) => Ok(Running { ready, shutdown, task, unstopped: Unstopped }),
         Err(_) => Err(task.await.unwrap().expect_err("it ended before it was ready")),
     }
 }
@@ -61,6 +75,7 @@ impl Running {
     }
 
     pub async fn stop(self) {
+        std::mem::forget(self.unstopped);
         self.shutdown.send(()).unwrap();
         self.task.await.unwrap().unwrap();
     }
