@@ -94,6 +94,8 @@ struct Report {
     newest_version: u32,
     release: String,
     heard_ms: u64,
+    /// The connection ended after the report, so the member may return with another release.
+    is_down: bool,
 }
 
 /// The cluster's version, and how far the next upgrade is.
@@ -142,7 +144,16 @@ impl Catalog {
         let newest_version = pulse.newest_version.max(versions::FIRST);
         let release =
             if pulse.release.len() <= RELEASE_BYTES_MAX { pulse.release.clone() } else { String::new() };
-        self.upgrade.reports.insert(from, Report { newest_version, release, heard_ms: now.mono_ms });
+        self.upgrade
+            .reports
+            .insert(from, Report { newest_version, release, heard_ms: now.mono_ms, is_down: false });
+    }
+
+    /// Notes that a peer is disconnected. No upgrade is finalized until the peer reports its release again.
+    pub fn on_peer_down(&mut self, peer: NodeId) {
+        if let Some(report) = self.upgrade.reports.get_mut(&peer) {
+            report.is_down = true;
+        }
     }
 
     /// Follows the cluster's version in the meta group.
@@ -258,8 +269,11 @@ impl Catalog {
                 );
                 return refused(message, "upgrade that node first: quorate upgrade status shows every node");
             }
-            if report.is_none_or(|report| now.mono_ms > report.heard_ms + REPORTED_WITHIN_MS) {
-                let message = format!("node {node} has not reported its release in the last 10 s");
+            if report
+                .is_none_or(|report| report.is_down || now.mono_ms > report.heard_ms + REPORTED_WITHIN_MS)
+            {
+                let message =
+                    format!("node {node} is disconnected, or has not reported its release in the last 10 s");
                 return refused(message, "start that node, then finalize again: all members must run");
             }
         }

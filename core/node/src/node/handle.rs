@@ -140,6 +140,7 @@ impl Node {
     /// The connection to a peer was lost: requests to it may not have arrived, and its answers may be lost.
     fn on_peer_down(&mut self, now: Now, peer: NodeId) {
         self.peers.on_down(peer);
+        self.catalog.on_peer_down(peer);
         self.with_engines(now, |engines, host| engines.on_peer_down(host, peer));
         for id in self.router.forwarded_to(peer) {
             if !self.router.retry_repeatable(id, 0) {

@@ -99,6 +99,19 @@ fn the_time_begins_anew_when_a_node_goes_back_and_a_held_upgrade_waits() {
 }
 
 #[test]
+fn nobody_finalizes_while_a_member_is_stopped() {
+    let mut cluster = upgraded(1_000);
+    let leader = cluster.elect();
+    let stopped = NodeId((leader.0 + 1) % 3);
+    let files = cluster.kill(stopped);
+    let refused = change(&mut cluster, leader, UpgradeOp::Finalize).expect_err("it may be rolled back");
+    assert!(refused.message.contains(&format!("node {stopped} is disconnected")), "{refused}");
+    cluster.boot(stopped, files);
+    cluster.run_ms(HEARD_MS);
+    change(&mut cluster, leader, UpgradeOp::Finalize).expect("all members run");
+}
+
+#[test]
 fn nobody_finalizes_what_a_member_does_not_know() {
     let mut cluster = Cluster::of_first_version(3);
     cluster.elect();
