@@ -98,6 +98,17 @@ def refuses_streams(servers: Servers, node: int) -> None:
         assert (said.get("code"), said.get("applied")) == ("UNSUPPORTED_VERSION", "not_applied"), (path, said)
 
 
+def restore_changes_nothing(servers: Servers, version: int) -> None:
+    """Version 1 allows no restore, so `--replace` must not delete anything. The check of all writes follows later."""
+    if version > 1:
+        return
+    file, endpoint = os.path.join(servers.folder, "pending.qbk"), "http://{}:{}".format(*servers.http_address(0))
+    for arguments, code in [(["backup", file], 0), (["restore", file, "--replace"], 1)]:
+        ran = subprocess.run([servers.binary, *arguments, "--endpoints", endpoint], capture_output=True, text=True)
+        assert ran.returncode == code, ran
+    assert "nothing was changed" in ran.stderr and "quorate upgrade finalize" in ran.stderr, ran
+
+
 def start_stream(servers: Servers, node: int) -> None:
     for method, path, body in [("PUT", "streams/events", None), ("POST", "streams/events/records", "first")]:
         status, _, said = servers.ask(node, method, f"{KEYSPACE}/{path}", body)
@@ -130,6 +141,7 @@ def upgrade(options, scratch: str, dice: random.Random) -> str:
             refuses_streams(servers, node)
         wait_until("all nodes know the new release of all", lambda: all_know(servers, NEWEST))
         assert {upgrade_of(servers, node)["cluster_version"] for node in range(NODES)} == {before}
+        restore_changes_nothing(servers, before)
 
         back, asked = order[0], order[1]
         restart(servers, back, old)

@@ -5,7 +5,7 @@ use http::Method;
 use serde_json::Value;
 
 use crate::{
-    args::{Connection, UpgradeCommand},
+    args::UpgradeCommand,
     client::{AttemptError, CallError, Client, Repeat},
     failure::Failure,
     output::{readable_seconds, say},
@@ -23,7 +23,7 @@ pub async fn run(command: UpgradeCommand, json: bool) -> Result<(), Failure> {
         UpgradeCommand::Hold(args) => (&args.connection, Method::PUT, "/v1/upgrade/hold"),
         UpgradeCommand::Finalize(args) => (&args.connection, Method::POST, "/v1/upgrade/finalize"),
     };
-    let upgrade = ask(connection, method, path).await?;
+    let upgrade = ask(&connection.client()?, method, path).await?;
     if json {
         say!("{upgrade}");
         return Ok(());
@@ -35,11 +35,14 @@ pub async fn run(command: UpgradeCommand, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn ask(connection: &Connection, method: Method, path: &str) -> Result<Value, Failure> {
+/// Sends a request about the upgrade to a node that supports it.
+///
+/// # Errors
+/// If no node answers, or all run the first release.
+pub async fn ask(client: &Client, method: Method, path: &str) -> Result<Value, Failure> {
     // Each request may be repeated: the second time nothing is left to do.
     let ask = async |client: &Client| client.ask(method.clone(), path.to_owned(), None, Repeat::Keyed).await;
-    let client = connection.client()?;
-    let mut answer = ask(&client).await;
+    let mut answer = ask(client).await;
     // Nodes of the first release do not know this route. In the middle of an upgrade, other nodes do.
     for endpoint in client.endpoints() {
         if !answer.as_ref().is_err_and(is_unknown) {

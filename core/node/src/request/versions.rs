@@ -1,7 +1,7 @@
 //! Refusals of requests that need a newer cluster version.
 
 use keyspace::Command;
-use types::{ErrorCode, Problem, contract::Replication, versions};
+use types::{ErrorCode, Problem};
 
 use crate::{
     api::{Op, Request},
@@ -28,13 +28,12 @@ pub(crate) fn refuse_version(what: &str, needed: u32, version: u32) -> Result<()
 /// Refuses a step of a restore that nodes of an earlier release could not read from a log.
 pub(crate) fn refuse_restore(directory: &Directory, request: &Request, version: u32) -> Option<Problem> {
     let Op::Command(Command::Restore { .. }) = request.op else { return None };
-    let replication = directory.get(&request.keyspace)?.contract.replication;
-    (replication == Replication::Raft && version < versions::SECOND).then(|| {
+    let needed = directory.get(&request.keyspace)?.contract.restore_version();
+    (version < needed).then(|| {
         Problem::not_applied(
             ErrorCode::UnsupportedVersion,
             format!(
-                "restoring into a raft keyspace needs cluster version {}, and the cluster is at {version}",
-                versions::SECOND
+                "restoring into a raft keyspace needs cluster version {needed}, and the cluster is at {version}"
             ),
             "finalize the upgrade with `quorate upgrade finalize`, then restore again",
         )

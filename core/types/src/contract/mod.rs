@@ -252,6 +252,11 @@ impl Contract {
         if is_new { versions::THIRD } else { versions::FIRST }
     }
 
+    /// The lowest cluster version at which a backup can be restored into a keyspace with this contract.
+    pub fn restore_version(&self) -> u32 {
+        if self.replication == Replication::Raft { versions::SECOND } else { versions::FIRST }
+    }
+
     /// All fields with their values as text, in the order of the documentation. `None`: the field is not set.
     pub fn fields(&self) -> [(&'static str, Option<String>); 15] {
         self.given().map(|(field, value)| (field, value.text()))

@@ -104,6 +104,12 @@ fn unreadable(name: &str, error: &io::Error) -> Failure {
 pub fn run(path: &Path, json: bool) -> Result<(), Failure> {
     let mut input = Input::open(path)?;
     let contents = input.verify()?;
+    print(&input, &contents, json);
+    Ok(())
+}
+
+/// Lists the contents of a verified file.
+pub fn print(input: &Input, contents: &Contents, json: bool) {
     let start = contents.start.clone().unwrap_or_default();
     if json {
         let keyspaces = contents.keyspaces.iter().map(|keyspace| {
@@ -123,7 +129,7 @@ pub fn run(path: &Path, json: bool) -> Result<(), Failure> {
             "event": "verified", "wall_ms": start.wall_ms, "release": start.release, "keyspaces": keyspaces,
         });
         say!("{event}");
-        return Ok(());
+        return;
     }
     let mut table = Table::new();
     table.load_preset(presets::NOTHING);
@@ -154,5 +160,4 @@ pub fn run(path: &Path, json: bool) -> Result<(), Failure> {
     say!("{table}");
     let (keys, size) = (contents.keys(), HumanBytes(contents.bytes()));
     say!("\n{} is a complete backup, written by release {}: {keys} keys, {size}", input.name, start.release);
-    Ok(())
 }

@@ -47,13 +47,14 @@ struct Sent {
 /// If the file is not a complete backup, a keyspace has other data, a value exceeds a limit, or the cluster does not
 /// respond. The error says what was restored.
 pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
-    if args.dry_run {
-        return check::run(&args.file, json);
-    }
     let started = Instant::now();
     let mut input = Input::open(&args.file)?;
     let contents = input.verify()?;
     let mut chosen = choose(&contents, &args)?;
+    if args.dry_run {
+        check::print(&input, &contents, json);
+        return Ok(());
+    }
     let client = args.connection.client_within(args.connection.timeout().max(PATIENCE))?;
     let id = contents.start.as_ref().map(|start| start.id.clone()).unwrap_or_default();
     let target = Target::new(client, &id, args.replace);

@@ -6,7 +6,7 @@ use http::{HeaderValue, Method, header};
 use serde::Deserialize;
 use server::config::KEYSPACE_DEFAULT;
 use tokio::task::JoinSet;
-use types::{Contract, limits::RANGE_ITEMS_MAX};
+use types::{Contract, ErrorCode, limits::RANGE_ITEMS_MAX};
 
 use super::{Known, foreign, keyspaces};
 use crate::{
@@ -16,6 +16,7 @@ use crate::{
     },
     failure::Failure,
     streams::Omitted,
+    upgrade,
 };
 
 /// Keys that are removed concurrently.
@@ -43,12 +44,13 @@ impl Target {
     }
 
     /// Creates all keyspaces, each empty and with its contract from the backup. Nothing is changed if one of them
-    /// has other data.
+    /// has other data, or needs a newer cluster version.
     ///
     /// # Errors
-    /// If one has other data, or the cluster rejects a contract.
+    /// In these two cases, or if the cluster rejects a contract.
     pub async fn prepare(&self, wanted: &[(&KeyspaceContent, &str)]) -> Result<(), Failure> {
         let (known, nodes) = keyspaces(&self.client).await?;
+        self.check_version(wanted).await?;
         let found = |name: &str| known.iter().find(|keyspace| keyspace.name == name);
         if !self.replace {
             for (content, name) in wanted {
@@ -107,6 +109,27 @@ impl Target {
                 );
                 Failure { message, ..failure }
             })?;
+        }
+        Ok(())
+    }
+
+    /// Fails if the cluster's version does not allow the contract or the restore of a keyspace.
+    async fn check_version(&self, wanted: &[(&KeyspaceContent, &str)]) -> Result<(), Failure> {
+        let upgrade = upgrade::ask(&self.client, Method::GET, "/v1/upgrade").await?;
+        let version = upgrade["cluster_version"].as_u64().ok_or_else(foreign)?;
+        for (content, name) in wanted {
+            let needed = content.contract.cluster_version().max(content.contract.restore_version());
+            if u64::from(needed) > version {
+                let message = format!(
+                    "nothing was changed: keyspace {name} needs cluster version {needed}, and the cluster is at {version}"
+                );
+                let failure = Failure::error(message)
+                    .next("finalize the upgrade with `quorate upgrade finalize`, then restore again");
+                return Err(Failure {
+                    code: Some(ErrorCode::UnsupportedVersion.name().to_owned()),
+                    ..failure
+                });
+            }
         }
         Ok(())
     }
@@ -178,7 +201,13 @@ impl Target {
         match self.client.call(&request, Repeat::Keyed).await {
             // The deletion was sent twice.
             Err(error) if method == Method::DELETE && error.code() == Some("KEYSPACE_NOT_FOUND") => {
-                Ok(Answer { body: Bytes::new(), receipt: None, revision: None, attempts: error.attempts })
+                Ok(Answer {
+                    body: Bytes::new(),
+                    receipt: None,
+                    revision: None,
+                    session: None,
+                    attempts: error.attempts,
+                })
             }
             answered => answered,
         }

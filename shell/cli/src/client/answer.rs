@@ -1,7 +1,7 @@
 //! Response of one attempt, and the summary of a call with all its attempts.
 
 use bytes::Bytes;
-use http::header;
+use http::{HeaderName, HeaderValue, header};
 pub use quorate::wire::{AttemptError, RemoteProblem};
 use quorate::{Applied, wire::Reply};
 
@@ -10,6 +10,9 @@ use crate::{
     failure::{Exit, Failure},
     provisional::notices,
 };
+
+/// Header with a session token, in requests and in responses.
+pub const SESSION: HeaderName = HeaderName::from_static("quorate-session");
 
 /// A successful response.
 #[derive(Clone, Debug)]
@@ -20,6 +23,8 @@ pub struct Answer {
     pub receipt: Option<serde_json::Value>,
     /// The revision in the `ETag` header.
     pub revision: Option<u64>,
+    /// The token in the `Quorate-Session` header.
+    pub session: Option<HeaderValue>,
     /// Number of attempts.
     pub attempts: u32,
 }
@@ -32,6 +37,7 @@ impl Answer {
         Answer {
             receipt: receipt.and_then(|value| serde_json::from_slice(value.as_bytes()).ok()),
             revision: etag.and_then(|etag| etag.trim_matches('"').parse().ok()),
+            session: reply.headers.get(SESSION).cloned(),
             body: reply.body,
             attempts,
         }

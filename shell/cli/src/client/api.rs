@@ -334,7 +334,7 @@ impl Keyspace {
     }
 
     fn session_header(&self) -> Option<(HeaderName, HeaderValue)> {
-        Some((HeaderName::from_static("quorate-session"), self.session.clone()?))
+        Some((super::answer::SESSION, self.session.clone()?))
     }
 
     fn fence_header(&self) -> Option<(HeaderName, HeaderValue)> {
