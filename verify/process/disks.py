@@ -93,6 +93,17 @@ def repaired(servers, node, at, expected):
         servers.start(other).wait_ready()
 
 
+def commands_skip_the_rejected_node(servers, rejected):
+    """A backup and the status of upgrades come from another node, even if the rejected node is the first endpoint."""
+    order = sorted(range(3), key=lambda node: node != rejected)
+    endpoints = ",".join("http://{}:{}".format(*servers.http_address(node)) for node in order)
+    backup = ["backup", os.path.join(servers.folder, "rejected.qbk")]
+    for arguments, words in [(backup, f"{len(KEYSPACES)} keyspaces"), (["upgrade", "status"], "no upgrade is pending")]:
+        command = [servers.binary, *arguments, "--endpoints", endpoints]
+        ran = subprocess.run(command, capture_output=True, text=True, timeout=50)
+        assert ran.returncode == 0 and words in ran.stdout + ran.stderr, ran
+
+
 def emptied_disk(servers):
     """Nodes 0 and 1 acknowledge `paid`, then node 1 loses its disk."""
     expected = {}
@@ -116,6 +127,7 @@ def emptied_disk(servers):
     for node in (0, 2):
         for (keyspace, key), value in expected.items():
             assert wait_until(f"{key} in {keyspace}", lambda: read(servers, node, key, keyspace), 20) == value
+    commands_skip_the_rejected_node(servers, 1)
     repaired(servers, 1, 0, expected)
     return expected
 

@@ -93,7 +93,7 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
     output.begin(&Section::of(Kind::Start, &start))?;
     let progress = Progress::counting("backup", "keys", None, json);
     let mut contents = Contents::default();
-    let parts = Parts::new(&client, &progress).await;
+    let mut parts = Parts::new(&client, &progress).await;
     for keyspace in &known {
         for shard in 0..keyspace.contract.shards {
             if keyspace.contract.replication == Replication::Paxos {

@@ -76,12 +76,12 @@ impl<'a> Parts<'a> {
         Parts { client, progress, endpoints }
     }
 
-    /// Writes a shard from any node that has it.
+    /// Writes a shard from any node that has it. That node is asked first for the next shard.
     ///
     /// # Errors
     /// If no node sends it completely.
     pub async fn of_any(
-        &self,
+        &mut self,
         keyspace: &str,
         shard: u32,
         output: &mut Output,
@@ -89,9 +89,13 @@ impl<'a> Parts<'a> {
     ) -> Result<(), Failure> {
         let (mark, before, began, mut at) = (output.mark(), contents.clone(), Instant::now(), 0);
         loop {
-            let endpoint = &self.endpoints[at % self.endpoints.len()];
+            let place = at % self.endpoints.len();
+            let endpoint = &self.endpoints[place];
             let error = match self.part(endpoint, keyspace, shard, output, contents, None).await {
-                Ok(_) => return Ok(()),
+                Ok(_) => {
+                    self.endpoints.rotate_left(place);
+                    return Ok(());
+                }
                 Err(Broken::Here(failure)) => return Err(failure),
                 Err(Broken::Node(error)) => error,
             };
@@ -104,7 +108,7 @@ impl<'a> Parts<'a> {
                 return Err(Failure::error(what)
                     .next("run the command again; the incomplete output cannot be restored"));
             }
-            if !is_temporary(&error) || began.elapsed() > PATIENCE {
+            if !is_temporary(&error) || at >= self.endpoints.len() && began.elapsed() > PATIENCE {
                 return Err(failed(error, endpoint, at));
             }
             if at.is_multiple_of(self.endpoints.len()) {

@@ -41,7 +41,7 @@ pub(super) async fn read(
     let mut query = params::Query::of(&uri)?;
     let shard = query.shard()?;
     query.end("shard")?;
-    let node = state.node()?;
+    let node = state.accepted_node()?;
     let place = Arc::clone(state.backups()).try_acquire_owned().map_err(|_| {
         Problem::not_applied(
             ErrorCode::Overloaded,

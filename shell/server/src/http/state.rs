@@ -105,6 +105,14 @@ impl AppState {
         })
     }
 
+    /// Like [`AppState::node`], but also an error if the other members reject this node's disk.
+    pub(crate) fn accepted_node(&self) -> Result<&NodeHandle, Problem> {
+        match self.known_members().and_then(|members| members.refusal()) {
+            Some(reason) => Err(Problem::not_applied(ErrorCode::Unavailable, reason, "use another node")),
+            None => self.node(),
+        }
+    }
+
     pub(crate) fn node_id(&self) -> NodeId {
         self.0.node_id
     }

@@ -21,7 +21,7 @@ struct Changed {
 
 /// `GET /v1/upgrade`: the status of an upgrade, as this node knows it.
 pub(super) async fn show(State(state): State<AppState>) -> Result<Json<UpgradeStatus>, HttpProblem> {
-    Ok(Json(state.node()?.status().await?.upgrade))
+    Ok(Json(state.accepted_node()?.status().await?.upgrade))
 }
 
 /// `POST /v1/upgrade/finalize`.
