@@ -22,6 +22,8 @@ from cluster import Cluster, free_base, wait_until
 
 KEYS = 20_000
 LEASED = 20
+# Leases without keys, which are granted just before the cutover.
+IDLE_LEASES = 3
 TTL_S = 600
 USER = "root:secret"
 
@@ -317,11 +319,13 @@ def move(options, scratch, dice, folder, name, files):
             wait_until("the writer goes on", lambda: writer.failed or writer.written > before + 1_500, 120)
         finally:
             writer.end()
+        for _ in range(IDLE_LEASES):
+            etcdctl(etcd.etcdctl, etcd.access, "lease", "grant", str(TTL_S))
         process.send_signal(signal.SIGINT)
         told = until(process, "migrated")
         assert process.wait() == 0
         assert told["hash"] == told["target_hash"] and told["etcd_revision_now"] == told["revision"], told
-        assert told["followed"] > 1_000, told
+        assert told["followed"] > 1_000 and told["leases"] == LEASED + IDLE_LEASES, told
         theirs, ours = keys_of(etcd.etcdctl, etcd.access, False), keys_of(etcd.etcdctl, target, False)
         assert len(theirs[0]) > KEYS / 2 and ours == theirs, "the sides differ"
         assert leases_of(etcd.etcdctl, target) == leases_of(etcd.etcdctl, etcd.access)

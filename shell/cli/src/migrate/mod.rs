@@ -48,19 +48,19 @@ const KEEP_ALIVE_AGAIN: Duration = Duration::from_millis(500);
 /// equal.
 pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
     let mut until = Until::new(args.until_idle_s.map(Duration::from_secs))?;
-    let source = Etcd::connect(&args.from_etcd, args.source_access(), SOURCE).await?;
-    let to = Etcd::connect(&args.to.endpoints(), args.to.access(), TARGET).await?;
     let prefix = bytes_of(&args.prefix);
     let keys = Keys::of_prefix(&prefix);
-    if !args.resume {
-        refuse_occupied(&to, &keys).await?;
-    }
+    let (source, to) = tokio::select! {
+        sides = connect(&args, &keys) => sides?,
+        () = until.signalled() => return Err(Failure::error("interrupted before anything was changed")),
+    };
     let migration = Migration {
         target: Target::new(source.clone(), to.clone()),
         report: Report::new(json),
         source: source.clone(),
         to: to.clone(),
         keys,
+        all_leases: prefix.is_empty(),
     };
     // Leases must not expire in the target while their owners keep them alive in the source.
     tokio::select! {
@@ -69,11 +69,23 @@ pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
     }
 }
 
+/// Connects to etcd and to the keyspace, which must be empty unless the migration is resumed.
+async fn connect(args: &Migrate, keys: &Keys) -> Result<(Etcd, Etcd), Failure> {
+    let source = Etcd::connect(&args.from_etcd, args.source_access(), SOURCE).await?;
+    let to = Etcd::connect(&args.to.endpoints(), args.to.access(), TARGET).await?;
+    if !args.resume {
+        refuse_occupied(&to, keys).await?;
+    }
+    Ok((source, to))
+}
+
 struct Migration {
     source: Etcd,
     to: Etcd,
     target: Target,
     keys: Keys,
+    /// Whether leases without keys are copied too.
+    all_leases: bool,
     report: Report,
 }
 
@@ -83,7 +95,10 @@ impl Migration {
         if !at_once {
             followed = self.copy_and_follow(until).await?;
         }
-        let (revision, pass) = self.cut_over().await?;
+        let (revision, pass) = tokio::select! {
+            equal = self.cut_over() => equal?,
+            () = until.signalled() => return Err(interrupted()),
+        };
         let (newest, _) = copy::newest(&self.source, &self.keys).await?;
         let (side, seconds) = (pass.source, self.report.seconds());
         let (changes, leases) = (self.target.changes, self.target.leases());
@@ -154,6 +169,9 @@ impl Migration {
                 self.report.begin("comparing", "comparing", revision, count);
                 match self.pass(revision).await {
                     Ok(pass) if pass.differences == 0 && pass.source == pass.target => {
+                        if self.all_leases {
+                            self.target.grant_all().await?;
+                        }
                         return Ok((revision, pass));
                     }
                     Ok(_) => passes += 1,
@@ -172,7 +190,7 @@ impl Migration {
     }
 
     async fn pass(&mut self, revision: i64) -> Result<Pass, Ended> {
-        let Migration { source, to, target, keys, report } = self;
+        let Migration { source, to, target, keys, report, .. } = self;
         copy::pass(source, to, target, keys, revision, report).await
     }
 }
@@ -202,7 +220,7 @@ async fn look_after_leases(source: &Etcd, to: &Etcd, all: bool) -> std::convert:
 }
 
 fn interrupted() -> Failure {
-    Failure::error("interrupted before all keys were copied")
+    Failure::error("interrupted before all keys were copied and compared")
         .next("run the command again with --resume to continue")
 }
 

@@ -123,6 +123,16 @@ impl Target {
         })
     }
 
+    /// Grants all leases of the source, including those without keys.
+    ///
+    /// # Errors
+    /// If a side does not answer or rejects a request.
+    pub async fn grant_all(&mut self) -> Result<(), Failure> {
+        let listed = self.source.lease().lease_leases(LeaseLeasesRequest {}).await;
+        let listed = listed.map_err(|refused| failed(SOURCE, &refused))?.into_inner().leases;
+        self.grant(&listed.iter().map(|lease| lease.id).collect()).await
+    }
+
     /// Grants the missing ones of these leases, with the IDs and times to live that they have in the source.
     async fn grant(&mut self, leases: &BTreeSet<i64>) -> Result<(), Failure> {
         let missing: Vec<i64> = leases.difference(&self.granted).copied().collect();
