@@ -37,6 +37,7 @@ def agents(options, scratch, _dice):
         stream = [options.binary, "--endpoints", ",".join(endpoints), "stream"]
         run([*stream, "create", "tasks"])
         run([*stream, "reset", "workers", "tasks", "--to", "earliest"])
+        run([options.binary, "--endpoints", ",".join(endpoints), "keyspace", "create", "wide", "--shards", "2"])
         python = os.path.join(folder, "bin", "python")
         said = run([python, os.path.join(HERE, "with_python.py"), options.binary, ",".join(endpoints)])
         ledger = json.loads(run([options.binary, "ledger", "--json", "--endpoints", ",".join(endpoints)]))

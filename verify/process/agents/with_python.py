@@ -5,6 +5,7 @@ usage: with_python.py BINARY ENDPOINTS
 
 import asyncio
 import json
+import re
 import sys
 
 from mcp import ClientSession, StdioServerParameters
@@ -63,6 +64,18 @@ async def watch(session):
     assert told["changes"][0]["events"] == [{"type": "put", "key": "price", "value": "1.08"}], told
 
 
+async def shards_and_session(session):
+    written = await call(session, "write", key="a", value="1", keyspace="wide")
+    changes = []
+    for shard in (0, 1):
+        told = await call(session, "watch", prefix="", keyspace="wide", shard=shard, from_revision=1, wait_ms=500)
+        changes += told["changes"]
+    assert [event["key"] for change in changes for event in change["events"]] == ["a"], changes
+    read = await call(session, "read", key="price", read="causal", receipt=True)
+    wrote, saw = (set(re.findall(r"(\d+):", told["receipt"]["session"])) for told in (written, read))
+    assert len(wrote) > 1 and wrote <= saw, "the read belongs to the session of the earlier writes"
+
+
 async def hints(session):
     for _ in range(12):
         read = await call(session, "read", key="price")
@@ -111,7 +124,7 @@ async def main():
     binary, endpoints = sys.argv[1:]
     few = ["--calls-per-minute", str(CALLS_PER_MINUTE)]
     for flags, checks in [
-        ([], [tools, write_and_read, read_what_is_named, watch, hints, streams]),
+        ([], [tools, write_and_read, read_what_is_named, watch, hints, shards_and_session, streams]),
         (["--bytes-per-minute", "10"], [bytes_of_records]),
         (few, [budget]),
         (["--read-only"], [only_reads]),

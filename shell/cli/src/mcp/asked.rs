@@ -85,6 +85,8 @@ pub struct Watch {
     pub key: Option<String>,
     /// Watch all keys with this prefix.
     pub prefix: Option<String>,
+    /// The shard, from 0. A prefix needs it if the keyspace has several shards.
+    pub shard: Option<u32>,
     /// `next_revision` of the last response, so that no change is missed. Default: changes from now on.
     pub from_revision: Option<u64>,
     /// Time to wait at most, in milliseconds, 1 to 30000.

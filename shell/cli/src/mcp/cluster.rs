@@ -12,7 +12,10 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
-    client::{Answer, AttemptError, CallError, Client, Repeat, Request, answer::RemoteProblem},
+    client::{
+        Answer, AttemptError, CallError, Client, Repeat, Request,
+        answer::{RemoteProblem, SESSION},
+    },
     provisional::notices,
 };
 
@@ -35,7 +38,8 @@ impl Cluster {
         Cluster { client, agent }
     }
 
-    /// Sends a request, and repeats it until a node answers it or rejects it permanently.
+    /// Sends a request, and repeats it until a node answers it or rejects it permanently. All requests belong to one
+    /// session, so a causal read sees the agent's earlier writes.
     pub async fn ask(
         &self,
         method: Method,
@@ -44,9 +48,17 @@ impl Cluster {
         body: String,
         repeat: Repeat,
     ) -> Result<Answer, String> {
-        let headers = headers.into_iter().chain([(CLIENT, self.agent.clone())]).collect();
+        let library = self.client.library();
+        let session =
+            HeaderValue::try_from(library.session().to_string()).ok().filter(|token| !token.is_empty());
+        let own = session.map(|token| (SESSION, token)).into_iter().chain([(CLIENT, self.agent.clone())]);
+        let headers = headers.into_iter().chain(own).collect();
         let request = Request { method, path, headers, body: body.into() };
-        self.client.call(&request, repeat).await.map_err(|error| told(&error))
+        let answer = self.client.call(&request, repeat).await.map_err(|error| told(&error))?;
+        if let Some(seen) = answer.session.as_ref().and_then(|token| token.to_str().ok()?.parse().ok()) {
+            library.join_session(&seen);
+        }
+        Ok(answer)
     }
 
     /// Looks up a provisional write, and waits up to `wait` for its outcome.

@@ -189,6 +189,9 @@ impl Tools {
                 self.path(asked.keyspace.as_deref()),
                 encode(watched.as_bytes())
             );
+            if let Some(shard) = asked.shard {
+                path += &format!("&shard={shard}");
+            }
             if let Some(from) = asked.from_revision {
                 path += &format!("&from_revision={from}");
             }
@@ -247,7 +250,8 @@ impl Tools {
     }
 
     /// Look up the outcome of a provisional write, or wait for it. The write is done only if took_effect is true.
-    /// If it met another writer's value, difference contains both values.
+    /// If it met another writer's value, difference contains both values. The outcome stays the same if an
+    /// operator undoes that difference later, so read the key for its current value.
     #[tool(annotations(read_only_hint = true))]
     async fn outcome(&self, Parameters(asked): Parameters<Outcome>) -> Told {
         self.within_budget(async {

@@ -159,6 +159,8 @@ async fn decide(context: &Context, id: &str, decision: Decision) -> Result<(), F
     if outcome.state.has_effect() == (decision == Decision::Apply) {
         return Ok(());
     }
-    Err(Failure::new(Exit::Conflict, "the write's final outcome differs from this decision")
-        .next(format!("{} reverses a listed outcome", context.command(&format!("differences undo {id}")))))
+    Err(Failure::new(Exit::Conflict, "the write's final outcome differs from this decision").next(format!(
+        "if its difference is still listed, {} reverses it; otherwise read the key",
+        context.command(&format!("differences undo {id}"))
+    )))
 }
