@@ -16,12 +16,23 @@ const ACKNOWLEDGED_AT_ONCE: usize = 100;
 /// Runs `quorate lost-writes`.
 ///
 /// # Errors
-/// If the cluster does not answer.
+/// If the cluster does not answer, or the keyspace does not exist.
 pub async fn run(args: LostWrites, json: bool) -> Result<(), Failure> {
     let client = args.connection.client()?;
     let mut items = listed(&client).await?;
-    if let Some(keyspace) = &args.only {
-        items.retain(|item| item["keyspace"] == keyspace.as_str());
+    if let Some(keyspace) = args.only.as_deref().or(args.connection.named_keyspace()) {
+        items.retain(|item| item["keyspace"] == keyspace);
+        if items.is_empty() {
+            // An empty list for a misspelled name would claim that nothing was lost.
+            client
+                .ask(
+                    Method::GET,
+                    format!("/v1/keyspaces/{}", encode(keyspace.as_bytes())),
+                    None,
+                    Repeat::Read,
+                )
+                .await?;
+        }
     }
     match args.acknowledge.as_deref() {
         None if json => say!("{}", json!({"items": items})),

@@ -28,7 +28,7 @@ struct Cluster {
     /// leaders.
     leaders: BTreeMap<String, NodeId>,
     timing: Timing,
-    /// Nodes from which their leaders hear nothing.
+    /// Nodes from which their leaders hear nothing, or without a leader, from which no answering node hears anything.
     silent: BTreeSet<NodeId>,
 }
 
@@ -39,7 +39,7 @@ struct Cluster {
 pub async fn run(args: args::Plan, json: bool) -> Result<(), Failure> {
     let mut faults = faults(&args).map_err(wrong)?;
     let mut cluster = cluster(&args, json).await?;
-    if let Some(name) = &args.only {
+    if let Some(name) = args.only.as_deref().or(args.connection.named_keyspace()) {
         cluster.contracts.retain(|known, _| known == name);
         if cluster.contracts.is_empty() {
             return Err(Failure::new(Exit::NotFound, format!("keyspace {name:?} does not exist"))
@@ -144,7 +144,8 @@ async fn running(connection: &args::Connection, contracts: bool, json: bool) -> 
         return Err(Failure::new(Exit::Unavailable, "no endpoint answers").next(or_describe));
     };
     let members = any["members"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let nodes = members.iter().filter_map(|member| member["node"].as_u64()).map(NodeId).collect();
+    let nodes: BTreeSet<NodeId> =
+        members.iter().filter_map(|member| member["node"].as_u64()).map(NodeId).collect();
     let timing = serde_json::from_value(any["timing"].clone()).unwrap_or_default();
     let contracts = match contracts {
         true => keyspaces::contracts(&connection.client()?, json).await.map_err(|failure| Failure {
@@ -166,8 +167,24 @@ async fn running(connection: &args::Connection, contracts: bool, json: bool) -> 
     // A new leader has not yet heard from every follower, so a node that leads another group is not silent.
     let leads = |node: &NodeId| led.values().any(|group| group.leader == *node);
     let silent = led.values().flat_map(|group| group.silent.iter().copied());
-    let silent = silent.filter(|node| !leads(node)).collect();
+    let silent = match led.is_empty() {
+        true => nodes
+            .iter()
+            .copied()
+            .filter(|node| statuses.iter().all(|status| suspects(status, *node)))
+            .collect(),
+        false => silent.filter(|node| !leads(node)).collect(),
+    };
     Ok(Cluster { nodes, contracts, leaders: leaders.into_iter().filter_map(one).collect(), timing, silent })
+}
+
+/// Whether the node with this status believes that another node has failed.
+fn suspects(status: &Value, node: NodeId) -> bool {
+    status["peers"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .any(|peer| peer["node"] == node.0 && peer["suspected"] == true)
 }
 
 /// A group, as its leader describes it.

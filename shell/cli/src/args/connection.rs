@@ -68,6 +68,11 @@ impl Connection {
         self.endpoints.iter().all(|text| text.trim().is_empty())
     }
 
+    /// The keyspace that `--keyspace` names, for a command whose default is all keyspaces.
+    pub fn named_keyspace(&self) -> Option<&str> {
+        Some(self.keyspace.as_str()).filter(|name| !name.is_empty())
+    }
+
     /// Time limit of a call.
     pub fn timeout(&self) -> Duration {
         Duration::from_millis(self.timeout_ms)

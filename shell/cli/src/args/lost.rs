@@ -6,7 +6,9 @@ use super::Connection;
 
 /// `quorate lost-writes`.
 #[derive(Clone, Debug, Args)]
-#[command(after_help = "\
+#[command(
+    mut_arg("keyspace", |keyspace| keyspace.default_value("").hide_default_value(true).help("The same as --only")),
+    after_help = "\
 Examples:
   quorate lost-writes
   quorate lost-writes --only metrics --json

@@ -8,7 +8,9 @@ use super::Connection;
 
 /// `quorate plan`.
 #[derive(Clone, Debug, Args)]
-#[command(after_help = "\
+#[command(
+    mut_arg("keyspace", |keyspace| keyspace.default_value("").hide_default_value(true).help("The same as --only")),
+    after_help = "\
 Examples:
   quorate plan --lose 2                           the running cluster without node 2
   quorate plan --cut 0/1,2                        node 0 on one side, nodes 1 and 2 on the other

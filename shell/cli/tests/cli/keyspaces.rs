@@ -1,5 +1,7 @@
 //! Commands on keyspaces that differ from `default`, or that do not exist.
 
+use std::time::Duration;
+
 use crate::cluster::Cluster;
 
 #[tokio::test]
@@ -11,6 +13,7 @@ async fn commands_respect_the_kind_of_keyspace() {
     an_export_warns_of_typed_values(&cluster).await;
     a_benchmark_deletes_keys_that_cannot_be_listed(&cluster).await;
     a_missing_keyspace_is_reported(&cluster).await;
+    a_plan_counts_a_lost_majority(&mut cluster).await;
 }
 
 /// Creates a keyspace, and waits until every node serves it.
@@ -67,4 +70,19 @@ async fn a_missing_keyspace_is_reported(cluster: &Cluster) {
     assert!(cluster.run(1, "status --keyspace none").await.contains("keyspace list"));
     cluster.run(0, "status --keyspace single").await;
     assert!(!cluster.run(1, "import plain --keyspace none").await.contains("same import again"));
+    assert_eq!(cluster.json(1, "lost-writes --keyspace none").await["error"]["code"], "KEYSPACE_NOT_FOUND");
+    cluster.run(0, "lost-writes --keyspace single").await;
+    cluster.run(3, "plan --keyspace none").await;
+    cluster.run(1, "restore all.qbk --keyspace none --dry-run").await;
+}
+
+async fn a_plan_counts_a_lost_majority(cluster: &mut Cluster) {
+    cluster.kill(&[0, 1]).await;
+    cluster.write("contracts.toml", "[keyspaces.default]\n");
+    let plan = "plan --contracts contracts.toml --timeout-ms 2000 --json";
+    let counted = async {
+        cluster.until("status --json --timeout-ms 2000", "\"role\":\"candidate\"").await;
+        cluster.until(plan, "\"lost\":[0,1]").await;
+    };
+    tokio::time::timeout(Duration::from_secs(60), counted).await.expect("the plan counts both nodes as lost");
 }
