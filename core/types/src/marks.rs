@@ -40,6 +40,10 @@ pub const MARKS: &[(&str, &str)] = &[
     ("proof_ahead_of_replica", "A strong read could not use a proof, since the replica was behind it"),
     ("entries_applied_on_lanes", "Lanes applied the entries of several groups"),
     ("lane_stopped_for_state", "A lane stopped after an entry whose state the node must read"),
+    (
+        "version_takes_over_stored_value",
+        "A row was replaced during its checkpoint, and its value stayed in place",
+    ),
     ("history_in_several_runs", "A checkpoint added versions to a history that had older runs"),
     ("read_round_repeated", "A round that confirms reads was asked once more"),
     ("write_held_for_snapshot", "A write to the log waited for a snapshot to be installed"),

@@ -1,12 +1,17 @@
 //! Writes an immutable memtable into the database, in one transaction, outside the node's loop.
 
-use std::{collections::BTreeSet, fmt, ops::Bound, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    ops::Bound,
+    sync::Arc,
+};
 
 use redb::{CursorError, Key, ReadableTable, Table};
 use types::{GroupId, limits::is_history_key};
 
 use crate::{
-    DiskError, StoreError,
+    DiskError, RowMeta, StoreError,
     segments::SegmentFiles,
     store::{
         engine::{Engine, GROUPS, ROWS, Rows, VALUES, Values, engine_error, guarded, open_history},
@@ -115,66 +120,125 @@ struct Tables<'txn> {
 }
 
 impl Tables<'_> {
-    /// Writes rows in key order, then deletes the values that they replaced, then writes new values in revision order.
-    /// `before` is the group's revision in the last checkpoint. A restored row may be older, but its value gets a new
-    /// place, since the places of old revisions may be in use. The value of a moved row stays where it is.
+    /// Writes rows in key order, then the packed history, and then their values. `before` is the group's revision in
+    /// the last checkpoint.
     fn write_group(&mut self, group: GroupId, before: u64, overlay: &GroupOverlay) -> Result<(), StoreError> {
-        let moved: BTreeSet<_> =
-            overlay.changes.entries().filter_map(|(_, change)| place_of_moved(change)).collect();
-        let (mut placed, mut freed) = (Vec::new(), Vec::new());
-        let (mut packed, mut deleted) = (Vec::new(), Vec::new());
+        let mut values = ValueChanges::new(group, before, overlay);
         let packs = self.history.is_some();
-        let changes = (0..).zip(overlay.changes.sorted()).filter_map(|(number, (key, change))| {
-            let is_packed = packs && is_history_key(key);
-            let table_key = if is_packed { Vec::new() } else { row_key(group, key) };
-            let Change::Put(StoredRow { meta, value }) = change else {
-                deleted.extend(is_packed.then_some(key));
-                return (!is_packed).then_some((table_key, None, key));
-            };
-            let fits = match is_packed {
-                true => is_inline_in_block(key, meta.value_bytes),
-                false => is_inline(&table_key, meta.value_bytes),
-            };
-            let (place, inline) = match value {
-                Value::Placed(place) => (Some(*place), &[][..]),
-                Value::Held(value) if fits => (None, &value[..]),
-                Value::Held(value) => {
-                    let place = Place { revision: meta.mod_revision.max(before + 1), number };
-                    placed.push((place, &value[..]));
-                    (Some(place), &[][..])
-                }
-            };
-            let head = Head { meta: *meta, place };
-            if is_packed {
-                packed.push((key, head, inline));
-                return None;
-            }
+        let (packed, plain): (Vec<_>, Vec<_>) =
+            (0..).zip(overlay.changes.sorted()).partition(|(_, (key, _))| packs && is_history_key(key));
+        let changes = plain.into_iter().map(|(number, (key, change))| {
+            let table_key = row_key(group, key);
+            let Change::Put(row) = change else { return (table_key, None, key) };
+            let (head, inline) = values.place(row, number, is_inline(&table_key, row.meta.value_bytes));
             let bytes = encode_row(&table_key, &head, inline);
-            Some((table_key, Some(bytes), key))
+            (table_key, Some(bytes), key)
         });
+        let mut replaced = Vec::new();
         write_sorted(&mut self.rows, changes, |key, table_key, old| {
-            freed.extend(decode_row(table_key, old)?.0.place.map(|place| (place, key)));
+            replaced.push((decode_row(table_key, old)?.0, key));
             Ok(())
         })?;
+        let mut freed: Vec<_> = replaced.iter().filter_map(|(head, key)| Some((head.place?, *key))).collect();
         if let Some(history) = &mut self.history {
-            deleted.extend(overlay.rewritten.iter().map(Vec::as_slice));
+            values.offer(replaced.iter().map(|(head, _)| head));
+            let mut inserted = Vec::new();
+            let mut deleted: Vec<_> = overlay.rewritten.iter().map(Vec::as_slice).collect();
+            for (number, (key, change)) in packed {
+                let Change::Put(row) = change else {
+                    deleted.push(key);
+                    continue;
+                };
+                let fits = is_inline_in_block(key, row.meta.value_bytes);
+                let taken = if fits { None } else { values.take_offered(&self.values, row)? };
+                let (head, inline) =
+                    taken.map_or_else(|| values.place(row, number, fits), |head| (head, &[]));
+                inserted.push((key, head, inline));
+            }
             deleted.sort_unstable();
             deleted.dedup();
             let deleted = remove_rows(&mut self.rows, group, deleted, &mut freed)?;
             history.remove(group, deleted, &mut freed)?;
-            history.insert((group, before + 1), &packed, self.run_rows_min)?;
+            history.insert((group, before + 1), &inserted, self.run_rows_min)?;
         }
-        freed.retain(|(place, _)| !moved.contains(place));
+        values.write(&mut self.values, freed)
+    }
+}
+
+/// The changes of one group in the table `values`.
+struct ValueChanges<'a> {
+    group: GroupId,
+    /// The group's revision in the last checkpoint.
+    before: u64,
+    added: Vec<(Place, &'a [u8])>,
+    /// Places whose rows moved to the history. Their values stay where they are.
+    kept: BTreeSet<Place>,
+    /// Places of replaced rows that no moved row refers to, by [`version_of`].
+    offered: BTreeMap<[u64; 3], Place>,
+}
+
+impl<'a> ValueChanges<'a> {
+    fn new(group: GroupId, before: u64, overlay: &GroupOverlay) -> ValueChanges<'a> {
+        let kept = overlay.changes.entries().filter_map(|(_, change)| place_of_moved(change)).collect();
+        ValueChanges { group, before, added: Vec::new(), kept, offered: BTreeMap::new() }
+    }
+
+    /// Returns a row's head and inline value. A value that does not fit into its row gets a new place. This holds for a
+    /// restored row too, since the places of its old revision may be in use.
+    fn place(&mut self, row: &'a StoredRow, number: u64, fits: bool) -> (Head, &'a [u8]) {
+        let (place, inline) = match &row.value {
+            Value::Placed(place) => (Some(*place), &[][..]),
+            Value::Held(value) if fits => (None, &value[..]),
+            Value::Held(value) => {
+                let place = Place { revision: row.meta.mod_revision.max(self.before + 1), number };
+                self.added.push((place, &value[..]));
+                (Some(place), &[][..])
+            }
+        };
+        (Head { meta: row.meta, place }, inline)
+    }
+
+    /// Offers the values of replaced rows to [`ValueChanges::take_offered`].
+    fn offer<'h>(&mut self, replaced: impl Iterator<Item = &'h Head>) {
+        let places = replaced.filter_map(|head| Some((version_of(&head.meta), head.place?)));
+        self.offered = places.filter(|(_, place)| !self.kept.contains(place)).collect();
+    }
+
+    /// Returns a head that refers to an offered value, if that value equals the row's.
+    ///
+    /// A row that moved to the history while the last checkpoint ran still holds its value, because that checkpoint had
+    /// not yet placed it. To write the value again and to remove its first copy would rewrite a page for each such row.
+    fn take_offered(&mut self, table: &Values<'_>, row: &StoredRow) -> Result<Option<Head>, StoreError> {
+        let Value::Held(value) = &row.value else { return Ok(None) };
+        let Some(place) = self.offered.remove(&version_of(&row.meta)) else { return Ok(None) };
+        let stored = table.get(&place.key(self.group)).map_err(engine_error)?;
+        if stored.is_none_or(|stored| stored.value() != &value[..]) {
+            return Ok(None);
+        }
+        types::mark!("version_takes_over_stored_value");
+        self.kept.insert(place);
+        Ok(Some(Head { meta: row.meta, place: Some(place) }))
+    }
+
+    /// Removes the values at the `freed` places unless they are kept, and then writes the new values in revision order.
+    fn write(mut self, table: &mut Values<'_>, mut freed: Vec<(Place, &[u8])>) -> Result<(), StoreError> {
+        let group = self.group;
+        freed.retain(|(place, _)| !self.kept.contains(place));
         freed.sort_unstable_by_key(|(place, _)| *place);
         for (place, key) in freed {
-            if self.values.remove(&place.key(group)).map_err(engine_error)?.is_none() {
+            if table.remove(&place.key(group)).map_err(engine_error)?.is_none() {
                 return Err(corrupt_row(&row_key(group, key), "its value is missing"));
             }
         }
-        placed.sort_unstable_by_key(|(place, _)| *place);
-        let placed = placed.into_iter().map(|(place, value)| (place.key(group), Some(value), ()));
-        write_sorted(&mut self.values, placed, |(), _, _| panic!("two values of group {group} in one place"))
+        self.added.sort_unstable_by_key(|(place, _)| *place);
+        let added = self.added.into_iter().map(|(place, value)| (place.key(group), Some(value), ()));
+        write_sorted(table, added, |(), _, _| panic!("two values of group {group} in one place"))
     }
+}
+
+/// The fields that a row keeps when it moves to the history. Different rows can have the same fields.
+fn version_of(meta: &RowMeta) -> [u64; 3] {
+    [meta.create_revision, meta.version, meta.value_hash]
 }
 
 /// Removes rows of the history that format 1 wrote. Returns the keys that the table does not have.

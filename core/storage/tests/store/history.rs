@@ -141,8 +141,13 @@ fn pages_written(format: Format, kept: u64) -> usize {
     let files = MemFiles::new();
     let (mut store, mut model) = (open_with(&files, format).unwrap(), GroupModel::default());
     (0..20).for_each(|_| round(&mut store, &mut model, kept / 16, kept));
+    pages_changed(&files, || round(&mut store, &mut model, 300, kept))
+}
+
+/// Counts the pages of the state file that `work` changes.
+fn pages_changed(files: &MemFiles, work: impl FnOnce()) -> usize {
     let before = files.contents("state.redb").unwrap();
-    round(&mut store, &mut model, 300, kept);
+    work();
     let after = files.contents("state.redb").unwrap();
     let mut old = before.chunks(4_096);
     after.chunks(4_096).filter(|page| *page != old.next().unwrap_or(&[0; 4_096])).count()
@@ -153,4 +158,41 @@ fn a_long_history_adds_little_to_a_checkpoint() {
     let [short, long] = [1_000, 10_000].map(|kept| pages_written(Format::PackedHistory, kept));
     let unpacked = pages_written(Format::First, 10_000);
     assert!(2 * long < 3 * short && 3 * long < unpacked, "{short} and {long} pages; {unpacked} in format 1");
+}
+
+/// Replaces every third key during or after the checkpoint that stores it. Counts the pages of the next checkpoint.
+fn pages_after_replacing(is_during: bool) -> usize {
+    let files = MemFiles::new();
+    let (mut store, mut model) = (open(&files).unwrap(), GroupModel::default());
+    let mut put = |store: &mut Store, step: usize, bytes: usize| {
+        for number in (0..900).step_by(step) {
+            change(
+                store,
+                &mut model,
+                GROUP,
+                format!("{number:03}").as_bytes(),
+                Some(value(bytes, number)),
+                true,
+            );
+        }
+    };
+    put(&mut store, 1, 1_000);
+    let done = store.begin_checkpoint().unwrap().run().unwrap();
+    if is_during {
+        put(&mut store, 3, 8);
+        store.finish_checkpoint(done);
+    } else {
+        store.finish_checkpoint(done);
+        put(&mut store, 3, 8);
+    }
+    let pages = pages_changed(&files, || checkpoint(&mut store).unwrap());
+    check(&store, &model);
+    round(&mut store, &mut model, 1, 0);
+    check(&store, &model);
+    pages
+}
+
+#[test]
+fn a_value_that_is_replaced_during_its_checkpoint_is_written_once() {
+    assert_eq!(pages_after_replacing(true), pages_after_replacing(false));
 }
