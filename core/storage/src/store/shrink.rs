@@ -28,6 +28,8 @@ use crate::{
 
 /// Smallest gain, in bytes, for which the file is copied without an operator's request.
 const WORTH_BYTES_MIN: u64 = 32 * 1024 * 1024;
+/// The engine doubles a full file, but adds at most this many bytes.
+const GROWTH_STEP_BYTES_MAX: u64 = 4 * 1024 * 1024 * 1024;
 /// Number of bytes copied between two checks of the free space.
 const LOOK_EVERY_BYTES: u64 = 4 * 1024 * 1024;
 
@@ -144,9 +146,8 @@ impl ShrinkJob {
             ShrinkDone { number: self.number, view, shrunk }
         };
         let live_bytes = guarded(|| old.live_bytes())?;
-        let gain_bytes = before_bytes.saturating_sub(live_bytes);
         let worth_it =
-            if self.asked { gain_bytes > 0 } else { gain_bytes >= WORTH_BYTES_MIN.max(before_bytes / 3) };
+            if self.asked { live_bytes < before_bytes } else { has_lost_data(before_bytes, live_bytes) };
         if !worth_it {
             return Ok(done(None, before_bytes, None));
         }
@@ -178,6 +179,15 @@ impl ShrinkJob {
         *self.replaced.lock().unwrap_or_else(PoisonError::into_inner) = Some(old);
         Ok(done(Some(view), after_bytes, None))
     }
+}
+
+/// Whether so much data has left a file that a copy is worthwhile: a third of what the file once held.
+///
+/// The file's last growth may never have been used, and a copy would grow in the same steps. So that part does not
+/// count.
+fn has_lost_data(file_bytes: u64, live_bytes: u64) -> bool {
+    let held_bytes = file_bytes - (file_bytes / 2).min(GROWTH_STEP_BYTES_MAX);
+    live_bytes <= held_bytes - held_bytes / 3 && file_bytes - live_bytes >= WORTH_BYTES_MIN
 }
 
 /// Copies all tables to a new file. After `Ok`, the copy is durable under its temporary name.

@@ -51,6 +51,30 @@ fn the_file_is_shorter_and_holds_the_same() {
     assert_eq!(read(&open(&files).unwrap(), GROUP).unwrap(), model);
 }
 
+#[test]
+fn without_a_request_only_a_file_that_lost_data_is_copied() {
+    let files = MemFiles::new();
+    let (mut store, mut model) = (open(&files).unwrap(), GroupModel::default());
+    let mut is_copied_after = |keys: std::ops::Range<u64>, value: Option<Vec<u8>>| {
+        keys.for_each(|key| apply(&mut store, &mut model, GROUP, &key.to_be_bytes(), value.clone()));
+        checkpoint(&mut store).unwrap();
+        let syncs = files.syncs();
+        let done = store.begin_shrink(false, LEAVES_BYTES).unwrap().run().unwrap();
+        let shrunk = done.shrunk();
+        store.finish_shrink(done);
+        (files.syncs() > syncs).then_some(shrunk)
+    };
+    for first in (0..80).step_by(10) {
+        assert_eq!(
+            is_copied_after(first..first + 10, Some(value(1_000_000, first))),
+            None,
+            "from key {first}"
+        );
+    }
+    let shrunk = is_copied_after(0..60, None).expect("most of the data is gone");
+    assert!(shrunk.after_bytes < shrunk.before_bytes / 2, "{shrunk:?}");
+}
+
 /// Changes made during the copy are in memory, and the next checkpoint writes them to the new file. Readers of the
 /// old file can finish.
 #[test]
