@@ -71,7 +71,9 @@ fn without_a_request_only_a_file_that_lost_data_is_copied() {
             "from key {first}"
         );
     }
-    let shrunk = is_copied_after(0..60, None).expect("most of the data is gone");
+    // The engine frees the pages of a checkpoint only during later ones.
+    let shrunk = [0..60, 60..61, 61..62].into_iter().find_map(|keys| is_copied_after(keys, None));
+    let shrunk = shrunk.expect("most of the data is gone");
     assert!(shrunk.after_bytes < shrunk.before_bytes / 2, "{shrunk:?}");
 }
 

@@ -146,4 +146,5 @@ async fn under_an_idempotency_key_it_happens_once() {
     assert_eq!((status.as_u16(), &other["code"]), (422, &"IDEMPOTENCY_KEY_REUSED".into()), "{other}");
     let held = txn(&node, json!({"then": [{"get": {"key": "account"}}]})).await;
     assert_eq!(held["responses"][0]["get"]["item"]["value_base64"], "MzA=", "{held}");
+    node.stop().await;
 }

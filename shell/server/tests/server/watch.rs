@@ -113,6 +113,7 @@ async fn a_watch_tells_every_revision_with_its_id() {
     assert_eq!((&changes[1]["key"], &changes[1]["type"]), (&json!("a/b"), &json!("delete")));
     assert_eq!(changes[1]["prev"]["value_base64"], "MQ==");
     assert_eq!(changes[1]["prev_revision"], first);
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -125,6 +126,7 @@ async fn a_client_goes_on_after_the_last_event_that_it_saw() {
     let mut events = Events::of(response);
     assert_eq!(events.next().await.unwrap().id, Some(first));
     assert_eq!(events.next().await.unwrap().id, Some(first + 1));
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -157,6 +159,7 @@ async fn what_is_compacted_is_gone_and_the_rest_is_read_as_it_was() {
     assert_eq!((&refused["code"], &refused["oldest_revision"]), (&json!("COMPACTED"), &json!(revisions[2])));
     let (status, problem) = compact(&node, 1_000).await;
     assert_eq!((status, &problem["code"]), (StatusCode::NOT_FOUND, &json!("INVALID_ARGUMENT")));
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -184,4 +187,5 @@ async fn what_makes_no_sense_is_refused() {
     }
     let nowhere = Client::new().get(node.url("/v1/keyspaces/nowhere/watch")).send().await.unwrap();
     assert_eq!(nowhere.status(), StatusCode::NOT_FOUND);
+    node.stop().await;
 }

@@ -464,6 +464,7 @@ async fn reads_say_how_new_they_must_be_and_what_was_kept() {
         (&listed["receipt"]["delivered"], &listed["items"][0]["key"]),
         (&"eventual".into(), &"greeting".into())
     );
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -498,6 +499,7 @@ async fn what_is_asked_for_and_not_understood_is_refused() {
     let read = get(&node, &format!("{KEYS}k?read=causal"), &[("quorate-session", "128:999999")]).await;
     let receipt: Value = serde_json::from_str(&header(&read, "quorate-receipt")).unwrap();
     assert_eq!((&receipt["requested"], &receipt["delivered"]), (&"causal".into(), &"linearizable".into()));
+    node.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -526,4 +528,5 @@ async fn early_acknowledgements_claim_no_more_than_they_know() {
     assert_eq!(off["acknowledged"], 0);
     let none = send(&node, Method::DELETE, "/v1/lost-writes", &[], Vec::new()).await;
     problem(none, 400, "INVALID_ARGUMENT").await;
+    node.stop().await;
 }
