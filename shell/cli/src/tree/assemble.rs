@@ -3,18 +3,14 @@
 //! Guarantee: a split file comes back whole (its parts contiguous, its size and checksum as when it was imported)
 //! or not at all. Everything that is not restored is listed with the reason.
 
-use std::{
-    fs::{File, Permissions},
-    io::{self, ErrorKind, Write},
-    os::unix::fs::PermissionsExt,
-};
+use std::io::{self, ErrorKind};
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
     keys::{self, Piece, split},
-    place::{Place, PlaceError},
+    place::{NewFile, Place, PlaceError},
     stale::MODE_DEFAULT,
     walk::Refused,
 };
@@ -55,7 +51,7 @@ struct Current {
     path: Vec<u8>,
     /// Place of the path below the directory; it differs from the path if no file system can have the path.
     location: Vec<u8>,
-    file: Option<File>,
+    file: Option<NewFile>,
     bytes: u64,
     parts: u64,
     hash: Xxh3,
@@ -160,9 +156,7 @@ impl Assembler {
     fn fail(&mut self, trouble: Trouble) -> io::Result<()> {
         let current = self.current.as_mut().expect("a path is being assembled");
         current.failed = true;
-        if current.file.take().is_some() {
-            self.place.remove_file(&current.location);
-        }
+        current.file = None;
         match trouble {
             Trouble::Disk(error) => Err(error),
             Trouble::Path(reason) => {
@@ -200,7 +194,9 @@ impl Current {
                 return Err("it is both a file and something else".into());
             }
             Piece::Mode | Piece::Part(_) | Piece::Split if self.file.is_none() => {
-                return Err("keys about a file exist, but not the file's first key".into());
+                return Err(
+                    "its first key is missing, so its import did not finish: run the import again".into()
+                );
             }
             Piece::File => {
                 self.file = Some(self.put(|location| place.create_file(location))?);
@@ -248,7 +244,7 @@ impl Current {
     }
 
     fn append(&mut self, value: &[u8]) -> io::Result<()> {
-        self.file.as_mut().expect("checked by the caller").write_all(value)?;
+        self.file.as_mut().expect("checked by the caller").append(value)?;
         self.hash.update(value);
         self.bytes += value.len() as u64;
         Ok(())
@@ -256,7 +252,7 @@ impl Current {
 
     /// Completes the file, if the path is one. Returns whether it was.
     fn complete(&mut self) -> Result<bool, Trouble> {
-        let Some(file) = &self.file else { return Ok(false) };
+        let Some(file) = self.file.take() else { return Ok(false) };
         match &self.note {
             None if self.parts > 0 => return Err("its import did not finish: run the import again".into()),
             Some(note) if *note != SplitNote::new(self.bytes, &self.hash) => {
@@ -266,14 +262,14 @@ impl Current {
             }
             _ => {}
         }
-        file.set_permissions(Permissions::from_mode(self.mode))?;
+        file.finish(self.mode)?;
         Ok(true)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::ffi::OsStrExt;
+    use std::os::unix::{ffi::OsStrExt, fs::PermissionsExt};
 
     use super::*;
     use crate::tree::walk::{Kind, walk};
@@ -327,7 +323,7 @@ mod tests {
         for keys in cases {
             let (dir, written) = assemble(keys);
             assert_eq!(written.refused.len(), 1, "{keys:?}");
-            assert!(!dir.path().join("s").exists(), "{keys:?}");
+            assert_eq!(std::fs::read_dir(dir.path()).expect("readable").count(), 0, "{keys:?}");
         }
     }
 

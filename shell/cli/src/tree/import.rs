@@ -123,7 +123,7 @@ pub async fn run(args: Import, json: bool) -> Result<(), Failure> {
         empty_directories: AtomicU64::new(0),
         refused: Mutex::new(refused),
     };
-    let removed = job.remove_stale(&entries).await.map_err(|error| job.stalled(error))?;
+    let stale = job.find_stale(&entries).await.map_err(|error| job.stalled(error))?;
     job.paths = entries.into_iter().filter(|(_, kind)| *kind != Kind::Dir).collect();
     let job = Arc::new(job);
     let mut workers = JoinSet::new();
@@ -133,6 +133,7 @@ pub async fn run(args: Import, json: bool) -> Result<(), Failure> {
     while let Some(result) = workers.join_next().await {
         result.expect("a worker does not panic").map_err(|error| job.stalled(*error))?;
     }
+    let removed = job.remove_stale(stale).await.map_err(|error| job.stalled(error))?;
     job.progress.finish();
     job.summary(started.elapsed(), removed, json)
 }
@@ -179,7 +180,7 @@ impl Job {
 
     async fn import_file(&self, path: &[u8], file: &Path, mode: u32) -> Result<(), PathError> {
         let mut file = Some(open_regular(file)?);
-        let (mut part, mut bytes, mut hash) = (0, 0, Xxh3::new());
+        let (mut part, mut bytes, mut hash, mut first) = (0, 0, Xxh3::new(), Bytes::new());
         if mode != MODE_DEFAULT {
             self.put(path, Piece::Mode, Bytes::from(format!("{mode:o}"))).await?;
         }
@@ -195,8 +196,10 @@ impl Job {
             }
             bytes += chunk.len() as u64;
             hash.update(&chunk);
-            let piece = if part == 0 { Piece::File } else { Piece::Part(part) };
-            self.put(path, piece, chunk).await?;
+            match part {
+                0 => first = chunk,
+                _ => self.put(path, Piece::Part(part), chunk).await?,
+            }
             part += 1;
         }
         let split = part > 1;
@@ -204,6 +207,8 @@ impl Job {
             let note = serde_json::to_vec(&SplitNote::new(bytes, &hash)).expect("a note serializes");
             self.put(path, Piece::Split, note.into()).await?;
         }
+        // Without the other keys, the first part would look like a complete file.
+        self.put(path, Piece::File, first).await?;
         for piece in self.older_parts.get(path).into_iter().flatten() {
             let written = match piece {
                 Piece::Part(number) => *number < part,
@@ -269,9 +274,19 @@ impl Job {
         Err(PathError::Refused(format!("its key would have {bytes} bytes; the limit is {KEY_BYTES_MAX}")))
     }
 
-    /// Removes the keys of an older import that contradict the tree. Returns their number.
-    async fn remove_stale(&mut self, tree: &BTreeMap<Vec<u8>, Kind>) -> Result<u64, CallError> {
-        let (mut removed, mut cursor) = (0, None::<String>);
+    /// Removes the keys that [`Job::find_stale`] found, unless their replacement was refused. Returns their number.
+    async fn remove_stale(&self, mut keys: Vec<Vec<u8>>) -> Result<u64, CallError> {
+        let refused = self.refused.lock().expect("not poisoned").iter().map(|one| one.path.clone()).collect();
+        keys.retain(|key| stale::is_replaced(&refused, &key[self.prefix.len()..]));
+        for key in &keys {
+            self.persist(|| self.keyspace.remove(key)).await?;
+        }
+        Ok(keys.len() as u64)
+    }
+
+    /// Returns the stored keys that contradict the tree, and notes the parts of older files.
+    async fn find_stale(&mut self, tree: &BTreeMap<Vec<u8>, Kind>) -> Result<Vec<Vec<u8>>, CallError> {
+        let (mut found, mut cursor) = (Vec::new(), None::<String>);
         loop {
             let request = PageRequest {
                 prefix: &self.prefix,
@@ -284,10 +299,7 @@ impl Job {
                 let Some(rest) = item.key.strip_prefix(&self.prefix[..]) else { continue };
                 match stale::judge(tree, rest) {
                     Verdict::Keep => {}
-                    Verdict::Remove => {
-                        self.persist(|| self.keyspace.remove(&item.key)).await?;
-                        removed += 1;
-                    }
+                    Verdict::Remove => found.push(item.key.to_vec()),
                     Verdict::RemoveUnlessWritten => {
                         let (path, piece) = keys::split(rest);
                         self.older_parts.entry(path.to_vec()).or_default().push(piece);
@@ -296,7 +308,7 @@ impl Job {
             }
             cursor = page.next;
             if cursor.is_none() {
-                return Ok(removed);
+                return Ok(found);
             }
         }
     }
@@ -348,7 +360,7 @@ impl Job {
                 "imported {files} files ({size}), {links} links, {dirs} empty directories in {seconds:.1} s, {retries} retries"
             );
             if removed > 0 {
-                say!("removed {removed} stale keys of an older import");
+                say!("removed {removed} older keys that conflict with the imported paths");
             }
         }
         refusal("imported", &refused, json)

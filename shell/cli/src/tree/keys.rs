@@ -22,7 +22,7 @@ pub enum Piece {
     Mode,
     /// A further part of a split file, numbered from 1.
     Part(u64),
-    /// Size and checksum of a split file, written after its parts.
+    /// Size and checksum of a split file.
     Split,
 }
 

@@ -5,15 +5,18 @@
 //! directory, even while another process changes the tree.
 
 use std::{
-    ffi::OsStr,
-    fs::File,
-    io,
-    os::{fd::OwnedFd, unix::ffi::OsStrExt},
+    ffi::{OsStr, OsString},
+    fs::{File, Permissions},
+    io::{self, Write},
+    os::{
+        fd::OwnedFd,
+        unix::{ffi::OsStrExt, fs::PermissionsExt},
+    },
     path::Path,
 };
 
 use rustix::{
-    fs::{self, AtFlags, CWD, Mode, OFlags},
+    fs::{self, AtFlags, CWD, FileType, Mode, OFlags},
     io::Errno,
 };
 
@@ -62,6 +65,48 @@ pub struct Place {
     last: Option<(Vec<u8>, OwnedFd)>,
 }
 
+/// A file that is being written under a temporary name. If it is dropped before [`NewFile::finish`], it is removed, and
+/// an older file at its path stays.
+#[derive(Debug)]
+pub struct NewFile {
+    file: File,
+    dir: OwnedFd,
+    name: OsString,
+    /// `None` once the file has its final name.
+    temporary: Option<String>,
+}
+
+impl NewFile {
+    /// Appends to the file.
+    ///
+    /// # Errors
+    /// If the disk accepts no more data.
+    pub fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.file.write_all(bytes)
+    }
+
+    /// Gives the file these permissions and its final name, which replaces an existing file or link.
+    ///
+    /// # Errors
+    /// If the operating system refuses either.
+    pub fn finish(mut self, mode: u32) -> Result<(), PlaceError> {
+        self.file.set_permissions(Permissions::from_mode(mode))?;
+        let temporary = self.temporary.as_deref().expect("only this function takes the name");
+        fs::renameat(&self.dir, temporary, &self.dir, &self.name)?;
+        self.temporary = None;
+        Ok(())
+    }
+}
+
+impl Drop for NewFile {
+    fn drop(&mut self) {
+        if let Some(temporary) = &self.temporary {
+            // The export already reports why the file is incomplete.
+            let _ = remove(&self.dir, temporary.as_ref());
+        }
+    }
+}
+
 impl Place {
     /// Opens `dir`, and creates it and its parents if they are missing.
     ///
@@ -73,17 +118,23 @@ impl Place {
         Ok(Place { root, last: None })
     }
 
-    /// Creates the file at `path` with these permissions, and replaces an existing file or link. `path` must be a
-    /// result of [`super::keys::location`].
+    /// Begins the file at `path`, which must be a result of [`super::keys::location`].
     ///
     /// # Errors
     /// If a component above the path is no directory, or the path is a directory.
-    pub fn create_file(&mut self, path: &[u8]) -> Result<File, PlaceError> {
+    pub fn create_file(&mut self, path: &[u8]) -> Result<NewFile, PlaceError> {
         let (dir, name) = self.parent(path)?;
-        remove(dir, name)?;
+        match fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW) {
+            Ok(found) if FileType::from_raw_mode(found.st_mode).is_dir() => {
+                return Err(PlaceError::Directory);
+            }
+            Ok(_) | Err(Errno::NOENT) => {}
+            Err(errno) => return Err(errno.into()),
+        }
+        let (dir, temporary) = (dir.try_clone()?, format!(".quorate-export-{:016x}", fastrand::u64(..)));
         let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let file = fs::openat(dir, name, flags, Mode::from_raw_mode(0o600))?;
-        Ok(File::from(file))
+        let file = fs::openat(&dir, &temporary, flags, Mode::from_raw_mode(0o600))?.into();
+        Ok(NewFile { file, dir, name: name.to_owned(), temporary: Some(temporary) })
     }
 
     /// Creates a symbolic link, and replaces an existing file or link. The link may point anywhere, since nothing
@@ -103,13 +154,6 @@ impl Place {
     /// If the path or a component above it is no directory.
     pub fn create_dir(&mut self, path: &[u8]) -> Result<(), PlaceError> {
         self.enter(path).map(|_| ())
-    }
-
-    /// Removes the incomplete file at `path`, if possible.
-    pub fn remove_file(&mut self, path: &[u8]) {
-        if let Ok((dir, name)) = self.parent(path) {
-            let _ = remove(dir, name);
-        }
     }
 
     fn parent<'a>(&mut self, path: &'a [u8]) -> Result<(&OwnedFd, &'a OsStr), PlaceError> {
@@ -149,16 +193,20 @@ fn remove(dir: &OwnedFd, name: &OsStr) -> Result<(), PlaceError> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
-
     use super::*;
+
+    fn write(place: &mut Place, path: &[u8], content: &[u8]) {
+        let mut file = place.create_file(path).expect("begun");
+        file.append(content).expect("written");
+        file.finish(0o644).expect("named");
+    }
 
     #[test]
     fn files_links_and_directories_appear_where_they_should() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let mut place = Place::open(&dir.path().join("new/tree")).expect("created");
-        place.create_file(b"a/b/c").expect("file").write_all(b"x").expect("written");
-        place.create_file(b"a/b/c").expect("replaced").write_all(b"y").expect("written");
+        write(&mut place, b"a/b/c", b"x");
+        write(&mut place, b"a/b/c", b"y");
         place.create_link(b"a/l", b"../../../anywhere").expect("link");
         place.create_dir(b"empty").expect("directory");
         let root = dir.path().join("new/tree");
@@ -179,7 +227,7 @@ mod tests {
         assert!(matches!(place.create_file(b"out/new"), Err(PlaceError::InTheWay)));
         assert!(matches!(place.create_dir(b"out"), Err(PlaceError::InTheWay)));
         assert!(matches!(place.create_link(b"out/new", b"x"), Err(PlaceError::InTheWay)));
-        place.create_file(b"file").expect("replaces the link").write_all(b"new").expect("written");
+        write(&mut place, b"file", b"new");
         assert_eq!(std::fs::read(outside.join("kept")).expect("there"), b"kept");
         assert_eq!(std::fs::read_dir(&outside).expect("readable").count(), 1);
     }
@@ -188,7 +236,7 @@ mod tests {
     fn a_file_is_not_a_directory_and_the_reverse() {
         let dir = tempfile::tempdir().expect("temporary directory");
         let mut place = Place::open(dir.path()).expect("opened");
-        place.create_file(b"f").expect("file");
+        write(&mut place, b"f", b"");
         assert!(matches!(place.create_file(b"f/x"), Err(PlaceError::InTheWay)));
         place.create_dir(b"d").expect("directory");
         assert!(matches!(place.create_file(b"d"), Err(PlaceError::Directory)));
