@@ -108,6 +108,6 @@ pub(super) async fn compact(
             let body = Compacted { revision, oldest_revision, receipt: receipt.clone() };
             Ok(receipt::json(StatusCode::OK, body, &receipt))
         }
-        _ => Err(keys::unexpected().into()),
+        body => Err(keys::refused(body, receipt)),
     }
 }

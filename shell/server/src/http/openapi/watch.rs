@@ -3,7 +3,9 @@
 use serde_json::{Value, json};
 use types::limits::SHARDS_MAX;
 
-use super::parameters::{ACK, DEADLINE, END, IDEMPOTENCY_KEY, KEYSPACE, PREFIX, Parameter, SESSION, START};
+use super::parameters::{
+    ACK, DEADLINE, END, FENCE, IDEMPOTENCY_KEY, KEYSPACE, PREFIX, Parameter, SESSION, START,
+};
 use super::responses;
 use super::schemas::{number, object, optional, reference};
 use super::with;
@@ -92,7 +94,7 @@ pub(super) fn compact_path() -> Value {
             "operationId": "compactHistory",
             "summary": "Remove the keyspace's history up to a given revision. Afterwards, the removed \
                 revisions cannot be watched or read",
-            "parameters": [ACK.get(), SESSION.get(), IDEMPOTENCY_KEY.get(), DEADLINE.get()],
+            "parameters": [ACK.get(), SESSION.get(), FENCE.get(), IDEMPOTENCY_KEY.get(), DEADLINE.get()],
             "requestBody": {
                 "required": true,
                 "content": {"application/json": {"schema": reference("Compaction")}},
@@ -100,7 +102,7 @@ pub(super) fn compact_path() -> Value {
             "responses": with(
                 json!({"200": responses::answer("The history was compacted, either by this request or by an \
                     earlier request.", "Compacted")}),
-                &["400", "404", "405", "408", "413", "422", "429", "500", "503", "504", "507"],
+                &["400", "404", "405", "408", "412", "413", "422", "429", "500", "503", "504", "507"],
             ),
         },
     })
