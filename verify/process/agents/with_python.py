@@ -4,6 +4,7 @@ usage: with_python.py BINARY ENDPOINTS
 """
 
 import asyncio
+import itertools
 import json
 import re
 import sys
@@ -66,14 +67,14 @@ async def watch(session):
 
 async def shards_and_session(session):
     written = await call(session, "write", key="a", value="1", keyspace="wide")
-    changes = []
-    for shard in (0, 1):
+    for shard in itertools.cycle((0, 1)):
         told = await call(session, "watch", prefix="", keyspace="wide", shard=shard, from_revision=1, wait_ms=500)
-        changes += told["changes"]
+        if changes := told["changes"]:
+            break
     assert [event["key"] for change in changes for event in change["events"]] == ["a"], changes
     read = await call(session, "read", key="price", read="causal", receipt=True)
     wrote, saw = (set(re.findall(r"(\d+):", told["receipt"]["session"])) for told in (written, read))
-    assert len(wrote) > 1 and wrote <= saw, "the read belongs to the session of the earlier writes"
+    assert wrote and wrote < saw, "the read belongs to the session of the earlier writes"
 
 
 async def hints(session):

@@ -38,8 +38,8 @@ impl Cluster {
         Cluster { client, agent }
     }
 
-    /// Sends a request, and repeats it until a node answers it or rejects it permanently. All requests belong to one
-    /// session, so a causal read sees the agent's earlier writes.
+    /// Sends a request, and repeats it until a node answers it or rejects it permanently. The agent's session then
+    /// includes the response.
     pub async fn ask(
         &self,
         method: Method,
@@ -48,17 +48,19 @@ impl Cluster {
         body: String,
         repeat: Repeat,
     ) -> Result<Answer, String> {
-        let library = self.client.library();
-        let session =
-            HeaderValue::try_from(library.session().to_string()).ok().filter(|token| !token.is_empty());
-        let own = session.map(|token| (SESSION, token)).into_iter().chain([(CLIENT, self.agent.clone())]);
-        let headers = headers.into_iter().chain(own).collect();
+        let headers = headers.into_iter().chain([(CLIENT, self.agent.clone())]).collect();
         let request = Request { method, path, headers, body: body.into() };
         let answer = self.client.call(&request, repeat).await.map_err(|error| told(&error))?;
         if let Some(seen) = answer.session.as_ref().and_then(|token| token.to_str().ok()?.parse().ok()) {
-            library.join_session(&seen);
+            self.client.library().join_session(&seen);
         }
         Ok(answer)
+    }
+
+    /// The header that makes a causal read see the agent's earlier reads and writes.
+    pub fn session(&self) -> Option<(HeaderName, HeaderValue)> {
+        let token = HeaderValue::try_from(self.client.library().session().to_string()).ok();
+        token.filter(|token| !token.is_empty()).map(|token| (SESSION, token))
     }
 
     /// Looks up a provisional write, and waits up to `wait` for its outcome.

@@ -94,9 +94,18 @@ impl Tools {
         told
     }
 
-    async fn post(&self, path: String, document: &Value) -> Result<Value, String> {
-        let json = vec![(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))];
-        let answer = self.cluster.ask(Method::POST, path, json, document.to_string(), Repeat::Read).await?;
+    /// Sends a pipeline of reads. An eventual read has no session, so it works even if the session cannot be served.
+    async fn pipeline(
+        &self,
+        keyspace: Option<&str>,
+        read: Option<&str>,
+        document: &Value,
+    ) -> Result<Value, String> {
+        let path = format!("{}/pipeline{}", self.path(keyspace), reading(read));
+        let mut headers = vec![(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))];
+        headers.extend(self.cluster.session().filter(|_| read != Some("eventual")));
+        let answer =
+            self.cluster.ask(Method::POST, path, headers, document.to_string(), Repeat::Read).await?;
         serde_json::from_slice(&answer.body).map_err(|error| format!("the answer is not JSON: {error}"))
     }
 }
@@ -108,12 +117,7 @@ impl Tools {
     async fn read(&self, Parameters(asked): Parameters<Read>) -> Told {
         self.within_budget(async {
             let document = json!({"get": [asked.key]});
-            let path = format!(
-                "{}/pipeline{}",
-                self.path(asked.keyspace.as_deref()),
-                reading(asked.read.as_deref())
-            );
-            let answer = self.post(path, &document).await?;
+            let answer = self.pipeline(asked.keyspace.as_deref(), asked.read.as_deref(), &document).await?;
             let read = &answer["steps"][0][0];
             let mut told = shown(read);
             told["hint"] = read["receipt"]["hint"].clone();
@@ -131,12 +135,7 @@ impl Tools {
     async fn read_many(&self, Parameters(asked): Parameters<ReadMany>) -> Told {
         self.within_budget(async {
             let document = json!({"get": asked.keys, "follow": asked.follow});
-            let path = format!(
-                "{}/pipeline{}",
-                self.path(asked.keyspace.as_deref()),
-                reading(asked.read.as_deref())
-            );
-            let answer = self.post(path, &document).await?;
+            let answer = self.pipeline(asked.keyspace.as_deref(), asked.read.as_deref(), &document).await?;
             let step = |step: &Value| -> Value {
                 step.as_array().into_iter().flatten().map(|read| without_nulls(shown(read))).collect()
             };
