@@ -1,11 +1,17 @@
 //! The cluster that a backup is restored into.
 
+use std::time::Duration;
+
 use backup::{End, KeyspaceContent, Kind, Section, Shard};
 use bytes::Bytes;
 use http::{HeaderValue, Method, header};
 use serde::Deserialize;
+use serde_json::Value;
 use server::config::KEYSPACE_DEFAULT;
-use tokio::task::JoinSet;
+use tokio::{
+    task::JoinSet,
+    time::{sleep, timeout},
+};
 use types::{Contract, ErrorCode, limits::RANGE_ITEMS_MAX};
 
 use super::{Known, foreign, keyspaces};
@@ -21,6 +27,9 @@ use crate::{
 
 /// Keys that are removed concurrently.
 const AT_ONCE: usize = 64;
+
+/// Time for the nodes to learn of a cluster version that was just raised.
+const LAG_PAUSE: Duration = Duration::from_secs(1);
 
 /// Attempts to wait for the leaders of a new keyspace. Each lasts as long as a request may.
 const LEADER_WAITS: u32 = 5;
@@ -115,23 +124,33 @@ impl Target {
 
     /// Fails if the cluster's version does not allow the contract or the restore of a keyspace.
     async fn check_version(&self, wanted: &[(&KeyspaceContent, &str)]) -> Result<(), Failure> {
-        let upgrade = upgrade::ask(&self.client, Method::GET, "/v1/upgrade").await?;
-        let version = upgrade["cluster_version"].as_u64().ok_or_else(foreign)?;
-        for (content, name) in wanted {
-            let needed = content.contract.cluster_version().max(content.contract.restore_version());
-            if u64::from(needed) > version {
-                let message = format!(
-                    "nothing was changed: keyspace {name} needs cluster version {needed}, and the cluster is at {version}"
-                );
-                let failure = Failure::error(message)
-                    .next("finalize the upgrade with `quorate upgrade finalize`, then restore again");
-                return Err(Failure {
-                    code: Some(ErrorCode::UnsupportedVersion.name().to_owned()),
-                    ..failure
-                });
+        let needs = wanted.iter().map(|(content, name)| {
+            (content.contract.cluster_version().max(content.contract.restore_version()), name)
+        });
+        let Some((needed, name)) = needs.max() else { return Ok(()) };
+        let version_in = |upgrade: &Value| upgrade["cluster_version"].as_u64().unwrap_or(0) as u32;
+        let mut version = version_in(&upgrade::ask(&self.client, Method::GET, "/v1/upgrade").await?);
+        if version < needed {
+            // A node that lags reports an old version. The version is never lowered, so the highest report counts.
+            sleep(LAG_PAUSE).await;
+            for endpoint in self.client.endpoints() {
+                let node = self.client.only(endpoint.clone());
+                if let Ok(Ok(upgrade)) =
+                    timeout(LAG_PAUSE, upgrade::ask(&node, Method::GET, "/v1/upgrade")).await
+                {
+                    version = version.max(version_in(&upgrade));
+                }
             }
         }
-        Ok(())
+        if version >= needed {
+            return Ok(());
+        }
+        let message = format!(
+            "nothing was changed: keyspace {name} needs cluster version {needed}, and the cluster is at {version}"
+        );
+        let failure = Failure::error(message)
+            .next("finalize the upgrade with `quorate upgrade finalize`, then restore again");
+        Err(Failure { code: Some(ErrorCode::UnsupportedVersion.name().to_owned()), ..failure })
     }
 
     /// Fails if the keyspace has streams. A keyspace without keys is created anew if its contract differs, which would

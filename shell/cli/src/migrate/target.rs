@@ -128,9 +128,10 @@ impl Target {
     /// # Errors
     /// If a side does not answer or rejects a request.
     pub async fn grant_all(&mut self) -> Result<(), Failure> {
-        let listed = self.source.lease().lease_leases(LeaseLeasesRequest {}).await;
-        let listed = listed.map_err(|refused| failed(SOURCE, &refused))?.into_inner().leases;
-        self.grant(&listed.iter().map(|lease| lease.id).collect()).await
+        let (wanted, existing) =
+            (leases_of(&self.source, SOURCE).await?, leases_of(&self.etcd, TARGET).await?);
+        self.granted = &wanted & &existing;
+        self.grant(&wanted).await
     }
 
     /// Grants the missing ones of these leases, with the IDs and times to live that they have in the source.
@@ -148,6 +149,12 @@ impl Target {
     pub fn leases(&self) -> usize {
         self.granted.len()
     }
+}
+
+async fn leases_of(side: &Etcd, name: &str) -> Result<BTreeSet<i64>, Failure> {
+    let listed =
+        side.lease().lease_leases(LeaseLeasesRequest {}).await.map_err(|refused| failed(name, &refused))?;
+    Ok(listed.into_inner().leases.iter().map(|lease| lease.id).collect())
 }
 
 /// Rejects a key or value that is too large for the keyspace. The message names the key; the rejection of a whole
