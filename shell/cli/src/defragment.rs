@@ -21,9 +21,14 @@ const WAIT: Duration = Duration::from_secs(660);
 /// If a node does not respond, or has no space for a shorter copy. All other nodes are still defragmented.
 pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     let client = connection.client()?;
-    let (endpoints, _) = ask_all(connection).await?;
+    let (endpoints, statuses) = ask_all(connection).await?;
     let (mut nodes, mut failed) = (Vec::new(), Vec::new());
-    for endpoint in endpoints {
+    for (endpoint, status) in endpoints.into_iter().zip(statuses) {
+        // A node that hangs would take the whole time limit.
+        if let Err(error) = status {
+            failed.push(error.to_string());
+            continue;
+        }
         let request = Request {
             method: http::Method::POST,
             path: "/v1/defragment".to_owned(),

@@ -241,6 +241,9 @@ impl Difference {
         let mut difference = Difference::default();
         for (name, contract) in &file.keyspaces {
             let wanted = contract.resolved(nodes.unwrap_or(1));
+            if existing.get(name.as_str()).is_none_or(|(_, existing)| *existing != wanted) {
+                check(name, &wanted, nodes)?;
+            }
             match existing.get(name.as_str()) {
                 None => difference.create.push((name.clone(), wanted)),
                 Some((_, existing)) if *existing == wanted => difference.unchanged += 1,
@@ -289,6 +292,20 @@ impl Difference {
         let (create, alter, refused) = (self.create.len(), self.alter.len(), self.refused.len());
         say!("{create} to create, {alter} to alter, {refused} refused, {} unchanged", self.unchanged);
     }
+}
+
+/// Rejects a name or contract that the cluster would reject, so that no part of an invalid file is applied.
+fn check(name: &str, contract: &Contract, nodes: Option<u32>) -> Result<(), Failure> {
+    let invalid = |reason: &str, next_step: String| Failure {
+        code: Some(types::ErrorCode::InvalidArgument.name().to_owned()),
+        ..Failure::error(format!("keyspace {name}: {reason}; nothing was applied")).next(next_step)
+    };
+    types::contract::check_name(name)
+        .map_err(|problem| invalid(&problem.message, problem.next_step.to_string()))?;
+    let checked = nodes.map_or(Ok(()), |nodes| contract.check(nodes));
+    checked.map_err(|refusal| {
+        invalid(&refusal.reason, format!("nearest valid contract: {}", refusal.changes.join(", ")))
+    })
 }
 
 /// Reads a contracts file and returns the contracts by keyspace.

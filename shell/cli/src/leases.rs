@@ -6,8 +6,9 @@ use types::LeaseId;
 
 use crate::{
     args::{Connection, Grant, LeaseCommand, Leases, OfLease},
-    client::{CallError, Client, Repeat, api::encode},
+    client::{Repeat, api::encode},
     failure::Failure,
+    keyspaces::contract_of,
     output::say,
 };
 
@@ -31,21 +32,14 @@ pub fn path(keyspace: &str, lease: Option<LeaseId>) -> String {
     lease.map_or(leases.clone(), |lease| format!("{leases}/{lease}"))
 }
 
-/// Grants a lease and returns the response.
-///
-/// # Errors
-/// See [`CallError`].
-pub async fn granted(client: &Client, keyspace: &str, body: Value) -> Result<Value, CallError> {
-    client.ask(Method::POST, path(keyspace, None), Some(body), Repeat::Once).await
-}
-
 async fn grant(args: &Grant, json: bool) -> Result<(), Failure> {
     let Connection { keyspace, .. } = &args.connection;
     let mut body = json!({"ttl_ms": args.ttl_ms, "beside": args.beside});
     if let Some(id) = args.id {
         body["id"] = json!(id);
     }
-    let answer = granted(&args.connection.client()?, keyspace, body).await?;
+    let answer =
+        args.connection.client()?.ask(Method::POST, path(keyspace, None), Some(body), Repeat::Once).await?;
     if json {
         say!("{answer}");
     } else {
@@ -93,19 +87,24 @@ async fn show(args: &OfLease, json: bool) -> Result<(), Failure> {
 async fn list(args: &Leases, json: bool) -> Result<(), Failure> {
     let client = args.connection.client()?;
     let mut leases: Vec<Value> = Vec::new();
-    let mut after = None;
-    loop {
-        let mut path = format!("{}?shard={}", path(&args.connection.keyspace, None), args.shard);
-        if let Some(after) = &after {
-            path += &format!("&after={after}");
+    let shards = match args.shard {
+        Some(shard) => shard..=shard,
+        None => {
+            let path = format!("/v1/keyspaces/{}", encode(args.connection.keyspace.as_bytes()));
+            let keyspace = client.ask(Method::GET, path, None, Repeat::Read).await?;
+            0..=contract_of(&keyspace["contract"])?.shards.saturating_sub(1)
         }
-        let mut page = client.ask(Method::GET, path, None, Repeat::Read).await?;
-        if let Value::Array(found) = page["leases"].take() {
-            leases.extend(found);
-        }
-        match page["next"].as_str() {
-            Some(next) => after = Some(next.to_owned()),
-            None => break,
+    };
+    for shard in shards {
+        let mut after = String::new();
+        loop {
+            let path = format!("{}?shard={shard}{after}", path(&args.connection.keyspace, None));
+            let mut page = client.ask(Method::GET, path, None, Repeat::Read).await?;
+            if let Value::Array(found) = page["leases"].take() {
+                leases.extend(found);
+            }
+            let Some(next) = page["next"].as_str() else { break };
+            after = format!("&after={next}");
         }
     }
     if json {

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use crate::{
     args::Connection,
     client::Request,
-    failure::{Exit, Failure},
+    failure::{Exit, Failure, note},
     output::say,
     status::ask_all,
 };
@@ -18,7 +18,7 @@ use crate::{
 pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     let client = connection.client()?;
     let (endpoints, _) = ask_all(connection).await?;
-    let (mut nodes, mut failed) = (Vec::new(), None);
+    let (mut nodes, mut failed) = (Vec::new(), Vec::new());
     for endpoint in endpoints {
         let request = Request {
             method: http::Method::GET,
@@ -32,17 +32,18 @@ pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
                 ledger["http"] = json!(endpoint.to_string());
                 nodes.push(ledger);
             }
-            Err(error) => failed = Some(format!("{endpoint}: {error}")),
+            Err(error) => failed.push(format!("{endpoint}: {error}")),
         }
     }
-    if let (true, Some(error)) = (nodes.is_empty(), failed) {
+    if let (true, Some(error)) = (nodes.is_empty(), failed.last()) {
         return Err(Failure::new(Exit::Unavailable, format!("no endpoint answers ({error})"))
             .next("see which nodes answer with `quorate status`"));
     }
     if json {
-        say!("{}", json!({ "nodes": nodes }));
+        say!("{}", json!({ "nodes": nodes, "unanswered": failed }));
     } else {
         say!("{}", table(&nodes));
+        failed.iter().for_each(|error| note(&format!("the calls of one node are missing ({error})"), None));
     }
     Ok(())
 }

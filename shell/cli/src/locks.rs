@@ -12,7 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tokio::{
     process::{Child, Command},
-    signal::unix::{SignalKind, signal},
+    signal::unix::{self, SignalKind, signal},
     sync::watch,
     time::Instant,
 };
@@ -20,9 +20,9 @@ use types::LeaseId;
 
 use crate::{
     args::{Campaign, Connection, ElectionCommand, Lock, Observe, Proclaim, Resign, Running, bytes_of},
-    client::{Client, Repeat, api::encode},
+    client::{AttemptError, Client, Repeat, api::encode},
     failure::{Exit, Failure},
-    leases::{granted, path, text},
+    leases::{path, text},
     output::say,
 };
 
@@ -34,6 +34,8 @@ const DRIFT_MARGIN: u32 = 50;
 /// Time of one request that waits for the lock, in milliseconds: the longest that a node allows. The place in the
 /// queue is kept between requests.
 const WAIT_MS: u64 = 55_000;
+/// Longest wait of a request for the lock until a node has responded, in milliseconds.
+const FIRST_WAIT_MS: u64 = 3_000;
 /// Exit code when the lock was lost although the command reported success.
 const LOST: u8 = 6;
 /// Added to the number of the signal that ended the command, as shells do.
@@ -81,7 +83,8 @@ async fn run(held: Held, running: &Running, connection: &Connection, json: bool)
     let client = connection.client()?;
     let body = json!({"ttl_ms": running.ttl_ms, "beside": String::from_utf8_lossy(&held.name)});
     let sent = Instant::now();
-    let lease = granted(&client, &connection.keyspace, body).await?;
+    // A repeated request may grant a second lease, which expires unused.
+    let lease = client.ask(Method::POST, path(&connection.keyspace, None), Some(body), Repeat::Keyed).await?;
     let id: LeaseId = text(&lease["id"])
         .parse()
         .map_err(|_| Failure::error("the response has no lease").next("use nodes of the same release"))?;
@@ -114,7 +117,11 @@ async fn hold(
     mut lost: watch::Receiver<bool>,
     json: bool,
 ) -> Result<i32, Failure> {
+    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    // After a signal, the caller revokes the lease, which frees its place in the queue.
     let acquired = tokio::select! {
+        _ = interrupt.recv() => return Ok(SIGNALLED + Signal::INT.as_raw()),
+        _ = terminate.recv() => return Ok(SIGNALLED + Signal::TERM.as_raw()),
         acquired = acquire(held, lease, running, connection) => acquired?,
         () = until_lost(&mut lost) => return Err(lost_while_waiting()),
     };
@@ -133,7 +140,7 @@ async fn hold(
         Failure::error(format!("cannot run {}: {error}", program.to_string_lossy()))
             .next("name a command after `--`")
     })?;
-    watch_command(child, running, lost).await
+    watch_command(child, running, lost, terminate).await
 }
 
 /// Requests the lock under one lease until it is held or the time is up.
@@ -148,12 +155,14 @@ async fn acquire(
     if let Some(value) = &held.value {
         body["value"] = json!(value);
     }
+    // The first wait is short, so that a node that hangs costs little.
+    let (mut patience_ms, mut first_endpoint) = (FIRST_WAIT_MS, 0);
     loop {
         let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
         // With no time left to wait, one request without waiting is still sent.
-        let wait = left.map_or(WAIT_MS, |left| (left.as_millis() as u64).min(WAIT_MS));
+        let wait = left.map_or(patience_ms, |left| (left.as_millis() as u64).min(patience_ms));
         let timeout = Duration::from_millis(wait).max(connection.timeout().min(Duration::from_secs(1)));
-        let client = connection.client_within(timeout)?;
+        let client = connection.client_within(timeout)?.beginning_at(first_endpoint);
         let path = held.path(&connection.keyspace);
         // Repeating the request under the same lease has no further effect.
         match client.ask(Method::POST, path, Some(body.clone()), Repeat::Once).await {
@@ -165,6 +174,10 @@ async fn acquire(
                     failure.message = format!("the lock was not acquired in time: {}", failure.message);
                     return Err(failure);
                 }
+                match error.error {
+                    AttemptError::TimedOut => first_endpoint += 1,
+                    _ => patience_ms = WAIT_MS,
+                }
                 tokio::time::sleep(Duration::from_millis(fastrand::u64(50..250))).await;
             }
             Err(error) => return Err(error.into()),
@@ -173,17 +186,17 @@ async fn acquire(
 }
 
 /// Waits for the command's end, or ends the command once the lock is lost. Returns the exit code.
+///
+/// Ctrl-C stays caught and is ignored: a terminal sends it to the command as well, and the command decides what to do.
 async fn watch_command(
     mut child: Child,
     running: &Running,
     mut lost: watch::Receiver<bool>,
+    mut terminate: unix::Signal,
 ) -> Result<i32, Failure> {
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     loop {
         tokio::select! {
             status = child.wait() => return Ok(code(status?)),
-            // A terminal sends Ctrl-C to the command as well, and the command decides what to do.
-            _ = interrupt.recv() => {}
             _ = terminate.recv() => send(&child, Signal::TERM),
             () = until_lost(&mut lost) => break,
         }

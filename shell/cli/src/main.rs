@@ -62,6 +62,11 @@ fn main() -> ExitCode {
         return runtime.block_on(erased(chaos::run(args.command, json)));
     }
     match runtime.block_on(erased(run(cli))) {
+        Ok(()) if output::is_incomplete() => {
+            Failure::error("the command succeeded, and any change was applied, but its output is incomplete")
+                .next("free space for the output, and do not repeat a change")
+                .report(json)
+        }
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(json),
     }

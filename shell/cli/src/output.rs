@@ -3,7 +3,10 @@
 use std::{
     fmt::Arguments,
     io::{ErrorKind, Write},
+    sync::atomic::{AtomicBool, Ordering},
 };
+
+static IS_INCOMPLETE: AtomicBool = AtomicBool::new(false);
 
 /// Prints a line, with colours only on a terminal. A closed pipe (`| head`) is no failure: a cluster started by
 /// `quorate dev` must not end because its events are no longer read.
@@ -11,10 +14,16 @@ pub fn line(text: Arguments<'_>) {
     let mut out = anstream::stdout().lock();
     match writeln!(out, "{text}").and_then(|()| out.flush()) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            eprintln!("cannot write to standard output: {error}")
+            IS_INCOMPLETE.store(true, Ordering::Relaxed);
+            eprintln!("cannot write to standard output: {error}");
         }
         _ => {}
     }
+}
+
+/// Whether [`line()`] lost a line.
+pub fn is_incomplete() -> bool {
+    IS_INCOMPLETE.load(Ordering::Relaxed)
 }
 
 /// Works like `println!`, but prints through [`line()`].

@@ -80,9 +80,9 @@ pub struct OfLease {
 /// `quorate lease list`.
 #[derive(Clone, Debug, Args)]
 pub struct Leases {
-    /// The shard
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    pub shard: u32,
+    /// Only this shard [default: all]
+    #[arg(long, value_name = "N")]
+    pub shard: Option<u32>,
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,
@@ -114,11 +114,13 @@ Examples:
   quorate lock job -- sh -c 'quorate put report done'   the write carries the fence
 
 The environment of the command has QUORATE_LOCK, QUORATE_FENCING_TOKEN and QUORATE_FENCE (NAME:TOKEN). `quorate put` and
-the other writes use this fence, so writes after the loss of the lock are rejected with FENCED. If the lease is lost, the
+other writes use this fence, so writes after the loss of the lock are rejected with FENCED. If the lease is lost, the
 command is ended; the exit code is then 6 if the command reported success. Otherwise the exit code is the command's own,
 128 plus the signal's number if a signal ended it, or 5 if the lock was not acquired in time.
 Only fenced writes are safe, because a paused process does not notice the loss of its lock.
-A fence is valid only in the lock's keyspace: if you give --keyspace here, give it to the command's writes too.")]
+A fence is valid only in the lock's keyspace: if you give --keyspace here, give it to the command's writes too.
+Only commands with the option --fence use it; `import`, `restore` and `lease`, for example, do not. Signals go only to
+the command's own process, so a shell script must pass them on to its children.")]
 pub struct Lock {
     /// The lock
     #[arg(allow_negative_numbers = true)]

@@ -7,12 +7,12 @@ use std::{
     time::Duration,
 };
 
-use doors::etcd::pb::etcdserverpb::AuthenticateRequest;
+use doors::etcd::pb::etcdserverpb::{AuthenticateRequest, StatusRequest};
 use etcd_rpc::etcdserverpb::{
     auth_client::AuthClient, kv_client::KvClient, lease_client::LeaseClient,
     maintenance_client::MaintenanceClient, watch_client::WatchClient,
 };
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tonic::{
     Code, Request, Status,
     metadata::AsciiMetadataValue,
@@ -80,12 +80,13 @@ impl Etcd {
     pub async fn connect(endpoints: &[String], access: Access<'_>, what: &str) -> Result<Etcd, Failure> {
         let tls = access.authority.map(|authority| Tls::new(authority, access.identity)).transpose()?;
         let mut last = None;
-        for endpoint in endpoints {
+        for (place, endpoint) in endpoints.iter().enumerate() {
             let connecting = parse(endpoint, tls.is_some())?
                 .connect_timeout(CONNECT_TIMEOUT)
                 .http2_keep_alive_interval(PING_EVERY)
                 .keep_alive_while_idle(true);
             match open(connecting, tls.clone()).await {
+                Ok(channel) if place + 1 < endpoints.len() && hangs(&channel).await => {}
                 Ok(channel) => {
                     let token = log_in(&channel, access.user, what).await?;
                     return Ok(Etcd { channel, token });
@@ -119,6 +120,11 @@ impl Etcd {
     pub fn maintenance(&self) -> MaintenanceClient<Service> {
         MaintenanceClient::with_interceptor(self.channel.clone(), self.token.clone())
     }
+}
+
+/// Whether a server accepted the connection, but does not respond. A rejection is a response.
+async fn hangs(channel: &Channel) -> bool {
+    timeout(CONNECT_TIMEOUT, MaintenanceClient::new(channel.clone()).status(StatusRequest {})).await.is_err()
 }
 
 fn parse(endpoint: &str, tls: bool) -> Result<Endpoint, Failure> {

@@ -101,6 +101,13 @@ impl Client {
         Client::new(self.transport.clone(), vec![endpoint], self.timeout)
     }
 
+    /// A client that tries the endpoints from this position on, and then the earlier ones. It shares connections.
+    pub fn beginning_at(&self, place: usize) -> Client {
+        let mut endpoints = self.endpoints.to_vec();
+        endpoints.rotate_left(place % self.endpoints.len());
+        Client::new(self.transport.clone(), endpoints, self.timeout)
+    }
+
     /// Number of retries of all calls so far.
     pub fn retries(&self) -> u64 {
         self.library.counters().retries

@@ -1,6 +1,6 @@
 //! Three nodes that can be killed and started again, and commands that use them.
 
-use std::{fs, process::Stdio, time::Duration};
+use std::{fs, path::PathBuf, process::Stdio, time::Duration};
 
 use serde_json::Value;
 use server::{
@@ -69,7 +69,13 @@ impl Cluster {
 
     /// Writes a file into the directory in which commands run.
     pub fn write(&self, name: &str, content: &str) {
-        fs::write(self.directory.path().join(name), content).unwrap();
+        fs::create_dir_all(self.path(name).parent().unwrap()).unwrap();
+        fs::write(self.path(name), content).unwrap();
+    }
+
+    /// The path of a file in the directory in which commands run.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.directory.path().join(name)
     }
 
     /// Runs a command, checks its exit code, and returns its standard output followed by its standard error.
@@ -91,7 +97,8 @@ impl Cluster {
         }
     }
 
-    async fn output(&self, line: &str) -> (Option<i32>, String) {
+    /// Runs a command, and returns its exit code and its output.
+    pub async fn output(&self, line: &str) -> (Option<i32>, String) {
         let mut command = self.binary(line);
         if !line.contains("--timeout-ms") {
             command.args(["--timeout-ms", "30000"]);
@@ -102,7 +109,8 @@ impl Cluster {
         (output.status.code(), text)
     }
 
-    fn binary(&self, line: &str) -> Command {
+    /// A command that is not started yet.
+    pub fn binary(&self, line: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
         command
             .args(line.split(' '))

@@ -1,6 +1,6 @@
 //! Commands on keyspaces that differ from `default`, or that do not exist.
 
-use std::time::Duration;
+use std::{fs, net::TcpListener, process::Stdio, time::Duration};
 
 use crate::cluster::Cluster;
 
@@ -13,6 +13,13 @@ async fn commands_respect_the_kind_of_keyspace() {
     an_export_warns_of_typed_values(&cluster).await;
     a_benchmark_deletes_keys_that_cannot_be_listed(&cluster).await;
     a_missing_keyspace_is_reported(&cluster).await;
+    an_invalid_file_is_not_applied_in_part(&cluster).await;
+    leases_of_all_shards_are_listed(&cluster).await;
+    a_failed_import_or_export_keeps_the_older_data(&cluster).await;
+    a_lost_output_is_a_failure(&cluster).await;
+    let fenced = cluster.json(4, "compact --revision 1 --fence none:1").await;
+    assert_eq!(fenced["error"]["code"], "FENCED");
+    commands_pass_a_node_that_hangs(&cluster).await;
     a_plan_counts_a_lost_majority(&mut cluster).await;
 }
 
@@ -76,12 +83,76 @@ async fn a_missing_keyspace_is_reported(cluster: &Cluster) {
     cluster.run(1, "restore all.qbk --keyspace none --dry-run").await;
 }
 
+async fn an_invalid_file_is_not_applied_in_part(cluster: &Cluster) {
+    for invalid in ["[keyspaces.b]\nreplicas = 7", "[keyspaces.'b b']"] {
+        cluster.write("half.toml", &format!("[keyspaces.a]\n{invalid}\n"));
+        for line in ["apply half.toml --dry-run", "apply half.toml"] {
+            assert!(cluster.run(1, line).await.contains("nothing was applied"));
+        }
+    }
+    assert!(!cluster.run(0, "keyspace list --json").await.contains("\"name\":\"a\""));
+}
+
+async fn leases_of_all_shards_are_listed(cluster: &Cluster) {
+    for beside in ["a", "b", "c", "d"] {
+        cluster.run(0, &format!("lease grant --ttl-ms 600000 --keyspace wide --beside {beside}")).await;
+    }
+    let count = async |line: &str| cluster.json(0, line).await["leases"].as_array().unwrap().len();
+    assert_eq!(count("lease list --keyspace wide").await, 4);
+    assert!(count("lease list --keyspace wide --shard 0").await < 4);
+}
+
+async fn a_failed_import_or_export_keeps_the_older_data(cluster: &Cluster) {
+    create(cluster, "small", "--quota-bytes 1500000").await;
+    cluster.run(0, "put file/below kept --keyspace small").await;
+    cluster.write("in/file", &"x".repeat(4_000_000));
+    assert!(cluster.run(1, "import in --keyspace small").await.contains("QUOTA_EXCEEDED"));
+    assert_eq!(cluster.run(0, "get file/below --keyspace small").await.trim(), "kept");
+    // The export refuses the part that was imported.
+    assert!(cluster.run(1, "export out --keyspace small").await.contains("not exported: file"));
+
+    cluster.write("in/file", "old");
+    cluster.run(0, "import in --keyspace small").await;
+    cluster.run(3, "get file/below --keyspace small").await;
+    cluster.run(0, "export good --keyspace small").await;
+    cluster.write("in/file", &"x".repeat(4_000_000));
+    cluster.run(1, "import in --keyspace small").await;
+    cluster.run(1, "export good --keyspace small --force").await;
+    assert_eq!(fs::read_to_string(cluster.path("good/file")).unwrap(), "old");
+    assert_eq!(fs::read_dir(cluster.path("good")).unwrap().count(), 1);
+}
+
+async fn a_lost_output_is_a_failure(cluster: &Cluster) {
+    let mut command = cluster.binary(&format!("get kept --json --endpoints {}", cluster.endpoints.join(",")));
+    let full = fs::File::options().write(true).open("/dev/full").unwrap();
+    let output =
+        command.stdout(full).stderr(Stdio::piped()).spawn().unwrap().wait_with_output().await.unwrap();
+    assert_eq!(output.status.code(), Some(1));
+    assert!(String::from_utf8(output.stderr).unwrap().contains("output is incomplete"));
+}
+
+async fn commands_pass_a_node_that_hangs(cluster: &Cluster) {
+    let hanging = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoints =
+        format!("--endpoints http://{},{}", hanging.local_addr().unwrap(), cluster.endpoints.join(","));
+    assert!(
+        cluster
+            .run(0, &format!("lock job {endpoints} --timeout-ms 30000 -- echo held"))
+            .await
+            .contains("held")
+    );
+    let ledger = cluster.json(0, &format!("ledger {endpoints} --timeout-ms 2000")).await;
+    assert!(ledger["unanswered"][0].as_str().unwrap().contains(&hanging.local_addr().unwrap().to_string()));
+}
+
 async fn a_plan_counts_a_lost_majority(cluster: &mut Cluster) {
     cluster.kill(&[0, 1]).await;
     cluster.write("contracts.toml", "[keyspaces.default]\n");
     let plan = "plan --contracts contracts.toml --timeout-ms 2000 --json";
     let counted = async {
-        cluster.until("status --json --timeout-ms 2000", "\"role\":\"candidate\"").await;
+        while cluster.output("status --json --timeout-ms 2000").await.1.contains("\"role\":\"leader\"") {
+            tokio::task::yield_now().await;
+        }
         cluster.until(plan, "\"lost\":[0,1]").await;
     };
     tokio::time::timeout(Duration::from_secs(60), counted).await.expect("the plan counts both nodes as lost");
