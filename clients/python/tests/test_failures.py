@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 from cluster import Cluster
 
-from quorate import Client, DeadlineExceededError, Keyspace, QuorateError, UnavailableError, txn
+from quorate import Client, ConflictError, DeadlineExceededError, Keyspace, QuorateError, UnavailableError, txn
 
 PAYERS, CHARGES = 4, 60
 
@@ -117,6 +117,36 @@ def test_a_write_whose_answer_was_lost_happens_once(cluster: Cluster, keyspace: 
     relay.close()
     assert keyspace.get("n").text == "5"
     assert keyspace.get("early").text == "x", "unknown it was, and it did happen"
+
+
+def test_a_conflict_with_the_calls_own_write_has_an_unknown_outcome(cluster: Cluster, keyspace: Keyspace) -> None:
+    relay = Relay(cluster.base, lose=1)
+    with Client(relay.endpoint) as client, pytest.raises(ConflictError) as conflict:
+        client.keyspace(keyspace.name, resend="always").put("seat", "ann", if_revision=0)
+    relay.close()
+    assert (conflict.value.applied, keyspace.get("seat").text) == ("unknown", "ann")
+
+
+def test_a_lost_change_of_a_stream_is_repeated_with_its_key(keyspace: Keyspace) -> None:
+    stream = keyspace.stream("orders")
+    stream.create({})
+    assert [stream.delete(idempotency_key="drop").deduplicated for _ in range(2)] == [False, True]
+
+
+def test_a_watch_tries_every_node_before_it_gives_up(cluster: Cluster, keyspace: Keyspace) -> None:
+    written, relay = keyspace.put("k", "v"), Relay(cluster.base, lose=1)
+    with Client([relay.endpoint, relay.endpoint]) as client:
+        watch = client.keyspace(keyspace.name).watch("k", from_revision=written.revision, patience_s=0)
+        assert next(iter(watch)).revision == written.revision
+    relay.close()
+
+
+def test_a_prefix_is_watched_by_shard(client: Client) -> None:
+    client.create_keyspace("two_shards", {"shards": 2})
+    wide = client.keyspace("two_shards")
+    wide.put_many({f"k{number}": "v" for number in range(16)})
+    first = [next(iter(wide.watch(prefix="k", shard=shard, from_revision=1))) for shard in (0, 1)]
+    assert first[0].events[0].key != first[1].events[0].key
 
 
 def test_a_node_that_stands_still_costs_one_attempt(

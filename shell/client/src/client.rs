@@ -25,9 +25,7 @@ use crate::{
 };
 
 const SESSION_HEADER: HeaderName = HeaderName::from_static("quorate-session");
-const IDEMPOTENCY_HEADER: &str = "idempotency-key";
 const TRACE_HEADER: HeaderName = HeaderName::from_static("traceparent");
-
 const ZONE_HEADER: HeaderName = HeaderName::from_static("quorate-zone");
 
 /// Headers of one request, besides those that all attempts share.
@@ -233,23 +231,13 @@ impl Client {
         let class = if repeat == Repeat::Read { Class::Read } else { Class::Write };
         let mut outgoing = Outgoing::new("", class, request.method.clone(), String::new());
         outgoing.repeatable = repeat == Repeat::Keyed;
-        let maybe_applied = AtomicBool::new(false);
-        let send = |attempt: Attempt, _: Headers| {
-            let maybe_applied = &maybe_applied;
-            async move {
-                let endpoint = &self.shared.endpoints[attempt.node];
-                let sent = self.shared.transport.send(endpoint, request, attempt.wait).await;
-                if sent.as_ref().is_err_and(AttemptError::may_have_applied) {
-                    maybe_applied.store(true, Ordering::Relaxed);
-                }
-                sent.map(|reply| (reply, attempt.number))
-            }
+        outgoing.headers.clone_from(&request.headers);
+        let send = |attempt: Attempt, _: Headers| async move {
+            let endpoint = &self.shared.endpoints[attempt.node];
+            let sent = self.shared.transport.send(endpoint, request, attempt.wait).await;
+            sent.map(|reply| (reply, attempt.number))
         };
-        let sent = self.drive(&outgoing, send).await;
-        // Only with an idempotency key does the last response also decide about the earlier attempts.
-        let is_keyed = request.headers.iter().any(|(name, _)| name == IDEMPOTENCY_HEADER);
-        let may_be = repeat != Repeat::Read && !is_keyed && maybe_applied.load(Ordering::Relaxed);
-        sent.map_err(|error| if may_be { error.maybe_applied() } else { error })
+        self.drive(&outgoing, send).await
     }
 
     /// The session token of this client: a record of everything it has seen. Send its text to another service with
@@ -375,7 +363,7 @@ impl Client {
         let mut running = Running::begin(&self.shared, room, outgoing);
         let trace = self.trace();
         let mut attempts = FuturesUnordered::new();
-        let mut queued = false;
+        let (mut queued, mut maybe_applied) = (false, false);
         loop {
             let step = running.poll();
             if std::mem::replace(&mut queued, matches!(step, Step::Queue(_))) && !queued {
@@ -394,7 +382,10 @@ impl Client {
                         ending.error = Some(self.error_of(node, AttemptError::TimedOut));
                     }
                     let error = Error::of_ending(ending, outgoing.idempotency_key.as_deref());
-                    let error = error.in_trace(trace.trace_id());
+                    // Only with an idempotency key does the last response also decide about the earlier attempts.
+                    let is_open = maybe_applied && outgoing.repeat() != Repeat::Read && !outgoing.is_keyed();
+                    let error =
+                        if is_open { error.maybe_applied() } else { error }.in_trace(trace.trace_id());
                     tracing::debug!(target: "quorate", trace = trace.trace_id(), %error, "a call failed");
                     return Err(error);
                 }
@@ -406,7 +397,10 @@ impl Client {
                         running.on_answer(attempt);
                         return Ok(answer);
                     }
-                    Err(error) => running.on_failure(attempt, error),
+                    Err(error) => {
+                        maybe_applied |= error.may_have_applied();
+                        running.on_failure(attempt, error);
+                    }
                 },
                 () = tokio::time::sleep_until(self.shared.began + until) => {}
                 () = room.left.notified(), if queued => {}

@@ -8,6 +8,8 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
 use crate::{Applied, policy::Repeat, wire::Request};
 
+const IDEMPOTENCY_HEADER: HeaderName = HeaderName::from_static("idempotency-key");
+
 /// Characters that are encoded: all but the unreserved ones of RFC 3986, so that a key is always one path segment.
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
@@ -104,6 +106,11 @@ impl Outgoing {
         }
     }
 
+    /// Whether the request has an idempotency key, which the caller may have put among the headers.
+    pub fn is_keyed(&self) -> bool {
+        self.idempotency_key.is_some() || self.headers.iter().any(|(name, _)| name == IDEMPOTENCY_HEADER)
+    }
+
     /// Path and query.
     pub fn address(&self) -> String {
         let query: Vec<String> = self.query.iter().map(|(name, value)| format!("{name}={value}")).collect();
@@ -115,11 +122,7 @@ impl Outgoing {
         if let Some(key) = &self.idempotency_key {
             let quoted = format!("\"{}\"", key.replace('\\', "\\\\").replace('"', "\\\""));
             // An invalid idempotency key was rejected earlier: see `WriteCall::idempotency_key`.
-            headers.extend(
-                HeaderValue::try_from(quoted)
-                    .ok()
-                    .map(|value| (HeaderName::from_static("idempotency-key"), value)),
-            );
+            headers.extend(HeaderValue::try_from(quoted).ok().map(|value| (IDEMPOTENCY_HEADER, value)));
         }
         Request { method: self.method.clone(), path: self.address(), headers, body: self.body.clone() }
     }

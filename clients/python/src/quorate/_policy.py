@@ -164,7 +164,7 @@ class Call:
 
     def _learn(self, problem: Problem) -> None:
         if self.changes:
-            self.outcome = outcome_after(self.outcome, problem)
+            self.outcome = outcome_after(self.outcome, problem, self.idempotency_key)
 
     def _final(self, problem: Problem) -> QuorateError:
         told = replace(problem, applied=self.outcome, attempts=self.attempts, idempotency_key=self.idempotency_key)
@@ -198,12 +198,12 @@ class LeaseClock:
         return max(0.0, self.lives_until - now)
 
 
-def outcome_after(earlier: Applied, problem: Problem) -> Applied:
+def outcome_after(earlier: Applied, problem: Problem, idempotency_key: str | None) -> Applied:
     """Returns whether any attempt applied a change, given the earlier attempts and the latest error."""
     # An error with a receipt was decided in the keyspace's order, after all earlier attempts with the same key.
     # A degraded node does not know whether the majority has applied such an attempt.
     ordered = problem.receipt is not None and problem.receipt.degraded is None
     decided = ordered or problem.code == "IDEMPOTENCY_KEY_REUSED"
-    if decided and problem.applied == "not_applied":
+    if decided and idempotency_key is not None and problem.applied == "not_applied":
         return "not_applied"
     return problem.applied if problem.applied == "applied" or earlier == "not_applied" else earlier

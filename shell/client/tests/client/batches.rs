@@ -1,4 +1,4 @@
-//! Outcomes of batched writes that take several attempts, against a scripted node.
+//! Outcomes of writes and batches that take several attempts, against a scripted node.
 
 use std::sync::{
     Arc,
@@ -11,7 +11,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::post,
 };
-use quorate::{Applied, Client, Settings, policy::GatherSettings};
+use quorate::{Applied, Client, Code, Settings, policy::GatherSettings};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
@@ -59,4 +59,20 @@ async fn a_later_rejection_does_not_settle_an_earlier_attempt() {
         );
         assert_eq!(outcomes(first, "not_applied").await, [Applied::NotApplied; 3]);
     }
+}
+
+#[tokio::test]
+async fn without_an_idempotency_key_a_conflict_does_not_settle_an_earlier_attempt() {
+    let repeated = Arc::new(AtomicBool::new(false));
+    let answer = move || async move {
+        whole(&match repeated.swap(true, Ordering::Relaxed) {
+            true => json!({"code": "CONFLICT", "applied": "not_applied", "receipt": {}}),
+            false => json!({"code": "NO_QUORUM", "applied": "unknown"}),
+        })
+    };
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let client = Client::new([format!("http://{}", listener.local_addr().unwrap())]).unwrap();
+    tokio::spawn(axum::serve(listener, Router::new().fallback(answer)).into_future());
+    let error = client.create_keyspace("orders", [("values", "set")]).await.unwrap_err();
+    assert_eq!((error.code(), error.applied()), (Code::Conflict, Applied::Unknown));
 }

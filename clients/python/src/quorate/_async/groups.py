@@ -34,7 +34,9 @@ class AsyncGroup:
         )
         return await self.keyspace.client.call(request)
 
-    async def set_offsets(self, stream: str, offsets: Mapping[int, int], *, backwards: bool = False) -> Receipt:
+    async def set_offsets(
+        self, stream: str, offsets: Mapping[int, int], *, backwards: bool = False, idempotency_key: str | None = None
+    ) -> Receipt:
         """Sets the next offset of each given partition, and ends its lease. Only `backwards` allows lower offsets."""
         listed = [{"stream": stream, "partition": partition, "next": offset} for partition, offset in offsets.items()]
         request = Request(
@@ -45,10 +47,11 @@ class AsyncGroup:
             body=as_json({"offsets": listed, "backwards": backwards}),
             changes=True,
             keyed=True,
+            idempotency_key=idempotency_key,
         )
         return await self.keyspace.client.call(request)
 
-    async def delete(self) -> Receipt:
+    async def delete(self, *, idempotency_key: str | None = None) -> Receipt:
         """Deletes the group with its committed offsets."""
         request = Request(
             "DELETE",
@@ -57,6 +60,7 @@ class AsyncGroup:
             headers=self.keyspace.write_headers(),
             changes=True,
             keyed=True,
+            idempotency_key=idempotency_key,
         )
         return await self.keyspace.client.call(request)
 
@@ -110,6 +114,7 @@ class AsyncConsumer:
         *,
         when: Sequence[txn.Compare] = (),
         then: Sequence[txn.Operation] = (),
+        idempotency_key: str | None = None,
         deadline_s: float | None = None,
     ) -> Transacted:
         """Applies `then` and commits the records in one transaction, so that their effect happens exactly once.
@@ -121,6 +126,7 @@ class AsyncConsumer:
         return await self.group.keyspace.transact(
             when=[*when, txn.committed_offset(*at, delivery.committed)],
             then=[*then, txn.commit_offset(*at, delivery.next)],
+            idempotency_key=idempotency_key,
             deadline_s=deadline_s,
         )
 

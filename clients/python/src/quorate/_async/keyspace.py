@@ -116,7 +116,8 @@ class AsyncKeyspace:
     ) -> tuple[Written | QuorateError, ...]:
         """Sets up to 128 keys in one round trip, each independently. Each result has the place of its key.
 
-        `transact` sets all keys or none.
+        If the call raises an error with an unknown outcome, repeating it may write a key twice. `transact` sets all
+        keys or none, and can be repeated with its idempotency key.
         """
         fence = {name: value for name, value in self.write_headers().items() if value is not None}
         once_keys = [str(uuid.uuid4()) if self.resend == "keyed" else None for _ in values]
@@ -263,11 +264,16 @@ class AsyncKeyspace:
         key: Bytes | None = None,
         *,
         prefix: Bytes | None = None,
+        shard: int | None = None,
         from_revision: int | None = None,
         patience_s: float = 60.0,
     ) -> AsyncWatch:
-        """Watches a key, a prefix, or all keys. Every change arrives once and in order, even if the node fails."""
-        return AsyncWatch(self, {"key": key, "prefix": prefix}, from_revision, patience_s)
+        """Watches a key, a prefix, or all keys. Every change arrives once and in order, even if the node fails.
+
+        In a keyspace with several shards, a prefix needs `shard`. Without `from_revision`, the watch begins with the
+        iteration, and not with this call.
+        """
+        return AsyncWatch(self, {"key": key, "prefix": prefix, "shard": shard}, from_revision, patience_s)
 
     def lease(self, ttl_s: float = 10.0, *, keep_alive: bool = True, beside: str | None = None) -> AsyncLease:
         """Returns a lease, which a `with` block keeps alive and then revokes, together with the keys bound to it.
@@ -282,7 +288,10 @@ class AsyncKeyspace:
         return AsyncLock(self, name, ttl_s, wait_s)
 
     def counter(self, key: Bytes) -> AsyncCounter:
-        """Returns a counter, in a keyspace with `values = counter`, or a decimal number in a keyspace of registers."""
+        """Returns a counter, in a keyspace with `values = counter`.
+
+        In a keyspace of registers, `increment` changes a decimal number, which you read with the keyspace's `get`.
+        """
         return AsyncCounter(self, key)
 
     def set(self, key: Bytes) -> AsyncSet:
@@ -362,7 +371,8 @@ def _written_or_not(earlier: Applied, said: Mapping[str, Any], idempotency_key: 
     answer = part(said, idempotency_key)
     if answer.status >= 300:
         problem = answer.problem()
-        return error(replace(problem, applied=outcome_after(earlier, problem), idempotency_key=idempotency_key))
+        applied = outcome_after(earlier, problem, idempotency_key)
+        return error(replace(problem, applied=applied, idempotency_key=idempotency_key))
     return provisional_error(answer) or _written(answer)
 
 

@@ -56,7 +56,7 @@ class AsyncLease:
     ) -> None:
         await self.revoke(quietly=raised is not None)
 
-    async def grant(self) -> None:
+    async def grant(self, *, idempotency_key: str | None = None) -> None:
         """Grants the lease. A `with` block does this itself."""
         beside = {} if self._beside is None else {"beside": self._beside}
         request = Request(
@@ -67,6 +67,7 @@ class AsyncLease:
             body=as_json({"ttl_ms": round(self.ttl_s * 1000), **beside}),
             changes=True,
             keyed=True,
+            idempotency_key=idempotency_key,
         )
         sent_at = time.monotonic()
         granted = await self.keyspace.client.call(request)

@@ -59,7 +59,9 @@ class AsyncStream:
         """Returns the contract, and the offsets and size of each partition."""
         return await self.keyspace.client.call(Request("GET", self._path, _info, params={"read": read}))
 
-    async def alter(self, changes: Mapping[str, Any], *, if_version: int | None = None) -> StreamInfo:
+    async def alter(
+        self, changes: Mapping[str, Any], *, if_version: int | None = None, idempotency_key: str | None = None
+    ) -> StreamInfo:
         """Changes fields of the contract. With `if_version`, it does so only if the contract has that version."""
         request = Request(
             "PATCH",
@@ -69,10 +71,11 @@ class AsyncStream:
             body=as_json(dict(changes)),
             changes=True,
             keyed=True,
+            idempotency_key=idempotency_key,
         )
         return await self.keyspace.client.call(request)
 
-    async def delete(self, *, if_version: int | None = None) -> Receipt:
+    async def delete(self, *, if_version: int | None = None, idempotency_key: str | None = None) -> Receipt:
         """Deletes the stream with its records and committed offsets."""
         request = Request(
             "DELETE",
@@ -81,6 +84,7 @@ class AsyncStream:
             headers=self._condition(if_version),
             changes=True,
             keyed=True,
+            idempotency_key=idempotency_key,
         )
         return await self.keyspace.client.call(request)
 

@@ -38,7 +38,7 @@ class AsyncWatch:
     def __init__(
         self,
         keyspace: AsyncKeyspace,
-        keys: Mapping[str, Bytes | None],
+        keys: Mapping[str, Bytes | int | None],
         from_revision: int | None,
         patience_s: float,
     ) -> None:
@@ -123,7 +123,9 @@ async def _events(client: AsyncClient, url: Callable[[], str], patience_s: float
         except httpx.TransportError as failure:
             ended = lost(failure, client.endpoints[node], changes=False)
         failures, now = failures + 1, time.monotonic()
-        if ended.code not in TEMPORARY or now - heard_at > patience_s:
+        # One silent node can use up the patience, so every other node gets an attempt too.
+        is_hopeless = now - heard_at > patience_s and failures >= len(client.endpoints)
+        if ended.code not in TEMPORARY or is_hopeless:
             raise error(ended)
         client.rest_node(node, now + REST_S)
         await async_pause(client.pause_s(failures))

@@ -54,7 +54,7 @@ class Lease:
     ) -> None:
         self.revoke(quietly=raised is not None)
 
-    def grant(self) -> None:
+    def grant(self, *, idempotency_key: str | None = None) -> None:
         """Grants the lease. A `with` block does this itself."""
         beside = {} if self._beside is None else {"beside": self._beside}
         request = Request(
@@ -65,6 +65,7 @@ class Lease:
             body=as_json({"ttl_ms": round(self.ttl_s * 1000), **beside}),
             changes=True,
             keyed=True,
+            idempotency_key=idempotency_key,
         )
         sent_at = time.monotonic()
         granted = self.keyspace.client.call(request)

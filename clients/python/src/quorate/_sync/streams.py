@@ -59,7 +59,9 @@ class Stream:
         """Returns the contract, and the offsets and size of each partition."""
         return self.keyspace.client.call(Request("GET", self._path, _info, params={"read": read}))
 
-    def alter(self, changes: Mapping[str, Any], *, if_version: int | None = None) -> StreamInfo:
+    def alter(
+        self, changes: Mapping[str, Any], *, if_version: int | None = None, idempotency_key: str | None = None
+    ) -> StreamInfo:
         """Changes fields of the contract. With `if_version`, it does so only if the contract has that version."""
         request = Request(
             "PATCH",
@@ -69,10 +71,11 @@ class Stream:
             body=as_json(dict(changes)),
             changes=True,
             keyed=True,
+            idempotency_key=idempotency_key,
         )
         return self.keyspace.client.call(request)
 
-    def delete(self, *, if_version: int | None = None) -> Receipt:
+    def delete(self, *, if_version: int | None = None, idempotency_key: str | None = None) -> Receipt:
         """Deletes the stream with its records and committed offsets."""
         request = Request(
             "DELETE",
@@ -81,6 +84,7 @@ class Stream:
             headers=self._condition(if_version),
             changes=True,
             keyed=True,
+            idempotency_key=idempotency_key,
         )
         return self.keyspace.client.call(request)
 
