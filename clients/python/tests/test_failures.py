@@ -135,6 +135,8 @@ def test_a_lost_change_of_a_stream_is_repeated_with_its_key(keyspace: Keyspace) 
 
 def test_a_watch_tries_every_node_before_it_gives_up(cluster: Cluster, keyspace: Keyspace) -> None:
     written, relay = keyspace.put("k", "v"), Relay(cluster.base, lose=1)
+    with Client(f"http://127.0.0.1:{cluster.base}") as direct:
+        direct.keyspace(keyspace.name).get("k")
     with Client([relay.endpoint, relay.endpoint]) as client:
         watch = client.keyspace(keyspace.name).watch("k", from_revision=written.revision, patience_s=0)
         assert next(iter(watch)).revision == written.revision
@@ -144,7 +146,8 @@ def test_a_watch_tries_every_node_before_it_gives_up(cluster: Cluster, keyspace:
 def test_a_prefix_is_watched_by_shard(client: Client) -> None:
     client.create_keyspace("two_shards", {"shards": 2})
     wide = client.keyspace("two_shards")
-    wide.put_many({f"k{number}": "v" for number in range(16)})
+    for number in range(16):
+        wide.put(f"k{number}", "v")
     first = [next(iter(wide.watch(prefix="k", shard=shard, from_revision=1))) for shard in (0, 1)]
     assert first[0].events[0].key != first[1].events[0].key
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{
     args::Connection,
-    client::Request,
+    client::{Repeat, Request},
     failure::{Exit, Failure},
     output::{readable_bytes, say},
     status::ask_all,
@@ -21,11 +21,12 @@ const WAIT: Duration = Duration::from_secs(660);
 /// If a node does not respond, or has no space for a shorter copy. All other nodes are still defragmented.
 pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     let client = connection.client()?;
-    let (endpoints, statuses) = ask_all(connection).await?;
+    let (endpoints, _) = ask_all(connection).await?;
     let (mut nodes, mut failed) = (Vec::new(), Vec::new());
-    for (endpoint, status) in endpoints.into_iter().zip(statuses) {
+    for endpoint in endpoints {
         // A node that hangs would take the whole time limit.
-        if let Err(error) = status {
+        let node = client.only(endpoint.clone());
+        if let Err(error) = node.ask(http::Method::GET, "/v1/status".to_owned(), None, Repeat::Read).await {
             failed.push(error.to_string());
             continue;
         }

@@ -241,9 +241,6 @@ impl Difference {
         let mut difference = Difference::default();
         for (name, contract) in &file.keyspaces {
             let wanted = contract.resolved(nodes.unwrap_or(1));
-            if existing.get(name.as_str()).is_none_or(|(_, existing)| *existing != wanted) {
-                check(name, &wanted, nodes)?;
-            }
             match existing.get(name.as_str()) {
                 None => difference.create.push((name.clone(), wanted)),
                 Some((_, existing)) if *existing == wanted => difference.unchanged += 1,
@@ -258,6 +255,12 @@ impl Difference {
                     }
                 }
             }
+        }
+        if difference.refused.is_empty() {
+            let altered = difference.alter.iter().map(|(name, _, contract, _)| (name, contract));
+            let mut changed =
+                difference.create.iter().map(|(name, contract)| (name, contract)).chain(altered);
+            changed.try_for_each(|(name, contract)| check(name, contract, nodes))?;
         }
         Ok(difference)
     }
@@ -302,9 +305,13 @@ fn check(name: &str, contract: &Contract, nodes: Option<u32>) -> Result<(), Fail
     };
     types::contract::check_name(name)
         .map_err(|problem| invalid(&problem.message, problem.next_step.to_string()))?;
-    let checked = nodes.map_or(Ok(()), |nodes| contract.check(nodes));
-    checked.map_err(|refusal| {
+    let Some(nodes) = nodes else { return Ok(()) };
+    contract.check(nodes).map_err(|refusal| {
         invalid(&refusal.reason, format!("nearest valid contract: {}", refusal.changes.join(", ")))
+    })?;
+    let unsupported = contract.unsupported(nodes);
+    unsupported.map_or(Ok(()), |reason| {
+        Err(invalid(&reason.to_string(), format!("use {} = {}", reason.field, reason.works)))
     })
 }
 

@@ -117,10 +117,9 @@ async fn hold(
     mut lost: watch::Receiver<bool>,
     json: bool,
 ) -> Result<i32, Failure> {
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
-    // After a signal, the caller revokes the lease, which frees its place in the queue.
+    let mut terminate = signal(SignalKind::terminate())?;
+    // After the signal, the caller revokes the lease, which frees its place in the queue.
     let acquired = tokio::select! {
-        _ = interrupt.recv() => return Ok(SIGNALLED + Signal::INT.as_raw()),
         _ = terminate.recv() => return Ok(SIGNALLED + Signal::TERM.as_raw()),
         acquired = acquire(held, lease, running, connection) => acquired?,
         () = until_lost(&mut lost) => return Err(lost_while_waiting()),
@@ -186,17 +185,18 @@ async fn acquire(
 }
 
 /// Waits for the command's end, or ends the command once the lock is lost. Returns the exit code.
-///
-/// Ctrl-C stays caught and is ignored: a terminal sends it to the command as well, and the command decides what to do.
 async fn watch_command(
     mut child: Child,
     running: &Running,
     mut lost: watch::Receiver<bool>,
     mut terminate: unix::Signal,
 ) -> Result<i32, Failure> {
+    let mut interrupt = signal(SignalKind::interrupt())?;
     loop {
         tokio::select! {
             status = child.wait() => return Ok(code(status?)),
+            // A terminal sends Ctrl-C to the command as well, and the command decides what to do.
+            _ = interrupt.recv() => {}
             _ = terminate.recv() => send(&child, Signal::TERM),
             () = until_lost(&mut lost) => break,
         }

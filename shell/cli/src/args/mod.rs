@@ -121,7 +121,7 @@ Examples:
   quorate defragment
   quorate defragment --endpoints http://10.0.0.1:7400
 
-Every node does this automatically when a third of its state file is unused. Old versions of keys use
+Every node does this automatically when two thirds of its state file are unused. Old versions of keys use
 space until their history is compacted: see `quorate compact`.")]
     Defragment(StatusArgs),
     /// List writes that were acknowledged early and did not survive a failover.

@@ -6,7 +6,7 @@
 //! read is stored as it was read.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs::{File, OpenOptions},
     io::{self, Read},
     os::unix::{ffi::OsStrExt, fs::OpenOptionsExt},
@@ -56,6 +56,9 @@ struct Job {
     next: AtomicUsize,
     /// Keys left by older, split files. They are removed unless the import writes them anew.
     older_parts: BTreeMap<Vec<u8>, Vec<Piece>>,
+    /// Stored keys that contradict the tree, by path. They are removed once their replacement is written.
+    stale: BTreeMap<Vec<u8>, Vec<Piece>>,
+    removed: AtomicU64,
     retry_for: Duration,
     last_acknowledged: Mutex<Instant>,
     retries: AtomicU64,
@@ -114,6 +117,8 @@ pub async fn run(args: Import, json: bool) -> Result<(), Failure> {
         locations,
         next: AtomicUsize::new(0),
         older_parts: BTreeMap::new(),
+        stale: BTreeMap::new(),
+        removed: AtomicU64::new(0),
         retry_for: Duration::from_secs(args.retry_for_s),
         last_acknowledged: Mutex::new(Instant::now()),
         retries: AtomicU64::new(0),
@@ -123,7 +128,7 @@ pub async fn run(args: Import, json: bool) -> Result<(), Failure> {
         empty_directories: AtomicU64::new(0),
         refused: Mutex::new(refused),
     };
-    let stale = job.find_stale(&entries).await.map_err(|error| job.stalled(error))?;
+    job.find_stale(&entries).await.map_err(|error| job.stalled(error))?;
     job.paths = entries.into_iter().filter(|(_, kind)| *kind != Kind::Dir).collect();
     let job = Arc::new(job);
     let mut workers = JoinSet::new();
@@ -133,9 +138,9 @@ pub async fn run(args: Import, json: bool) -> Result<(), Failure> {
     while let Some(result) = workers.join_next().await {
         result.expect("a worker does not panic").map_err(|error| job.stalled(*error))?;
     }
-    let removed = job.remove_stale(stale).await.map_err(|error| job.stalled(error))?;
+    job.remove_displaced().await.map_err(|error| job.stalled(error))?;
     job.progress.finish();
-    job.summary(started.elapsed(), removed, json)
+    job.summary(started.elapsed(), json)
 }
 
 impl Job {
@@ -144,7 +149,10 @@ impl Job {
             let at = self.next.fetch_add(1, Ordering::Relaxed);
             let Some((path, kind)) = self.paths.get(at) else { return Ok(()) };
             match self.import(path, *kind).await {
-                Ok(()) => self.count(*kind),
+                Ok(()) => {
+                    self.remove_stale(path).await?;
+                    self.count(*kind);
+                }
                 Err(PathError::Refused(reason)) => self.refuse(path, reason),
                 Err(PathError::Fatal(error)) => return Err(error),
             }
@@ -274,19 +282,33 @@ impl Job {
         Err(PathError::Refused(format!("its key would have {bytes} bytes; the limit is {KEY_BYTES_MAX}")))
     }
 
-    /// Removes the keys that [`Job::find_stale`] found, unless their replacement was refused. Returns their number.
-    async fn remove_stale(&self, mut keys: Vec<Vec<u8>>) -> Result<u64, CallError> {
-        let refused = self.refused.lock().expect("not poisoned").iter().map(|one| one.path.clone()).collect();
-        keys.retain(|key| stale::is_replaced(&refused, &key[self.prefix.len()..]));
-        for key in &keys {
-            self.persist(|| self.keyspace.remove(key)).await?;
+    /// Removes the stale keys of one path.
+    async fn remove_stale(&self, path: &[u8]) -> Result<(), CallError> {
+        for piece in self.stale.get(path).into_iter().flatten() {
+            let key = keys::key(&self.prefix, path, *piece);
+            self.persist(|| self.keyspace.remove(&key)).await?;
+            self.removed.fetch_add(1, Ordering::Relaxed);
         }
-        Ok(keys.len() as u64)
+        Ok(())
     }
 
-    /// Returns the stored keys that contradict the tree, and notes the parts of older files.
-    async fn find_stale(&mut self, tree: &BTreeMap<Vec<u8>, Kind>) -> Result<Vec<Vec<u8>>, CallError> {
-        let (mut found, mut cursor) = (Vec::new(), None::<String>);
+    /// Removes the stale keys above and below the imported paths.
+    async fn remove_displaced(&self) -> Result<(), CallError> {
+        let mut imported: BTreeSet<&[u8]> = self.paths.iter().map(|(path, _)| &path[..]).collect();
+        for refused in self.refused.lock().expect("not poisoned").iter() {
+            imported.remove(&refused.path[..]);
+        }
+        for path in self.stale.keys() {
+            if !imported.contains(&path[..]) && stale::is_displaced(&imported, path) {
+                self.remove_stale(path).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes the stored keys that contradict the tree, and the parts of older files.
+    async fn find_stale(&mut self, tree: &BTreeMap<Vec<u8>, Kind>) -> Result<(), CallError> {
+        let mut cursor = None::<String>;
         loop {
             let request = PageRequest {
                 prefix: &self.prefix,
@@ -297,18 +319,17 @@ impl Job {
             let page = self.persist(|| self.keyspace.page(request)).await?;
             for item in page.items {
                 let Some(rest) = item.key.strip_prefix(&self.prefix[..]) else { continue };
-                match stale::judge(tree, rest) {
-                    Verdict::Keep => {}
-                    Verdict::Remove => found.push(item.key.to_vec()),
-                    Verdict::RemoveUnlessWritten => {
-                        let (path, piece) = keys::split(rest);
-                        self.older_parts.entry(path.to_vec()).or_default().push(piece);
-                    }
-                }
+                let noted = match stale::judge(tree, rest) {
+                    Verdict::Keep => continue,
+                    Verdict::Remove => &mut self.stale,
+                    Verdict::RemoveUnlessWritten => &mut self.older_parts,
+                };
+                let (path, piece) = keys::split(rest);
+                noted.entry(path.to_vec()).or_default().push(piece);
             }
             cursor = page.next;
             if cursor.is_none() {
-                return Ok(found);
+                return Ok(());
             }
         }
     }
@@ -333,7 +354,8 @@ impl Job {
         failure.next("see `quorate status`; then run the same import again: it replaces existing files")
     }
 
-    fn summary(&self, elapsed: Duration, removed: u64, json: bool) -> Result<(), Failure> {
+    fn summary(&self, elapsed: Duration, json: bool) -> Result<(), Failure> {
+        let removed = self.removed.load(Ordering::Relaxed);
         let refused = std::mem::take(&mut *self.refused.lock().expect("not poisoned"));
         let files = self.files.load(Ordering::Relaxed);
         let links = self.links.load(Ordering::Relaxed);

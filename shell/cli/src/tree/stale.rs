@@ -3,7 +3,10 @@
 //! An import adds and replaces; it does not mirror. A file that no longer exists in the tree stays in the store.
 //! Only keys that would break the export of a new path are removed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+};
 
 use super::{
     keys::{Piece, ancestors, is_path, split},
@@ -46,12 +49,11 @@ pub fn judge(tree: &BTreeMap<Vec<u8>, Kind>, key: &[u8]) -> Verdict {
     if right { Verdict::Keep } else { Verdict::Remove }
 }
 
-/// Whether the import wrote what a key conflicts with: no path at, above or below the key's path was refused.
-pub fn is_replaced(refused: &BTreeSet<Vec<u8>>, key: &[u8]) -> bool {
-    let (path, _) = split(key);
+/// Whether a path above or below this one was imported, and so has taken its place.
+pub fn is_displaced(imported: &BTreeSet<&[u8]>, path: &[u8]) -> bool {
     let below = [path, b"/"].concat();
-    let is_refused_below = refused.range(below.clone()..).next().is_some_and(|next| next.starts_with(&below));
-    !is_refused_below && !refused.contains(path) && !ancestors(path).any(|above| refused.contains(above))
+    let next = imported.range::<[u8], _>((Bound::Included(&below[..]), Bound::Unbounded)).next();
+    next.is_some_and(|next| next.starts_with(&below)) || ancestors(path).any(|above| imported.contains(above))
 }
 
 #[cfg(test)]
@@ -59,12 +61,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_stay_if_a_related_path_was_refused() {
-        let refused = BTreeSet::from([b"a/b".to_vec()]);
-        for (key, expected) in
-            [("a", false), ("a/b\0mode", false), ("a/b/c", false), ("a/bc", true), ("b", true)]
+    fn only_an_imported_path_above_or_below_displaces_a_path() {
+        let imported = BTreeSet::from([&b"a/b"[..]]);
+        for (path, expected) in [("a", true), ("a/b/c", true), ("a/b", false), ("a/bc", false), ("b", false)]
         {
-            assert_eq!(is_replaced(&refused, key.as_bytes()), expected, "{key:?}");
+            assert_eq!(is_displaced(&imported, path.as_bytes()), expected, "{path}");
         }
     }
 

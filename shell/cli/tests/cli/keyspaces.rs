@@ -84,7 +84,7 @@ async fn a_missing_keyspace_is_reported(cluster: &Cluster) {
 }
 
 async fn an_invalid_file_is_not_applied_in_part(cluster: &Cluster) {
-    for invalid in ["[keyspaces.b]\nreplicas = 7", "[keyspaces.'b b']"] {
+    for invalid in ["[keyspaces.b]\nreplicas = 7", "[keyspaces.b]\nreplicas = 1", "[keyspaces.'b b']"] {
         cluster.write("half.toml", &format!("[keyspaces.a]\n{invalid}\n"));
         for line in ["apply half.toml --dry-run", "apply half.toml"] {
             assert!(cluster.run(1, line).await.contains("nothing was applied"));
@@ -123,7 +123,8 @@ async fn a_failed_import_or_export_keeps_the_older_data(cluster: &Cluster) {
 }
 
 async fn a_lost_output_is_a_failure(cluster: &Cluster) {
-    let mut command = cluster.binary(&format!("get kept --json --endpoints {}", cluster.endpoints.join(",")));
+    let mut command = cluster
+        .binary(&format!("get kept --json --timeout-ms 30000 --endpoints {}", cluster.endpoints.join(",")));
     let full = fs::File::options().write(true).open("/dev/full").unwrap();
     let output =
         command.stdout(full).stderr(Stdio::piped()).spawn().unwrap().wait_with_output().await.unwrap();
@@ -137,7 +138,7 @@ async fn commands_pass_a_node_that_hangs(cluster: &Cluster) {
         format!("--endpoints http://{},{}", hanging.local_addr().unwrap(), cluster.endpoints.join(","));
     assert!(
         cluster
-            .run(0, &format!("lock job {endpoints} --timeout-ms 30000 -- echo held"))
+            .run(0, &format!("lock job {endpoints} --ttl-ms 60000 --timeout-ms 30000 -- echo held"))
             .await
             .contains("held")
     );
