@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 use crate::{
     args::LostWrites,
     client::{Client, Repeat, api::encode},
-    failure::Failure,
+    failure::{Failure, note},
+    keyspaces,
     output::say,
 };
 
@@ -16,22 +17,17 @@ const ACKNOWLEDGED_AT_ONCE: usize = 100;
 /// Runs `quorate lost-writes`.
 ///
 /// # Errors
-/// If the cluster does not answer, or the keyspace does not exist.
+/// If the cluster does not answer.
 pub async fn run(args: LostWrites, json: bool) -> Result<(), Failure> {
     let client = args.connection.client()?;
     let mut items = listed(&client).await?;
     if let Some(keyspace) = args.only.as_deref().or(args.connection.named_keyspace()) {
         items.retain(|item| item["keyspace"] == keyspace);
-        if items.is_empty() {
-            // An empty list for a misspelled name would claim that nothing was lost.
-            client
-                .ask(
-                    Method::GET,
-                    format!("/v1/keyspaces/{}", encode(keyspace.as_bytes())),
-                    None,
-                    Repeat::Read,
-                )
-                .await?;
+        // An empty list for a misspelled name would suggest that nothing was lost.
+        if items.is_empty()
+            && let Err(failure) = keyspaces::get(&client, &format!("/{}", encode(keyspace.as_bytes()))).await
+        {
+            note(&failure.message, failure.next_step.as_deref());
         }
     }
     match args.acknowledge.as_deref() {

@@ -2,6 +2,8 @@
 
 use std::{fs, net::TcpListener, process::Stdio, time::Duration};
 
+use rustix::process::{Pid, Signal, kill_process};
+
 use crate::cluster::Cluster;
 
 #[tokio::test]
@@ -20,6 +22,8 @@ async fn commands_respect_the_kind_of_keyspace() {
     let fenced = cluster.json(4, "compact --revision 1 --fence none:1").await;
     assert_eq!(fenced["error"]["code"], "FENCED");
     commands_pass_a_node_that_hangs(&cluster).await;
+    let left = a_terminated_lock_leaves_the_queue(&cluster);
+    tokio::time::timeout(Duration::from_secs(120), left).await.expect("both clients join the queue");
     a_plan_counts_a_lost_majority(&mut cluster).await;
 }
 
@@ -77,8 +81,8 @@ async fn a_missing_keyspace_is_reported(cluster: &Cluster) {
     assert!(cluster.run(1, "status --keyspace none").await.contains("keyspace list"));
     cluster.run(0, "status --keyspace single").await;
     assert!(!cluster.run(1, "import plain --keyspace none").await.contains("same import again"));
-    assert_eq!(cluster.json(1, "lost-writes --keyspace none").await["error"]["code"], "KEYSPACE_NOT_FOUND");
-    cluster.run(0, "lost-writes --keyspace single").await;
+    assert!(cluster.run(0, "lost-writes --keyspace none").await.contains("KEYSPACE_NOT_FOUND"));
+    assert!(!cluster.run(0, "lost-writes --keyspace single").await.contains("note"));
     cluster.run(3, "plan --keyspace none").await;
     cluster.run(1, "restore all.qbk --keyspace none --dry-run").await;
 }
@@ -144,6 +148,26 @@ async fn commands_pass_a_node_that_hangs(cluster: &Cluster) {
     );
     let ledger = cluster.json(0, &format!("ledger {endpoints} --timeout-ms 2000")).await;
     assert!(ledger["unanswered"][0].as_str().unwrap().contains(&hanging.local_addr().unwrap().to_string()));
+}
+
+async fn a_terminated_lock_leaves_the_queue(cluster: &Cluster) {
+    create(cluster, "queue", "--shards 1").await;
+    let line = |command: &str| {
+        let endpoints = cluster.endpoints.join(",");
+        format!(
+            "lock job --keyspace queue --ttl-ms 600000 --timeout-ms 30000 --endpoints {endpoints} -- {command}"
+        )
+    };
+    let count = async || cluster.run(0, "lease list --keyspace queue").await.matches("\t1 keys").count();
+    // `cat` holds the lock until its input is closed.
+    let mut holder = cluster.binary(&line("cat")).stdin(Stdio::piped()).spawn().unwrap();
+    while count().await < 1 {}
+    let mut waiter = cluster.binary(&line("true")).spawn().unwrap();
+    while count().await < 2 {}
+    kill_process(Pid::from_raw(waiter.id().unwrap() as i32).unwrap(), Signal::TERM).unwrap();
+    assert_eq!(waiter.wait().await.unwrap().code(), Some(143));
+    assert_eq!(count().await, 1);
+    assert!(holder.wait().await.unwrap().success());
 }
 
 async fn a_plan_counts_a_lost_majority(cluster: &mut Cluster) {
