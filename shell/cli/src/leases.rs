@@ -8,7 +8,7 @@ use crate::{
     args::{Connection, Grant, LeaseCommand, Leases, OfLease},
     client::{Repeat, api::encode},
     failure::Failure,
-    keyspaces::contract_of,
+    keyspaces::{self, contract_of},
     output::say,
 };
 
@@ -90,8 +90,8 @@ async fn list(args: &Leases, json: bool) -> Result<(), Failure> {
     let shards = match args.shard {
         Some(shard) => shard..=shard,
         None => {
-            let path = format!("/v1/keyspaces/{}", encode(args.connection.keyspace.as_bytes()));
-            let keyspace = client.ask(Method::GET, path, None, Repeat::Read).await?;
+            let path = format!("/{}", encode(args.connection.keyspace.as_bytes()));
+            let keyspace = keyspaces::get(&client, &path).await?;
             0..=contract_of(&keyspace["contract"])?.shards.saturating_sub(1)
         }
     };

@@ -77,9 +77,8 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
     let started = Instant::now();
     let client = args.connection.client_within(args.connection.timeout().max(PATIENCE))?;
     let (mut known, _) = keyspaces(&client).await?;
-    let only = &args.connection.keyspace;
-    if !only.is_empty() {
-        known.retain(|keyspace| keyspace.name == *only);
+    if let Some(only) = args.connection.named_keyspace() {
+        known.retain(|keyspace| keyspace.name == only);
         if known.is_empty() {
             let list = "`quorate keyspace list` shows the keyspaces";
             return Err(Failure::error(format!("keyspace {only:?} does not exist")).next(list));

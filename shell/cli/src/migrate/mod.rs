@@ -62,10 +62,11 @@ pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
         keys,
         all_leases: prefix.is_empty(),
     };
+    let all_leases = migration.all_leases;
     // Leases must not expire in the target while their owners keep them alive in the source.
     tokio::select! {
         done = migration.run(&mut until, args.cut_over) => done,
-        never = look_after_leases(&source, &to, prefix.is_empty()) => match never {},
+        never = look_after_leases(&source, &to, all_leases) => match never {},
     }
 }
 
