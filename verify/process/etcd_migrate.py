@@ -13,6 +13,7 @@ import os
 import secrets
 import shutil
 import signal
+import socket
 import subprocess
 import threading
 import time
@@ -294,6 +295,21 @@ def open_target(options, directory, etcd):
     return cluster, Access(",".join(f"127.0.0.1:{cluster.base + 200 + node}" for node in range(cluster.nodes)))
 
 
+def hanging_endpoints(options, scratch, target):
+    """A signal interrupts a migration from a server that hangs, and an export continues with the next endpoint."""
+    with socket.create_server(("127.0.0.1", 0)) as hanging:
+        hanging.settimeout(60)
+        address = f"127.0.0.1:{hanging.getsockname()[1]}"
+        command = [options.binary, "migrate", "--from-etcd", address, *target.target(), "--resume", "--cut-over"]
+        with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process, hanging.accept()[0]:
+            process.terminate()
+            said = process.communicate(timeout=60)[1]
+        assert process.returncode == 1 and "interrupted" in said, said
+        both, file = Access(f"{address},{target.endpoints}"), os.path.join(scratch, "past-hanging.db")
+        exported = run([options.binary, "export", "--etcd-snapshot", file, *both.target()])
+        assert exported.returncode == 0, exported.stderr
+
+
 def move(options, scratch, dice, folder, name, files):
     etcd = Etcd(folder, os.path.join(scratch, f"{name}.etcd"), free_base(), files)
     cluster = restored = None
@@ -329,6 +345,9 @@ def move(options, scratch, dice, folder, name, files):
         theirs, ours = keys_of(etcd.etcdctl, etcd.access, False), keys_of(etcd.etcdctl, target, False)
         assert len(theirs[0]) > KEYS / 2 and ours == theirs, "the sides differ"
         assert leases_of(etcd.etcdctl, target) == leases_of(etcd.etcdctl, etcd.access)
+
+        if not files:
+            hanging_endpoints(options, scratch, target)
 
         file = os.path.join(scratch, f"{name}.db")
         exported = run([options.binary, "export", "--etcd-snapshot", file, *target.target()])
