@@ -7,7 +7,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use node::{Fact, Fatal, Input, Lanes, Node, NodeEvent, Output, ReadProof, Reply, Request, WatchEvent};
+use node::{
+    Fact, Fatal, Input, Lanes, Node, NodeEvent, NodeStatus, Output, ReadProof, Reply, Request, WatchEvent,
+};
 use storage::Shrunk;
 use tokio::sync::{mpsc::UnboundedSender, oneshot, watch};
 use types::{Contract, GroupId, NodeId, Now, Problem};
@@ -86,6 +88,9 @@ pub(super) struct Rounds {
     watches: BTreeMap<u64, UnboundedSender<ToldTogether>>,
     /// Requests to shorten the state file that wait for its end.
     shrinks: Vec<oneshot::Sender<Shrunk>>,
+    /// Statuses that were taken before this round's poll. They are sent after the poll's events are published, so that
+    /// a node does not report itself ready before its client APIs know the leaders.
+    statuses: Vec<(oneshot::Sender<NodeStatus>, NodeStatus)>,
     last_token: u64,
     facts_revision: u64,
     /// Notified once other nodes lead everything that this node led.
@@ -106,6 +111,7 @@ impl Rounds {
             proven: Vec::new(),
             watches: BTreeMap::new(),
             shrinks: Vec::new(),
+            statuses: Vec::new(),
             last_token: 0,
             facts_revision: 0,
             stopping: None,
@@ -130,6 +136,10 @@ impl Rounds {
         self.tell_leaderless(now);
         self.verifying.answer(now, &self.parts.node);
         self.carry_out();
+        for (reply, status) in self.statuses.drain(..) {
+            // The caller may have stopped waiting.
+            let _ = reply.send(status);
+        }
         if let Some(done) = self.stopping.take_if(|_| self.parts.node.may_stop(now)) {
             let _ = done.send(());
         }
@@ -220,8 +230,7 @@ impl Rounds {
                 self.handle(Input::Watch { token, request })
             }
             NodeMessage::Status(reply) => {
-                // The caller may have stopped waiting.
-                let _ = reply.send(self.parts.node.status(self.parts.clock.now()));
+                self.statuses.push((reply, self.parts.node.status(self.parts.clock.now())));
                 Ok(())
             }
             NodeMessage::Shrink(reply) => {
