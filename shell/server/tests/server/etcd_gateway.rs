@@ -103,7 +103,7 @@ async fn refusals_are_written_as_grpc_gateway_writes_them() {
     // read completely is closed after the response, so no other request is sent on it.
     for (bytes, expected, words) in [
         (2_400_000, 400, "etcdserver: request is too large"),
-        (3_000_000, 429, "grpc: received message larger than max (2250010 vs. 2097152)"),
+        (2_820_000, 429, "grpc: received message larger than max (2115010 vs. 2097152)"),
         (6_000_000, 429, "grpc: received message larger than max"),
     ] {
         let body = format!(r#"{{"key":"Zm9v","value":"{}"}}"#, "A".repeat(bytes));
