@@ -13,6 +13,7 @@ async fn commands_respect_the_kind_of_keyspace() {
     a_restore_replaces_an_unfinished_one(&cluster).await;
     a_restore_that_cannot_succeed_deletes_nothing(&cluster).await;
     an_export_warns_of_typed_values(&cluster).await;
+    scores_keep_their_last_digit(&cluster).await;
     a_benchmark_deletes_keys_that_cannot_be_listed(&cluster).await;
     a_missing_keyspace_is_reported(&cluster).await;
     an_invalid_file_is_not_applied_in_part(&cluster).await;
@@ -62,6 +63,16 @@ async fn an_export_warns_of_typed_values(cluster: &Cluster) {
     assert!(cluster.run(0, "export counts --keyspace counts").await.contains("typed values"));
     assert!(!cluster.run(0, "export plain").await.contains("typed values"));
     assert!(!cluster.run(1, "keyspace alter counts --shards 2").await.contains("quorate export"));
+}
+
+async fn scores_keep_their_last_digit(cluster: &Cluster) {
+    create(cluster, "scores", "--values sorted_set").await;
+    for score in ["0.9999999999999999", "985.6906946328695"] {
+        cluster.run(0, &format!("value zadd --keyspace scores k m {score}")).await;
+        let found =
+            cluster.run(0, &format!("value zrange --keyspace scores k --min {score} --max {score}")).await;
+        assert_eq!(found.trim(), format!("m {score}"));
+    }
 }
 
 async fn a_benchmark_deletes_keys_that_cannot_be_listed(cluster: &Cluster) {
