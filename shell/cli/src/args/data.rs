@@ -108,7 +108,8 @@ pub struct Reading {
     /// contract's]
     #[arg(long, value_name = "LEVEL")]
     pub read: Option<Read>,
-    /// Number of replicas whose values are merged, in a leaderless keyspace: one, quorum or all [default: one]
+    /// Number of replicas whose values are merged, in a leaderless keyspace: one, quorum or all. Listings read
+    /// only one replica [default: quorum with on_partition = reject, otherwise one]
     #[arg(long, value_name = "HOW_MANY")]
     pub copies: Option<Copies>,
     /// Session token from the receipt of the last response: a causal read sees everything that the session has seen

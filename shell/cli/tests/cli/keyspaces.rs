@@ -14,6 +14,7 @@ async fn commands_respect_the_kind_of_keyspace() {
     a_restore_that_cannot_succeed_deletes_nothing(&cluster).await;
     an_export_warns_of_typed_values(&cluster).await;
     scores_keep_their_last_digit(&cluster).await;
+    a_pipeline_merges_copies(&cluster).await;
     a_benchmark_deletes_keys_that_cannot_be_listed(&cluster).await;
     a_missing_keyspace_is_reported(&cluster).await;
     an_invalid_file_is_not_applied_in_part(&cluster).await;
@@ -73,6 +74,14 @@ async fn scores_keep_their_last_digit(cluster: &Cluster) {
             cluster.run(0, &format!("value zrange --keyspace scores k --min {score} --max {score}")).await;
         assert_eq!(found.trim(), format!("m {score}"));
     }
+}
+
+async fn a_pipeline_merges_copies(cluster: &Cluster) {
+    create(cluster, "loose", "--replication leaderless --on-partition accept --ack leader --read causal")
+        .await;
+    cluster.run(0, "put k merged --keyspace loose").await;
+    cluster.write("steps.json", r#"{"get": ["k"]}"#);
+    assert!(cluster.run(0, "pipeline steps.json --keyspace loose --copies all").await.contains("merged"));
 }
 
 async fn a_benchmark_deletes_keys_that_cannot_be_listed(cluster: &Cluster) {

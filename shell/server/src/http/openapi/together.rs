@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::parameters::{CLIENT, DEADLINE, KEYSPACE, READ, SESSION};
+use super::parameters::{CLIENT, COPIES, DEADLINE, KEYSPACE, READ, SESSION};
 use super::responses;
 use super::schemas::{list, number, object, optional, reference, text};
 use super::with;
@@ -31,7 +31,7 @@ pub(super) fn pipeline_path() -> Value {
             "operationId": "runPipeline",
             "summary": "Read a chain of keys in one round trip. The node reads the given keys, finds the \
                 names of further keys in their values, and then reads those keys too",
-            "parameters": [READ.get(), SESSION.get(), DEADLINE.get()],
+            "parameters": [READ.get(), COPIES.get(), SESSION.get(), DEADLINE.get()],
             "requestBody": body("Pipeline"),
             "responses": with(
                 json!({"200": responses::answer("The keys that each step read.", "PipelineAnswer")}),

@@ -68,8 +68,8 @@ pub(super) async fn post(
 ) -> Result<Response, HttpProblem> {
     let keyspace = path::keyspace(&uri)?;
     let mut query = params::Query::of(&uri)?;
-    let mut options = options::of_plain_read(&mut query, &headers)?;
-    query.end("read")?;
+    let mut options = options::of_read_of_key(&mut query, &headers)?;
+    query.end("read, copies")?;
     let deadline = Instant::now() + params::time_limit(&headers)?;
     let node = state.node()?;
     let document = body::read(&state, &headers, body, deadline, DOCUMENT_BYTES_MAX).await?;
@@ -149,7 +149,7 @@ fn absent() -> Row {
 
 fn too_large() -> HttpProblem {
     HttpProblem::invalid(
-        format!("the values of the first step have more than {VALUES_BYTES_MAX} bytes"),
-        "start with fewer keys",
+        format!("the values of one step of the pipeline exceed the limit of {VALUES_BYTES_MAX} bytes"),
+        "read fewer keys in that step",
     )
 }

@@ -93,7 +93,10 @@ impl Program {
     pub(super) fn advance<'a>(&mut self, values: impl Iterator<Item = &'a [u8]>) -> Result<(), HttpProblem> {
         let read = std::mem::take(&mut self.keys);
         let Some(follow) = self.follow.first_mut() else { return Ok(()) };
-        self.seen.extend(read);
+        // Only a rule that repeats can run into a cycle.
+        if follow.times > 1 {
+            self.seen.extend(read);
+        }
         for name in values.flat_map(|value| follow.names(value)) {
             if self.seen.insert(name.clone()) {
                 self.keys.push(name);
@@ -220,7 +223,13 @@ mod tests {
     }
 
     #[test]
-    fn a_circle_ends() {
+    fn a_value_may_name_its_own_key() {
+        let document = json!({"get": ["a"], "follow": [{"pointer": "/boss"}, {"pointer": "/name"}]});
+        assert_eq!(next(&document, &[r#"{"boss": "a"}"#]).keys, [b"a"]);
+    }
+
+    #[test]
+    fn a_cycle_ends() {
         let mut program = next(&json!({"get": ["a"], "follow": [{"times": 64}]}), &["b"]);
         assert_eq!(program.keys, [b"b"]);
         program.advance([&b"a"[..]].into_iter()).unwrap();
