@@ -140,7 +140,7 @@ async fn change_all(key: &[u8], operations: Vec<Json>, args: &Changing, json: bo
         None if body["revision"] == 0 => String::new(),
         None => format!(" at revision {}", body["revision"]),
     };
-    say!("{}", done(&body["answers"][0], &at));
+    say!("{}", done(&operations[0], &body["answers"][0], &at));
     if args.change.receipt {
         say!("{:#}", body["receipt"]);
     }
@@ -148,13 +148,16 @@ async fn change_all(key: &[u8], operations: Vec<Json>, args: &Changing, json: bo
 }
 
 /// Describes the result of an operation in a word. The result of an operation on a number is the number alone.
-fn done(answer: &Json, at: &str) -> String {
+fn done(operation: &Json, answer: &Json, at: &str) -> String {
+    let is_futile = |name: &str| operation.get(name).is_some() && answer["existed"] == false;
     let number = |name: &str| answer.get(name).filter(|number| number.is_number());
     match (number("value"), number("score"), number("added"), number("removed")) {
         (Some(value), ..) => value.to_string(),
         (_, Some(score), ..) => score.to_string(),
         (_, _, Some(added), _) => format!("added {added}{at}"),
         (_, _, _, Some(removed)) => format!("removed {removed}{at}"),
+        _ if is_futile("expire") => "the key does not exist; no expiry was set".to_owned(),
+        _ if is_futile("persist") => "the key had no expiry".to_owned(),
         _ if answer["siblings"].as_u64() > Some(1) => {
             format!("written{at}: the key has {} values", answer["siblings"])
         }
