@@ -60,12 +60,14 @@ pub fn copies(
     Some(Copies { nodes: nodes.collect(), by_majority })
 }
 
-/// The highest known number of each replica's changes.
-fn newest(shards: impl Iterator<Item = Value>) -> BTreeMap<String, u64> {
+/// The highest known number of each replica's changes, by shard and replica.
+type Newest = BTreeMap<(Option<u64>, String), u64>;
+
+fn newest(shards: impl Iterator<Item = Value>) -> Newest {
     let mut newest = BTreeMap::new();
     for shard in shards {
         for (actor, count) in shard["seen"].as_object().into_iter().flatten() {
-            let most = newest.entry(actor.clone()).or_default();
+            let most = newest.entry((shard["shard"].as_u64(), actor.clone())).or_default();
             *most = count.as_u64().unwrap_or(0).max(*most);
         }
     }
@@ -73,7 +75,7 @@ fn newest(shards: impl Iterator<Item = Value>) -> BTreeMap<String, u64> {
 }
 
 /// One node's replica, over all shards.
-fn copy(shards: &[Value], newest: &BTreeMap<String, u64>) -> Value {
+fn copy(shards: &[Value], newest: &Newest) -> Value {
     if shards.is_empty() {
         return Value::Null;
     }
@@ -81,10 +83,12 @@ fn copy(shards: &[Value], newest: &BTreeMap<String, u64>) -> Value {
     let most = |field: &str| shards.iter().filter_map(|shard| shard[field].as_u64()).max();
     let hash = shards.iter().filter_map(|shard| u128::from_str_radix(shard["state_hash"].as_str()?, 16).ok());
     let seen: u64 = shards.iter().filter_map(|shard| shard["changes"].as_u64()).sum();
+    let holds = |number: Option<u64>| shards.iter().any(|shard| shard["shard"].as_u64() == number);
+    let known: u64 = newest.iter().filter(|((shard, _), _)| holds(*shard)).map(|(_, count)| count).sum();
     json!({
         "keys": sum("keys"),
         "changes": sum("changes"),
-        "behind_changes": sum("changes").map(|_| newest.values().sum::<u64>().saturating_sub(seen)),
+        "behind_changes": sum("changes").map(|_| known.saturating_sub(seen)),
         "state_hash": format!("{:032x}", hash.fold(0, u128::wrapping_add)),
         "converging_ms": most("converging_ms"),
         "converged_in_ms": most("converged_in_ms"),
@@ -160,6 +164,17 @@ mod tests {
         });
         let members = json!([{ "node": 2, "http": "127.0.0.1:7402" }]);
         Ok(json!({ "node": node, "healthy": true, "leaderless": [shard], "paxos": [], "members": members }))
+    }
+
+    #[test]
+    fn a_node_is_not_behind_in_a_shard_that_it_does_not_hold() {
+        let endpoints: Vec<Endpoint> = (0..2).map(|node| dev_endpoint(DEV_HTTP_PORT + node)).collect();
+        let mut answers = [node(0, json!({ "5": 9 }), "0a"), node(1, json!({ "6": 4 }), "0b")];
+        for (shard, status) in answers.iter_mut().flatten().enumerate() {
+            status["leaderless"][0]["shard"] = shard.into();
+        }
+        let nodes = copies("feed", &endpoints, &answers).unwrap().nodes;
+        assert!(nodes.iter().all(|node| node["copy"]["behind_changes"] == 0), "{nodes:?}");
     }
 
     #[test]
