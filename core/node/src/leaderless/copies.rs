@@ -66,7 +66,8 @@ pub(super) fn refuse_side(host: &Host<'_>, group: GroupId, request: &Request, op
     let read = request.options.read.unwrap_or(contract.read);
     let needed = match op {
         Op::Command(_) => copies.written(),
-        Op::Query(Query::Range { .. } | Query::Count { .. }) if read != Read::Eventual => copies.majority(),
+        Op::Query(Query::Range { .. } | Query::Count { .. }) if read == Read::Eventual => 1,
+        Op::Query(Query::Range { .. } | Query::Count { .. }) => copies.majority(),
         _ => copies.read().unwrap_or(1),
     };
     let is_heard = |node| host.peers.has_heard(node) && host.peers.seems_there(host.now, node);

@@ -45,7 +45,7 @@ fn every_read_finds_every_write_and_a_side_without_a_majority_refuses() {
     assert_eq!((early.code, early.applied), (ErrorCode::DeadlineExceeded, Applied::Applied));
     cluster.run_ms(5_000);
     let list = Op::Query(Query::Range { range: KeyRange::default(), limit: 9, keys_only: true });
-    for op in [put("late", "a"), get("k1"), list, Op::Each(vec![put("late", "a")])] {
+    for op in [put("late", "a"), get("k1"), list.clone(), Op::Each(vec![put("late", "a")])] {
         let told = call(&mut cluster, NodeId(0), "votes", op);
         let refused = match told.map(|reply| reply.body) {
             Ok(ReplyBody::Each(mut answers)) => answers.remove(0).unwrap_err(),
@@ -56,8 +56,10 @@ fn every_read_finds_every_write_and_a_side_without_a_majority_refuses() {
     let own = Options { copies: Some(Copies::One), ..Options::default() };
     assert!(
         call_with(&mut cluster, NodeId(0), "votes", get("k1"), own).is_ok(),
-        "whoever asks for less has it"
+        "a read of one copy needs no majority"
     );
+    let eventual = Options { read: Some(Read::Eventual), ..Options::default() };
+    assert!(call_with(&mut cluster, NodeId(0), "votes", list, eventual).is_ok());
     assert!(call(&mut cluster, NodeId(1), "votes", put("meanwhile", "a")).is_ok());
 
     cluster.cut.clear();
