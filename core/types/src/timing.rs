@@ -72,3 +72,15 @@ impl Timing {
         waited_ms + try_ms
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::VOTE_REFUSAL_MS;
+
+    #[test]
+    fn votes_are_refused_for_two_ticks_less_than_the_default_election_timeout() {
+        let timing = Timing::default();
+        assert_eq!(VOTE_REFUSAL_MS, timing.election_min_ms() - 2 * timing.tick_ms);
+    }
+}
