@@ -1,8 +1,8 @@
 //! Deliberate bugs, to prove that a checker catches each. `verify/planted/README.md` lists the source of each bug
 //! and the checker that caught it.
 //!
-//! A node runs with at most one of them. Each bug is a few lines under `cfg(feature = "planted")` that skip a
-//! safeguard. Only builds with debug assertions can have the feature, so release builds contain none of the bugs.
+//! A node runs with at most one of them. Each bug is a call of `types::planted!` or `types::has_bug!` that skips a
+//! safeguard. Only builds with debug assertions can have the feature `planted`, so release builds contain no bug.
 
 use raft::StateRole;
 use types::HardState;

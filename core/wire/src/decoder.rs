@@ -105,16 +105,6 @@ impl Decoder {
         Decoder { careless: true, ..Decoder::new(features) }
     }
 
-    #[cfg(feature = "planted")]
-    fn ignores_checksums(&self) -> bool {
-        self.careless
-    }
-
-    #[cfg(not(feature = "planted"))]
-    fn ignores_checksums(&self) -> bool {
-        false
-    }
-
     /// Takes bytes from the front of `input` until one frame is complete, and returns its messages. `None` means
     /// that all of `input` was taken. Call it again with the same `input` until it returns `None`.
     ///
@@ -141,7 +131,7 @@ impl Decoder {
     fn advance(&mut self, input: &mut &[u8]) -> Result<Option<Vec<PeerMessage>>, FrameError> {
         let Some((header, payload)) = self.take_frame(input)? else { return Ok(None) };
         let computed = checksum(header.length.to_le_bytes(), header.flags, &payload);
-        if computed != header.crc && !self.ignores_checksums() {
+        if computed != header.crc && !types::has_bug!(self.careless) {
             return Err(FrameError::BadChecksum { stated: header.crc, computed });
         }
         let payload = if header.flags & FLAG_LZ4 == 0 { payload } else { decompress(&payload)? };

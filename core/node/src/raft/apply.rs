@@ -3,8 +3,6 @@
 use keyspace::{Effect, Outcome, provisional::ProvisionalOutcome};
 use types::{Acks, Entry, GroupId, Guarantee, LogPosition, ReadLease, Role};
 
-#[cfg(feature = "planted")]
-use super::planted;
 use super::{RaftGroups, group::Group, leases::time_restored, pending_acks::PendingAck, streams::appends};
 use crate::{
     api::{Fatal, NodeEvent, ReplyBody},
@@ -32,7 +30,7 @@ impl RaftGroups {
         let (role, mut applied) = (group.raft.role(), applied.into_iter());
         for entry in entries {
             let position = LogPosition { index: entry.index, term: entry.term };
-            types::planted!(let entry = &planted::damage(host.config.planted, group, entry));
+            types::planted!(let entry = &super::planted::damage(host.config.planted, group, entry));
             types::planted!(let entry = &crate::degrade::planted::entry(host, group.id, entry)?);
             let effect = (applied.next())
                 .unwrap_or_else(|| keyspace::apply(host.store, group.id, position, &entry.data))
@@ -58,7 +56,7 @@ impl RaftGroups {
             }
             if let Some(Effect::Done { outcome: Outcome::Lease(outcome), deduplicated: false }) = &effect {
                 let now = host.now;
-                types::planted!(let now = planted::clock(host, now));
+                types::planted!(let now = super::planted::clock(host, now));
                 let free = group.leases.applied(now.mono_ms, outcome);
                 group.reads.waiting.extend(free);
             }

@@ -12,8 +12,6 @@ use std::collections::{BTreeSet, VecDeque};
 use keyspace::{Command, Early, Expect};
 use types::{Acks, ErrorCode, Guarantee, Problem, Role, contract::Ack};
 
-#[cfg(feature = "planted")]
-use super::planted;
 use crate::{
     api::{Op, ReplyBody, Request},
     directory::Directory,
@@ -117,7 +115,7 @@ impl RaftGroups {
     pub(super) fn answer_early(&mut self, host: &mut Host<'_>, group: &mut Group) {
         let (role, term) = (group.raft.role(), group.raft.term());
         let durable = group.raft.persisted_index();
-        types::planted!(let durable = planted::durable(host, durable));
+        types::planted!(let durable = super::planted::durable(host, durable));
         while let Some(&(index, of_term, id)) = group.early.waiting.front() {
             let leads = role == Role::Leader && of_term == term;
             if leads && index > durable {
@@ -132,7 +130,7 @@ impl RaftGroups {
             }
             let got = group.raft.matched_count(index).max(1);
             let acks = Acks { required: 1, got, of: host.config.nodes(), durable: got };
-            types::planted!(let acks = planted::early_acks(host, acks));
+            types::planted!(let acks = super::planted::early_acks(host, acks));
             group.early.answered.insert((index, term));
             host.answer(id, ReplyBody::Accepted, receipt_facts(acks, role, term));
         }

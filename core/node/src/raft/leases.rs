@@ -37,8 +37,6 @@ use keyspace::{
 use storage::{ReadRows, StoreError};
 use types::{LeaseId, Now, Role, limits::LEASE_KEYS_MAX};
 
-#[cfg(feature = "planted")]
-use super::planted;
 use crate::{
     api::room::Room,
     engine::Host,
@@ -262,9 +260,9 @@ impl RaftGroups {
     pub(crate) fn count_leases(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<(), StoreError> {
         let term = group.raft.term();
         let now = host.now;
-        types::planted!(let now = planted::clock(host, now));
+        types::planted!(let now = super::planted::clock(host, now));
         if group.raft.role() != Role::Leader {
-            types::planted!(if planted::revoke(host, group) {
+            types::planted!(if super::planted::revoke(host, group) {
                 return Ok(());
             });
             self.forget_leases(host, group);
@@ -333,7 +331,7 @@ fn read_leases(
         found.len() < most
     })?;
     let to = found.last().filter(|_| found.len() >= most).map(|(id, _)| *id);
-    types::planted!(let (now, found) = planted::leases(host, now, &group.leases, found));
+    types::planted!(let (now, found) = super::planted::leases(host, now, &group.leases, found));
     group.leases.renew(now.mono_ms, found, to);
     Ok(())
 }

@@ -4,8 +4,6 @@ use keyspace::{Command, IdempotencyKey, LeaseCommand, Once, Terms, entry::encode
 use raft_group::ProposeError;
 use types::{GroupId, versions};
 
-#[cfg(feature = "planted")]
-use super::planted;
 use super::{
     RaftGroups, early_acks,
     group::Group,
@@ -132,7 +130,7 @@ impl RaftGroups {
 /// The group's part of its keyspace's quota.
 fn quota_of(host: &Host<'_>, group: &Group) -> Option<u64> {
     let contract = host.directory.get(&group.name)?.contract;
-    types::planted!(let contract = planted::contract(host, contract, group.raft.term()));
+    types::planted!(let contract = super::planted::contract(host, contract, group.raft.term()));
     Some(contract.quota_bytes? / u64::from(contract.shards))
 }
 
@@ -169,6 +167,6 @@ fn once(host: &Host<'_>, group: &Group, key: &IdempotencyKey, stamped: bool) -> 
     let limits = &host.config.limits;
     let contract = host.directory.get(&group.name).map(|keyspace| keyspace.contract).unwrap_or_default();
     let ttl_ms = contract.idempotency_ttl_s.saturating_mul(1_000);
-    types::planted!(let key = &planted::remembered_key(host, group, key));
+    types::planted!(let key = &super::planted::remembered_key(host, group, key));
     Once { key: key.clone(), elapsed_ms, ttl_ms, keys_max: limits.idempotency_keys_max }
 }

@@ -8,8 +8,6 @@ use raft_group::ReadError;
 use storage::ReadRows;
 use types::Role;
 
-#[cfg(feature = "planted")]
-use super::planted;
 use super::{
     Asked, RaftGroups,
     blocked_reads::{ends_wait, is_leaders},
@@ -56,7 +54,7 @@ impl RaftGroups {
         }
         self.repeat_late_read(host, group);
         self.read_by_lease(host, group);
-        types::planted!(planted::unconfirmed(self, host, group));
+        types::planted!(super::planted::unconfirmed(self, host, group));
         self.begin_read_round(host, group);
     }
 
@@ -106,7 +104,7 @@ impl RaftGroups {
             for id in confirmed.ids {
                 let Some(waiting) = self.requests.get(id) else { continue };
                 let Op::Query(query) = &waiting.request.op else { unreachable!("only queries are read") };
-                types::planted!(let query = &planted::query(host.config, query));
+                types::planted!(let query = &super::planted::query(host.config, query));
                 let mut answer = keyspace::answer(host.store, group.id, query)?;
                 let leads = group.leases.counts_in(confirmed.term) && group.raft.role() == Role::Leader;
                 if is_leaders(query) && !leads {
@@ -119,7 +117,7 @@ impl RaftGroups {
                 }
                 let asked_ms = confirmed.asked_ms;
                 let now = host.now;
-                types::planted!(let (now, asked_ms) = (planted::clock(host, now), planted::asked_ms(host, asked_ms)));
+                types::planted!(let (now, asked_ms) = (super::planted::clock(host, now), super::planted::asked_ms(host, asked_ms)));
                 if let Some(ending) = tell_time(&mut group.leases, now, asked_ms, query, &mut answer) {
                     group.leases.hold(ending, id);
                     continue;

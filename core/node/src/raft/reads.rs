@@ -13,8 +13,6 @@ use types::{
     contract::{OnPartition, Read},
 };
 
-#[cfg(feature = "planted")]
-use super::planted;
 use super::{RaftGroups, group::Group, read_proof::ReadProof, staleness::PROOF_EVERY_MS};
 use crate::{
     api::{Fatal, Op, ReplyBody, Request},
@@ -28,7 +26,7 @@ impl Replicas<'_> {
     fn level_here(&self, now: Now, group: &Group, request: &Request) -> Option<Guarantee> {
         let applied = self.store.state(group.id).applied_index;
         let staleness_ms = group.staleness.staleness_ms(applied, now.mono_ms);
-        types::planted!(let (applied, staleness_ms) = planted::read(self.config, applied, staleness_ms));
+        types::planted!(let (applied, staleness_ms) = super::planted::read(self.config, applied, staleness_ms));
         match self.directory.read_level(request) {
             Read::Strong => None,
             Read::Eventual
@@ -61,11 +59,11 @@ impl Replicas<'_> {
     ) -> Result<Option<Answered>, StoreError> {
         let Op::Query(query) = &request.op else { return Ok(None) };
         let Some(delivered) = self.level_here(now, group, request) else { return Ok(None) };
-        types::planted!(let query = &planted::query(self.config, query));
+        types::planted!(let query = &super::planted::query(self.config, query));
         let answer = keyspace::answer(self.store, group.id, query)?;
         let applied = self.store.state(group.id).applied_index;
         let staleness_ms = group.staleness.staleness_ms(applied, now.mono_ms);
-        types::planted!(let staleness_ms = planted::staleness(self.config, staleness_ms));
+        types::planted!(let staleness_ms = super::planted::staleness(self.config, staleness_ms));
         let acks = Acks { required: 0, got: 0, of: self.config.nodes(), durable: 0 };
         let facts = ReceiptFacts {
             revision: Some(answer.revision()),

@@ -88,8 +88,7 @@ impl Wal {
             options.segment_bytes
         );
         let names = files.list()?;
-        #[cfg(feature = "planted")]
-        let names = super::planted::open(options.planted, &*files, names, identity)?;
+        types::planted!(let names = super::planted::open(options.planted, &*files, names, identity)?);
         let read = recovery::read_log(&*files, &names, identity)?;
         let (mut groups, active) = (read.groups, read.active);
         let mut spares = Spares::open(&*files, &names, options.segment_bytes)?;

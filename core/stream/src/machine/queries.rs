@@ -160,13 +160,9 @@ impl Rows<'_> {
             lag: log.records_end.saturating_sub(from),
             oldest_ms: if from < log.records_end { self.appended_ms(&log, from)? } else { None },
         };
-        #[cfg(feature = "planted")]
-        let offset = match has_bug!(OffsetUnloaded)
-            && self.get(&key::head())?.is_some_and(|head| head.term != log.term)
-        {
-            true => GroupOffset { committed: Some(Committed::default()), ..offset },
-            false => offset,
-        };
+        if has_bug!(OffsetUnloaded) && self.get(&key::head())?.is_some_and(|head| head.term != log.term) {
+            return Ok(GroupOffset { committed: Some(Committed::default()), ..offset });
+        }
         Ok(offset)
     }
 

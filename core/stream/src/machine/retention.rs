@@ -58,12 +58,10 @@ impl Machine<'_> {
         for (number, (_, segment)) in (1..).zip(self.rows.take(segments_from(&log, 0), REMOVED_PER_REVIEW)?) {
             let left_ms =
                 retention_ms.map(|retention_ms| retention_ms.saturating_sub(now_ms - segment.appended_ms));
-            #[cfg(feature = "planted")]
-            let left_ms = match has_bug!(AgeByProducer) {
-                true => retention_ms
-                    .map(|ms| ms.saturating_add_signed(segment.max_timestamp - self.wall_ms as i64)),
+            types::planted!(let left_ms = match has_bug!(AgeByProducer) {
+                true => retention_ms.map(|ms| ms.saturating_add_signed(segment.max_timestamp - self.wall_ms as i64)),
                 false => left_ms,
-            };
+            });
             let is_surplus =
                 deletes && contract.retention_bytes.is_some_and(|kept| log.bytes - segment.bytes >= kept);
             if segment.end > start && left_ms != Some(0) && !is_surplus {

@@ -8,8 +8,6 @@ use wire::{
 };
 
 use super::transfer::{ChunkStep, Ended, Receiving};
-#[cfg(feature = "planted")]
-use crate::raft::planted;
 use crate::{
     api::{Fatal, NodeEvent, Output},
     engine::{Effect, Host},
@@ -247,7 +245,11 @@ impl RaftGroups {
     pub fn on_install_done(&mut self, host: &mut Host<'_>, done: InstallDone) -> Result<bool, Fatal> {
         let id = done.group();
         host.store.finish_install(done);
-        types::planted!(planted::lose_records(host, id, raft_group::Planted::SnapshotWithoutKeys)?);
+        types::planted!(crate::raft::planted::lose_records(
+            host,
+            id,
+            raft_group::Planted::SnapshotWithoutKeys
+        )?);
         let Some(group) = self.groups.get_mut(id) else { return Ok(false) };
         let installing = group.installing.take().expect("an installation was begun");
         assert_eq!(
