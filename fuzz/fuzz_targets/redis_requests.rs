@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use doors::redis::{Kind, Protocol, Reply, Requests, View, find, merging};
+use doors::redis::{Kind, Protocol, Reply, Requests, View, find, leaderless};
 use keyspace::codec::{decode_command, encode_command};
 use storage::Row;
 use types::contract::Values;
 
 const NOW_MS: u64 = 1_700_000_000_000;
-const MOMENT: merging::Moment = merging::Moment { now_ms: NOW_MS, is_new: true };
+const MOMENT: leaderless::Moment = leaderless::Moment { now_ms: NOW_MS, is_new: true };
 /// Largest number of keys that commands read together.
 const KEYS_MAX: usize = 64;
 
@@ -36,7 +36,8 @@ fn run(keys: &mut BTreeMap<Bytes, Vec<u8>>, arguments: &[Bytes]) {
     let Some(command) = find(&arguments[0]).filter(|command| command.takes(arguments.len())) else { return };
     let Kind::Data(run) = command.kind else { return };
     for kind in Values::ALL {
-        if let Ok(merging::Plan::Change(changes, _)) = merging::plan(*kind, command, arguments, MOMENT) {
+        if let Ok(leaderless::Plan::Change(changes, _)) = leaderless::plan(*kind, command, arguments, MOMENT)
+        {
             for change in changes.iter().filter(|change| change.validate().is_ok()) {
                 assert_eq!(decode_command(&encode_command(change)).as_ref(), Ok(change));
             }

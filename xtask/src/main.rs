@@ -10,7 +10,7 @@ const USAGE: &str = "usage: cargo xtask tidy | cargo xtask dist [BINARY | --guid
 
   dist   make a tarball and a Debian package in target/dist, from BINARY or an optimized build;
          --guided builds twice, and optimizes the second build for the loads of benches/train.py
-  tidy   check the layout, the documentation and the laws that the compiler cannot check;
+  tidy   check the layout, the documentation and the rules that the compiler cannot check;
          prints one line per finding and exits 1 if there is any";
 
 fn main() -> ExitCode {

@@ -566,7 +566,7 @@ impl RaftGroup {
         let ticks = self.timeout.ticks(raft.term, raft.state);
         raft.set_randomized_election_timeout(ticks);
         if raft.state == StateRole::Leader && raft.lead_transferee.is_some() {
-            self.read_lease.hand_over(raft.term);
+            self.read_lease.transfer_leadership(raft.term);
         }
         self.check_invariants();
     }

@@ -135,7 +135,7 @@ impl ReadLease {
     }
 
     /// Records that this node, leading in this term, transfers its leadership.
-    pub fn hand_over(&mut self, term: u64) {
+    pub fn transfer_leadership(&mut self, term: u64) {
         self.enter(term);
         self.handed_over = true;
     }
@@ -206,7 +206,7 @@ mod tests {
         lease.ask(4, 1, 1_000);
         lease.ask(4, 2, 1_001);
         lease.confirm(1);
-        lease.hand_over(4);
+        lease.transfer_leadership(4);
         assert_eq!(lease.left_ms(4, 1_002), None);
         lease.confirm(2);
         assert_eq!(lease.left_ms(4, 1_003), None);

@@ -27,7 +27,7 @@ pub const MARKS: &[(&str, &str)] = &[
     ("snapshot_chunk_while_installing", "A chunk came while the snapshot was installed already"),
     ("snapshot_waits_for_lost_list", "A snapshot was put off until the writes that it loses are listed"),
     ("snapshot_not_needed", "A whole snapshot was not needed any more"),
-    ("overlay_full", "A write was refused: too much waits for a checkpoint"),
+    ("memtable_full", "A write was refused: too much waits for a checkpoint"),
     ("proposal_replaced", "Another leader's entry took the place of a proposal"),
     ("strong_read_at_follower", "A follower answered a strong read from its own state"),
     ("follower_too_far_behind_to_read", "A strong read went to the leader, since the follower was behind"),

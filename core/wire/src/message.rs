@@ -42,17 +42,17 @@ pub enum PeerBody {
     PaxosReply(PaxosReply),
     /// A message between leaderless replicas (`leaderless`).
     #[prost(bytes = "bytes", tag = "9")]
-    Merge(bytes::Bytes),
+    Leaderless(bytes::Bytes),
     /// Heartbeat of a node. It is sent every second, and to a peer that got no other message for a heartbeat
     /// interval.
     #[prost(message, tag = "10")]
-    Pulse(Pulse),
+    NodeHeartbeat(NodeHeartbeat),
     /// A client's request, forwarded to a leaderless replica.
     #[prost(message, tag = "11")]
-    MergeAsk(MergeAsk),
+    LeaderlessRequest(LeaderlessRequest),
     /// The response to it.
     #[prost(message, tag = "12")]
-    MergeTold(MergeTold),
+    LeaderlessResponse(LeaderlessResponse),
     /// A message for the subscribers of a channel at the receiver.
     #[prost(message, tag = "13")]
     Published(Published),
@@ -68,9 +68,9 @@ pub enum PeerBody {
     /// A request for a block of a stream's segment, or the response.
     #[prost(message, tag = "16")]
     Block(SegmentBlock),
-    /// A part of a `Merge` that may not fit into a frame.
+    /// A part of a `Leaderless` message that may not fit into a frame.
     #[prost(message, tag = "17")]
-    MergePart(MergePart),
+    LeaderlessPart(LeaderlessPart),
 }
 
 /// Longest message that is sent in parts.
@@ -78,7 +78,7 @@ pub const MERGE_BYTES_MAX: usize = 24 * 1024 * 1024;
 
 /// A part of a long message between leaderless replicas. The parts are sent in order.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct MergePart {
+pub struct LeaderlessPart {
     /// Number of the message, which the sender does not use again.
     #[prost(fixed64, tag = "1")]
     pub id: u64,
@@ -162,7 +162,7 @@ pub struct Published {
 
 /// A request to a replica, from a node without one.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct MergeAsk {
+pub struct LeaderlessRequest {
     /// The sender's number of the request. Each attempt has its own.
     #[prost(uint64, tag = "1")]
     pub id: u64,
@@ -181,9 +181,9 @@ pub struct MergeAsk {
     pub request: bytes::Bytes,
 }
 
-/// Response to a [`MergeAsk`].
+/// Response to a [`LeaderlessRequest`].
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct MergeTold {
+pub struct LeaderlessResponse {
     /// Number of the request.
     #[prost(uint64, tag = "1")]
     pub id: u64,
@@ -201,7 +201,7 @@ pub struct MergeTold {
 
 /// Heartbeat with the state of the sender.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Pulse {
+pub struct NodeHeartbeat {
     /// Typical duration of a sync of its log, in microseconds; 0 if it is unknown.
     #[prost(uint64, tag = "1")]
     pub log_sync_us: u64,

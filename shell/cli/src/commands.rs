@@ -44,7 +44,11 @@ pub async fn put(args: Put, json: bool) -> Result<(), Failure> {
 
 /// The keyspace with the options of a read.
 pub fn read_from(connection: &Connection, asked: &Reading) -> Result<Keyspace, Failure> {
-    Ok(connection.keyspace()?.reading(asked.read).merging(asked.copies).in_session(asked.session.as_ref()))
+    Ok(connection
+        .keyspace()?
+        .reading(asked.read)
+        .with_copies(asked.copies)
+        .in_session(asked.session.as_ref()))
 }
 
 /// The keyspace with the options of a write.

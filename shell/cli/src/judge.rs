@@ -7,7 +7,7 @@ use std::{
     process::ExitCode,
 };
 
-use check::{Checker, Judgement, Recorded, judge_with, timeline};
+use check::{CheckResult, Checker, Recorded, judge_with, timeline};
 use serde_json::{Value, json};
 
 use crate::{args::Check, failure::Failure, output::say};
@@ -31,13 +31,13 @@ fn judged(args: &Check, json: bool) -> Result<ExitCode, Failure> {
     let named: Vec<Checker> = args.checker.iter().map(|name| named(name)).collect::<Result<_, _>>()?;
     let recorded = read(path)?;
     let checkers = if named.is_empty() { Checker::of(&recorded) } else { &named };
-    let judgements: Vec<(Checker, Judgement)> = checkers
+    let judgements: Vec<(Checker, CheckResult)> = checkers
         .iter()
         .map(|&checker| (checker, judge_with(&recorded, checker, args.budget, args.clock_slack_ms)))
         .collect();
 
     let counterexample = judgements.iter().find_map(|(_, judgement)| match judgement {
-        Judgement::Invalid(found) => Some(found),
+        CheckResult::Invalid(found) => Some(found),
         _ => None,
     });
     let drawn = match (&args.svg, counterexample) {
@@ -110,31 +110,31 @@ fn read(path: &Path) -> Result<Recorded, Failure> {
 }
 
 /// The overall verdict: invalid if any verdict is, and valid only if all are.
-fn overall(judgements: &[(Checker, Judgement)]) -> &'static str {
-    let any = |wanted: fn(&Judgement) -> bool| judgements.iter().any(|(_, judgement)| wanted(judgement));
-    if any(|judgement| matches!(judgement, Judgement::Invalid(_))) {
+fn overall(judgements: &[(Checker, CheckResult)]) -> &'static str {
+    let any = |wanted: fn(&CheckResult) -> bool| judgements.iter().any(|(_, judgement)| wanted(judgement));
+    if any(|judgement| matches!(judgement, CheckResult::Invalid(_))) {
         "invalid"
-    } else if any(|judgement| matches!(judgement, Judgement::Unknown { .. })) {
+    } else if any(|judgement| matches!(judgement, CheckResult::Unknown { .. })) {
         "unknown"
     } else {
         "valid"
     }
 }
 
-fn in_words(judgement: &Judgement) -> String {
+fn in_words(judgement: &CheckResult) -> String {
     match judgement {
-        Judgement::Valid => "valid".to_owned(),
-        Judgement::Invalid(found) => format!("INVALID\n{}", found.explanation),
-        Judgement::Unknown { reason } => format!("UNKNOWN, not a pass: {reason}"),
+        CheckResult::Valid => "valid".to_owned(),
+        CheckResult::Invalid(found) => format!("INVALID\n{}", found.explanation),
+        CheckResult::Unknown { reason } => format!("UNKNOWN, not a pass: {reason}"),
     }
 }
 
-fn as_json(recorded: &Recorded, checker: Checker, judgement: &Judgement) -> Value {
+fn as_json(recorded: &Recorded, checker: Checker, judgement: &CheckResult) -> Value {
     let name = checker.name();
     match judgement {
-        Judgement::Valid => json!({"checker": name, "verdict": "valid"}),
-        Judgement::Unknown { reason } => json!({"checker": name, "verdict": "unknown", "reason": reason}),
-        Judgement::Invalid(found) => {
+        CheckResult::Valid => json!({"checker": name, "verdict": "valid"}),
+        CheckResult::Unknown { reason } => json!({"checker": name, "verdict": "unknown", "reason": reason}),
+        CheckResult::Invalid(found) => {
             let operations: Vec<Value> = found
                 .shown
                 .iter()
@@ -175,8 +175,8 @@ mod tests {
 
     #[test]
     fn what_is_not_decided_is_no_pass_and_hides_nothing() {
-        let unknown = || (Checker::Linearizable, Judgement::Unknown { reason: "too long".to_owned() });
-        let valid = || (Checker::Revisions, Judgement::Valid);
+        let unknown = || (Checker::Linearizable, CheckResult::Unknown { reason: "too long".to_owned() });
+        let valid = || (Checker::Revisions, CheckResult::Valid);
         let found = check::Counterexample {
             anomaly: "shared-revision".to_owned(),
             explanation: "two changes".to_owned(),
@@ -186,6 +186,6 @@ mod tests {
         };
         assert_eq!(overall(&[valid(), valid()]), "valid");
         assert_eq!(overall(&[valid(), unknown()]), "unknown");
-        assert_eq!(overall(&[unknown(), (Checker::Revisions, Judgement::Invalid(found))]), "invalid");
+        assert_eq!(overall(&[unknown(), (Checker::Revisions, CheckResult::Invalid(found))]), "invalid");
     }
 }

@@ -19,7 +19,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{admission::Priority, asking::Asking, log_limit::LogLimit, tls::DoorTls};
+use crate::{admission::Priority, log_limit::LogLimit, request_context::RequestContext, tls::DoorTls};
 
 /// Time limit of a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -134,7 +134,7 @@ async fn accept<P: Protocol>(
             Ok((stream, address)) => {
                 let (tls, speaker, stopped) = (tls.clone(), speaker.clone(), stopped.clone());
                 let principal = address.ip().to_string().into();
-                let client = Asking { principal, calls: false, priority: Priority::default() };
+                let client = RequestContext { principal, calls: false, priority: Priority::default() };
                 connections.spawn(async move {
                     client.run(admit(stream, address, tls, speaker, stopped)).await;
                     drop(place);

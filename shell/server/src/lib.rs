@@ -4,7 +4,6 @@
 //! [`run`] starts a server with a [`ServerConfig`].
 
 mod admission;
-mod asking;
 mod backup;
 pub mod config;
 mod connections;
@@ -24,6 +23,7 @@ pub mod peer;
 mod receipt_json;
 mod redis;
 mod replica;
+mod request_context;
 mod run;
 mod sites;
 mod streams;

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use check::{Checker, Judgement, Recorded, judge, timeline};
+use check::{CheckResult, Checker, Recorded, judge, timeline};
 
 use crate::{judges::Judges, record::Recorder};
 
@@ -124,9 +124,9 @@ pub fn judge_history(case: &Case, judges: &Judges, budget: u64) -> Vec<Verdict> 
 
 fn judged(case: &Case, recorded: &Recorded, checker: Checker, budget: u64) -> Verdict {
     let (word, words, svg) = match judge(recorded, checker, budget) {
-        Judgement::Valid => (Word::Valid, String::new(), None),
-        Judgement::Unknown { reason } => (Word::Unknown, reason, None),
-        Judgement::Invalid(found) => {
+        CheckResult::Valid => (Word::Valid, String::new(), None),
+        CheckResult::Unknown { reason } => (Word::Unknown, reason, None),
+        CheckResult::Invalid(found) => {
             let svg = timeline(recorded, &found);
             (Word::Invalid, format!("{}\n{}", found.anomaly, found.explanation), Some(svg))
         }

@@ -217,7 +217,7 @@ impl fmt::Display for Checker {
 /// Result of a checker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
-pub enum Judgement {
+pub enum CheckResult {
     /// The history has an explanation.
     Valid,
     /// The history has no explanation.
@@ -244,14 +244,14 @@ pub struct Counterexample {
     pub arrows: Vec<Arrow>,
 }
 
-/// Judges a history in at most `budget` steps of search for each key. The result is [`Judgement::Unknown`] if the
+/// Judges a history in at most `budget` steps of search for each key. The result is [`CheckResult::Unknown`] if the
 /// checker judges another kind of history.
-pub fn judge(recorded: &Recorded, checker: Checker, budget: u64) -> Judgement {
+pub fn judge(recorded: &Recorded, checker: Checker, budget: u64) -> CheckResult {
     judge_with(recorded, checker, budget, CLOCK_SLACK_MS)
 }
 
 /// Like [`judge`], but responses may be `clock_slack_ms` older than allowed, since clocks differ.
-pub fn judge_with(recorded: &Recorded, checker: Checker, budget: u64, clock_slack_ms: u64) -> Judgement {
+pub fn judge_with(recorded: &Recorded, checker: Checker, budget: u64, clock_slack_ms: u64) -> CheckResult {
     if let Recorded::Operations(history) = recorded
         && checker != Checker::Provisional
         && let Cow::Owned(history) = undecided(history)
@@ -268,8 +268,8 @@ pub fn judge_with(recorded: &Recorded, checker: Checker, budget: u64, clock_slac
         }
         (Recorded::Operations(history), Checker::Converged) => converged(check_converged(history)),
         (Recorded::Operations(history), Checker::Revisions) => match check_revisions(history) {
-            Ok(()) => Judgement::Valid,
-            Err(violation) => Judgement::Invalid(revisions(&violation)),
+            Ok(()) => CheckResult::Valid,
+            Err(violation) => CheckResult::Invalid(revisions(&violation)),
         },
         (
             Recorded::Operations(history),
@@ -290,7 +290,7 @@ pub fn judge_with(recorded: &Recorded, checker: Checker, budget: u64, clock_slac
             }
             _ => {
                 let (judges, of) = (checker.judges(), recorded.of());
-                Judgement::Unknown {
+                CheckResult::Unknown {
                     reason: format!("{checker} checks {judges}, and this is a history of {of}"),
                 }
             }
@@ -317,11 +317,11 @@ fn has_finals(history: &History) -> bool {
     history.ops().iter().any(|op| matches!(op.action, Action::Final { .. }))
 }
 
-fn converged(verdict: ConvergedVerdict) -> Judgement {
+fn converged(verdict: ConvergedVerdict) -> CheckResult {
     match verdict {
-        ConvergedVerdict::Valid => Judgement::Valid,
-        ConvergedVerdict::Unknown { reason } => Judgement::Unknown { reason },
-        ConvergedVerdict::Invalid(found) => Judgement::Invalid(Counterexample {
+        ConvergedVerdict::Valid => CheckResult::Valid,
+        ConvergedVerdict::Unknown { reason } => CheckResult::Unknown { reason },
+        ConvergedVerdict::Invalid(found) => CheckResult::Invalid(Counterexample {
             anomaly: found.anomaly.to_owned(),
             explanation: found.explanation,
             shown: found.shown,
@@ -331,11 +331,11 @@ fn converged(verdict: ConvergedVerdict) -> Judgement {
     }
 }
 
-fn linearizable(verdict: Verdict) -> Judgement {
+fn linearizable(verdict: Verdict) -> CheckResult {
     match verdict {
-        Verdict::Valid => Judgement::Valid,
-        Verdict::Unknown { reason } => Judgement::Unknown { reason },
-        Verdict::Invalid(violation) => Judgement::Invalid(Counterexample {
+        Verdict::Valid => CheckResult::Valid,
+        Verdict::Unknown { reason } => CheckResult::Unknown { reason },
+        Verdict::Invalid(violation) => CheckResult::Invalid(Counterexample {
             anomaly: "not-linearizable".to_owned(),
             explanation: violation.explanation,
             shown: violation.shown,
@@ -356,11 +356,11 @@ fn revisions(violation: &RevisionViolation) -> Counterexample {
     Counterexample { anomaly, explanation, shown: culprits.clone(), culprits, arrows: Vec::new() }
 }
 
-fn transactions(verdict: TransactionVerdict) -> Judgement {
+fn transactions(verdict: TransactionVerdict) -> CheckResult {
     match verdict {
-        TransactionVerdict::Valid => Judgement::Valid,
-        TransactionVerdict::Unknown { reason } => Judgement::Unknown { reason },
-        TransactionVerdict::Invalid(found) => Judgement::Invalid(Counterexample {
+        TransactionVerdict::Valid => CheckResult::Valid,
+        TransactionVerdict::Unknown { reason } => CheckResult::Unknown { reason },
+        TransactionVerdict::Invalid(found) => CheckResult::Invalid(Counterexample {
             anomaly: found.anomaly.to_string(),
             explanation: found.explanation,
             shown: found.transactions,

@@ -53,7 +53,7 @@ pub use delivery::{DeliveryHistory, LogForm, Semantics, StreamRule, check_delive
 pub use effects::{EffectForm, EffectHistory, check_effects};
 pub use history::{Action, Answer, Completion, History, Op, OpId};
 pub use json_lines::ParseError;
-pub use judge::{Checker, Counterexample, Judgement, judge, judge_with};
+pub use judge::{CheckResult, Checker, Counterexample, judge, judge_with};
 pub use ledger::{Kind, Ledger};
 pub use limits::MEMORY_BYTES_MAX;
 pub use linearizable::{BUDGET_DEFAULT, Verdict, Violation, check_linearizable, check_linearizable_map};

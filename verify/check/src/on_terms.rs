@@ -2,7 +2,7 @@
 
 use crate::causal::{Agreement, CausalVerdict, check_causal};
 use crate::history::{History, OpId};
-use crate::judge::{Checker, Counterexample, Judgement};
+use crate::judge::{CheckResult, Checker, Counterexample};
 use crate::receipts::{ReceiptVerdict, check_receipts};
 use crate::sessions::{SessionVerdict, check_sessions};
 use crate::staleness::{Ages, StalenessVerdict, check_staleness};
@@ -20,36 +20,36 @@ pub fn are_in(history: &History) -> bool {
 ///
 /// # Panics
 /// If the checker is another one.
-pub fn judge(history: &History, checker: Checker, budget: u64, slack_ms: u64) -> Judgement {
+pub fn judge(history: &History, checker: Checker, budget: u64, slack_ms: u64) -> CheckResult {
     let causal = |agreement| match check_causal(history, agreement) {
-        CausalVerdict::Valid => Judgement::Valid,
-        CausalVerdict::Unknown { reason } => Judgement::Unknown { reason },
+        CausalVerdict::Valid => CheckResult::Valid,
+        CausalVerdict::Unknown { reason } => CheckResult::Unknown { reason },
         CausalVerdict::Invalid(found) => {
             let (anomaly, explanation) = (found.pattern.to_string(), found.explanation);
             let (shown, culprits, arrows) = (found.shown, found.culprits, found.arrows);
-            Judgement::Invalid(Counterexample { anomaly, explanation, shown, culprits, arrows })
+            CheckResult::Invalid(Counterexample { anomaly, explanation, shown, culprits, arrows })
         }
     };
     match checker {
         Checker::Causal => causal(Agreement::Ignored),
         Checker::CausalConvergent => causal(Agreement::Demanded),
         Checker::Sessions => match check_sessions(history) {
-            SessionVerdict::Valid => Judgement::Valid,
-            SessionVerdict::Unknown { reason } => Judgement::Unknown { reason },
+            SessionVerdict::Valid => CheckResult::Valid,
+            SessionVerdict::Unknown { reason } => CheckResult::Unknown { reason },
             SessionVerdict::Invalid(found) => {
                 invalid(found.guarantee.to_string(), found.explanation, found.shown, vec![found.culprit])
             }
         },
         Checker::Bounded => match check_staleness(history, Ages::AskedAndTold, slack_ms, budget) {
-            StalenessVerdict::Valid => Judgement::Valid,
-            StalenessVerdict::Unknown { reason } => Judgement::Unknown { reason },
+            StalenessVerdict::Valid => CheckResult::Valid,
+            StalenessVerdict::Unknown { reason } => CheckResult::Unknown { reason },
             StalenessVerdict::Invalid(found) => {
                 invalid("stale-read".to_owned(), found.explanation, found.shown, vec![found.culprit])
             }
         },
         Checker::Receipts => match check_receipts(history, slack_ms, budget) {
-            ReceiptVerdict::Valid => Judgement::Valid,
-            ReceiptVerdict::Unknown { reason } => Judgement::Unknown { reason },
+            ReceiptVerdict::Valid => CheckResult::Valid,
+            ReceiptVerdict::Unknown { reason } => CheckResult::Unknown { reason },
             ReceiptVerdict::Invalid(found) => {
                 invalid(found.claim.to_string(), found.explanation, found.shown, vec![found.culprit])
             }
@@ -58,6 +58,6 @@ pub fn judge(history: &History, checker: Checker, budget: u64, slack_ms: u64) ->
     }
 }
 
-fn invalid(anomaly: String, explanation: String, shown: Vec<OpId>, culprits: Vec<OpId>) -> Judgement {
-    Judgement::Invalid(Counterexample { anomaly, explanation, shown, culprits, arrows: Vec::new() })
+fn invalid(anomaly: String, explanation: String, shown: Vec<OpId>, culprits: Vec<OpId>) -> CheckResult {
+    CheckResult::Invalid(Counterexample { anomaly, explanation, shown, culprits, arrows: Vec::new() })
 }

@@ -6,7 +6,7 @@
 use std::{borrow::Cow, collections::BTreeMap};
 
 use crate::history::{Action, Answer, Completion, History, Op};
-use crate::judge::{Counterexample, Judgement};
+use crate::judge::{CheckResult, Counterexample};
 use crate::terms::Level;
 
 /// Whether the receipt marks the response as provisional.
@@ -34,7 +34,7 @@ struct Uses<'a> {
 }
 
 /// Checks the provisional responses of a history, and the reads of provisionally written values.
-pub fn check_provisional(history: &History) -> Judgement {
+pub fn check_provisional(history: &History) -> CheckResult {
     let mut values: BTreeMap<(&str, &str), Uses<'_>> = BTreeMap::new();
     for op in history.ops().iter().filter(|op| op.may_have_happened()) {
         if let Some(value) = op.action.value() {
@@ -46,7 +46,7 @@ pub fn check_provisional(history: &History) -> Judgement {
     let claimed = history.ops().iter().filter(|op| is_provisional(op)).find_map(claims_too_much);
     let found =
         claimed.or_else(|| values.values().find_map(|uses| invented(uses).or_else(|| applied_twice(uses))));
-    found.map_or(Judgement::Valid, Judgement::Invalid)
+    found.map_or(CheckResult::Valid, CheckResult::Invalid)
 }
 
 fn claims_too_much(op: &Op) -> Option<Counterexample> {

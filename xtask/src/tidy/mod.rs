@@ -5,11 +5,11 @@ use std::{path::Path, process::Command};
 mod defaults;
 mod docs;
 mod guarantees;
-mod laws;
 mod layout;
 mod lists;
 mod marks;
 mod metrics;
+mod rules;
 #[cfg(test)]
 mod tests;
 
@@ -42,8 +42,8 @@ pub fn run(root: &Path) -> Result<Vec<String>, String> {
     let metadata = output(root, "cargo", &["metadata", "--format-version=1", "--locked", "--all-features"])?;
     let metadata = serde_json::from_str(&metadata).map_err(|error| format!("cargo metadata: {error}"))?;
     let mut findings = layout::check(&files);
-    findings.extend(laws::check_sources(&files));
-    findings.extend(laws::check_dependencies(&metadata));
+    findings.extend(rules::check_sources(&files));
+    findings.extend(rules::check_dependencies(&metadata));
     findings.extend(docs::check(&files));
     findings.extend(marks::check(&files));
     findings.extend(metrics::check(&files));

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{SourceFile, defaults, docs, guarantees, laws, layout, lists, marks, metrics};
+use super::{SourceFile, defaults, docs, guarantees, layout, lists, marks, metrics, rules};
 
 fn file(path: &str, text: &str) -> SourceFile {
     SourceFile { path: path.into(), text: text.into() }
@@ -19,12 +19,12 @@ fn the_core_may_not_read_a_clock_a_file_or_entropy() {
         "std::net::TcpStream::connect(a)",
     ];
     for line in broken {
-        let findings = laws::check_sources(&[file("core/node/src/node.rs", &format!("//! X.\n{line}\n"))]);
+        let findings = rules::check_sources(&[file("core/node/src/node.rs", &format!("//! X.\n{line}\n"))]);
         assert_eq!(findings.len(), 1, "{line}: {findings:?}");
         assert!(findings[0].starts_with("core/node/src/node.rs:2: "), "{findings:?}");
-        assert!(laws::check_sources(&[file("shell/server/src/run.rs", line)]).is_empty(), "the shell may");
+        assert!(rules::check_sources(&[file("shell/server/src/run.rs", line)]).is_empty(), "the shell may");
     }
-    assert!(laws::check_sources(&[file("core/node/src/node.rs", "// not std::fs")]).is_empty());
+    assert!(rules::check_sources(&[file("core/node/src/node.rs", "// not std::fs")]).is_empty());
 }
 
 fn metadata(kind: serde_json::Value) -> serde_json::Value {
@@ -45,9 +45,9 @@ fn metadata(kind: serde_json::Value) -> serde_json::Value {
 
 #[test]
 fn the_core_may_not_reach_a_runtime_however_far_down() {
-    let findings = laws::check_dependencies(&metadata(json!(null)));
+    let findings = rules::check_dependencies(&metadata(json!(null)));
     assert_eq!(findings, ["core crate reaches tokio: node -> middle -> tokio"]);
-    assert!(laws::check_dependencies(&metadata(json!("dev"))).is_empty(), "tests may");
+    assert!(rules::check_dependencies(&metadata(json!("dev"))).is_empty(), "tests may");
 }
 
 #[test]

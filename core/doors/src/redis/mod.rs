@@ -11,7 +11,7 @@ mod failure;
 pub mod glob;
 mod hashes;
 mod keys;
-pub mod merging;
+pub mod leaderless;
 mod number;
 mod reading;
 mod refused;

@@ -21,7 +21,7 @@ use prost::Message;
 use serde::Serialize;
 use storage::{ReadRows, Row, Store};
 use types::{ErrorCode, GroupId, NodeId, Now, Problem, Role, versions};
-use wire::message::Pulse;
+use wire::message::NodeHeartbeat;
 
 use super::{Catalog, facts, records};
 use crate::{
@@ -140,10 +140,13 @@ impl Catalog {
     }
 
     /// Records the release in a peer's heartbeat. Releases of version 1 send none.
-    pub fn on_pulse(&mut self, now: Now, from: NodeId, pulse: &Pulse) {
-        let newest_version = pulse.newest_version.max(versions::FIRST);
-        let release =
-            if pulse.release.len() <= RELEASE_BYTES_MAX { pulse.release.clone() } else { String::new() };
+    pub fn on_heartbeat(&mut self, now: Now, from: NodeId, heartbeat: &NodeHeartbeat) {
+        let newest_version = heartbeat.newest_version.max(versions::FIRST);
+        let release = if heartbeat.release.len() <= RELEASE_BYTES_MAX {
+            heartbeat.release.clone()
+        } else {
+            String::new()
+        };
         self.upgrade
             .reports
             .insert(from, Report { newest_version, release, heard_ms: now.mono_ms, is_down: false });
@@ -394,9 +397,9 @@ fn read(row: Option<&Row>) -> Record {
 }
 
 /// Adds this node's release and newest version to a heartbeat.
-pub(crate) fn with_release(config: &NodeConfig, pulse: Pulse) -> Pulse {
+pub(crate) fn with_release(config: &NodeConfig, heartbeat: NodeHeartbeat) -> NodeHeartbeat {
     match config.newest_version {
-        versions::FIRST => pulse,
-        newest_version => Pulse { newest_version, release: RELEASE.into(), ..pulse },
+        versions::FIRST => heartbeat,
+        newest_version => NodeHeartbeat { newest_version, release: RELEASE.into(), ..heartbeat },
     }
 }

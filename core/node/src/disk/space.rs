@@ -15,7 +15,7 @@ use serde::Serialize;
 use storage::Store;
 use stream::{Change, TxnStep};
 use types::{GroupId, Limits, NodeId, Now, Problem};
-use wire::message::{Pulse, RaftKind, RaftMessage};
+use wire::message::{NodeHeartbeat, RaftKind, RaftMessage};
 
 use super::Disk;
 use crate::{
@@ -202,7 +202,7 @@ impl Disk {
         if room == before && !news {
             return false;
         }
-        peers.hasten_pulses(config);
+        peers.hasten_heartbeats(config);
         if room != before {
             out.event(NodeEvent::Room { room, free_bytes });
         }
@@ -210,13 +210,13 @@ impl Disk {
     }
 
     /// A heartbeat with the fields that describe this disk.
-    pub fn pulse(&self, now: Now, config: &NodeConfig) -> Pulse {
+    pub fn heartbeat(&self, now: Now, config: &NodeConfig) -> NodeHeartbeat {
         let log_sync_us = self.log_sync_us(now, config).map_or(0, |sync_us| sync_us.max(1));
-        Pulse {
+        NodeHeartbeat {
             log_sync_us,
             room: self.space.room.to_wire(),
             space_news: self.space.news,
-            ..Pulse::default()
+            ..NodeHeartbeat::default()
         }
     }
 

@@ -105,21 +105,23 @@ impl Engines {
             PeerBody::Compare(compare) => self.raft.on_compare(host, from, group, &compare),
             PeerBody::PaxosAsk(ask) => self.paxos.step(host, from, group, paxos::Message::Ask(ask)),
             PeerBody::PaxosReply(reply) => self.paxos.step(host, from, group, paxos::Message::Reply(reply)),
-            PeerBody::MergePart(part) => {
+            PeerBody::LeaderlessPart(part) => {
                 self.leaderless.step(host, from, group, leaderless::Message::Part(part))
             }
-            PeerBody::Merge(bytes) => {
-                self.leaderless.step(host, from, group, leaderless::Message::Merge(bytes))
+            PeerBody::Leaderless(bytes) => {
+                self.leaderless.step(host, from, group, leaderless::Message::Replica(bytes))
             }
-            PeerBody::MergeAsk(ask) => self.leaderless.step(host, from, group, leaderless::Message::Ask(ask)),
-            PeerBody::MergeTold(reply) => {
+            PeerBody::LeaderlessRequest(ask) => {
+                self.leaderless.step(host, from, group, leaderless::Message::Ask(ask))
+            }
+            PeerBody::LeaderlessResponse(reply) => {
                 self.leaderless.step(host, from, group, leaderless::Message::Reply(reply))
             }
             // The node or its driver takes these messages.
             PeerBody::Provisional(_)
             | PeerBody::Forward(_)
             | PeerBody::ForwardReply(_)
-            | PeerBody::Pulse(_)
+            | PeerBody::NodeHeartbeat(_)
             | PeerBody::Published(_)
             | PeerBody::Members(_) => Ok(()),
         }
@@ -162,16 +164,16 @@ impl Engines {
     /// Transfers leadership to other nodes, now and at every later tick.
     pub fn prepare_stop(&mut self, host: &mut Host<'_>) {
         self.is_stopping = true;
-        self.raft.hand_over_to_stop(host);
+        self.raft.transfer_to_stop(host);
     }
 
     /// Does the periodic upkeep of Raft groups: transfers of leadership, lost writes, and proofs of staleness.
     pub fn maintain(&mut self, host: &mut Host<'_>, log_sync_us: Option<u64>) -> Result<(), Fatal> {
-        self.raft.hand_over_when_full(host);
+        self.raft.transfer_when_full(host);
         if self.is_stopping {
-            self.raft.hand_over_to_stop(host);
+            self.raft.transfer_to_stop(host);
         }
-        self.raft.hand_over_when_slow(host, log_sync_us);
+        self.raft.transfer_when_slow(host, log_sync_us);
         self.raft.decide_lost(host)?;
         self.raft.bound_lost(host);
         self.raft.keep_ages_known(host);

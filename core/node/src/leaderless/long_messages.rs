@@ -10,7 +10,7 @@ use bytes::Bytes;
 use types::{Limits, NodeId, limits::FRAME_BYTES_MAX};
 use wire::{
     PeerBody,
-    message::{MERGE_BYTES_MAX, MergePart},
+    message::{LeaderlessPart, MERGE_BYTES_MAX},
 };
 
 const PART_BYTES: usize = FRAME_BYTES_MAX / 2;
@@ -46,12 +46,12 @@ impl LongMessages {
         (0..message.len()).step_by(PART_BYTES).map(move |start| {
             let end = message.len().min(start + PART_BYTES);
             let (is_last, data) = (end == message.len(), message.slice(start..end));
-            PeerBody::MergePart(MergePart { id, position: start as u64, is_last, data })
+            PeerBody::LeaderlessPart(LeaderlessPart { id, position: start as u64, is_last, data })
         })
     }
 
     /// Takes a part, and returns the message that it completes.
-    pub(super) fn join(&mut self, from: NodeId, part: &MergePart) -> Option<Vec<u8>> {
+    pub(super) fn join(&mut self, from: NodeId, part: &LeaderlessPart) -> Option<Vec<u8>> {
         let incomplete = self.incomplete.remove(&from).filter(|(id, _)| *id == part.id);
         let mut message = incomplete.map(|(_, message)| message).unwrap_or_default();
         if message.len() as u64 != part.position || message.len() + part.data.len() > MERGE_BYTES_MAX {
@@ -75,10 +75,10 @@ mod tests {
         let mut messages = LongMessages::default();
         let [one, other] = [1, 2].map(|byte| {
             let parts = messages.split(7, vec![byte; 2 * PART_BYTES + 1].into());
-            let part = |body| if let PeerBody::MergePart(part) = body { part } else { unreachable!() };
+            let part = |body| if let PeerBody::LeaderlessPart(part) = body { part } else { unreachable!() };
             parts.map(part).collect::<Vec<_>>()
         });
-        let mut join = |parts: [&MergePart; 3]| parts.map(|part| messages.join(NodeId(1), part));
+        let mut join = |parts: [&LeaderlessPart; 3]| parts.map(|part| messages.join(NodeId(1), part));
         assert!(join([&one[0], &other[1], &other[2]]) == [None, None, None]);
         assert!(join([&one[0], &one[2], &one[1]]) == [None, None, None]);
         assert!(join([&one[0], &one[1], &one[2]]) == [None, None, Some(vec![1; 2 * PART_BYTES + 1])]);

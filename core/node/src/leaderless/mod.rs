@@ -28,7 +28,7 @@ use storage::wal::RecoveredGroup;
 use types::{Contract, GroupId, NodeId, versions};
 use wire::{
     PeerBody,
-    message::{MergeAsk, MergePart, MergeTold},
+    message::{LeaderlessPart, LeaderlessRequest, LeaderlessResponse},
 };
 
 pub use crate::api::superseded::{SupersededPage, SupersededWrite};
@@ -60,13 +60,13 @@ pub(crate) struct LeaderlessGroups {
 /// A message of another node's engine.
 pub(crate) enum Message {
     /// Between replicas of a group.
-    Merge(bytes::Bytes),
-    /// A part of a long `Merge`.
-    Part(MergePart),
+    Replica(bytes::Bytes),
+    /// A part of a long message between replicas.
+    Part(LeaderlessPart),
     /// A request to a replica here.
-    Ask(MergeAsk),
+    Ask(LeaderlessRequest),
     /// A replica's answer to such a request.
-    Reply(MergeTold),
+    Reply(LeaderlessResponse),
 }
 
 fn fatal(group: GroupId) -> impl Fn(ReplicaError) -> Fatal {
@@ -165,7 +165,7 @@ impl LeaderlessGroups {
         message: Message,
     ) -> Result<(), Fatal> {
         match message {
-            Message::Merge(bytes) => self.on_merge(host, from, group, &bytes),
+            Message::Replica(bytes) => self.on_merge(host, from, group, &bytes),
             Message::Part(part) => match self.long_messages.join(from, &part) {
                 Some(bytes) => self.on_merge(host, from, group, &bytes),
                 None => Ok(()),
@@ -230,7 +230,7 @@ impl LeaderlessGroups {
                 host.send(group, to, part);
             }
         } else {
-            host.send(group, to, PeerBody::Merge(message));
+            host.send(group, to, PeerBody::Leaderless(message));
         }
     }
 

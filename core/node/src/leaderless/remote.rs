@@ -11,7 +11,7 @@ use leaderless::{Input, Request as Ask, decode_reply, encode_reply};
 use types::{FORWARD_SILENCE_MS, GroupId, NodeId, Problem, contract::Values};
 use wire::{
     PeerBody,
-    message::{MergeAsk, MergeTold},
+    message::{LeaderlessRequest, LeaderlessResponse},
 };
 
 use super::{
@@ -117,14 +117,14 @@ impl LeaderlessGroups {
         forwarded.sent = chosen.map(|chosen| (there[chosen], host.now.mono_ms));
         if let Some((to, _)) = forwarded.sent {
             forwarded.tries += 1;
-            let ask = MergeAsk {
+            let ask = LeaderlessRequest {
                 id: number,
                 boot: host.boot,
                 to_boot: self.remote.boots[&to],
                 timeout_ms: forward_timeout_ms(host.now.mono_ms, forwarded.deadline_ms),
                 request: forwarded.request.encode().into(),
             };
-            host.send(forwarded.group, to, PeerBody::MergeAsk(ask));
+            host.send(forwarded.group, to, PeerBody::LeaderlessRequest(ask));
         }
         self.remote.forwarded.insert(number, forwarded);
     }
@@ -193,16 +193,16 @@ impl LeaderlessGroups {
         host: &mut Host<'_>,
         from: NodeId,
         group: GroupId,
-        ask: &MergeAsk,
+        ask: &LeaderlessRequest,
     ) -> Result<(), Fatal> {
         let is_new = ask.to_boot == host.boot && self.remote.seen.first_time(from, ask.boot, ask.id);
         types::planted!(let is_new = is_new || host.has_bug(raft_group::Planted::AskTakenTwice));
         if !is_new {
             return Ok(());
         }
-        let told = MergeTold { id: ask.id, boot: ask.boot, told: None, no_space: false };
+        let told = LeaderlessResponse { id: ask.id, boot: ask.boot, told: None, no_space: false };
         if self.replicas.get(group).is_none() {
-            host.send(group, from, PeerBody::MergeTold(told));
+            host.send(group, from, PeerBody::LeaderlessResponse(told));
             return Ok(());
         }
         let request = match Ask::decode(&ask.request) {
@@ -213,7 +213,11 @@ impl LeaderlessGroups {
             }
         };
         if refuse_for_space(host, &request).is_some() {
-            host.send(group, from, PeerBody::MergeTold(MergeTold { no_space: true, ..told }));
+            host.send(
+                group,
+                from,
+                PeerBody::LeaderlessResponse(LeaderlessResponse { no_space: true, ..told }),
+            );
             return Ok(());
         }
         let id = host.ids.take(1);
@@ -231,13 +235,13 @@ impl LeaderlessGroups {
         told: &ReplicaResult,
     ) -> bool {
         let Some(Taken { from, boot, id, .. }) = self.remote.taken.remove(&id) else { return false };
-        let told = MergeTold { id, boot, told: Some(encode_reply(told).into()), no_space: false };
-        host.send(group, from, PeerBody::MergeTold(told));
+        let told = LeaderlessResponse { id, boot, told: Some(encode_reply(told).into()), no_space: false };
+        host.send(group, from, PeerBody::LeaderlessResponse(told));
         true
     }
 
     /// A peer's replica answers, or has not started.
-    pub(super) fn on_reply(&mut self, host: &mut Host<'_>, from: NodeId, answer: &MergeTold) {
+    pub(super) fn on_reply(&mut self, host: &mut Host<'_>, from: NodeId, answer: &LeaderlessResponse) {
         let asked = |forwarded: &Forwarded| forwarded.sent.is_some_and(|(to, _)| to == from);
         let waits = self.remote.forwarded.get(&answer.id).is_some_and(asked);
         if answer.boot != host.boot || !waits {

@@ -6,7 +6,7 @@ pub mod suspicion;
 use std::collections::BTreeSet;
 
 use types::{GroupId, NodeId, Now, Timing};
-use wire::{PeerBody, message::Pulse};
+use wire::{PeerBody, message::NodeHeartbeat};
 
 use crate::{api::NodeConfig, outbox::Outbox};
 use suspicion::{PeerStatus, Suspicion};
@@ -43,8 +43,8 @@ impl Peers {
         is_back
     }
 
-    pub fn on_pulse(&mut self, from: NodeId, pulse: &Pulse) {
-        self.suspicion.on_pulse(from, pulse.log_sync_us);
+    pub fn on_heartbeat(&mut self, from: NodeId, heartbeat: &NodeHeartbeat) {
+        self.suspicion.on_heartbeat(from, heartbeat.log_sync_us);
     }
 
     /// Notes that the connection to a peer was lost.
@@ -53,23 +53,23 @@ impl Peers {
     }
 
     /// Makes a heartbeat to every peer due, because its content changed.
-    pub fn hasten_pulses(&mut self, config: &NodeConfig) {
+    pub fn hasten_heartbeats(&mut self, config: &NodeConfig) {
         config.peers().for_each(|peer| self.suspicion.on_back(peer));
     }
 
     /// Sends the heartbeats that are due. All other messages of this poll must be in `out`, since they can replace a
     /// heartbeat.
-    pub fn send_pulses(
+    pub fn send_heartbeats(
         &mut self,
         now: Now,
         config: &NodeConfig,
-        pulse: impl Fn() -> Pulse,
+        heartbeat: impl Fn() -> NodeHeartbeat,
         out: &mut Outbox,
     ) {
         out.receivers().for_each(|peer| self.suspicion.on_said(now, peer));
         for peer in config.peers() {
-            if self.suspicion.owes_pulse(now, peer) {
-                out.send(GroupId::META, peer, PeerBody::Pulse(pulse()));
+            if self.suspicion.owes_heartbeat(now, peer) {
+                out.send(GroupId::META, peer, PeerBody::NodeHeartbeat(heartbeat()));
             }
         }
     }

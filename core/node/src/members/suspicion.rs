@@ -23,7 +23,7 @@ const INTERVALS_MIN: usize = 8;
 /// Longest counted interval, in heartbeats, so that an outage does not distort the mean.
 const HEARTBEATS_MAX: u64 = 10;
 /// Longest interval between heartbeats, in milliseconds. They also report the speed of the sender's log.
-const PULSE_EVERY_MS: u64 = 1_000;
+const HEARTBEAT_EVERY_MS: u64 = 1_000;
 /// Phi from which a peer is suspected: a living peer is silent for so long once in 100 million times.
 const SUSPECTED_FROM: Phi = Phi(800);
 /// Phi of silences that are longer than the mean interval by 0, ½, 1, 1½ … standard deviations: the negative decimal
@@ -113,18 +113,19 @@ impl Suspicion {
 
     /// Whether a peer is owed a heartbeat: it was sent nothing for a heartbeat interval, or no heartbeat for a second.
     /// If so, the heartbeat counts as sent.
-    pub fn owes_pulse(&mut self, now: Now, to: NodeId) -> bool {
-        let (said_ms, pulse_ms) = self.said_ms.entry(to).or_default();
+    pub fn owes_heartbeat(&mut self, now: Now, to: NodeId) -> bool {
+        let (said_ms, heartbeat_at_ms) = self.said_ms.entry(to).or_default();
         let owes = now.mono_ms >= *said_ms + self.heartbeat_ms
-            || pulse_ms.is_none_or(|pulse_ms| now.mono_ms >= pulse_ms + PULSE_EVERY_MS);
+            || heartbeat_at_ms
+                .is_none_or(|heartbeat_at_ms| now.mono_ms >= heartbeat_at_ms + HEARTBEAT_EVERY_MS);
         if owes {
-            (*said_ms, *pulse_ms) = (now.mono_ms, Some(now.mono_ms));
+            (*said_ms, *heartbeat_at_ms) = (now.mono_ms, Some(now.mono_ms));
         }
         owes
     }
 
     /// Records the typical sync time of a peer's log from its heartbeat; 0 when the peer does not know it.
-    pub fn on_pulse(&mut self, from: NodeId, log_sync_us: u64) {
+    pub fn on_heartbeat(&mut self, from: NodeId, log_sync_us: u64) {
         if let Some(heard) = self.heard.get_mut(&from) {
             heard.log_sync_us = (log_sync_us > 0).then_some(log_sync_us);
         }

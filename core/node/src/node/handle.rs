@@ -118,11 +118,13 @@ impl Node {
                     self.answer(reply.id, result);
                 }
             }
-            PeerBody::Pulse(pulse) => {
-                self.peers.on_pulse(from, &pulse);
-                self.catalog.on_pulse(now, from, &pulse);
-                self.with_engines(now, |engines, host| engines.leaderless.on_boot(host, from, pulse.boot));
-                self.disk.on_peer_room(from, pulse.room, pulse.space_news);
+            PeerBody::NodeHeartbeat(heartbeat) => {
+                self.peers.on_heartbeat(from, &heartbeat);
+                self.catalog.on_heartbeat(now, from, &heartbeat);
+                self.with_engines(now, |engines, host| {
+                    engines.leaderless.on_boot(host, from, heartbeat.boot)
+                });
+                self.disk.on_peer_room(from, heartbeat.room, heartbeat.space_news);
             }
             PeerBody::Provisional(sync) => {
                 self.start_fallback(now, group)?;

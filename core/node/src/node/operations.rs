@@ -17,14 +17,14 @@ impl Node {
     ///
     /// # Errors
     /// `KEYSPACE_NOT_FOUND`; `INVALID_ARGUMENT` if `to` is no member; `NOT_LEADER` if this node leads none of its groups.
-    pub fn hand_over(&mut self, keyspace: &str, to: NodeId) -> Result<(), Problem> {
+    pub fn transfer_leadership(&mut self, keyspace: &str, to: NodeId) -> Result<(), Problem> {
         let groups = self.keyspace_groups(keyspace)?;
         if !self.config.members.contains(&to) {
             let message = format!("node {to} is not a member of this cluster");
             let next_step = "use a node that `quorate status` lists";
             return Err(Problem::not_applied(ErrorCode::InvalidArgument, message, next_step));
         }
-        self.engines.raft.hand_over(&groups, to)
+        self.engines.raft.transfer_leadership(&groups, to)
     }
 
     /// Transfers everything that this node leads to other nodes, from now on: the process is about to stop.

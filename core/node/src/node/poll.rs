@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use types::{GroupId, Now};
-use wire::message::Pulse;
+use wire::message::NodeHeartbeat;
 
 use super::Node;
 use crate::{
@@ -61,9 +61,13 @@ impl Node {
         let replicas = Replicas { config, directory: &self.directory, store, raft };
         self.watches.serve(now, replicas, &mut self.clock, &mut self.outbox)?;
         self.poll_disk(now)?;
-        let pulse =
-            || with_release(&self.config, Pulse { boot: self.boot, ..self.disk.pulse(now, &self.config) });
-        self.peers.send_pulses(now, &self.config, pulse, &mut self.outbox);
+        let heartbeat = || {
+            with_release(
+                &self.config,
+                NodeHeartbeat { boot: self.boot, ..self.disk.heartbeat(now, &self.config) },
+            )
+        };
+        self.peers.send_heartbeats(now, &self.config, heartbeat, &mut self.outbox);
         self.outbox.flush(&mut self.clock, out);
         out.extend(self.disk.take_batches().into_iter().map(Output::Write));
         Ok(())

@@ -149,7 +149,7 @@ impl PaxosGroups {
     ) -> Result<Option<(u64, Reply)>, AcceptorError> {
         let (mut acceptor, index) = acceptor(host.store, group, key)?;
         let before = acceptor;
-        let overlay_full = host.is_memory_full();
+        let memtable_full = host.is_memory_full();
         let needed = match &question {
             Question::Accept { register, .. } => {
                 let held_bytes = host.store.meta(group, key)?.map_or(0, |row| row.value_bytes);
@@ -158,7 +158,7 @@ impl PaxosGroups {
             }
             _ => Room::Freeing,
         };
-        let has_room = host.room() >= needed && !overlay_full;
+        let has_room = host.room() >= needed && !memtable_full;
         types::planted!(if matches!(question, Question::Accept { .. })
             && host.has_bug(raft_group::Planted::OldBallotAccepted)
         {

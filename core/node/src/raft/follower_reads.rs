@@ -18,7 +18,7 @@ use crate::{
     raft::{
         Asked, RaftGroups,
         blocked_reads::is_leaders,
-        group::{Confirmed, Group, ReadBacking},
+        group::{Confirmed, Group, ReadEvidence},
     },
     request::Origin,
 };
@@ -103,14 +103,14 @@ impl RaftGroups {
             let Some((asked_ms, ids)) = group.reads.read_index.remove(&number) else { continue };
             match found {
                 Some(LogPosition { index, term }) => {
-                    let backing = ReadBacking::ReadIndex { answered_ms: host.now.mono_ms };
+                    let backing = ReadEvidence::ReadIndex { answered_ms: host.now.mono_ms };
                     group.reads.confirmed.push_back(Confirmed { index, term, asked_ms, ids, backing });
                 }
                 None => ids.into_iter().for_each(|id| self.retry(host, id)),
             }
         }
         group.reads.confirmed.retain_mut(|confirmed| {
-            let late = matches!(confirmed.backing, ReadBacking::ReadIndex { answered_ms } if host.now.mono_ms >= answered_ms + BEHIND_MS);
+            let late = matches!(confirmed.backing, ReadEvidence::ReadIndex { answered_ms } if host.now.mono_ms >= answered_ms + BEHIND_MS);
             if late {
                 types::mark!("follower_too_far_behind_to_read");
                 confirmed.ids.drain(..).for_each(|id| self.retry(host, id));

@@ -114,12 +114,12 @@ pub(crate) struct Confirmed {
     /// The waiting requests.
     pub ids: Vec<u64>,
     /// Confirmation of the leader.
-    pub backing: ReadBacking,
+    pub backing: ReadEvidence,
 }
 
 /// Proof that nothing newer was acknowledged than the state from which a read is answered.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum ReadBacking {
+pub(crate) enum ReadEvidence {
     /// A majority confirmed this leader.
     Majority,
     /// This leader had a lease.

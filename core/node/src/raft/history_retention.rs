@@ -59,8 +59,8 @@ impl RaftGroups {
         let history_ms = keyspace.contract.history_ttl_s.saturating_mul(1_000);
         types::planted!(let history_ms = super::planted::history_ms(host, history_ms));
         let old = group.retention.old(host.now.mono_ms, state.revision, history_ms);
-        let overlay_full = host.is_memory_full();
-        if host.room() < Room::Freeing || overlay_full {
+        let memtable_full = host.is_memory_full();
+        if host.room() < Room::Freeing || memtable_full {
             return Ok(());
         }
         let floor = history::floor(host.store, group.id)?;

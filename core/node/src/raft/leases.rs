@@ -348,9 +348,9 @@ fn sweep_leases(host: &Host<'_>, group: &mut Group) -> Result<(), StoreError> {
 }
 
 fn end_leases(host: &Host<'_>, now: Now, group: &mut Group, term: u64) -> Result<(), StoreError> {
-    let overlay_full = host.is_memory_full();
+    let memtable_full = host.is_memory_full();
     let mut due = group.leases.due(now.mono_ms);
-    if due.is_empty() || overlay_full || host.room() < Room::Freeing {
+    if due.is_empty() || memtable_full || host.room() < Room::Freeing {
         return Ok(());
     }
     let (mut keys, mut ended) = (0, 0);

@@ -52,7 +52,7 @@ use group::Group;
 use groups::Groups;
 use lost_writes::Lost;
 use requests::{Requests, Stage, Taken};
-use slow_log::HandOvers;
+use slow_log::LeadershipTransfers;
 use snapshots::Sending;
 
 /// All Raft groups of a node, the meta group included.
@@ -68,10 +68,10 @@ pub(crate) struct RaftGroups {
     differing: BTreeMap<GroupId, u64>,
     /// A finished turn. It is empty, and the next turn reuses its buffers.
     spare_turn: Option<Box<turn::Turn>>,
-    slow_log: HandOvers,
+    slow_log: LeadershipTransfers,
     key_use: streams::pace::KeyUse,
     /// While the disk is full: when this node next tries to transfer the leadership of its groups.
-    hand_over_not_before_ms: u64,
+    transfer_not_before_ms: u64,
 }
 
 /// A client's request, and the ways in which it may be handled.
@@ -117,9 +117,9 @@ impl RaftGroups {
             read_index_answers: Vec::new(),
             differing,
             spare_turn: None,
-            slow_log: HandOvers::default(),
+            slow_log: LeadershipTransfers::default(),
             key_use: streams::pace::KeyUse::default(),
-            hand_over_not_before_ms: 0,
+            transfer_not_before_ms: 0,
         }
     }
 

@@ -13,7 +13,7 @@ use values::Operation;
 
 use super::{
     Asked, RaftGroups,
-    group::{Confirmed, Group, ReadBacking, Reads},
+    group::{Confirmed, Group, ReadEvidence, Reads},
     leases::{Leases, tell_time},
     requests::{Stage, Taken},
 };
@@ -160,7 +160,7 @@ pub(super) fn unconfirmed(engine: &RaftGroups, host: &Host<'_>, group: &mut Grou
         term,
         asked_ms: host.now.mono_ms,
         ids,
-        backing: ReadBacking::Majority,
+        backing: ReadEvidence::Majority,
     });
 }
 

@@ -27,7 +27,7 @@ impl RaftGroups {
         let mut passed = Vec::new();
         // Whether a command of this proposal is stamped with the time.
         let mut stamped = false;
-        let overlay_full = host.is_memory_full();
+        let memtable_full = host.is_memory_full();
         while let Some(&id) = group.proposing.front() {
             // A request that was answered meanwhile, or is about to be refused since its deadline passed, must no
             // longer take effect.
@@ -43,14 +43,14 @@ impl RaftGroups {
             };
             let is_bulk = appends::is_bulk(command);
             if is_bulk
-                && (overlay_full || !group.pace.has_room(host, group.raft.unapplied_bytes(), bulk_bytes))
+                && (memtable_full || !group.pace.has_room(host, group.raft.unapplied_bytes(), bulk_bytes))
                 || !passed.is_empty() && appends::follows_appends(command)
             {
                 passed.extend(group.proposing.pop_front());
                 continue;
             }
-            if overlay_full {
-                types::mark!("overlay_full");
+            if memtable_full {
+                types::mark!("memtable_full");
                 let problem =
                     problems::overloaded("applied writes in memory", 2 * host.config.limits.overlay_bytes);
                 group.proposing.pop_front();

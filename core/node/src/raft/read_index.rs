@@ -11,7 +11,7 @@ use types::Role;
 use super::{
     Asked, RaftGroups,
     blocked_reads::{ends_wait, is_leaders},
-    group::{Confirmed, Group, ReadBacking},
+    group::{Confirmed, Group, ReadEvidence},
     leases::tell_time,
 };
 use crate::{
@@ -41,7 +41,7 @@ impl Group {
             return self.reads.waiting.push(id);
         };
         types::mark!("read_confirmed_by_forward");
-        let (term, asked_ms, backing) = (self.raft.term(), host.now.mono_ms, ReadBacking::Majority);
+        let (term, asked_ms, backing) = (self.raft.term(), host.now.mono_ms, ReadEvidence::Majority);
         self.reads.confirmed.push_back(Confirmed { index, term, asked_ms, ids: vec![id], backing });
     }
 }
@@ -124,13 +124,13 @@ impl RaftGroups {
                 }
                 let body = ReplyBody::Answer(answer);
                 match confirmed.backing {
-                    ReadBacking::Majority => {
+                    ReadEvidence::Majority => {
                         self.answer_confirmed(host, id, group, body, (Role::Leader, confirmed.term));
                     }
-                    ReadBacking::Lease(lease) => {
+                    ReadEvidence::Lease(lease) => {
                         self.answer_leased(host, id, group, body, confirmed.term, lease)
                     }
-                    ReadBacking::ReadIndex { .. } => {
+                    ReadEvidence::ReadIndex { .. } => {
                         types::mark!("strong_read_at_follower");
                         self.answer_confirmed(host, id, group, body, (Role::Follower, confirmed.term));
                     }

@@ -19,7 +19,7 @@ use crate::{
     raft::{
         RaftGroups,
         apply::AckSummary,
-        group::{Confirmed, Group, ReadBacking},
+        group::{Confirmed, Group, ReadEvidence},
     },
 };
 
@@ -56,7 +56,7 @@ impl RaftGroups {
             term,
             asked_ms,
             ids,
-            backing: ReadBacking::Lease(lease),
+            backing: ReadEvidence::Lease(lease),
         });
         if leased.left_ms < RENEW_LEFT_MS
             && group.reads.asked.is_empty()

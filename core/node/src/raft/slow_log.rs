@@ -47,19 +47,19 @@ pub struct LogStatus {
 
 /// Leadership transfers because of a slow log.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct HandOvers {
+pub(crate) struct LeadershipTransfers {
     pub count: u64,
     pub last_ms: Option<u64>,
 }
 
 impl RaftGroups {
     /// Leadership transfers because this node's log is slow.
-    pub fn hand_overs(&self) -> HandOvers {
+    pub fn hand_overs(&self) -> LeadershipTransfers {
         self.slow_log
     }
 
     /// Transfers the leadership of this node's groups if its log takes `own_us` to sync, and others are much faster.
-    pub fn hand_over_when_slow(&mut self, host: &mut Host<'_>, own_us: Option<u64>) {
+    pub fn transfer_when_slow(&mut self, host: &mut Host<'_>, own_us: Option<u64>) {
         let Some(own_us) = own_us.filter(|own_us| *own_us >= SLOW_US) else { return };
         // A log that waits for room is another matter.
         if host.room() < Room::Everything {
@@ -77,7 +77,8 @@ impl RaftGroups {
             };
             group.settled_at_ms = host.now.mono_ms + SETTLED_MS;
             group.raft.transfer_leader(to);
-            self.slow_log = HandOvers { count: self.slow_log.count + 1, last_ms: Some(host.now.mono_ms) };
+            self.slow_log =
+                LeadershipTransfers { count: self.slow_log.count + 1, last_ms: Some(host.now.mono_ms) };
             host.event(NodeEvent::LogIsSlow { group: group.id, to, sync_us: own_us, to_sync_us: fast[&to] });
         }
     }

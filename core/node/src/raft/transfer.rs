@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Pause between attempts, so that nodes that are all full do not keep changing leaders.
-const HAND_OVER_EVERY_MS: u64 = 60_000;
+const TRANSFER_EVERY_MS: u64 = 60_000;
 /// Time within which the next leader sends its first message, in milliseconds. Until then other nodes send requests to
 /// this node, which must answer them.
 const SUCCESSION_MS: u64 = 100;
@@ -27,7 +27,7 @@ impl RaftGroups {
     ///
     /// # Errors
     /// `NOT_LEADER` if it leads none.
-    pub fn hand_over(&mut self, groups: &[GroupId], to: NodeId) -> Result<(), Problem> {
+    pub fn transfer_leadership(&mut self, groups: &[GroupId], to: NodeId) -> Result<(), Problem> {
         let mut leader = None;
         let mut led = false;
         for id in groups {
@@ -52,7 +52,7 @@ impl RaftGroups {
     }
 
     /// Transfers the leadership of all groups that this node leads, since it is about to stop.
-    pub fn hand_over_to_stop(&mut self, host: &Host<'_>) {
+    pub fn transfer_to_stop(&mut self, host: &Host<'_>) {
         types::planted!(if host.has_bug(raft_group::Planted::StopsAsLeader) {
             return;
         });
@@ -68,15 +68,15 @@ impl RaftGroups {
 
     /// The disk has room for other writes than before: a node without room looks for other leaders at once.
     pub fn room_changed(&mut self, now: Now) {
-        self.hand_over_not_before_ms = now.mono_ms;
+        self.transfer_not_before_ms = now.mono_ms;
     }
 
     /// Transfers the leadership of this node's groups to nodes with room, while its disk is full.
-    pub fn hand_over_when_full(&mut self, host: &Host<'_>) {
-        if host.room() == Room::Everything || host.now.mono_ms < self.hand_over_not_before_ms {
+    pub fn transfer_when_full(&mut self, host: &Host<'_>) {
+        if host.room() == Room::Everything || host.now.mono_ms < self.transfer_not_before_ms {
             return;
         }
-        self.hand_over_not_before_ms = host.now.mono_ms + HAND_OVER_EVERY_MS;
+        self.transfer_not_before_ms = host.now.mono_ms + TRANSFER_EVERY_MS;
         let members = host.config.members.iter().copied();
         let roomy: Vec<NodeId> = members.filter(|peer| host.peer_room(*peer) == Room::Everything).collect();
         for group in self.groups.values_mut().filter(|group| group.raft.role() == Role::Leader) {

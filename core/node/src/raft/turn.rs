@@ -10,7 +10,7 @@ use wire::PeerBody;
 
 use super::{
     RaftGroups,
-    group::{Confirmed, Group, ReadBacking},
+    group::{Confirmed, Group, ReadEvidence},
 };
 use crate::{
     api::Fatal,
@@ -173,7 +173,7 @@ impl RaftGroups {
                     term,
                     asked_ms,
                     ids,
-                    backing: ReadBacking::Majority,
+                    backing: ReadEvidence::Majority,
                 });
             }
         }

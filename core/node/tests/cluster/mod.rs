@@ -264,7 +264,7 @@ impl Cluster {
         let worked = !outputs.is_empty();
         for output in outputs {
             if let Output::Send { to, message } = &output
-                && !matches!(message.body, Some(PeerBody::Raft(_) | PeerBody::Pulse(_)))
+                && !matches!(message.body, Some(PeerBody::Raft(_) | PeerBody::NodeHeartbeat(_)))
             {
                 self.sent.push((id, *to, message.clone()));
             }

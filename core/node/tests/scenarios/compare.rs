@@ -113,7 +113,13 @@ fn a_leader_that_differs_lets_another_lead() {
     cluster.catch_snapshots = true;
     restart_damaged(&mut cluster, bad);
     cluster.run_ms(1_000);
-    cluster.machines.get_mut(&leader).expect("it runs").node.hand_over("default", bad).expect("it leads");
+    cluster
+        .machines
+        .get_mut(&leader)
+        .expect("it runs")
+        .node
+        .transfer_leadership("default", bad)
+        .expect("it leads");
     cluster.run_ms(1_000);
     assert_eq!(cluster.leader(), Some(bad));
     assert_eq!(value_of(&cluster.call(bad, get("k"))), None, "nobody knows yet");
@@ -124,7 +130,13 @@ fn a_leader_that_differs_lets_another_lead() {
         assert_eq!(value_of(&cluster.call(node, get("k"))), Some("v".into()), "node {node}");
     }
     let next = cluster.leader().expect("another leads");
-    cluster.machines.get_mut(&next).expect("it runs").node.hand_over("default", bad).expect("it leads");
+    cluster
+        .machines
+        .get_mut(&next)
+        .expect("it runs")
+        .node
+        .transfer_leadership("default", bad)
+        .expect("it leads");
     cluster.run_ms(2_000);
     assert_ne!(cluster.leader(), Some(bad), "it takes over no lead");
     cluster.catch_snapshots = false;

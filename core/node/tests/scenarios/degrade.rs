@@ -88,7 +88,7 @@ impl Shop {
                 self.cluster
                     .machines
                     .values_mut()
-                    .for_each(|machine| drop(machine.node.hand_over("shop", node(to))));
+                    .for_each(|machine| drop(machine.node.transfer_leadership("shop", node(to))));
                 self.cluster.run_ms(1_200);
             }
             ["restart", at] => {

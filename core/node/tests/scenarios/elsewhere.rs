@@ -90,7 +90,7 @@ fn counted_of_one(cluster: &mut Cluster) -> i128 {
     cluster.copies = 2;
     assert!(call(cluster, without, "counts", add_one()).is_ok());
     cluster.copies = 1;
-    let is_ask = |message: &wire::PeerMessage| matches!(message.body, Some(PeerBody::MergeAsk(_)));
+    let is_ask = |message: &wire::PeerMessage| matches!(message.body, Some(PeerBody::LeaderlessRequest(_)));
     let (from, to, ask) =
         cluster.sent.iter().find(|(_, _, sent)| is_ask(sent)).expect("it was passed on").clone();
     assert_eq!((from, to), (without, have[0]));

@@ -7,7 +7,7 @@ use types::{
 
 use super::{
     Store,
-    overlay::{Change, StoredRow},
+    memtable::{Change, StoredRow},
     range::ViewRow,
 };
 use crate::{
@@ -17,7 +17,7 @@ use crate::{
 };
 
 impl Store {
-    /// Returns the newest change of a key in the overlays.
+    /// Returns the newest change of a key in the memtables.
     fn change(&self, group: GroupId, key: &[u8]) -> Option<&Change> {
         let frozen = || self.frozen(group)?.change(group, key);
         self.active.change(group, key).or_else(frozen)

@@ -20,7 +20,7 @@ use crate::{
             encode_stored_state, is_inline, is_inline_in_block, row_key,
         },
         history::Packer,
-        overlay::{Change, GroupOverlay, Overlay, StoredRow, Value},
+        memtable::{Change, GroupMemtable, Memtable, StoredRow, Value},
         shrink::Slot,
         view::View,
     },
@@ -38,7 +38,7 @@ const CACHE_BYTES_PER_RUN_ROW: u64 = 2_048;
 pub struct CheckpointJob {
     pub(super) slot: Arc<Slot>,
     pub(super) segments: Arc<SegmentFiles>,
-    pub(super) frozen: Arc<Overlay>,
+    pub(super) frozen: Arc<Memtable>,
     pub(super) allowed: Format,
     pub(super) number: u64,
 }
@@ -94,12 +94,12 @@ impl CheckpointJob {
                 run_rows_min: self.slot.options().cache_bytes as u64 / CACHE_BYTES_PER_RUN_ROW,
             };
             let mut groups = write.open_table(GROUPS).map_err(engine_error)?;
-            for (&group, overlay) in &self.frozen.groups {
+            for (&group, memtable) in &self.frozen.groups {
                 let before = groups.get(group.0).map_err(engine_error)?;
                 let before = before.map(|stored| decode_stored_state(group, stored.value())).transpose()?;
                 let before = before.map_or(0, |state| state.revision);
-                tables.write_group(group, before, overlay)?;
-                if let Some(state) = &overlay.state {
+                tables.write_group(group, before, memtable)?;
+                if let Some(state) = &memtable.state {
                     let stored = encode_stored_state(group, state);
                     groups.insert(group.0, stored.as_slice()).map_err(engine_error)?;
                 }
@@ -122,11 +122,16 @@ struct Tables<'txn> {
 impl Tables<'_> {
     /// Writes rows in key order, then the packed history, and then their values. `before` is the group's revision in
     /// the last checkpoint.
-    fn write_group(&mut self, group: GroupId, before: u64, overlay: &GroupOverlay) -> Result<(), StoreError> {
-        let mut values = ValueChanges::new(group, before, overlay);
+    fn write_group(
+        &mut self,
+        group: GroupId,
+        before: u64,
+        memtable: &GroupMemtable,
+    ) -> Result<(), StoreError> {
+        let mut values = ValueChanges::new(group, before, memtable);
         let packs = self.history.is_some();
         let (packed, plain): (Vec<_>, Vec<_>) =
-            (0..).zip(overlay.changes.sorted()).partition(|(_, (key, _))| packs && is_history_key(key));
+            (0..).zip(memtable.changes.sorted()).partition(|(_, (key, _))| packs && is_history_key(key));
         let changes = plain.into_iter().map(|(number, (key, change))| {
             let table_key = row_key(group, key);
             let Change::Put(row) = change else { return (table_key, None, key) };
@@ -143,7 +148,7 @@ impl Tables<'_> {
         if let Some(history) = &mut self.history {
             values.offer(replaced.iter().map(|(head, _)| head));
             let mut inserted = Vec::new();
-            let mut deleted: Vec<_> = overlay.rewritten.iter().map(Vec::as_slice).collect();
+            let mut deleted: Vec<_> = memtable.rewritten.iter().map(Vec::as_slice).collect();
             for (number, (key, change)) in packed {
                 let Change::Put(row) = change else {
                     deleted.push(key);
@@ -178,8 +183,8 @@ struct ValueChanges<'a> {
 }
 
 impl<'a> ValueChanges<'a> {
-    fn new(group: GroupId, before: u64, overlay: &GroupOverlay) -> ValueChanges<'a> {
-        let kept = overlay.changes.entries().filter_map(|(_, change)| place_of_moved(change)).collect();
+    fn new(group: GroupId, before: u64, memtable: &GroupMemtable) -> ValueChanges<'a> {
+        let kept = memtable.changes.entries().filter_map(|(_, change)| place_of_moved(change)).collect();
         ValueChanges { group, before, added: Vec::new(), kept, offered: BTreeMap::new() }
     }
 

@@ -1,8 +1,8 @@
 //! The state store: every group's rows, as of the last applied entry.
 //!
-//! It has three layers, newest first: the **active overlay** (memtable) takes writes, the **frozen overlay**
+//! It has three layers, newest first: the **active memtable** (memtable) takes writes, the **frozen memtable**
 //! (immutable memtable) is being written to disk, and the database holds the last durable checkpoint. A crash loses
-//! only the overlays. The write-ahead log has their entries, which are applied again.
+//! only the memtables. The write-ahead log has their entries, which are applied again.
 //!
 //! Guarantees: a checkpoint or install is durable as a whole or not at all, rows and group states together. Every
 //! row and value read from disk was verified by checksum. Equal calls give equal bytes. The groups on disk need not
@@ -21,7 +21,7 @@ mod history;
 mod install;
 mod key;
 mod lent;
-mod overlay;
+mod memtable;
 pub(crate) mod range;
 mod reclaim;
 mod scrub;
@@ -49,7 +49,7 @@ pub use shrink::{LacksRoom, ShrinkDone, ShrinkJob, Shrunk};
 
 use crate::{Files, GroupState, SnapshotReader, StoreError, segments::SegmentFiles};
 use engine::{Engine, required_bytes};
-use overlay::Overlay;
+use memtable::Memtable;
 use shrink::Slot;
 use view::{LastFound, View};
 
@@ -71,7 +71,7 @@ pub struct Store {
     view: Option<Arc<View>>,
     /// Replaced together with `view`.
     last_found: LastFound,
-    active: Overlay,
+    active: Memtable,
     frozen: Option<Frozen>,
     /// Groups with an unfinished installation, each with the job's number.
     installing: BTreeMap<GroupId, u64>,
@@ -88,12 +88,12 @@ pub struct Store {
     job_finished: u64,
 }
 
-/// The overlay that a checkpoint job is writing.
+/// The memtable that a checkpoint job is writing.
 #[derive(Clone, Debug)]
 struct Frozen {
-    overlay: Arc<Overlay>,
+    memtable: Arc<Memtable>,
     job: u64,
-    /// Groups that began an installation after the checkpoint began. Their rows in this overlay are obsolete.
+    /// Groups that began an installation after the checkpoint began. Their rows in this memtable are obsolete.
     void: BTreeSet<GroupId>,
 }
 
@@ -113,7 +113,7 @@ impl Store {
             slot: Arc::new(Slot::new(engine.clone(), options)),
             view: Some(Arc::new(View::open(engine)?)),
             last_found: LastFound::default(),
-            active: Overlay::default(),
+            active: Memtable::default(),
             frozen: None,
             installing: BTreeMap::new(),
             reclaiming: None,
@@ -145,7 +145,7 @@ impl Store {
         let mut groups: BTreeSet<GroupId> = self.view().groups().collect();
         groups.extend(self.active.groups.keys());
         if let Some(frozen) = &self.frozen {
-            groups.extend(frozen.overlay.groups.keys().filter(|group| !frozen.void.contains(group)));
+            groups.extend(frozen.memtable.groups.keys().filter(|group| !frozen.void.contains(group)));
         }
         groups.into_iter().collect()
     }
@@ -160,7 +160,7 @@ impl Store {
         self.view().state(group).unwrap_or_default()
     }
 
-    /// Returns the approximate memory of the active overlay, in bytes.
+    /// Returns the approximate memory of the active memtable, in bytes.
     pub fn overlay_bytes(&self) -> u64 {
         self.active.bytes()
     }
@@ -172,10 +172,11 @@ impl Store {
 
     /// Returns the free space that the disk must have for a checkpoint of all changes in memory, in bytes.
     pub fn checkpoint_bytes_required(&self) -> u64 {
-        let frozen = self.frozen.as_ref().map(|frozen| &*frozen.overlay);
-        let overlays = || frozen.into_iter().chain([&self.active]);
-        let (rows, bytes) = (overlays().map(Overlay::changes).sum(), overlays().map(Overlay::bytes).sum());
-        required_bytes(rows, bytes, self.file_bytes()) + overlays().map(Overlay::tail_bytes).sum::<u64>()
+        let frozen = self.frozen.as_ref().map(|frozen| &*frozen.memtable);
+        let memtables = || frozen.into_iter().chain([&self.active]);
+        let (rows, bytes) =
+            (memtables().map(Memtable::changes).sum(), memtables().map(Memtable::bytes).sum());
+        required_bytes(rows, bytes, self.file_bytes()) + memtables().map(Memtable::tail_bytes).sum::<u64>()
     }
 
     /// Like [`Store::checkpoint_bytes_required`], but without the changes that a running checkpoint is writing now.
@@ -193,7 +194,7 @@ impl Store {
         self.frozen.is_some()
     }
 
-    /// Freezes the overlay for a checkpoint. `None` if a checkpoint is running, or if there are no changes.
+    /// Freezes the memtable for a checkpoint. `None` if a checkpoint is running, or if there are no changes.
     ///
     /// # Panics
     /// In the middle of an entry, between changing a row and setting the state.
@@ -202,20 +203,20 @@ impl Store {
         if self.frozen.is_some() || self.active.is_empty() && !self.segments_want_checkpoint() {
             return None;
         }
-        let overlay = Arc::new(std::mem::take(&mut self.active));
+        let memtable = Arc::new(std::mem::take(&mut self.active));
         let number = self.next_job();
-        self.frozen = Some(Frozen { overlay: overlay.clone(), job: number, void: BTreeSet::new() });
+        self.frozen = Some(Frozen { memtable: memtable.clone(), job: number, void: BTreeSet::new() });
         self.check_invariants();
         Some(CheckpointJob {
             slot: self.slot.clone(),
             segments: self.segments.clone(),
-            frozen: overlay,
+            frozen: memtable,
             allowed: self.allowed,
             number,
         })
     }
 
-    /// Ends a checkpoint that is durable. Reads now use its rows, and its overlay is freed.
+    /// Ends a checkpoint that is durable. Reads now use its rows, and its memtable is freed.
     ///
     /// # Panics
     /// If the checkpoint is not the running one, or an installation begun before it has not been finished.
@@ -232,10 +233,10 @@ impl Store {
     /// If no checkpoint is running.
     pub fn abort_checkpoint(&mut self) {
         let frozen = self.frozen.take().expect("only a running checkpoint is aborted");
-        let mut overlay = Arc::unwrap_or_clone(frozen.overlay);
-        frozen.void.iter().for_each(|group| drop(overlay.remove_group(*group)));
-        overlay.merge(std::mem::take(&mut self.active));
-        self.active = overlay;
+        let mut memtable = Arc::unwrap_or_clone(frozen.memtable);
+        frozen.void.iter().for_each(|group| drop(memtable.remove_group(*group)));
+        memtable.merge(std::mem::take(&mut self.active));
+        self.active = memtable;
         self.check_invariants();
     }
 
@@ -412,10 +413,10 @@ impl Store {
         self.check_invariants();
     }
 
-    /// Returns the overlay that is being written, unless its rows of this group are obsolete.
-    fn frozen(&self, group: GroupId) -> Option<&Overlay> {
+    /// Returns the memtable that is being written, unless its rows of this group are obsolete.
+    fn frozen(&self, group: GroupId) -> Option<&Memtable> {
         let frozen = self.frozen.as_ref()?;
-        (!frozen.void.contains(&group)).then_some(&*frozen.overlay)
+        (!frozen.void.contains(&group)).then_some(&*frozen.memtable)
     }
 
     fn check_invariants(&self) {

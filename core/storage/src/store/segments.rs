@@ -18,9 +18,9 @@ impl Store {
 
     /// Prepares the read of a block, without reading the disk.
     pub fn block(&self, group: GroupId, block: Block) -> BlockRead {
-        let overlays = self.frozen(group).into_iter().chain([&self.active]);
+        let memtables = self.frozen(group).into_iter().chain([&self.active]);
         let tail =
-            overlays.filter_map(|overlay| overlay.groups.get(&group)).flat_map(|own| own.tails.of(block));
+            memtables.filter_map(|memtable| memtable.groups.get(&group)).flat_map(|own| own.tails.of(block));
         BlockRead { files: self.segments.clone(), group, block, tail: tail.collect() }
     }
 

@@ -25,7 +25,7 @@ use crate::{
         engine::{Engine, GROUPS, ROWS, VALUES, corrupt, engine_error, guarded, read_format},
         format::{Format, Head, Place, ValueKey, corrupt_row, decode_row, decode_stored_state, row_key},
         history::Packed,
-        overlay::{StoredRow, Value},
+        memtable::{StoredRow, Value},
         range::{ViewRange, ViewRow},
     },
 };
@@ -132,7 +132,7 @@ impl View {
         }
     }
 
-    /// Returns a key's row for the overlay. A value that is not inline stays in the file.
+    /// Returns a key's row for the memtable. A value that is not inline stays in the file.
     pub(super) fn stored(
         &self,
         last: &LastFound,
@@ -163,7 +163,7 @@ impl View {
         Ok(last.row.as_ref().map(|(head, inline)| take(*head, inline)))
     }
 
-    /// Returns the row of a key in the overlay, with its value.
+    /// Returns the row of a key in the memtable, with its value.
     pub(super) fn load_stored(&self, group: GroupId, key: &[u8], row: &StoredRow) -> Result<Row, StoreError> {
         match &row.value {
             Value::Held(value) => Ok(row.meta.with_value(value.to_vec())),

@@ -146,7 +146,7 @@ impl Keyspace {
     }
 
     /// The keyspace, whose reads merge this many replicas.
-    pub fn merging(mut self, copies: Option<Copies>) -> Keyspace {
+    pub fn with_copies(mut self, copies: Option<Copies>) -> Keyspace {
         self.asked.extend(copies.map(|copies| format!("copies={copies}")));
         self
     }

@@ -24,7 +24,7 @@ use super::{
     AppState, HttpProblem, options,
     trace::{self, Trace},
 };
-use crate::asking::Asking;
+use crate::request_context::RequestContext;
 
 /// Header with the zone of the responding node, for clients that prefer nodes nearby.
 const ZONE: HeaderName = HeaderName::from_static("quorate-zone");
@@ -77,7 +77,7 @@ impl Service<Request> for Measured {
         let trace = Trace::of(request.headers(), fastrand::u64(..));
         // A route does nothing before its future is polled, so all of it runs in the context.
         let handling = options::priority(request.headers()).map(|priority| {
-            Asking { principal: options::principal(&request), calls: true, priority }
+            RequestContext { principal: options::principal(&request), calls: true, priority }
                 .run(self.0.call(request))
         });
         let answering = async move {

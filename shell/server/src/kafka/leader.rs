@@ -7,7 +7,7 @@ use stream::{Answer, Change, Changed, Command, Query, Refusal};
 use types::contract::Read;
 
 use super::keyspace::{Keyspace, TIME_LIMIT};
-use crate::{admission::Priority, asking::Asking, run::Lead};
+use crate::{admission::Priority, request_context::RequestContext, run::Lead};
 
 /// The leader of a term. Its changes and queries fail with `OtherTerm` once the term is over.
 #[derive(Clone)]
@@ -54,8 +54,11 @@ impl Leader {
     /// order of their first polls, whichever clients caused them.
     pub(super) async fn change(&self, change: Change) -> Result<Changed, Failure> {
         self.check()?;
-        let flow =
-            Asking { principal: "Kafka coordinator".into(), calls: false, priority: Priority::default() };
+        let flow = RequestContext {
+            principal: "Kafka coordinator".into(),
+            calls: false,
+            priority: Priority::default(),
+        };
         flow.run(self.keyspace.submit(Command { term: Some(self.term()), change }, TIME_LIMIT)).await.await
     }
 

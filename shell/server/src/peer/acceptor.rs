@@ -160,8 +160,8 @@ async fn receive<S: AsyncRead + Unpin>(
 
 async fn deliver(shared: &Shared, peer: NodeId, mut messages: Vec<PeerMessage>, link: &LinkMetrics) {
     for message in &mut messages {
-        if let Some(PeerBody::Pulse(pulse)) = &mut message.body {
-            link.round_trip.on_receive(pulse);
+        if let Some(PeerBody::NodeHeartbeat(heartbeat)) = &mut message.body {
+            link.round_trip.on_receive(heartbeat);
         }
     }
     link.frames_received.add(1);

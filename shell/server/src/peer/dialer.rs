@@ -182,8 +182,8 @@ impl<W: AsyncWrite + Unpin> Sender<'_, W> {
         loop {
             let mut batch = self.queue.take().await;
             for message in &mut batch {
-                if let Some(PeerBody::Pulse(pulse)) = &mut message.body {
-                    self.link.round_trip.on_send(pulse);
+                if let Some(PeerBody::NodeHeartbeat(heartbeat)) = &mut message.body {
+                    self.link.round_trip.on_send(heartbeat);
                 }
             }
             if let Err(error) = self.send(&batch).await {

@@ -61,7 +61,7 @@ impl SendQueue {
             let mut takes_parts = false;
             for message in messages {
                 let part =
-                    if let Some(PeerBody::MergePart(part)) = &message.body { Some(part) } else { None };
+                    if let Some(PeerBody::LeaderlessPart(part)) = &message.body { Some(part) } else { None };
                 if part.is_some_and(|part| part.position == 0) {
                     takes_parts = state.bytes + MERGE_BYTES_MAX + BATCH_BYTES <= QUEUE_BYTES_MAX;
                 }
@@ -176,8 +176,8 @@ mod tests {
         queue.open();
         let part = |number: u64| {
             let (position, data) = (number << 22, vec![0; 1 << 22].into());
-            let part = wire::message::MergePart { id: 1, position, is_last: number == 4, data };
-            PeerMessage { body: Some(PeerBody::MergePart(part)), ..PeerMessage::default() }
+            let part = wire::message::LeaderlessPart { id: 1, position, is_last: number == 4, data };
+            PeerMessage { body: Some(PeerBody::LeaderlessPart(part)), ..PeerMessage::default() }
         };
         queue.push((0..5).chain(0..5).map(part).collect());
         assert_eq!(queue.state().messages.len(), 5);

@@ -9,7 +9,7 @@ use std::{
 };
 
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use wire::message::Pulse;
+use wire::message::NodeHeartbeat;
 
 /// Longest plausible time. Longer ones are echoes from before this node's start.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(60);
@@ -40,19 +40,19 @@ impl Default for RoundTrip {
 
 impl RoundTrip {
     /// Adds the times to a heartbeat that is sent now.
-    pub fn on_send(&self, pulse: &mut Pulse) {
-        pulse.sent_us = self.now_us();
+    pub fn on_send(&self, heartbeat: &mut NodeHeartbeat) {
+        heartbeat.sent_us = self.now_us();
         let heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((echo_us, since)) = *heard {
-            (pulse.echo_us, pulse.echo_held_us) = (echo_us, since.elapsed().as_micros() as u64);
+            (heartbeat.echo_us, heartbeat.echo_held_us) = (echo_us, since.elapsed().as_micros() as u64);
         }
     }
 
     /// Takes the times from a heartbeat that arrived now.
-    pub fn on_receive(&self, pulse: &mut Pulse) {
+    pub fn on_receive(&self, heartbeat: &mut NodeHeartbeat) {
         let now_us = self.now_us();
-        let (sent_us, echo_us) = (mem::take(&mut pulse.sent_us), mem::take(&mut pulse.echo_us));
-        let held_us = mem::take(&mut pulse.echo_held_us);
+        let (sent_us, echo_us) = (mem::take(&mut heartbeat.sent_us), mem::take(&mut heartbeat.echo_us));
+        let held_us = mem::take(&mut heartbeat.echo_held_us);
         if sent_us > 0 {
             *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = Some((sent_us, Instant::now()));
         }

@@ -137,7 +137,8 @@ impl Door {
         if everything || asked.iter().any(|section| section == b"keyspace") {
             text += "# Keyspace\r\n";
             // Keys of keyspaces without a leader are not counted.
-            let counted = self.databases().iter().filter(|(_, keyspace)| self.merging(keyspace).is_none());
+            let counted =
+                self.databases().iter().filter(|(_, keyspace)| self.leaderless_contract(keyspace).is_none());
             for (number, keyspace) in counted {
                 let (keys, expires) = self.tally(Seen { keyspace, session }).await?;
                 if keys > 0 {

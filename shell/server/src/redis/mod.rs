@@ -10,7 +10,7 @@ mod degraded;
 mod door;
 mod expiry;
 mod info;
-mod merging;
+mod leaderless;
 mod run;
 mod server;
 mod session;

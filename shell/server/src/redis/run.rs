@@ -102,8 +102,8 @@ impl Door {
 
     /// Runs commands in order, for a client with this session.
     pub(super) async fn run(&self, keyspace: &str, asked: &[Asked], seen: &SessionToken) -> Done {
-        if let Some(contract) = self.merging(keyspace) {
-            return self.run_merging(keyspace, &contract, asked, seen).await;
+        if let Some(contract) = self.leaderless_contract(keyspace) {
+            return self.run_leaderless(keyspace, &contract, asked, seen).await;
         }
         if asked.iter().any(Asked::decides)
             && let Some(done) = self.run_in_turn(keyspace, asked, seen).await

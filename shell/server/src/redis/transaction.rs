@@ -115,7 +115,7 @@ impl Transaction {
                 "ERR quorate: keys of another database are already watched; UNWATCH them first",
             ));
         }
-        if door.merging(keyspace).is_some() {
+        if door.leaderless_contract(keyspace).is_some() {
             return Err(Failure::known(WITHOUT_LEADER));
         }
         if self.watched.len() + keys.len() > WATCHED_MAX {
@@ -149,7 +149,7 @@ impl Transaction {
             let why = "EXECABORT quorate: the watched keys are in another database, and a transaction can use only one database";
             return (Err(Failure::known(why)), None);
         }
-        if door.merging(keyspace).is_some() {
+        if door.leaderless_contract(keyspace).is_some() {
             return (Err(Failure::known(WITHOUT_LEADER)), None);
         }
         let publishes = |asked: &Asked| matches!(asked.command.kind, Kind::Duty(Duty::Publish));

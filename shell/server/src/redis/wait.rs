@@ -26,8 +26,8 @@ impl Door {
         let (wanted, time_ms) = number(&arguments[1]).zip(number(&arguments[2])).ok_or_else(wrong)?;
         let time_ms = u64::try_from(time_ms).map_err(|_| Failure::known("ERR timeout is negative"))?;
         let longest = if time_ms == 0 { TIME_LIMIT } else { TIME_LIMIT.min(Duration::from_millis(time_ms)) };
-        if self.merging(keyspace).is_some() {
-            return self.wait_merging(keyspace, seen, wanted, longest).await;
+        if self.leaderless_contract(keyspace).is_some() {
+            return self.wait_leaderless(keyspace, seen, wanted, longest).await;
         }
         let began = Instant::now();
         let shards = self.shards(keyspace, seen, began + TIME_LIMIT).await;
@@ -54,7 +54,7 @@ impl Door {
 
     /// `WAIT` in a leaderless keyspace: counts replicas besides this node that have everything the client has seen,
     /// including its own writes.
-    async fn wait_merging(
+    async fn wait_leaderless(
         &self,
         keyspace: &str,
         seen: &SessionToken,

@@ -81,7 +81,7 @@ impl Door {
                 _ => return Err(Failure::SYNTAX),
             }
         }
-        if kind.is_some() && self.merging(seen.keyspace).is_some() {
+        if kind.is_some() && self.leaderless_contract(seen.keyspace).is_some() {
             return Err(Failure::known("ERR quorate: all keys of a leaderless keyspace have the same type"));
         }
         let mut range = prefix_range(glob::prefix(pattern));

@@ -31,9 +31,9 @@ use super::{
 };
 use crate::{
     admission::{self, Asked, Flight, Memory, Paces},
-    asking::Asking,
     ledger::{Ledger, Question, Shown},
     metrics::Metrics,
+    request_context::RequestContext,
 };
 
 /// Time that the node's thread has beyond a request's deadline, which it enforces itself.
@@ -211,7 +211,7 @@ impl NodeHandle {
         bytes: usize,
         time_limit: Duration,
     ) -> Result<Reply, Problem> {
-        let asking = Asking::now().filter(|asking| asking.calls);
+        let asking = RequestContext::now().filter(|asking| asking.calls);
         let question = asking.as_ref().and_then(|_| Question::of(&request));
         let mut reply = self.answer(request, bytes, time_limit).await?;
         if let (Some(asking), Some(question)) = (asking, question)
@@ -229,7 +229,7 @@ impl NodeHandle {
 
     /// Records calls that the current client saved.
     pub(crate) fn calls_saved(&self, calls: u64) {
-        if let Some(asking) = Asking::now() {
+        if let Some(asking) = RequestContext::now() {
             self.noted().saved(self.clock.mono_ms(), &asking.principal, calls);
         }
     }
@@ -357,7 +357,7 @@ impl NodeHandle {
 
     /// Waits for a request's turn, and returns its place in the queue.
     async fn admit(&self, request: &Request, time_limit: Duration) -> Result<Asked, Problem> {
-        let asked = Asking::asked(&request.keyspace);
+        let asked = RequestContext::asked(&request.keyspace);
         // Keep-alives and locks have a flow of their own, so that other requests never cause the loss of a lease or
         // lock.
         if turns(&request.op) == 0 {
@@ -456,9 +456,9 @@ impl NodeHandle {
     }
 
     /// Begins to transfer this node's leadership of a keyspace to another member.
-    pub(crate) async fn hand_over(&self, keyspace: String, to: NodeId) -> Result<(), Problem> {
+    pub(crate) async fn transfer_leadership(&self, keyspace: String, to: NodeId) -> Result<(), Problem> {
         let (reply, answer) = oneshot::channel();
-        self.push(NodeMessage::HandOver { keyspace, to, reply })?;
+        self.push(NodeMessage::TransferLeadership { keyspace, to, reply })?;
         own_answer(answer, STATUS_TIMEOUT).await?
     }
 

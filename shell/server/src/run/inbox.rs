@@ -34,7 +34,7 @@ const BACKLOG_MIN: usize = 64;
 
 /// A watch's token, and the events of one step of the node. They stay together, so that the grouping of events in
 /// responses does not depend on thread timing.
-pub(crate) type ToldTogether = (u64, Vec<WatchEvent>);
+pub(crate) type WatchBatch = (u64, Vec<WatchEvent>);
 
 /// A message for the node's thread.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ pub(crate) enum NodeMessage {
     /// A client's request.
     Client(ClientRequest),
     /// Starts a watch. Its events are sent to `events`, with the token.
-    Watch { token: u64, request: WatchRequest, events: mpsc::UnboundedSender<ToldTogether> },
+    Watch { token: u64, request: WatchRequest, events: mpsc::UnboundedSender<WatchBatch> },
     /// Requests the node's status.
     Status(oneshot::Sender<NodeStatus>),
     /// Requests the means to verify a keyspace's checkpoint, with the expected state. With `verify` the checkpoint
@@ -59,7 +59,7 @@ pub(crate) enum NodeMessage {
     /// Requests a shard in a checkpoint that includes a session's state and the entry at `index`.
     View { keyspace: String, shard: u32, session: SessionToken, index: Option<u64>, reply: ViewReply },
     /// Requests the transfer of this node's leadership of a keyspace to a member.
-    HandOver { keyspace: String, to: NodeId, reply: oneshot::Sender<Result<(), Problem>> },
+    TransferLeadership { keyspace: String, to: NodeId, reply: oneshot::Sender<Result<(), Problem>> },
     /// Requests the transfer of everything that this node leads. The response comes once other nodes lead it.
     PrepareStop(oneshot::Sender<()>),
 }

@@ -19,7 +19,7 @@ use super::{
     clock::Clock,
     degradation::Degradation,
     event_log::log_event,
-    inbox::{ClientRequest, Inbox, NodeMessage, ToldTogether},
+    inbox::{ClientRequest, Inbox, NodeMessage, WatchBatch},
     lanes::LaneThreads,
     leadership::Leadership,
     log_thread::LogJob,
@@ -85,7 +85,7 @@ pub(super) struct Rounds {
     /// Proofs of this round, with the reads that wait for them.
     proven: Vec<(ReadProof, Sharers)>,
     /// Channels for the events of watches, by token.
-    watches: BTreeMap<u64, UnboundedSender<ToldTogether>>,
+    watches: BTreeMap<u64, UnboundedSender<WatchBatch>>,
     /// Requests to shorten the state file that wait for its end.
     shrinks: Vec<oneshot::Sender<Shrunk>>,
     /// Statuses that were taken before this round's poll. They are sent after the poll's events are published, so that
@@ -243,8 +243,8 @@ impl Rounds {
                 let _ = reply.send(self.parts.node.rebuild(&keyspace));
                 Ok(())
             }
-            NodeMessage::HandOver { keyspace, to, reply } => {
-                let _ = reply.send(self.parts.node.hand_over(&keyspace, to));
+            NodeMessage::TransferLeadership { keyspace, to, reply } => {
+                let _ = reply.send(self.parts.node.transfer_leadership(&keyspace, to));
                 Ok(())
             }
             NodeMessage::PrepareStop(done) => {

@@ -8,7 +8,7 @@ use types::Problem;
 
 use super::{
     NodeHandle,
-    inbox::{NodeMessage, ToldTogether},
+    inbox::{NodeMessage, WatchBatch},
 };
 
 impl NodeHandle {
@@ -63,8 +63,8 @@ impl Watching {
 pub(crate) struct ManyWatching {
     node: NodeHandle,
     /// The node has the strong references, so the channel ends with the node's watches.
-    sender: mpsc::WeakUnboundedSender<ToldTogether>,
-    events: mpsc::UnboundedReceiver<ToldTogether>,
+    sender: mpsc::WeakUnboundedSender<WatchBatch>,
+    events: mpsc::UnboundedReceiver<WatchBatch>,
     /// Events that were received and not taken yet.
     told: VecDeque<(u64, WatchEvent)>,
     tokens: BTreeMap<u64, Credit>,
@@ -115,12 +115,12 @@ impl ManyWatching {
         }
     }
 
-    fn receive(&mut self, (token, events): ToldTogether) {
+    fn receive(&mut self, (token, events): WatchBatch) {
         self.told.extend(events.into_iter().map(|event| (token, event)));
     }
 
     /// A new channel. The old one ended with the last watch, so the node has none of these watches.
-    fn renewed(&mut self) -> mpsc::UnboundedSender<ToldTogether> {
+    fn renewed(&mut self) -> mpsc::UnboundedSender<WatchBatch> {
         while let Ok(together) = self.events.try_recv() {
             self.receive(together);
         }

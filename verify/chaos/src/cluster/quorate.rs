@@ -20,7 +20,7 @@ use crate::{ChaosError, network::Place, wish::Entrance};
 const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
 const LOG_CACHE_BYTES: u64 = 256 * 1024;
 const CHECKPOINT_BYTES: u64 = 2 * 1024 * 1024;
-const OVERLAY_BYTES: u64 = 1024 * 1024;
+const MEMTABLE_BYTES: u64 = 1024 * 1024;
 /// Appends to streams need four times as much free space, which the small disks must have.
 const DISK_FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
 
@@ -65,7 +65,7 @@ pub async fn start(
         config.limits.segment_bytes = Some(SEGMENT_BYTES);
         config.limits.log_cache_bytes_max = Some(LOG_CACHE_BYTES);
         config.limits.log_bytes_per_checkpoint = Some(CHECKPOINT_BYTES);
-        config.limits.overlay_bytes = Some(OVERLAY_BYTES);
+        config.limits.overlay_bytes = Some(MEMTABLE_BYTES);
         config.limits.disk_free_bytes_min = Some(DISK_FREE_BYTES_MIN);
         for member in 0..nodes {
             let peer = if member == node || nodes == 1 {

@@ -14,7 +14,7 @@ mod view;
 pub use form::{LogForm, Semantics, Span};
 pub use streams::{StreamRule, check_stream};
 
-use crate::judge::Judgement;
+use crate::judge::CheckResult;
 use crate::ledger::{Entry, Ledger};
 use view::View;
 
@@ -32,12 +32,12 @@ struct Terms {
 
 /// Checks a history. The time is proportional to the offsets that polls cover, plus the time to sort the
 /// operations.
-pub fn check_delivery(history: &DeliveryHistory) -> Judgement {
+pub fn check_delivery(history: &DeliveryHistory) -> CheckResult {
     let view = View::of(history.entries());
     let found = view.logs.iter().find_map(|(name, log)| {
         polls::check(&view, name, log)
             .or_else(|| order::check(&view, name, log))
             .or_else(|| groups::check(&view, name, log))
     });
-    found.map_or(Judgement::Valid, |found| Judgement::Invalid(found.explained(history)))
+    found.map_or(CheckResult::Valid, |found| CheckResult::Invalid(found.explained(history)))
 }

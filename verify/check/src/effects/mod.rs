@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 pub use form::EffectForm;
 
 use crate::history::OpId;
-use crate::judge::Judgement;
+use crate::judge::CheckResult;
 use crate::ledger::{End, Entry, Found, Ledger};
 
 /// A history of requests with idempotency keys, their responses and their effects.
@@ -36,7 +36,7 @@ struct Attempt<'a> {
 }
 
 /// Checks a history. The time is that of sorting the operations.
-pub fn check_effects(history: &EffectHistory) -> Judgement {
+pub fn check_effects(history: &EffectHistory) -> CheckResult {
     let mut keys: BTreeMap<&str, Key<'_>> = BTreeMap::new();
     let mut all_noted = false;
     for entry in history.entries() {
@@ -56,7 +56,7 @@ pub fn check_effects(history: &EffectHistory) -> Judgement {
         }
     }
     let found = keys.iter().find_map(|(name, key)| check(name, key, all_noted));
-    found.map_or(Judgement::Valid, |found| Judgement::Invalid(found.explained(history)))
+    found.map_or(CheckResult::Valid, |found| CheckResult::Invalid(found.explained(history)))
 }
 
 fn check(name: &str, key: &Key<'_>, all_noted: bool) -> Option<Found> {

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 pub use form::{FencedBy, LockForm};
 
 use crate::history::OpId;
-use crate::judge::Judgement;
+use crate::judge::CheckResult;
 use crate::ledger::{Entry, Found, Ledger};
 
 /// A history of requests to locks and guarded resources, and the responses.
@@ -34,7 +34,7 @@ fn terms(history: &LockHistory) -> (u64, FencedBy) {
 }
 
 /// Checks that each lock has one holder at a time. The time is that of sorting the operations.
-pub fn check_locks(history: &LockHistory) -> Judgement {
+pub fn check_locks(history: &LockHistory) -> CheckResult {
     let (clock_error_per_mille, _) = terms(history);
     let mut locks: BTreeMap<&str, Vec<&Of>> = BTreeMap::new();
     for entry in history.entries() {
@@ -51,7 +51,7 @@ pub fn check_locks(history: &LockHistory) -> Judgement {
 
 /// Checks that writes with fencing tokens take effect in the order of their tokens. The time is that of sorting the
 /// operations.
-pub fn check_fencing(history: &LockHistory) -> Judgement {
+pub fn check_fencing(history: &LockHistory) -> CheckResult {
     let (_, fenced_by) = terms(history);
     let mut resources: BTreeMap<(&str, &str), Vec<&Of>> = BTreeMap::new();
     let mut grants: BTreeMap<&str, Vec<(usize, u64, OpId)>> = BTreeMap::new();
@@ -72,12 +72,12 @@ pub fn check_fencing(history: &LockHistory) -> Judgement {
         match fencing::check(resource, entries, grants) {
             Ok(None) => {}
             Ok(found) => return judgement(history, found),
-            Err(reason) => return Judgement::Unknown { reason },
+            Err(reason) => return CheckResult::Unknown { reason },
         }
     }
-    Judgement::Valid
+    CheckResult::Valid
 }
 
-fn judgement(history: &LockHistory, found: Option<Found>) -> Judgement {
-    found.map_or(Judgement::Valid, |found| Judgement::Invalid(found.explained(history)))
+fn judgement(history: &LockHistory, found: Option<Found>) -> CheckResult {
+    found.map_or(CheckResult::Valid, |found| CheckResult::Invalid(found.explained(history)))
 }

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use check::{BUDGET_DEFAULT, Checker, Judgement, Recorded, judge, timeline};
+use check::{BUDGET_DEFAULT, CheckResult, Checker, Recorded, judge, timeline};
 
 use crate::drawn;
 
@@ -30,8 +30,8 @@ fn draw(path: &Path) -> String {
     let recorded = Recorded::parse(fs::read(path).unwrap().as_slice()).unwrap();
     let checkers = Checker::of(&recorded).iter().chain(&[Checker::StrictSerializable]);
     let mut found = checkers.filter_map(|checker| match judge(&recorded, *checker, BUDGET_DEFAULT) {
-        Judgement::Invalid(found) => Some(timeline(&recorded, &found)),
-        Judgement::Valid | Judgement::Unknown { .. } => None,
+        CheckResult::Invalid(found) => Some(timeline(&recorded, &found)),
+        CheckResult::Valid | CheckResult::Unknown { .. } => None,
     });
     found.next().unwrap_or_else(|| panic!("{} is not invalid", path.display()))
 }

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use check::{BUDGET_DEFAULT, Checker, Judgement, Recorded, judge, timeline};
+use check::{BUDGET_DEFAULT, CheckResult, Checker, Recorded, judge, timeline};
 use serde_json::{Map, Value, json};
 
 use crate::drawn;
@@ -65,10 +65,10 @@ fn verdicts(recorded: &Recorded) -> String {
     let mut text = String::new();
     for &checker in Checker::of(recorded) {
         match judge(recorded, checker, BUDGET_DEFAULT) {
-            Judgement::Valid if matches!(checker, Checker::Stream(_)) => {}
-            Judgement::Valid => writeln!(text, "{checker}: valid").unwrap(),
-            Judgement::Unknown { reason } => writeln!(text, "{checker}: UNKNOWN: {reason}").unwrap(),
-            Judgement::Invalid(found) => {
+            CheckResult::Valid if matches!(checker, Checker::Stream(_)) => {}
+            CheckResult::Valid => writeln!(text, "{checker}: valid").unwrap(),
+            CheckResult::Unknown { reason } => writeln!(text, "{checker}: UNKNOWN: {reason}").unwrap(),
+            CheckResult::Invalid(found) => {
                 writeln!(text, "{checker}: INVALID: {}", found.explanation).unwrap();
                 let svg = timeline(recorded, &found);
                 let red = svg.matches(r#"class="contradicts""#).count();

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use check::receipt::Role;
 use check::{
-    Action, Agreement, BUDGET_DEFAULT, CausalVerdict, Checker, Claim, Completion, History, Judgement, Level,
-    Receipt, ReceiptVerdict, Recorded, SessionVerdict, StalenessVerdict, Terms, check_causal, check_receipts,
-    check_sessions, judge, staleness,
+    Action, Agreement, BUDGET_DEFAULT, CausalVerdict, CheckResult, Checker, Claim, Completion, History,
+    Level, Receipt, ReceiptVerdict, Recorded, SessionVerdict, StalenessVerdict, Terms, check_causal,
+    check_receipts, check_sessions, judge, staleness,
 };
 
 use crate::{
@@ -49,7 +49,7 @@ fn what_is_right_is_valid() {
                 let recorded = Recorded::Operations(run.history);
                 for checker in checkers {
                     let judgement = judge(&recorded, checker, BUDGET_DEFAULT);
-                    assert_eq!(judgement, Judgement::Valid, "seed {seed} of {setup:?}, {checker}");
+                    assert_eq!(judgement, CheckResult::Valid, "seed {seed} of {setup:?}, {checker}");
                 }
                 good += 1;
             }
@@ -342,7 +342,7 @@ fn claims_to_be_strong_are_held_to_it() {
             }
             ReceiptVerdict::Unknown { reason } => panic!("seed {seed}: {reason}"),
         }
-        assert_eq!(verdict == ReceiptVerdict::Valid, linearizable == Judgement::Valid, "seed {seed}");
+        assert_eq!(verdict == ReceiptVerdict::Valid, linearizable == CheckResult::Valid, "seed {seed}");
     }
     println!("strong: {bad} bad, {good} good, seeds 0..400");
     assert!(bad >= LEAST && good >= 20);

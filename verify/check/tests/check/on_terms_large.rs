@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use check::receipt::Acks;
 use check::{
-    Action, Answer, BUDGET_DEFAULT, Checker, Completion, History, Judgement, Level, Receipt, Recorded, Terms,
-    judge,
+    Action, Answer, BUDGET_DEFAULT, CheckResult, Checker, Completion, History, Level, Receipt, Recorded,
+    Terms, judge,
 };
 
 use crate::dice::Dice;
@@ -71,7 +71,7 @@ fn a_hundred_thousand_operations_are_judged() {
         [Checker::Sessions, Checker::Causal, Checker::CausalConvergent, Checker::Bounded, Checker::Receipts]
     {
         let began = Instant::now();
-        assert_eq!(judge(&recorded, checker, BUDGET_DEFAULT), Judgement::Valid, "{checker}");
+        assert_eq!(judge(&recorded, checker, BUDGET_DEFAULT), CheckResult::Valid, "{checker}");
         println!("{checker}: {OPERATIONS} operations in {} ms", began.elapsed().as_millis());
     }
 }

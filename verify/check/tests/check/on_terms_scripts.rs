@@ -4,7 +4,7 @@
 //! Operations are as in `scripts.rs`; an invocation may end with `in=SESSION`, `level=causal`, `bound_ms=500`,
 //! `once=KEY` (an idempotency key), an `ok` with a receipt `{...}`. `wait 500` lets 500 milliseconds pass.
 
-use check::{Action, Answer, BUDGET_DEFAULT, Checker, Completion, History, Judgement, Level, Receipt};
+use check::{Action, Answer, BUDGET_DEFAULT, CheckResult, Checker, Completion, History, Level, Receipt};
 use check::{Recorded, Terms, judge, timeline};
 
 use crate::drawn;
@@ -50,12 +50,12 @@ fn verdicts(history: History) -> String {
     let mut text = Vec::new();
     for checker in CHECKERS {
         match judge(&recorded, checker, BUDGET_DEFAULT) {
-            Judgement::Valid => {}
-            Judgement::Invalid(found) => {
+            CheckResult::Valid => {}
+            CheckResult::Invalid(found) => {
                 drawn::assert_legible(&timeline(&recorded, &found));
                 text.push(format!("{checker}: {}", found.explanation));
             }
-            Judgement::Unknown { reason } => text.push(format!("{checker}: UNKNOWN: {reason}")),
+            CheckResult::Unknown { reason } => text.push(format!("{checker}: UNKNOWN: {reason}")),
         }
     }
     if text.is_empty() { "valid".to_owned() } else { text.join("\n") }

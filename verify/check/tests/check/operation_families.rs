@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use check::{
-    Action, Answer, BUDGET_DEFAULT, Checker, Completion, History, Judgement, Recorded, Verdict,
+    Action, Answer, BUDGET_DEFAULT, CheckResult, Checker, Completion, History, Recorded, Verdict,
     check_linearizable, check_linearizable_map, judge,
 };
 
@@ -178,10 +178,10 @@ fn convergence() {
     let ways = ["lost", "older", "invented", "one replica is behind", "one replica has nothing"];
     let converged = |history| judge(&Recorded::Operations(history), Checker::Converged, BUDGET_DEFAULT);
     for seed in 0..HISTORIES {
-        assert_eq!(converged(settled(seed, None)), Judgement::Valid, "seed {seed}");
+        assert_eq!(converged(settled(seed, None)), CheckResult::Valid, "seed {seed}");
         let way = ways[(seed % 5) as usize];
         let judgement = converged(settled(seed, Some(way)));
-        assert!(matches!(judgement, Judgement::Invalid(_)), "{way}, seed {seed}: {judgement:?}");
+        assert!(matches!(judgement, CheckResult::Invalid(_)), "{way}, seed {seed}: {judgement:?}");
     }
     println!("convergence: {HISTORIES} good ones are valid, {HISTORIES} bad ones invalid (seeds from 0)");
 }

@@ -1,7 +1,7 @@
 //! Detection of a history's kind, rejected histories, and the line that an error names.
 
 use check::json_lines::LINE_BYTES_MAX;
-use check::{BUDGET_DEFAULT, Checker, Judgement, Recorded, judge};
+use check::{BUDGET_DEFAULT, CheckResult, Checker, Recorded, judge};
 
 const READ: &str = r#"{"process":1,"type":"invoke","time_us":1,"op":{"f":"read","key":"x"}}"#;
 const TXN: &str =
@@ -89,8 +89,8 @@ fn a_checker_of_another_kind_does_not_pass() {
             // The histories have no final reads to judge.
             let needs_final_reads = ["converged", "stream-kept"].contains(&checker.name());
             let judges = checker.judges() == recorded.of() && !needs_final_reads;
-            assert_eq!(judgement == Judgement::Valid, judges, "{checker}: {judgement:?}");
-            assert_eq!(matches!(judgement, Judgement::Unknown { .. }), !judges);
+            assert_eq!(judgement == CheckResult::Valid, judges, "{checker}: {judgement:?}");
+            assert_eq!(matches!(judgement, CheckResult::Unknown { .. }), !judges);
         }
     }
 }

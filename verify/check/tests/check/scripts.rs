@@ -10,7 +10,7 @@
 use std::fmt::Write as _;
 
 use check::{
-    Action, Answer, BUDGET_DEFAULT, Checker, Completion, History, Judgement, Recorded, check_linearizable,
+    Action, Answer, BUDGET_DEFAULT, CheckResult, Checker, Completion, History, Recorded, check_linearizable,
     check_linearizable_map, check_revisions, judge as judge_by,
 };
 
@@ -50,11 +50,11 @@ fn judge(history: &History) -> String {
     }
     if asks(|action| matches!(action, Action::Final { .. })) {
         match judge_by(&Recorded::Operations(parsed), Checker::Converged, BUDGET_DEFAULT) {
-            Judgement::Valid => text.push_str("\nconverged: valid"),
-            Judgement::Invalid(found) => {
+            CheckResult::Valid => text.push_str("\nconverged: valid"),
+            CheckResult::Invalid(found) => {
                 write!(text, "\nconverged: INVALID, {}: {}", found.anomaly, found.explanation).unwrap();
             }
-            Judgement::Unknown { reason } => write!(text, "\nconverged: unknown, {reason}").unwrap(),
+            CheckResult::Unknown { reason } => write!(text, "\nconverged: unknown, {reason}").unwrap(),
         }
     }
     text

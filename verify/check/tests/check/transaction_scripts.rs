@@ -9,7 +9,7 @@
 use std::fmt::Write as _;
 
 use check::{
-    BUDGET_DEFAULT, Checker, Isolation, Judgement, Outcome, Recorded, Seen, Step, TransactionHistory,
+    BUDGET_DEFAULT, CheckResult, Checker, Isolation, Outcome, Recorded, Seen, Step, TransactionHistory,
     TransactionVerdict, check_transactions, timeline,
 };
 
@@ -103,7 +103,8 @@ fn judge(history: &TransactionHistory) -> String {
     assert_eq!(TransactionHistory::parse(lines.as_slice()).unwrap(), *history);
     let recorded = Recorded::Transactions(history.clone());
     assert_eq!(Recorded::parse(lines.as_slice()).unwrap(), recorded);
-    if let Judgement::Invalid(found) = check::judge(&recorded, Checker::StrictSerializable, BUDGET_DEFAULT) {
+    if let CheckResult::Invalid(found) = check::judge(&recorded, Checker::StrictSerializable, BUDGET_DEFAULT)
+    {
         drawn::assert_legible(&timeline(&recorded, &found));
     }
 

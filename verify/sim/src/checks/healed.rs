@@ -48,8 +48,8 @@ impl World {
     pub(crate) fn begin_finale(&mut self) {
         self.stage = Stage::Probing { by_us: self.now_us + self.plan.progress_us };
         let left: Vec<NodeId> = self.hosts.iter().filter(|host| !host.gone).map(|host| host.id).collect();
-        self.deciders.begin_last(&left);
-        self.mergers.begin_last(&left);
+        self.paxos_clients.begin_last(&left);
+        self.leaderless_clients.begin_last(&left);
         for node in left.into_iter().filter(|_| self.plan.has_usual_keyspaces()) {
             for keyspace in CONFIGURED..KEYSPACES.len() {
                 let (key, errand) = (String::new(), Errand::Create);
@@ -70,8 +70,8 @@ impl World {
             || !self.clients.tasks.is_empty()
             || self.clients.any_keyed()
             || self.clients.tallies.any_open()
-            || self.deciders.are_busy()
-            || self.mergers.are_busy()
+            || self.paxos_clients.are_busy()
+            || self.leaderless_clients.are_busy()
             || self.degraders.are_busy(self.now_us)
             || self.streams.are_busy()
             || self.awaits_outcomes()

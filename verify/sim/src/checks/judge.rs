@@ -2,8 +2,8 @@
 //! idempotency keys, watches and sessions kept their guarantees.
 
 use check::{
-    Action, Answer, BUDGET_DEFAULT, Checker, Claim, Completion, Counterexample, EffectForm, History,
-    Judgement, Kind, check_delivery, check_effects, check_fencing, check_linearizable, check_locks,
+    Action, Answer, BUDGET_DEFAULT, CheckResult, Checker, Claim, Completion, Counterexample, EffectForm,
+    History, Kind, check_delivery, check_effects, check_fencing, check_linearizable, check_locks,
     check_revisions, judge_on_terms,
 };
 
@@ -48,11 +48,11 @@ pub fn judge(clients: &Clients, counts: &mut Counts) -> Result<Verdict, Broken> 
     for (number, name) in KEYSPACES.iter().enumerate() {
         for (judgement, broken) in judgements(clients, number, counts) {
             match judgement {
-                Judgement::Valid => {}
-                Judgement::Unknown { reason } => {
+                CheckResult::Valid => {}
+                CheckResult::Unknown { reason } => {
                     verdict = Verdict::Unknown(format!("keyspace {name}: {reason}"));
                 }
-                Judgement::Invalid(found) => {
+                CheckResult::Invalid(found) => {
                     Err(broken(format!("keyspace {name}: {}", found.explanation))).unless_left_out()?;
                 }
             }
@@ -61,8 +61,8 @@ pub fn judge(clients: &Clients, counts: &mut Counts) -> Result<Verdict, Broken> 
     Ok(verdict)
 }
 
-/// Judgement of a checker, with the function that makes a failure of it.
-type Word = (Judgement, fn(String) -> Broken);
+/// CheckResult of a checker, with the function that makes a failure of it.
+type Word = (CheckResult, fn(String) -> Broken);
 
 /// Judges the histories of one keyspace other than the history of single operations.
 fn judgements(clients: &Clients, number: usize, counts: &mut Counts) -> Vec<Word> {
@@ -127,7 +127,7 @@ fn of_sessions(history: &History) -> impl Iterator<Item = Word> {
         let judgement = judge_on_terms(history, checker, BUDGET_DEFAULT / 4, 0);
         // A wrong age breaks the invariant about ages, whichever checker notices it.
         let is_age = |found: &Counterexample| found.anomaly == Claim::Staleness.to_string();
-        let of_age = matches!(&judgement, Judgement::Invalid(found) if is_age(found));
+        let of_age = matches!(&judgement, CheckResult::Invalid(found) if is_age(found));
         (judgement, if of_age { of_ages } else { broken })
     })
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use check::{Checker, DeliveryHistory, Judgement, LogForm, StreamRule, check_stream};
+use check::{CheckResult, Checker, DeliveryHistory, LogForm, StreamRule, check_stream};
 use stream::{Fetched, Partition, batch::Header};
 use types::NodeId;
 
@@ -17,9 +17,9 @@ pub fn judge(history: &DeliveryHistory) -> Result<Verdict, Broken> {
     for checker in Checker::STREAMS {
         let Checker::Stream(rule) = *checker else { continue };
         match check_stream(history, rule) {
-            Judgement::Valid => {}
-            Judgement::Unknown { reason } => verdict = Verdict::Unknown(reason),
-            Judgement::Invalid(found) => Err(violation(rule, found.explanation)).unless_left_out()?,
+            CheckResult::Valid => {}
+            CheckResult::Unknown { reason } => verdict = Verdict::Unknown(reason),
+            CheckResult::Invalid(found) => Err(violation(rule, found.explanation)).unless_left_out()?,
         }
     }
     Ok(verdict)

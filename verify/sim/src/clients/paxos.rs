@@ -60,7 +60,7 @@ impl PaxosClients {
     pub fn new(dice: Dice, plan: &Plan) -> PaxosClients {
         PaxosClients {
             dice,
-            asked: vec![None; plan.deciders as usize],
+            asked: vec![None; plan.paxos_clients as usize],
             history: History::new(),
             known: BTreeMap::new(),
             exists: false,
@@ -246,31 +246,31 @@ fn completion(action: &Action, body: &ReplyBody) -> Option<(Completion, u64)> {
 
 impl World {
     /// Starts a client's next request.
-    pub(crate) fn on_decider_turn(&mut self, client: usize) {
+    pub(crate) fn on_paxos_turn(&mut self, client: usize) {
         let in_chaos = self.in_chaos();
-        match self.deciders.next(client, self.now_us, self.plan.nodes, in_chaos) {
+        match self.paxos_clients.next(client, self.now_us, self.plan.nodes, in_chaos) {
             Some((node, token)) => {
                 let delay = self.dice.delay_us(self.plan.network.latency_us);
                 self.queue.push(self.now_us + delay, Event::Request { node, token });
             }
-            None => self.wake_decider(client, 20 * MS),
+            None => self.wake_paxos_client(client, 20 * MS),
         }
     }
 
-    pub(crate) fn wake_decider(&mut self, client: usize, mean_us: u64) {
+    pub(crate) fn wake_paxos_client(&mut self, client: usize, mean_us: u64) {
         let delay = self.dice.delay_us(mean_us);
-        self.queue.push(self.now_us + delay, Event::DeciderTurn(client));
+        self.queue.push(self.now_us + delay, Event::PaxosTurn(client));
     }
 
     /// Delivers a request to its node.
-    pub(crate) fn on_decider_request(&mut self, node: NodeId, token: u64) -> Result<(), Broken> {
+    pub(crate) fn on_paxos_request(&mut self, node: NodeId, token: u64) -> Result<(), Broken> {
         let (now, host) = (self.now(node), &self.hosts[node.0 as usize]);
         let (running, boot) = (host.process.is_some(), host.boot);
         if !running {
-            self.lose_decision(token, Applied::NotApplied);
+            self.lose_paxos_request(token, Applied::NotApplied);
             return Ok(());
         }
-        let Some((_, asked)) = self.deciders.of(token) else { return Ok(()) };
+        let Some((_, asked)) = self.paxos_clients.of(token) else { return Ok(()) };
         asked.boot = Some(boot);
         let (request, timeout_ms) = (Request::new(NAME, op(asked.action.as_ref())), asked.timeout_ms);
         self.trace.line(self.now_us, format_args!("node {node} is asked ({token}): {request:?}"));
@@ -281,28 +281,28 @@ impl World {
 
     /// Returns the boot that received the request and the request's time limit, if the node has not restarted
     /// since. The request is then overdue.
-    pub(crate) fn decider_overdue(&mut self, node: NodeId, token: u64) -> Option<(u64, u64)> {
+    pub(crate) fn paxos_overdue(&mut self, node: NodeId, token: u64) -> Option<(u64, u64)> {
         let boot = self.hosts[node.0 as usize].boot;
-        let (_, asked) = self.deciders.of(token)?;
+        let (_, asked) = self.paxos_clients.of(token)?;
         (asked.boot == Some(boot)).then_some((boot, asked.timeout_ms))
     }
 
     /// Ends a request that never reached its node, or whose effect or response is lost.
-    pub(crate) fn lose_decision(&mut self, token: u64, applied: Applied) {
-        if let Some(client) = self.deciders.fail(self.now_us, token, applied) {
-            self.wake_decider(client, self.plan.think_us + 10 * MS);
+    pub(crate) fn lose_paxos_request(&mut self, token: u64, applied: Applied) {
+        if let Some(client) = self.paxos_clients.fail(self.now_us, token, applied) {
+            self.wake_paxos_client(client, self.plan.think_us + 10 * MS);
         }
     }
 
     /// Records a node's response.
     pub(crate) fn on_decision(&mut self, token: u64, result: &Result<Reply, Problem>) -> Result<(), Broken> {
-        let Some((client, asked)) = self.deciders.of(token) else {
+        let Some((client, asked)) = self.paxos_clients.of(token) else {
             return Err(Broken::safety("one_reply", format!("request {token} was answered twice")));
         };
         let reply = match result {
             Ok(reply) => reply,
             Err(problem) => {
-                self.lose_decision(token, problem.applied);
+                self.lose_paxos_request(token, problem.applied);
                 return Ok(());
             }
         };
@@ -311,15 +311,15 @@ impl World {
             let ReplyBody::Catalog(CatalogAnswer::Created { .. }) = &reply.body else {
                 return Err(nonsense());
             };
-            self.deciders.asked[client] = None;
-            self.deciders.exists = true;
-            self.wake_decider(client, self.plan.think_us);
+            self.paxos_clients.asked[client] = None;
+            self.paxos_clients.exists = true;
+            self.wake_paxos_client(client, self.plan.think_us);
             return Ok(());
         };
         let (completion, revision) = completion(&action, &reply.body).ok_or_else(nonsense)?;
-        self.deciders.asked[client] = None;
-        self.deciders.known.insert(action.key().to_owned(), revision);
-        self.deciders.history.complete(client as u64, self.now_us, completion).expect("it was waiting");
+        self.paxos_clients.asked[client] = None;
+        self.paxos_clients.known.insert(action.key().to_owned(), revision);
+        self.paxos_clients.history.complete(client as u64, self.now_us, completion).expect("it was waiting");
         let (acks, quorum) = (reply.receipt.acks, self.plan.nodes as u32 / 2 + 1);
         let is_write = !matches!(action, Action::Read { .. });
         let enough = acks.got >= quorum && acks.required == quorum && acks.of as u64 == self.plan.nodes;
@@ -331,7 +331,7 @@ impl World {
             Err(Broken::safety("receipt_is_enough", message)).unless_left_out()?;
         }
         self.counts.add("decided", 1);
-        self.wake_decider(client, self.plan.think_us);
+        self.wake_paxos_client(client, self.plan.think_us);
         Ok(())
     }
 }

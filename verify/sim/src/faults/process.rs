@@ -189,8 +189,8 @@ impl World {
             |waiting: &crate::clients::Waiting| waiting.node == node && waiting.delivered == Some(boot);
         let mut lost: Vec<u64> =
             self.clients.all_waiting().filter(|(_, w)| asked(w)).map(|(token, _)| token).collect();
-        lost.extend(self.deciders.waiting_at(node, boot));
-        lost.extend(self.mergers.waiting_at(node, boot));
+        lost.extend(self.paxos_clients.waiting_at(node, boot));
+        lost.extend(self.leaderless_clients.waiting_at(node, boot));
         lost.extend(self.degraders.waiting_at(node, boot));
         lost.extend(self.streams.waiting_at(node, boot));
         for token in lost {

@@ -94,10 +94,10 @@ impl World {
     /// Delivers a client's request.
     pub(crate) fn on_request(&mut self, node: NodeId, token: u64) -> Result<(), Broken> {
         if PaxosClients::owns(token) {
-            return self.on_decider_request(node, token);
+            return self.on_paxos_request(node, token);
         }
         if LeaderlessClients::owns(token) {
-            return self.on_merger_request(node, token);
+            return self.on_leaderless_request(node, token);
         }
         if DegradeClients::owns(token) {
             return self.on_degrader_request(node, token);
@@ -397,7 +397,7 @@ impl World {
             return self.on_decision(token, &result);
         }
         if LeaderlessClients::owns(token) {
-            return self.on_merger_reply(token, &result);
+            return self.on_leaderless_reply(token, &result);
         }
         if DegradeClients::owns(token) {
             return self.on_degrader_reply(token, &result);

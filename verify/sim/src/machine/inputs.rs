@@ -35,22 +35,28 @@ impl std::fmt::Display for Brief<'_> {
                         let accepted = reply.accepted;
                         write!(f, "round {} accepted {accepted:?} refused {:?}", reply.round, reply.refused)
                     }
-                    Some(wire::PeerBody::Merge(bytes)) => write!(f, "{} bytes between replicas", bytes.len()),
+                    Some(wire::PeerBody::Leaderless(bytes)) => {
+                        write!(f, "{} bytes between replicas", bytes.len())
+                    }
                     Some(wire::PeerBody::Provisional(sync)) => {
                         write!(f, "{} bytes of provisional writes", sync.writes.len())
                     }
-                    Some(wire::PeerBody::Pulse(_)) => f.write_str("pulse"),
+                    Some(wire::PeerBody::NodeHeartbeat(_)) => f.write_str("heartbeat"),
                     Some(wire::PeerBody::Compare(compare)) => {
                         write!(f, "states at index {}: {} bytes", compare.index, compare.hashes.len())
                     }
                     Some(wire::PeerBody::Published(_)) => f.write_str("a message on a channel"),
                     Some(wire::PeerBody::Members(_)) => f.write_str("a message about members"),
-                    Some(wire::PeerBody::MergePart(part)) => write!(f, "a part at byte {}", part.position),
+                    Some(wire::PeerBody::LeaderlessPart(part)) => {
+                        write!(f, "a part at byte {}", part.position)
+                    }
                     Some(wire::PeerBody::Block(block)) => {
                         write!(f, "block at {} of segment {}", block.position, block.file)
                     }
-                    Some(wire::PeerBody::MergeAsk(ask)) => write!(f, "ask {} of a replica", ask.id),
-                    Some(wire::PeerBody::MergeTold(told)) => write!(f, "told {} by a replica", told.id),
+                    Some(wire::PeerBody::LeaderlessRequest(ask)) => write!(f, "ask {} of a replica", ask.id),
+                    Some(wire::PeerBody::LeaderlessResponse(told)) => {
+                        write!(f, "told {} by a replica", told.id)
+                    }
                     None => f.write_str("nothing known"),
                 }
             }

@@ -177,11 +177,11 @@ impl Constraints {
         }
         plan.holders = if wanted(Kind::Locks) { holders } else { 0 };
         plan.talliers = if wanted(Kind::Counters) { talliers } else { 0 };
-        plan.deciders = if wanted(Kind::Paxos) { dice.between(2, 4) } else { 0 };
-        plan.mergers = if wanted(Kind::Leaderless) { dice.between(2, 4) } else { 0 };
+        plan.paxos_clients = if wanted(Kind::Paxos) { dice.between(2, 4) } else { 0 };
+        plan.leaderless_clients = if wanted(Kind::Leaderless) { dice.between(2, 4) } else { 0 };
         plan.degraders = if wanted(Kind::Degrade) { dice.between(3, 4) } else { 0 };
         plan.streams = wanted(Kind::Streams);
-        if plan.mergers > 0 {
+        if plan.leaderless_clients > 0 {
             // With so little space for missed changes, nodes that were away for a second must compare their data.
             plan.limits.handoff_bytes_max = dice.pick(&[1, 8, 1_024]) as usize * 1_024;
         }
@@ -208,10 +208,10 @@ impl Cut {
             plan.talliers = 0;
         }
         if plan.idle.contains(&Kind::Paxos) {
-            plan.deciders = 0;
+            plan.paxos_clients = 0;
         }
         if plan.idle.contains(&Kind::Leaderless) {
-            plan.mergers = 0;
+            plan.leaderless_clients = 0;
         }
         if plan.idle.contains(&Kind::Degrade) {
             plan.degraders = 0;

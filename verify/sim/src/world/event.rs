@@ -52,9 +52,9 @@ pub enum Event {
     /// The next turn of this watching client is due.
     WatchTurn(usize),
     /// The next turn is due of this client of a keyspace without a leader, where majorities decide.
-    DeciderTurn(usize),
+    PaxosTurn(usize),
     /// The next turn is due of this client of a keyspace whose copies merge.
-    MergerTurn(usize),
+    LeaderlessTurn(usize),
     /// The next turn is due of this client of a keyspace that degrades.
     DegraderTurn(usize),
     /// The pause of this client of streams is over, or its request has ended.

@@ -155,8 +155,8 @@ pub struct World {
     /// Requests of watching clients that are on their way.
     pub(crate) watch_requests: BTreeMap<u64, Request>,
     pub(crate) oracle: Oracle,
-    pub(crate) deciders: PaxosClients,
-    pub(crate) mergers: LeaderlessClients,
+    pub(crate) paxos_clients: PaxosClients,
+    pub(crate) leaderless_clients: LeaderlessClients,
     pub(crate) degraders: DegradeClients,
     /// The shards of the keyspace that degrades, once a node runs them.
     pub(crate) degradable: Vec<degrade::Shard>,
@@ -255,8 +255,8 @@ impl World {
                 .collect(),
             network: Network::new(dice.fork(), plan.network, options.ignores_checksums()),
             clients: Clients::new(dice.fork(), &plan),
-            deciders: PaxosClients::new(Dice::new(seed ^ 0xdec1de), &plan),
-            mergers: LeaderlessClients::new(Dice::new(seed ^ 0x3e26e), &plan),
+            paxos_clients: PaxosClients::new(Dice::new(seed ^ 0xdec1de), &plan),
+            leaderless_clients: LeaderlessClients::new(Dice::new(seed ^ 0x3e26e), &plan),
             degraders: DegradeClients::new(Dice::new(seed ^ 0xde62ade), &plan),
             degradable: Vec::new(),
             streams: StreamClients::new(Dice::new(seed ^ 0x5742ea), &plan),
@@ -293,11 +293,11 @@ impl World {
         for client in 0..self.clients.count() {
             self.wake(client, SECOND);
         }
-        for client in 0..self.deciders.count() {
-            self.wake_decider(client, SECOND);
+        for client in 0..self.paxos_clients.count() {
+            self.wake_paxos_client(client, SECOND);
         }
-        for client in 0..self.mergers.count() {
-            self.wake_merger(client, SECOND);
+        for client in 0..self.leaderless_clients.count() {
+            self.wake_leaderless_client(client, SECOND);
         }
         self.start_degraders();
         self.start_stream_clients();
@@ -321,9 +321,13 @@ impl World {
             }
             self.happen(at_us, event).unless_left_out()?;
         }
-        self.counts.add("operations_judged", self.deciders.operations() + self.mergers.operations());
-        let verdicts =
-            [self.deciders.judge()?, self.judge_streams()?, judge::judge(&self.clients, &mut self.counts)?];
+        self.counts
+            .add("operations_judged", self.paxos_clients.operations() + self.leaderless_clients.operations());
+        let verdicts = [
+            self.paxos_clients.judge()?,
+            self.judge_streams()?,
+            judge::judge(&self.clients, &mut self.counts)?,
+        ];
         Ok(verdicts.into_iter().rfind(|verdict| *verdict != Verdict::Passed).unwrap_or(Verdict::Passed))
     }
 
@@ -360,12 +364,12 @@ impl World {
             }
             Event::Watch { node, watcher, what } => self.on_watch_input(node, watcher, &what),
             Event::WatchTurn(watcher) => self.on_watch_turn(watcher),
-            Event::DeciderTurn(client) => {
-                self.on_decider_turn(client);
+            Event::PaxosTurn(client) => {
+                self.on_paxos_turn(client);
                 Ok(())
             }
-            Event::MergerTurn(client) => {
-                self.on_merger_turn(client);
+            Event::LeaderlessTurn(client) => {
+                self.on_leaderless_turn(client);
                 Ok(())
             }
             Event::DegraderTurn(client) => {
@@ -440,8 +444,8 @@ impl World {
     /// restarted.
     fn on_overdue(&mut self, node: NodeId, token: u64) -> Result<(), Broken> {
         let asked = match PaxosClients::owns(token) {
-            true => self.decider_overdue(node, token),
-            false if LeaderlessClients::owns(token) => self.merger_overdue(node, token),
+            true => self.paxos_overdue(node, token),
+            false if LeaderlessClients::owns(token) => self.leaderless_overdue(node, token),
             false if DegradeClients::owns(token) => self.degraders.overdue(token),
             false if StreamClients::owns(token) => self.streams.overdue(token),
             false => {
@@ -492,10 +496,10 @@ impl World {
     /// Ends a request without a response. `applied` states what is known about its effect.
     pub(crate) fn lose(&mut self, token: u64, applied: Applied) {
         if PaxosClients::owns(token) {
-            return self.lose_decision(token, applied);
+            return self.lose_paxos_request(token, applied);
         }
         if LeaderlessClients::owns(token) {
-            return self.lose_merger(token);
+            return self.lose_leaderless_request(token);
         }
         if DegradeClients::owns(token) {
             return self.lose_degrader(token, applied);

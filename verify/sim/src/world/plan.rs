@@ -128,9 +128,9 @@ pub struct Plan {
     pub talliers: u64,
     /// Number of further clients, which use a keyspace where majorities decide each key. 0 if nodes may lose
     /// acknowledged data.
-    pub deciders: u64,
+    pub paxos_clients: u64,
     /// Number of further clients, which use keyspaces whose copies merge. 0 without a scenario that demands them.
-    pub mergers: u64,
+    pub leaderless_clients: u64,
     /// Number of nodes with a copy of these keyspaces; `None` for all nodes.
     pub copies: Option<u32>,
     /// Whether the contracts of these keyspaces demand a majority for every write and read.
@@ -174,7 +174,7 @@ impl Plan {
         constraints.apply(&mut plan, own);
         // Decisions by majorities depend on the promises of every node.
         if plan.faults.iter().any(|kind| kind.may_forget()) {
-            plan.deciders = 0;
+            plan.paxos_clients = 0;
         }
         plan
     }
@@ -201,7 +201,7 @@ impl Plan {
         self.limits.snapshot_chunk_bytes = dice.pick(&[1, 16, 256]) * 1024;
         let quiet = self.faults.is_empty();
         self.faults.extend(LATER.into_iter().filter(|_| !quiet && dice.chance(300)));
-        self.deciders = dice.pick(&[0, 0, 2, 3]);
+        self.paxos_clients = dice.pick(&[0, 0, 2, 3]);
     }
 
     fn any(dice: &mut Dice) -> Plan {
@@ -257,8 +257,8 @@ impl Plan {
             clients: dice.between(2, 8),
             holders: if wide { 0 } else { dice.pick(&[0, 2, 3]) },
             talliers: dice.pick(&[0, 2, 3]),
-            deciders: 0,
-            mergers: 0,
+            paxos_clients: 0,
+            leaderless_clients: 0,
             copies: None,
             by_majority: false,
             degraders: 0,

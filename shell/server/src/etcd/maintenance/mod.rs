@@ -181,7 +181,7 @@ impl maintenance_server::Maintenance for Maintenance {
         }
         let to = node_of(request.into_inner().target_id).filter(|node| known.members.contains(node));
         let to = to.ok_or_else(|| refused(error::BAD_LEADER_TRANSFEREE))?;
-        let begun = self.door.node()?.hand_over(self.door.keyspace().to_owned(), to).await;
+        let begun = self.door.node()?.transfer_leadership(self.door.keyspace().to_owned(), to).await;
         begun.map_err(|problem| status(&problem))?;
         loop {
             let (_, replica) = self.door.known().await?;

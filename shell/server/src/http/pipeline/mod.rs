@@ -23,7 +23,7 @@ use super::{
     list::{Listed, listed},
     options, params, path,
 };
-use crate::{asking::as_one_call, run::NodeHandle};
+use crate::{request_context::as_one_call, run::NodeHandle};
 use program::Program;
 
 pub(super) use program::{DEPTH_MAX, KEYS_MAX};

@@ -6,7 +6,7 @@ mod kept;
 
 use super::view::{Log, View};
 use super::{DeliveryHistory, order, polls};
-use crate::judge::Judgement;
+use crate::judge::CheckResult;
 use crate::ledger::Found;
 
 /// A guarantee of streams.
@@ -71,17 +71,17 @@ impl StreamRule {
 }
 
 /// Checks one guarantee of a history of streams.
-pub fn check_stream(history: &DeliveryHistory, rule: StreamRule) -> Judgement {
+pub fn check_stream(history: &DeliveryHistory, rule: StreamRule) -> CheckResult {
     let view = View::of(history.entries());
     if let Some(found) = view.logs.iter().find_map(|(name, log)| rule.violation(&view, name, log)) {
-        return Judgement::Invalid(found.explained(history));
+        return CheckResult::Invalid(found.explained(history));
     }
     let undecided = view.logs.iter().find(|(_, log)| match rule {
         StreamRule::Kept => !log.messages.is_empty() && kept::final_read(&view, log).is_none(),
         StreamRule::EffectsOnce => log.sums.iter().any(|sum| !consumers::is_known_below(log, sum.offset)),
         _ => false,
     });
-    undecided.map_or(Judgement::Valid, |(name, _)| Judgement::Unknown {
+    undecided.map_or(CheckResult::Valid, |(name, _)| CheckResult::Unknown {
         reason: format!("{name:?} was not read completely: end with polls from offset 0 up to `at_end`"),
     })
 }

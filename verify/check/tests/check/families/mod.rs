@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use check::ledger::{Entry, Form, Kind, Ledger};
-use check::{Judgement, OpId};
+use check::{CheckResult, OpId};
 
 /// Largest number of seeds that are tried to reach the required numbers.
 const SEEDS_MAX: u64 = 4_000;
@@ -99,7 +99,7 @@ fn only<F: Form>(ledger: &Ledger<F>, ids: &[OpId]) -> Ledger<F> {
 pub type Change<F> = fn(&mut Dice, &mut Vec<Event<F>>) -> bool;
 
 /// A checker of such histories.
-pub type Judge<F> = fn(&Ledger<F>) -> Judgement;
+pub type Judge<F> = fn(&Ledger<F>) -> CheckResult;
 
 /// Runs a checker on good and bad histories of a family. If `shown_suffices`, the operations that the checker shows
 /// must have the same anomaly by themselves.
@@ -118,7 +118,7 @@ pub fn family<F: Form>(
         let history = ledger(&events);
         for judge in judges {
             let judgement = judge(&history);
-            assert_eq!(judgement, Judgement::Valid, "seed {seed} is a correct run:\n{}", text(&history));
+            assert_eq!(judgement, CheckResult::Valid, "seed {seed} is a correct run:\n{}", text(&history));
         }
         good += 1;
         for (class, change) in classes {
@@ -128,7 +128,7 @@ pub fn family<F: Form>(
             }
             let history = ledger(&changed);
             let found = judges.iter().find_map(|judge| match judge(&history) {
-                Judgement::Invalid(found) => Some((judge, found)),
+                CheckResult::Invalid(found) => Some((judge, found)),
                 _ => None,
             });
             let Some((judge, found)) = found else {
@@ -136,7 +136,7 @@ pub fn family<F: Form>(
             };
             *bad.entry(*class).or_insert(0) += 1;
             if shown_suffices {
-                let Judgement::Invalid(again) = judge(&only(&history, &found.shown)) else {
+                let CheckResult::Invalid(again) = judge(&only(&history, &found.shown)) else {
                     panic!("seed {seed} {class}: what is shown is no violation:\n{}", found.explanation);
                 };
                 assert_eq!(again.anomaly, found.anomaly, "seed {seed} {class}");

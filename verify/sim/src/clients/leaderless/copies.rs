@@ -8,7 +8,7 @@ use crate::world::World;
 impl World {
     /// Whether all nodes with copies have seen the same changes and have identical copies.
     pub(crate) fn copies_agree(&self) -> bool {
-        KEYSPACES[..self.mergers.exist].iter().all(|(name, _)| {
+        KEYSPACES[..self.leaderless_clients.exist].iter().all(|(name, _)| {
             let left = self.hosts.iter().filter(|host| !host.gone);
             let status = left.filter(|host| self.has_copy(name, host.id)).map(|host| {
                 let node = &host.process.as_ref()?.node;

@@ -128,7 +128,7 @@ impl LeaderlessClients {
     pub fn new(dice: Dice, plan: &Plan) -> LeaderlessClients {
         LeaderlessClients {
             dice,
-            clients: vec![Client::default(); plan.mergers as usize],
+            clients: vec![Client::default(); plan.leaderless_clients as usize],
             exist: 0,
             registers: Registers::default(),
             siblings: Siblings::default(),
@@ -362,52 +362,52 @@ impl LeaderlessClients {
 
 impl World {
     /// Starts a client's next request.
-    pub(crate) fn on_merger_turn(&mut self, client: usize) {
+    pub(crate) fn on_leaderless_turn(&mut self, client: usize) {
         let in_chaos = self.in_chaos();
-        match self.mergers.next(client, self.plan.nodes, in_chaos) {
+        match self.leaderless_clients.next(client, self.plan.nodes, in_chaos) {
             Some((node, token)) => {
                 let delay = self.dice.delay_us(self.plan.network.latency_us);
                 self.queue.push(self.now_us + delay, Event::Request { node, token });
             }
-            None => self.wake_merger(client, 20 * MS),
+            None => self.wake_leaderless_client(client, 20 * MS),
         }
     }
 
-    pub(crate) fn wake_merger(&mut self, client: usize, mean_us: u64) {
+    pub(crate) fn wake_leaderless_client(&mut self, client: usize, mean_us: u64) {
         let delay = self.dice.delay_us(mean_us);
-        self.queue.push(self.now_us + delay, Event::MergerTurn(client));
+        self.queue.push(self.now_us + delay, Event::LeaderlessTurn(client));
     }
 
     /// Delivers a request to its node.
-    pub(crate) fn on_merger_request(&mut self, node: NodeId, token: u64) -> Result<(), Broken> {
+    pub(crate) fn on_leaderless_request(&mut self, node: NodeId, token: u64) -> Result<(), Broken> {
         let (now, host) = (self.now(node), &self.hosts[node.0 as usize]);
         let (running, boot) = (host.process.is_some(), host.boot);
         if !running {
-            self.lose_merger(token);
+            self.lose_leaderless_request(token);
             return Ok(());
         }
-        let Some(client) = self.mergers.of(token) else { return Ok(()) };
+        let Some(client) = self.leaderless_clients.of(token) else { return Ok(()) };
         let agreed = !self.in_chaos() && self.copies_agree();
-        let Some(asked) = &mut self.mergers.clients[client].asked else { return Ok(()) };
+        let Some(asked) = &mut self.leaderless_clients.clients[client].asked else { return Ok(()) };
         asked.boot = Some(boot);
         asked.taken_us = self.now_us;
         asked.due = match asked.of_quorum {
-            true => self.mergers.on_quorum.clone(),
-            false => self.mergers.acknowledged.keys().cloned().collect(),
+            true => self.leaderless_clients.on_quorum.clone(),
+            false => self.leaderless_clients.acknowledged.keys().cloned().collect(),
         };
         if asked.last {
-            asked.gone = self.mergers.removed.clone();
+            asked.gone = self.leaderless_clients.removed.clone();
         }
         if asked.last && agreed {
-            asked.due.extend(self.mergers.made.iter().cloned());
+            asked.due.extend(self.leaderless_clients.made.iter().cloned());
         }
         let timeout_ms = asked.timeout_ms;
         match asked.wish {
-            Wish::ReadSiblings(_) if asked.last => self.mergers.siblings.begin_last(token),
-            Wish::SetForTime(key) => self.mergers.ending.set(key, self.now_us + timeout_ms * MS),
+            Wish::ReadSiblings(_) if asked.last => self.leaderless_clients.siblings.begin_last(token),
+            Wish::SetForTime(key) => self.leaderless_clients.ending.set(key, self.now_us + timeout_ms * MS),
             _ => {}
         }
-        let request = self.mergers.request(client);
+        let request = self.leaderless_clients.request(client);
         self.trace.line(self.now_us, format_args!("node {node} is asked ({token}): {request:?}"));
         self.queue.push(self.overdue_us(node, timeout_ms), Event::Overdue { node, token });
         let deadline_ms = now.mono_ms + timeout_ms;
@@ -416,17 +416,17 @@ impl World {
 
     /// Returns the boot that received the request and the request's time limit, if the node has not restarted
     /// since. The request is then overdue.
-    pub(crate) fn merger_overdue(&mut self, node: NodeId, token: u64) -> Option<(u64, u64)> {
+    pub(crate) fn leaderless_overdue(&mut self, node: NodeId, token: u64) -> Option<(u64, u64)> {
         let boot = self.hosts[node.0 as usize].boot;
-        let client = self.mergers.of(token)?;
-        let asked = self.mergers.clients[client].asked.as_ref()?;
+        let client = self.leaderless_clients.of(token)?;
+        let asked = self.leaderless_clients.clients[client].asked.as_ref()?;
         (asked.boot == Some(boot)).then_some((boot, asked.timeout_ms))
     }
 
     /// Ends a request that never reached its node, or whose effect or response is lost.
-    pub(crate) fn lose_merger(&mut self, token: u64) {
-        let Some(client) = self.mergers.of(token) else { return };
-        match self.mergers.clients[client].asked.take() {
+    pub(crate) fn lose_leaderless_request(&mut self, token: u64) {
+        let Some(client) = self.leaderless_clients.of(token) else { return };
+        match self.leaderless_clients.clients[client].asked.take() {
             Some(Asked {
                 node,
                 wish:
@@ -438,92 +438,96 @@ impl World {
                 last: true,
                 ..
             }) => {
-                self.mergers.tasks.push_back((node, wish));
+                self.leaderless_clients.tasks.push_back((node, wish));
             }
             Some(Asked { wish: Wish::Set(key), .. }) => {
-                self.mergers.registers.lost(key, self.mergers.last_token);
+                self.leaderless_clients.registers.lost(key, self.leaderless_clients.last_token);
             }
             _ => {}
         }
-        self.wake_merger(client, self.plan.think_us + 10 * MS);
+        self.wake_leaderless_client(client, self.plan.think_us + 10 * MS);
     }
 
     /// Checks and records a node's response.
-    pub(crate) fn on_merger_reply(
+    pub(crate) fn on_leaderless_reply(
         &mut self,
         token: u64,
         result: &Result<Reply, Problem>,
     ) -> Result<(), Broken> {
-        let Some(client) = self.mergers.of(token) else {
+        let Some(client) = self.leaderless_clients.of(token) else {
             return Err(Broken::safety("one_reply", format!("request {token} was answered twice")));
         };
-        let asked = self.mergers.clients[client].asked.clone().expect("it was found by it");
+        let asked = self.leaderless_clients.clients[client].asked.clone().expect("it was found by it");
         let reply = match result {
             Ok(reply) => reply,
             Err(problem) => {
                 match (&asked.wish, problem.applied) {
                     (Wish::Add(mark), Applied::Applied) => {
-                        self.mergers.made.insert(mark.clone());
+                        self.leaderless_clients.made.insert(mark.clone());
                     }
                     // The node may still write the assignment to its log.
-                    (Wish::Set(key), Applied::Unknown) => self.mergers.registers.lost(*key, u64::MAX),
-                    (Wish::Beside(_), Applied::NotApplied) => self.mergers.siblings.refused(token),
+                    (Wish::Set(key), Applied::Unknown) => {
+                        self.leaderless_clients.registers.lost(*key, u64::MAX)
+                    }
+                    (Wish::Beside(_), Applied::NotApplied) => self.leaderless_clients.siblings.refused(token),
                     _ => {}
                 }
-                self.lose_merger(token);
+                self.lose_leaderless_request(token);
                 return Ok(());
             }
         };
         let nonsense = || Broken::safety("answers_fit", format!("request {token} got {:?}", reply.body));
-        self.mergers.clients[client].asked = None;
-        self.mergers.operations += 1;
+        self.leaderless_clients.clients[client].asked = None;
+        self.leaderless_clients.operations += 1;
         match (&asked.wish, &reply.body) {
             (Wish::Create(number), ReplyBody::Catalog(CatalogAnswer::Created { .. })) => {
-                self.mergers.exist = self.mergers.exist.max(number + 1);
+                self.leaderless_clients.exist = self.leaderless_clients.exist.max(number + 1);
             }
             (Wish::Set(key), ReplyBody::Outcome(Outcome::Put { .. })) => {
                 let nodes = self.hosts.iter().filter_map(|host| host.process.as_ref());
                 let group =
                     nodes.filter_map(|process| process.node.known_keyspace_group(registers::NAME)).next();
                 let seen = group.map(|group| reply.receipt.session.vector(group)).unwrap_or_default();
-                self.mergers.registers.set(token, *key, seen);
+                self.leaderless_clients.registers.set(token, *key, seen);
             }
             (Wish::ReadRegister(key), ReplyBody::Answer(QueryAnswer::Get { row, .. })) => {
                 if asked.last {
                     let value = row.as_ref().map(|row| row.value.clone());
-                    self.mergers.registers.shown(asked.node, *key, value);
+                    self.leaderless_clients.registers.shown(asked.node, *key, value);
                 }
             }
             (Wish::SetForTime(_), ReplyBody::Outcome(Outcome::Operated { .. })) => {}
             (Wish::ReadForTime(key), ReplyBody::Answer(QueryAnswer::Get { row, .. })) => {
-                let (tokens, is_there) = ((token, self.mergers.last_token), row.is_some());
-                if asked.last && self.mergers.ending.read_last(self.now_us, tokens, *key, is_there)? {
-                    self.mergers.tasks.push_back((asked.node, asked.wish.clone()));
+                let (tokens, is_there) = ((token, self.leaderless_clients.last_token), row.is_some());
+                if asked.last
+                    && self.leaderless_clients.ending.read_last(self.now_us, tokens, *key, is_there)?
+                {
+                    self.leaderless_clients.tasks.push_back((asked.node, asked.wish.clone()));
                 }
             }
             (Wish::Beside(_), ReplyBody::Outcome(Outcome::Operated { .. })) => {
-                self.mergers.siblings.acknowledged(token);
+                self.leaderless_clients.siblings.acknowledged(token);
             }
             (Wish::Beside(_), ReplyBody::Outcome(Outcome::OperateRefused { refusal, .. }))
                 if *refusal == Refusal::TooManySiblings =>
             {
-                self.mergers.siblings.refused(token);
+                self.leaderless_clients.siblings.refused(token);
             }
             (Wish::ReadSiblings(key), ReplyBody::Answer(QueryAnswer::Value { row, .. })) => {
-                let read = self.mergers.siblings.read(client, token, *key, row.as_ref());
+                let read = self.leaderless_clients.siblings.read(client, token, *key, row.as_ref());
                 let siblings = read.ok_or_else(nonsense)??;
                 self.counts.add("siblings_read_beside_others", siblings.saturating_sub(1));
             }
             (Wish::Add(mark), ReplyBody::Outcome(Outcome::Operated { .. })) => {
-                self.mergers.acknowledged.entry(mark.clone()).or_insert(self.now_us);
-                self.mergers.clients[client].known.insert(mark.clone());
+                self.leaderless_clients.acknowledged.entry(mark.clone()).or_insert(self.now_us);
+                self.leaderless_clients.clients[client].known.insert(mark.clone());
                 if reply.receipt.acks.durable > self.plan.copies.unwrap_or(self.hosts.len() as u32) / 2 {
-                    self.mergers.on_quorum.insert(mark.clone());
+                    self.leaderless_clients.on_quorum.insert(mark.clone());
                 }
             }
             (Wish::Remove(mark), ReplyBody::Outcome(Outcome::Operated { answers, .. })) => {
                 if answers[..] == [Answer::Removed { members: 1 }] {
-                    self.mergers.removed.insert(mark.clone());
+                    self.leaderless_clients.removed.insert(mark.clone());
                 }
             }
             (Wish::Read(key), ReplyBody::Answer(QueryAnswer::Value { row, .. })) => {
@@ -534,33 +538,34 @@ impl World {
                     }
                     Some(_) => return Err(nonsense()),
                 };
-                let (known, staleness_ms) = (&self.mergers, reply.receipt.staleness_ms);
+                let (known, staleness_ms) = (&self.leaderless_clients, reply.receipt.staleness_ms);
                 let clock = &self.hosts[asked.node.0 as usize].clock;
                 let due = staleness::due(&known.acknowledged, *key, asked.taken_us, staleness_ms, clock);
                 let missed = due.filter(|(mark, _)| !known.doomed.contains(*mark));
                 staleness::check(missed, &found, (asked.taken_us, staleness_ms))?;
                 if asked.of_quorum {
                     let mut due = asked.due.iter().filter(|mark| mark.0 == *key);
-                    let missed =
-                        due.find(|mark| !self.mergers.doomed.contains(*mark) && !found.contains(&mark.1));
+                    let missed = due.find(|mark| {
+                        !self.leaderless_clients.doomed.contains(*mark) && !found.contains(&mark.1)
+                    });
                     if let Some(missed) = missed {
                         let message =
                             format!("{missed:?} was on a majority, and a read of another misses it");
                         return Err(Broken::safety("majorities_meet", message));
                     }
                 } else {
-                    self.mergers.read(client, *key, &found)?;
+                    self.leaderless_clients.read(client, *key, &found)?;
                 }
                 if asked.last {
-                    self.mergers.read_last(*key, &asked, &found)?;
+                    self.leaderless_clients.read_last(*key, &asked, &found)?;
                 }
             }
             (Wish::List, ReplyBody::Answer(QueryAnswer::Range { items, next: None, .. })) => {
                 for key in 0..KEYS {
                     let found = listed(items, key).ok_or_else(nonsense)?;
-                    self.mergers.read(client, key, &found)?;
+                    self.leaderless_clients.read(client, key, &found)?;
                     if asked.last {
-                        self.mergers.read_last(key, &asked, &found)?;
+                        self.leaderless_clients.read_last(key, &asked, &found)?;
                     }
                 }
             }
@@ -576,10 +581,10 @@ impl World {
                 let message = format!("{:?}: {:?}", asked.wish, reply.receipt);
                 return Err(Broken::safety("receipt_is_enough", message));
             }
-            self.mergers.clients[client].session.join(&reply.receipt.session);
+            self.leaderless_clients.clients[client].session.join(&reply.receipt.session);
             self.counts.add("merged", 1);
         }
-        self.wake_merger(client, self.plan.think_us);
+        self.wake_leaderless_client(client, self.plan.think_us);
         Ok(())
     }
 }

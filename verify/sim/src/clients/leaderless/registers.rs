@@ -113,7 +113,7 @@ impl World {
                     None => break,
                 }
             }
-            let registers = &self.mergers.registers;
+            let registers = &self.leaderless_clients.registers;
             for own in &registers.assigned {
                 judged += 1;
                 if registers.is_read_or_replaced(own, host.id) {

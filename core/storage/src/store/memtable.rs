@@ -33,14 +33,14 @@ pub(super) struct StoredRow {
 pub(super) enum Value {
     /// The value is in memory, and the next checkpoint writes it.
     Held(Bytes),
-    /// The value is in the last checkpoint. The row was moved from another key, which this overlay deletes or
+    /// The value is in the last checkpoint. The row was moved from another key, which this memtable deletes or
     /// replaces.
     Placed(Place),
 }
 
 /// One group's changes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct GroupOverlay {
+pub(super) struct GroupMemtable {
     /// State after the last entry; `None` before the first entry ended.
     pub state: Option<GroupState>,
     pub changes: Table<Change>,
@@ -60,15 +60,15 @@ fn counted_bytes(key_bytes: usize, change: &Change) -> u64 {
 
 /// Changes of all groups since a checkpoint.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Overlay {
-    pub groups: BTreeMap<GroupId, GroupOverlay>,
+pub(super) struct Memtable {
+    pub groups: BTreeMap<GroupId, GroupMemtable>,
     bytes: u64,
     tail_bytes: u64,
     /// Whether rows of blocks were removed.
     pub releases_segments: bool,
 }
 
-impl Overlay {
+impl Memtable {
     pub fn is_empty(&self) -> bool {
         self.groups.is_empty()
     }
@@ -78,7 +78,7 @@ impl Overlay {
         self.bytes
     }
 
-    /// Approximate memory of the batches, which [`Overlay::bytes`] leaves out.
+    /// Approximate memory of the batches, which [`Memtable::bytes`] leaves out.
     pub fn tail_bytes(&self) -> u64 {
         self.tail_bytes
     }
@@ -131,16 +131,16 @@ impl Overlay {
     }
 
     /// Removes a group's changes, and returns them.
-    pub fn remove_group(&mut self, group: GroupId) -> Overlay {
-        let Some(removed) = self.groups.remove(&group) else { return Overlay::default() };
+    pub fn remove_group(&mut self, group: GroupId) -> Memtable {
+        let Some(removed) = self.groups.remove(&group) else { return Memtable::default() };
         let (bytes, tail_bytes) = (removed.bytes, removed.tails.bytes());
         self.bytes -= bytes;
         self.tail_bytes -= tail_bytes;
-        Overlay { groups: BTreeMap::from([(group, removed)]), bytes, tail_bytes, releases_segments: false }
+        Memtable { groups: BTreeMap::from([(group, removed)]), bytes, tail_bytes, releases_segments: false }
     }
 
     /// Adds the changes of groups that have none here.
-    pub fn add_groups(&mut self, other: Overlay) {
+    pub fn add_groups(&mut self, other: Memtable) {
         self.bytes += other.bytes;
         self.tail_bytes += other.tail_bytes;
         self.releases_segments |= other.releases_segments;
@@ -150,7 +150,7 @@ impl Overlay {
     }
 
     /// Merges newer changes into these.
-    pub fn merge(&mut self, newer: Overlay) {
+    pub fn merge(&mut self, newer: Memtable) {
         self.tail_bytes += newer.tail_bytes;
         self.releases_segments |= newer.releases_segments;
         for (id, newer) in newer.groups {

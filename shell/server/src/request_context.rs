@@ -6,12 +6,12 @@ use std::{future::Future, sync::Arc};
 use crate::admission::{Asked, Priority};
 
 tokio::task_local! {
-    static ASKING: Asking;
+    static REQUEST_CONTEXT: RequestContext;
 }
 
 /// Origin of a request.
 #[derive(Clone, Debug)]
-pub(crate) struct Asking {
+pub(crate) struct RequestContext {
     /// The client's name for itself, or its address.
     pub(crate) principal: Arc<str>,
     /// Whether each read is a separate call of the client, not one of many that a single call makes.
@@ -20,28 +20,29 @@ pub(crate) struct Asking {
     pub(crate) priority: Priority,
 }
 
-impl Asking {
+impl RequestContext {
     /// Runs `work` in this context.
     pub(crate) fn run<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
-        ASKING.scope(self, work)
+        REQUEST_CONTEXT.scope(self, work)
     }
 
     /// The context of the current task, if there is one.
-    pub(crate) fn now() -> Option<Asking> {
-        ASKING.try_with(Asking::clone).ok()
+    pub(crate) fn now() -> Option<RequestContext> {
+        REQUEST_CONTEXT.try_with(RequestContext::clone).ok()
     }
 
     /// The queue place of a request to this keyspace.
     pub(crate) fn asked(keyspace: &str) -> Asked {
-        let known = ASKING.try_with(|asking| Asked::new(&asking.principal, keyspace, asking.priority));
+        let known =
+            REQUEST_CONTEXT.try_with(|asking| Asked::new(&asking.principal, keyspace, asking.priority));
         known.unwrap_or_else(|_| Asked::new("", keyspace, Priority::Normal))
     }
 }
 
 /// Runs `work` as a single call, however many requests it sends to the node.
 pub(crate) async fn as_one_call<T>(work: impl Future<Output = T>) -> T {
-    match Asking::now() {
-        Some(asking) => Asking { calls: false, ..asking }.run(work).await,
+    match RequestContext::now() {
+        Some(asking) => RequestContext { calls: false, ..asking }.run(work).await,
         None => work.await,
     }
 }

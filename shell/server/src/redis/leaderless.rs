@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use doors::redis::{
     Answer, Failure, Reply, View,
-    merging::{Answers, Moment, Plan, answer, content, part, plan, shown_content},
+    leaderless::{Answers, Moment, Plan, answer, content, part, plan, shown_content},
 };
 use keyspace::{Outcome, Query, QueryAnswer};
 use node::{Op, ReplyBody};
@@ -35,13 +35,13 @@ struct Together<'a> {
 
 impl Door {
     /// The contract of a leaderless keyspace; `None` for other keyspaces.
-    pub(super) fn merging(&self, keyspace: &str) -> Option<Contract> {
+    pub(super) fn leaderless_contract(&self, keyspace: &str) -> Option<Contract> {
         let contract = self.state().node().ok()?.contract(keyspace)?;
         (contract.replication == Replication::Leaderless).then_some(contract)
     }
 
     /// Runs commands in order, each as a separate operation.
-    pub(super) async fn run_merging(
+    pub(super) async fn run_leaderless(
         &self,
         keyspace: &str,
         contract: &Contract,
@@ -59,7 +59,7 @@ impl Door {
                     (changes.into_iter().map(Op::Command).collect(), Some(answers))
                 }
                 Err(failure) => {
-                    self.flush_merging(keyspace, contract, &mut together, seen, &mut done).await;
+                    self.flush_leaderless(keyspace, contract, &mut together, seen, &mut done).await;
                     done.replies.push(failure.into());
                     continue;
                 }
@@ -68,11 +68,11 @@ impl Door {
             let reads_changed = answers.is_none()
                 && one.command.keys_of(&one.arguments).any(|key| together.changed.contains(key));
             if reads_changed || together.parts.len() + parts.len() > TXN_OPS_MAX {
-                self.flush_merging(keyspace, contract, &mut together, seen, &mut done).await;
+                self.flush_leaderless(keyspace, contract, &mut together, seen, &mut done).await;
             }
             if parts.is_empty() {
                 // The command names no key, such as `PING`.
-                self.flush_merging(keyspace, contract, &mut together, seen, &mut done).await;
+                self.flush_leaderless(keyspace, contract, &mut together, seen, &mut done).await;
                 done.replies.push(read(contract, one, Vec::new()).unwrap_or_else(Reply::from));
                 continue;
             }
@@ -82,11 +82,11 @@ impl Door {
             together.commands.push((one, answers, parts.len()));
             together.parts.extend(parts);
         }
-        self.flush_merging(keyspace, contract, &mut together, seen, &mut done).await;
+        self.flush_leaderless(keyspace, contract, &mut together, seen, &mut done).await;
         done
     }
 
-    async fn flush_merging(
+    async fn flush_leaderless(
         &self,
         keyspace: &str,
         contract: &Contract,
