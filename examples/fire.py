@@ -1,4 +1,4 @@
-"""What the examples' loads have in common: a cluster to work on, whose nodes are killed or cut off if asked for.
+"""The common part of the examples' loads: a cluster whose nodes are killed or disconnected on request.
 
 Against `quorate dev` as it runs, or, with `--under-fire BINARY`, against a cluster of its own. Ends only processes that
 it started.
@@ -83,13 +83,17 @@ def _relayed(given: argparse.Namespace) -> Iterator[tuple[list[str], Servers, Re
 
 
 @contextlib.contextmanager
-def cut_off(given: argparse.Namespace) -> Iterator[tuple[list[str], Callable[[], None]]]:
-    """The nodes to work on, and what ends the fire: it cuts them apart, and kills some while they are."""
+def cut_off(
+    given: argparse.Namespace, keyspace: str, contract: Mapping[str, object]
+) -> Iterator[tuple[list[str], Callable[[], None]]]:
+    """Creates a keyspace, then starts partitions and kills. Yields the endpoints and a function that ends them."""
     if not given.under_fire:
+        create(given.endpoints.split(","), keyspace, contract)
         yield given.endpoints.split(","), lambda: None
         return
     ended, hurt = threading.Event(), {"cuts": 0, "kills": 0}
     with _relayed(given) as (endpoints, servers, relays):
+        create(endpoints, keyspace, contract)
         tearer = threading.Thread(target=_tear, args=(servers, relays, random.Random(given.seed), ended, hurt))
 
         def heal() -> None:
@@ -171,7 +175,7 @@ def at_once(count: int, seconds: float, work: Callable[[int], object]) -> tuple[
     """
     until, done, refused, failures = time.monotonic() + seconds, [0] * count, [0] * count, list[Exception]()
 
-    def go_on(client: int) -> None:
+    def repeat(client: int) -> None:
         try:
             while time.monotonic() < until and not failures:
                 try:
@@ -182,7 +186,7 @@ def at_once(count: int, seconds: float, work: Callable[[int], object]) -> tuple[
         except Exception as failure:
             failures.append(failure)
 
-    threads = [threading.Thread(target=go_on, args=(client,)) for client in range(count)]
+    threads = [threading.Thread(target=repeat, args=(client,)) for client in range(count)]
     for thread in threads:
         thread.start()
     for thread in threads:

@@ -39,7 +39,7 @@ class Market:
     run: str
     asked: list = field(default_factory=list)
     sold: collections.defaultdict = field(default_factory=lambda: collections.defaultdict(list))
-    """For each seat, the times at which buyers were told that they got it."""
+    """For each seat, the times at which its sales were confirmed to buyers."""
     found_free: list = field(default_factory=list)
     """Pairs of a seat and the start of a read that found the seat free."""
 

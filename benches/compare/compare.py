@@ -21,7 +21,7 @@ from plot import Panel, draw
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "verify", "process"))
 
-import trial
+import harness
 from asking import Nodes
 from buyers import TIMEOUT_S, Market, trade
 from keyspaces import CONTRACTS, create, leader_of
@@ -203,4 +203,4 @@ def add_arguments(parser):
 
 
 if __name__ == "__main__":
-    trial.main("compare", __doc__, compare, add_arguments)
+    harness.main("compare", __doc__, compare, add_arguments)

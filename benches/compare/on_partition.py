@@ -15,8 +15,8 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "verify" / "process"))
 
+import harness
 import keyspaces
-import trial
 from degrade_limits import PENDING_MAX, backlog
 from degrade_load import check, stale_reads, through_partition
 from degrade_sides import NODES, five_nodes
@@ -145,4 +145,4 @@ def add_arguments(parser):
 
 
 if __name__ == "__main__":
-    trial.main("on_partition", __doc__, on_partition, add_arguments)
+    harness.main("on_partition", __doc__, on_partition, add_arguments)

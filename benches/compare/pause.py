@@ -20,7 +20,7 @@ from plot import Panel, draw
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "verify", "process"))
 
-import trial
+import harness
 from keyspaces import CONTRACTS, create, leader_of
 from servers import Servers, wait_until
 
@@ -96,4 +96,4 @@ def add_arguments(parser):
 
 
 if __name__ == "__main__":
-    trial.main("pause", __doc__, pause, add_arguments)
+    harness.main("pause", __doc__, pause, add_arguments)

@@ -33,7 +33,7 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, "..", "..", "verify", "process"))
 
 import etcd_servers
-import trial
+import harness
 
 NODES = 3
 WORKLOADS = ["put", "range", "serializable-range", "mixed", "txn", "watch", "lease-keep-alive"]
@@ -407,5 +407,5 @@ def main():
 if __name__ == "__main__":
     try:
         main()
-    except trial.NotRun as reason:
+    except harness.NotRun as reason:
         print(f"not run: {reason}")

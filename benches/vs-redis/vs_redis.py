@@ -29,7 +29,7 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, "..", "..", "verify", "process"))
 sys.path.insert(0, os.path.join(HERE, "..", "..", "verify", "process", "redis_clients"))
 
-import trial
+import harness
 from cluster import Cluster, cpu_seconds, wait_until
 from redis_server import find
 from resp import Connection
@@ -317,5 +317,5 @@ def main():
 if __name__ == "__main__":
     try:
         main()
-    except trial.NotRun as reason:
+    except harness.NotRun as reason:
         print(f"not run: {reason}")

@@ -21,14 +21,14 @@ sys.path.insert(0, str(pathlib.Path(__file__).parents[1]))
 import fire
 
 POSTS_PER_WALL = 100
-"""Then an author goes on under another name: a wall is one value, and is read whole."""
+"""After this many posts an author continues under another name, since a wall is one value and is read whole."""
 PATIENCE_S = 0.5
 """A node that lacks what its reader has seen is given so long to get it."""
 HEALS_WITHIN_S = 30.0
 
 
 class Person:
-    """Lives near one node, and is elsewhere now and then. What one device was shown the others know, unless broken."""
+    """A user with one device per node, who mostly uses the home node. The devices share a session unless `broken`."""
 
     def __init__(self, name: str, home: int, nodes: list[str], dice: random.Random, broken: bool) -> None:
         self.name, self.home, self.dice = name, home, dice
@@ -71,7 +71,7 @@ class Person:
 
 
 def findings(feeds: list[Keyspace], people: list[Person]) -> list[str]:
-    """What is not as the invariant says, on any node."""
+    """Returns the violations of the invariant, on any node."""
     wrong = []
     said = [post for person in people for post in person.posted]
     authors = sorted({name.split("/")[0] for post in said for name in (post.id, post.answers or post.id)})
@@ -90,7 +90,7 @@ def findings(feeds: list[Keyspace], people: list[Person]) -> list[str]:
 
 
 def settled(feeds: list[Keyspace], people: list[Person]) -> list[str]:
-    """What is still wrong once the nodes have had time to come together."""
+    """Returns the violations that remain after the nodes have had time to converge."""
     until = time.monotonic() + HEALS_WITHIN_S
     while (wrong := findings(feeds, people)) and time.monotonic() < until:
         time.sleep(0.1)
@@ -102,8 +102,7 @@ def main() -> int:
     given = fire.options(__doc__, "--without-token", "devices do not tell each other what their owner has seen")
     dice, run = random.Random(given.seed), f"{given.seed:08x}"
     print(f"seed {given.seed}")
-    with fire.cut_off(given) as (nodes, heal):
-        fire.create(nodes, "feed", CONTRACT)
+    with fire.cut_off(given, "feed", CONTRACT) as (nodes, heal):
         people = [
             Person(f"{run}-{number}", number % len(nodes), nodes, random.Random(dice.random()), given.broken)
             for number in range(given.clients)

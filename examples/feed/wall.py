@@ -46,7 +46,7 @@ def publish(feed: Keyspace, author: str, text: str, answers: str | None = None) 
 
 
 def wall(feed: Keyspace, author: str, *, read: str | None = None) -> list[Post]:
-    """What somebody posted, the newest first."""
+    """Returns an author's posts, the newest first."""
     members = feed.sorted_set(f"wall/{author}").get(descending=True, read=read).value
     return [Post(**json.loads(member)) for member, _ in members]
 

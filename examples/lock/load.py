@@ -71,7 +71,7 @@ def stand_still(workers: list[Worker]) -> None:
 
 
 def findings(text: str, workers: list[Worker]) -> list[str]:
-    """What is not as the invariant says."""
+    """Returns the violations of the invariant."""
     lines = [int(line.split()[0]) for line in text.splitlines()]
     wrong = [
         f"the line of token {token} was acknowledged, and is lost"

@@ -2,8 +2,8 @@
 
 usage: worker.py NAME [--lines 1] [--think-s 0.1] [--page page] [--without-fencing] [--endpoints http://...,http://...]
 
-Tells what it does, a line each: `thinks TOKEN`, then `wrote TOKEN`, `refused TOKEN` or `unknown TOKEN`. With
-`--lines 0` it goes on until its input ends.
+Prints one line per step: `thinks TOKEN`, then `wrote TOKEN`, `refused TOKEN` or `unknown TOKEN`. With
+`--lines 0` it continues until its input ends.
 """
 
 from __future__ import annotations
@@ -19,15 +19,15 @@ TTL_S = 1.0
 
 
 def tell(what: str, token: int) -> None:
-    """At once, for whoever listens."""
+    """Prints a step without buffering."""
     print(what, token, flush=True)
 
 
 def add_line(keyspace: Keyspace, page: str, name: str, think_s: float, *, fenced: bool = True) -> None:
     """Reads, thinks, writes.
 
-    While it thinks, this process may stand still for longer than its lease lives. Then the lock has another holder, who
-    wrote, and whom this write would undo. The fence is why it does not.
+    While it thinks, this process may be paused until its lease expires. Another holder may then write the page. The
+    fence prevents the late write from undoing that holder's write.
     """
     with keyspace.lock(f"{page}/lock", ttl_s=TTL_S) as lock:
         before = keyspace.get(page)
@@ -44,7 +44,7 @@ def add_line(keyspace: Keyspace, page: str, name: str, think_s: float, *, fenced
 
 
 def ended() -> bool:
-    """Whether whoever started this has closed our input."""
+    """Whether the parent process has closed standard input."""
     return bool(select.select([sys.stdin], [], [], 0)[0]) and not sys.stdin.read(1)
 
 

@@ -15,7 +15,7 @@ from quorate import Client, IdempotencyKeyReusedError, Keyspace, QuorateError, t
 
 
 def charge(bank: Keyspace, order: str, account: str, amount: int) -> tuple[dict[str, Any], bool]:
-    """Takes the money once. Who sends the order again gets the first answer again, and True.
+    """Takes the money once. A repeated order returns the first response and True.
 
     The account, the count and the memory of the order change in one step: there is no moment at which one is there
     without the others, and nothing to clean up after a crash.

@@ -62,7 +62,7 @@ class Shopper:
 
 
 def findings(bank: Keyspace, run: str, shoppers: list[Shopper]) -> list[str]:
-    """What is not as the invariant says."""
+    """Returns the violations of the invariant."""
     wrong, owed = [], Counter[str]()
     for shopper in shoppers:
         for order, (account, amount) in shopper.orders.items():

@@ -17,7 +17,7 @@ QUOTE_S = 1.0
 
 @dataclass(frozen=True)
 class Quote:
-    """What the customer is told."""
+    """A price offered to a customer."""
 
     id: str
     pair: str

@@ -1,7 +1,7 @@
 """A market that moves, and customers who think before they accept, some for too long.
 
 Invariant: no quote is older than the last price that was committed before it was asked for; and at the moment of each
-order its quote was alive and its price was the price. The judge is the store's history.
+order its quote was alive and its price was the price. The check uses the store's history.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class Market:
 
 
 def findings(market: Market) -> list[str]:
-    """What is not as the invariant says."""
+    """Returns the violations of the invariant."""
     wrong = list(market.stale)
     for told in market.accepted:
         order = market.desk.get(f"order/{told.id}")

@@ -14,7 +14,7 @@ import threading
 import time
 import urllib.parse
 
-import trial
+import harness
 from cluster import Cluster, wait_until
 from servers import Servers
 
@@ -338,4 +338,4 @@ def arguments(parser):
 
 
 if __name__ == "__main__":
-    trial.main("backup", __doc__, backup, arguments)
+    harness.main("backup", __doc__, backup, arguments)

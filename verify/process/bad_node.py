@@ -17,7 +17,7 @@ import subprocess
 import threading
 import time
 
-import trial
+import harness
 from servers import Servers
 
 SECONDS = 20
@@ -92,4 +92,4 @@ def arguments(parser):
 
 
 if __name__ == "__main__":
-    trial.main("bad_node", __doc__, bad_node, arguments)
+    harness.main("bad_node", __doc__, bad_node, arguments)

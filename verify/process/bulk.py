@@ -106,4 +106,4 @@ def data_larger_than_memory(options, scratch):
     return f"{options.megabytes} MiB of data served with at most {peak} MiB of memory"
 
 
-TRIALS = [lagging_node_gets_a_snapshot, data_larger_than_memory]
+TESTS = [lagging_node_gets_a_snapshot, data_larger_than_memory]

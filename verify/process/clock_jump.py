@@ -17,11 +17,13 @@ import re
 import threading
 import time
 
-import trial
+import harness
 from history import History, Register
-from servers import Client, Servers, key_path, wait_until
+from servers import Client, Servers, key_path, timing, wait_until
 
 HOUR_S = 3600
+# Elections begin after 1.5 to 3 s, so that a loaded machine causes none. `STEADY_LEADER` would need longer states.
+TIMING = timing(election_min_ms=1500, no_quorum_after_ms=3500)
 # Duration of each state. It is longer than every election and no-quorum timeout, and than two of the leases.
 STATE_S = 4.0
 LEASE_TTL_MS = 2000
@@ -145,9 +147,9 @@ def receipt_clock_ms(servers, node):
 def clock_jump(options, scratch, dice):
     libraries = [path for pattern in LIBRARIES for path in glob.glob(pattern)]
     if not libraries:
-        raise trial.NotRun("libfaketime is not there: apt-get install libfaketime")
+        raise harness.NotRun("libfaketime is not there: apt-get install libfaketime")
     clocks = [FakeClock(libraries[0], os.path.join(scratch, f"clock-{node}")) for node in range(3)]
-    with Servers(options.binary, scratch, environment=lambda node: clocks[node].environment()) as servers:
+    with Servers(options.binary, scratch, environment=lambda node: clocks[node].environment(), extra=TIMING) as servers:
         servers.start().wait_ready()
         assert_the_clock_is_faked(servers, 2, 0)
         clocks[2].set(HOUR_S)
@@ -203,4 +205,4 @@ def clock_jump(options, scratch, dice):
 
 
 if __name__ == "__main__":
-    trial.main("clock_jump", __doc__, clock_jump)
+    harness.main("clock_jump", __doc__, clock_jump)

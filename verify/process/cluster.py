@@ -150,12 +150,12 @@ class Cluster:
         return int(wait_until("a leader", self.leader, seconds))
 
     def kill(self, node):
-        """Kills a node with SIGKILL, and waits until the process is gone."""
+        """Kills a node with SIGKILL, and waits until the process has exited."""
         # A restarted node can serve before the event with its new pid is read.
         wait_until(f"the pid of node {node}", lambda: alive(self.pids[node]), 10)
         pid = self.pids[node]
         os.kill(pid, signal.SIGKILL)
-        wait_until(f"node {node} is gone", lambda: self.pids.get(node) != pid or not alive(pid), 10)
+        wait_until(f"node {node} has exited", lambda: self.pids.get(node) != pid or not alive(pid), 10)
         return pid
 
     def cli(self, *arguments, check=True, timeout=600):

@@ -178,7 +178,7 @@ def garbage_on_every_port(options, scratch):
 def stranger_without_certificate(options, scratch):
     """A peer without a certificate of the cluster's authority is rejected."""
     if not shutil.which("openssl"):
-        raise AssertionError("openssl is needed for this trial: apt-get install openssl")
+        raise AssertionError("openssl is needed for this test: apt-get install openssl")
     with Cluster(options.binary, os.path.join(scratch, "data")).start() as cluster:
         key, certificate = os.path.join(scratch, "k.pem"), os.path.join(scratch, "c.pem")
         subprocess.run(
@@ -229,7 +229,7 @@ def full_disk(options, scratch):
     os.mkdir(disk)
     mounted = subprocess.run(["mount", "-t", "tmpfs", "-o", "size=400m", "tmpfs", disk], capture_output=True)
     if mounted.returncode != 0:
-        raise AssertionError(f"this trial mounts a small tmpfs and needs root: {mounted.stderr.decode()}")
+        raise AssertionError(f"this test mounts a small tmpfs and needs root: {mounted.stderr.decode()}")
     try:
         with Cluster(options.binary, os.path.join(disk, "data"), nodes=1).start() as cluster:
             assert cluster.put(0, "kept", b"value")[0] == 201
@@ -248,7 +248,7 @@ def full_disk(options, scratch):
 
             said = wait_until("writes are refused", refused, 30)
             assert said["code"] == "NO_SPACE" and said["applied"] == "not_applied", said
-            assert cluster.get(0, "kept")[2] == b"value", "reads go on"
+            assert cluster.get(0, "kept")[2] == b"value", "reads continue"
             os.remove(ballast)
             wait_until("writes resume", lambda: cluster.put(0, "other", b"y")[0] in (200, 201), 30)
             assert cluster.get(0, "kept")[2] == b"value"
@@ -257,7 +257,7 @@ def full_disk(options, scratch):
     return "507 NO_SPACE while full, reads went on, writes resumed"
 
 
-TRIALS = [
+TESTS = [
     flipped_byte_in_the_log,
     truncated_segment,
     another_nodes_directory,

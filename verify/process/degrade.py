@@ -12,7 +12,7 @@ them.
 import time
 
 import degrade_limits as limits
-import trial
+import harness
 from degrade_load import check, through_partition
 from degrade_sides import DEGRADE_AFTER_MS_MIN, five_nodes
 
@@ -54,4 +54,4 @@ def add_arguments(parser):
 
 
 if __name__ == "__main__":
-    trial.main("degrade", __doc__, degrade, add_arguments)
+    harness.main("degrade", __doc__, degrade, add_arguments)

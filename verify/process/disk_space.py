@@ -18,7 +18,7 @@ import threading
 import time
 from random import Random
 
-import trial
+import harness
 from cluster import wait_until
 from servers import Client, Servers, key_path
 
@@ -41,7 +41,7 @@ class Disks:
             ran = subprocess.run(command, capture_output=True, text=True)
             if ran.returncode != 0:
                 self.unmount()
-                raise trial.NotRun(f"no small file system can be mounted: {ran.stderr.strip()}")
+                raise harness.NotRun(f"no small file system can be mounted: {ran.stderr.strip()}")
             self.mounted.append(folder)
 
     def fill(self, node: int) -> str:
@@ -158,7 +158,7 @@ def way_out(servers: Servers, disks: Disks, dice: Random) -> str:
     # A leader with a nearly full disk transfers its leadership, so this node may be a follower from here on.
     status, said = wait_until("the node knows a leader", lambda: readiness(servers, leader))
     assert status == 200 and said["warnings"], (status, said)
-    assert servers.ask(leader, "GET", key_path(keys[0]))[0] == 200, "reads go on"
+    assert servers.ask(leader, "GET", key_path(keys[0]))[0] == 200, "reads continue"
     before = max(state_file_bytes(servers, node) for node in range(3))
     print(f"  {len(keys) * VALUE_BYTES >> 20} MiB of values fill disks of {DISK_MIB} MiB", flush=True)
 
@@ -252,4 +252,4 @@ def full_follower(servers: Servers, disks: Disks, dice: Random) -> str:
 
 
 if __name__ == "__main__":
-    trial.main("disk_space", __doc__.splitlines()[0], disk_space)
+    harness.main("disk_space", __doc__.splitlines()[0], disk_space)

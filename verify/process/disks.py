@@ -16,7 +16,7 @@ import shutil
 import subprocess
 import time
 
-import trial
+import harness
 from servers import Servers, key_path, wait_until
 
 KEYSPACES = {
@@ -193,4 +193,4 @@ def disks(options, scratch, _dice):
 
 
 if __name__ == "__main__":
-    trial.main("disks", __doc__, disks)
+    harness.main("disks", __doc__, disks)

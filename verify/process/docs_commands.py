@@ -13,7 +13,7 @@ import os
 import re
 import subprocess
 
-import trial
+import harness
 from cluster import Cluster
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
@@ -113,4 +113,4 @@ def add_arguments(parser):
 
 
 if __name__ == "__main__":
-    trial.main("docs_commands", __doc__, docs_commands, add_arguments)
+    harness.main("docs_commands", __doc__, docs_commands, add_arguments)

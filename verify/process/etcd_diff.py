@@ -15,7 +15,7 @@ import subprocess
 import tempfile
 
 import etcd_servers
-import trial
+import harness
 
 SUBJECTS = ("keys", "users", "queues", "members")
 
@@ -69,4 +69,4 @@ def compare(options, scratch, subject, binary, differ):
 
 
 if __name__ == "__main__":
-    trial.main("etcd_diff", __doc__, run, arguments)
+    harness.main("etcd_diff", __doc__, run, arguments)

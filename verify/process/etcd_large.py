@@ -14,7 +14,7 @@ import os
 import shutil
 import subprocess
 
-import trial
+import harness
 from bulk import MIB, memory_mib
 from cluster import Cluster
 
@@ -87,7 +87,7 @@ def bytes_held(etcdctl, environment):
 
 def large(options, scratch, _):
     if not options.etcdctl:
-        raise trial.NotRun("etcdctl is not here (Debian: etcd-client)")
+        raise harness.NotRun("etcdctl is not here (Debian: etcd-client)")
     with Cluster(options.binary, os.path.join(scratch, "data"), nodes=1, restart=False).start() as cluster:
         pid, port = cluster.pids[0], cluster.base + 200
         door = f"http://127.0.0.1:{port}"
@@ -124,4 +124,4 @@ def large(options, scratch, _):
 
 
 if __name__ == "__main__":
-    trial.main("etcd_large", __doc__.split("\n", 1)[0], large, arguments)
+    harness.main("etcd_large", __doc__.split("\n", 1)[0], large, arguments)

@@ -18,7 +18,7 @@ import subprocess
 import threading
 import time
 
-import trial
+import harness
 from cluster import Cluster, free_base, wait_until
 
 KEYS = 20_000
@@ -332,7 +332,7 @@ def move(options, scratch, dice, folder, name, files):
             process = migrate(options, target, etcd, "--resume")
             until(process, "following")
             before = writer.written
-            wait_until("the writer goes on", lambda: writer.failed or writer.written > before + 1_500, 120)
+            wait_until("the writer continues", lambda: writer.failed or writer.written > before + 1_500, 120)
         finally:
             writer.end()
         for _ in range(IDLE_LEASES):
@@ -376,7 +376,7 @@ def etcd_migrate(options, scratch, dice):
     if os.path.exists(os.path.join(options.etcd, "etcd")):
         folders.append(("other etcd by TLS", options.etcd, make_certificates(scratch)))
     if not folders:
-        raise trial.NotRun("there is no etcd here")
+        raise harness.NotRun("there is no etcd here")
     return "; ".join(
         move(options, scratch, dice, folder, name.replace(" ", "-"), files) for name, folder, files in folders
     )
@@ -387,4 +387,4 @@ def add_arguments(parser):
 
 
 if __name__ == "__main__":
-    trial.main("etcd_migrate", __doc__, etcd_migrate, add_arguments)
+    harness.main("etcd_migrate", __doc__, etcd_migrate, add_arguments)

@@ -12,7 +12,7 @@ import socket
 import subprocess
 
 import cluster
-import trial
+import harness
 from cluster import wait_until
 
 # The time allows for a machine that is busy with a build.
@@ -23,7 +23,7 @@ def find(program, given=None):
     """Returns the path of one of etcd's programs, as given or as installed."""
     path = given or shutil.which(program)
     if not path or not os.access(path, os.X_OK):
-        raise trial.NotRun(f"{given or program} is not here (Debian: etcd-server, etcd-client)")
+        raise harness.NotRun(f"{given or program} is not here (Debian: etcd-server, etcd-client)")
     return os.path.abspath(path)
 
 
@@ -130,7 +130,7 @@ class Etcd:
         return [process.pid for process in self.processes.values() if process.poll() is None]
 
     def kill(self, node):
-        """Kills a node with SIGKILL, and waits until the process is gone."""
+        """Kills a node with SIGKILL, and waits until the process has exited."""
         self.processes[node].send_signal(signal.SIGKILL)
         self.processes[node].wait(10)
 

@@ -15,10 +15,12 @@ import signal
 import subprocess
 import sys
 
-import trial
+import harness
 from cluster import Cluster, wait_until
 
 TTL_MS = 2000
+# The second holder's lease must survive any delay on a loaded machine.
+LONG_TTL_MS = 60_000
 ROUNDS = 3
 # Writes with the fencing token until it is stopped, and prints the result of each write. The script continues after
 # the lock is lost.
@@ -39,7 +41,7 @@ done
 class Holder:
     """`quorate lock` with the script above, in its own process group."""
 
-    def __init__(self, cluster, scratch, name, lock):
+    def __init__(self, cluster, scratch, name, lock, ttl_ms):
         self.log, self.stop_file = os.path.join(scratch, f"{name}.log"), os.path.join(scratch, f"{name}.stop")
         endpoints = ",".join(f"http://127.0.0.1:{cluster.base + node}" for node in range(cluster.nodes))
         environment = {
@@ -55,7 +57,7 @@ class Holder:
             "lock",
             lock,
             "--ttl-ms",
-            str(TTL_MS),
+            str(ttl_ms),
             "--grace-ms",
             "60000",
             "--",
@@ -105,12 +107,12 @@ def fencing(options, scratch, _dice):
     with Cluster(options.binary, os.path.join(scratch, "data")).start() as cluster:
         for number in range(ROUNDS):
             lock = f"job-{number}"
-            first = Holder(cluster, scratch, f"first-{number}", lock)
+            first = Holder(cluster, scratch, f"first-{number}", lock, TTL_MS)
             try:
                 wait_until("the first holder writes", lambda: first.writes() >= 3)
                 token = holder_of(cluster, lock)
                 first.signal(signal.SIGSTOP)
-                second = Holder(cluster, scratch, f"second-{number}", lock)
+                second = Holder(cluster, scratch, f"second-{number}", lock, LONG_TTL_MS)
                 try:
                     wait_until("another holds the lock", lambda: second.writes() >= 3)
                     newer = holder_of(cluster, lock)
@@ -128,7 +130,7 @@ def fencing(options, scratch, _dice):
                     # expired.
                     assert first.writes() <= before + 1, first.said()[-5:]
                     refused += len(fenced())
-                    wait_until("the second goes on", lambda: second.writes() >= 5)
+                    wait_until("the second holder continues", lambda: second.writes() >= 5)
                 finally:
                     code, errors = second.end()
                 assert code == 0, (code, errors)
@@ -142,10 +144,10 @@ def fencing(options, scratch, _dice):
                     first.signal(signal.SIGKILL)
                     first.process.communicate()
     return (
-        f"{ROUNDS} holders stood still beyond their lease of {TTL_MS} ms; {refused} late writes, "
+        f"{ROUNDS} holders were paused beyond their lease of {TTL_MS} ms; {refused} late writes, "
         "all refused with FENCED"
     )
 
 
 if __name__ == "__main__":
-    sys.exit(trial.main("fencing", __doc__, fencing))
+    sys.exit(harness.main("fencing", __doc__, fencing))

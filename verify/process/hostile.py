@@ -16,7 +16,7 @@ import socket
 import threading
 import time
 
-import trial
+import harness
 from bulk import memory_mib
 from cluster import Cluster
 
@@ -189,4 +189,4 @@ def arguments(parser):
 
 
 if __name__ == "__main__":
-    trial.main("hostile", __doc__.split("\n", 1)[0], hostile, arguments)
+    harness.main("hostile", __doc__.split("\n", 1)[0], hostile, arguments)

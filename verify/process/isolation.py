@@ -12,7 +12,7 @@ limit out. All processes share this machine, so other work on it changes the res
 import json
 import subprocess
 
-import trial
+import harness
 from cluster import Cluster
 
 RATE = 100
@@ -72,4 +72,4 @@ def arguments(parser):
 
 
 if __name__ == "__main__":
-    trial.main("isolation", __doc__, isolation, arguments)
+    harness.main("isolation", __doc__, isolation, arguments)

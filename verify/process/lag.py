@@ -12,9 +12,9 @@ import statistics
 import threading
 import time
 
-import trial
+import harness
 from relays import Relays
-from servers import Client, Servers, key_path
+from servers import STEADY_LEADER, Client, Servers, key_path
 
 DELAYS_MS = [0, 100, 250, 0]
 SAMPLES = 40
@@ -49,7 +49,7 @@ def lags_ms(servers, leader):
 
 def lag(options, scratch, dice):
     relays = Relays()
-    with Servers(options.binary, scratch, relays=relays).start().wait_ready() as servers:
+    with Servers(options.binary, scratch, relays=relays, extra=STEADY_LEADER).start().wait_ready() as servers:
         leader = servers.wait_leader()
         slow, other = dice.sample([node for node in range(3) if node != leader], 2)
         load = Load(servers, leader)
@@ -63,7 +63,7 @@ def lag(options, scratch, dice):
             for _ in range(SAMPLES):
                 samples.append(lags_ms(servers, leader))
                 time.sleep(0.03)
-            assert servers.leader() == leader, "the leader changed: this machine is too busy for this trial"
+            assert servers.leader() == leader, "the leader changed: this machine is too busy for this test"
             slow_ms = statistics.median(sample[slow] for sample in samples)
             other_ms = statistics.median(sample[other] for sample in samples)
             told.append(f"{delay_ms} ms each way: {slow_ms:.0f} ms (the other {other_ms:.0f} ms)")
@@ -80,4 +80,4 @@ def lag(options, scratch, dice):
 
 
 if __name__ == "__main__":
-    trial.main("lag", __doc__, lag)
+    harness.main("lag", __doc__, lag)

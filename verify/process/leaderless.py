@@ -14,7 +14,7 @@ import json
 import signal
 import time
 
-import trial
+import harness
 from relays import Relays
 from servers import Servers, wait_until
 
@@ -298,4 +298,4 @@ def add_arguments(parser):
 
 
 if __name__ == "__main__":
-    trial.main("leaderless", __doc__, leaderless, add_arguments)
+    harness.main("leaderless", __doc__, leaderless, add_arguments)

@@ -14,7 +14,7 @@ import threading
 import time
 import urllib.parse
 
-import trial
+import harness
 from relays import Relays
 from servers import Client, Servers, key_path, wait_until
 
@@ -158,7 +158,7 @@ def lost_writes(options, scratch, dice):
         assert lost <= on_list, f"{len(lost - on_list)} lost writes are not listed: {sorted(lost - on_list)[:5]}"
         assert not on_list & there, f"listed, and there: {sorted(on_list & there)[:5]}"
         assert on_list <= lost | unanswered, f"nobody wrote these: {sorted(on_list - lost - unanswered)[:5]}"
-        assert lost, "nothing was lost: the trial shows nothing"
+        assert lost, "nothing was lost: the test shows nothing"
         for start in range(0, len(items), 100):
             ids = ",".join(item["id"] for item in items[start : start + 100])
             status, _, said = servers.ask(0, "DELETE", "/v1/lost-writes?ids=" + ids)
@@ -176,4 +176,4 @@ def add_arguments(parser):
 
 
 if __name__ == "__main__":
-    trial.main("lost_writes", __doc__, lost_writes, add_arguments)
+    harness.main("lost_writes", __doc__, lost_writes, add_arguments)

@@ -10,7 +10,7 @@ import os
 import shutil
 import subprocess
 
-from trial import NotRun
+from harness import NotRun
 
 CLONE_NEWNET = 0x40000000
 NOBODY = "02:de:ad:00:00:01"

@@ -14,8 +14,8 @@ import statistics
 import threading
 import time
 
+import harness
 import namespaces
-import trial
 from history import History, Register
 from servers import Client, Servers, wait_until
 
@@ -189,4 +189,4 @@ def add_arguments(parser):
 
 
 if __name__ == "__main__":
-    trial.main("partition", __doc__, partition, add_arguments)
+    harness.main("partition", __doc__, partition, add_arguments)

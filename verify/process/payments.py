@@ -18,7 +18,7 @@ import random
 import threading
 import time
 
-import trial
+import harness
 from cluster import Cluster
 from servers import Client
 
@@ -152,7 +152,7 @@ def payments(options, scratch, dice):
         for charge in charges:
             assert len({outcome for outcome, _ in charge.outcomes}) == 1, (charge.number, charge.outcomes)
             deduplicated += sum(again for _, again in charge.outcomes)
-        assert all(charge.outcomes[-1][1] for charge in replayed), "a replay was not told as one"
+        assert all(charge.outcomes[-1][1] for charge in replayed), "a replay was not marked as a replay"
         ledger = read_numbers(cluster, "ledger/")
         wrong = {key: count for key, count in ledger.items() if count != 1}
         assert len(ledger) == len(charges) and not wrong, f"{len(ledger)} entries, made otherwise than once: {wrong}"
@@ -173,4 +173,4 @@ def add_arguments(parser):
 
 
 if __name__ == "__main__":
-    trial.main("payments", __doc__, payments, add_arguments)
+    harness.main("payments", __doc__, payments, add_arguments)

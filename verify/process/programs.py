@@ -6,7 +6,7 @@ import subprocess
 import venv
 from typing import Any
 
-import trial
+import harness
 
 # The folder of Debian's Go libraries.
 GO_PATH = "/usr/share/gocode"
@@ -16,7 +16,7 @@ PREPARE_SECONDS = 1800
 def need(*tools: str) -> None:
     """Raises `NotRun` unless all tools are installed."""
     if missing := [name for name in tools if shutil.which(name) is None]:
-        raise trial.NotRun(f"{', '.join(missing)} is not installed")
+        raise harness.NotRun(f"{', '.join(missing)} is not installed")
 
 
 def prepare(command: list[str], **options: Any) -> None:
@@ -43,7 +43,7 @@ def go(source: str, folder: str, library: str, package: str) -> list[str]:
     """Builds the program in `source`, which imports `library` from Debian's `package`."""
     need("go")
     if not os.path.isdir(os.path.join(GO_PATH, "src", library)):
-        raise trial.NotRun(f"Debian's {package} is not installed")
+        raise harness.NotRun(f"Debian's {package} is not installed")
     os.makedirs(folder)
     program = os.path.join(folder, "with_go")
     prepare(

@@ -87,4 +87,4 @@ def all_three_killed(options, scratch):
     return f"{len(acknowledged)} keys there after three kills of everything; one state hash"
 
 
-TRIALS = [two_of_three_lost, all_three_killed]
+TESTS = [two_of_three_lost, all_three_killed]

@@ -16,7 +16,7 @@ import statistics
 import threading
 import time
 
-import trial
+import harness
 from cluster import wait_until
 from servers import Client, Servers, key_path
 
@@ -132,4 +132,4 @@ def restart(options, scratch, dice):
 
 
 if __name__ == "__main__":
-    trial.main("restart", __doc__, restart, lambda parser: parser.add_argument("--rounds", type=int, default=ROUNDS))
+    harness.main("restart", __doc__, restart, lambda parser: parser.add_argument("--rounds", type=int, default=ROUNDS))

@@ -17,6 +17,17 @@ from typing import Any
 import namespaces
 from cluster import Timeout, free_base, wait_until
 
+TICK_MS = 20
+
+
+def timing(election_min_ms, no_quorum_after_ms):
+    """Returns a `[timing]` table. Elections begin after `election_min_ms` to twice that time."""
+    return f"[timing]\nelection_ticks = {election_min_ms // TICK_MS}\nno_quorum_after_ms = {no_quorum_after_ms}"
+
+
+# Elections begin after 2 to 4 s, so that a loaded machine does not change the leader between two requests.
+STEADY_LEADER = timing(election_min_ms=2000, no_quorum_after_ms=15_000)
+
 
 def make_certificates(folder, cluster, nodes):
     """Creates an authority and one certificate for each node, as described in docs/operating/deploy.md."""
@@ -177,7 +188,7 @@ class Servers:
         self.processes[node].send_signal(which)
 
     def kill(self, node):
-        """Kills a node with SIGKILL, and waits until it is gone."""
+        """Kills a node with SIGKILL, and waits until the process has exited."""
         self.processes[node].kill()
         self.processes[node].wait(30)
 
@@ -270,4 +281,4 @@ class Servers:
         self.stop()
 
 
-__all__ = ["Client", "Servers", "Timeout", "key_path", "wait_until"]
+__all__ = ["STEADY_LEADER", "Client", "Servers", "Timeout", "key_path", "timing", "wait_until"]

@@ -23,8 +23,8 @@ from threading import Event
 from quorate import Client, NewRecord, RetryPolicy, Stream, UnavailableError
 
 import disks
+import harness
 import streams_scale
-import trial
 from servers import Servers, wait_until
 
 KIB = 1024
@@ -322,4 +322,4 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 if __name__ == "__main__":
-    trial.main("streams", __doc__, streams, add_arguments)
+    harness.main("streams", __doc__, streams, add_arguments)

@@ -101,12 +101,12 @@ def failover_time(options, scratch):
     return f"median {median:.0f} ms over {options.failover_kills} kills"
 
 
-TRIALS = [
+TESTS = [
     import_under_fire,
     failover_time,
-    *quorum.TRIALS,
-    *damage.TRIALS,
-    *bulk.TRIALS,
+    *quorum.TESTS,
+    *damage.TESTS,
+    *bulk.TESTS,
 ]
 
 
@@ -123,19 +123,19 @@ def main():
     options.failover_kills = 20
     print(f"seed {options.seed}", flush=True)
     passed = failed = 0
-    for trial in TRIALS:
-        if options.only and options.only not in trial.__name__:
+    for test in TESTS:
+        if options.only and options.only not in test.__name__:
             continue
-        scratch = tempfile.mkdtemp(prefix=f"quorate-{trial.__name__}-")
+        scratch = tempfile.mkdtemp(prefix=f"quorate-{test.__name__}-")
         began = time.monotonic()
         try:
-            said = trial(options, scratch)
+            said = test(options, scratch)
             passed += 1
-            print(f"ok    {trial.__name__}: {said} [{time.monotonic() - began:.1f} s]", flush=True)
+            print(f"ok    {test.__name__}: {said} [{time.monotonic() - began:.1f} s]", flush=True)
             shutil.rmtree(scratch, ignore_errors=True)
         except Exception:
             failed += 1
-            print(f"FAIL  {trial.__name__} (seed {options.seed}; files kept in {scratch})", flush=True)
+            print(f"FAIL  {test.__name__} (seed {options.seed}; files kept in {scratch})", flush=True)
             traceback.print_exc()
     print(f"{passed} passed, {failed} failed", flush=True)
     return 1 if failed or not passed else 0

@@ -22,7 +22,7 @@ import subprocess
 import threading
 import time
 
-import trial
+import harness
 from servers import Client, Servers, key_path, wait_until
 
 NODES = 3
@@ -123,13 +123,13 @@ def refuses_to_start(servers: Servers, node: int, old: str) -> None:
     try:
         code = servers.processes[node].wait(30)
     except subprocess.TimeoutExpired:
-        raise AssertionError("the old release goes on in a cluster that was finalized") from None
+        raise AssertionError("the old release keeps running in a cluster that was finalized") from None
     assert code != 0 and REFUSAL.search(servers.last_words(node)), (code, servers.last_words(node))
 
 
 def upgrade(options, scratch: str, dice: random.Random) -> str:
     if not options.old:
-        raise trial.NotRun("--old names no binary of an earlier release")
+        raise harness.NotRun("--old names no binary of an earlier release")
     old, new = os.path.abspath(options.old), options.binary
     with Servers(old, scratch).start().wait_ready() as servers:
         before = max(upgrade_of(servers, node).get("cluster_version", 1) for node in range(NODES))
@@ -189,6 +189,6 @@ def upgrade(options, scratch: str, dice: random.Random) -> str:
 
 
 if __name__ == "__main__":
-    trial.main(
+    harness.main(
         "upgrade", __doc__, upgrade, lambda parser: parser.add_argument("--old", help="a binary of an earlier release")
     )

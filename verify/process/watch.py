@@ -20,7 +20,7 @@ import socket
 import threading
 import time
 
-import trial
+import harness
 from cluster import wait_until
 from servers import Client, Servers, key_path
 
@@ -115,7 +115,7 @@ def read_all(watches, done):
         selector.register(watch.socket, selectors.EVENT_READ, watch)
     deadline = time.monotonic() + DEADLINE_S
     while not done():
-        assert time.monotonic() < deadline, "the watches are not told everything in time"
+        assert time.monotonic() < deadline, "the watches did not receive everything in time"
         for key, _ in selector.select(0.1):
             assert key.data.read(), "a watch that reads was closed"
     selector.close()
@@ -134,7 +134,7 @@ def catch_up(stalled, address, expected):
             last = ids[-1] if ids else expected[0] - 1
             watch = Watch(address, "", last_id=last)
     ids += watch.ids
-    assert ids == expected, f"the client that stalled was told {len(ids)} revisions, not {len(expected)}"
+    assert ids == expected, f"the client that stalled received {len(ids)} revisions, not {len(expected)}"
     return "was closed, and resumed" if resumed else "was kept at its position"
 
 
@@ -143,7 +143,7 @@ def watch(options, scratch, dice):
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = options.watchers + 200
     if hard != resource.RLIM_INFINITY and hard < wanted:
-        raise trial.NotRun(f"{wanted} open files are needed, and {hard} are allowed")
+        raise harness.NotRun(f"{wanted} open files are needed, and {hard} are allowed")
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, wanted), hard))
     with Servers(options.binary, scratch, extra=LIMITS).start().wait_ready() as servers:
         leader = servers.wait_leader()
@@ -168,13 +168,13 @@ def watch(options, scratch, dice):
         read_all(watches, done)
         took = time.monotonic() - began
         for one in watches:
-            assert one.ids == writer.small, f"a watch was told {one.ids}, not {writer.small}"
+            assert one.ids == writer.small, f"a watch received {one.ids}, not {writer.small}"
         how = catch_up(stalled, address, writer.all)
         most = max(most, rss(pids[watched]) - rss(pids[other]))
         wait_until("the replica that is watched is ready", lambda: servers.ask(watched, "GET", "/readyz")[0] == 200)
         mib = 1024 * 1024
         said = (
-            f"{len(watches)} watches told {WRITES} revisions each in {took:.1f} s, none missed; "
+            f"{len(watches)} watches received {WRITES} revisions each in {took:.1f} s, none missed; "
             f"{most / mib:.0f} MiB more memory than without, of {MEMORY_MAX / mib:.0f}; the one that did not read {how}"
         )
         assert most <= MEMORY_MAX, said
@@ -182,4 +182,4 @@ def watch(options, scratch, dice):
 
 
 if __name__ == "__main__":
-    trial.main("watch", __doc__, watch, lambda parser: parser.add_argument("--watchers", type=int, default=1000))
+    harness.main("watch", __doc__, watch, lambda parser: parser.add_argument("--watchers", type=int, default=1000))

@@ -6,7 +6,7 @@ The binary is `$QUORATE_BINARY`, or the one that cargo built last in this reposi
 import os
 import pathlib
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 import pytest
 
@@ -32,6 +32,13 @@ def endpoints_of(cluster: Cluster) -> list[str]:
     return [f"http://127.0.0.1:{cluster.base + node}" for node in range(cluster.nodes)]
 
 
+def create_everywhere(endpoints: Iterable[str], name: str, contract: Mapping[str, object] | None = None) -> None:
+    """Creates a keyspace through every node. Otherwise a node may report it as missing for up to a second."""
+    for endpoint in endpoints:
+        with Client(endpoint) as client:
+            client.create_keyspace(name, contract)
+
+
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     with Cluster(binary(), str(tmp_path_factory.mktemp("cluster") / "data")).start() as running:
@@ -53,5 +60,5 @@ def client(endpoints: list[str]) -> Iterator[Client]:
 def keyspace(client: Client, request: pytest.FixtureRequest) -> Keyspace:
     """Creates a keyspace for this test only."""
     name = request.node.name.removeprefix("test_").replace("[", "_").replace("]", "")[:64]
-    client.create_keyspace(name)
+    create_everywhere(client.endpoints, name)
     return client.keyspace(name)

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
 import pytest
-from conftest import binary
+from conftest import binary, create_everywhere
 from relays import Relays
 from servers import Servers, wait_until
 
@@ -38,8 +38,8 @@ class Sides:
     minority: Client
 
     def keyspace(self, name: str, **contract: object) -> tuple[Keyspace, Keyspace]:
-        for client in (self.majority, self.minority):
-            client.create_keyspace(name, {"on_partition": "degrade", "degrade_after_ms": 3000, **contract})
+        endpoints = [*self.majority.endpoints, *self.minority.endpoints]
+        create_everywhere(endpoints, name, {"on_partition": "degrade", "degrade_after_ms": 3000, **contract})
         return self.majority.keyspace(name), self.minority.keyspace(name)
 
     @contextlib.contextmanager

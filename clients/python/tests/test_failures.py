@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 from cluster import Cluster
+from conftest import create_everywhere
 
 from quorate import Client, ConflictError, DeadlineExceededError, Keyspace, QuorateError, UnavailableError, txn
 
@@ -56,7 +57,7 @@ class Relay:
 
 
 @pytest.fixture
-def standing_still() -> Iterator[str]:
+def paused_node() -> Iterator[str]:
     relay = Relay(0, stands_still=True)
     yield relay.endpoint
     relay.close()
@@ -144,7 +145,7 @@ def test_a_watch_tries_every_node_before_it_gives_up(cluster: Cluster, keyspace:
 
 
 def test_a_prefix_is_watched_by_shard(client: Client) -> None:
-    client.create_keyspace("two_shards", {"shards": 2})
+    create_everywhere(client.endpoints, "two_shards", {"shards": 2})
     wide = client.keyspace("two_shards")
     for number in range(16):
         wide.put(f"k{number}", "v")
@@ -152,18 +153,16 @@ def test_a_prefix_is_watched_by_shard(client: Client) -> None:
     assert first[0].events[0].key != first[1].events[0].key
 
 
-def test_a_node_that_stands_still_costs_one_attempt(
-    standing_still: str, keyspace: Keyspace, endpoints: list[str]
-) -> None:
-    with Client([standing_still, endpoints[0]]) as client:
+def test_a_paused_node_costs_one_attempt(paused_node: str, keyspace: Keyspace, endpoints: list[str]) -> None:
+    with Client([paused_node, endpoints[0]]) as client:
         client._nodes.current = 0
         began = time.monotonic()
         assert client.keyspace(keyspace.name).put("a", "b").revision
         assert 2.9 < time.monotonic() - began < 8
 
 
-def test_the_deadline_is_that_of_the_whole_call(standing_still: str) -> None:
-    with Client([standing_still], deadline_s=1.0) as client:
+def test_the_deadline_is_that_of_the_whole_call(paused_node: str) -> None:
+    with Client([paused_node], deadline_s=1.0) as client:
         for call in (lambda: client.keyspace().put("a", "b"), lambda: client.keyspace().get("a")):
             began = time.monotonic()
             with pytest.raises(DeadlineExceededError) as late:

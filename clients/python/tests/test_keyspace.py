@@ -4,6 +4,7 @@ import asyncio
 from typing import Literal
 
 import pytest
+from conftest import create_everywhere
 
 from quorate import (
     AsyncClient,
@@ -104,7 +105,7 @@ def test_an_early_acknowledgement_promises_no_revision(keyspace: Keyspace) -> No
 
 def test_typed_values(client: Client) -> None:
     for kind in ("counter", "set", "map", "sorted_set"):
-        client.create_keyspace(f"typed_{kind}", {"values": kind})
+        create_everywhere(client.endpoints, f"typed_{kind}", {"values": kind})
     likes = client.keyspace("typed_counter").counter("post/1")
     assert likes.get().value == 0
     assert [likes.increment(5).value, likes.increment(-1).value, likes.get().value] == [5, 4, 4]
@@ -155,7 +156,7 @@ def test_a_leaderless_keyspace_remembers_no_idempotency_keys(client: Client, end
         "read": "causal",
         "values": "set",
     }
-    client.create_keyspace("crowd", contract)
+    create_everywhere(endpoints, "crowd", contract)
     with pytest.raises(InvalidArgumentError) as refused:
         client.keyspace("crowd").set("all").add("0")
     assert refused.value.applied == "not_applied"
@@ -165,7 +166,6 @@ def test_a_leaderless_keyspace_remembers_no_idempotency_keys(client: Client, end
         resend: Literal["never", "always"] = "always" if number % 2 else "never"
         assert client.keyspace("crowd", resend=resend).set("all").add(str(number)).value == 1
         with Client(endpoints[number % 3], session=Session(client.session.export())) as other:
-            other.create_keyspace("crowd", contract)  # answered once it can be used there, too
             seen = other.keyspace("crowd").set("all").get().value
         assert seen == {str(member) for member in range(number + 1)}
 
@@ -180,7 +180,7 @@ def test_a_keyspace_that_is_not_there(client: Client) -> None:
         client.create_keyspace("somewhere")
 
 
-def test_async_calls_go_on_at_once(keyspace: Keyspace, endpoints: list[str]) -> None:
+def test_async_calls_run_concurrently(keyspace: Keyspace, endpoints: list[str]) -> None:
     async def add() -> None:
         async with AsyncClient(endpoints) as client:
             there = client.keyspace(keyspace.name)

@@ -22,15 +22,15 @@ def test_a_lease_lives_as_long_as_its_with(keyspace: Keyspace) -> None:
 
 
 def test_a_key_can_expire(keyspace: Keyspace) -> None:
-    lease = keyspace.lease(ttl_s=0.5, keep_alive=False)
+    lease = keyspace.lease(ttl_s=2, keep_alive=False)
     lease.grant()
     keyspace.put("quote", "1.08", lease=lease)
-    told = [
+    kinds = [
         event.kind
         for change in itertools.islice(keyspace.watch("quote", from_revision=1), 2)
         for event in change.events
     ]
-    assert told == ["put", "delete"]
+    assert kinds == ["put", "delete"]
 
 
 def test_holders_follow_one_another_with_rising_tokens(keyspace: Keyspace) -> None:
@@ -79,7 +79,7 @@ def test_a_lock_can_be_taken_again(keyspace: Keyspace) -> None:
     assert tokens[0] < tokens[1]
 
 
-def test_who_waits_too_long_gives_up_its_place(keyspace: Keyspace) -> None:
+def test_a_waiter_leaves_the_queue_at_its_deadline(keyspace: Keyspace) -> None:
     with keyspace.lock("job") as held:
         with pytest.raises(DeadlineExceededError) as late, keyspace.lock("job", wait_s=0.5):
             pytest.fail("the lock is held by another")

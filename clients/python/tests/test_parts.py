@@ -30,7 +30,7 @@ def test_sessions_know_how_much_they_saw_of_each_replica_without_a_leader() -> N
 
 
 @pytest.mark.parametrize("token", ["x", "64", "64:a", "64:1@5", "64:1:2", ";192", ";192=5", "64:1;192=5:1=2"])
-def test_what_is_no_token_is_refused(token: str) -> None:
+def test_a_malformed_token_is_rejected(token: str) -> None:
     with pytest.raises(InvalidArgumentError):
         Session(token)
 

@@ -76,7 +76,7 @@ def test_a_write_without_a_key_is_not_sent_again_once_it_may_have_happened() -> 
     assert raised.value.applied == "unknown"
 
 
-def test_what_was_unknown_stays_so_until_the_keyspace_decides() -> None:
+def test_an_outcome_stays_unknown_until_the_keyspace_decides() -> None:
     one = call()
     one.attempt(0.0)
     one.on_failure(problem("UNAVAILABLE", "unknown"), 0.1)

@@ -108,19 +108,18 @@ def test_a_wait_extends_the_deadline(keyspace: Keyspace, endpoints: list[str]) -
 
 
 def test_a_follower_gets_a_delayed_record_last(keyspace: Keyspace, endpoints: list[str]) -> None:
-    due_ms = round(time.time() * 1000) + 1500
-
-    async def follow() -> list[str]:
+    async def follow() -> None:
         async with AsyncClient(endpoints) as client:
             stream = client.keyspace(keyspace.name).stream("jobs")
             await stream.create()
+            due_ms = round(time.time() * 1000) + 1500
             appended = await stream.append_many([NewRecord("later", deliver_at_ms=due_ms), "now"])
             assert [position.offset for position in appended] == [None, 0]
             records = stream.scan(follow=True)
-            return [(await anext(records)).text for _ in appended]
+            assert [(await anext(records)).text for _ in appended] == ["now", "later"]
+            assert time.time() * 1000 >= due_ms
 
-    assert asyncio.run(asyncio.wait_for(follow(), 20)) == ["now", "later"]
-    assert time.time() * 1000 >= due_ms
+    asyncio.run(asyncio.wait_for(follow(), 20))
 
 
 def test_uncommitted_records_are_delivered_again(keyspace: Keyspace) -> None:

@@ -15,7 +15,7 @@ import venv
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, ".."))
 
-import trial
+import harness
 from cluster import Cluster
 
 RUN_SECONDS = 300
@@ -47,4 +47,4 @@ def agents(options, scratch, _dice):
 
 
 if __name__ == "__main__":
-    trial.main("agents", __doc__, agents)
+    harness.main("agents", __doc__, agents)

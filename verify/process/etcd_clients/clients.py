@@ -14,8 +14,8 @@ HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, ".."))
 
 import etcd_servers
+import harness
 import programs
-import trial
 
 RUN_SECONDS = 300
 
@@ -65,7 +65,7 @@ def run(options, scratch, _dice):
     for language in chosen:
         try:
             commands[language] = LANGUAGES[language](os.path.join(scratch, language))
-        except trial.NotRun as reason:
+        except harness.NotRun as reason:
             print(f"not run: {language}: {reason}", flush=True)
     if len(commands) < options.need:
         raise AssertionError(f"only {len(commands)} languages could be tried")
@@ -87,4 +87,4 @@ def run(options, scratch, _dice):
 
 
 if __name__ == "__main__":
-    trial.main("etcd_clients", __doc__, run, arguments)
+    harness.main("etcd_clients", __doc__, run, arguments)

@@ -15,12 +15,12 @@ import sys
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 
 import etcd_servers
-import trial
+import harness
 from etcd_clients.etcdctl_script import STEPS
 
 # The words of each step, and the reason why Quorate prints something else.
 MEANT = {
-    "watch a b --rev=9 -w json": "an answer's head has the revision up to which was told, not the store's",
+    "watch a b --rev=9 -w json": "a response's header has the last revision sent, not the store's",
     "member list": "a member's peer URL and name are Quorate's own",
     "member list -w table": "a member's peer URL and name are Quorate's own",
     "endpoint status": "Raft's indexes count other entries",
@@ -163,4 +163,4 @@ def run(options, scratch, _dice):
 
 
 if __name__ == "__main__":
-    trial.main("etcdctl", __doc__, run, arguments)
+    harness.main("etcdctl", __doc__, run, arguments)

@@ -25,7 +25,7 @@ from aiokafka.protocol.group import (
 from aiokafka.protocol.transaction import AddPartitionsToTxnRequest_v0, EndTxnRequest_v0, InitProducerIdRequest_v0
 from aiokafka.record.util import calc_crc32c
 
-import trial
+import harness
 from brokers import Brokers
 from cluster import wait_until
 from parts import WAIT_S, Parts, add_arguments, equal
@@ -208,4 +208,4 @@ def run(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
 
 
 if __name__ == "__main__":
-    trial.main("kafka_bad_input", __doc__, run, add_arguments)
+    harness.main("kafka_bad_input", __doc__, run, add_arguments)

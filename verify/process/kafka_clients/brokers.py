@@ -11,13 +11,11 @@ import programs
 from parts import WAIT_S
 from rdkafka import Kafka
 from relays import Relays
-from servers import Servers
+from servers import STEADY_LEADER, Servers
 
 KAFKA_PORT_OFFSET = 400
 MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512")
 USER = "ann"
-# Elections begin after 2 to 4 s, so that a loaded machine does not change the leader between two requests.
-STEADY_LEADER = "[timing]\nelection_ticks = 100\nno_quorum_after_ms = 15000"
 
 
 class Brokers(Servers):

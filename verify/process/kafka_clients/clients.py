@@ -18,8 +18,8 @@ import confluent_groups
 import confluent_records
 import confluent_security
 import confluent_transactions
+import harness
 import programs
-import trial
 import with_aiokafka
 import with_http
 import with_kcat
@@ -65,4 +65,4 @@ def run(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
 
 
 if __name__ == "__main__":
-    trial.main("kafka_clients", __doc__, run, add_arguments)
+    harness.main("kafka_clients", __doc__, run, add_arguments)

@@ -16,7 +16,7 @@ from random import Random
 
 sys.path.insert(1, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 
-import trial
+import harness
 from brokers import Brokers
 from cluster import wait_until
 from history import History
@@ -111,4 +111,4 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 if __name__ == "__main__":
-    trial.main("kafka_faults", __doc__, run, add_arguments)
+    harness.main("kafka_faults", __doc__, run, add_arguments)

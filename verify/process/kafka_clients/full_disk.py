@@ -13,7 +13,7 @@ sys.path.insert(1, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."
 
 from confluent_kafka import TopicPartition
 
-import trial
+import harness
 from bad_input import connect
 from brokers import Brokers
 from cluster import wait_until
@@ -67,4 +67,4 @@ def run(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
 
 
 if __name__ == "__main__":
-    trial.main("kafka_full_disk", __doc__, run)
+    harness.main("kafka_full_disk", __doc__, run)

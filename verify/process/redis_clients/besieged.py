@@ -13,8 +13,8 @@ import sys
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, ".."))
 
+import harness
 import hostile
-import trial
 from cluster import Cluster
 from resp import Connection
 
@@ -61,4 +61,4 @@ def run(options, scratch, dice):
 
 
 if __name__ == "__main__":
-    trial.main("redis_besieged", __doc__.split("\n", 1)[0], run, hostile.arguments)
+    harness.main("redis_besieged", __doc__.split("\n", 1)[0], run, hostile.arguments)

@@ -9,12 +9,13 @@ import os
 import re
 import subprocess
 import sys
+import time
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, ".."))
 
+import harness
 import programs
-import trial
 from cluster import Cluster
 from redis_server import RedisServer, find
 
@@ -30,6 +31,7 @@ HGETALL h
 ZADD z 1 a 2 b
 ZRANGE z 0 -1 WITHSCORES
 EXPIRE greeting 100
+PERSIST greeting
 TTL greeting
 MULTI
 SET a 1
@@ -49,11 +51,20 @@ def javascript(folder):
     return programs.javascript(os.path.join(HERE, "javascript"), folder)
 
 
-def cli(port):
+def cli(port, script=CLI):
     ran = subprocess.run(
-        [find("redis-cli"), "-p", str(port)], input=CLI, capture_output=True, text=True, timeout=RUN_SECONDS
+        [find("redis-cli"), "-p", str(port)], input=script, capture_output=True, text=True, timeout=RUN_SECONDS
     )
     return ran.stdout + ran.stderr
+
+
+def check_ttl(port):
+    """Checks `TTL`, which is rounded to seconds, against the time that has passed since `EXPIRE`."""
+    began = time.monotonic()
+    printed = cli(port, "SET brief 1\nEXPIRE brief 100\nTTL brief\nDEL brief\n")
+    elapsed_s = time.monotonic() - began
+    allowed = [f"OK\n1\n{ttl}\n1\n" for ttl in range(round(100 - elapsed_s), 101)]
+    assert printed in allowed, f"redis-cli prints at port {port}, within {elapsed_s:.2f} s\n{printed}"
 
 
 def benchmark(port, *arguments):
@@ -74,6 +85,8 @@ def run(options, scratch, _dice):
         wanted, printed = cli(redis), cli(ports[0])
         if wanted != printed:
             raise AssertionError(f"redis-cli prints at redis-server\n{wanted}\nand at the door\n{printed}")
+        check_ttl(redis)
+        check_ttl(ports[0])
         for name, command in commands.items():
             # Each uses another node, so at least one of them does not lead.
             print(f"--- {name}", flush=True)
@@ -88,4 +101,4 @@ def run(options, scratch, _dice):
 
 
 if __name__ == "__main__":
-    trial.main("redis_clients", __doc__, run)
+    harness.main("redis_clients", __doc__, run)

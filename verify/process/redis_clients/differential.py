@@ -16,7 +16,7 @@ import tempfile
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 
 import commands
-import trial
+import harness
 from cluster import Cluster
 from redis_server import RedisServer
 from resp import Connection, Error
@@ -117,4 +117,4 @@ def run(options, scratch, _dice):
 
 
 if __name__ == "__main__":
-    trial.main("redis_differential", __doc__, run, arguments)
+    harness.main("redis_differential", __doc__, run, arguments)

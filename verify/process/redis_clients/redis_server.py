@@ -8,7 +8,7 @@ import sys
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
 
-import trial
+import harness
 from cluster import wait_until
 
 
@@ -16,7 +16,7 @@ def find(program):
     """Returns the path of redis-server. Without one, the test does not run."""
     path = shutil.which(program)
     if path is None:
-        raise trial.NotRun(f"there is no {program} here (apt install redis-server redis-tools)")
+        raise harness.NotRun(f"there is no {program} here (apt install redis-server redis-tools)")
     return path
 
 

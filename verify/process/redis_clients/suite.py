@@ -18,7 +18,7 @@ import tempfile
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.insert(0, os.path.join(HERE, ".."))
 
-import trial
+import harness
 from cluster import Cluster
 
 REDIS_PORT_OFFSET = 300
@@ -75,10 +75,10 @@ def run_unit(suite, port, unit, left_out):
 
 def run(options, scratch, _dice):
     if shutil.which("tclsh") is None:
-        raise trial.NotRun("there is no tclsh here (apt install tcl)")
+        raise harness.NotRun("there is no tclsh here (apt install tcl)")
     suite = os.path.abspath(options.suite)
     if not os.path.exists(os.path.join(suite, "tests", "test_helper.tcl")):
-        raise trial.NotRun(f"{suite} is not Redis' source")
+        raise harness.NotRun(f"{suite} is not Redis' source")
     units = options.units.split(",")
     known = {key: reason for key, reason in differences().items() if key[0] in units}
     total, surprises = 0, []
@@ -105,4 +105,4 @@ def run(options, scratch, _dice):
 
 
 if __name__ == "__main__":
-    trial.main("redis_suite", __doc__, run, arguments)
+    harness.main("redis_suite", __doc__, run, arguments)

@@ -37,7 +37,7 @@ class AsyncLease:
         self.keyspace, self.ttl_s = keyspace, ttl_s
         self.id = ""
         self.receipt: Receipt | None = None
-        """What granting it guaranteed."""
+        """Receipt of the request that granted the lease."""
         self._beside, self._keep = beside, keep_alive
         self._clock = LeaseClock(float("-inf"), ttl_s)
         self._keeper = AsyncRepeater(self._keep_alive)
@@ -142,7 +142,7 @@ class AsyncLock:
         self.fence = ""
         """Name and token, as writes carry them."""
         self.receipt: Receipt | None = None
-        """What acquiring it guaranteed."""
+        """Receipt of the request that acquired the lock."""
         self.keyspace = keyspace
         """Writes through it are fenced."""
 

@@ -44,9 +44,9 @@ class AsyncWatch:
     ) -> None:
         self.keyspace = keyspace
         self.next_revision = from_revision
-        """Where it goes on: everything before was told. Keep it to go on in another process."""
+        """Revision after the last one received. Pass it as `from_revision` to continue in another process."""
         self.receipt: Receipt | None = None
-        """Who serves it, and what was known of that node's age as it began."""
+        """Receipt that names the serving node, and gives that node's staleness when it began to serve the watch."""
         self.degraded: Mapping[str, Any] | None = None
         """`since_ms` and `reason` while the watch's node is degraded, and so receives no changes."""
         self._keys, self._patience_s = keys, patience_s

@@ -14,8 +14,8 @@ class NotRun(Exception):
     """The machine does not permit the test. The message says what is missing."""
 
 
-def main(name, description, trial, add_arguments=None):
-    """Runs `trial(options, scratch, dice)`, which returns its measurements. Never returns.
+def main(name, description, test, add_arguments=None):
+    """Runs `test(options, scratch, dice)`, which returns its measurements. Never returns.
 
     Exit code 0: the test passed, or printed `not run: ...`. Exit code 1: the test failed; the seed is printed and the
     files are kept.
@@ -31,7 +31,7 @@ def main(name, description, trial, add_arguments=None):
     scratch = tempfile.mkdtemp(prefix=f"quorate-{name}-")
     began = time.monotonic()
     try:
-        said = trial(options, scratch, random.Random(options.seed))
+        said = test(options, scratch, random.Random(options.seed))
     except NotRun as reason:
         print(f"not run: {name}: {reason}", flush=True)
     except Exception:
