@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, convert::Infallible};
 
-use leaderless::{Change, Config, Input, Limits, Output, Replica, Request, Rows, decode_told, encode_told};
+use leaderless::{Change, Config, Input, Limits, Output, Replica, Request, Rows, decode_reply, encode_reply};
 use types::{NodeId, Now, clock::VersionVector, contract::Values};
 use values::{
     Operation, Score,
@@ -115,8 +115,8 @@ fn spelling(bytes: &[u8]) {
         assert_eq!(Request::decode(&request.encode()), Ok(request));
     }
     for kind in Values::ALL {
-        if let Ok(told) = decode_told(bytes, *kind) {
-            assert_eq!(decode_told(&encode_told(&told), *kind), Ok(told));
+        if let Ok(reply) = decode_reply(bytes, *kind) {
+            assert_eq!(decode_reply(&encode_reply(&reply), *kind), Ok(reply));
         }
     }
 }

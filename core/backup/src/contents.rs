@@ -24,9 +24,9 @@ pub struct Contents {
 /// Content of a keyspace.
 #[derive(Clone, Debug, PartialEq)]
 pub struct KeyspaceContent {
-    /// Its name.
+    /// Name of the keyspace.
     pub name: String,
-    /// Its contract.
+    /// Contract of the keyspace.
     pub contract: Contract,
     /// Number of nodes of its cluster.
     pub nodes: u32,

@@ -76,7 +76,7 @@ pub struct Row {
 /// A lease.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub struct Lease {
-    /// Its id.
+    /// Id of the lease.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// Time to live without keep-alives, in milliseconds.

@@ -105,12 +105,12 @@ impl Section {
         self.kind
     }
 
-    /// Its records, decoded one by one, so that a few bytes cannot claim many.
+    /// The section's records, decoded one by one, so that a few bytes cannot claim many.
     pub fn records<M: Message + Default>(&self) -> Records<'_, M> {
         Records { rest: &self.content, read: 0, of: PhantomData }
     }
 
-    /// Its only record.
+    /// The section's only record.
     ///
     /// # Errors
     /// If it has no record, several, or an invalid one.

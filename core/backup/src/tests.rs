@@ -113,7 +113,7 @@ fn sections_follow_each_other_as_they_should() {
 }
 
 #[test]
-fn what_only_a_newer_release_reads_is_named() {
+fn data_of_a_newer_release_is_named_in_the_error() {
     let newer = [&preamble()[..8], &2_u32.to_le_bytes()].concat();
     assert!(read(&newer, 100).unwrap_err().to_string().contains("format 2"));
     let mut section = Section::of(Kind::End, &End::default()).encode();

@@ -197,7 +197,7 @@ proptest! {
     /// A transaction that passes the check changes no key twice, for any results of its compares. One exception is
     /// the same in etcd: a key that a nested transaction puts and a later one deletes.
     #[test]
-    fn what_passes_the_check_puts_no_key_twice(
+    fn a_valid_transaction_puts_no_key_twice(
         success in prop::collection::vec(op(), 0..5),
         branches in prop::collection::vec(any::<bool>(), 32),
     ) {

@@ -328,7 +328,7 @@ pub(crate) fn read(
                 age_ms,
             })
         };
-        let goes_on = match read() {
+        let proceed = match read() {
             // A backup has no records, so a retried append must run again after a restore.
             Ok(once) if once.outcome.get(1) == Some(&crate::codec::kind::OUTCOME_STREAM) => true,
             Ok(once) => visit(once),
@@ -337,8 +337,8 @@ pub(crate) fn read(
                 false
             }
         };
-        next = (!goes_on).then(|| [order_key, &[0]].concat());
-        goes_on
+        next = (!proceed).then(|| [order_key, &[0]].concat());
+        proceed
     })?;
     failed.map_or(Ok(next), Err)
 }

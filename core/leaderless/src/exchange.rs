@@ -74,7 +74,7 @@ pub(crate) enum Next {
 pub(crate) struct Unfit;
 
 impl Exchange {
-    /// Starts at the root. Call [`Exchange::go_on`] once no change of another replica is on its way through the log.
+    /// Starts at the root. Call [`Exchange::proceed`] once no change of another replica is on its way through the log.
     pub fn begin(with: NodeId) -> Exchange {
         Exchange {
             with,
@@ -104,7 +104,7 @@ impl Exchange {
     }
 
     /// The next request, or the claim. `question` must be a number that was not used before.
-    pub fn go_on<R: Rows>(
+    pub fn proceed<R: Rows>(
         &mut self,
         now_ms: u64,
         question: u64,
@@ -159,7 +159,7 @@ impl Exchange {
             return Ok(None);
         }
         let times = self.times + 1;
-        let next = self.go_on(now_ms, question, state, rows)?;
+        let next = self.proceed(now_ms, question, state, rows)?;
         self.times = times;
         Ok(Some(next))
     }
@@ -218,19 +218,19 @@ impl Exchange {
             return Ok(Ok(Next::Nothing));
         }
         let elsewhere =
-            |(leaf, told): (&u16, &Leaf)| told.values.iter().any(|(key, _)| leaf_of(key) != *leaf);
+            |(leaf, reported): (&u16, &Leaf)| reported.values.iter().any(|(key, _)| leaf_of(key) != *leaf);
         if leaves.is_empty() || leaves.len() > asked.len() || asked.iter().zip(&leaves).any(elsewhere) {
             return Ok(Err(Unfit));
         }
         let mut values: BTreeMap<Vec<u8>, Option<Value>> = BTreeMap::new();
-        for (leaf, told) in asked.iter().zip(leaves) {
-            values.extend(told.values.into_iter().map(|(key, value)| (key, Some(value))));
-            if told.more {
+        for (leaf, reported) in asked.iter().zip(leaves) {
+            values.extend(reported.values.into_iter().map(|(key, value)| (key, Some(value))));
+            if reported.more {
                 continue;
             }
             // The peer lacks a key if it neither knows the key's fingerprint nor sent a value for it.
             state.leaf(rows, *leaf, &mut |key, print| {
-                if told.unknown.contains(&print) {
+                if reported.unknown.contains(&print) {
                     values.entry(key.to_vec()).or_insert(None);
                 }
                 true

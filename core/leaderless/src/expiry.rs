@@ -77,8 +77,8 @@ impl State {
         let row = |at_ms: u64| [&[PREFIX][..], &at_ms.to_be_bytes()].concat();
         let end = row(now_ms.saturating_add(1));
         let patient = row(now_ms.saturating_sub(PATIENCE_MS));
-        let mut visit = |row: &[u8], told: &[u8]| {
-            if let Some((actor, key)) = told.split_first_chunk::<8>()
+        let mut visit = |row: &[u8], stored: &[u8]| {
+            if let Some((actor, key)) = stored.split_first_chunk::<8>()
                 && (self.actor == Some(u64::from_be_bytes(*actor)) || row < &patient[..])
             {
                 keys.push(key.to_vec());

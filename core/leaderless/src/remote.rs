@@ -125,13 +125,13 @@ impl Request {
 }
 
 /// The bytes that [`decode_reply`] reads.
-pub fn encode_reply(told: &Result<Reply, Refused>) -> Vec<u8> {
+pub fn encode_reply(result: &Result<Reply, Refused>) -> Vec<u8> {
     let mut to = Writer::default();
     let seen = |to: &mut Writer, number: u8, context: &VersionVector| {
         to.byte(number);
         write_vector(to, context);
     };
-    match told {
+    match result {
         Ok(Reply::Changed { answers, changed, copies, context }) => {
             seen(&mut to, 1, context);
             to.bytes(&encode_answers(answers));
@@ -197,7 +197,7 @@ pub fn encode_reply(told: &Result<Reply, Refused>) -> Vec<u8> {
 pub fn decode_reply(data: &[u8], kind: Kind) -> Result<Result<Reply, Refused>, CodecError> {
     let mut from = Reader(data);
     let next = |from: &mut Reader<'_>| from.option(|from| Ok(from.bytes()?.to_vec()));
-    let told = match from.byte()? {
+    let result = match from.byte()? {
         1 => {
             let context = read_vector(&mut from)?;
             let (answers, changed) = (decode_answers(from.bytes()?)?, from.flag()?);
@@ -229,7 +229,7 @@ pub fn decode_reply(data: &[u8], kind: Kind) -> Result<Result<Reply, Refused>, C
         _ => return Err(malformed("the kind of answer")),
     };
     from.end()?;
-    Ok(told)
+    Ok(result)
 }
 
 #[cfg(test)]
@@ -260,7 +260,7 @@ mod tests {
             assert!(Request::decode(&encoded[..encoded.len() - 1]).is_err());
         }
         let value = Value::new(Kind::Counter);
-        let told = [
+        let result = [
             Ok(Reply::Changed {
                 answers: vec![Answer::Count { value: 4 }],
                 changed: true,
@@ -289,9 +289,9 @@ mod tests {
             Err(Refused::Overloaded { waiting: 16_384 }),
             Err(Refused::Ahead),
         ];
-        for told in told {
-            let encoded = encode_reply(&told);
-            assert_eq!(decode_reply(&encoded, Kind::Counter), Ok(told));
+        for result in result {
+            let encoded = encode_reply(&result);
+            assert_eq!(decode_reply(&encoded, Kind::Counter), Ok(result));
             assert!(decode_reply(&encoded[..encoded.len() - 1], Kind::Counter).is_err());
         }
     }

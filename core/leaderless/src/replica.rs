@@ -323,7 +323,7 @@ impl Replica {
                 effect => self.done(pending, effect),
             }
             if matches!(record, Record::Merged { .. }) {
-                self.go_on(now, rows)?;
+                self.proceed(now, rows)?;
             }
             let is_over =
                 |exchange: &mut Exchange| exchange.claims() && matches!(record, Record::Claimed { .. });
@@ -457,7 +457,7 @@ impl Replica {
                     return Ok(Ok(()));
                 };
                 match exchange.digests(question, known, &digests, &self.state) {
-                    Ok(true) => self.go_on(now, rows)?,
+                    Ok(true) => self.proceed(now, rows)?,
                     Ok(false) => {}
                     Err(_) => return Ok(Err(MessageError::Unfit)),
                 }
@@ -522,16 +522,16 @@ impl Replica {
     fn ask_first<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), Failed<R::Error>> {
         let is_others = |(record, _): &(Record, _)| matches!(record, Record::Others { .. });
         if self.exchange.as_ref().is_some_and(Exchange::is_new) && !self.unwritten.iter().any(is_others) {
-            self.go_on(now, rows)?;
+            self.proceed(now, rows)?;
         }
         Ok(())
     }
 
     /// Takes the next step of the exchange. The exchange exists until its last record is written.
-    fn go_on<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), Failed<R::Error>> {
+    fn proceed<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), Failed<R::Error>> {
         let question = self.clock.tick(now.wall_ms).0;
         let exchange = self.exchange.as_mut().expect("whoever calls has one");
-        let (with, next) = (exchange.with, exchange.go_on(now.mono_ms, question, &self.state, rows)?);
+        let (with, next) = (exchange.with, exchange.proceed(now.mono_ms, question, &self.state, rows)?);
         self.do_next(with, next);
         Ok(())
     }

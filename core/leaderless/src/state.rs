@@ -446,7 +446,7 @@ impl State {
         self.bare = self.bare - u64::from(before.is_bare) + u64::from(noted.is_bare);
         if before.expiry != noted.expiry {
             before.expiry.into_iter().for_each(|(row, _)| rows.delete(&row));
-            noted.expiry.into_iter().for_each(|(row, told)| rows.put(&row, told));
+            noted.expiry.into_iter().for_each(|(row, stored)| rows.put(&row, stored));
         }
         match (print.is_some() && !before.is_bare, is_there) {
             (false, true) => rows.put(&key_row(key), Vec::new()),

@@ -85,7 +85,7 @@ fn spellings(counters: &[u64], members: &[Vec<u8>], numbers: &[u64]) -> (Vec<Mes
 
 proptest! {
     #[test]
-    fn what_is_read_has_one_spelling(
+    fn encodings_are_canonical(
         counters in vec(0..1_000_000_u64, 1..5),
         members in vec(vec(any::<u8>(), 0..9), 1..4),
         numbers in vec(any::<u64>(), 0..5),

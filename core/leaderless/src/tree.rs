@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_taken_out_leaves_nothing() {
+    fn removed_keys_leave_no_trace() {
         let mut tree = Tree::default();
         let prints: Vec<(Vec<u8>, u128)> =
             (0..500_u128).map(|n| (n.to_be_bytes().to_vec(), (n << 60) | (7 * n + 1))).collect();

@@ -99,9 +99,9 @@ impl ShardView {
     ) -> Result<Option<Vec<u8>>, StoreError> {
         let mut next = None;
         self.rows.scan_meta(self.group, from, Some(&RESERVED_KEY_PREFIX), &mut |key, _| {
-            let goes_on = visit(key);
-            next = (!goes_on).then(|| [key, &[0]].concat());
-            goes_on
+            let proceed = visit(key);
+            next = (!proceed).then(|| [key, &[0]].concat());
+            proceed
         })?;
         Ok(next)
     }

@@ -196,7 +196,7 @@ impl Cluster {
 }
 
 #[test]
-fn what_was_acknowledged_survives_every_crash() {
+fn acknowledged_changes_survive_every_crash() {
     for seed in 0..6 {
         let (mut dice, mut cluster) = (Dice(seed), Cluster::new(64 * 1024));
         for id in 1..150 {

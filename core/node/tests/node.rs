@@ -176,7 +176,7 @@ fn checkpoints_restarts_and_snapshots_keep_everything() {
 }
 
 #[test]
-fn a_leader_with_a_full_disk_hands_over_and_writes_go_on() {
+fn a_leader_with_a_full_disk_transfers_leadership_and_writes_continue() {
     let mut cluster = Cluster::new(3, Limits::default());
     let full = cluster.elect();
     cluster.call(full, put("k", "v")).expect("the write succeeds");

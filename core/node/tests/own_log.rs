@@ -144,7 +144,7 @@ fn one_life(seed: u64) {
 }
 
 #[test]
-fn what_was_durable_survives_every_crash() {
+fn durable_entries_survive_every_crash() {
     (0..8).for_each(one_life);
 }
 

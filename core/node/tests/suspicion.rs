@@ -65,7 +65,7 @@ proptest! {
 }
 
 #[test]
-fn who_was_hardly_heard_is_not_judged() {
+fn a_peer_with_few_heartbeats_is_not_suspected() {
     let (suspicion, last_ms) = after(&[60; 7]);
     let known = suspicion.status(at(last_ms + 60_000), PEER);
     assert_eq!((known.silent_ms, known.phi, known.suspected), (Some(60_000), None, false));
@@ -75,7 +75,7 @@ fn who_was_hardly_heard_is_not_judged() {
 
 /// A machine that is paused for 300 ms every second is suspected for that once, not every second.
 #[test]
-fn who_often_stands_still_is_not_suspected_every_time() {
+fn a_peer_that_often_pauses_is_not_suspected_every_time() {
     let second: Vec<u64> = [300].into_iter().chain([60; 12]).collect();
     let (calm, last_ms) = after(&[60; 64]);
     assert!(calm.suspects(at(last_ms + 300), PEER));
@@ -84,7 +84,7 @@ fn who_often_stands_still_is_not_suspected_every_time() {
 }
 
 #[test]
-fn who_stood_still_itself_suspects_nobody_for_that() {
+fn a_node_suspects_nobody_for_its_own_pause() {
     let (mut suspicion, last_ms) = after(&[60; 64]);
     suspicion.on_tick(at(last_ms));
     let woken_ms = last_ms + 5_000;

@@ -28,7 +28,7 @@ pub use acceptor::{Acceptor, Refused};
 pub use ballot::{Ballot, Ballots, COUNTER_MAX};
 pub use floor::Floor;
 pub use proposer::{
-    Answer, BACKOFF_MS_MAX, Held, Operation, Output, Proposer, Question, REPEAT_MS, Reply, Response,
+    AcceptorState, Answer, BACKOFF_MS_MAX, Operation, Output, Proposer, Question, REPEAT_MS, Reply, Response,
     Situation,
 };
 pub use register::{

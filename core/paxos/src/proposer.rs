@@ -33,7 +33,7 @@ const BACKOFF_MS_MIN: u64 = 20;
 pub const REPEAT_MS: u64 = 200;
 /// Number of consecutive reads without agreement after which a read completes the pending change itself.
 const LOOKS_MAX: u32 = 2;
-/// Attempts of a change whose outcome is open. After them its clients are told that it is unknown.
+/// Attempts of a change whose outcome is open. After them its clients are notified that it is unknown.
 const TRIES_MAX: usize = 64;
 
 /// A client's operation.
@@ -49,7 +49,7 @@ pub enum Operation {
 
 /// State of this node's own acceptor for the key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Held {
+pub struct AcceptorState {
     /// The highest promised ballot.
     pub promised: Ballot,
     /// The accepted ballot.
@@ -108,7 +108,7 @@ pub enum Reply {
     Accepted,
     /// Rejection because of a higher promised ballot.
     Refused {
-        /// That ballot.
+        /// The promised ballot.
         promised: Ballot,
     },
 }
@@ -237,7 +237,7 @@ struct Turn {
 #[derive(Debug)]
 enum Phase {
     /// Accepted ballots so far.
-    Looking { own: Held, accepted: Vec<Ballot> },
+    Looking { own: AcceptorState, accepted: Vec<Ballot> },
     /// The promises so far, and the register of the highest accepted ballot among them.
     Preparing { accepted: Vec<Ballot>, highest: Ballot, register: Bytes },
     /// The register, and the results of its changes.
@@ -291,7 +291,7 @@ impl Proposer {
     pub fn poll<E: From<RegisterError>>(
         &mut self,
         at: &mut Situation<'_>,
-        own: impl FnOnce() -> Result<Held, E>,
+        own: impl FnOnce() -> Result<AcceptorState, E>,
         out: &mut Vec<Output>,
     ) -> Result<(), E> {
         match &mut self.turn {
@@ -317,7 +317,7 @@ impl Proposer {
     fn begin(
         &mut self,
         at: &mut Situation<'_>,
-        own: Held,
+        own: AcceptorState,
         out: &mut Vec<Output>,
     ) -> Result<(), RegisterError> {
         self.waiting.iter_mut().for_each(|waiting| waiting.turns += 1);

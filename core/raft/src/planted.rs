@@ -86,7 +86,7 @@ catalogue! {
     /// A leader's lease lasts twice as long as other nodes refuse to vote, which is as long as an election may
     /// take.
     LeaseOutlastsRefusal,
-    /// A leader uses its lease after it told another node to campaign.
+    /// A leader uses its lease after it asked another node to campaign.
     LeaseOutlivesHandOver,
     /// A node without a known leader lets requests wait until their deadline. A bug in the node.
     RefusesAtDeadline,

@@ -93,7 +93,7 @@ mod tests {
         assert!(!succession.tick(4), "another leads by now");
         assert!(!succession.tick(3));
         succession.lose(3, 1);
-        assert!(succession.tick(3), "the same loss, told twice");
+        assert!(succession.tick(3), "the same loss, reported twice");
         assert!(!succession.tick(3) && succession.has_lost(3));
         succession.heard();
         assert!(!succession.has_lost(3));

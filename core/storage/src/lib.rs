@@ -56,7 +56,7 @@ pub enum StoreError {
     UnsupportedFormat {
         /// The file.
         file: String,
-        /// Its format.
+        /// The file's format version.
         found: u32,
         /// The newest format that this build reads.
         supported: u32,

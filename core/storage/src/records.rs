@@ -16,7 +16,7 @@ pub enum RecordError {
     /// The file is damaged, or has another format.
     #[error("{file} is corrupt: {reason}; nothing was changed; {}", crate::identity::REPLACE_THE_DISK)]
     Corrupt {
-        /// Its name.
+        /// The file's name.
         file: &'static str,
         /// The reason.
         reason: String,
@@ -28,7 +28,7 @@ pub enum RecordError {
     UnsupportedVersion {
         /// The file's name.
         file: &'static str,
-        /// Its version.
+        /// The file's format version.
         found: u32,
     },
 }

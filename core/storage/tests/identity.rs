@@ -70,7 +70,7 @@ fn another_owner_is_named() {
 }
 
 #[test]
-fn a_newer_version_is_told_from_damage() {
+fn a_newer_version_is_distinguished_from_damage() {
     let disk = with_lines("quorate data directory\nversion 7\nwhatever it says\n");
     let expected = IdentityError::UnsupportedVersion { found: 7, supported: DIRECTORY_VERSION };
     assert_eq!(Identity::load_or_create(&disk, &OURS), Err(expected));

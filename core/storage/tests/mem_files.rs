@@ -64,7 +64,7 @@ fn space_runs_out_without_changing_anything() {
 
 /// As on Linux, pages of a failed sync are marked clean, so a later sync succeeds without writing them.
 #[test]
-fn what_a_failed_sync_covered_is_not_made_durable_by_the_next() {
+fn data_of_a_failed_sync_is_not_made_durable_by_the_next() {
     for (kept, expected) in [(0, b"old2"), (1, b"new2")] {
         let disk = MemFiles::new();
         let file = disk.create("a").unwrap();

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_waits_as_told_is_served() {
+    fn a_caller_that_waits_the_returned_time_is_served() {
         let mut bucket = Bucket::new(10, 2);
         assert_eq!([bucket.take(0, 1), bucket.take(0, 1), bucket.take(0, 1)], [Ok(()), Ok(()), Err(100)]);
         assert_eq!([bucket.take(99, 1), bucket.take(100, 1)], [Err(1), Ok(())]);

@@ -145,7 +145,7 @@ mod tests {
     const DISK: DiskId = DiskId([7; 16]);
 
     #[test]
-    fn a_copy_is_told_from_its_disk_also_after_as_many_starts() {
+    fn a_copy_is_distinguished_from_its_disk_also_after_as_many_starts() {
         let copied = Starts::first(DISK, 1).next(2);
         let known = copied.next(3).next(4).last();
         assert_eq!(known, KnownStart { disk: DISK, count: 4, boot: 4 });

@@ -121,11 +121,11 @@ impl fmt::Display for ErrorCode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Applied {
-    /// It was not applied and never will be, so a retry is safe.
+    /// The request was not applied and never will be, so a retry is safe.
     NotApplied,
-    /// It was applied.
+    /// The request was applied.
     Applied,
-    /// It may have been applied, or may still be. Read before retrying anything that is not idempotent.
+    /// The request may have been applied, or may still be. Read before retrying anything that is not idempotent.
     Unknown,
 }
 

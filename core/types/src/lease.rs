@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_shard_grants_lives_in_it() {
+    fn a_lease_belongs_to_the_shard_that_granted_it() {
         for (index, shard, shards) in [(1, 0, 1), (1, 0, 2), (1, 1, 2), (7, 41, 64), (1 << 50, 63, 64)] {
             let lease = LeaseId::granted(index, shard, shards).unwrap();
             assert_eq!(lease.shard(shards), shard);

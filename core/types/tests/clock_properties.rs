@@ -60,7 +60,7 @@ fn joined(one: &VersionVector, other: &VersionVector) -> VersionVector {
 
 proptest! {
     #[test]
-    fn what_happened_before_is_smaller(steps in histories()) {
+    fn causally_earlier_events_have_smaller_timestamps(steps in histories()) {
         let before = happened_before(&steps);
         let mut wall_ms = [1_000_000_i64; NODES];
         let mut hybrids = [HybridClock::default(); NODES];
@@ -104,19 +104,19 @@ proptest! {
         events in vec((any::<bool>(), prop_oneof![0..200_000_u64, any::<u64>()], 0..200_000_u64), 0..60),
     ) {
         let (mut clock, mut wall_ms_max, mut count) = (HybridClock::default(), 0, 0);
-        for (told, remote, wall_ms) in events {
+        for (is_received, remote, wall_ms) in events {
             let before = clock.last();
             wall_ms_max = wall_ms_max.max(wall_ms);
             let remote = if remote < 200_000 { Hlc::at_ms(remote) } else { Hlc(remote) };
-            let given = if told { clock.observe(remote, wall_ms) } else { Ok(clock.tick(wall_ms)) };
+            let given = if is_received { clock.observe(remote, wall_ms) } else { Ok(clock.tick(wall_ms)) };
             match given {
                 Ok(hlc) => {
                     count += 1;
-                    prop_assert!(hlc > before && hlc == clock.last() && (!told || hlc > remote));
+                    prop_assert!(hlc > before && hlc == clock.last() && (!is_received || hlc > remote));
                     prop_assert!(hlc >= Hlc::at_ms(wall_ms));
                 }
                 Err(_) => {
-                    prop_assert!(told && remote.wall_ms() > wall_ms_max + HLC_DRIFT_MS_MAX);
+                    prop_assert!(is_received && remote.wall_ms() > wall_ms_max + HLC_DRIFT_MS_MAX);
                     prop_assert_eq!(clock.last(), before);
                 }
             }
@@ -162,7 +162,7 @@ proptest! {
 
     /// Any bytes or text decode to a vector in its only valid form, or cause an error.
     #[test]
-    fn what_is_read_has_one_spelling(bytes in vec(0..3_u8, 0..64), text in "[0-9:,.-]{0,24}") {
+    fn encodings_are_canonical(bytes in vec(0..3_u8, 0..64), text in "[0-9:,.-]{0,24}") {
         if let Ok(vector) = VersionVector::from_bytes(&bytes) {
             prop_assert_eq!(vector.to_bytes(), bytes);
         }

@@ -119,7 +119,7 @@ fn all_contracts() -> Vec<Contract> {
 }
 
 #[test]
-fn what_is_proposed_instead_holds_and_differs() {
+fn the_suggested_contract_is_valid_and_differs() {
     for contract in all_contracts() {
         for nodes in [1, 3, 4] {
             let Err(refusal) = contract.check(nodes) else { continue };
@@ -152,7 +152,7 @@ fn budgets_are_those_of_majorities() {
 }
 
 #[test]
-fn what_follows_from_the_size_makes_no_difference() {
+fn defaults_from_the_cluster_size_make_no_difference() {
     let spelled = Contract { replicas: Some(3), ..Contract::default() };
     assert_eq!(spelled.resolved(3), Contract::default().resolved(3));
     assert_ne!(spelled.resolved(5), Contract::default().resolved(5));

@@ -52,15 +52,15 @@ fn step(line: &str) -> String {
 fn shown(what: &str, plan: &Plan) -> String {
     let mut lines: Vec<String> = if what == "answers" { Vec::new() } else { plan.says.clone() };
     if what != "says" {
-        let mut told: Vec<(Vec<u64>, Vec<String>)> = Vec::new();
+        let mut grouped: Vec<(Vec<u64>, Vec<String>)> = Vec::new();
         for node in &plan.nodes {
             let answers: Vec<String> = node.answers.iter().map(answer_line).collect();
-            match told.iter_mut().find(|(_, known)| *known == answers) {
+            match grouped.iter_mut().find(|(_, known)| *known == answers) {
                 Some((nodes, _)) => nodes.push(node.node.0),
-                None => told.push((vec![node.node.0], answers)),
+                None => grouped.push((vec![node.node.0], answers)),
             }
         }
-        for (nodes, answers) in told {
+        for (nodes, answers) in grouped {
             lines.push(format!("nodes {nodes:?}"));
             lines.extend(answers);
         }
@@ -111,7 +111,7 @@ proptest! {
     /// The prediction without a known leader includes the outcome with each possible leader, and a prediction with
     /// a known leader adds no other outcome.
     #[test]
-    fn what_comes_with_each_leader_is_predicted((nodes, faults) in any_faults()) {
+    fn the_outcome_under_each_leader_is_predicted((nodes, faults) in any_faults()) {
         let replicas = all(nodes);
         let open = case(&replicas, Contract::default(), &faults, None);
         let plan = open.plan().unwrap();

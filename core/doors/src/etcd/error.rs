@@ -43,7 +43,7 @@ pub enum Code {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Refused {
-    /// Its gRPC code.
+    /// The gRPC status code.
     pub code: Code,
     /// Its message: etcd's own if etcd has a fitting one.
     pub message: Cow<'static, str>,

@@ -236,18 +236,18 @@ mod tests {
 
     #[test]
     fn changes_as_etcd_tells_them() {
-        let told = events(changes(), Telling::default());
-        let (put, deleted) = (told[0].kv.as_ref().unwrap(), told[1].kv.as_ref().unwrap());
-        assert_eq!((told[0].r#type(), told[1].r#type()), (EventType::Put, EventType::Delete));
+        let sent = events(changes(), Telling::default());
+        let (put, deleted) = (sent[0].kv.as_ref().unwrap(), sent[1].kv.as_ref().unwrap());
+        assert_eq!((sent[0].r#type(), sent[1].r#type()), (EventType::Put, EventType::Delete));
         assert_eq!((put.create_revision, put.mod_revision, put.version, put.lease), (2, 5, 4, 7));
         assert_eq!(put.value, "new");
-        assert_eq!(told[0].prev_kv.as_ref().unwrap().value, "old");
+        assert_eq!(sent[0].prev_kv.as_ref().unwrap().value, "old");
         assert_eq!(
             deleted,
             &KeyValue { key: "b".into(), mod_revision: 5, ..KeyValue::default() },
             "of a deletion nothing but the key and when"
         );
-        assert_eq!(told[1].prev_kv.as_ref().unwrap().mod_revision, 3);
+        assert_eq!(sent[1].prev_kv.as_ref().unwrap().mod_revision, 3);
     }
 
     #[test]
@@ -275,8 +275,8 @@ mod tests {
             ..WatchResponse::default()
         };
         let parts = fragments(response.clone(), 500);
-        let told: Vec<Event> = parts.iter().flat_map(|part| part.events.clone()).collect();
-        assert_eq!(told, response.events);
+        let sent: Vec<Event> = parts.iter().flat_map(|part| part.events.clone()).collect();
+        assert_eq!(sent, response.events);
         assert!(parts.iter().all(|part| part.events.len() == 1 || part.encoded_len() < 500));
         let marks: Vec<bool> = parts.iter().map(|part| part.fragment).collect();
         assert_eq!(marks.iter().position(|more| !more), Some(marks.len() - 1));

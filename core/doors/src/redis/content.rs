@@ -148,7 +148,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_held_comes_back(content in content()) {
+        fn content_round_trips(content in content()) {
             prop_assert_eq!(Content::of(content.clone().into_value()), content);
         }
 

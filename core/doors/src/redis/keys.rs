@@ -43,12 +43,12 @@ pub(super) fn memory(view: &mut View, arguments: &[Bytes]) -> Answer {
 
 /// `OBJECT ENCODING key`, `OBJECT REFCOUNT key`: values have a single encoding and are not shared.
 pub(super) fn object(view: &mut View, arguments: &[Bytes]) -> Answer {
-    let told = match arguments[1].to_ascii_lowercase().as_slice() {
+    let if_exists = match arguments[1].to_ascii_lowercase().as_slice() {
         b"encoding" => Reply::text("raw"),
         b"refcount" => Reply::Int(1),
         _ => return Err(Failure::known("ERR quorate: the use of keys is not recorded")),
     };
-    Ok(if view.exists(&arguments[2]) { told } else { Reply::Null })
+    Ok(if view.exists(&arguments[2]) { if_exists } else { Reply::Null })
 }
 
 /// `EXPIRE key seconds [NX | XX | GT | LT]`

@@ -11,7 +11,8 @@ use bytes::Bytes;
 use keyspace::{Command as Change, Expect, Outcome};
 use types::{contract::Values as Kind, limits::LEASE_TTL_MS_MAX};
 use values::{
-    Answer as Told, Body, Field, Operation, Part, Refusal, Score, Shown, Value, codec::decode_value,
+    Answer as OperationAnswer, Body, Field, Operation, Part, Refusal, Score, Shown, Value,
+    codec::decode_value,
 };
 
 use super::{
@@ -247,20 +248,20 @@ pub fn answer(answers: Answers, outcomes: &[Outcome]) -> Answer {
         match outcome {
             Outcome::Deleted { existed, .. } => count += i64::from(*existed),
             Outcome::Operated { answers, .. } => {
-                for told in answers {
-                    match told {
-                        Told::Assigned { existed } => {
+                for operation_answer in answers {
+                    match operation_answer {
+                        OperationAnswer::Assigned { existed } => {
                             (count, there) = (count + i64::from(!existed), *existed);
                         }
-                        Told::Count { value } => number = Reply::Int(*value),
-                        Told::Inserted { members } | Told::Removed { members } => {
+                        OperationAnswer::Count { value } => number = Reply::Int(*value),
+                        OperationAnswer::Inserted { members } | OperationAnswer::Removed { members } => {
                             count += i64::from(*members)
                         }
-                        Told::Scored { score, existed } => {
+                        OperationAnswer::Scored { score, existed } => {
                             (count, number) = (count + i64::from(!existed), Reply::Double(score.get()));
                         }
                         // No command writes siblings.
-                        Told::Beside { .. } => {}
+                        OperationAnswer::Beside { .. } => {}
                     }
                 }
             }
@@ -501,7 +502,7 @@ mod tests {
     }
 
     #[test]
-    fn what_decides_on_what_it_finds_is_refused_with_the_reason() {
+    fn unsupported_commands_are_refused_with_the_reason() {
         for (kind, line, why) in [
             (Kind::Register, "set k v nx", "at the same time"),
             (Kind::Register, "set k v nx ex 10", "at the same time"),

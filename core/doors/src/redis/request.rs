@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sent_at_once_can_be_read_at_once() {
+    fn the_buffer_has_room_for_pipelined_requests() {
         let mut requests = Requests::default();
         for _ in 0..1_000 {
             let buffer = requests.buffer();
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_request_is_named_at_once() {
+    fn malformed_requests_are_reported_immediately() {
         let error = |bytes: &[u8]| requests(bytes, 7).1;
         assert_eq!(error(b"*x\r\n"), Some(ProtocolError::Count));
         assert_eq!(error(b"*1048577\r\n"), Some(ProtocolError::Count));
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn what_follows_a_request_that_is_too_large_is_taken() {
+    fn the_request_after_an_oversized_one_is_accepted() {
         let most = vec![0; ARGUMENT_BYTES_MAX];
         let large = [
             vec![vec![0; ARGUMENT_BYTES_MAX + 1], b"x".to_vec()],

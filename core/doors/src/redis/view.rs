@@ -30,7 +30,7 @@ pub enum Expiry {
 
 /// An existing key.
 #[derive(Clone, Debug)]
-struct Held {
+struct KeyState {
     content: Content,
     expiry: Expiry,
 }
@@ -39,7 +39,7 @@ struct Held {
 struct Slot {
     /// The revision at which the key was read, and its lease; `None` if it was only written.
     read: Option<(u64, Option<LeaseId>)>,
-    now: Option<Held>,
+    now: Option<KeyState>,
     /// Whether the key was changed, and whether more than its expiry was.
     changed: bool,
     value_changed: bool,
@@ -90,7 +90,7 @@ impl View {
     /// Adds a key as it was read, with the remaining time of its lease if that was read.
     pub fn read(&mut self, key: Bytes, row: Option<Row>, left_ms: Option<u64>) {
         let read = row.as_ref().map_or((0, None), |row| (row.mod_revision, row.lease));
-        let now = row.map(|row| Held {
+        let now = row.map(|row| KeyState {
             content: Content::of(Bytes::from(row.value)),
             expiry: row.lease.map_or(Expiry::Never, |lease| Expiry::Bound(lease, left_ms)),
         });
@@ -99,14 +99,14 @@ impl View {
 
     /// Adds the content of a key in a keyspace without revisions, for read-only commands.
     pub fn note(&mut self, key: Bytes, content: Option<Content>) {
-        let now = content.map(|content| Held { content, expiry: Expiry::Never });
+        let now = content.map(|content| KeyState { content, expiry: Expiry::Never });
         self.slots.insert(key, Slot { read: None, now, ..Slot::default() });
     }
 
     /// Adds only the expiry time of a key; `None`: the key does not exist.
     pub fn note_time(&mut self, key: Bytes, ends_ms: Option<Option<u64>>) {
         let left = |ends_ms: u64| Expiry::In(ends_ms.saturating_sub(self.now_ms));
-        let now = ends_ms.map(|ends_ms| Held {
+        let now = ends_ms.map(|ends_ms| KeyState {
             content: Content::String(Bytes::new()),
             expiry: ends_ms.map_or(Expiry::Never, left),
         });
@@ -174,7 +174,7 @@ impl View {
         let slot = self.slots.entry(key.clone()).or_default();
         (slot.changed, slot.value_changed) = (true, true);
         let gone = content.is_empty() || expiry == Expiry::In(0);
-        slot.now = (!gone).then(|| Held { content, expiry });
+        slot.now = (!gone).then(|| KeyState { content, expiry });
     }
 
     /// Sets the content of a key, and keeps its expiry.
@@ -204,7 +204,7 @@ impl View {
         existed
     }
 
-    fn held(&self, key: &Bytes) -> Option<&Held> {
+    fn held(&self, key: &Bytes) -> Option<&KeyState> {
         self.slots.get(key)?.now.as_ref()
     }
 

@@ -206,29 +206,29 @@ pub(crate) fn walk(
             false
         }
     };
-    let (mut newest, mut going_on, mut full_at) = (0, true, None);
+    let (mut newest, mut proceed, mut full_at) = (0, true, None);
     rows.scan_meta(group, &range.start, Some(end), &mut |key, meta| {
-        while going_on
+        while proceed
             && let Some(Superseded { key, meta, version, by }) =
                 superseded.pop_front_if(|earlier: &mut Superseded| earlier.key.as_slice() < key)
         {
-            going_on = show(&key, meta, (&version, by));
+            proceed = show(&key, meta, (&version, by));
         }
-        if going_on && newest == VERSIONS_MAX {
+        if proceed && newest == VERSIONS_MAX {
             full_at = Some(key.to_vec());
-            going_on = false;
+            proceed = false;
         }
         newest += 1;
-        if going_on && meta.mod_revision <= revision {
-            going_on = show(key, meta, (key, meta.mod_revision));
+        if proceed && meta.mod_revision <= revision {
+            proceed = show(key, meta, (key, meta.mod_revision));
         }
-        going_on
+        proceed
     })?;
-    while going_on
+    while proceed
         && let Some(Superseded { key, meta, version, by }) =
             superseded.pop_front_if(|later| later.key.as_slice() < end)
     {
-        going_on = show(&key, meta, (&version, by));
+        proceed = show(&key, meta, (&version, by));
     }
     walked.looked_at += newest as u64;
     walked.next = match stopped {

@@ -93,7 +93,7 @@ pub enum LeaseCommand {
         /// The new value of the key; `None` keeps the current one, or an empty one.
         value: Option<Vec<u8>>,
     },
-    /// Releases a place in the queue of a lock, unless it already holds the lock: a client that was told so in the
+    /// Releases a place in the queue of a lock, unless it already holds the lock: a client that was notified in the
     /// meantime keeps the lock. The outcome is that of deleting the place's key.
     StopWaiting {
         /// The lock.

@@ -79,7 +79,7 @@ pub enum ProvisionalOutcome {
     Stays(Decision),
     /// Differences left the list.
     Acknowledged {
-        /// Their number.
+        /// Number of differences removed.
         differences: u64,
         /// Whether the range has more: one entry removes a limited number.
         more: bool,

@@ -62,7 +62,7 @@ pub enum Restore {
 /// A lease in a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestoredLease {
-    /// Its id.
+    /// Id of the lease.
     pub id: LeaseId,
     /// Time to live without keep-alives, in milliseconds.
     pub ttl_ms: u64,
@@ -167,14 +167,14 @@ pub(crate) fn run(
     index: u64,
 ) -> Result<Outcome, StoreError> {
     let begun = rows.get(group, &begun_key())?.map(|row| row.value);
-    let goes_on = match &restore {
+    let proceed = match &restore {
         Restore::Begin { revision } => match &begun {
             Some(begun) => *begun == revision.to_le_bytes(),
             None => history::is_empty(rows, group)?,
         },
         _ => begun.is_some(),
     };
-    if !goes_on {
+    if !proceed {
         return Ok(Outcome::Conflict { revision: state.revision, current: 0 });
     }
     match restore {
@@ -274,9 +274,9 @@ pub fn rows(
             failed = Some(error);
             false
         });
-        let goes_on = failed.is_none() && visit(RestoredRow { key: key.to_vec(), row, queued });
-        next = (!goes_on).then(|| [key, &[0]].concat());
-        goes_on
+        let proceed = failed.is_none() && visit(RestoredRow { key: key.to_vec(), row, queued });
+        next = (!proceed).then(|| [key, &[0]].concat());
+        proceed
     })?;
     failed.map_or(Ok(next), Err)
 }

@@ -73,7 +73,7 @@ pub struct Compare {
 /// The value that a put assigns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PutValue {
-    /// This value.
+    /// A new value.
     Given(Vec<u8>),
     /// The current value; [`TxnRefusal::KeyNotFound`] if there is none.
     Keep,
@@ -95,9 +95,9 @@ pub enum TxnOp {
     Put {
         /// The key.
         key: Vec<u8>,
-        /// Its value.
+        /// The value to assign.
         value: PutValue,
-        /// Its lease.
+        /// The lease to attach.
         lease: PutLease,
         /// Return the previous row.
         prev: bool,

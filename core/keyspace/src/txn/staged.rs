@@ -100,12 +100,12 @@ impl<'a> Staged<'a> {
         let Staged { rows, group, changes, keys_left, .. } = self;
         let mut changed =
             changes.range(range.start.clone()..).take_while(|(key, _)| key.as_slice() < end).peekable();
-        let (over, going_on) = (Cell::new(false), Cell::new(true));
+        let (over, proceed) = (Cell::new(false), Cell::new(true));
         let mut count = |key: &[u8], meta: RowMeta| {
             over.set(*keys_left == 0);
-            going_on.set(!over.get() && visit(key, meta));
+            proceed.set(!over.get() && visit(key, meta));
             *keys_left = keys_left.saturating_sub(1);
-            going_on.get()
+            proceed.get()
         };
         rows.scan_meta(*group, &range.start, Some(end), &mut |key, meta| {
             while let Some((earlier, change)) = changed.next_if(|(changed, _)| changed.as_slice() < key) {
@@ -121,7 +121,7 @@ impl<'a> Staged<'a> {
                 None => count(key, meta),
             }
         })?;
-        if going_on.get() {
+        if proceed.get() {
             for (key, change) in changed {
                 if let Some(new) = &change.new
                     && !count(key, RowMeta::of(new))
@@ -147,7 +147,7 @@ impl<'a> Staged<'a> {
         }
         let mut range = range.clone();
         loop {
-            let mut going_on = true;
+            let mut proceed = true;
             let walked = history::walk(
                 self.rows,
                 self.group,
@@ -155,14 +155,14 @@ impl<'a> Staged<'a> {
                 &range,
                 keys_max,
                 &mut |key, meta, record| {
-                    going_on = visit(key, meta, record);
-                    Ok(going_on)
+                    proceed = visit(key, meta, record);
+                    Ok(proceed)
                 },
             )?;
             let left = self.keys_left.checked_sub(walked.looked_at);
             self.keys_left = left.ok_or(Stop::Refused(TxnRefusal::TooManyKeys))?;
             match walked.next {
-                Some(next) if going_on => range.start = next,
+                Some(next) if proceed => range.start = next,
                 _ => return Ok(()),
             }
         }

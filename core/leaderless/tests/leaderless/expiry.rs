@@ -128,7 +128,7 @@ impl Run {
         }
     }
 
-    fn judge(&mut self) {
+    fn check(&mut self) {
         self.world.heal();
         // The last requests may not have reached any log yet. After this run, every time to live is over.
         self.world.run(TTL_MS_MAX + 3_000);
@@ -171,7 +171,7 @@ proptest! {
     fn keys_end_everywhere_and_stay_away(seed in any::<u64>(), machines in 2..5_usize) {
         let mut run = Run::new(machines, seed);
         run.suffer(1_000);
-        run.judge();
+        run.check();
     }
 }
 
@@ -192,7 +192,7 @@ fn a_time_says_nothing_of_a_later_write() {
 /// The replica that accepted the time to live deletes the key. If that replica is away, the others delete the key a
 /// second later, and the replica finds the key deleted when it returns.
 #[test]
-fn a_key_ends_though_whoever_was_told_is_away() {
+fn a_key_expires_though_the_responsible_replica_is_away() {
     let mut world = World::new(Kind::Register, 3, Limits::default(), 1);
     world.run(1_000);
     world.request(0, operate(1, vec![set(1), Operation::Expire { ttl_ms: 2_000 }]), PATIENCE_MS);
@@ -218,7 +218,7 @@ fn the_planted_silence_of_expiry_is_noticed() {
                 run.world.plant(leaderless::Planted::ExpiredInSilence);
             }
             run.suffer(1_000);
-            run.judge();
+            run.check();
         };
         catch_unwind(AssertUnwindSafe(run)).is_err()
     };

@@ -301,7 +301,7 @@ impl Run {
     }
 
     /// Checks that all replicas converge, and that no acknowledged change is missing unless it was only on lost disks.
-    fn judge(&mut self, wiped: Option<usize>) {
+    fn check(&mut self, wiped: Option<usize>) {
         if self.fields {
             (0..self.world.machines.len()).for_each(|at| self.world.keep_parts(at));
         }
@@ -346,7 +346,7 @@ proptest! {
     fn replicas_come_together_and_lose_nothing(seed in any::<u64>(), machines in 2..6_usize, removals in any::<bool>()) {
         let mut run = Run::new(machines, removals, seed);
         run.suffer(1_000);
-        run.judge(None);
+        run.check(None);
     }
 
     #[test]
@@ -356,7 +356,7 @@ proptest! {
         let wiped = seed as usize % machines;
         run.world.wipe(wiped);
         run.suffer(500);
-        run.judge(Some(wiped));
+        run.check(Some(wiped));
     }
 
     /// Frames have checksums. Even so, any message from a peer is accepted or rejected, and never stops a replica.
@@ -391,7 +391,7 @@ fn planted_bugs_are_noticed() {
             let mut run = Run::new(3, seed.is_multiple_of(2), seed);
             bug.into_iter().for_each(|bug| run.world.plant(bug));
             run.suffer(1_000);
-            run.judge(None);
+            run.check(None);
         };
         catch_unwind(AssertUnwindSafe(run)).err().map(|why| {
             let why = why.downcast::<String>().map_or_else(|_| "a panic".to_owned(), |why| *why);

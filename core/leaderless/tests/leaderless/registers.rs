@@ -107,7 +107,7 @@ impl Run {
         }
     }
 
-    fn judge(&mut self) {
+    fn check(&mut self) {
         self.world.heal();
         // The last requests may not have reached any log yet.
         self.world.run(500);
@@ -167,7 +167,7 @@ proptest! {
     fn no_assignment_goes_in_silence(seed in any::<u64>(), machines in 2..6_usize) {
         let mut run = Run::new(machines, seed);
         run.suffer(1_000);
-        run.judge();
+        run.check();
     }
 }
 
@@ -203,7 +203,7 @@ fn the_planted_silence_is_noticed() {
                 run.world.plant(leaderless::Planted::SupersededInSilence);
             }
             run.suffer(1_000);
-            run.judge();
+            run.check();
         };
         catch_unwind(AssertUnwindSafe(run)).is_err()
     };

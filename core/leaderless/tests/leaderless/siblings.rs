@@ -162,7 +162,7 @@ impl Run {
         }
     }
 
-    fn judge(&mut self) {
+    fn check(&mut self) {
         // The last requests may not have reached any log yet.
         self.world.heal();
         self.world.run(PATIENCE_MS + 500);
@@ -206,7 +206,7 @@ proptest! {
     fn no_sibling_is_lost_unread(seed in any::<u64>(), machines in 2..5_usize) {
         let mut run = Run::new(machines, seed);
         run.suffer(1_000);
-        run.judge();
+        run.check();
     }
 }
 
@@ -222,7 +222,7 @@ fn the_planted_disregard_of_contexts_is_noticed() {
                 run.world.plant(leaderless::Planted::ContextIgnored);
             }
             run.suffer(1_000);
-            run.judge();
+            run.check();
         };
         catch_unwind(AssertUnwindSafe(run)).is_err()
     };

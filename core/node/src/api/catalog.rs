@@ -34,7 +34,7 @@ pub enum CatalogOp {
 pub enum Altered {
     /// The present contract with other values in these fields.
     But(Changes),
-    /// This contract.
+    /// A complete new contract.
     Whole(Contract),
 }
 

@@ -42,7 +42,7 @@ use self::{
 pub struct NodeConfig {
     /// The cluster it belongs to.
     pub cluster: ClusterId,
-    /// This member.
+    /// Id of this node.
     pub node: NodeId,
     /// All members, this one included, sorted.
     pub members: Vec<NodeId>,

@@ -3,7 +3,7 @@
 /// Whether a node takes part in elections and in replication.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Standing {
-    /// It takes part.
+    /// The node votes and replicates.
     #[default]
     Member,
     /// It has no data, and waits to hear from all other members that they are new too.

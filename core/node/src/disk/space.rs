@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_deletes_frees() {
+    fn commands_that_only_delete_free_space() {
         let group = GroupId::of_keyspace(1);
         let put = TxnOp::put([1], [2]);
         let txn = |then, otherwise| Command::Txn(Txn { compares: Vec::new(), then, otherwise });
@@ -422,7 +422,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_refused_is_sent_ever_more_seldom_until_some_is_taken() {
+    fn refused_sends_back_off_until_one_is_accepted() {
         let now = Now { mono_ms: 1_000, ..Now::default() };
         let mut refused = Refused::again(now, 7, None);
         assert_eq!(refused.not_before_ms, 1_200);

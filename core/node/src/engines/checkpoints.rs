@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_some_leave_is_shared_by_the_others() {
+    fn unused_shares_go_to_the_others() {
         assert_eq!(fair_share(100, vec![]), 100);
         assert_eq!(fair_share(100, vec![500]), 100);
         assert_eq!(fair_share(100, vec![10, 20, 70]), 100, "all fits");

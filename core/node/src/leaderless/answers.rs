@@ -68,8 +68,8 @@ pub(super) struct Response {
 }
 
 /// The response to an operation.
-pub(super) fn response_to(op: &Op, told: Result<Reply, Failed>) -> Result<Response, Problem> {
-    let (body, acks, context) = match told {
+pub(super) fn response_to(op: &Op, result: Result<Reply, Failed>) -> Result<Response, Problem> {
+    let (body, acks, context) = match result {
         Ok(Reply::Changed { answers, changed, copies, context }) => {
             let siblings = answers.iter().rev().find_map(|answer| match answer {
                 Answer::Beside { siblings, .. } => Some(*siblings),
@@ -127,10 +127,10 @@ impl LeaderlessGroups {
         group: GroupId,
         id: u64,
         by: Option<NodeId>,
-        told: Result<Reply, Failed>,
+        result: Result<Reply, Failed>,
     ) {
-        let Some(request) = self.requests.remove(&id) else { return self.part_came(host, group, id, told) };
-        match response_to(&request.op, told) {
+        let Some(request) = self.requests.remove(&id) else { return self.part_came(host, group, id, result) };
+        match response_to(&request.op, result) {
             Ok(Response { body, acks, context }) => {
                 let seen = BTreeMap::from([(group, context)]);
                 let facts = ReceiptFacts { served_by: by, ..receipt_facts(host, &request, &seen, acks) };

@@ -100,11 +100,11 @@ impl LeaderlessGroups {
         host: &mut Host<'_>,
         group: GroupId,
         part: u64,
-        told: Result<ReplicaReply, Failed>,
+        result: Result<ReplicaReply, Failed>,
     ) {
         let Some((_, batch, place)) = self.batches.find(part) else { return };
         let Op::Each(ops) = &batch.request.op else { unreachable!("only batches have parts") };
-        let answer = response_to(&ops[place], told).map(|response| {
+        let answer = response_to(&ops[place], result).map(|response| {
             let seen = batch.seen.entry(group).or_default();
             seen.join(&response.context).expect("a replica has no more actors");
             batch.acks = batch.acks.and(response.acks);

@@ -171,8 +171,8 @@ impl LeaderlessGroups {
                 None => Ok(()),
             },
             Message::Ask(ask) => self.on_ask(host, from, group, &ask),
-            Message::Reply(told) => {
-                self.on_reply(host, from, &told);
+            Message::Reply(response) => {
+                self.on_reply(host, from, &response);
                 Ok(())
             }
         }

@@ -200,9 +200,9 @@ impl LeaderlessGroups {
         if !is_new {
             return Ok(());
         }
-        let told = LeaderlessResponse { id: ask.id, boot: ask.boot, told: None, no_space: false };
+        let response = LeaderlessResponse { id: ask.id, boot: ask.boot, told: None, no_space: false };
         if self.replicas.get(group).is_none() {
-            host.send(group, from, PeerBody::LeaderlessResponse(told));
+            host.send(group, from, PeerBody::LeaderlessResponse(response));
             return Ok(());
         }
         let request = match Ask::decode(&ask.request) {
@@ -216,7 +216,7 @@ impl LeaderlessGroups {
             host.send(
                 group,
                 from,
-                PeerBody::LeaderlessResponse(LeaderlessResponse { no_space: true, ..told }),
+                PeerBody::LeaderlessResponse(LeaderlessResponse { no_space: true, ..response }),
             );
             return Ok(());
         }
@@ -232,11 +232,12 @@ impl LeaderlessGroups {
         host: &mut Host<'_>,
         group: GroupId,
         id: u64,
-        told: &ReplicaResult,
+        result: &ReplicaResult,
     ) -> bool {
         let Some(Taken { from, boot, id, .. }) = self.remote.taken.remove(&id) else { return false };
-        let told = LeaderlessResponse { id, boot, told: Some(encode_reply(told).into()), no_space: false };
-        host.send(group, from, PeerBody::LeaderlessResponse(told));
+        let response =
+            LeaderlessResponse { id, boot, told: Some(encode_reply(result).into()), no_space: false };
+        host.send(group, from, PeerBody::LeaderlessResponse(response));
         true
     }
 
@@ -248,9 +249,9 @@ impl LeaderlessGroups {
             return;
         }
         let mut forwarded = self.remote.forwarded.remove(&answer.id).expect("it was just there");
-        let told = match &answer.told {
-            Some(told) => match decode_reply(told, forwarded.values) {
-                Ok(told) => told.map_err(Failed::Refused),
+        let result = match &answer.told {
+            Some(encoded) => match decode_reply(encoded, forwarded.values) {
+                Ok(result) => result.map_err(Failed::Refused),
                 Err(error) => {
                     host.disconnect(from, format!("a replica's response cannot be decoded: {error}"));
                     Err(Failed::Problem(forwarded.unheard()))
@@ -264,6 +265,6 @@ impl LeaderlessGroups {
                 return;
             }
         };
-        self.answer(host, forwarded.group, forwarded.id, Some(from), told);
+        self.answer(host, forwarded.group, forwarded.id, Some(from), result);
     }
 }

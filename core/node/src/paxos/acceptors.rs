@@ -5,7 +5,7 @@
 //! ([`super::deletions`]). Beside it is a record of two ballots: the highest promised, and that of the register. Both
 //! change in one entry. One more record is the floor of all keys without a register.
 
-use paxos::{Acceptor, Ballot, Floor, Held, KEY_BYTES_MAX, Question, Register, Reply};
+use paxos::{Acceptor, AcceptorState, Ballot, Floor, KEY_BYTES_MAX, Question, Register, Reply};
 use storage::{ReadRows, Store, StoreError};
 use types::{
     GroupId, NodeId,
@@ -99,9 +99,9 @@ fn register(store: &Store, group: GroupId, key: &[u8]) -> Result<bytes::Bytes, A
 }
 
 /// Promise, ballot and register that this node's acceptor has of a key.
-pub(super) fn held(store: &Store, group: GroupId, key: &[u8]) -> Result<Held, AcceptorError> {
+pub(super) fn held(store: &Store, group: GroupId, key: &[u8]) -> Result<AcceptorState, AcceptorError> {
     let (Acceptor { promised, accepted }, _) = acceptor(store, group, key)?;
-    Ok(Held { promised, accepted, register: register(store, group, key)? })
+    Ok(AcceptorState { promised, accepted, register: register(store, group, key)? })
 }
 
 impl PaxosGroups {

@@ -51,7 +51,7 @@ pub(crate) struct Group {
     /// nothing of earlier requests.
     pub(super) leader_down: bool,
     /// Role, term and leader in the last role event.
-    pub(super) told: Option<(Role, u64, Option<NodeId>)>,
+    pub(super) reported_role: Option<(Role, u64, Option<NodeId>)>,
     pub(super) forwards: ForwardsSeen,
     /// Proofs of how old this replica's state is.
     pub(super) staleness: Staleness,
@@ -186,7 +186,7 @@ impl Group {
             installing: None,
             no_leader_since_ms: Some(now_ms),
             leader_down: false,
-            told: None,
+            reported_role: None,
             forwards: ForwardsSeen::default(),
             staleness: Staleness::default(),
             frontier: SessionToken::default(),

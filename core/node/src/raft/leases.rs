@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn who_leads_no_more_forgets_all() {
+    fn a_former_leader_forgets_all_leases() {
         let mut leases = Leases::default();
         leases.begin(4);
         leases.renew(0, vec![(A, record(500))], None);

@@ -56,7 +56,7 @@ impl Replicas<'_> {
         now: Now,
         group: &Group,
         request: &Request,
-    ) -> Result<Option<Answered>, StoreError> {
+    ) -> Result<Option<ReadResponse>, StoreError> {
         let Op::Query(query) = &request.op else { return Ok(None) };
         let Some(delivered) = self.level_here(now, group, request) else { return Ok(None) };
         types::planted!(let query = &super::planted::query(self.config, query));
@@ -83,7 +83,7 @@ impl Replicas<'_> {
         now: Now,
         group: GroupId,
         request: &Request,
-    ) -> Result<Option<Answered>, StoreError> {
+    ) -> Result<Option<ReadResponse>, StoreError> {
         let is_ready = |group: &&Group| {
             group.differs().is_none()
                 && !group.is_proof_due(now, PROOF_EVERY_MS)
@@ -98,7 +98,7 @@ impl Replicas<'_> {
         id: GroupId,
         request: &Request,
         proof: &ReadProof,
-    ) -> Result<Option<Answered>, StoreError> {
+    ) -> Result<Option<ReadResponse>, StoreError> {
         let group = self.raft.get(id).filter(|group| id == proof.group && group.differs().is_none());
         let (Some(group), Op::Query(query)) = (group, &request.op) else { return Ok(None) };
         let applied = self.store.state(id).applied_index;
@@ -122,7 +122,7 @@ impl Replicas<'_> {
 }
 
 /// The body of a response, and the facts for its receipt.
-type Answered = (ReplyBody, ReceiptFacts);
+type ReadResponse = (ReplyBody, ReceiptFacts);
 
 impl Group {
     /// Whether the replica should ask its leader for a proof of its age.

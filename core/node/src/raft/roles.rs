@@ -28,11 +28,14 @@ impl RaftGroups {
             (Some(_), Some(_)) => group.no_leader_since_ms = None,
             _ => {}
         }
-        if group.told == Some(seen) {
+        if group.reported_role == Some(seen) {
             return;
         }
-        let leads_on = matches!(group.told, Some((Role::Leader, told_term, _)) if role == Role::Leader && told_term == term);
-        group.told = Some(seen);
+        let leads_on = matches!(
+            group.reported_role,
+            Some((Role::Leader, reported_term, _)) if role == Role::Leader && reported_term == term
+        );
+        group.reported_role = Some(seen);
         if role == Role::Leader && !leads_on {
             // Its last entry is the one that opens its term, or was proposed since.
             let opened = group.raft.first_index_of_term().unwrap_or(group.raft.last_index());

@@ -59,7 +59,7 @@ pub(crate) enum Origin {
     Gather {
         /// Number of the request that needs all shards.
         id: u64,
-        /// This shard.
+        /// The shard that this part of the request is for.
         shard: u32,
     },
     /// This node, to know how old its replica is.

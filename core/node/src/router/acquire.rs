@@ -163,7 +163,7 @@ impl Router {
         let command = match (task.granted(), task.lease, task.place) {
             (Some(id), ..) => Command::Lease(LeaseCommand::Revoke { id }),
             (None, Some(lease), Some(token)) if !task.acquire.keep_place => {
-                // Its client may ask again before this is done, under the same lease, and be told that it holds the lock.
+                // Its client may ask again before this is done, under the same lease, and learn that it holds the lock.
                 let name = task.acquire.name.clone();
                 Command::Lease(LeaseCommand::StopWaiting { name, lease, token: Some(token) })
             }

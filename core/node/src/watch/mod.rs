@@ -2,12 +2,12 @@
 //!
 //! Guarantee G-WATCH: a watch from revision R receives every change of its keys from R on, in the order of
 //! revisions, all changes of one revision together and each revision once, or it ends with `COMPACTED`; and it is
-//! told which revisions are complete, so that it can be resumed after them, at any replica. A replica that
+//! notified which revisions are complete, so that it can be resumed after them, at any replica. A replica that
 //! has not applied R yet waits until it has.
 //!
 //! A watch is a position in the history, not a queue: one that falls behind costs no memory. Those at the
 //! newest revisions share a copy of them (`recent`); those behind read the history from the store, in
-//! bounded pages. What is on its way to a client is bounded by credit, which the driver gives back as the
+//! bounded pages. Data in flight to a client is bounded by credit, which the driver gives back as the
 //! client takes it. A poll visits only the watches that may need an event (`due`).
 
 mod due;

@@ -36,7 +36,7 @@ impl Recent {
         self.next
     }
 
-    /// Reads what was applied since. What is new may be more than there is room for: then it begins anew after it.
+    /// Reads the newly applied revisions. If they do not fit, the cache restarts empty after `revision`.
     pub(super) fn fill(
         &mut self,
         rows: &dyn ReadRows,

@@ -55,7 +55,7 @@ pub(super) struct Watcher {
     /// The revision that the client knows to be complete.
     known: u64,
     /// Time of the last event to the watch.
-    told_ms: u64,
+    last_event_ms: u64,
     /// Bytes that may still be sent; below 0 after a larger revision.
     credit: i64,
     /// Number of unanswered requests for progress.
@@ -184,7 +184,7 @@ impl Watched {
         let watcher = self.watchers.get_mut(&token).expect("a watch that continues is registered");
         let is_current = watcher.position.is_some_and(|position| position >= self.recent.next());
         watcher.is_idle = is_current && watcher.credit > 0 && watcher.asked == 0;
-        match watcher.told_ms + PROGRESS_MS {
+        match watcher.last_event_ms + PROGRESS_MS {
             _ if !watcher.is_idle => self.due.at_next_poll(token),
             progress_ms if progress_ms > now_ms => self.due.at_time(token, progress_ms),
             _ => self.due.at_next_revision(token),
@@ -201,11 +201,20 @@ impl Watched {
 impl Watcher {
     pub(super) fn new(request: WatchRequest) -> Watcher {
         let (range, credit) = (request.range(), request.buffer_bytes as i64);
-        Watcher { request, range, position: None, is_idle: false, known: 0, told_ms: 0, credit, asked: 0 }
+        Watcher {
+            request,
+            range,
+            position: None,
+            is_idle: false,
+            known: 0,
+            last_event_ms: 0,
+            credit,
+            asked: 0,
+        }
     }
 
     pub(super) fn begin(&mut self, from: u64, now_ms: u64) {
-        (self.position, self.known, self.told_ms) = (Some(from), from - 1, now_ms);
+        (self.position, self.known, self.last_event_ms) = (Some(from), from - 1, now_ms);
     }
 
     /// Brings the position of an idle watch up to date: no revision before `idle_from` has new changes for it.
@@ -284,7 +293,7 @@ impl Watcher {
         if self.asked == 0 || self.credit <= 0 || self.position? <= revision {
             return None;
         }
-        (self.asked, self.told_ms) = (self.asked - 1, now_ms);
+        (self.asked, self.last_event_ms) = (self.asked - 1, now_ms);
         self.known = self.known.max(revision);
         let event = WatchEvent::Reached(revision);
         self.credit = self.credit.saturating_sub_unsigned(event.bytes());
@@ -300,10 +309,10 @@ impl Watcher {
     /// The progress event for a watch that has received nothing for [`PROGRESS_MS`].
     pub(super) fn progress(&mut self, now_ms: u64) -> Option<WatchEvent> {
         let complete = self.position? - 1;
-        if complete <= self.known || self.credit <= 0 || now_ms < self.told_ms + PROGRESS_MS {
+        if complete <= self.known || self.credit <= 0 || now_ms < self.last_event_ms + PROGRESS_MS {
             return None;
         }
-        (self.known, self.told_ms) = (complete, now_ms);
+        (self.known, self.last_event_ms) = (complete, now_ms);
         let event = WatchEvent::Progress(complete);
         self.credit = self.credit.saturating_sub_unsigned(event.bytes());
         Some(event)

@@ -51,7 +51,7 @@ fn read(view: &ShardView) -> Vec<restore::RestoredRow> {
 }
 
 #[test]
-fn a_backup_is_of_one_revision_while_writes_go_on() {
+fn a_backup_is_of_one_revision_while_writes_continue() {
     let mut cluster = Cluster::new(3, Limits::default());
     let leader = cluster.elect();
     let mut views = Vec::new();
@@ -83,7 +83,7 @@ fn a_backup_is_of_one_revision_while_writes_go_on() {
 }
 
 #[test]
-fn what_comes_back_is_as_it_was_and_its_leases_end_in_their_time() {
+fn restored_data_is_unchanged_and_its_leases_expire_on_time() {
     let mut from = Cluster::new(3, Limits::default());
     let leader = from.elect();
     let grant = |id: u64| {
@@ -158,8 +158,11 @@ fn what_comes_back_is_as_it_was_and_its_leases_end_in_their_time() {
             matches!(reply.body, ReplyBody::Outcome(Outcome::Put { revision: 1_001.., version: 3, .. })),
             "{reply:?}"
         );
-        let told = &to.machines[&leader].watched[&9];
-        assert!(matches!(told.last(), Some(WatchEvent::Ended(_))), "what came back has no history: {told:?}");
+        let events = &to.machines[&leader].watched[&9];
+        assert!(
+            matches!(events.last(), Some(WatchEvent::Ended(_))),
+            "what came back has no history: {events:?}"
+        );
         for machine in to.machines.values() {
             let group = to.group();
             machine.node.scrub(group).expect("every value has its place");

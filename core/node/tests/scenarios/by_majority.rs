@@ -46,10 +46,10 @@ fn every_read_finds_every_write_and_a_side_without_a_majority_refuses() {
     cluster.run_ms(5_000);
     let list = Op::Query(Query::Range { range: KeyRange::default(), limit: 9, keys_only: true });
     for op in [put("late", "a"), get("k1"), list.clone(), Op::Each(vec![put("late", "a")])] {
-        let told = call(&mut cluster, NodeId(0), "votes", op);
-        let refused = match told.map(|reply| reply.body) {
+        let result = call(&mut cluster, NodeId(0), "votes", op);
+        let refused = match result.map(|reply| reply.body) {
             Ok(ReplyBody::Each(mut answers)) => answers.remove(0).unwrap_err(),
-            told => told.unwrap_err(),
+            result => result.unwrap_err(),
         };
         assert_eq!((refused.code, refused.applied), (ErrorCode::NoQuorum, Applied::NotApplied));
     }

@@ -58,18 +58,18 @@ fn an_altered_contract_holds_at_once_where_it_was_asked_for() {
     cluster.elect();
     let at = another(meta_leader(&cluster));
     let (first, _) = created(call(&mut cluster, at, "orders", create(60)));
-    let (second, told) =
+    let (second, reported) =
         altered(call(&mut cluster, at, "orders", alter(r#"{"ack":"all","read":"eventual"}"#, None)));
     assert_eq!((second.version, second.group), (2, first.group));
-    assert_eq!(told, ["ack: quorum -> all", "read: strong -> eventual"]);
+    assert_eq!(reported, ["ack: quorum -> all", "read: strong -> eventual"]);
     let written = call(&mut cluster, at, "orders", put("k", "v")).expect("it serves");
     cluster.run_ms(200);
     let read = call(&mut cluster, at, "orders", get("k")).expect("it serves");
     assert_eq!(read.receipt.delivered, types::Guarantee::Eventual);
     assert_eq!(written.receipt.acks.required, 3);
     // Again: nothing changes, and the version stays.
-    let (again, told) = altered(call(&mut cluster, NodeId(0), "orders", alter(r#"{"ack":"all"}"#, None)));
-    assert_eq!((again.version, told), (2, Vec::new()));
+    let (again, reported) = altered(call(&mut cluster, NodeId(0), "orders", alter(r#"{"ack":"all"}"#, None)));
+    assert_eq!((again.version, reported), (2, Vec::new()));
     for node in (0..3).map(NodeId) {
         assert_eq!(listed(&mut cluster, node)[1], second);
     }
@@ -103,7 +103,7 @@ fn alterations_are_compare_and_sets_on_the_version() {
 }
 
 #[test]
-fn what_cannot_change_is_refused_with_the_reason() {
+fn invalid_contract_changes_are_refused_with_the_reason() {
     let mut cluster = Cluster::new(3, Limits::default());
     cluster.elect();
     created(call(&mut cluster, NodeId(0), "orders", create(60)));

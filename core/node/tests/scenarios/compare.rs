@@ -145,7 +145,7 @@ fn a_leader_that_differs_lets_another_lead() {
 }
 
 #[test]
-fn without_a_majority_the_difference_is_told_and_all_go_on() {
+fn without_a_majority_the_difference_is_reported_and_all_continue() {
     let (mut cluster, leader) = cluster(2);
     let bad = NodeId(1 - leader.0);
     restart_damaged(&mut cluster, bad);

@@ -106,9 +106,9 @@ impl Machines {
         };
         let machine = &mut self.all[who];
         let roster = machine.roster.as_mut().unwrap();
-        let judged = roster.judge(now_ms, NodeId(from as u64), &hello);
+        let result = roster.judge(now_ms, NodeId(from as u64), &hello);
         machine.disk.as_mut().unwrap().1 = roster.records().clone();
-        judged
+        result
     }
 
     fn all_meet(&mut self) {
@@ -186,7 +186,7 @@ fn an_old_copy_is_refused_however_often_it_starts() {
 fn alone_is_refused(mut machines: Machines) -> bool {
     machines.all[2].members = vec![NodeId(2)];
     (0..3).for_each(|node| machines.start(node));
-    machines.meet(0, 2, 0).iter().all(|judged| matches!(judged, Err(Mismatch::Members { .. })))
+    machines.meet(0, 2, 0).iter().all(|result| matches!(result, Err(Mismatch::Members { .. })))
 }
 
 #[test]

@@ -88,7 +88,7 @@ fn a_copy_that_comes_after_its_leader_restarted_is_not_refused_as_if_nothing_had
     cluster.inject(asker, leader, copy);
     cluster.settle();
     let problem =
-        cluster.answer(asker, token).expect("it is told at once").clone().expect_err("it cannot know");
+        cluster.answer(asker, token).expect("it is answered at once").clone().expect_err("it cannot know");
     assert_eq!((problem.code, problem.applied), (ErrorCode::Unavailable, Applied::Unknown));
     assert_eq!(revision_of_next(&mut cluster, asker), 2, "it was carried out twice");
 }

@@ -171,7 +171,7 @@ fn a_leader_that_vanished_is_no_reason_to_wait() {
 }
 
 #[test]
-fn what_may_have_been_applied_is_never_said_not_to_be() {
+fn a_possibly_applied_write_is_never_reported_as_not_applied() {
     let (mut cluster, leader, asker, other) = cluster();
     cluster.cut.insert((leader, asker));
     let token = cluster.ask(asker, once("a", "k", "v"), 4_000);
@@ -180,7 +180,8 @@ fn what_may_have_been_applied_is_never_said_not_to_be() {
     cluster.kill(leader);
     cluster.kill(other);
     cluster.run_ms(4_000);
-    let problem = cluster.answer(asker, token).expect("it was told").clone().expect_err("nobody is there");
+    let problem =
+        cluster.answer(asker, token).expect("it was answered").clone().expect_err("nobody is there");
     assert_eq!((problem.code, problem.applied), (ErrorCode::NoQuorum, Applied::Unknown));
     assert!(problem.next_step.contains("same idempotency key"), "{}", problem.next_step);
 }

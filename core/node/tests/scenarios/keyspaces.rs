@@ -89,7 +89,7 @@ fn creating_again_is_success_under_an_equal_contract_and_a_conflict_under_anothe
 }
 
 #[test]
-fn what_cannot_be_is_refused_at_once() {
+fn invalid_keyspaces_are_refused_immediately() {
     let mut cluster = Cluster::new(3, Limits::default());
     cluster.elect();
     let of = |contract| Op::Catalog(CatalogOp::Create(contract));

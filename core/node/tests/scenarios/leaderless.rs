@@ -104,7 +104,7 @@ fn both_sides_of_a_partition_take_writes_and_come_together() {
 }
 
 #[test]
-fn what_was_superseded_is_listed_everywhere() {
+fn superseded_writes_are_listed_everywhere() {
     let mut cluster = cluster(Limits::default());
     cluster.isolate(NodeId(0));
     assert!(call(&mut cluster, NodeId(0), "l", put("k", "a")).is_ok());
@@ -161,7 +161,7 @@ fn keys_are_listed_and_counted_wherever_one_asks() {
 }
 
 #[test]
-fn who_goes_to_the_other_side_is_told_what_is_missing() {
+fn a_client_that_crosses_a_partition_learns_which_changes_are_missing() {
     let mut cluster = cluster(Limits::default());
     cluster.isolate(NodeId(0));
     let token = call(&mut cluster, NodeId(0), "l", put("post", "a")).expect("it is written").receipt.session;
@@ -233,7 +233,7 @@ fn everything_is_there_after_a_restart() {
 }
 
 #[test]
-fn what_it_cannot_do_is_refused_with_the_reason() {
+fn unsupported_operations_are_refused_with_the_reason() {
     let mut cluster = cluster(Limits::default());
     let only_if =
         |expect| Op::Command(Command::Put { key: "k".into(), value: "v".into(), expect, lease: None });
@@ -279,7 +279,8 @@ fn requests_of_single_keys_go_together_and_copies_are_counted() {
     cluster.isolate(NodeId(1));
     let written = call_with(&mut cluster, NodeId(1), "l", put("k", "d"), seen).expect("it is written");
     let seen = Options { session: written.receipt.session, ..Options::default() };
-    let counted = call_with(&mut cluster, NodeId(1), "l", Op::Copies(2), seen).expect("it is told how many");
+    let counted =
+        call_with(&mut cluster, NodeId(1), "l", Op::Copies(2), seen).expect("the count is returned");
     assert_eq!(counted.body, ReplyBody::Copies(1));
     for op in [Op::Each(vec![put("k", "a")]), Op::Copies(2)] {
         assert_eq!(

@@ -192,7 +192,7 @@ fn locks_are_had_in_the_order_of_asking() {
 }
 
 #[test]
-fn who_gives_up_leaves_no_place_behind() {
+fn a_waiter_that_gives_up_leaves_the_queue() {
     let mut cluster = Cluster::new(3, Limits::default());
     let leader = cluster.elect();
     let [one, _] = others(leader);
@@ -324,7 +324,7 @@ fn leases_locks_and_fences_are_of_one_shard() {
 }
 
 #[test]
-fn what_only_a_leader_can_answer_needs_one_whatever_the_contract_says_of_reads() {
+fn leader_only_requests_need_a_leader_at_any_read_level() {
     let mut cluster = Cluster::new(3, Limits::default());
     let leader = cluster.elect();
     let contract = Contract { read: contract::Read::Bounded(5_000), ..Contract::default() };

@@ -84,7 +84,7 @@ fn assert_both_are_listed(cluster: &mut Cluster, old: NodeId, new: NodeId, ackno
 }
 
 #[test]
-fn what_an_append_overwrites_is_listed() {
+fn writes_overwritten_by_an_append_are_listed() {
     let (mut cluster, old, new) = deposed();
     let bound = listed(&cluster, new);
     assert!(
@@ -98,7 +98,7 @@ fn what_an_append_overwrites_is_listed() {
 
 /// A restarted node does not know which writes it had answered: it says so, and lists the same writes.
 #[test]
-fn what_an_append_overwrites_after_a_restart_is_listed() {
+fn writes_overwritten_by_an_append_after_a_restart_are_listed() {
     let (mut cluster, old, new) = deposed();
     let disk = cluster.kill(old);
     cluster.cut.clear();
@@ -108,7 +108,7 @@ fn what_an_append_overwrites_after_a_restart_is_listed() {
 }
 
 #[test]
-fn what_a_snapshot_replaces_is_listed() {
+fn writes_replaced_by_a_snapshot_are_listed() {
     let (mut cluster, old, new) = deposed();
     for number in 0..100 {
         cluster.call(new, put(&format!("k{number}"), &"x".repeat(600))).expect("it succeeds");
@@ -156,7 +156,7 @@ fn an_early_write_that_survives_is_not_listed() {
 }
 
 #[test]
-fn what_cannot_be_told_early_is_not_answered_early() {
+fn a_write_whose_outcome_is_not_known_early_is_not_answered_early() {
     let mut cluster = Cluster::new(3, limits());
     let leader = cluster.elect();
     let command = Command::Put { key: b"k".to_vec(), value: Vec::new(), expect: Expect::Absent, lease: None };

@@ -27,7 +27,7 @@ fn others(node: NodeId) -> [NodeId; 2] {
 }
 
 #[test]
-fn what_frees_space_has_a_reserve() {
+fn writes_that_free_space_have_a_reserve() {
     let mut cluster = Cluster::new(3, Limits::default());
     let leader = cluster.elect();
     for key in ["a", "b", "c"] {

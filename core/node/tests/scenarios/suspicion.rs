@@ -15,7 +15,7 @@ fn suspicions(cluster: &Cluster) -> Vec<(NodeId, NodeId)> {
 }
 
 #[test]
-fn who_falls_silent_is_suspected_until_it_speaks() {
+fn a_silent_peer_is_suspected_until_it_sends_again() {
     let mut cluster = Cluster::new(3, Limits::default());
     cluster.elect();
     cluster.run_ms(2_000);

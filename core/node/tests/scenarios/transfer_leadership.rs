@@ -27,7 +27,7 @@ fn every_member_can_be_made_the_leader_and_no_write_is_lost() {
 }
 
 #[test]
-fn what_cannot_be_handed_over_stays() {
+fn a_failed_transfer_keeps_the_leader() {
     let mut cluster = Cluster::new(3, Limits::default());
     let leader = cluster.elect();
     let other = NodeId((leader.0 + 1) % 3);

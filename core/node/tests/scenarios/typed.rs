@@ -125,7 +125,7 @@ fn additions_in_one_proposal_see_each_other() {
 }
 
 #[test]
-fn what_a_keyspace_does_not_hold_is_refused_before_it_is_in_the_log() {
+fn a_value_of_the_wrong_kind_is_refused_before_it_is_in_the_log() {
     let mut cluster = likes();
     let leader = cluster.elect();
     for node in (0..3).map(NodeId) {

@@ -30,7 +30,7 @@ impl Cluster {
         self.tell(at, Input::Watch { token, request });
     }
 
-    fn told(&self, at: NodeId, token: u64) -> &[WatchEvent] {
+    fn received(&self, at: NodeId, token: u64) -> &[WatchEvent] {
         self.machines[&at].watched.get(&token).map_or(&[], Vec::as_slice)
     }
 
@@ -39,7 +39,7 @@ impl Cluster {
         let keys = |revision: &Revision| -> Vec<String> {
             revision.events.iter().map(|event| String::from_utf8_lossy(&event.key).into_owned()).collect()
         };
-        let changed = self.told(at, token).iter().filter_map(|event| match event {
+        let changed = self.received(at, token).iter().filter_map(|event| match event {
             WatchEvent::Changed(revision) => Some((revision.revision, keys(revision).join(" "))),
             _ => None,
         });
@@ -47,14 +47,14 @@ impl Cluster {
     }
 
     fn started(&self, at: NodeId, token: u64) -> Option<u64> {
-        match self.told(at, token).first() {
+        match self.received(at, token).first() {
             Some(WatchEvent::Started { from, .. }) => Some(*from),
             _ => None,
         }
     }
 
     fn ended(&self, at: NodeId, token: u64) -> Option<&Problem> {
-        match self.told(at, token).last() {
+        match self.received(at, token).last() {
             Some(WatchEvent::Ended(problem)) => Some(problem),
             _ => None,
         }
@@ -90,7 +90,7 @@ fn every_replica_tells_what_it_applies_from_any_revision() {
     for node in [leader, follower] {
         assert_eq!(cluster.changes(node, 1), pairs(&[(1, "a/1"), (3, "a/1"), (4, "a/2")]));
         assert_eq!(cluster.changes(node, 2), pairs(&[(4, "a/2")]));
-        let Some(WatchEvent::Changed(third)) = cluster.told(node, 1).get(2) else {
+        let Some(WatchEvent::Changed(third)) = cluster.received(node, 1).get(2) else {
             panic!("the third revision")
         };
         let event = &third.events[0];
@@ -112,17 +112,17 @@ fn a_watch_hears_that_others_changes_are_complete() {
         cluster.call(leader, put("b/1", "1")).unwrap();
     }
     cluster.run_ms(1_500);
-    let progress: Vec<u64> = (cluster.told(leader, 1).iter())
+    let progress: Vec<u64> = (cluster.received(leader, 1).iter())
         .filter_map(|event| if let WatchEvent::Progress(revision) = event { Some(*revision) } else { None })
         .collect();
     assert_eq!(progress.last(), Some(&5));
     assert!(progress.len() <= 2, "once a second is enough: {progress:?}");
     cluster.run_ms(5_000);
-    assert_eq!(cluster.told(leader, 1).len(), progress.len() + 1, "nothing new is nothing to tell");
+    assert_eq!(cluster.received(leader, 1).len(), progress.len() + 1, "nothing new is nothing to tell");
 }
 
 #[test]
-fn who_asks_how_far_a_watch_is_hears_it_after_all_changes_before() {
+fn requested_progress_follows_all_earlier_changes() {
     let mut cluster = Cluster::new(1, Limits::default());
     let leader = cluster.elect();
     cluster.watch(leader, 1, WatchRequest { buffer_bytes: 1, ..of_prefix("a/", None) });
@@ -130,7 +130,7 @@ fn who_asks_how_far_a_watch_is_hears_it_after_all_changes_before() {
     cluster.call(leader, put("a/1", "1")).unwrap();
     cluster.call(leader, put("a/2", "1")).unwrap();
     cluster.call(leader, put("b/1", "1")).unwrap();
-    let reached = |cluster: &Cluster, token| match cluster.told(leader, token).last() {
+    let reached = |cluster: &Cluster, token| match cluster.received(leader, token).last() {
         Some(WatchEvent::Reached(revision)) => Some(*revision),
         _ => None,
     };
@@ -140,14 +140,14 @@ fn who_asks_how_far_a_watch_is_hears_it_after_all_changes_before() {
     assert_eq!(reached(&cluster, 2), Some(3), "one of the future has nothing to wait for");
     assert_eq!((cluster.changes(leader, 1), reached(&cluster, 1)), (pairs(&[(1, "a/1")]), None));
     for _ in 0..2 {
-        let bytes = cluster.told(leader, 1).iter().map(WatchEvent::bytes).sum();
+        let bytes = cluster.received(leader, 1).iter().map(WatchEvent::bytes).sum();
         cluster.tell(leader, Input::WatchCredit { token: 1, bytes });
     }
     assert_eq!((cluster.changes(leader, 1).len(), reached(&cluster, 1)), (2, Some(3)));
     // One request for progress gets one event.
     cluster.call(leader, put("b/1", "2")).unwrap();
     assert_eq!(reached(&cluster, 1), Some(3));
-    assert_eq!(cluster.told(leader, 1).len(), 4);
+    assert_eq!(cluster.received(leader, 1).len(), 4);
 }
 
 #[test]
@@ -180,7 +180,7 @@ fn a_replica_that_is_behind_lets_a_resumed_watch_wait() {
 
 /// A follower whose own disk is slow passes on the leader's answer before it has the write itself.
 #[test]
-fn who_writes_and_then_watches_is_not_told_its_own_write() {
+fn a_watch_omits_its_clients_earlier_write() {
     let mut cluster = Cluster::new(3, Limits::default());
     let leader = cluster.elect();
     let slow = cluster.other_than(leader);
@@ -227,13 +227,13 @@ fn a_client_that_takes_nothing_is_kept_at_its_position() {
     for number in 0..1_000 {
         cluster.call(leader, put(&format!("a/{number}"), &value)).unwrap();
     }
-    let told: u64 = cluster.told(leader, 1).iter().map(WatchEvent::bytes).sum();
-    assert!(told <= WATCH_BUFFER_BYTES_MAX + 2_000, "{told} bytes");
+    let received: u64 = cluster.received(leader, 1).iter().map(WatchEvent::bytes).sum();
+    assert!(received <= WATCH_BUFFER_BYTES_MAX + 2_000, "{received} bytes");
     let mut taken = 0;
     for _ in 0..100 {
-        let told: u64 = cluster.told(leader, 1)[taken..].iter().map(WatchEvent::bytes).sum();
-        taken = cluster.told(leader, 1).len();
-        cluster.tell(leader, Input::WatchCredit { token: 1, bytes: told });
+        let received: u64 = cluster.received(leader, 1)[taken..].iter().map(WatchEvent::bytes).sum();
+        taken = cluster.received(leader, 1).len();
+        cluster.tell(leader, Input::WatchCredit { token: 1, bytes: received });
     }
     let expected: Vec<_> = (0..1_000).map(|number| (number + 1, format!("a/{number}"))).collect();
     assert_eq!(cluster.changes(leader, 1), expected);
@@ -251,9 +251,9 @@ fn a_watch_below_the_floor_ends_truthfully_and_what_is_below_is_reclaimed() {
     cluster.run_ms(1_000);
     let problem = cluster.ended(leader, 1).expect("its position is below the floor");
     assert_eq!((problem.code, problem.oldest_revision), (ErrorCode::Compacted, Some(591)));
-    let told = cluster.changes(leader, 1);
-    let expected: Vec<_> = (1..=told.len() as u64).map(|revision| (revision, "a/1".to_owned())).collect();
-    assert_eq!(told, expected, "what it was told before is whole");
+    let received = cluster.changes(leader, 1);
+    let expected: Vec<_> = (1..=received.len() as u64).map(|revision| (revision, "a/1".to_owned())).collect();
+    assert_eq!(received, expected, "the earlier events are complete");
     for node in (0..3).map(NodeId) {
         cluster.watch(node, 2, of_prefix("a/", Some(590)));
         assert_eq!(cluster.ended(node, 2).map(|problem| problem.code), Some(ErrorCode::Compacted));
@@ -301,7 +301,7 @@ fn history_lives_as_long_as_the_contract_says_and_no_longer() {
     assert_eq!(cluster.machines[&leader].node.history_records(group), Ok((0, 0)));
     cluster.watch(leader, 2, request(2));
     assert_eq!(cluster.ended(leader, 2).map(|problem| problem.code), Some(ErrorCode::Compacted));
-    assert!(cluster.ended(leader, 1).is_none(), "it has been told all that is compacted");
+    assert!(cluster.ended(leader, 1).is_none(), "it has received all that is compacted");
     call(&mut cluster, leader, "short", get("a/1")).unwrap();
 }
 
@@ -322,7 +322,7 @@ fn history_is_bounded_in_revisions_too() {
 }
 
 #[test]
-fn what_cannot_be_watched_is_refused() {
+fn invalid_watches_are_refused() {
     let mut cluster = Cluster::new(1, Limits { watchers_max: 1, ..Limits::default() });
     let leader = cluster.elect();
     let elsewhere = WatchRequest { keyspace: "nowhere".into(), ..of_prefix("", None) };
@@ -346,7 +346,7 @@ fn what_cannot_be_watched_is_refused() {
 }
 
 #[test]
-fn a_snapshot_brings_the_history_and_watches_go_on() {
+fn a_snapshot_brings_the_history_and_watches_continue() {
     let limits = Limits {
         segment_bytes: 64 * 1024,
         log_bytes_per_checkpoint: 1,
@@ -371,6 +371,6 @@ fn a_snapshot_brings_the_history_and_watches_go_on() {
     for _ in 0..20 {
         cluster.tell(lagging, Input::WatchCredit { token: 1, bytes: WATCH_BUFFER_BYTES_MAX });
     }
-    let told: Vec<u64> = cluster.changes(lagging, 1).into_iter().map(|(revision, _)| revision).collect();
-    assert_eq!(told, (1..=201).collect::<Vec<_>>());
+    let received: Vec<u64> = cluster.changes(lagging, 1).into_iter().map(|(revision, _)| revision).collect();
+    assert_eq!(received, (1..=201).collect::<Vec<_>>());
 }

@@ -26,7 +26,7 @@ fn watch(cluster: &mut Cluster, at: NodeId, token: u64, keyspace: &str) {
 }
 
 /// The last event of a watch: that it began, or why it ended.
-fn told(cluster: &Cluster, at: NodeId, token: u64) -> Option<Result<(), ErrorCode>> {
+fn outcome(cluster: &Cluster, at: NodeId, token: u64) -> Option<Result<(), ErrorCode>> {
     match cluster.machines[&at].watched.get(&token)?.last()? {
         WatchEvent::Ended(problem) => Some(Err(problem.code)),
         _ => Some(Ok(())),
@@ -79,11 +79,11 @@ fn a_node_that_starts_waits_until_it_knows_its_keyspaces() {
     watch(&mut cluster, at, 2, "nowhere");
     let asked = cluster.ask_keyspace(at, "made", get("k"), 5_000);
     let nowhere = cluster.ask_keyspace(at, "nowhere", get("k"), 5_000);
-    assert_eq!((told(&cluster, at, 1), told(&cluster, at, 2)), (None, None));
+    assert_eq!((outcome(&cluster, at, 1), outcome(&cluster, at, 2)), (None, None));
     cluster.run_ms(2_000);
-    assert_eq!(told(&cluster, at, 1), Some(Ok(())));
+    assert_eq!(outcome(&cluster, at, 1), Some(Ok(())));
     assert!(cluster.answer(at, asked).is_some_and(Result::is_ok));
-    assert_eq!(told(&cluster, at, 2), Some(Err(ErrorCode::KeyspaceNotFound)));
+    assert_eq!(outcome(&cluster, at, 2), Some(Err(ErrorCode::KeyspaceNotFound)));
     let code =
         cluster.answer(at, nowhere).map(|answer| answer.as_ref().map_err(|problem| problem.code).err());
     assert_eq!(code, Some(Some(ErrorCode::KeyspaceNotFound)));
@@ -98,7 +98,7 @@ fn without_a_majority_no_keyspace_is_denied() {
     watch(&mut cluster, at, 1, "made");
     let refused = call(&mut cluster, at, "made", get("k")).expect_err("it cannot know the keyspace");
     assert_eq!(refused.code, ErrorCode::NoQuorum, "{refused}");
-    assert_eq!(told(&cluster, at, 1), Some(Err(ErrorCode::NoQuorum)));
+    assert_eq!(outcome(&cluster, at, 1), Some(Err(ErrorCode::NoQuorum)));
     cluster.cut.clear();
     cluster.run_ms(2_000);
     assert!(call(&mut cluster, at, "made", get("k")).is_ok());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use paxos::{
-    Acceptor, Answer, Ballot, Ballots, Floor, Held, Operation, Output, Proposer, Question, Register,
+    Acceptor, AcceptorState, Answer, Ballot, Ballots, Floor, Operation, Output, Proposer, Question, Register,
     RegisterError, Reply, Situation,
 };
 use rand_chacha::{ChaCha8Rng, rand_core::SeedableRng};
@@ -20,14 +20,14 @@ pub struct Disk {
 
 impl Disk {
     /// State of the acceptor. Without a register it has promised the floor's ballot.
-    fn own(&self) -> Held {
+    fn own(&self) -> AcceptorState {
         let Disk { mut acceptor, register, floor } = self.clone();
         let is_held = acceptor.accepted != Ballot::NONE;
         if !is_held {
             acceptor.promised = acceptor.promised.max(floor.acceptor().promised);
         }
         let register = if is_held { register } else { floor.register() };
-        Held { promised: acceptor.promised, accepted: acceptor.accepted, register }
+        AcceptorState { promised: acceptor.promised, accepted: acceptor.accepted, register }
     }
 }
 
@@ -160,7 +160,12 @@ impl Cluster {
     fn with(
         &mut self,
         node: u64,
-        step: impl FnOnce(&mut Proposer, &mut Situation<'_>, Held, &mut Vec<Output>) -> Result<(), RegisterError>,
+        step: impl FnOnce(
+            &mut Proposer,
+            &mut Situation<'_>,
+            AcceptorState,
+            &mut Vec<Output>,
+        ) -> Result<(), RegisterError>,
     ) {
         let member = &mut self.members[node as usize];
         let own = member.now.own();
@@ -272,7 +277,7 @@ impl Cluster {
     fn accept(&mut self, node: u64, question: Question) -> Reply {
         let bug = self.bug;
         let is_idle = self.members[node as usize].proposer.is_idle();
-        let Held { promised, accepted, register: held } = self.members[node as usize].now.own();
+        let AcceptorState { promised, accepted, register: held } = self.members[node as usize].now.own();
         let Disk { acceptor, register, floor } = &mut self.members[node as usize].now;
         (*acceptor, *register) = (Acceptor { promised, accepted }, held);
         match question {

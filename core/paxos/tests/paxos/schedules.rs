@@ -216,19 +216,19 @@ fn every_schedule_is_linearizable() {
 }
 
 #[test]
-fn the_judge_sees_answers_that_leave_before_the_sync() {
+fn the_checker_sees_answers_that_leave_before_the_sync() {
     let caught = (0..300).find(|seed| matches!(run(*seed, 3, Bug::AnswersBeforeSync).0, Verdict::Invalid(_)));
     assert!(caught.is_some());
 }
 
 #[test]
-fn the_judge_sees_a_deletion_forgotten_at_once() {
+fn the_checker_sees_a_deletion_forgotten_at_once() {
     let caught = (0..300).find(|seed| matches!(run(*seed, 3, Bug::ForgottenAtOnce).0, Verdict::Invalid(_)));
     assert!(caught.is_some());
 }
 
 #[test]
-fn the_judge_sees_an_old_ballot_accepted() {
+fn the_checker_sees_an_old_ballot_accepted() {
     let caught = (0..300).find(|seed| matches!(run(*seed, 3, Bug::OldBallotAccepted).0, Verdict::Invalid(_)));
     assert!(caught.is_some());
 }

@@ -25,7 +25,7 @@ enum Step {
     /// The process pauses for this many milliseconds, and then makes up for some ticks.
     Stall(u64, u64),
     Transfer(u64, u64),
-    /// A node is told that its connection to the other was lost, whatever the other's state.
+    /// A node is notified that its connection to the other was lost, whatever the other's state.
     Lose(u64, u64),
 }
 
@@ -218,7 +218,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
 
     #[test]
-    fn who_has_a_lease_is_the_last_leader(
+    fn a_lease_holder_is_the_latest_leader(
         seed in any::<u32>(),
         nodes in prop_oneof![4 => Just(3_u64), 1 => Just(1), 1 => Just(2), 1 => Just(5)],
         fast in 0..5_usize,

@@ -53,13 +53,13 @@ impl Store {
             let advance = at.is_some();
             let change = frozen.next_if(|_| in_frozen);
             let change = active.next_if(|_| in_active).or(change);
-            let going_on = match (change, &at) {
+            let proceed = match (change, &at) {
                 (Some((key, Change::Put(row))), _) => visit(key, Found::Overlaid(row))?,
                 (Some((_, Change::Delete)), _) => true,
                 (None, Some(at)) => visit(at.key(), Found::Stored(at))?,
                 (None, None) => unreachable!("the smallest key is in one of the layers"),
             };
-            if !going_on {
+            if !proceed {
                 return Ok(());
             }
             if advance {

@@ -43,7 +43,7 @@ pub enum OpenError {
     UnsupportedVersion {
         /// The file.
         file: String,
-        /// Its version.
+        /// The file's format version.
         found: u32,
         /// [`crate::wal::FORMAT_VERSION`].
         supported: u32,

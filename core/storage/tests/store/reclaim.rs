@@ -8,7 +8,7 @@ use crate::support::{GroupModel, apply, checkpoint, fill, open, read, value};
 const GONE: GroupId = GroupId(64);
 const OTHER: GroupId = GroupId(128);
 
-/// Runs one job, and returns whether the group is gone.
+/// Runs one job, and returns whether the group is deleted.
 fn step(store: &mut Store) -> bool {
     let job = store.begin_reclaim(GONE).expect("nothing else runs");
     let done = job.run().expect("there is space");

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Contract {
-    /// It only grows.
+    /// Number of partitions, which can only grow.
     pub partitions: u32,
     pub cleanup: Vec<Cleanup>,
     /// With `consumed`: the groups that must have committed a record before it is removed.

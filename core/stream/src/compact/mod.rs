@@ -2,7 +2,7 @@
 //!
 //! A pass maps the keys of the segments that were never compacted, and then cleans all segments in order from the
 //! log's start. It may stop at any point, because of this invariant: **when a segment counts as compacted, the
-//! records that it supersedes or aborts are gone.** Its tombstones and markers can therefore expire by themselves.
+//! records that it supersedes or aborts are deleted.** Its tombstones and markers can therefore expire by themselves.
 
 mod keys;
 mod rewrite;

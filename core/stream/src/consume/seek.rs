@@ -8,9 +8,9 @@ use crate::{Answer, Partition, Query};
 /// The record that [`seek`] found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// Its offset.
+    /// Offset of the record.
     pub offset: u64,
-    /// Its timestamp.
+    /// Timestamp of the record.
     pub timestamp_ms: i64,
     /// Raft term of its append.
     pub leader_epoch: i32,

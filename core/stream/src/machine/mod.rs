@@ -228,7 +228,7 @@ pub struct Transacted {
     pub succeeded: bool,
     /// Positions of the appends of the branch that ran.
     pub appended: Vec<crate::Appended>,
-    /// Its changes.
+    /// Changes that the transaction made.
     pub writes: Writes,
 }
 

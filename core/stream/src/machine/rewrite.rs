@@ -61,7 +61,7 @@ impl Machine<'_> {
         let compacted_ms = old.iter().map(|(_, old)| old.compacted_ms.unwrap_or(self.head.clock_ms)).max();
         let new = Segment { start: first.start, appended_ms: last.appended_ms, compacted_ms, purged, ..new };
         if purged {
-            // A reader that is told of an aborted transaction drops the producer's records until the marker.
+            // A reader that learns of an aborted transaction drops the producer's records until the marker.
             let aborted = key::aborted(log.place, new.start).until(key::aborted(log.place, new.end));
             self.rows.take(aborted, usize::MAX)?.into_iter().for_each(|(key, _)| self.rows.delete(key));
         }

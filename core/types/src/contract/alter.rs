@@ -8,7 +8,7 @@ use serde::{
     de::{Error, MapAccess, Visitor},
 };
 
-use super::{Contract, OnPartition, parse::Given};
+use super::{Contract, OnPartition, parse::FieldValue};
 
 /// Fields that cannot change after the keyspace was created, each with the reason. `on_partition` can change
 /// between `reject` and `degrade`.
@@ -22,7 +22,7 @@ const FIXED: [(&str, &str); 5] = [
 
 /// New values for some fields of a contract. In JSON and TOML it is a table of them; `null` unsets a field.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Changes(Vec<(String, Given)>);
+pub struct Changes(Vec<(String, FieldValue)>);
 
 impl Changes {
     /// Whether no field is changed.
@@ -61,9 +61,9 @@ impl<'de> Visitor<'de> for Table {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Changes, A::Error> {
-        let mut changes: Vec<(String, Given)> = Vec::new();
+        let mut changes: Vec<(String, FieldValue)> = Vec::new();
         while let Some(field) = map.next_key::<String>()? {
-            let value = map.next_value::<Given>()?;
+            let value = map.next_value::<FieldValue>()?;
             Contract::default().set(&field, value.clone().into()).map_err(A::Error::custom)?;
             if changes.iter().any(|(known, _)| *known == field) {
                 return Err(A::Error::custom(format!("field {field:?} is set twice")));

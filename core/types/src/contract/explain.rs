@@ -80,7 +80,7 @@ impl Contract {
         // All nodes are equivalent, so those with the lowest numbers fail.
         let faults = Faults { lost: (0..u64::from(down)).map(NodeId).collect(), ..Faults::default() };
         let survivor = NodeId(u64::from(replicas) - 1);
-        let (goes_on, serves_all, may_lose) = self.planned(replicas, &faults, |case| {
+        let (continues, serves_all, may_lose) = self.planned(replicas, &faults, |case| {
             let all = case.outcome(survivor, Asked::Write(Ack::All));
             (!case.reach().leaders().who.is_empty(), all.is_served(), plan::loss(case, self.ack).possible)
         });
@@ -92,14 +92,14 @@ impl Contract {
                 ),
             };
         }
-        if !goes_on && left > 0 && self.on_partition == OnPartition::Degrade {
+        if !continues && left > 0 && self.on_partition == OnPartition::Degrade {
             return format!(
                 "{left} of {replicas} replicas are not a majority ({majority} are). After {} ms, the remaining \
                  {left} serve reads labelled with their age, and accept provisional writes.",
                 self.degrade_after_ms.unwrap_or(super::DEGRADE_AFTER_MS_DEFAULT)
             );
         }
-        if !goes_on {
+        if !continues {
             let back = majority - left;
             return format!(
                 "The keyspace stops: {left} of {replicas} replicas are not a majority ({majority} are). Requests are \

@@ -18,7 +18,7 @@ const EXACT_MAX: f64 = 9_007_199_254_740_991.0;
 impl Serialize for Contract {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
-        for (field, value) in self.given().into_iter().filter(|(_, value)| *value != Given::Nothing) {
+        for (field, value) in self.given().into_iter().filter(|(_, value)| *value != FieldValue::Nothing) {
             map.serialize_entry(field, &value)?;
         }
         map.end()
@@ -58,43 +58,43 @@ impl<'de> Visitor<'de> for Table {
 /// A value for a field, of any field's type.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
-pub(super) enum Given {
+pub(super) enum FieldValue {
     Number(u64),
     Text(String),
     Truth(bool),
     Nothing,
 }
 
-impl Given {
+impl FieldValue {
     /// The value as text; `None` for an unset field.
     pub fn text(self) -> Option<String> {
         match self {
-            Given::Number(number) => Some(number.to_string()),
-            Given::Text(text) => Some(text),
-            Given::Truth(truth) => Some(truth.to_string()),
-            Given::Nothing => None,
+            FieldValue::Number(number) => Some(number.to_string()),
+            FieldValue::Text(text) => Some(text),
+            FieldValue::Truth(truth) => Some(truth.to_string()),
+            FieldValue::Nothing => None,
         }
     }
 }
 
-impl From<Given> for Plain {
-    fn from(given: Given) -> Plain {
+impl From<FieldValue> for Plain {
+    fn from(given: FieldValue) -> Plain {
         match given {
-            Given::Number(number) => Plain::Number(number),
-            Given::Text(text) => Plain::Text(text),
-            Given::Truth(truth) => Plain::Truth(truth),
-            Given::Nothing => Plain::Nothing(()),
+            FieldValue::Number(number) => Plain::Number(number),
+            FieldValue::Text(text) => Plain::Text(text),
+            FieldValue::Truth(truth) => Plain::Truth(truth),
+            FieldValue::Nothing => Plain::Nothing(()),
         }
     }
 }
 
-impl<'de> Deserialize<'de> for Given {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Given, D::Error> {
+impl<'de> Deserialize<'de> for FieldValue {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<FieldValue, D::Error> {
         match Plain::deserialize(deserializer)? {
-            Plain::Text(text) => Ok(Given::Text(text)),
-            Plain::Truth(truth) => Ok(Given::Truth(truth)),
-            Plain::Nothing(()) => Ok(Given::Nothing),
-            number => self::number("a field", number).map(Given::Number).map_err(|_| {
+            Plain::Text(text) => Ok(FieldValue::Text(text)),
+            Plain::Truth(truth) => Ok(FieldValue::Truth(truth)),
+            Plain::Nothing(()) => Ok(FieldValue::Nothing),
+            number => self::number("a field", number).map(FieldValue::Number).map_err(|_| {
                 D::Error::custom("a field is a word, a whole number without a sign, true or false, or null")
             }),
         }
@@ -116,7 +116,7 @@ pub(super) enum Plain {
 
 impl Contract {
     /// All fields with their values, in the order of the documentation.
-    pub(super) fn given(&self) -> [(&'static str, Given); 15] {
+    pub(super) fn given(&self) -> [(&'static str, FieldValue); 15] {
         // Naming every field lets the compiler find a forgotten one.
         let Contract {
             replication,
@@ -135,15 +135,15 @@ impl Contract {
             reconcile,
             at_least,
         } = *self;
-        let word = |name: &str| Given::Text(name.to_owned());
-        let number = |number: Option<u64>| number.map_or(Given::Nothing, Given::Number);
+        let word = |name: &str| FieldValue::Text(name.to_owned());
+        let number = |number: Option<u64>| number.map_or(FieldValue::Nothing, FieldValue::Number);
         [
             ("replication", word(replication.name())),
             ("on_partition", word(on_partition.name())),
             ("replicas", number(replicas.map(u64::from))),
             ("ack", word(ack.name())),
             ("read", word(&read.to_string())),
-            ("lease_reads", Given::Truth(lease_reads)),
+            ("lease_reads", FieldValue::Truth(lease_reads)),
             ("values", word(values.name())),
             ("shards", number(Some(shards.into()))),
             ("quota_bytes", number(quota_bytes)),
@@ -151,7 +151,7 @@ impl Contract {
             ("idempotency_ttl_s", number(Some(idempotency_ttl_s))),
             ("history_ttl_s", number(Some(history_ttl_s))),
             ("degrade_after_ms", number(degrade_after_ms)),
-            ("reconcile", reconcile.map_or(Given::Nothing, |rule| word(rule.name()))),
+            ("reconcile", reconcile.map_or(FieldValue::Nothing, |rule| word(rule.name()))),
             ("at_least", number(at_least)),
         ]
     }

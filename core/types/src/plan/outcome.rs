@@ -11,7 +11,7 @@ use crate::{Applied, Contract, ErrorCode, NodeId, Timing, contract::Ack};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "outcome", rename_all = "snake_case")]
 pub enum Outcome {
-    /// It succeeds.
+    /// The operation succeeds.
     Served {
         /// Least additional latency compared with the healthy cluster, caused by a slow node.
         added_ms_min: u64,
@@ -32,7 +32,7 @@ pub enum Outcome {
     },
     /// A watch stays open without events.
     Silent,
-    /// It is rejected.
+    /// The operation is rejected.
     Refused {
         /// The error code.
         code: ErrorCode,

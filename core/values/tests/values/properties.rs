@@ -211,7 +211,7 @@ proptest! {
     /// Concurrent changes of two replicas are complete once each has the other's delta for the members that it
     /// names.
     #[test]
-    fn what_was_done_is_enough_for_who_has_the_rest(
+    fn deltas_suffice_for_a_replica_with_the_earlier_state(
         ((kind, steps), one, other) in histories().prop_flat_map(|(kind, steps)| {
             (Just((kind, steps)), vec(operation(kind), 1..4), vec(operation(kind), 1..4))
         }),
@@ -263,7 +263,7 @@ proptest! {
 
     /// Any bytes, and any damaged valid encoding, decode to a value in its only valid form, or cause an error.
     #[test]
-    fn what_is_read_has_one_spelling(
+    fn encodings_are_canonical(
         (kind, steps) in histories(),
         at in any::<prop::sample::Index>(),
         byte in any::<u8>(),

@@ -70,13 +70,13 @@ pub(super) fn covered<'a>(
     spans.sort_by_key(|span| span.start);
     let mut covered: Option<End<'_>> = None;
     for span in spans {
-        let goes_on = match covered {
+        let continues = match covered {
             None => span.start <= wanted.start,
             Some(end) => touches(end, span.start),
         };
         // A span that ends before the requested range covers none of it.
         let of_use = touches(span.end, wanted.start) && reaches(span.end, End::After(wanted.start));
-        if !goes_on {
+        if !continues {
             return false;
         }
         if of_use && covered.is_none_or(|end| !reaches(end, span.end)) {

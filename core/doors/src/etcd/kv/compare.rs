@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_given_of_another_target_counts_as_not_given() {
+    fn a_value_for_another_target_counts_as_absent() {
         let message = pb::Compare {
             target: CompareTarget::Mod.into(),
             key: "k".into(),

@@ -22,7 +22,7 @@ use crate::{
 
 /// From this version a new member first gets its ID, so that a lost response leaves no member behind (KIP-394).
 const ID_FIRST_VERSION: i16 = 4;
-/// From this version a restarted leader can be told to compute no assignment (KIP-814).
+/// From this version a restarted leader can be instructed to compute no assignment (KIP-814).
 const SKIP_ASSIGNMENT_VERSION: i16 = 9;
 
 impl Classic {

@@ -81,7 +81,7 @@ pub struct Machine {
     checkpoint: (usize, Memory),
     log: Vec<Vec<u8>>,
     synced: usize,
-    told: usize,
+    reported: usize,
     /// Lead of its wall clock, in milliseconds.
     pub wall_ms: u64,
     /// Whether it knows that all replicas keep large values in parts.
@@ -150,7 +150,7 @@ impl World {
                 checkpoint: (0, rows),
                 log,
                 synced: 0,
-                told: 0,
+                reported: 0,
                 wall_ms: 1_000_000,
                 parts: false,
             });
@@ -185,7 +185,7 @@ impl World {
         if machine.parts {
             replica.keep_parts();
         }
-        (machine.rows, machine.told) = (rows, machine.log.len());
+        (machine.rows, machine.reported) = (rows, machine.log.len());
         machine.replica = Some(replica);
         self.drain(at);
     }
@@ -220,7 +220,7 @@ impl World {
     pub fn checkpoint(&mut self, at: usize) {
         let machine = &mut self.machines[at];
         if machine.replica.is_some() {
-            machine.checkpoint = (machine.told, machine.rows.clone());
+            machine.checkpoint = (machine.reported, machine.rows.clone());
         }
     }
 
@@ -295,7 +295,7 @@ impl World {
         let machine = &mut self.machines[at];
         if machine.replica.is_some() {
             machine.synced = machine.log.len();
-            let records = machine.synced - std::mem::replace(&mut machine.told, machine.synced);
+            let records = machine.synced - std::mem::replace(&mut machine.reported, machine.synced);
             if records > 0 {
                 self.handle(at, Input::Written { records });
             }
@@ -320,10 +320,10 @@ impl World {
 
     /// Dry run of a replica's handling of a message, and of the records that it would log for it.
     pub fn try_message(&self, from: usize, to: usize, bytes: &[u8]) {
-        let Machine { replica: Some(replica), rows, wall_ms, log, told, .. } = &self.machines[to] else {
+        let Machine { replica: Some(replica), rows, wall_ms, log, reported, .. } = &self.machines[to] else {
             return;
         };
-        let (mut replica, mut rows, mut records) = (replica.clone(), rows.clone(), log.len() - told);
+        let (mut replica, mut rows, mut records) = (replica.clone(), rows.clone(), log.len() - reported);
         let now = Now { mono_ms: self.now_ms, wall_ms: self.now_ms + wall_ms };
         let mut input = Input::Message { from: NodeId(from as u64), bytes };
         for _ in 0..5 {

@@ -136,8 +136,8 @@ impl Roster {
     /// Why no message may be exchanged with it.
     pub fn judge(&mut self, now_ms: u64, peer: NodeId, hello: &Hello) -> Result<(), Mismatch> {
         let said = hello.introduction.as_ref();
-        let judged = self.compare(peer, said);
-        match &judged {
+        let result = self.compare(peer, said);
+        match &result {
             Ok(()) => {}
             // A peer that knows nothing of this node may have only just begun: the next hello decides.
             Err(mismatch) if mismatch.is_own() && said.is_some_and(|said| said.knows.is_some()) => {
@@ -149,11 +149,11 @@ impl Roster {
         entry.known = self.records.known.get(&peer).copied();
         entry.said = said.cloned();
         entry.release = Some(hello.build.clone());
-        entry.mismatch = judged.clone().err().map(|mismatch| match entry.mismatch.take() {
+        entry.mismatch = result.clone().err().map(|mismatch| match entry.mismatch.take() {
             Some((before, since_ms)) if before == mismatch => (before, since_ms),
             _ => (mismatch, now_ms),
         });
-        judged
+        result
     }
 
     fn compare(&mut self, peer: NodeId, said: Option<&Introduction>) -> Result<(), Mismatch> {

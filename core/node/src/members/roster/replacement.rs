@@ -38,7 +38,7 @@ pub enum Seen {
     Accepted(KnownStart),
     /// The disk is refused.
     Refused {
-        /// Its last start.
+        /// Last start of the refused disk.
         start: KnownStart,
         /// Whether it has no data.
         is_new: bool,
@@ -54,7 +54,7 @@ pub enum Seen {
 pub struct GroupReport {
     /// The group.
     pub group: GroupId,
-    /// Its term.
+    /// The replica's term.
     pub term: u64,
     /// The leader that it follows, or is.
     pub leader: Option<NodeId>,

@@ -58,7 +58,7 @@ pub(crate) struct Comparing {
     /// The index after which this replica must send its hash, and the node that requested it.
     asked: Option<(u64, NodeId)>,
     /// Index and hash that it sent last.
-    told: Option<(u64, u128)>,
+    last_sent: Option<(u64, u128)>,
     /// The last term whose leader compared. That leader understands a request for a snapshot, which earlier releases do
     /// not.
     leader_term: u64,
@@ -236,7 +236,7 @@ impl RaftGroups {
     pub(crate) fn tell_hash(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<(), Fatal> {
         let Some((index, by)) = group.comparing.asked.take() else { return Ok(()) };
         let hash = host.store.state(group.id).state_hash;
-        group.comparing.told = Some((index, hash));
+        group.comparing.last_sent = Some((index, hash));
         if by == host.config.node {
             return self.collect_hash(host, group, index, (by, hash));
         }
@@ -321,7 +321,7 @@ impl RaftGroups {
     ) -> Result<(), Fatal> {
         let own = hashes.get(&host.config.node).map(|hash| (index, *hash));
         let newer = group.comparing.result.as_ref().is_some_and(|(known, ..)| *known > index);
-        if newer || (own.is_some() && own != group.comparing.told) {
+        if newer || (own.is_some() && own != group.comparing.last_sent) {
             return Ok(());
         }
         let right = majority(&hashes, host.config.members.len());

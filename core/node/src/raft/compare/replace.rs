@@ -89,7 +89,7 @@ impl RaftGroups {
     /// A snapshot replaced this replica's state: hashes of the old state no longer count.
     pub(crate) fn state_replaced(&mut self, host: &mut Host<'_>, id: GroupId) -> Result<(), Fatal> {
         let Some(mut group) = self.groups.take(id) else { return Ok(()) };
-        (group.comparing.asked, group.comparing.told) = (None, None);
+        (group.comparing.asked, group.comparing.last_sent) = (None, None);
         let done = if group.comparing.is_replaced() {
             types::mark!("replica_rebuilt");
             if let Some(leader) = group.raft.leader() {

@@ -154,8 +154,8 @@ impl<'txn> Packer<'txn> {
         self.put(out.finish())
     }
 
-    /// Removes a group's blocks until about `rows_max` rows are gone, and adds the places of their values to `freed`.
-    /// Returns whether no block is left.
+    /// Removes a group's blocks until about `rows_max` rows are deleted, and adds the places of their values to
+    /// `freed`. Returns whether no block is left.
     pub fn remove_some(
         &mut self,
         group: GroupId,
