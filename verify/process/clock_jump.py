@@ -22,6 +22,8 @@ from history import History, Register
 from servers import Client, Servers, key_path, timing, wait_until
 
 HOUR_S = 3600
+# Most that a hybrid clock may be ahead of the highest time that a wall clock has shown.
+AHEAD_S_MAX = 60
 # Elections begin after 1.5 to 3 s, so that a loaded machine causes none. `STEADY_LEADER` would need longer states.
 TIMING = timing(election_min_ms=1500, no_quorum_after_ms=3500)
 # Duration of each state. It is longer than every election and no-quorum timeout, and than two of the leases.
@@ -196,11 +198,8 @@ def clock_jump(options, scratch, dice):
         said.append(f"leases of {LEASE_TTL_MS / 1000:.0f} s lived {min(lives):.2f} to {max(lives):.2f} s")
     else:
         said.append(f"leases not tried: {why_not[:80]!r}")
-    said.append(
-        f"receipts' clock was {min(drifts):.1f} to {max(drifts):.1f} s off"
-        if drifts
-        else "receipts carry no hybrid clock"
-    )
+    assert drifts and max(drifts) <= HOUR_S + AHEAD_S_MAX, f"the receipts' clock was ahead by {drifts} s"
+    said.append(f"receipts' clock was {min(drifts):.1f} to {max(drifts):.1f} s off")
     return "; ".join(said)
 
 
