@@ -12,7 +12,7 @@ use runs::{Run, real_run, spoiled};
 #[path = "../verify/check/tests/check/runs/mod.rs"]
 mod runs;
 
-type Judge = fn(&History, u64) -> Verdict;
+type CheckFn = fn(&History, u64) -> Verdict;
 
 fn main() {
     let wanted: Vec<String> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
@@ -20,24 +20,24 @@ fn main() {
         "| history | operations | keys | clients | unknown | verdict | seconds | of them computing | peak MiB |"
     );
     println!("|---|---:|---:|---:|---:|---|---:|---:|---:|");
-    for (name, run, judge) in rows() {
+    for (name, run, checker) in rows() {
         if !wanted.is_empty() && !wanted.iter().any(|word| name.contains(word.as_str())) {
             continue;
         }
         let history = real_run(&run, 1);
-        row(name, &run, &history, judge);
-        row(&format!("{name}, stale read at the end"), &run, &spoiled(&history), judge);
+        row(name, &run, &history, checker);
+        row(&format!("{name}, stale read at the end"), &run, &spoiled(&history), checker);
     }
 }
 
-fn rows() -> Vec<(&'static str, Run, Judge)> {
+fn rows() -> Vec<(&'static str, Run, CheckFn)> {
     let plain = Run { ops: 100_000, unknown_per_mille: 10, ..Run::PLAIN };
     let with = |change: &dyn Fn(&mut Run)| {
         let mut run = plain.clone();
         change(&mut run);
         run
     };
-    let key: Judge = check_linearizable;
+    let key: CheckFn = check_linearizable;
     vec![
         ("reads and writes", plain.clone(), key),
         ("with compare-and-set by value", with(&|run| run.cas_by_value = true), key),
@@ -70,12 +70,12 @@ fn rows() -> Vec<(&'static str, Run, Judge)> {
     ]
 }
 
-fn row(name: &str, run: &Run, history: &History, judge: Judge) {
+fn row(name: &str, run: &Run, history: &History, checker: CheckFn) {
     // Resets the peak. If that fails, the reported peak covers all rows up to this one.
     let _ = fs::write("/proc/self/clear_refs", "5");
     let held = memory("VmRSS:");
     let (began, computed) = (Instant::now(), computed_s());
-    let verdict = match judge(history, BUDGET_DEFAULT) {
+    let verdict = match checker(history, BUDGET_DEFAULT) {
         Verdict::Valid => "valid".to_owned(),
         Verdict::Invalid(found) => format!("invalid, shown by {}", found.shown.len()),
         Verdict::Unknown { reason } => format!("unknown: {}", reason.split(':').next().unwrap_or_default()),

@@ -1,4 +1,4 @@
-//! Tasks of the repository: `cargo xtask tidy` checks the layout and the two rules of the architecture, and
+//! Repository tasks: `cargo xtask tidy` checks the layout and the two rules of the architecture, and
 //! `cargo xtask dist` makes packages.
 
 use std::{path::PathBuf, process::ExitCode};
@@ -9,9 +9,9 @@ mod tidy;
 const USAGE: &str = "usage: cargo xtask tidy | cargo xtask dist [BINARY | --guided]
 
   dist   make a tarball and a Debian package in target/dist, from BINARY or an optimized build;
-         --guided builds twice, and optimizes the second build for the loads of benches/train.py
+         --guided builds twice, and optimizes the second build for the workloads in benches/train.py
   tidy   check the layout, the documentation and the rules that the compiler cannot check;
-         prints one line per finding and exits 1 if there is any";
+         print one line per finding, and exit with status 1 if there are any";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();

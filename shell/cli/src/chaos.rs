@@ -78,7 +78,7 @@ async fn run_scenario(args: &ChaosRun, json: bool) -> Result<ExitCode, Failure> 
         say!("chaos: {}, seed {seed}", wish.scenario.name);
         say!("  {}", wish.scenario.about);
     }
-    let (told, mut tells) = mpsc::unbounded_channel::<String>();
+    let (progress, mut tells) = mpsc::unbounded_channel::<String>();
     let (stop, stops) = watch::channel(0);
     let stopper = tokio::spawn(count_stops(interrupt, terminate, stop));
     let teller = tokio::spawn(async move {
@@ -89,7 +89,7 @@ async fn run_scenario(args: &ChaosRun, json: bool) -> Result<ExitCode, Failure> 
         }
         Ok::<(), Failure>(())
     });
-    let outcome = ::chaos::run(wish, told, stops).await;
+    let outcome = ::chaos::run(wish, progress, stops).await;
     stopper.abort();
     teller.await.map_err(|error| Failure::error(error.to_string()))??;
     let outcome = outcome.map_err(|error| {
@@ -202,9 +202,9 @@ fn in_words(outcome: &Outcome, report: &Path) -> Result<(), Failure> {
     for verdict in &outcome.verdicts {
         let of = if verdict.of.is_empty() { String::new() } else { format!(" ({})", verdict.of) };
         match verdict.word {
-            Word::Valid => say!("{}{of}: valid", verdict.judge),
-            Word::Invalid => say!("{}{of}: INVALID\n{}", verdict.judge, verdict.words),
-            Word::Unknown => say!("{}{of}: UNKNOWN, not a pass: {}", verdict.judge, verdict.words),
+            Word::Valid => say!("{}{of}: valid", verdict.checker),
+            Word::Invalid => say!("{}{of}: INVALID\n{}", verdict.checker, verdict.words),
+            Word::Unknown => say!("{}{of}: UNKNOWN, not a pass: {}", verdict.checker, verdict.words),
         }
     }
     let operations: u64 = outcome.counts.values().map(|counts| counts.invoked).sum();
@@ -231,7 +231,7 @@ fn as_json(outcome: &Outcome, report: &Path) -> Value {
         .verdicts
         .iter()
         .map(|verdict| {
-            json!({"judge": verdict.judge, "of": verdict.of, "verdict": verdict.word.text(), "words": verdict.words})
+            json!({"judge": verdict.checker, "of": verdict.of, "verdict": verdict.word.text(), "words": verdict.words})
         })
         .collect();
     let faults: Vec<Value> = outcome

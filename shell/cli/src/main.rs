@@ -7,6 +7,7 @@ mod args;
 mod backup;
 mod bench;
 mod chaos;
+mod check;
 mod client;
 mod commands;
 mod conflicts;
@@ -15,7 +16,6 @@ mod defragment;
 mod dev;
 mod differing;
 mod failure;
-mod judge;
 mod kafka;
 mod keyspaces;
 mod leases;
@@ -52,7 +52,7 @@ fn main() -> ExitCode {
     };
     let json = cli.json;
     if let Command::Check(args) = &cli.command {
-        return judge::run(args, json);
+        return check::run(args, json);
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -156,14 +156,14 @@ async fn run(cli: Cli) -> Result<(), Failure> {
 mod tests {
     use super::*;
 
-    fn told(line: &str) -> String {
+    fn error_of(line: &str) -> String {
         let error = Cli::try_parse_from(line.split_whitespace()).expect_err("it is refused");
         first_paragraph(&error.render().to_string())
     }
 
     #[test]
-    fn a_program_is_told_what_is_missing_or_wrong() {
-        assert_eq!(told("quorate put"), "the following required arguments were not provided: <KEY>");
-        assert!(told("quorate get k --read new").starts_with("invalid value 'new' for '--read"));
+    fn errors_for_a_program_name_the_missing_or_wrong_argument() {
+        assert_eq!(error_of("quorate put"), "the following required arguments were not provided: <KEY>");
+        assert!(error_of("quorate get k --read new").starts_with("invalid value 'new' for '--read"));
     }
 }

@@ -25,7 +25,7 @@ pub enum ChaosError {
         /// Description of the problem, with the end of a log.
         message: String,
     },
-    /// The run was interrupted before there was anything to judge.
+    /// The run was interrupted before there was anything to check.
     #[error("interrupted before there was a history to check; all started processes are stopped")]
     Interrupted,
 }

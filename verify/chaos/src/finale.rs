@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    door::{Etcd, Http, Seen, Told},
+    door::{Etcd, Http, OpOutcome, Seen},
     record::Kind,
     work::{self, Client},
 };
@@ -32,17 +32,17 @@ pub async fn progress(mut client: Client, node: SocketAddr, within: Duration) ->
         let op = json!({"f": "write", "key": key, "value": token});
         let asked = client.invoke(&op);
         let value = work::value_of(&token, 0);
-        let told = client.door.write(node, &key, &value, None).await;
-        let (kind, op) = work::completion(op, &told);
-        client.complete(asked, kind, &op, told.trouble());
-        let told = match told {
-            Told::Written { .. } => work::read(&client, node, &key).await,
-            told => told,
+        let outcome = client.door.write(node, &key, &value, None).await;
+        let (kind, op) = work::completion(op, &outcome);
+        client.complete(asked, kind, &op, outcome.trouble());
+        let outcome = match outcome {
+            OpOutcome::Written { .. } => work::read(&client, node, &key).await,
+            outcome => outcome,
         };
-        match told {
-            Told::Value { .. } => return Ok(began.elapsed()),
-            told if began.elapsed() > within => {
-                let said = told.trouble().unwrap_or_default().to_owned();
+        match outcome {
+            OpOutcome::Value { .. } => return Ok(began.elapsed()),
+            outcome if began.elapsed() > within => {
+                let said = outcome.trouble().unwrap_or_default().to_owned();
                 return Err(format!(
                     "no request succeeded within {within:?}; the last of {tries} responses: {said}"
                 ));

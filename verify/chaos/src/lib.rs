@@ -5,6 +5,7 @@
 //! ends, only its histories and report remain. The verdict is `valid` only if every checker says so.
 
 mod built_in;
+mod checkers;
 mod clock;
 mod cluster;
 mod crew;
@@ -12,7 +13,6 @@ mod door;
 mod error;
 mod faults;
 mod finale;
-mod judges;
 mod measure;
 mod network;
 mod record;

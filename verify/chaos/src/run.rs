@@ -17,13 +17,13 @@ use tokio::{
 
 use crate::{
     ChaosError,
+    checkers::{CONVERGENCE, PROCESSES, PROGRESS},
     clock::Clock,
     cluster::{self, Cluster, Wanted},
     crew::{Crew, Kit},
     door::{Door, Etcd, Http, Quorate},
     faults::{self, Fault, Hand, Happened, Planned},
     finale,
-    judges::{CONVERGENCE, PROCESSES, PROGRESS},
     measure::{Measure, Second},
     network::{Effect, Place},
     record::Counts,
@@ -243,15 +243,15 @@ async fn supervised(
     let mut verdicts = Vec::new();
     let findings = crew.progress(within).await?;
     let asks = "after the last fault, a write and a read succeed through every node within the time limit";
-    let judges = drawn.judges;
-    if judges.has(PROGRESS) {
+    let checkers = drawn.checkers;
+    if checkers.has(PROGRESS) {
         verdicts.push(Verdict::of_findings(PROGRESS, asks, &findings));
     }
 
     crew.end().await;
     crew.read_all().await?;
     let converged = match is_quorate {
-        _ if !judges.has(CONVERGENCE) => Ok(Duration::ZERO),
+        _ if !checkers.has(CONVERGENCE) => Ok(Duration::ZERO),
         true => finale::converge(&Http::default(), &cluster.direct, KEYSPACE, within).await,
         false => {
             let keys = crew.register_keys();
@@ -263,7 +263,7 @@ async fn supervised(
         true => "all replicas reach the same state, and the data on each disk matches its state hash",
         false => "all nodes reach the same values, as local reads show",
     };
-    if judges.has(CONVERGENCE) {
+    if checkers.has(CONVERGENCE) {
         verdicts.push(Verdict::of_findings(CONVERGENCE, asks, &findings));
     }
     let ended_ms = clock.ms();
@@ -284,7 +284,7 @@ async fn supervised(
     if cluster.nodes.is_empty() {
         let (what, why) = (format!("judge: {PROCESSES}"), "the processes are not known".to_owned());
         drawn.skipped.push(Skipped { what, why, instead: None });
-    } else if judges.has(PROCESSES) {
+    } else if checkers.has(PROCESSES) {
         verdicts.push(Verdict::of_findings(PROCESSES, asks, &problems));
     }
     beside.shutdown().await;
@@ -293,10 +293,10 @@ async fn supervised(
     let operations: u64 = counts.values().map(|counts| counts.invoked).sum();
     let _ = say.send(format!("{:7.1} s  {operations} operations are checked", secs(clock.ms())));
     for case in crew.cases()? {
-        let (judges, budget) = (judges.clone(), wish.budget);
-        let judged =
-            tokio::task::spawn_blocking(move || verdict::judge_history(&case, &judges, budget)).await;
-        verdicts.extend(judged.map_err(|error| ChaosError::start(format!("a checker failed: {error}")))?);
+        let (checkers, budget) = (checkers.clone(), wish.budget);
+        let checked =
+            tokio::task::spawn_blocking(move || verdict::check_case(&case, &checkers, budget)).await;
+        verdicts.extend(checked.map_err(|error| ChaosError::start(format!("a checker failed: {error}")))?);
     }
 
     if verdicts.is_empty() {

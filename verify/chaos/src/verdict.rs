@@ -7,9 +7,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use check::{CheckResult, Checker, Recorded, judge, timeline};
+use check::{CheckResult, Checker, Recorded, check_history, timeline};
 
-use crate::{judges::Judges, record::Recorder};
+use crate::{checkers::Checkers, record::Recorder};
 
 /// A verdict on a history or on the nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +43,7 @@ impl fmt::Display for Word {
 #[derive(Clone, Debug)]
 pub struct Verdict {
     /// Name of the check.
-    pub judge: String,
+    pub checker: String,
     /// Name of the history; empty for checks of the nodes.
     pub of: String,
     /// The question that the check responses, in a line.
@@ -57,10 +57,10 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// Returns the verdict on a run that none of the selected checks can judge.
+    /// Returns the verdict on a run that none of the selected checks can check.
     pub fn of_nobody() -> Verdict {
         Verdict {
-            judge: "judges".to_owned(),
+            checker: "judges".to_owned(),
             of: String::new(),
             asks: "at least one checker of the scenario applies".to_owned(),
             word: Word::Unknown,
@@ -71,10 +71,10 @@ impl Verdict {
     }
 
     /// Returns the verdict of a check of the nodes, which is valid without findings.
-    pub fn of_findings(judge: &str, asks: &str, findings: &[String]) -> Verdict {
+    pub fn of_findings(checker: &str, asks: &str, findings: &[String]) -> Verdict {
         let word = if findings.is_empty() { Word::Valid } else { Word::Invalid };
         Verdict {
-            judge: judge.to_owned(),
+            checker: checker.to_owned(),
             of: String::new(),
             asks: asks.to_owned(),
             word,
@@ -89,7 +89,7 @@ pub fn overall(verdicts: &[Verdict]) -> Word {
     verdicts.iter().map(|verdict| verdict.word).max().unwrap_or(Word::Unknown)
 }
 
-/// A history to be judged.
+/// A history to be checked.
 #[derive(Clone, Debug)]
 pub struct Case {
     /// Name of the history.
@@ -100,11 +100,11 @@ pub struct Case {
     pub also: Vec<Checker>,
 }
 
-/// Judges a history with the selected checkers. Time and memory are proportional to its length, plus search steps
+/// Checks a history with the selected checkers. Time and memory are proportional to its length, plus search steps
 /// within `budget`.
-pub fn judge_history(case: &Case, judges: &Judges, budget: u64) -> Vec<Verdict> {
+pub fn check_case(case: &Case, selection: &Checkers, budget: u64) -> Vec<Verdict> {
     let unknown = |words: String| Verdict {
-        judge: "history".to_owned(),
+        checker: "history".to_owned(),
         of: case.name.clone(),
         asks: "the history can be read, and is not empty".to_owned(),
         word: Word::Unknown,
@@ -115,15 +115,15 @@ pub fn judge_history(case: &Case, judges: &Judges, budget: u64) -> Vec<Verdict> 
         Ok(recorded) => recorded,
         Err(words) => return vec![unknown(words)],
     };
-    let checkers = judges.of(&recorded, &case.also);
+    let checkers = selection.of(&recorded, &case.also);
     if recorded.count() == 0 && !checkers.is_empty() {
         return vec![unknown("it is empty".to_owned())];
     }
-    checkers.iter().map(|checker| judged(case, &recorded, *checker, budget)).collect()
+    checkers.iter().map(|checker| verdict_of(case, &recorded, *checker, budget)).collect()
 }
 
-fn judged(case: &Case, recorded: &Recorded, checker: Checker, budget: u64) -> Verdict {
-    let (word, words, svg) = match judge(recorded, checker, budget) {
+fn verdict_of(case: &Case, recorded: &Recorded, checker: Checker, budget: u64) -> Verdict {
+    let (word, words, svg) = match check_history(recorded, checker, budget) {
         CheckResult::Valid => (Word::Valid, String::new(), None),
         CheckResult::Unknown { reason } => (Word::Unknown, reason, None),
         CheckResult::Invalid(found) => {
@@ -131,8 +131,8 @@ fn judged(case: &Case, recorded: &Recorded, checker: Checker, budget: u64) -> Ve
             (Word::Invalid, format!("{}\n{}", found.anomaly, found.explanation), Some(svg))
         }
     };
-    let (judge, asks) = (checker.name().to_owned(), checker.about().to_owned());
-    Verdict { judge, of: case.name.clone(), asks, word, words, svg }
+    let (checker_name, asks) = (checker.name().to_owned(), checker.about().to_owned());
+    Verdict { checker: checker_name, of: case.name.clone(), asks, word, words, svg }
 }
 
 fn read(path: &Path) -> Result<Recorded, String> {
@@ -140,7 +140,7 @@ fn read(path: &Path) -> Result<Recorded, String> {
     Recorded::parse(BufReader::new(file)).map_err(|error| format!("{}: {error}", path.display()))
 }
 
-/// Completes a history. An incomplete history is not judged.
+/// Completes a history. An incomplete history is not checked.
 pub fn finish(recorder: &Recorder) -> Result<(), String> {
     recorder.finish().map_err(|error| format!("{} could not be written: {error}", recorder.path().display()))
 }
@@ -154,7 +154,7 @@ mod tests {
         let path = dir.path().join("history.jsonl");
         std::fs::write(&path, lines).expect("written");
         let case = Case { name: "registers".into(), path, also: Vec::new() };
-        judge_history(&case, &Judges::default(), 1_000)
+        check_case(&case, &Checkers::default(), 1_000)
     }
 
     #[test]

@@ -7,8 +7,8 @@ use scenario::{Kind, Scenario, Span};
 
 use crate::{
     ChaosError,
+    checkers::Checkers,
     faults::{Fault, Meant, Palette, meant},
-    judges::Judges,
     network::Effect,
     work::Manner,
 };
@@ -116,7 +116,7 @@ pub struct Drawn {
     /// Time in which every node must serve requests after the last fault.
     pub progress_within: Duration,
     /// The selected checkers.
-    pub judges: Judges,
+    pub checkers: Checkers,
     /// Parts of the scenario that are left out.
     pub skipped: Vec<Skipped>,
 }
@@ -161,10 +161,10 @@ pub fn draw(wish: &Wish) -> Result<Drawn, ChaosError> {
     if total > CHAOS_MAX {
         return Err(ChaosError::usage(format!("a run has at most {} hours", CHAOS_MAX.as_secs() / 3600)));
     }
-    let judges = Judges::named(&scenario.checkers.names);
-    let judges = judges.map_err(|words| ChaosError::usage(format!("checkers.names: {words}")))?;
+    let checkers = Checkers::named(&scenario.checkers.names);
+    let checkers = checkers.map_err(|words| ChaosError::usage(format!("checkers.names: {words}")))?;
     let (faults, mut skipped) = faults_of(scenario, nodes)?;
-    if let left_out @ [_, ..] = judges.left_out().as_slice() {
+    if let left_out @ [_, ..] = checkers.left_out().as_slice() {
         let what = format!("judges: {}", left_out.join(", "));
         let why = "the scenario names others under [checkers]".to_owned();
         skipped.push(Skipped { what, why, instead: None });
@@ -197,7 +197,7 @@ pub fn draw(wish: &Wish) -> Result<Drawn, ChaosError> {
         let what = format!("workload: {}", format!("{kind:?}").to_lowercase());
         skipped.push(Skipped { what, why: why.to_owned(), instead: None });
     }
-    // Without a kind of operation there would be nothing to judge.
+    // Without a kind of operation there would be nothing to check.
     let kinds = if kinds.is_empty() { vec![Kind::Registers] } else { kinds };
     skipped.extend(not_of_links(scenario, wish.links));
     let ms = |us: u64| Duration::from_micros(us);
@@ -230,7 +230,7 @@ pub fn draw(wish: &Wish) -> Result<Drawn, ChaosError> {
         },
         network,
         progress_within: scenario.duration.progress_within_s.map_or(PROGRESS_WITHIN, Duration::from_secs),
-        judges,
+        checkers,
         skipped,
     })
 }
@@ -363,13 +363,13 @@ mod tests {
                 let drawn = draw(&wish(scenario, Some(5))).unwrap_or_else(|error| panic!("{name}: {error}"));
                 let done = drawn.palette.faults.len() + drawn.skipped.len();
                 assert!(done >= asked.min(1), "{name}: its faults are neither done nor named");
-                assert!(!drawn.kinds.is_empty(), "{name}: nothing would be judged");
+                assert!(!drawn.kinds.is_empty(), "{name}: nothing would be checked");
             }
         }
     }
 
     #[test]
-    fn what_takes_five_nodes_is_skipped_with_three_and_an_unknown_fault_is_refused() {
+    fn faults_for_five_nodes_are_skipped_with_three_and_an_unknown_fault_is_refused() {
         let scenario = |faults: &str| {
             let text = format!("about = \"a test\"\n[faults]\nkinds = [{faults}]\n");
             scenario::parse("test", &text).expect("it is one")

@@ -131,7 +131,7 @@ fn note<'a>(op: &'a Op, ops: &mut KeyOps<'a>) {
     }
 }
 
-/// Returns a reason if the final reads cannot be judged, because the key may still have changed during them.
+/// Returns a reason if the final reads cannot be checked, because the key may still have changed during them.
 fn premature(key: &str, ops: &KeyOps<'_>) -> Option<String> {
     let first = ops.finals.iter().map(|read| read.op.invoked.position).min()?;
     let late = |change: &&Change<'_>| {
@@ -144,11 +144,11 @@ fn premature(key: &str, ops: &KeyOps<'_>) -> Option<String> {
 
 fn diverged(key: &str, ops: &KeyOps<'_>) -> Option<Divergence> {
     let first = ops.finals.first()?;
-    let told = |read: &&Final<'_>| {
+    let differs = |read: &&Final<'_>| {
         let revisions = (read.revision, ops.finals.iter().find_map(|other| other.revision));
         read.value != first.value || matches!(revisions, (Some(one), Some(other)) if one != other)
     };
-    let other = ops.finals.iter().find(told)?;
+    let other = ops.finals.iter().find(differs)?;
     let apart = |read: &&Final<'_>| {
         read.value != other.value || read.revision.is_some() && read.revision != other.revision
     };

@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use crate::frontier::{Reached, reach};
+use crate::frontier::{SearchResult, reach};
 use crate::history::{Answer, Completion, Op, OpId};
 use crate::limits::Meter;
 use crate::linearizable::{Decision, Violation, decide, name};
@@ -57,7 +57,7 @@ fn last_answer(keys: &[&str], few: &[&Op], prefix: &[Op], budget: u64) -> (OpId,
 fn impossible_prefix(keys: &[&str], ops: &[&Op], budget: u64) -> Vec<Op> {
     let mut ends: Vec<usize> = ops.iter().filter_map(|op| end(op)).collect();
     ends.sort_unstable();
-    if let Reached::Nothing { position } = reach(&prepare(keys, ops), &mut Meter::new(budget)) {
+    if let SearchResult::Nothing { position } = reach(&prepare(keys, ops), &mut Meter::new(budget)) {
         let (mut place, mut further) = (ends.partition_point(|end| *end < position), 1);
         while let Some(end) = ends.get(place) {
             let prefix = cut(ops, *end);

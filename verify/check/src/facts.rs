@@ -44,7 +44,7 @@ impl<'a> Facts<'a> {
         let ops = history.ops();
         let writers = Writers::of(history);
         let shown: Vec<Shown> = ops.iter().map(|op| writers.shown_by(op)).collect();
-        let mut revisions: Vec<Option<u64>> = ops.iter().map(told_of_change).collect();
+        let mut revisions: Vec<Option<u64>> = ops.iter().map(revision_of_change).collect();
         let mut deletes: HashMap<&str, Vec<OpId>> = HashMap::new();
         for op in ops {
             if let (Shown::Version(change), Some((_, Answer::Read { revision, .. }))) =
@@ -123,7 +123,7 @@ impl<'a> Facts<'a> {
 }
 
 /// Returns the revision in the response to a change.
-fn told_of_change(op: &Op) -> Option<u64> {
+fn revision_of_change(op: &Op) -> Option<u64> {
     match op.answer()?.1 {
         Answer::Written { revision } | Answer::Deleted { revision, .. } => *revision,
         Answer::Read { .. } | Answer::ReadMany { .. } => None,
@@ -170,7 +170,7 @@ impl<'a> Writers<'a> {
             return Shown::Nothing;
         }
         match (&op.action, answer) {
-            // Other checkers judge these reads.
+            // Other checkers cover these reads.
             (Action::ReadMany { .. } | Action::Final { .. }, _) => Shown::Nothing,
             (_, Answer::Read { value: None, .. }) => Shown::Absent,
             (Action::Read { key }, Answer::Read { value: Some(value), revision }) => {
@@ -198,9 +198,8 @@ impl<'a> Writers<'a> {
     /// Returns the writer of a value that was seen with a revision, at or before the event `seen`.
     fn wrote(&self, key: &str, value: &str, revision: Option<u64>, seen: usize) -> Shown {
         let writers = self.of.get(&(key, value)).map_or(&[][..], Vec::as_slice);
-        let told =
-            |op: &Op| matches!((told_of_change(op), revision), (Some(told), Some(seen)) if told == seen);
-        if let Some(writer) = writers.iter().find(|op| told(op)) {
+        let has_revision = |op: &Op| matches!((revision_of_change(op), revision), (Some(reported), Some(seen)) if reported == seen);
+        if let Some(writer) = writers.iter().find(|op| has_revision(op)) {
             return if writer.invoked.position < seen {
                 Shown::Version(writer.id)
             } else {
@@ -208,7 +207,8 @@ impl<'a> Writers<'a> {
             };
         }
         let possible = |op: &&&Op| {
-            let refuted = told_of_change(op).zip(revision).is_some_and(|(told, seen)| told != seen);
+            let refuted =
+                revision_of_change(op).zip(revision).is_some_and(|(reported, seen)| reported != seen);
             !refuted || writers.len() == 1
         };
         let possible: Vec<&Op> = writers.iter().filter(possible).copied().collect();

@@ -102,8 +102,8 @@ impl Fields {
         let Terms { session, level, bound_ms, idempotency_key } = op.terms.clone();
         let completion = op.completed.as_ref().filter(|_| completed).map(|(_, completion)| completion);
         let receipt = op.receipt.clone().filter(|_| completed);
-        let told = Fields::of(&op.action, completion);
-        Fields { session, level, bound_ms, idempotency_key, receipt, ..told }
+        let reported = Fields::of(&op.action, completion);
+        Fields { session, level, bound_ms, idempotency_key, receipt, ..reported }
     }
 
     /// Returns the terms of the request.
@@ -114,8 +114,8 @@ impl Fields {
 
     /// Whether the terms in a completion match those of the request. A completion may leave them out.
     pub(crate) fn repeats(&self, asked: &Terms) -> bool {
-        fn same<T: PartialEq>(asked: &Option<T>, told: &Option<T>) -> bool {
-            told.is_none() || asked == told
+        fn same<T: PartialEq>(asked: &Option<T>, reported: &Option<T>) -> bool {
+            reported.is_none() || asked == reported
         }
         same(&asked.session, &self.session)
             && same(&asked.level, &self.level)
@@ -171,8 +171,8 @@ impl Fields {
     pub(crate) fn is(&self, action: &Action, completion: Option<&Completion>) -> bool {
         let Terms { session, level, bound_ms, idempotency_key } = self.terms();
         let receipt = self.receipt.clone().filter(|_| completion.is_some());
-        let told = Fields::of(action, completion);
-        let mut expected = Fields { session, level, bound_ms, idempotency_key, receipt, ..told };
+        let reported = Fields::of(action, completion);
+        let mut expected = Fields { session, level, bound_ms, idempotency_key, receipt, ..reported };
         // A field that is given redundantly or as null counts as given.
         if self.not_equal == Some(true) && matches!(expected.current, Some(Current::Value(_))) {
             expected.not_equal = self.not_equal;

@@ -35,7 +35,7 @@ const NONE: KeyIndex = usize::MAX;
 
 /// Result of a search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reached {
+pub enum SearchResult {
     /// The search reached the end: there is an order.
     End,
     /// There is no order. The search also considers later events, so this response is near the first impossible
@@ -163,7 +163,7 @@ struct Frontier<'a> {
 }
 
 /// Searches within the limits of `meter`.
-pub fn reach(problem: &Problem, meter: &mut Meter) -> Reached {
+pub fn reach(problem: &Problem, meter: &mut Meter) -> SearchResult {
     let mut rank = vec![0; problem.certain.len()];
     for facts in &problem.keys {
         (0..).zip(&facts.by_revision).for_each(|(place, &i)| rank[i] = place);
@@ -183,11 +183,11 @@ pub fn reach(problem: &Problem, meter: &mut Meter) -> Reached {
         free: (0..OPEN_MAX as u32).rev().collect(),
         now: 0,
     };
-    frontier.run(meter).unwrap_or_else(Reached::Limit)
+    frontier.run(meter).unwrap_or_else(SearchResult::Limit)
 }
 
 impl Frontier<'_> {
-    fn run(mut self, meter: &mut Meter) -> Result<Reached, Limit> {
+    fn run(mut self, meter: &mut Meter) -> Result<SearchResult, Limit> {
         let mut ends: Vec<usize> = (0..self.problem.certain.len()).collect();
         ends.sort_by_key(|&i| self.problem.certain[i].until);
         let states = vec![State::INITIAL; self.problem.keys.len()].into();
@@ -197,7 +197,7 @@ impl Frontier<'_> {
         for ending in ends {
             self.now = self.problem.certain[ending].until;
             while self.problem.certain.get(begun).is_some_and(|op| op.from < self.now) {
-                let Some(bit) = self.free.pop() else { return Ok(Reached::Crowded) };
+                let Some(bit) = self.free.pop() else { return Ok(SearchResult::Crowded) };
                 self.open.push((begun, bit));
                 begun += 1;
             }
@@ -207,10 +207,10 @@ impl Frontier<'_> {
             }
             configs = self.carry_past(ending, configs, meter)?;
             if configs.is_empty() {
-                return Ok(Reached::Nothing { position: self.now });
+                return Ok(SearchResult::Nothing { position: self.now });
             }
         }
-        Ok(Reached::End)
+        Ok(SearchResult::End)
     }
 
     /// Continues every configuration until the operation `ending` is ordered, then closes that operation.
@@ -471,7 +471,7 @@ mod tests {
                 let problem = prepare(&["k0", "k1"][..keys.into()], &ops);
                 let there_is_one = matches!(search(&problem, &mut Meter::new(1_000_000)), Found::Order(_));
                 let reached = reach(&problem, &mut Meter::new(1_000_000));
-                prop_assert_eq!(reached == Reached::End, there_is_one, "{:?} {:#?}", reached, ops);
+                prop_assert_eq!(reached == SearchResult::End, there_is_one, "{:?} {:#?}", reached, ops);
             }
         }
     }

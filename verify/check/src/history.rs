@@ -169,7 +169,7 @@ pub struct Op {
     pub terms: Terms,
     /// Time of the request.
     pub invoked: Moment,
-    /// Time and kind of the completion. `None` if the history ended before it; then the operation is judged like
+    /// Time and kind of the completion. `None` if the history ended before it; then the operation is treated like
     /// [`Completion::Unknown`].
     pub completed: Option<(Moment, Completion)>,
     /// Receipt of the response, only with [`Completion::Ok`].

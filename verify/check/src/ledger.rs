@@ -52,7 +52,7 @@ pub trait Form: Clone + fmt::Debug + PartialEq + Eq + Serialize + DeserializeOwn
     /// A description of the error.
     fn check(&self, kind: Kind) -> Result<(), &'static str>;
 
-    /// Whether the form states the rules by which the history is judged. Only the first event can do that.
+    /// Whether the form states the rules by which the history is checked. Only the first event can do that.
     fn is_terms(&self) -> bool;
 
     /// Describes the request for people.
@@ -73,7 +73,7 @@ pub struct Entry<F> {
     pub form: F,
     /// Time of the request or record.
     pub invoked: Moment,
-    /// Time and kind of the end. `None` if the history ended before it; then the operation is judged like
+    /// Time and kind of the end. `None` if the history ended before it; then the operation is treated like
     /// [`End::Unknown`].
     pub completed: Option<(Moment, End)>,
     /// Whether the entry is a record.

@@ -6,6 +6,7 @@
 //! was found. [`Verdict::Unknown`] means that the search was given up; it does not count as a pass.
 
 pub mod causal;
+mod checkers;
 pub mod converged;
 pub mod delivery;
 pub mod effects;
@@ -15,7 +16,6 @@ mod fields;
 mod frontier;
 pub mod history;
 pub mod json_lines;
-mod judge;
 pub mod ledger;
 mod limits;
 pub mod linearizable;
@@ -48,17 +48,17 @@ extern crate self as check;
 mod runs;
 
 pub use causal::{Agreement, CausalVerdict, CausalViolation, check_causal};
+pub use checkers::{CheckResult, Checker, Counterexample, check_history, check_history_with};
 pub use converged::{ConvergedVerdict, Divergence, check_converged};
 pub use delivery::{DeliveryHistory, LogForm, Semantics, StreamRule, check_delivery, check_stream};
 pub use effects::{EffectForm, EffectHistory, check_effects};
 pub use history::{Action, Answer, Completion, History, Op, OpId};
 pub use json_lines::ParseError;
-pub use judge::{CheckResult, Checker, Counterexample, judge, judge_with};
 pub use ledger::{Kind, Ledger};
 pub use limits::MEMORY_BYTES_MAX;
 pub use linearizable::{BUDGET_DEFAULT, Verdict, Violation, check_linearizable, check_linearizable_map};
 pub use locks::{LockForm, LockHistory, check_fencing, check_locks};
-pub use on_terms::{CLOCK_SLACK_MS, judge as judge_on_terms};
+pub use on_terms::{CLOCK_SLACK_MS, check as check_on_terms};
 pub use receipt::Receipt;
 pub use receipts::{Claim, ReceiptVerdict, ReceiptViolation, check_receipts};
 pub use recorded::{Described, Ending, Recorded};

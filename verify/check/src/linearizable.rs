@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::explain::explain;
-use crate::frontier::{Reached, reach};
+use crate::frontier::{SearchResult, reach};
 use crate::history::{History, Op, OpId};
 use crate::limits::{Limit, MEMORY_BYTES_MAX, Meter};
 use crate::prepare::prepare;
@@ -186,11 +186,11 @@ pub(crate) fn decide_counting(problem: &Problem, budget: u64) -> (Decision, u64)
     let reached = reach(problem, &mut meter);
     steps += half - meter.steps_left();
     let limit = match reached {
-        Reached::End => return (Decision::Valid(None), steps),
-        Reached::Nothing { .. } => return (Decision::Invalid, steps),
-        Reached::Limit(Limit::Time) => return (Decision::GivenUp(Limit::Time), steps),
-        Reached::Limit(Limit::Memory) => Limit::Memory,
-        Reached::Crowded => limit,
+        SearchResult::End => return (Decision::Valid(None), steps),
+        SearchResult::Nothing { .. } => return (Decision::Invalid, steps),
+        SearchResult::Limit(Limit::Time) => return (Decision::GivenUp(Limit::Time), steps),
+        SearchResult::Limit(Limit::Memory) => Limit::Memory,
+        SearchResult::Crowded => limit,
     };
     let mut meter = Meter::new(half);
     let last = search(problem, &mut meter);

@@ -25,7 +25,7 @@ fn main() -> ExitCode {
         Err(error) => Err(error.to_string()),
     };
     match history {
-        Ok(history) => judge(&history),
+        Ok(history) => check_and_print(&history),
         Err(reason) => {
             eprintln!("{path}: {reason}");
             ExitCode::from(UNUSABLE)
@@ -33,7 +33,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn judge(history: &History) -> ExitCode {
+fn check_and_print(history: &History) -> ExitCode {
     let verdict = check_linearizable(history, BUDGET_DEFAULT);
     if !matches!(verdict, Verdict::Invalid(_))
         && let Err(violation) = check_revisions(history)

@@ -1,8 +1,8 @@
 //! Adapters that run the checkers of sessions, causes, ages and receipts through the common interface.
 
 use crate::causal::{Agreement, CausalVerdict, check_causal};
+use crate::checkers::{CheckResult, Checker, Counterexample};
 use crate::history::{History, OpId};
-use crate::judge::{CheckResult, Checker, Counterexample};
 use crate::receipts::{ReceiptVerdict, check_receipts};
 use crate::sessions::{SessionVerdict, check_sessions};
 use crate::staleness::{Ages, StalenessVerdict, check_staleness};
@@ -11,7 +11,7 @@ use crate::terms::Terms;
 /// Default tolerance for the ages of responses in milliseconds, for clocks that differ.
 pub const CLOCK_SLACK_MS: u64 = 0;
 
-/// Whether a history contains sessions, weaker reads or receipts, which only these checkers judge.
+/// Whether a history contains sessions, weaker reads or receipts, which only these checkers cover.
 pub fn are_in(history: &History) -> bool {
     history.ops().iter().any(|op| op.receipt.is_some() || op.terms != Terms::default())
 }
@@ -20,7 +20,7 @@ pub fn are_in(history: &History) -> bool {
 ///
 /// # Panics
 /// If the checker is another one.
-pub fn judge(history: &History, checker: Checker, budget: u64, slack_ms: u64) -> CheckResult {
+pub fn check(history: &History, checker: Checker, budget: u64, slack_ms: u64) -> CheckResult {
     let causal = |agreement| match check_causal(history, agreement) {
         CausalVerdict::Valid => CheckResult::Valid,
         CausalVerdict::Unknown { reason } => CheckResult::Unknown { reason },
@@ -40,7 +40,7 @@ pub fn judge(history: &History, checker: Checker, budget: u64, slack_ms: u64) ->
                 invalid(found.guarantee.to_string(), found.explanation, found.shown, vec![found.culprit])
             }
         },
-        Checker::Bounded => match check_staleness(history, Ages::AskedAndTold, slack_ms, budget) {
+        Checker::Bounded => match check_staleness(history, Ages::RequestedAndReported, slack_ms, budget) {
             StalenessVerdict::Valid => CheckResult::Valid,
             StalenessVerdict::Unknown { reason } => CheckResult::Unknown { reason },
             StalenessVerdict::Invalid(found) => {

@@ -143,8 +143,8 @@ fn interpret(op: &Op, keys: &[&str], values: &[Values<'_>]) -> Option<Meaning> {
         op.completed.as_ref().map_or(unknown, |(moment, completion)| (moment.position, completion));
     let find = |key: &str| keys.iter().position(|of| *of == key);
     let key = match (&op.action, completion) {
-        (Action::ReadMany { keys: read }, Completion::Ok(Answer::ReadMany { values: told })) => {
-            let parts = read.iter().zip(told).filter_map(|(read, value)| {
+        (Action::ReadMany { keys: read }, Completion::Ok(Answer::ReadMany { values: reported })) => {
+            let parts = read.iter().zip(reported).filter_map(|(read, value)| {
                 let key = find(read)?;
                 Some((key, Step::Read { value: values[key].named(value.as_deref()), revision: None }))
             });
@@ -157,7 +157,7 @@ fn interpret(op: &Op, keys: &[&str], values: &[Values<'_>]) -> Option<Meaning> {
     let certain = |step| Some(Meaning::Certain(vec![(key, step)], until));
     let written = |value: &str, step: &dyn Fn(ValueId, Option<u64>) -> Step| {
         let (value, facts) = values.written(value);
-        let revision = told(completion).or(facts.revision.filter(|_| facts.is_sure()));
+        let revision = reported_revision(completion).or(facts.revision.filter(|_| facts.is_sure()));
         match completion {
             Completion::Unknown if facts.is_sure() => {
                 Some(Meaning::Certain(vec![(key, step(value, revision))], facts.seen_until))
@@ -200,7 +200,7 @@ fn interpret(op: &Op, keys: &[&str], values: &[Values<'_>]) -> Option<Meaning> {
     }
 }
 
-fn told(completion: &Completion) -> Option<u64> {
+fn reported_revision(completion: &Completion) -> Option<u64> {
     match completion {
         Completion::Ok(Answer::Written { revision }) => *revision,
         _ => None,

@@ -5,8 +5,8 @@
 
 use std::{borrow::Cow, collections::BTreeMap};
 
+use crate::checkers::{CheckResult, Counterexample};
 use crate::history::{Action, Answer, Completion, History, Op};
-use crate::judge::{CheckResult, Counterexample};
 use crate::terms::Level;
 
 /// Whether the receipt marks the response as provisional.

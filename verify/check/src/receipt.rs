@@ -105,7 +105,7 @@ pub struct Receipt {
     /// The delivered level.
     #[serde(default, skip_serializing_if = "Option::is_none", serialize_with = "as_guarantee")]
     pub delivered: Option<Level>,
-    /// The session token, in the store's own format. It is not judged.
+    /// The session token, in the store's own format. It is not checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<String>,
     /// Timestamp, which is greater than those of all earlier responses in the session.
@@ -141,16 +141,16 @@ pub struct Receipt {
     /// Number of parts with states of their own, if the response was combined from several.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shards: Option<u64>,
-    /// Number of concurrent values of the key, in keyspaces that keep them. It is not judged.
+    /// Number of concurrent values of the key, in keyspaces that keep them. It is not checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub siblings: Option<u64>,
     /// Present if the read was answered with a lease.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub read_lease: Option<ReadLease>,
-    /// Number of the session's provisional writes that have no outcome yet. It is not judged.
+    /// Number of the session's provisional writes that have no outcome yet. It is not checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pending: Option<u64>,
-    /// Advice on how the client could send fewer requests. It is not judged.
+    /// Advice on how the client could send fewer requests. It is not checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
 }

@@ -98,13 +98,13 @@ pub enum SessionVerdict {
 /// Checks the sessions of a history.
 pub fn check_sessions(history: &History) -> SessionVerdict {
     let facts = Facts::of(history);
-    let mut judge = Judge { views: Views::of(&facts), facts, steps: 0 };
-    match judge.find() {
+    let mut checker = SessionChecker { views: Views::of(&facts), facts, steps: 0 };
+    match checker.find() {
         Some(violation) => SessionVerdict::Invalid(violation),
-        None if judge.steps > STEPS_MAX => SessionVerdict::Unknown {
+        None if checker.steps > STEPS_MAX => SessionVerdict::Unknown {
             reason: format!("there is more than {STEPS_MAX} times something of another session to be seen"),
         },
-        None => match judge.facts.ambiguous() {
+        None => match checker.facts.ambiguous() {
             Some(reason) => SessionVerdict::Unknown { reason },
             None => SessionVerdict::Valid,
         },
@@ -266,13 +266,13 @@ struct Older {
     reason: String,
 }
 
-struct Judge<'a> {
+struct SessionChecker<'a> {
     facts: Facts<'a>,
     views: Views<'a>,
     steps: u64,
 }
 
-impl<'a> Judge<'a> {
+impl<'a> SessionChecker<'a> {
     fn find(&mut self) -> Option<SessionViolation> {
         for index in 0..self.views.answers.len() {
             let op = self.facts.op(self.views.answers[index].1);

@@ -68,7 +68,7 @@ enum Seen<'a> {
 
 impl Seen<'_> {
     fn is_of(&self, op: &Op) -> bool {
-        let told = match &op.completed {
+        let reported = match &op.completed {
             Some((_, Completion::Ok(Answer::Written { revision } | Answer::Deleted { revision, .. }))) => {
                 *revision
             }
@@ -76,7 +76,7 @@ impl Seen<'_> {
         };
         match self {
             Seen::Value(value) => op.action.value() == Some(value),
-            Seen::Revision(revision) => told == Some(*revision),
+            Seen::Revision(revision) => reported == Some(*revision),
         }
     }
 }
@@ -165,9 +165,9 @@ fn named(op: &Op) -> Vec<(&str, Seen<'_>)> {
         (Action::Read { .. }, Some(Completion::Ok(Answer::Read { value: Some(value), .. }))) => {
             seen.push((key, Seen::Value(value)));
         }
-        (Action::ReadMany { keys }, Some(Completion::Ok(Answer::ReadMany { values: told }))) => {
+        (Action::ReadMany { keys }, Some(Completion::Ok(Answer::ReadMany { values: reported }))) => {
             let present =
-                keys.iter().zip(told).filter_map(|(key, value)| Some((key.as_str(), value.as_deref()?)));
+                keys.iter().zip(reported).filter_map(|(key, value)| Some((key.as_str(), value.as_deref()?)));
             seen.extend(present.map(|(key, value)| (key, Seen::Value(value))));
         }
         (Action::CasValue { .. }, Some(Completion::Differs { current: Some(Some(current)) })) => {

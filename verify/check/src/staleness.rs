@@ -19,9 +19,9 @@ use crate::terms::Terms;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ages {
     /// The smaller one of the requested age and the age in the receipt.
-    AskedAndTold,
+    RequestedAndReported,
     /// The age in the receipt.
-    Told,
+    Reported,
 }
 
 /// A read that is too old.
@@ -54,13 +54,13 @@ pub enum StalenessVerdict {
 fn age_ms(op: &Op, ages: Ages) -> Option<u64> {
     let (Action::Read { .. }, Some(_)) = (&op.action, op.answer()) else { return None };
     let receipt = op.receipt.as_ref();
-    let told = receipt.and_then(|receipt| receipt.staleness_ms);
+    let reported = receipt.and_then(|receipt| receipt.staleness_ms);
     // A node that reports a degradation need not keep the requested bound.
     let excused = receipt.is_some_and(|receipt| {
         receipt.is_degraded() && receipt.delivered.is_none_or(|delivered| delivered > op.level())
     });
-    let asked = op.terms.bound_ms.filter(|_| ages == Ages::AskedAndTold && !excused);
-    told.into_iter().chain(asked).min()
+    let asked = op.terms.bound_ms.filter(|_| ages == Ages::RequestedAndReported && !excused);
+    reported.into_iter().chain(asked).min()
 }
 
 /// Checks the ages of reads. `slack_ms` is the tolerance for clocks, and `budget` the number of steps for each key
@@ -225,11 +225,11 @@ fn explain(facts: &Facts<'_>, found: &Found, read: &Op, ages: Ages) -> Staleness
     let ended_us = newer.answer().map_or(0, |(end, _)| end.time_us);
     let allowed =
         match (ages, read.terms.bound_ms, read.receipt.as_ref().and_then(|receipt| receipt.staleness_ms)) {
-            (Ages::AskedAndTold, Some(bound_ms), Some(told_ms)) if bound_ms <= told_ms => {
+            (Ages::RequestedAndReported, Some(bound_ms), Some(reported_ms)) if bound_ms <= reported_ms => {
                 format!("{bound_ms} ms were requested")
             }
-            (Ages::AskedAndTold, Some(bound_ms), None) => format!("{bound_ms} ms were requested"),
-            (_, _, told_ms) => format!("its receipt says {} ms", told_ms.unwrap_or(0)),
+            (Ages::RequestedAndReported, Some(bound_ms), None) => format!("{bound_ms} ms were requested"),
+            (_, _, reported_ms) => format!("its receipt says {} ms", reported_ms.unwrap_or(0)),
         };
     let mut text =
         "stale-read: a read shows a value that had been overwritten for longer than allowed.".to_owned();
@@ -268,7 +268,7 @@ fn moved<'a>(facts: &Facts<'a>, reads: &[(&'a Op, u64)]) -> History {
         let process = op.id.0 as u64;
         let noted = if ends {
             let (_, completion) = op.completed.clone().expect("it ended");
-            history.complete_with(process, time_us, told(op, completion), None)
+            history.complete_with(process, time_us, moved_completion(op, completion), None)
         } else {
             history.invoke_with(process, time_us, op.action.clone(), Terms::default())
         };
@@ -279,7 +279,7 @@ fn moved<'a>(facts: &Facts<'a>, reads: &[(&'a Op, u64)]) -> History {
 
 /// Returns the completion for the moved history. The completion of an unacknowledged change contains no
 /// information.
-fn told(op: &Op, completion: Completion) -> Completion {
+fn moved_completion(op: &Op, completion: Completion) -> Completion {
     match completion {
         Completion::Ok(Answer::Read { .. }) => completion,
         Completion::Ok(_) if op.is_owed_strong() && !op.is_repetition() => completion,

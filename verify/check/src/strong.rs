@@ -59,8 +59,8 @@ pub fn strong_part(history: &History, is_strong: impl Fn(&Op) -> bool) -> Cow<'_
 /// and the first response. The first attempt gets that response, and the others have no effect. If a single attempt
 /// was answered as a repetition, a node had forwarded it twice.
 fn with_tries_joined(history: &History) -> Cow<'_, History> {
-    let is_told_again = |op: &Op| op.is_repetition() && op.terms.idempotency_key.is_some();
-    if !history.ops().iter().any(is_told_again) {
+    let is_deduplicated = |op: &Op| op.is_repetition() && op.terms.idempotency_key.is_some();
+    if !history.ops().iter().any(is_deduplicated) {
         return Cow::Borrowed(history);
     }
     let mut joined = history.clone();

@@ -88,12 +88,12 @@ impl Op {
 
     /// Whether the response must have at least a given level, with the exceptions of [`Op::is_owed_strong`].
     pub(crate) fn owes(&self, level: Level) -> bool {
-        let told = self.receipt.as_ref().and_then(|receipt| receipt.delivered);
+        let reported = self.receipt.as_ref().and_then(|receipt| receipt.delivered);
         if !matches!(self.action, Action::Read { .. }) {
-            return told.unwrap_or_default() <= level;
+            return reported.unwrap_or_default() <= level;
         }
         let degraded = self.receipt.as_ref().is_some_and(Receipt::is_degraded);
-        self.level() <= level && (!degraded || told.is_none_or(|told| told <= level))
+        self.level() <= level && (!degraded || reported.is_none_or(|reported| reported <= level))
     }
 
     /// Whether the response says that the operation repeated an earlier one, and thus had no effect of its own.

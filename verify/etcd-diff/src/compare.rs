@@ -36,7 +36,7 @@ pub async fn run(
             return Ok(Some(Difference { at, first: one, second: other }));
         }
     }
-    let (one, other) = tokio::join!(first.told_at_last(), second.told_at_last());
+    let (one, other) = tokio::join!(first.final_events(), second.final_events());
     Ok((one != other).then_some(Difference { at: operations.len(), first: one, second: other }))
 }
 

@@ -60,7 +60,7 @@ impl Generator {
             }
             90 => Operation::Leases,
             91..96 => Operation::Watch(self.watch()),
-            96..98 => Operation::Told(self.rng.i64(1..=WATCHES)),
+            96..98 => Operation::Events(self.rng.i64(1..=WATCHES)),
             _ => Operation::Cancel(self.rng.i64(1..=WATCHES)),
         }
     }

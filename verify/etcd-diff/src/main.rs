@@ -74,8 +74,8 @@ struct Args {
     #[arg(long)]
     as_found: bool,
     /// Continue with the next seed after a difference
-    #[arg(long)]
-    go_on: bool,
+    #[arg(long = "go-on")]
+    keep_going: bool,
 }
 
 #[tokio::main]
@@ -108,7 +108,7 @@ async fn compare_seeds(args: &Args) -> Result<u64, Status> {
             narrow(&mut first, &mut second, operations, difference).await?
         };
         tell(seed, &operations, &difference);
-        if !args.go_on {
+        if !args.keep_going {
             break;
         }
     }

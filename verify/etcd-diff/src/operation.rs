@@ -46,7 +46,7 @@ pub enum Operation {
     /// Begin a watch with a given ID and let it catch up.
     Watch(pb::WatchCreateRequest),
     /// Let a watch catch up, then compare its events.
-    Told(i64),
+    Events(i64),
     /// Let a watch catch up, compare its events, then end it.
     Cancel(i64),
     /// Check whether a watch begins, on a stream of its own.

@@ -100,7 +100,7 @@ impl Side {
         let answer = match operation {
             Operation::As(who, operation) => {
                 self.caller.show(self.users.token(*who));
-                let answer = self.answer(&self.judged_alike(operation)).await;
+                let answer = self.answer(&self.comparable(operation)).await;
                 self.caller.show(None);
                 answer
             }
@@ -113,7 +113,7 @@ impl Side {
 
     /// Makes a range read linearizable if there are several members. They learn of permissions one after another,
     /// so the response must not depend on the knowledge of a single member.
-    fn judged_alike(&self, operation: &Operation) -> Operation {
+    fn comparable(&self, operation: &Operation) -> Operation {
         match operation {
             Operation::Range(range) if self.members.len() > 1 => {
                 Operation::Range(pb::RangeRequest { serializable: false, ..range.clone() })
@@ -171,7 +171,7 @@ impl Side {
             }
             Operation::Compact(mut compact) => {
                 for id in self.watching().ids() {
-                    self.told(id).await?;
+                    self.events_of(id).await?;
                 }
                 compact.revision = shift(compact.revision);
                 let compacted = self.kv().compact(compact).await;
@@ -190,8 +190,8 @@ impl Side {
                 }
                 self.wait_for_all(0).await?;
                 self.watching().create(watch).await?;
-                let told = self.told(id).await?;
-                Ok(words(&(told, self.watching().refused())))
+                let response = self.events_of(id).await?;
+                Ok(words(&(response, self.watching().refused())))
             }
             Operation::WatchAlone(watch) => {
                 let asking = RequestUnion::CreateRequest(watch);
@@ -207,11 +207,11 @@ impl Side {
             Operation::Users(call) => {
                 let switched_on = call == users::Call::Enable;
                 let transport = self.transport();
-                let told = self.users.ask(transport, call, base).await?;
+                let response = self.users.ask(transport, call, base).await?;
                 if switched_on {
                     self.wait_for_checks().await?;
                 }
-                Ok(told)
+                Ok(response)
             }
             Operation::Queue(call) => {
                 let patient = self.through(&self.members[self.at].patient);
@@ -225,11 +225,11 @@ impl Side {
                     self.members.iter().map(|member| self.through(&member.channel)).collect();
                 members::ask(&members, self.at, call, base).await
             }
-            Operation::Told(id) => self.told(id).await.map(|told| words(&told)),
+            Operation::Events(id) => self.events_of(id).await.map(|response| words(&response)),
             Operation::Cancel(id) => {
-                self.told(id).await?;
+                self.events_of(id).await?;
                 self.watching().cancel(id).await?;
-                self.told(id).await.map(|told| words(&told))
+                self.events_of(id).await.map(|response| words(&response))
             }
             operation => self.lease_operation(operation).await,
         }
@@ -281,18 +281,18 @@ impl Side {
     }
 
     /// Returns the events of all remaining watches at the end of a run.
-    pub async fn told_at_last(&mut self) -> String {
+    pub async fn final_events(&mut self) -> String {
         let mut all = Vec::new();
         for id in self.watching().ids() {
-            match self.told(id).await {
-                Ok(told) => all.push(format!("watch {id}: {told:?}")),
+            match self.events_of(id).await {
+                Ok(response) => all.push(format!("watch {id}: {response:?}")),
                 Err(status) => all.push(format!("watch {id}: {}", status.message())),
             }
         }
         all.join("\n")
     }
 
-    async fn told(&mut self, id: i64) -> Result<Vec<String>, Status> {
+    async fn events_of(&mut self, id: i64) -> Result<Vec<String>, Status> {
         let mut kv = self.kv();
         self.watching().catch_up(&mut kv, id).await
     }

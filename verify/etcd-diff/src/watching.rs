@@ -45,12 +45,12 @@ pub struct Watching {
 
 #[derive(Default)]
 struct Shared {
-    told: Mutex<Told>,
+    received: Mutex<Received>,
     more: Notify,
 }
 
 #[derive(Default)]
-struct Told {
+struct Received {
     /// Formatted events of each watch.
     lines: BTreeMap<i64, Vec<String>>,
     /// The newest event of each watch: key, revision, and whether it is a deletion.
@@ -84,10 +84,10 @@ impl Watching {
 
     /// Requests a watch and waits for the response.
     pub async fn create(&mut self, request: pb::WatchCreateRequest) -> Result<(), Status> {
-        let before = self.shared.told.lock().expect("not poisoned").created;
+        let before = self.shared.received.lock().expect("not poisoned").created;
         let refused = self.refused().len();
         self.send(RequestUnion::CreateRequest(request.clone())).await?;
-        self.until(|told| told.created > before).await?;
+        self.until(|received| received.created > before).await?;
         if self.refused().len() == refused {
             self.live.insert(request.watch_id, request);
         }
@@ -100,8 +100,8 @@ impl Watching {
             return Ok(());
         }
         self.send(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: id })).await?;
-        self.until(|told| told.ended.contains(&id)).await?;
-        self.shared.told.lock().expect("not poisoned").ended.retain(|ended| *ended != id);
+        self.until(|received| received.ended.contains(&id)).await?;
+        self.shared.received.lock().expect("not poisoned").ended.retain(|ended| *ended != id);
         Ok(())
     }
 
@@ -128,21 +128,24 @@ impl Watching {
                 if watch.filters.contains(&NO_DELETE) { (key, put, false) } else { (key, delete, true) };
             let nothing = watch.filters.contains(&NO_PUT) && watch.filters.contains(&NO_DELETE);
             if !nothing && watch.start_revision <= last.1 {
-                self.until(|told| told.ended.contains(&id) || told.newest.get(&id) == Some(&last)).await?;
+                self.until(|received| {
+                    received.ended.contains(&id) || received.newest.get(&id) == Some(&last)
+                })
+                .await?;
             }
         }
-        let mut told = self.shared.told.lock().expect("not poisoned");
-        if told.ended.contains(&id) {
-            told.ended.retain(|ended| *ended != id);
+        let mut received = self.shared.received.lock().expect("not poisoned");
+        if received.ended.contains(&id) {
+            received.ended.retain(|ended| *ended != id);
             self.live.remove(&id);
             self.spent.insert(id);
         }
-        Ok(told.lines.get(&id).cloned().unwrap_or_default())
+        Ok(received.lines.get(&id).cloned().unwrap_or_default())
     }
 
     /// Returns the responses to requests for watches that got no ID.
     pub fn refused(&self) -> Vec<String> {
-        self.shared.told.lock().expect("not poisoned").lines.get(&-1).cloned().unwrap_or_default()
+        self.shared.received.lock().expect("not poisoned").lines.get(&-1).cloned().unwrap_or_default()
     }
 
     async fn send(&self, request: RequestUnion) -> Result<(), Status> {
@@ -150,16 +153,16 @@ impl Watching {
         sent.map_err(|_| Status::unavailable("the watch stream is closed"))
     }
 
-    async fn until(&self, reached: impl Fn(&Told) -> bool) -> Result<(), Status> {
+    async fn until(&self, reached: impl Fn(&Received) -> bool) -> Result<(), Status> {
         let waiting = async {
             loop {
                 let more = self.shared.more.notified();
                 {
-                    let told = self.shared.told.lock().expect("not poisoned");
-                    if reached(&told) {
+                    let received = self.shared.received.lock().expect("not poisoned");
+                    if reached(&received) {
                         return Ok(());
                     }
-                    if let Some(reason) = &told.over {
+                    if let Some(reason) = &received.over {
                         return Err(Status::unavailable(reason.clone()));
                     }
                 }
@@ -167,8 +170,8 @@ impl Watching {
             }
         };
         timeout(PATIENCE, waiting).await.unwrap_or_else(|_| {
-            let told = self.shared.told.lock().expect("not poisoned");
-            let newest = &told.newest;
+            let received = self.shared.received.lock().expect("not poisoned");
+            let newest = &received.newest;
             Err(Status::deadline_exceeded(format!(
                 "a watch was not told in 10 s; newest of each: {newest:?}"
             )))
@@ -187,7 +190,7 @@ impl Shared {
         loop {
             match answers.message().await {
                 Ok(Some(answer)) => {
-                    self.told.lock().expect("not poisoned").add(answer, base);
+                    self.received.lock().expect("not poisoned").add(answer, base);
                     self.more.notify_one();
                 }
                 Ok(None) => return self.over(&Status::unavailable("the watch stream has ended")),
@@ -198,12 +201,12 @@ impl Shared {
 
     fn over(&self, status: &Status) {
         let reason = format!("{:?}: {}", status.code(), status.message());
-        self.told.lock().expect("not poisoned").over = Some(reason);
+        self.received.lock().expect("not poisoned").over = Some(reason);
         self.more.notify_one();
     }
 }
 
-impl Told {
+impl Received {
     fn add(&mut self, mut answer: pb::WatchResponse, base: i64) {
         let id = answer.watch_id;
         let lines = self.lines.entry(id).or_default();

@@ -30,7 +30,7 @@ pub struct Scenario {
     /// Length of the run.
     #[serde(default)]
     pub duration: Duration,
-    /// Checkers that judge the run.
+    /// Checkers of the run.
     #[serde(default)]
     pub checkers: Checkers,
 }
@@ -223,7 +223,7 @@ pub struct Duration {
     pub progress_within_s: Option<u64>,
 }
 
-/// Checkers that judge the run.
+/// Checkers of the run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Checkers {

@@ -72,7 +72,7 @@ fn everything_but_the_sentence_may_be_left_out() {
 
 /// Pairs of a bad text and a part of the expected message.
 #[test]
-fn what_is_wrong_is_said_with_what_there_is() {
+fn errors_name_the_mistake_and_the_valid_choices() {
     let refused = [
         ("", "missing field `about`"),
         ("about = \"\"", "about must be one line"),
@@ -116,10 +116,10 @@ fn what_is_wrong_is_said_with_what_there_is() {
 
 /// One message lists all values that are out of bounds.
 #[test]
-fn all_findings_are_told() {
+fn all_findings_are_reported() {
     let text = "about = \"x\"\n[cluster]\nnodes = [0]\n[faults]\ntogether = 0";
-    let told = parse("bad", text).expect_err("it is out of bounds").to_string();
-    assert!(told.contains("cluster.nodes") && told.contains("faults.together"), "{told}");
+    let message = parse("bad", text).expect_err("it is out of bounds").to_string();
+    assert!(message.contains("cluster.nodes") && message.contains("faults.together"), "{message}");
 }
 
 struct Folder(PathBuf);
@@ -145,8 +145,8 @@ impl Drop for Folder {
 #[test]
 fn folders_are_read_in_order_of_names() {
     let folder = Folder::new("order");
-    let told = load_folder(&folder.0).expect_err("it is empty").to_string();
-    assert!(told.contains("holds no file that ends in .toml"), "{told}");
+    let message = load_folder(&folder.0).expect_err("it is empty").to_string();
+    assert!(message.contains("holds no file that ends in .toml"), "{message}");
     folder.write("b.toml", "about = \"Second\"");
     folder.write("a.toml", "about = \"First\"");
     folder.write("notes.md", "no scenario");

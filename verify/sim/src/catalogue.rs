@@ -219,15 +219,15 @@ pub fn find(bug: Planted, seeds: Range<u64>, left_out: LeftOut) -> Result<Option
     Ok(first(seeds, &|seed| {
         let found = |invariant, message| Some(Found { seed, invariant, message });
         if looks == Search::Experiments {
-            let told = lab::confirm(&lab::any(seed), &options).err()?;
-            return found("predictions", told);
+            let error_text = lab::confirm(&lab::any(seed), &options).err()?;
+            return found("predictions", error_text);
         }
         let outcome = run_seed(seed, &options);
         match outcome.verdict {
             _ if matches!(looks, Search::Twice(_)) => {
                 let differs = run_seed(seed, &options).trace_hash != outcome.trace_hash;
-                let judged = differs && !options.left_out.holds("two_runs_are_equal");
-                judged.then(|| found("two_runs_are_equal", "two runs had different traces".into()))?
+                let is_broken = differs && !options.left_out.holds("two_runs_are_equal");
+                is_broken.then(|| found("two_runs_are_equal", "two runs had different traces".into()))?
             }
             Verdict::Failed(failure) if failure.promise == promise => {
                 found(failure.invariant, failure.message)

@@ -65,7 +65,7 @@ fn idle_clients_do_nothing_of_the_kind() {
 
 /// A world stops at the first trace line that contains a given text.
 #[test]
-fn a_world_stops_where_it_is_told_to() {
+fn a_world_stops_at_the_requested_point() {
     let until = Some(Until::Line("RequestVote".into()));
     let outcome = run_seed(7, &Options { until, ..options(1_000) });
     assert_eq!(outcome.verdict, Verdict::Stopped);

@@ -33,7 +33,7 @@ const FOUND: &[(&str, u64, &str)] = &[
 ];
 
 #[test]
-fn what_was_found_does_not_come_back() {
+fn bugs_found_earlier_do_not_come_back() {
     for &(name, seed, wrong) in FOUND {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("scenarios/fast/{name}.toml"));
         let scenario = Constraints::load(&file).unwrap_or_else(|error| panic!("{error}"));

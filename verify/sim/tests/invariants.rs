@@ -49,7 +49,7 @@ fn names_and_families_are_left_out() {
     left_out.leave_out("family:sessions").expect("there is one");
     assert!(left_out.holds("linearizable") && left_out.holds("hlc_follows_causality"));
     assert!(!left_out.holds("monotonic"));
-    assert!(left_out.leave_out("taste").is_err_and(|told| told.contains("linearizable")));
+    assert!(left_out.leave_out("taste").is_err_and(|message| message.contains("linearizable")));
     let only = LeftOut::all_but(&["family:receipts".into()]).expect("there is one");
     assert!(only.holds("linearizable") && !only.holds("receipt_is_true"));
 }

@@ -18,7 +18,7 @@ fn confirm_all(what: Draw, seeds: u64) -> Confirmed {
     for seed in 0..seeds {
         for nodes in [3, 5] {
             let counts = confirm(&draw(seed, nodes, what), &Options::default());
-            for (kind, count) in counts.unwrap_or_else(|told| panic!("{told}")) {
+            for (kind, count) in counts.unwrap_or_else(|message| panic!("{message}")) {
                 *confirmed.entry(kind).or_default() += count;
             }
         }
@@ -82,7 +82,7 @@ fn everything_at_once() {
 #[test]
 fn any_size() {
     for seed in 0..10 {
-        confirm(&any(seed), &Options::default()).unwrap_or_else(|told| panic!("{told}"));
+        confirm(&any(seed), &Options::default()).unwrap_or_else(|message| panic!("{message}"));
     }
 }
 
@@ -101,20 +101,20 @@ fn may_lose(plan: &Plan, ack: Ack) -> bool {
 }
 
 fn write(lab: &mut Lab, node: NodeId, key: &str, ack: Ack) {
-    let told = lab.call(node, Op::Command(put(key)), acknowledged(ack)).expect("no invariant breaks");
-    told.result.expect("it is acknowledged");
+    let response = lab.call(node, Op::Command(put(key)), acknowledged(ack)).expect("no invariant breaks");
+    response.result.expect("it is acknowledged");
 }
 
 fn is_there(lab: &mut Lab, node: NodeId, key: &str) -> bool {
     let strong = read(Read::Strong, SessionToken::default());
-    let told = lab.call(node, get(key), strong).expect("no invariant breaks");
-    told.found().expect("it is served")
+    let response = lab.call(node, get(key), strong).expect("no invariant breaks");
+    response.found().expect("it is served")
 }
 
 /// A leader that is cut off acknowledges early writes alone for as long as predicted. These writes are lost and
 /// listed, and no others.
 #[test]
-fn what_a_cut_off_leader_acknowledged_alone_is_lost_and_listed() {
+fn writes_that_a_cut_off_leader_acknowledged_alone_are_lost_and_listed() {
     let (mut lab, leader) = lab(3);
     write(&mut lab, leader, "opens", Ack::Leader);
     write(&mut lab, leader, "kept", Ack::Quorum);
@@ -142,7 +142,7 @@ fn what_a_cut_off_leader_acknowledged_alone_is_lost_and_listed() {
 
 /// A write acknowledged by a majority is lost if the majority's disks are lost, and not if fewer are.
 #[test]
-fn what_only_destroyed_disks_held_is_lost() {
+fn writes_held_only_by_destroyed_disks_are_lost() {
     let (mut lab, leader) = lab(3);
     let away = *lab.nodes().iter().find(|node| **node != leader).expect("there are three");
     let links = lab.nodes().clone().into_iter().filter(|node| *node != away);
@@ -159,8 +159,8 @@ fn what_only_destroyed_disks_held_is_lost() {
     lab.inflict(&both);
     lab.run_ms(6_000).expect("no invariant breaks");
     let eventual = read(Read::Eventual, SessionToken::default());
-    let told = lab.call(away, get("by-two"), eventual).expect("no invariant breaks");
-    assert_eq!(told.found(), Some(false), "nobody else had it");
+    let response = lab.call(away, get("by-two"), eventual).expect("no invariant breaks");
+    assert_eq!(response.found(), Some(false), "nobody else had it");
 }
 
 /// The median latency of writes does not depend on a slow node as long as a majority exists without it. If a
@@ -181,8 +181,8 @@ fn a_needed_slow_node_sets_the_latency_of_writes() {
         let mut took_ms = Vec::new();
         for number in 0..21 {
             let terms = acknowledged(Ack::Quorum);
-            let told = lab.call(leader, Op::Command(put(&format!("k{number}"))), terms);
-            took_ms.push(told.expect("no invariant breaks").after_us / 1_000);
+            let response = lab.call(leader, Op::Command(put(&format!("k{number}"))), terms);
+            took_ms.push(response.expect("no invariant breaks").after_us / 1_000);
         }
         took_ms.sort_unstable();
         let median_ms = took_ms[took_ms.len() / 2];
@@ -209,8 +209,8 @@ fn confirm_unled(contract: Contract, what: Draw, seed: u64) {
     // The writer is on the largest side, so nodes on other sides cannot know its write.
     let writer = plan.sides.first().and_then(|side| side.first()).copied();
     let news = writer.and_then(|node| {
-        let told = lab.call(node, Op::Command(put(NEWS)), Terms::default()).expect("no invariant breaks");
-        told.result.ok().map(|reply| reply.receipt.session)
+        let response = lab.call(node, Op::Command(put(NEWS)), Terms::default()).expect("no invariant breaks");
+        response.result.ok().map(|reply| reply.receipt.session)
     });
     lab.run_ms(6_000).expect("no invariant breaks");
     for node in plan.nodes.iter().filter(|node| !setup.faults.is_down(node.node)) {
@@ -230,13 +230,13 @@ fn confirm_unled(contract: Contract, what: Draw, seed: u64) {
                 Asked::Keyspaces => (Op::Catalog(CatalogOp::List), Terms::default()),
                 _ => continue,
             };
-            let told = lab.call(node.node, op, terms).expect("it is answered");
-            let (after_ms, result) = (told.after_us / 1_000, &told.result);
+            let response = lab.call(node.node, op, terms).expect("it is answered");
+            let (after_ms, result) = (response.after_us / 1_000, &response.result);
             let why = format!("{contract:?} {setup:?} node {} {}: {result:?}", node.node, answer.asked);
             match &answer.outcome {
                 Outcome::Served { added_ms_max, .. } => {
                     assert!(result.is_ok() && after_ms <= added_ms_max + 250, "{why}, after {after_ms} ms");
-                    assert_ne!(told.found(), Some(false), "{why}");
+                    assert_ne!(response.found(), Some(false), "{why}");
                 }
                 Outcome::Refused { code, applied, within_ms } => {
                     let problem = result.as_ref().expect_err(&why);

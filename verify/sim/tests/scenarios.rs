@@ -61,7 +61,7 @@ fn anything_is_any_world() {
 
 /// An unknown name is rejected, and the message lists the existing names.
 #[test]
-fn what_cannot_be_simulated_is_refused() {
+fn scenarios_that_cannot_be_simulated_are_refused() {
     let refused = [
         ("[faults]\nkinds = [\"earthquake\"]", "\"earthquake\" is no fault; there are power_loss, kill"),
         ("[checkers]\nnames = [\"taste\"]", "there is no invariant \"taste\""),
@@ -79,7 +79,7 @@ fn what_cannot_be_simulated_is_refused() {
     ];
     for (text, said) in refused {
         let read = scenario::parse("bad", &format!("about = \"x\"\n{text}")).expect("it can be read");
-        let told = Constraints::of(read).expect_err(text);
-        assert!(told.starts_with("bad: ") && told.contains(said), "{told:?} lacks {said:?}");
+        let message = Constraints::of(read).expect_err(text);
+        assert!(message.starts_with("bad: ") && message.contains(said), "{message:?} lacks {said:?}");
     }
 }

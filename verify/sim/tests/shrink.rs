@@ -15,7 +15,7 @@ fn failing() -> (u64, Options, sim::Failure) {
 }
 
 #[test]
-fn what_is_found_is_smaller_and_replays() {
+fn a_shrunk_failure_is_smaller_and_replays() {
     let (seed, options, failure) = failing();
     let shrunk = shrink::shrink(seed, &options, &failure);
     assert!(shrunk.runs <= shrink::RUNS_MAX);
@@ -28,7 +28,7 @@ fn what_is_found_is_smaller_and_replays() {
 }
 
 #[test]
-fn what_is_left_out_is_not_reported() {
+fn invariants_that_are_left_out_are_not_reported() {
     let (seed, mut options, failure) = failing();
     options.left_out.leave_out(failure.invariant).expect("it is one of ours");
     match run_seed(seed, &options).verdict {

@@ -18,7 +18,8 @@ struct Writer {
 
 impl Writer {
     fn new(seed: u64) -> Writer {
-        let lab = Lab::new(seed, 3, &Options::default()).unwrap_or_else(|told| panic!("seed {seed}: {told}"));
+        let lab =
+            Lab::new(seed, 3, &Options::default()).unwrap_or_else(|message| panic!("seed {seed}: {message}"));
         Writer { lab, written: 0 }
     }
 
@@ -29,10 +30,11 @@ impl Writer {
             self.written += 1;
             let node = NodeId(self.written % 3);
             let write = Op::Command(put(&format!("key{}", self.written)));
-            let told = self.lab.call(node, write, Terms::default()).unwrap_or_else(|told| panic!("{told}"));
-            told.result.expect("there is a majority");
-            took_us.push(told.after_us);
-            self.lab.run_ms(200).unwrap_or_else(|told| panic!("{told}"));
+            let response =
+                self.lab.call(node, write, Terms::default()).unwrap_or_else(|message| panic!("{message}"));
+            response.result.expect("there is a majority");
+            took_us.push(response.after_us);
+            self.lab.run_ms(200).unwrap_or_else(|message| panic!("{message}"));
         }
         took_us.sort_unstable();
         took_us[took_us.len() / 2]

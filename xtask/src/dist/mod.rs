@@ -108,7 +108,7 @@ fn set_mode(_: &Path, _: u32) -> Result<(), String> {
     Err("packages can be made on Linux only".to_owned())
 }
 
-/// What a program prints, without the end of its last line.
+/// Returns the output of a program, without the final newline.
 fn output(command: &mut Command) -> Result<String, String> {
     let program = command.get_program().to_string_lossy().into_owned();
     let ran = command.output().map_err(|error| format!("{program} cannot be started: {error}"))?;

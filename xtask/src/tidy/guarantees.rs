@@ -8,7 +8,7 @@ use super::SourceFile;
 
 /// The page with the table of guarantees.
 pub const PAGE: &str = "docs/guarantees.md";
-const CHECKERS: &str = "verify/check/src/judge.rs";
+const CHECKERS: &str = "verify/check/src/checkers.rs";
 const SCENARIOS: &str = "verify/sim/scenarios/";
 
 /// A guarantee with its evidence.
@@ -81,9 +81,12 @@ impl Known {
         let ids = stated.flat_map(|file| ids(&file.text)).map(str::to_owned).collect();
         let simulated = sources().filter(|file| file.path.starts_with("verify/sim/src/"));
         let mut checkers: BTreeSet<String> = simulated.flat_map(|file| invariants(&file.text)).collect();
-        if let Some(judges) = files.iter().find(|file| file.path == CHECKERS) {
-            let names =
-                judges.text.split("pub fn name(self)").nth(1).and_then(|rest| rest.split("\n    }").next());
+        if let Some(checkers_file) = files.iter().find(|file| file.path == CHECKERS) {
+            let names = checkers_file
+                .text
+                .split("pub fn name(self)")
+                .nth(1)
+                .and_then(|rest| rest.split("\n    }").next());
             checkers.extend(quoted_after(names.unwrap_or_default(), "=> \""));
         }
         let bugs = sources().flat_map(|file| variants(&file.text, "\ncatalogue! {")).collect();

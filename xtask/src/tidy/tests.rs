@@ -115,7 +115,7 @@ fn guaranteed() -> Vec<SourceFile> {
         file("core/raft/src/planted.rs", "//! X.\ncatalogue! {\n    /// Again.\n    Twice,\n}\n"),
         file("verify/sim/src/oracle.rs", "//! X.\nErr(Broken::safety(\n    \"one_effect\", told))"),
         file(
-            "verify/check/src/judge.rs",
+            "verify/check/src/checkers.rs",
             "//! X.\npub fn name(self) {\nChecker::Effects => \"effects\",\n    }\n=> \"about\"",
         ),
         file("verify/sim/scenarios/fast/kill.toml", "about = \"x\""),
@@ -146,7 +146,7 @@ fn a_guarantee_without_code_checker_scenario_or_bug_is_found() {
 }
 
 #[test]
-fn what_no_guarantee_names_is_found() {
+fn checks_that_no_guarantee_names_are_found() {
     let more = [
         ("core/b/src/more.rs", "//! Guarantee G-MORE: more.", "the guarantee G-MORE"),
         (

@@ -180,11 +180,11 @@ impl Node {
         let mut state = self.state.lock().await;
         state.pauses = state.pauses.saturating_sub(1);
         if state.pauses == 0 {
-            self.go_on(&state);
+            self.send_continue(&state);
         }
     }
 
-    fn go_on(&self, state: &State) {
+    fn send_continue(&self, state: &State) {
         match (&state.process, self.foreign) {
             (Some(process), _) => process.signal(Signal::CONT),
             (None, Some(foreign)) => foreign.signal(Signal::CONT),
@@ -217,7 +217,7 @@ impl Node {
     pub async fn heal(&self) -> Result<(), String> {
         let mut state = self.state.lock().await;
         (state.downs, state.pauses) = (0, 0);
-        self.go_on(&state);
+        self.send_continue(&state);
         self.start_locked(&mut state)
     }
 

@@ -56,7 +56,7 @@ impl Quorate {
         let path = self.path(&format!("watch?prefix={prefix}&from_revision={from}&for_ms={for_ms}"));
         match self.ask(node, Method::GET, &path, &[], String::new()).await {
             Ok(answer) if answer.status.is_success() => {
-                told_by_quorate(&answer, from).ok_or_else(|| super::MALFORMED.to_owned())
+                changes_from_quorate(&answer, from).ok_or_else(|| super::MALFORMED.to_owned())
             }
             Ok(answer) => Err(answer.header("quorate-error").unwrap_or("HTTP_ERROR").to_owned()),
             Err(lost) => Err(lost.code().to_owned()),
@@ -64,7 +64,7 @@ impl Quorate {
     }
 }
 
-fn told_by_quorate(answer: &Answer, from: u64) -> Option<Changes> {
+fn changes_from_quorate(answer: &Answer, from: u64) -> Option<Changes> {
     let text = std::str::from_utf8(&answer.body).ok()?;
     let (mut changes, mut next) = (Vec::new(), from);
     for block in text.split("\n\n") {
@@ -113,7 +113,7 @@ impl Etcd {
         while let Ok(answer) = timeout_at(deadline, answers.message()).await {
             match answer {
                 Ok(Some(said)) if !said.canceled => {
-                    let heard = told_by_etcd(&said, &mut changes, next);
+                    let heard = changes_from_etcd(&said, &mut changes, next);
                     next = heard.ok_or_else(|| super::MALFORMED.to_owned())?;
                 }
                 Ok(_) => break,
@@ -129,7 +129,7 @@ impl Etcd {
 
 /// Adds the changes of a message and returns the revision from which to continue. A message contains only whole
 /// revisions.
-fn told_by_etcd(said: &WatchResponse, changes: &mut Vec<(u64, String)>, mut next: u64) -> Option<u64> {
+fn changes_from_etcd(said: &WatchResponse, changes: &mut Vec<(u64, String)>, mut next: u64) -> Option<u64> {
     for event in &said.events {
         let item = event.kv.as_ref()?;
         let revision = etcd::unsigned(item.mod_revision);
@@ -162,8 +162,8 @@ mod tests {
             ": still here\n\n",
             "event: progress\nid: 9\ndata: {\"revision\":9}\n\n",
         ));
-        assert_eq!(told_by_quorate(&body, 4), Some((vec![(4, "1.1".to_owned())], 10)));
-        assert_eq!(told_by_quorate(&answer(""), 4), Some((Vec::new(), 4)));
+        assert_eq!(changes_from_quorate(&body, 4), Some((vec![(4, "1.1".to_owned())], 10)));
+        assert_eq!(changes_from_quorate(&answer(""), 4), Some((Vec::new(), 4)));
     }
 
     #[test]
@@ -174,9 +174,13 @@ mod tests {
         };
         let of = |events| WatchResponse { events, ..WatchResponse::default() };
         let mut changes = Vec::new();
-        assert_eq!(told_by_etcd(&of(Vec::new()), &mut changes, 3), Some(3), "that it began is no change");
-        assert_eq!(told_by_etcd(&of(vec![event(5, "1.1"), event(5, "1.2")]), &mut changes, 3), Some(6));
+        assert_eq!(
+            changes_from_etcd(&of(Vec::new()), &mut changes, 3),
+            Some(3),
+            "that it began is no change"
+        );
+        assert_eq!(changes_from_etcd(&of(vec![event(5, "1.1"), event(5, "1.2")]), &mut changes, 3), Some(6));
         assert_eq!(changes, [(5, "1.1".to_owned()), (5, "1.2".to_owned())]);
-        assert_eq!(told_by_etcd(&of(vec![Event::default()]), &mut changes, 6), None);
+        assert_eq!(changes_from_etcd(&of(vec![Event::default()]), &mut changes, 6), None);
     }
 }

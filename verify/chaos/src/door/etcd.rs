@@ -17,7 +17,7 @@ use doors::etcd::pb::{
 };
 use etcd_rpc::etcdserverpb::{kv_client::KvClient, maintenance_client::MaintenanceClient};
 
-use super::{Seen, Told, TxnTold, grpc::Channels, grpc::Trouble};
+use super::{OpOutcome, Seen, TxnOutcome, grpc::Channels, grpc::Trouble};
 
 /// Longest wait for a response. etcd itself gives up a request after about 7 seconds, which is too long for these
 /// clients.
@@ -94,7 +94,7 @@ impl Etcd {
 
     /// Whether the node serves requests.
     pub async fn is_ready(&self, node: SocketAddr) -> bool {
-        matches!(self.read(node, "ready").await, Told::Value { .. })
+        matches!(self.read(node, "ready").await, OpOutcome::Value { .. })
     }
 
     /// Returns the node's own status.
@@ -113,50 +113,50 @@ impl Etcd {
         Some(all)
     }
 
-    pub(super) async fn read(&self, node: SocketAddr, key: &str) -> Told {
+    pub(super) async fn read(&self, node: SocketAddr, key: &str) -> OpOutcome {
         match self.range(node, self.get(key)).await {
             // A read changes nothing, so its outcome is never unknown.
-            Err(trouble) => Told::Refused(trouble.code()),
+            Err(trouble) => OpOutcome::Refused(trouble.code()),
             Ok(said) => {
                 let Seen { value, revision } = seen(said.kvs.first());
-                Told::Value { value, revision: Some(revision).filter(|revision| *revision > 0) }
+                OpOutcome::Value { value, revision: Some(revision).filter(|revision| *revision > 0) }
             }
         }
     }
 
-    pub(super) async fn write(&self, node: SocketAddr, key: &str, value: &str) -> Told {
+    pub(super) async fn write(&self, node: SocketAddr, key: &str, value: &str) -> OpOutcome {
         let put = self.put(key, value);
         let ask = |channel| async { KvClient::new(channel).put(put).await };
         match self.channels.call(node, ANSWER_WITHIN, ask).await {
-            Err(trouble) => trouble.told(),
-            Ok(said) => Told::Written { revision: revision_of(said.header.as_ref()) },
+            Err(trouble) => trouble.outcome(),
+            Ok(said) => OpOutcome::Written { revision: revision_of(said.header.as_ref()) },
         }
     }
 
-    pub(super) async fn cas(&self, node: SocketAddr, key: &str, expected: u64, value: &str) -> Told {
+    pub(super) async fn cas(&self, node: SocketAddr, key: &str, expected: u64, value: &str) -> OpOutcome {
         let request = TxnRequest {
             compare: vec![self.unchanged(key, expected)],
             success: vec![step(Request::RequestPut(self.put(key, value)))],
             failure: vec![step(Request::RequestRange(self.get(key)))],
         };
         match self.txn(node, request).await {
-            Err(trouble) => trouble.told(),
-            Ok(said) if said.succeeded => Told::Written { revision: revision_of(said.header.as_ref()) },
-            Ok(said) => Told::Conflict {
+            Err(trouble) => trouble.outcome(),
+            Ok(said) if said.succeeded => OpOutcome::Written { revision: revision_of(said.header.as_ref()) },
+            Ok(said) => OpOutcome::Conflict {
                 current: ranges(&said).and_then(|seen| seen.first().map(|seen| seen.revision)),
             },
         }
     }
 
-    pub(super) async fn delete(&self, node: SocketAddr, key: &str) -> Told {
+    pub(super) async fn delete(&self, node: SocketAddr, key: &str) -> OpOutcome {
         let request = DeleteRangeRequest { key: self.key(key), ..DeleteRangeRequest::default() };
         let ask = |channel| async { KvClient::new(channel).delete_range(request).await };
         match self.channels.call(node, ANSWER_WITHIN, ask).await {
-            Err(trouble) => trouble.told(),
+            Err(trouble) => trouble.outcome(),
             Ok(said) => {
                 let existed = said.deleted > 0;
                 let revision = revision_of(said.header.as_ref()).filter(|_| existed);
-                Told::Deleted { existed: Some(existed), revision }
+                OpOutcome::Deleted { existed: Some(existed), revision }
             }
         }
     }
@@ -173,14 +173,14 @@ impl Etcd {
         node: SocketAddr,
         expected: &[(String, u64)],
         puts: &[(String, String)],
-    ) -> TxnTold {
+    ) -> TxnOutcome {
         let compare = expected.iter().map(|(key, revision)| self.unchanged(key, *revision)).collect();
         let puts = puts.iter().map(|(key, value)| step(Request::RequestPut(self.put(key, value))));
         match self.txn(node, TxnRequest { compare, success: puts.collect(), failure: Vec::new() }).await {
-            Err(Trouble::NotDone(code)) => TxnTold::Refused(code),
-            Err(Trouble::Unknown(code)) => TxnTold::Unknown(code),
-            Ok(said) if said.succeeded => TxnTold::Committed,
-            Ok(_) => TxnTold::Overtaken,
+            Err(Trouble::NotDone(code)) => TxnOutcome::Refused(code),
+            Err(Trouble::Unknown(code)) => TxnOutcome::Unknown(code),
+            Ok(said) if said.succeeded => TxnOutcome::Committed,
+            Ok(_) => TxnOutcome::Overtaken,
         }
     }
 }

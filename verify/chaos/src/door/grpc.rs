@@ -14,7 +14,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use super::{Lost, Told};
+use super::{Lost, OpOutcome};
 
 /// Longest time for making a connection.
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
@@ -51,10 +51,10 @@ impl Trouble {
         }
     }
 
-    pub(super) fn told(self) -> Told {
+    pub(super) fn outcome(self) -> OpOutcome {
         match self {
-            Trouble::NotDone(code) => Told::Refused(code),
-            Trouble::Unknown(code) => Told::Unknown(code),
+            Trouble::NotDone(code) => OpOutcome::Refused(code),
+            Trouble::Unknown(code) => OpOutcome::Unknown(code),
         }
     }
 
@@ -137,20 +137,23 @@ mod tests {
 
     #[test]
     fn a_refusal_is_taken_for_not_done_only_if_it_must_be() {
-        let told = |code, words: &str| Trouble::of(&Status::new(code, words)).told();
+        let outcome = |code, words: &str| Trouble::of(&Status::new(code, words)).outcome();
         assert_eq!(
-            told(Code::NotFound, "etcdserver: requested lease not found"),
-            Told::Refused("REQUESTED_LEASE_NOT_FOUND".into())
+            outcome(Code::NotFound, "etcdserver: requested lease not found"),
+            OpOutcome::Refused("REQUESTED_LEASE_NOT_FOUND".into())
         );
         assert_eq!(
-            told(Code::Unavailable, "etcdserver: request timed out, possibly due to previous leader failure"),
-            Told::Unknown("REQUEST_TIMED_OUT__POSSIBLY_DUE_TO_PREVIOUS_LEADER_FAILURE".into())
+            outcome(
+                Code::Unavailable,
+                "etcdserver: request timed out, possibly due to previous leader failure"
+            ),
+            OpOutcome::Unknown("REQUEST_TIMED_OUT__POSSIBLY_DUE_TO_PREVIOUS_LEADER_FAILURE".into())
         );
-        assert_eq!(told(Code::Unavailable, ""), Told::Unknown("GRPC_14".into()));
+        assert_eq!(outcome(Code::Unavailable, ""), OpOutcome::Unknown("GRPC_14".into()));
     }
 
     #[test]
-    fn what_a_broken_connection_is_taken_for_is_never_a_refusal() {
+    fn a_broken_connection_is_never_a_refusal() {
         let broken = made_here();
         assert_eq!(Trouble::of(&broken), Trouble::Unknown("CONNECTION_LOST".into()));
     }
@@ -166,7 +169,7 @@ mod tests {
     async fn where_nobody_listens_nothing_is_sent() {
         let free = std::net::TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("bound");
         let never = |_| async { unreachable!("there is no connection to ask on") };
-        let told = Channels::default().call::<(), _>(free, Duration::from_secs(9), never).await;
-        assert_eq!(told, Err(Trouble::NotDone("NO_CONNECTION".into())));
+        let result = Channels::default().call::<(), _>(free, Duration::from_secs(9), never).await;
+        assert_eq!(result, Err(Trouble::NotDone("NO_CONNECTION".into())));
     }
 }

@@ -19,14 +19,14 @@ use http::Method;
 use serde_json::json;
 
 use super::{
-    Answer, Door, Etcd, Quorate, Told,
+    Answer, Door, Etcd, OpOutcome, Quorate,
     etcd::{ANSWER_WITHIN, revision_of, signed, step, unsigned},
     grpc::Trouble,
 };
 
 /// Outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answered<T> {
+pub enum CallOutcome<T> {
     /// The request took effect, with this result.
     Done(T),
     /// The request never takes effect.
@@ -73,38 +73,38 @@ impl Grant {
 impl Door {
     /// Waits for a lock, at most as long as a request may take. The lock is held for about `ttl_ms`; etcd counts in
     /// whole seconds.
-    pub async fn acquire(&self, node: SocketAddr, name: &str, ttl_ms: u64) -> Answered<Grant> {
+    pub async fn acquire(&self, node: SocketAddr, name: &str, ttl_ms: u64) -> CallOutcome<Grant> {
         match self {
             Door::Quorate(door) => door.acquire(node, name, ttl_ms).await,
-            Door::Etcd(door) => door.acquire(node, name, ttl_ms).await.unwrap_or_else(Answered::of),
+            Door::Etcd(door) => door.acquire(node, name, ttl_ms).await.unwrap_or_else(CallOutcome::of),
         }
     }
 
     /// Keeps a lock alive. Returns the time for which it is held from now on, in milliseconds.
-    pub async fn keep_alive(&self, node: SocketAddr, grant: &Grant) -> Answered<u64> {
+    pub async fn keep_alive(&self, node: SocketAddr, grant: &Grant) -> CallOutcome<u64> {
         match self {
             Door::Quorate(door) => {
                 let path = door.path(&format!("leases/{}/keepalive", grant.lease()));
-                let told = |answer: &Answer| answer.json()["remaining_ms"].as_u64();
-                door.change(node, Method::POST, &path, &[], String::new(), told).await
+                let extract = |answer: &Answer| answer.json()["remaining_ms"].as_u64();
+                door.change(node, Method::POST, &path, &[], String::new(), extract).await
             }
-            Door::Etcd(door) => door.keep_alive(node, grant).await.unwrap_or_else(Answered::of),
+            Door::Etcd(door) => door.keep_alive(node, grant).await.unwrap_or_else(CallOutcome::of),
         }
     }
 
     /// Releases a lock. Returns whether it was still held, as far as the response says so.
-    pub async fn release(&self, node: SocketAddr, name: &str, grant: &Grant) -> Answered<bool> {
+    pub async fn release(&self, node: SocketAddr, name: &str, grant: &Grant) -> CallOutcome<bool> {
         match self {
             Door::Quorate(door) => {
                 let rest = format!("locks/{name}?lease={}&token={}", grant.lease(), grant.token);
-                let told = |answer: &Answer| answer.json()["released"].as_bool();
-                door.change(node, Method::DELETE, &door.path(&rest), &[], String::new(), told).await
+                let extract = |answer: &Answer| answer.json()["released"].as_bool();
+                door.change(node, Method::DELETE, &door.path(&rest), &[], String::new(), extract).await
             }
             Door::Etcd(door) => {
                 let request = UnlockRequest { key: grant.key().0 };
                 let ask = |channel| async { LockClient::new(channel).unlock(request).await };
                 let said = door.channels.call(node, ANSWER_WITHIN, ask).await;
-                said.map_or_else(Answered::of, |_| Answered::Done(true))
+                said.map_or_else(CallOutcome::of, |_| CallOutcome::Done(true))
             }
         }
     }
@@ -117,34 +117,34 @@ impl Door {
         grant: &Grant,
         resource: &str,
         value: &str,
-    ) -> Answered<u64> {
+    ) -> CallOutcome<u64> {
         match self {
             Door::Quorate(door) => {
                 let fence = [("quorate-fence", format!("{name}:{}", grant.token))];
-                let told = |answer: &Answer| answer.json()["revision"].as_u64();
+                let extract = |answer: &Answer| answer.json()["revision"].as_u64();
                 let path = door.key_path(resource);
-                door.change(node, Method::PUT, &path, &fence, value.to_owned(), told).await
+                door.change(node, Method::PUT, &path, &fence, value.to_owned(), extract).await
             }
             Door::Etcd(door) => {
-                door.write_guarded(node, grant, resource, value).await.unwrap_or_else(Answered::of)
+                door.write_guarded(node, grant, resource, value).await.unwrap_or_else(CallOutcome::of)
             }
         }
     }
 }
 
 impl Quorate {
-    async fn acquire(&self, node: SocketAddr, name: &str, ttl_ms: u64) -> Answered<Grant> {
+    async fn acquire(&self, node: SocketAddr, name: &str, ttl_ms: u64) -> CallOutcome<Grant> {
         let path = self.path(&format!("locks/{name}"));
         let body = json!({"ttl_ms": ttl_ms}).to_string();
-        let told = |answer: &Answer| {
+        let extract = |answer: &Answer| {
             let said = answer.json();
             let (token, lease) = (said["token"].as_u64()?, said["lease"].as_str()?.to_owned());
             Some(Grant { token, ttl_ms, by: By::Lease(lease) })
         };
-        self.change(node, Method::POST, &path, &[], body, told).await
+        self.change(node, Method::POST, &path, &[], body, extract).await
     }
 
-    /// Sends a request that changes something. Returns what `told` extracts from a successful response.
+    /// Sends a request that changes something. Returns what `extract` extracts from a successful response.
     async fn change<T>(
         &self,
         node: SocketAddr,
@@ -152,17 +152,17 @@ impl Quorate {
         path: &str,
         extra: &[(&str, String)],
         body: String,
-        told: impl FnOnce(&Answer) -> Option<T>,
-    ) -> Answered<T> {
+        extract: impl FnOnce(&Answer) -> Option<T>,
+    ) -> CallOutcome<T> {
         let answer = self.ask(node, method, path, extra, body).await;
         let done = answer.as_ref().ok().filter(|answer| answer.status.is_success() || answer.status == 404);
-        if let Some(told) = done.and_then(told) {
-            return Answered::Done(told);
+        if let Some(result) = done.and_then(extract) {
+            return CallOutcome::Done(result);
         }
         match answer.map_or_else(Quorate::not_answered, |answer| Quorate::refusal(&answer)) {
-            Told::Refused(code) => Answered::Refused(code),
-            Told::Unknown(code) => Answered::Unknown(code),
-            _ => Answered::Unknown(super::MALFORMED.to_owned()),
+            OpOutcome::Refused(code) => CallOutcome::Refused(code),
+            OpOutcome::Unknown(code) => CallOutcome::Unknown(code),
+            _ => CallOutcome::Unknown(super::MALFORMED.to_owned()),
         }
     }
 }
@@ -170,17 +170,22 @@ impl Quorate {
 /// Error code for a holder whose lease has expired.
 const LEASE_NOT_FOUND: &str = "LEASE_NOT_FOUND";
 
-impl<T> Answered<T> {
-    fn of(trouble: Trouble) -> Answered<T> {
+impl<T> CallOutcome<T> {
+    fn of(trouble: Trouble) -> CallOutcome<T> {
         match trouble {
-            Trouble::NotDone(code) => Answered::Refused(code),
-            Trouble::Unknown(code) => Answered::Unknown(code),
+            Trouble::NotDone(code) => CallOutcome::Refused(code),
+            Trouble::Unknown(code) => CallOutcome::Unknown(code),
         }
     }
 }
 
 impl Etcd {
-    async fn acquire(&self, node: SocketAddr, name: &str, ttl_ms: u64) -> Result<Answered<Grant>, Trouble> {
+    async fn acquire(
+        &self,
+        node: SocketAddr,
+        name: &str,
+        ttl_ms: u64,
+    ) -> Result<CallOutcome<Grant>, Trouble> {
         let lease = LeaseGrantRequest { ttl: signed(ttl_ms.div_ceil(1_000)), id: 0 };
         let ask = |channel| async { LeaseClient::new(channel).lease_grant(lease).await };
         // A lease without a lock needs no release, since no other client waits for it.
@@ -194,15 +199,15 @@ impl Etcd {
         let get = RangeRequest { key: key.clone(), ..RangeRequest::default() };
         let seen = self.range(node, get).await.map_err(unknown)?;
         let Some(item) = seen.kvs.first() else {
-            return Ok(Answered::Unknown(LEASE_NOT_FOUND.to_owned()));
+            return Ok(CallOutcome::Unknown(LEASE_NOT_FOUND.to_owned()));
         };
         // The wait may have taken longer than the time to live, so a keep-alive determines how long the lock is
         // held.
         let by = By::Key { key, lease };
-        Ok(Answered::Done(Grant { token: unsigned(item.create_revision), ttl_ms: 0, by }))
+        Ok(CallOutcome::Done(Grant { token: unsigned(item.create_revision), ttl_ms: 0, by }))
     }
 
-    async fn keep_alive(&self, node: SocketAddr, grant: &Grant) -> Result<Answered<u64>, Trouble> {
+    async fn keep_alive(&self, node: SocketAddr, grant: &Grant) -> Result<CallOutcome<u64>, Trouble> {
         let request = LeaseKeepAliveRequest { id: grant.key().1 };
         let ask = |channel| async {
             let requests = tokio_stream::once(request);
@@ -212,10 +217,10 @@ impl Etcd {
         };
         let said = self.channels.call(node, ANSWER_WITHIN, ask).await?;
         Ok(match said.map(|said| unsigned(said.ttl)) {
-            None => Answered::Unknown(super::MALFORMED.to_owned()),
+            None => CallOutcome::Unknown(super::MALFORMED.to_owned()),
             // etcd reports a missing lease as one with a remaining time of 0.
-            Some(0) => Answered::Refused(LEASE_NOT_FOUND.to_owned()),
-            Some(ttl_s) => Answered::Done(ttl_s * 1_000),
+            Some(0) => CallOutcome::Refused(LEASE_NOT_FOUND.to_owned()),
+            Some(ttl_s) => CallOutcome::Done(ttl_s * 1_000),
         })
     }
 
@@ -225,7 +230,7 @@ impl Etcd {
         grant: &Grant,
         resource: &str,
         value: &str,
-    ) -> Result<Answered<u64>, Trouble> {
+    ) -> Result<CallOutcome<u64>, Trouble> {
         let held = Compare {
             key: grant.key().0,
             target: CompareTarget::Create.into(),
@@ -236,9 +241,9 @@ impl Etcd {
         let request = TxnRequest { compare: vec![held], success: vec![put], failure: Vec::new() };
         let said = self.txn(node, request).await?;
         Ok(match (said.succeeded, revision_of(said.header.as_ref())) {
-            (true, Some(revision)) => Answered::Done(revision),
-            (true, None) => Answered::Unknown(super::MALFORMED.to_owned()),
-            (false, _) => Answered::Refused("FENCED".to_owned()),
+            (true, Some(revision)) => CallOutcome::Done(revision),
+            (true, None) => CallOutcome::Unknown(super::MALFORMED.to_owned()),
+            (false, _) => CallOutcome::Refused("FENCED".to_owned()),
         })
     }
 }

@@ -12,7 +12,7 @@ use std::net::SocketAddr;
 
 pub use self::http::{Answer, Http, Lost};
 pub use etcd::Etcd;
-pub use locks::{Answered, Grant};
+pub use locks::{CallOutcome, Grant};
 pub use quorate::Quorate;
 
 /// The code for a response that the client cannot interpret.
@@ -20,7 +20,7 @@ pub const MALFORMED: &str = "MALFORMED_ANSWER";
 
 /// Outcome of an operation, as the client knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum OpOutcome {
     /// Result of a read.
     Value {
         /// The value; `None` if the key does not exist.
@@ -51,11 +51,11 @@ pub enum Told {
     Unknown(String),
 }
 
-impl Told {
+impl OpOutcome {
     /// Returns the error code, if the operation failed or has an unknown outcome.
     pub fn trouble(&self) -> Option<&str> {
         match self {
-            Told::Refused(code) | Told::Unknown(code) => Some(code),
+            OpOutcome::Refused(code) | OpOutcome::Unknown(code) => Some(code),
             _ => None,
         }
     }
@@ -63,7 +63,7 @@ impl Told {
 
 /// Outcome of a transaction on lists.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TxnTold {
+pub enum TxnOutcome {
     /// The transaction took effect.
     Committed,
     /// Another client changed a key between reading and writing. The transaction had no effect.
@@ -102,7 +102,7 @@ impl Door {
     }
 
     /// Reads a key with the system's default freshness.
-    pub async fn read(&self, node: SocketAddr, key: &str) -> Told {
+    pub async fn read(&self, node: SocketAddr, key: &str) -> OpOutcome {
         match self {
             Door::Quorate(door) => door.read(node, key).await,
             Door::Etcd(door) => door.read(node, key).await,
@@ -111,7 +111,7 @@ impl Door {
 
     /// Sets a key. With `once`, the request may be sent again under this idempotency key and takes effect at most
     /// once.
-    pub async fn write(&self, node: SocketAddr, key: &str, value: &str, once: Option<&str>) -> Told {
+    pub async fn write(&self, node: SocketAddr, key: &str, value: &str, once: Option<&str>) -> OpOutcome {
         match self {
             Door::Quorate(door) => door.write(node, key, value, None, once).await,
             Door::Etcd(door) => door.write(node, key, value).await,
@@ -126,7 +126,7 @@ impl Door {
         expected: u64,
         value: &str,
         once: Option<&str>,
-    ) -> Told {
+    ) -> OpOutcome {
         match self {
             Door::Quorate(door) => door.write(node, key, value, Some(expected), once).await,
             Door::Etcd(door) => door.cas(node, key, expected, value).await,
@@ -134,7 +134,7 @@ impl Door {
     }
 
     /// Removes a key.
-    pub async fn delete(&self, node: SocketAddr, key: &str) -> Told {
+    pub async fn delete(&self, node: SocketAddr, key: &str) -> OpOutcome {
         match self {
             Door::Quorate(door) => door.delete(node, key).await,
             Door::Etcd(door) => door.delete(node, key).await,
@@ -158,7 +158,7 @@ impl Door {
         node: SocketAddr,
         expected: &[(String, u64)],
         puts: &[(String, String)],
-    ) -> TxnTold {
+    ) -> TxnOutcome {
         match self {
             Door::Quorate(door) => door.write_together(node, expected, puts).await,
             Door::Etcd(door) => door.write_together(node, expected, puts).await,

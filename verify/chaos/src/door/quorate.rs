@@ -7,7 +7,7 @@ use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
-use super::{Answer, Http, Lost, Seen, Told, TxnTold};
+use super::{Answer, Http, Lost, OpOutcome, Seen, TxnOutcome};
 
 /// Time limit for a node's response. A node that cannot answer in time returns an error.
 const ANSWER_WITHIN: Duration = Duration::from_millis(3_000);
@@ -62,10 +62,10 @@ impl Quorate {
         self.http.send(node, method, path, &headers, body, ANSWER_WITHIN + PATIENCE).await
     }
 
-    pub(super) async fn read(&self, node: SocketAddr, key: &str) -> Told {
+    pub(super) async fn read(&self, node: SocketAddr, key: &str) -> OpOutcome {
         match self.ask(node, Method::GET, &self.key_path(key), &[], String::new()).await {
-            Err(lost) => Told::Refused(lost.code().to_owned()),
-            Ok(answer) => Quorate::value_of(&answer).unwrap_or_else(|| Told::Refused(code(&answer))),
+            Err(lost) => OpOutcome::Refused(lost.code().to_owned()),
+            Ok(answer) => Quorate::value_of(&answer).unwrap_or_else(|| OpOutcome::Refused(code(&answer))),
         }
     }
 
@@ -76,7 +76,7 @@ impl Quorate {
         value: &str,
         expected: Option<u64>,
         once: Option<&str>,
-    ) -> Told {
+    ) -> OpOutcome {
         let mut extra = Vec::new();
         match expected {
             Some(0) => extra.push(("if-none-match", "*".to_owned())),
@@ -89,16 +89,16 @@ impl Quorate {
         match self.ask(node, Method::PUT, &self.key_path(key), &extra, value.to_owned()).await {
             Err(lost) => Quorate::not_answered(lost),
             Ok(answer) if answer.status.is_success() => {
-                Told::Written { revision: answer.json()["revision"].as_u64() }
+                OpOutcome::Written { revision: answer.json()["revision"].as_u64() }
             }
             Ok(answer) if expected.is_some() && answer.status == 412 => {
-                Told::Conflict { current: answer.json()["current_revision"].as_u64() }
+                OpOutcome::Conflict { current: answer.json()["current_revision"].as_u64() }
             }
             Ok(answer) => Quorate::refusal(&answer),
         }
     }
 
-    pub(super) async fn delete(&self, node: SocketAddr, key: &str) -> Told {
+    pub(super) async fn delete(&self, node: SocketAddr, key: &str) -> OpOutcome {
         match self.ask(node, Method::DELETE, &self.key_path(key), &[], String::new()).await {
             Err(lost) => Quorate::not_answered(lost),
             Ok(answer) if answer.status.is_success() => Quorate::deleted(&answer.json()),
@@ -107,36 +107,36 @@ impl Quorate {
     }
 
     /// Interprets the response to a successful delete.
-    pub fn deleted(said: &Value) -> Told {
+    pub fn deleted(said: &Value) -> OpOutcome {
         let existed = said["existed"].as_bool();
         let revision = said["revision"].as_u64().filter(|_| existed == Some(true));
-        Told::Deleted { existed, revision }
+        OpOutcome::Deleted { existed, revision }
     }
 
     /// Interprets the response to a read; `None` if it is an error.
-    pub fn value_of(answer: &Answer) -> Option<Told> {
+    pub fn value_of(answer: &Answer) -> Option<OpOutcome> {
         if answer.status == 404 && answer.header("quorate-error") == Some("KEY_NOT_FOUND") {
-            return Some(Told::Value { value: None, revision: None });
+            return Some(OpOutcome::Value { value: None, revision: None });
         }
-        answer.status.is_success().then(|| Told::Value {
+        answer.status.is_success().then(|| OpOutcome::Value {
             value: Some(String::from_utf8_lossy(&answer.body).into_owned()),
             revision: answer.header("quorate-mod-revision").and_then(|revision| revision.parse().ok()),
         })
     }
 
     /// Returns the outcome of a change without a response.
-    pub fn not_answered(lost: Lost) -> Told {
+    pub fn not_answered(lost: Lost) -> OpOutcome {
         match lost {
-            Lost::NotSent => Told::Refused(lost.code().to_owned()),
-            Lost::Broken | Lost::Late => Told::Unknown(lost.code().to_owned()),
+            Lost::NotSent => OpOutcome::Refused(lost.code().to_owned()),
+            Lost::Broken | Lost::Late => OpOutcome::Unknown(lost.code().to_owned()),
         }
     }
 
     /// Returns the outcome of a change with an error response.
-    pub fn refusal(answer: &Answer) -> Told {
+    pub fn refusal(answer: &Answer) -> OpOutcome {
         match answer.json()["applied"].as_str() {
-            Some("not_applied") => Told::Refused(code(answer)),
-            _ => Told::Unknown(code(answer)),
+            Some("not_applied") => OpOutcome::Refused(code(answer)),
+            _ => OpOutcome::Unknown(code(answer)),
         }
     }
 
@@ -170,7 +170,7 @@ impl Quorate {
         node: SocketAddr,
         expected: &[(String, u64)],
         puts: &[(String, String)],
-    ) -> TxnTold {
+    ) -> TxnOutcome {
         let compares: Vec<Value> = expected
             .iter()
             .map(|(key, revision)| {
@@ -182,17 +182,17 @@ impl Quorate {
         let body = json!({"compares": compares, "then": puts, "else": []}).to_string();
         match self.ask(node, Method::POST, &self.path("txn"), &[], body).await {
             Err(lost) => match Quorate::not_answered(lost) {
-                Told::Refused(code) => TxnTold::Refused(code),
-                _ => TxnTold::Unknown(lost.code().to_owned()),
+                OpOutcome::Refused(code) => TxnOutcome::Refused(code),
+                _ => TxnOutcome::Unknown(lost.code().to_owned()),
             },
             Ok(answer) if answer.status.is_success() => match answer.json()["succeeded"].as_bool() {
-                Some(true) => TxnTold::Committed,
-                Some(false) => TxnTold::Overtaken,
-                None => TxnTold::Unknown(super::MALFORMED.to_owned()),
+                Some(true) => TxnOutcome::Committed,
+                Some(false) => TxnOutcome::Overtaken,
+                None => TxnOutcome::Unknown(super::MALFORMED.to_owned()),
             },
             Ok(answer) => match Quorate::refusal(&answer) {
-                Told::Refused(code) => TxnTold::Refused(code),
-                _ => TxnTold::Unknown(code(&answer)),
+                OpOutcome::Refused(code) => TxnOutcome::Refused(code),
+                _ => TxnOutcome::Unknown(code(&answer)),
             },
         }
     }

@@ -89,7 +89,7 @@ impl Hand {
     /// Waits for a time. Returns false immediately when all faults must end.
     async fn rest(&self, time: Duration) -> bool {
         let mut over = self.over.clone();
-        // An error means that the sender is gone, which also ends all faults.
+        // An error means that the sender was dropped, which also ends all faults.
         timeout(time, over.wait_for(|over| *over)).await.is_err()
     }
 
@@ -121,7 +121,7 @@ impl Hand {
     fn tell(&self, index: usize, words: &str) {
         let mut happened = self.happened.lock().unwrap_or_else(PoisonError::into_inner);
         happened[index].words = words.to_owned();
-        // The receiver is gone after the run.
+        // The receiver is dropped after the run.
         let _ = self.said.send(format!("{}: {words}", happened[index].fault));
     }
 
@@ -227,10 +227,10 @@ impl Hand {
         let mut times = 0;
         while self.clock.elapsed() < end {
             let applied = self.cluster.network.apply(hurts.clone()).await;
-            let goes_on = self.rest(Duration::from_millis(dice.u64(200..=1_000))).await;
+            let continues = self.rest(Duration::from_millis(dice.u64(200..=1_000))).await;
             self.cluster.network.lift(applied).await;
             times += 1;
-            if !goes_on || !self.rest(Duration::from_millis(dice.u64(100..=700))).await {
+            if !continues || !self.rest(Duration::from_millis(dice.u64(100..=700))).await {
                 break;
             }
         }
@@ -313,11 +313,11 @@ impl Hand {
             self.released(node).await;
             // The next node stops when this one serves again, as in an operator's rolling restart.
             let back = self.watching.wait_until_serving(node, Duration::from_secs(10));
-            let goes_on = tokio::select! {
+            let continues = tokio::select! {
                 () = back => true,
-                goes_on = self.rest(Duration::from_secs(20)) => goes_on,
+                continues = self.rest(Duration::from_secs(20)) => continues,
             };
-            if !goes_on || !self.rest(planned.lasts / (4 * nodes as u32)).await {
+            if !continues || !self.rest(planned.lasts / (4 * nodes as u32)).await {
                 break;
             }
         }

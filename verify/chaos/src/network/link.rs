@@ -182,7 +182,7 @@ async fn serve(near: TcpStream, target: Target, mut orders: watch::Receiver<Orde
     let mut watched = orders.clone();
     tokio::select! {
         () = carry(near, target, born, &mut orders) => {}
-        // An error means that the link is gone, which also ends the connection.
+        // An error means that the link was dropped, which also ends the connection.
         _ = watched.wait_for(|orders| orders.resets > born.resets) => {}
     }
 }

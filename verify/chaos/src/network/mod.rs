@@ -220,10 +220,10 @@ impl Network {
     async fn renew_namespaces(&self) {
         let Some(namespaces) = self.namespaces.clone() else { return };
         let active = Arc::clone(&self.active);
-        let told = tokio::task::spawn_blocking(move || {
+        let task = tokio::task::spawn_blocking(move || {
             namespaces.renew(|from, to| way(&active.lock().unwrap_or_else(PoisonError::into_inner), from, to))
         });
-        let words = match told.await {
+        let words = match task.await {
             Ok(Ok(())) => return,
             Ok(Err(words)) => words,
             Err(error) => error.to_string(),

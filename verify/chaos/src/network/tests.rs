@@ -60,7 +60,7 @@ async fn everything_passes_a_whole_link() {
 }
 
 #[tokio::test]
-async fn what_is_said_over_a_silent_link_arrives_once_it_is_lifted() {
+async fn data_sent_over_a_silent_link_arrives_once_it_heals() {
     for (from, to) in [(A, B), (B, A)] {
         let (network, address) = linked().await;
         let mut stream = TcpStream::connect(address).await.expect("connected");

@@ -36,7 +36,7 @@ pub fn html(outcome: &Outcome) -> String {
     let _ = write!(page, r#"<div class="wide">{}</div>"#, panels::draw(outcome));
     section(&mut page, "Links between nodes", MAP);
     page.push_str(&map::draw(outcome));
-    section(&mut page, "Results of operations", TOLD);
+    section(&mut page, "Results of operations", RESULTS_NOTE);
     page.push_str(&tables::operations(outcome));
     page.push_str(&tables::troubles(outcome));
     section(&mut page, "Faults", "In order of time. The seed determined the schedule before the run.");
@@ -63,7 +63,7 @@ const TIMELINE: &str = "All panels share one time axis, and grey bands are fault
     details. A cluster may reject requests while it cannot keep its guarantees, and must make progress after the \
     last fault. It must never return a wrong response.";
 const MAP: &str = "Nodes and links at one moment. Move the slider, or point into the drawing above.";
-const TOLD: &str = "An operation succeeds, is rejected without effect, or has an unknown outcome, for example after \
+const RESULTS_NOTE: &str = "An operation succeeds, is rejected without effect, or has an unknown outcome, for example after \
     a lost connection.";
 
 fn section(page: &mut String, title: &str, about: &str) {
@@ -132,12 +132,12 @@ fn verdicts(page: &mut String, outcome: &Outcome) {
         "<div class=\"wide\"><table><tr><th>Check</th><th>History</th><th>Property</th><th>Result</th></tr>",
     );
     for verdict in &outcome.verdicts {
-        let Verdict { judge, of, asks, word, .. } = verdict;
+        let Verdict { checker, of, asks, word, .. } = verdict;
         let of = if of.is_empty() { "nodes" } else { of };
         let _ = write!(
             page,
             "<tr><td><b>{}</b></td><td>{}</td><td>{}</td><td><span class=\"word {word}\">{word}</span></td></tr>",
-            escape(judge),
+            escape(checker),
             escape(of),
             escape(asks)
         );
@@ -156,7 +156,7 @@ fn counterexamples(page: &mut String, outcome: &Outcome) {
         let _ = write!(
             page,
             "<h3>{} <span class=\"word {word}\">{word}</span></h3><pre>{}</pre>",
-            escape(&verdict.judge),
+            escape(&verdict.checker),
             escape(&verdict.words),
             word = verdict.word
         );

@@ -23,7 +23,7 @@ fn outcome(word: Word, words: &str) -> Outcome {
     let silent = Way { silent: true, ..Way::default() };
     let mark = |ms, way| LinkMark { ms, from: Place::Node(0), to: Place::Node(1), way };
     let verdict = Verdict {
-        judge: "linearizable".into(),
+        checker: "linearizable".into(),
         of: "registers".into(),
         asks: "whether it is".into(),
         word,
@@ -80,7 +80,7 @@ fn it_needs_nothing_else_and_nothing_recorded_becomes_markup() {
 }
 
 #[test]
-fn what_is_not_decided_is_no_pass() {
+fn an_unknown_verdict_is_no_pass() {
     let page = html(&outcome(Word::Unknown, "the search was given up"));
     assert!(page.contains("not a pass") && page.contains("the search was given up"));
     assert!(!page.contains("badge valid"));

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::Client;
 use crate::{
-    door::{Door, Quorate, Told},
+    door::{Door, OpOutcome, Quorate},
     record::Kind,
 };
 
@@ -75,24 +75,24 @@ impl Effects {
         let began = self.client.invoke(&op);
         let path = self.door.path("txn");
         let answer = self.door.ask(node, Method::POST, &path, &once, add.to_string()).await;
-        let mut told = op.clone();
+        let mut completed = op.clone();
         if let Ok(answer) = &answer
             && answer.status.is_success()
         {
             let said = answer.json();
-            told["result"] =
+            completed["result"] =
                 json!(format!("{} at {}", said["responses"][0]["increment"]["value"], said["revision"]));
-            self.client.complete(began, Kind::Ok, &told, None);
+            self.client.complete(began, Kind::Ok, &completed, None);
             return true;
         }
         let reused = answer.as_ref().is_ok_and(|answer| answer.status == 422);
         match answer.map_or_else(Quorate::not_answered, |answer| Quorate::refusal(&answer)) {
-            Told::Refused(_) if reused => {
-                told["reused"] = json!(true);
-                self.client.complete(began, Kind::Fail, &told, None);
+            OpOutcome::Refused(_) if reused => {
+                completed["reused"] = json!(true);
+                self.client.complete(began, Kind::Fail, &completed, None);
             }
-            Told::Refused(code) => self.client.complete(began, Kind::Fail, &told, Some(&code)),
-            told => self.client.complete(began, Kind::Unknown, &op, told.trouble()),
+            OpOutcome::Refused(code) => self.client.complete(began, Kind::Fail, &completed, Some(&code)),
+            outcome => self.client.complete(began, Kind::Unknown, &op, outcome.trouble()),
         }
         false
     }
@@ -103,7 +103,7 @@ impl Effects {
         let node = self.client.any_node();
         let began = self.client.invoke(&op);
         match self.client.door.read(node, key).await {
-            Told::Value { value, .. } => {
+            OpOutcome::Value { value, .. } => {
                 let sum = value.map_or(Some(0), |value| value.parse::<u64>().ok());
                 let bodies = match sum {
                     Some(sum) => bodies_of(sum),
@@ -112,7 +112,7 @@ impl Effects {
                 let op = json!({"f": "effects", "key": key, "bodies": bodies});
                 self.client.complete(began, Kind::Ok, &op, None);
             }
-            told => self.client.complete(began, Kind::Fail, &op, told.trouble()),
+            outcome => self.client.complete(began, Kind::Fail, &op, outcome.trouble()),
         }
     }
 }

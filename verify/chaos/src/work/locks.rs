@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Client;
 use crate::{
-    door::{Answered, Grant, Told},
+    door::{CallOutcome, Grant, OpOutcome},
     record::{Kind, Recorder},
 };
 
@@ -35,7 +35,7 @@ pub struct Locks {
     written: u64,
 }
 
-struct Held {
+struct HeldLock {
     name: String,
     grant: Grant,
 }
@@ -60,7 +60,7 @@ impl Locks {
         }
     }
 
-    async fn hold(&mut self, held: &Held) {
+    async fn hold(&mut self, held: &HeldLock) {
         for _ in 0..self.client.dice.usize(1..=4) {
             if !self.client.think().await {
                 break;
@@ -81,11 +81,11 @@ impl Locks {
         self.release(held).await;
     }
 
-    async fn acquire(&mut self, name: &str) -> Option<Held> {
+    async fn acquire(&mut self, name: &str) -> Option<HeldLock> {
         let op = json!({"f": "acquire", "lock": name});
         let (node, began) = (self.client.any_node(), self.client.invoke(&op));
         let answered = self.client.door.acquire(node, name, TTL_MS).await;
-        let grant = self.told(began, op, answered, |op, grant| {
+        let grant = self.record_outcome(began, op, answered, |op, grant| {
             op["token"] = json!(grant.token);
             // If the response promises no time, the history contains none.
             if grant.ttl_ms > 0 {
@@ -93,28 +93,28 @@ impl Locks {
             }
             Kind::Ok
         })?;
-        Some(Held { name: name.to_owned(), grant })
+        Some(HeldLock { name: name.to_owned(), grant })
     }
 
-    async fn keep_alive(&mut self, held: &Held) {
+    async fn keep_alive(&mut self, held: &HeldLock) {
         let op = json!({"f": "keep-alive", "lock": held.name, "token": held.grant.token});
         let (node, began) = (self.client.any_node(), self.client.invoke(&op));
         let answered = self.client.door.keep_alive(node, &held.grant).await;
-        self.told(began, op, answered, |op, ttl_ms| {
+        self.record_outcome(began, op, answered, |op, ttl_ms| {
             op["ttl_ms"] = json!(ttl_ms);
             Kind::Ok
         });
     }
 
-    async fn release(&mut self, held: &Held) {
+    async fn release(&mut self, held: &HeldLock) {
         let op = json!({"f": "release", "lock": held.name, "token": held.grant.token});
         let (node, began) = (self.client.any_node(), self.client.invoke(&op));
         let answered = self.client.door.release(node, &held.name, &held.grant).await;
         // The lock may have expired, so that there was nothing to release.
-        self.told(began, op, answered, |_, released| if *released { Kind::Ok } else { Kind::Fail });
+        self.record_outcome(began, op, answered, |_, released| if *released { Kind::Ok } else { Kind::Fail });
     }
 
-    async fn write(&mut self, held: &Held) {
+    async fn write(&mut self, held: &HeldLock) {
         self.written += 1;
         let value = format!("{}.{}", self.client.process, self.written);
         let resource = resource(&held.name);
@@ -123,7 +123,7 @@ impl Locks {
         });
         let (node, began) = (self.client.any_node(), self.client.invoke(&op));
         let answered = self.client.door.write_guarded(node, &held.name, &held.grant, &resource, &value).await;
-        self.told(began, op, answered, |op, revision| {
+        self.record_outcome(began, op, answered, |op, revision| {
             op["revision"] = json!(revision);
             Kind::Ok
         });
@@ -134,33 +134,33 @@ impl Locks {
         let op = json!({"f": "guarded-read", "lock": name, "resource": resource});
         let (node, began) = (self.client.any_node(), self.client.invoke(&op));
         let answered = match self.client.door.read(node, &resource).await {
-            Told::Value { value, .. } => Answered::Done(value),
+            OpOutcome::Value { value, .. } => CallOutcome::Done(value),
             // A read has no effect, so its outcome is never unknown.
-            told => Answered::Refused(told.trouble().unwrap_or_default().to_owned()),
+            outcome => CallOutcome::Refused(outcome.trouble().unwrap_or_default().to_owned()),
         };
-        self.told(began, op, answered, |op, value| {
+        self.record_outcome(began, op, answered, |op, value| {
             op["value"] = json!(value);
             Kind::Ok
         });
     }
 
     /// Records the end of an operation. `done` adds the result to the operation and returns the kind of the event.
-    fn told<T>(
+    fn record_outcome<T>(
         &self,
         began: Instant,
         op: Value,
-        answered: Answered<T>,
+        answered: CallOutcome<T>,
         done: impl FnOnce(&mut Value, &T) -> Kind,
     ) -> Option<T> {
         let (kind, code) = match answered {
-            Answered::Done(told) => {
+            CallOutcome::Done(result) => {
                 let mut op = op;
-                let kind = done(&mut op, &told);
+                let kind = done(&mut op, &result);
                 self.client.complete(began, kind, &op, None);
-                return Some(told).filter(|_| kind == Kind::Ok);
+                return Some(result).filter(|_| kind == Kind::Ok);
             }
-            Answered::Refused(code) => (Kind::Fail, code),
-            Answered::Unknown(code) => (Kind::Unknown, code),
+            CallOutcome::Refused(code) => (Kind::Fail, code),
+            CallOutcome::Unknown(code) => (Kind::Unknown, code),
         };
         // A late write must be rejected by its token, and a late keep-alive must find no lease. These errors are no
         // trouble of the system.

@@ -89,7 +89,7 @@ impl Client {
     /// Pauses. Returns false when the client must stop or its history is full.
     pub async fn think(&mut self) -> bool {
         let pause = self.manner.think.mul_f64(self.dice.f64() * 2.0);
-        // An error means that the sender is gone, which also stops the client.
+        // An error means that the sender was dropped, which also stops the client.
         timeout(pause, self.stop.wait_for(|stop| *stop)).await.is_err() && !self.recorder.is_full()
     }
 

@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::Client;
-use crate::{door::Told, record::Kind};
+use crate::{door::OpOutcome, record::Kind};
 
 /// Largest number of attempts of a request with an idempotency key.
 const SENDS_MAX: usize = 4;
@@ -64,9 +64,9 @@ impl Registers {
         let once = self.once(&token);
         let op = json!({"f": "write", "key": key, "value": token});
         let began = self.client.invoke(&op);
-        let told = self.change(key, None, &value, once.as_deref()).await;
-        self.done(began, op, &told);
-        if let Told::Written { revision: Some(revision) } = told {
+        let outcome = self.change(key, None, &value, once.as_deref()).await;
+        self.done(began, op, &outcome);
+        if let OpOutcome::Written { revision: Some(revision) } = outcome {
             self.last = Some((key.to_owned(), revision));
         }
     }
@@ -79,7 +79,7 @@ impl Registers {
             _ => {
                 let node = self.client.any_node();
                 match read(&self.client, node, key).await {
-                    Told::Value { revision, .. } => revision.unwrap_or(0),
+                    OpOutcome::Value { revision, .. } => revision.unwrap_or(0),
                     _ => return,
                 }
             }
@@ -88,33 +88,41 @@ impl Registers {
         let once = self.once(&token);
         let op = json!({"f": "cas", "key": key, "value": token, "expected_revision": expected});
         let began = self.client.invoke(&op);
-        let told = self.change(key, Some(expected), &value, once.as_deref()).await;
-        self.done(began, op, &told);
-        if let Told::Written { revision: Some(revision) } = told {
+        let outcome = self.change(key, Some(expected), &value, once.as_deref()).await;
+        self.done(began, op, &outcome);
+        if let OpOutcome::Written { revision: Some(revision) } = outcome {
             self.last = Some((key.to_owned(), revision));
         }
     }
 
     /// Sends a change. If the outcome is unknown and a repetition is safe, the change is sent again through another
     /// node.
-    async fn change(&mut self, key: &str, expected: Option<u64>, value: &str, once: Option<&str>) -> Told {
+    async fn change(
+        &mut self,
+        key: &str,
+        expected: Option<u64>,
+        value: &str,
+        once: Option<&str>,
+    ) -> OpOutcome {
         let mut sent = 0;
         let mut unknown = None;
         loop {
             let node = self.client.any_node();
             let door = &self.client.door;
-            let told = match expected {
+            let outcome = match expected {
                 Some(expected) => door.cas(node, key, expected, value, once).await,
                 None => door.write(node, key, value, once).await,
             };
             sent += 1;
-            match told {
-                Told::Unknown(code) if once.is_some() && sent < SENDS_MAX => unknown = Some(code),
-                Told::Unknown(_) => return told,
+            match outcome {
+                OpOutcome::Unknown(code) if once.is_some() && sent < SENDS_MAX => unknown = Some(code),
+                OpOutcome::Unknown(_) => return outcome,
                 // This attempt had no effect, but an earlier one may have had.
-                Told::Refused(_) if unknown.is_some() && sent < SENDS_MAX => {}
-                Told::Refused(code) => return unknown.map_or(Told::Refused(code), Told::Unknown),
-                told => return told,
+                OpOutcome::Refused(_) if unknown.is_some() && sent < SENDS_MAX => {}
+                OpOutcome::Refused(code) => {
+                    return unknown.map_or(OpOutcome::Refused(code), OpOutcome::Unknown);
+                }
+                outcome => return outcome,
             }
         }
     }
@@ -123,48 +131,48 @@ impl Registers {
         let op = json!({"f": "delete", "key": key});
         let node = self.client.any_node();
         let began = self.client.invoke(&op);
-        let told = self.client.door.delete(node, key).await;
-        self.done(began, op, &told);
+        let outcome = self.client.door.delete(node, key).await;
+        self.done(began, op, &outcome);
     }
 
-    fn done(&self, began: tokio::time::Instant, op: Value, told: &Told) {
-        let (kind, op) = completion(op, told);
-        self.client.complete(began, kind, &op, told.trouble());
+    fn done(&self, began: tokio::time::Instant, op: Value, outcome: &OpOutcome) {
+        let (kind, op) = completion(op, outcome);
+        self.client.complete(began, kind, &op, outcome.trouble());
     }
 }
 
 /// Sends one read and records it. The reads at the end use this function too.
-pub async fn read(client: &Client, node: std::net::SocketAddr, key: &str) -> Told {
+pub async fn read(client: &Client, node: std::net::SocketAddr, key: &str) -> OpOutcome {
     let op = json!({"f": "read", "key": key});
     let began = client.invoke(&op);
-    let told = match client.door.read(node, key).await {
-        Told::Value { value, revision } => {
-            Told::Value { value: value.map(|value| token_of(&value)), revision }
+    let outcome = match client.door.read(node, key).await {
+        OpOutcome::Value { value, revision } => {
+            OpOutcome::Value { value: value.map(|value| token_of(&value)), revision }
         }
-        told => told,
+        outcome => outcome,
     };
-    let (kind, op) = completion(op, &told);
-    client.complete(began, kind, &op, told.trouble());
-    told
+    let (kind, op) = completion(op, &outcome);
+    client.complete(began, kind, &op, outcome.trouble());
+    outcome
 }
 
 /// Returns the completion of an operation in the form of histories.
-pub fn completion(mut op: Value, told: &Told) -> (Kind, Value) {
-    let kind = match told {
-        Told::Value { value, revision } => {
+pub fn completion(mut op: Value, outcome: &OpOutcome) -> (Kind, Value) {
+    let kind = match outcome {
+        OpOutcome::Value { value, revision } => {
             op["value"] = json!(value);
             if let (Some(_), Some(revision)) = (value, revision) {
                 op["revision"] = json!(revision);
             }
             Kind::Ok
         }
-        Told::Written { revision } => {
+        OpOutcome::Written { revision } => {
             if let Some(revision) = revision {
                 op["revision"] = json!(revision);
             }
             Kind::Ok
         }
-        Told::Deleted { existed, revision } => {
+        OpOutcome::Deleted { existed, revision } => {
             if let Some(existed) = existed {
                 op["existed"] = json!(existed);
             }
@@ -173,14 +181,14 @@ pub fn completion(mut op: Value, told: &Told) -> (Kind, Value) {
             }
             Kind::Ok
         }
-        Told::Conflict { current } => {
+        OpOutcome::Conflict { current } => {
             if let Some(current) = current {
                 op["current"] = json!(current);
             }
             Kind::Fail
         }
-        Told::Refused(_) => Kind::Fail,
-        Told::Unknown(_) => Kind::Unknown,
+        OpOutcome::Refused(_) => Kind::Fail,
+        OpOutcome::Unknown(_) => Kind::Unknown,
     };
     (kind, op)
 }
@@ -218,11 +226,11 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_decided_is_unknown() {
+    fn an_undecided_operation_is_unknown() {
         let op = json!({"f": "write", "key": "a", "value": "1"});
-        assert_eq!(completion(op.clone(), &Told::Unknown("X".into())).0, Kind::Unknown);
-        assert_eq!(completion(op.clone(), &Told::Refused("X".into())).0, Kind::Fail);
-        let (kind, op) = completion(op, &Told::Written { revision: Some(7) });
+        assert_eq!(completion(op.clone(), &OpOutcome::Unknown("X".into())).0, Kind::Unknown);
+        assert_eq!(completion(op.clone(), &OpOutcome::Refused("X".into())).0, Kind::Fail);
+        let (kind, op) = completion(op, &OpOutcome::Written { revision: Some(7) });
         assert_eq!((kind, op["revision"].as_u64()), (Kind::Ok, Some(7)));
     }
 }

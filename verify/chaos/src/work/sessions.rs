@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{Client, registers};
 use crate::{
-    door::{Answer, Door, Quorate, Told},
+    door::{Answer, Door, OpOutcome, Quorate},
     record::Kind,
 };
 
@@ -75,7 +75,7 @@ impl Sessions {
         op["level"] = json!(read.split('(').next());
         let path = format!("{}?read={read}", self.door.key_path(key));
         let node = self.client.any_node();
-        self.one(node, Method::GET, &path, None, String::new(), op, read_told).await;
+        self.one(node, Method::GET, &path, None, String::new(), op, read_outcome).await;
     }
 
     async fn write(&mut self, key: &str) {
@@ -92,10 +92,10 @@ impl Sessions {
                 op["idempotency_key"] = json!(once);
             }
             let node = self.client.any_node();
-            let told =
-                self.one(node, Method::PUT, &path, once.as_deref(), value.clone(), op, changed_told).await;
+            let outcome =
+                self.one(node, Method::PUT, &path, once.as_deref(), value.clone(), op, write_outcome).await;
             let again = once.is_some() && self.client.dice.u8(0..100) < 30;
-            if !again || !matches!(told, Told::Written { .. }) {
+            if !again || !matches!(outcome, OpOutcome::Written { .. }) {
                 return;
             }
         }
@@ -104,7 +104,7 @@ impl Sessions {
     async fn delete(&mut self, key: &str) {
         let (op, path) = (self.op("delete", key), self.door.key_path(key));
         let node = self.client.any_node();
-        self.one(node, Method::DELETE, &path, None, String::new(), op, deleted_told).await;
+        self.one(node, Method::DELETE, &path, None, String::new(), op, delete_outcome).await;
     }
 
     /// Sends one request within the session and records it.
@@ -117,8 +117,8 @@ impl Sessions {
         once: Option<&str>,
         body: String,
         op: Value,
-        told: fn(&Answer) -> Option<Told>,
-    ) -> Told {
+        parse_outcome: fn(&Answer) -> Option<OpOutcome>,
+    ) -> OpOutcome {
         let mut extra = Vec::new();
         if let Some(token) = &self.token {
             extra.push(("quorate-session", token.clone()));
@@ -129,16 +129,16 @@ impl Sessions {
         let is_read = method == Method::GET;
         let began = self.client.invoke(&op);
         let answer = self.door.ask(node, method, path, &extra, body).await;
-        let told = match &answer {
-            Ok(answer) => told(answer).unwrap_or_else(|| Quorate::refusal(answer)),
+        let outcome = match &answer {
+            Ok(answer) => parse_outcome(answer).unwrap_or_else(|| Quorate::refusal(answer)),
             Err(lost) => Quorate::not_answered(*lost),
         };
         // A read has no effect, so its outcome is never unknown.
-        let told = match told {
-            Told::Unknown(code) if is_read => Told::Refused(code),
-            told => told,
+        let outcome = match outcome {
+            OpOutcome::Unknown(code) if is_read => OpOutcome::Refused(code),
+            outcome => outcome,
         };
-        let (kind, mut op) = registers::completion(op, &told);
+        let (kind, mut op) = registers::completion(op, &outcome);
         if let (Kind::Ok, Ok(answer)) = (kind, &answer) {
             if let Some(receipt) = self.receipt(answer) {
                 op["receipt"] = receipt;
@@ -147,8 +147,8 @@ impl Sessions {
                 self.token = Some(token.to_owned());
             }
         }
-        self.client.complete(began, kind, &op, told.trouble());
-        told
+        self.client.complete(began, kind, &op, outcome.trouble());
+        outcome
     }
 
     fn receipt(&self, answer: &Answer) -> Option<Value> {
@@ -160,19 +160,19 @@ impl Sessions {
     }
 }
 
-fn read_told(answer: &Answer) -> Option<Told> {
+fn read_outcome(answer: &Answer) -> Option<OpOutcome> {
     Some(match Quorate::value_of(answer)? {
-        Told::Value { value, revision } => {
-            Told::Value { value: value.map(|value| registers::token_of(&value)), revision }
+        OpOutcome::Value { value, revision } => {
+            OpOutcome::Value { value: value.map(|value| registers::token_of(&value)), revision }
         }
-        told => told,
+        outcome => outcome,
     })
 }
 
-fn changed_told(answer: &Answer) -> Option<Told> {
-    answer.status.is_success().then(|| Told::Written { revision: answer.json()["revision"].as_u64() })
+fn write_outcome(answer: &Answer) -> Option<OpOutcome> {
+    answer.status.is_success().then(|| OpOutcome::Written { revision: answer.json()["revision"].as_u64() })
 }
 
-fn deleted_told(answer: &Answer) -> Option<Told> {
+fn delete_outcome(answer: &Answer) -> Option<OpOutcome> {
     answer.status.is_success().then(|| Quorate::deleted(&answer.json()))
 }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::Client;
 use crate::{
-    door::{Door, MALFORMED, Quorate, Told},
+    door::{Door, MALFORMED, OpOutcome, Quorate},
     record::{Kind, Recorder},
 };
 
@@ -121,7 +121,7 @@ impl Streams {
         let query = format!("partition={partition}&from={position}&max={PAGE_RECORDS}&read=strong");
         let (began, mut has_more) = (self.client.invoke(&op), false);
         let page = self.get(node, &format!("streams/{stream}/records?{query}")).await.and_then(|page| {
-            let (messages, next) = records(&page).ok_or_else(|| Told::Refused(MALFORMED.to_owned()))?;
+            let (messages, next) = records(&page).ok_or_else(|| OpOutcome::Refused(MALFORMED.to_owned()))?;
             (*position, has_more) = (next, page["high_watermark"] != next);
             Ok(json!({"messages": messages, "next": next, "at_end": !has_more}))
         });
@@ -133,7 +133,7 @@ impl Streams {
         let poll = json!({"member": self.client.process.to_string(), "stream": stream, "max": 20, "lease_ms": LEASE_MS});
         let began = Instant::now();
         let claim = self.post(node, &format!("groups/{stream}/poll"), poll).await;
-        self.client.measure.note(began.elapsed(), claim.as_ref().err().and_then(Told::trouble));
+        self.client.measure.note(began.elapsed(), claim.as_ref().err().and_then(OpOutcome::trouble));
         let claim = claim.ok()?;
         let (partition, (messages, next)) = (claim["partition"].as_u64()? as usize, records(&claim)?);
         let (log, count, from) = (log(stream, partition), messages.len(), messages.first()?.0);
@@ -164,7 +164,7 @@ impl Streams {
         for _ in 0..self.client.dice.u8(1..=2) {
             let (node, began) = (self.client.any_node(), self.client.invoke(&op));
             let answer = match self.post(node, &path, body.clone()).await {
-                Ok(answer) if answer["succeeded"] == false => Err(Told::Conflict { current: None }),
+                Ok(answer) if answer["succeeded"] == false => Err(OpOutcome::Conflict { current: None }),
                 answer => answer.map(|_| json!({})),
             };
             self.complete(began, op.clone(), answer);
@@ -178,7 +178,7 @@ impl Streams {
         let op = json!({"f": "assign", "group": stream, "log": log});
         let began = self.client.invoke(&op);
         let offset = match self.get(node, &format!("groups/{stream}")).await {
-            Err(told) if told.trouble() == Some("GROUP_NOT_FOUND") => Ok(json!({})),
+            Err(outcome) if outcome.trouble() == Some("GROUP_NOT_FOUND") => Ok(json!({})),
             group => group.map(|group| {
                 let progress = &group["partitions"][partition];
                 json!({"offset": progress["committed"], "end": progress["high_watermark"]})
@@ -192,26 +192,26 @@ impl Streams {
                 let number = |at: usize| seen[at].value.as_ref().and_then(|text| text.parse::<u64>().ok());
                 json!({"total": number(0).unwrap_or(0), "offset": number(1)})
             });
-            self.complete(began, op, sum.map_err(Told::Refused));
+            self.complete(began, op, sum.map_err(OpOutcome::Refused));
         }
     }
 
     /// Records the end of an operation with the fields of its response. Returns whether it succeeded.
-    fn complete(&self, began: Instant, op: Value, answer: Result<Value, Told>) -> bool {
+    fn complete(&self, began: Instant, op: Value, answer: Result<Value, OpOutcome>) -> bool {
         let is_ok = answer.is_ok();
         match answer {
             Ok(fields) => self.client.complete(began, Kind::Ok, &merged(op, fields), None),
-            Err(Told::Unknown(code)) => self.client.complete(began, Kind::Unknown, &op, Some(&code)),
-            Err(told) => self.client.complete(began, Kind::Fail, &op, told.trouble()),
+            Err(OpOutcome::Unknown(code)) => self.client.complete(began, Kind::Unknown, &op, Some(&code)),
+            Err(outcome) => self.client.complete(began, Kind::Fail, &op, outcome.trouble()),
         }
         is_ok
     }
 
-    async fn get(&self, node: SocketAddr, path: &str) -> Result<Value, Told> {
+    async fn get(&self, node: SocketAddr, path: &str) -> Result<Value, OpOutcome> {
         self.ask(node, Method::GET, path, &[], String::new()).await
     }
 
-    async fn post(&self, node: SocketAddr, path: &str, body: Value) -> Result<Value, Told> {
+    async fn post(&self, node: SocketAddr, path: &str, body: Value) -> Result<Value, OpOutcome> {
         self.ask(node, Method::POST, path, &[], body.to_string()).await
     }
 
@@ -222,7 +222,7 @@ impl Streams {
         path: &str,
         headers: &[(&str, String)],
         body: String,
-    ) -> Result<Value, Told> {
+    ) -> Result<Value, OpOutcome> {
         let answer = self.door.ask(node, method, &self.door.path(path), headers, body).await;
         let answer = answer.map_err(Quorate::not_answered)?;
         if answer.status.is_success() { Ok(answer.json()) } else { Err(Quorate::refusal(&answer)) }

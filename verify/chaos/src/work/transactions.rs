@@ -10,7 +10,7 @@ use std::sync::{
 use serde_json::{Value, json};
 
 use super::Client;
-use crate::{door::TxnTold, record::Kind};
+use crate::{door::TxnOutcome, record::Kind};
 
 /// Length at which clients move from a list to a new one.
 const LIST_MAX: usize = 48;
@@ -96,10 +96,10 @@ impl Transactions {
         };
         let puts: Vec<(String, String)> = appends.iter().map(longer).collect();
         match door.write_together(node, &expected, &puts).await {
-            TxnTold::Committed => (Kind::Ok, Some(lists), None),
-            TxnTold::Overtaken => (Kind::Fail, None, None),
-            TxnTold::Refused(code) => (Kind::Fail, None, Some(code)),
-            TxnTold::Unknown(code) => (Kind::Unknown, None, Some(code)),
+            TxnOutcome::Committed => (Kind::Ok, Some(lists), None),
+            TxnOutcome::Overtaken => (Kind::Fail, None, None),
+            TxnOutcome::Refused(code) => (Kind::Fail, None, Some(code)),
+            TxnOutcome::Unknown(code) => (Kind::Unknown, None, Some(code)),
         }
     }
 }

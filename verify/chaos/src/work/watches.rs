@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::Client;
-use crate::{door::Told, record::Kind};
+use crate::{door::OpOutcome, record::Kind};
 
 /// Name of the log in the history, and prefix of its keys in the store.
 const LOG: &str = "w";
@@ -46,12 +46,12 @@ impl Watches {
         let node = self.client.any_node();
         let began = self.client.invoke(&op);
         match self.client.door.write(node, &key, &value, None).await {
-            Told::Written { revision } => {
+            OpOutcome::Written { revision } => {
                 let op = json!({"f": "send", "log": LOG, "value": value, "offset": revision});
                 self.client.complete(began, Kind::Ok, &op, None);
             }
-            Told::Refused(code) => self.client.complete(began, Kind::Fail, &op, Some(&code)),
-            told => self.client.complete(began, Kind::Unknown, &op, told.trouble()),
+            OpOutcome::Refused(code) => self.client.complete(began, Kind::Fail, &op, Some(&code)),
+            outcome => self.client.complete(began, Kind::Unknown, &op, outcome.trouble()),
         }
     }
 

@@ -58,7 +58,7 @@ type Line = Vec<(u32, OpId)>;
 #[derive(Clone, Copy)]
 enum Event {
     Invoked(OpId),
-    Answered(OpId),
+    Response(OpId),
 }
 
 /// Computes the causes of each change and read, in the order of the history.
@@ -67,7 +67,7 @@ pub struct Causes<'a> {
     events: Vec<(usize, Event)>,
     next: usize,
     /// The read returned last. Its causes are forgotten when the next event is processed.
-    judged: Option<OpId>,
+    checked_read: Option<OpId>,
     /// Whether any read saw the operation's change, by operation.
     seen: Vec<bool>,
     /// Causes of each change, and of each read that has begun, by operation.
@@ -110,7 +110,7 @@ impl<'a> Causes<'a> {
             }
             events.push((op.invoked.position, Event::Invoked(op.id)));
             if let Some((end, _)) = op.answer() {
-                events.push((end.position, Event::Answered(op.id)));
+                events.push((end.position, Event::Response(op.id)));
             }
         }
         events.sort_unstable_by_key(|(position, _)| *position);
@@ -118,7 +118,7 @@ impl<'a> Causes<'a> {
             facts,
             events,
             next: 0,
-            judged: None,
+            checked_read: None,
             seen,
             clocks: vec![Clock::default(); ops.len()],
             places: vec![None; ops.len()],
@@ -136,16 +136,16 @@ impl<'a> Causes<'a> {
     pub fn next_read(&mut self) -> Result<Option<&'a Op>, Full> {
         while let Some((_, event)) = self.events.get(self.next) {
             self.next += 1;
-            if let Some(read) = self.judged.take() {
+            if let Some(read) = self.checked_read.take() {
                 self.clocks[read.0] = Clock::default();
             }
             match *event {
                 Event::Invoked(id) => self.invoked(id)?,
-                Event::Answered(id) => {
+                Event::Response(id) => {
                     let op = self.facts.op(id);
                     self.answered(op);
                     if matches!(op.action, Action::Read { .. }) {
-                        self.judged = Some(id);
+                        self.checked_read = Some(id);
                         if op.owes(Level::Causal) {
                             return Ok(Some(op));
                         }

@@ -74,13 +74,13 @@ impl Graph {
 pub fn find(facts: &Facts<'_>, conflicts: Vec<Conflict>) -> Result<Option<CausalViolation>, Full> {
     let mut graph = Graph { edges: vec![Vec::new(); facts.history.ops().len()], count: 0 };
     causes(facts, &mut graph)?;
-    let mut told = revisions(facts);
-    told.extend(conflicts.iter().map(|c| (c.before, c.after, Link::Shown(c.read))));
-    for (before, after, link) in &told {
+    let mut known = revisions(facts);
+    known.extend(conflicts.iter().map(|c| (c.before, c.after, Link::Shown(c.read))));
+    for (before, after, link) in &known {
         graph.add(*before, *after, *link);
     }
     let unordered = graph.unordered();
-    let among = told.iter().filter(|(before, after, _)| unordered[before.0] && unordered[after.0]);
+    let among = known.iter().filter(|(before, after, _)| unordered[before.0] && unordered[after.0]);
     let mut shortest: Option<Vec<(OpId, Link)>> = None;
     let mut cycles = 0;
     for (before, after, link) in among {
@@ -153,9 +153,9 @@ fn causes(facts: &Facts<'_>, graph: &mut Graph) -> Result<(), Full> {
 /// Returns pairs of changes of the same key in the order of their revisions.
 fn revisions(facts: &Facts<'_>) -> Vec<(OpId, OpId, Link)> {
     let ops = facts.history.ops().iter().filter(|op| is_change(op));
-    let mut told: Vec<(&str, u64, OpId)> =
+    let mut known: Vec<(&str, u64, OpId)> =
         ops.filter_map(|op| Some((op.action.key(), facts.revision(op.id)?, op.id))).collect();
-    told.sort_unstable();
-    let pairs = told.windows(2).filter(|pair| pair[0].0 == pair[1].0 && pair[0].1 < pair[1].1);
+    known.sort_unstable();
+    let pairs = known.windows(2).filter(|pair| pair[0].0 == pair[1].0 && pair[0].1 < pair[1].1);
     pairs.map(|pair| (pair[0].2, pair[1].2, Link::Revision)).collect()
 }

@@ -86,26 +86,36 @@ pub fn path(facts: &Facts<'_>, from: OpId, to: OpId) -> Option<Path> {
 
 /// Describes a read of a value that the read itself caused.
 pub fn cyclic(facts: &Facts<'_>, path: &Path) -> CausalViolation {
-    let mut told = Told::new(facts, Pattern::CyclicCo, "the value that was read depends on the read itself.");
-    told.path(path);
+    let mut explanation =
+        Explanation::new(facts, Pattern::CyclicCo, "the value that was read depends on the read itself.");
+    explanation.path(path);
     let (first, last) = (path[0].0, path[path.len() - 1].0);
-    told.end(&format!("Yet {} read what {} wrote.", told.number(first), told.number(last)));
-    told.violation(vec![first])
+    explanation.end(&format!(
+        "Yet {} read what {} wrote.",
+        explanation.number(first),
+        explanation.number(last)
+    ));
+    explanation.violation(vec![first])
 }
 
 /// Describes a read of a value that no operation had written.
 pub fn thin_air(facts: &Facts<'_>, read: OpId, write: Option<OpId>) -> CausalViolation {
-    let mut told = Told::new(facts, Pattern::ThinAirRead, "a value was read that no client had written.");
-    told.add(read);
+    let mut explanation =
+        Explanation::new(facts, Pattern::ThinAirRead, "a value was read that no client had written.");
+    explanation.add(read);
     let end = match write {
         Some(write) => {
-            told.add(write);
-            format!("{} began only after {} had been answered.", told.number(write), told.number(read))
+            explanation.add(write);
+            format!(
+                "{} began only after {} had been answered.",
+                explanation.number(write),
+                explanation.number(read)
+            )
         }
         None => "No operation that can have taken effect writes that.".to_owned(),
     };
-    told.end(&end);
-    told.violation(vec![read])
+    explanation.end(&end);
+    explanation.violation(vec![read])
 }
 
 /// Describes a read of a version, or of a key's absence, that one of the read's causes had overwritten.
@@ -118,44 +128,44 @@ pub fn overwritten(facts: &Facts<'_>, version: Option<OpId>, newer: OpId, read: 
             (Pattern::WriteCoInitRead, "a key was read as absent, although a cause of the read wrote it.")
         }
     };
-    let mut told = Told::new(facts, pattern, meaning);
+    let mut explanation = Explanation::new(facts, pattern, meaning);
     if let Some(version) = version {
-        told.path(&path(facts, version, newer).expect("it is a cause"));
+        explanation.path(&path(facts, version, newer).expect("it is a cause"));
     }
-    told.path(&path(facts, newer, read).expect("it is a cause"));
+    explanation.path(&path(facts, newer, read).expect("it is a cause"));
     let end = match version {
         Some(version) => format!(
             "So {} must not show what {} wrote: {} overwrote that.",
-            told.number(read),
-            told.number(version),
-            told.number(newer)
+            explanation.number(read),
+            explanation.number(version),
+            explanation.number(newer)
         ),
         None => format!(
             "So {} must show what {} wrote, or what came after: no delete did.",
-            told.number(read),
-            told.number(newer)
+            explanation.number(read),
+            explanation.number(newer)
         ),
     };
-    told.end(&end);
-    told.violation(vec![read])
+    explanation.end(&end);
+    explanation.violation(vec![read])
 }
 
 /// Describes a cycle: changes of which each must precede the next, and the last must precede the first.
 pub fn conflicting(facts: &Facts<'_>, cycle: &[(OpId, Link)]) -> CausalViolation {
     let meaning = "no order of the changes of each key is one that all replicas can have agreed on.";
-    let mut told = Told::new(facts, Pattern::CyclicCf, meaning);
+    let mut explanation = Explanation::new(facts, Pattern::CyclicCf, meaning);
     let first = cycle[0].0;
     let path: Path = cycle.iter().map(|(id, link)| (*id, Some(*link))).chain([(first, None)]).collect();
-    told.path(&path);
+    explanation.path(&path);
     let tellers = cycle.iter().filter_map(|(_, link)| match link {
         Link::Shown(read) => Some(*read),
         _ => None,
     });
-    told.violation(tellers.collect())
+    explanation.violation(tellers.collect())
 }
 
 /// An explanation under construction.
-struct Told<'a> {
+struct Explanation<'a> {
     facts: &'a Facts<'a>,
     pattern: Pattern,
     text: String,
@@ -164,14 +174,14 @@ struct Told<'a> {
     arrows: Vec<Arrow>,
 }
 
-impl<'a> Told<'a> {
-    fn new(facts: &'a Facts<'a>, pattern: Pattern, meaning: &str) -> Told<'a> {
+impl<'a> Explanation<'a> {
+    fn new(facts: &'a Facts<'a>, pattern: Pattern, meaning: &str) -> Explanation<'a> {
         let text = format!("{pattern}: {meaning}");
-        Told { facts, pattern, text, ops: Vec::new(), links: Vec::new(), arrows: Vec::new() }
+        Explanation { facts, pattern, text, ops: Vec::new(), links: Vec::new(), arrows: Vec::new() }
     }
 
     fn number(&self, id: OpId) -> String {
-        let index = self.ops.iter().position(|op| *op == id).expect("it was told");
+        let index = self.ops.iter().position(|op| *op == id).expect("the operation was added");
         format!("O{}", index + 1)
     }
 

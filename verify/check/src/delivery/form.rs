@@ -30,7 +30,7 @@ pub type Span = (u64, u64);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum LogForm {
-    /// The rules by which the history is judged.
+    /// The rules by which the history is checked.
     DeliveryTerms {
         /// The delivery guarantee.
         #[serde(default)]
@@ -39,7 +39,7 @@ pub enum LogForm {
         #[serde(default)]
         dense: bool,
     },
-    /// The contracts of streams. The checkers of streams judge a history that begins with them.
+    /// The contracts of streams. The checkers of streams apply to a history that begins with them.
     StreamTerms {
         /// The delivery guarantee of each group. Default: at least once.
         #[serde(default)]

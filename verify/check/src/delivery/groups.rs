@@ -30,10 +30,10 @@ fn redelivered(text: String, shown: Vec<OpId>) -> Option<Found> {
 
 /// At most once: no group receives a message twice.
 pub fn twice(name: &str, group: &str, polls: &[&Poll<'_>]) -> Option<Found> {
-    let mut told: BTreeMap<u64, OpId> = BTreeMap::new();
+    let mut delivered: BTreeMap<u64, OpId> = BTreeMap::new();
     for poll in polls {
         for (offset, value) in poll.messages {
-            if let Some(before) = told.insert(*offset, poll.entry.id) {
+            if let Some(before) = delivered.insert(*offset, poll.entry.id) {
                 let text =
                     format!("{value:?} at {offset} of {name:?} was delivered to group {group:?} twice.");
                 return redelivered(text, vec![before, poll.entry.id]);
@@ -78,11 +78,11 @@ fn skipped(name: &str, log: &Log<'_>, group: &str, polls: &[&Poll<'_>]) -> Optio
     let passed = polls.iter().map(|poll| (poll.from.unwrap_or(0), poll.entry));
     let (end, by) = commits.chain(passed).max_by_key(|(offset, entry)| (*offset, entry.id))?;
     let covered = covered(polls.iter().copied());
-    let told: BTreeSet<u64> =
+    let delivered: BTreeSet<u64> =
         polls.iter().flat_map(|poll| poll.messages).map(|(offset, _)| *offset).collect();
     for (&offset, &(value, place)) in log.at.range(start..end.max(start)) {
-        // If a poll covered the offset without this message, the check of polls has judged that.
-        if told.contains(&offset) || within(&covered, offset) || !stays(log, value, place) {
+        // If a poll covered the offset without this message, the check of polls has already handled that.
+        if delivered.contains(&offset) || within(&covered, offset) || !stays(log, value, place) {
             continue;
         }
         if polls.iter().any(|poll| log.messages.get(value).is_some_and(|message| !poll.wants(message))) {

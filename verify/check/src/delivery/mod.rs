@@ -14,7 +14,7 @@ mod view;
 pub use form::{LogForm, Semantics, Span};
 pub use streams::{StreamRule, check_stream};
 
-use crate::judge::CheckResult;
+use crate::checkers::CheckResult;
 use crate::ledger::{Entry, Ledger};
 use view::View;
 
@@ -23,7 +23,7 @@ pub type DeliveryHistory = Ledger<LogForm>;
 
 type Of = Entry<LogForm>;
 
-/// The rules by which the history is judged.
+/// The rules by which the history is checked.
 #[derive(Clone, Copy, Default)]
 struct Terms {
     semantics: Semantics,

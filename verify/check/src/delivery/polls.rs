@@ -38,10 +38,10 @@ pub fn backwards(poll: &Poll<'_>) -> Option<Found> {
 /// Each message read must have been sent before, without a failure, and its transaction must not be aborted.
 pub fn unjustified(view: &View<'_>, name: &str, log: &Log<'_>, poll: &Poll<'_>) -> Option<Found> {
     for (offset, value) in poll.messages {
-        let told = poll.entry.id;
+        let poll_id = poll.entry.id;
         let Some(message) = log.messages.get(value.as_str()) else {
             let text = format!("{value:?} at {offset} of {name:?} was never sent to it.");
-            return found("invented", text, vec![told]);
+            return found("invented", text, vec![poll_id]);
         };
         let mut worst = None;
         for send in &message.sends {
@@ -78,7 +78,7 @@ pub fn unjustified(view: &View<'_>, name: &str, log: &Log<'_>, poll: &Poll<'_>) 
         }
         if let Some(((anomaly, why, by), send)) = worst {
             let text = format!("{value:?} at {offset} of {name:?} {why}.");
-            return found(anomaly, text, vec![send.id, by.id, told]);
+            return found(anomaly, text, vec![send.id, by.id, poll_id]);
         }
     }
     None
@@ -86,13 +86,13 @@ pub fn unjustified(view: &View<'_>, name: &str, log: &Log<'_>, poll: &Poll<'_>) 
 
 /// All responses about an offset must name the same message.
 pub fn disagreement(name: &str, log: &Log<'_>) -> Option<Found> {
-    let told = log.polls.iter().flat_map(|poll| {
+    let delivered = log.polls.iter().flat_map(|poll| {
         poll.messages.iter().map(move |(offset, value)| (*offset, value.as_str(), poll.entry))
     });
     let acknowledged = log.messages.iter().flat_map(|(value, message)| {
         message.sends.iter().filter_map(move |send| Some((send.offset?, *value, send.entry)))
     });
-    for (offset, value, entry) in acknowledged.chain(told) {
+    for (offset, value, entry) in acknowledged.chain(delivered) {
         let (before, by) = log.at[&offset];
         if before != value {
             let text = format!("at {offset} of {name:?} there are both {before:?} and {value:?}.");

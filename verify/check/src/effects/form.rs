@@ -9,7 +9,7 @@ use crate::ledger::{End, Form, Kind};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum EffectForm {
-    /// The rules by which the history is judged.
+    /// The rules by which the history is checked.
     EffectTerms {
         /// Whether the history records every effect, so that an effect without a record never happened.
         #[serde(default)]

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 pub use form::EffectForm;
 
+use crate::checkers::CheckResult;
 use crate::history::OpId;
-use crate::judge::CheckResult;
 use crate::ledger::{End, Entry, Found, Ledger};
 
 /// A history of requests with idempotency keys, their responses and their effects.
@@ -157,9 +157,9 @@ fn answers(name: &str, key: &Key<'_>) -> Option<Found> {
         let shown = key.asker(body).chain([first.entry.id, seen.id]).collect();
         return Some(Found { anomaly: "reused-key-carried-out", text, shown, culprits: 1 });
     }
-    let told = key.acknowledged().filter_map(|attempt| Some((attempt.entry.id, attempt.result?)));
+    let reported = key.acknowledged().filter_map(|attempt| Some((attempt.entry.id, attempt.result?)));
     let noted = key.noted.iter().filter_map(|(entry, _, result)| Some((entry.id, (*result)?)));
-    let mut results = told.chain(noted);
+    let mut results = reported.chain(noted);
     let (id, result) = results.next()?;
     let (other_id, other) = results.find(|(_, other)| *other != result)?;
     let text = format!("key {name:?} has two answers, {result:?} and {other:?}.");

@@ -123,15 +123,15 @@ fn cluster<'a>(write: Option<&'a Of>, token: Option<u64>, reads: &[&'a Of]) -> C
 
 /// Writes must take effect in the order of their revisions, as far as these are known.
 fn by_revision(resource: &str, entries: &[&Of]) -> Option<Found> {
-    let mut told: Vec<(u64, u64, OpId)> = Vec::new();
+    let mut reported: Vec<(u64, u64, OpId)> = Vec::new();
     for entry in entries {
         if let LockForm::GuardedWrite { token, revision: Some(revision), .. } = entry.form {
-            told.push((revision, token, entry.id));
+            reported.push((revision, token, entry.id));
         }
     }
-    told.sort_unstable();
+    reported.sort_unstable();
     let mut greatest: Option<(u64, OpId)> = None;
-    for (revision, token, id) in told {
+    for (revision, token, id) in reported {
         if let Some((before, earlier)) = greatest
             && token < before
         {

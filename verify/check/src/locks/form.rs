@@ -21,7 +21,7 @@ pub enum FencedBy {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "f", rename_all = "kebab-case", deny_unknown_fields)]
 pub enum LockForm {
-    /// The rules by which the history is judged.
+    /// The rules by which the history is checked.
     LockTerms {
         /// Largest difference between the rates of two clocks, per thousand. Promised times are shortened by this
         /// part.
@@ -82,12 +82,12 @@ pub enum LockForm {
         /// The resource.
         resource: String,
         /// Response: the value; `Some(None)` if the resource was never written.
-        #[serde(default, deserialize_with = "told", skip_serializing_if = "Option::is_none")]
+        #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
         value: Option<Option<String>>,
     },
 }
 
-fn told<'de, D: serde::Deserializer<'de>>(source: D) -> Result<Option<Option<String>>, D::Error> {
+fn present<'de, D: serde::Deserializer<'de>>(source: D) -> Result<Option<Option<String>>, D::Error> {
     Option::deserialize(source).map(Some)
 }
 
@@ -98,7 +98,7 @@ impl LockForm {
         all.contains(&f)
     }
 
-    fn told(&self) -> bool {
+    fn has_result(&self) -> bool {
         match self {
             LockForm::Acquire { token, ttl_ms, .. } => token.is_some() || ttl_ms.is_some(),
             LockForm::KeepAlive { ttl_ms, .. } => ttl_ms.is_some(),
@@ -135,7 +135,7 @@ impl Form for LockForm {
                 Err("a guarded read needs `value`, null for nothing")
             }
             (_, Kind::Ok) => Ok(()),
-            _ if self.told() => Err("only what is ok has results"),
+            _ if self.has_result() => Err("only what is ok has results"),
             _ => Ok(()),
         }
     }

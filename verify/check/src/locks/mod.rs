@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 
 pub use form::{FencedBy, LockForm};
 
+use crate::checkers::CheckResult;
 use crate::history::OpId;
-use crate::judge::CheckResult;
 use crate::ledger::{Entry, Found, Ledger};
 
 /// A history of requests to locks and guarded resources, and the responses.
@@ -46,7 +46,7 @@ pub fn check_locks(history: &LockHistory) -> CheckResult {
         }
     }
     let found = locks.values().find_map(|entries| leases::check(entries, clock_error_per_mille));
-    judgement(history, found)
+    result_of(history, found)
 }
 
 /// Checks that writes with fencing tokens take effect in the order of their tokens. The time is that of sorting the
@@ -71,13 +71,13 @@ pub fn check_fencing(history: &LockHistory) -> CheckResult {
         let grants = grants.get(lock).map_or(&[][..], Vec::as_slice);
         match fencing::check(resource, entries, grants) {
             Ok(None) => {}
-            Ok(found) => return judgement(history, found),
+            Ok(found) => return result_of(history, found),
             Err(reason) => return CheckResult::Unknown { reason },
         }
     }
     CheckResult::Valid
 }
 
-fn judgement(history: &LockHistory, found: Option<Found>) -> CheckResult {
+fn result_of(history: &LockHistory, found: Option<Found>) -> CheckResult {
     found.map_or(CheckResult::Valid, |found| CheckResult::Invalid(found.explained(history)))
 }

@@ -127,7 +127,7 @@ pub fn check_receipts(history: &History, slack_ms: u64, budget: u64) -> ReceiptV
     if let Some(violation) = simple.or_else(|| pairs::check(&facts)) {
         return ReceiptVerdict::Invalid(violation);
     }
-    let staleness = match check_staleness(history, Ages::Told, slack_ms, budget) {
+    let staleness = match check_staleness(history, Ages::Reported, slack_ms, budget) {
         StalenessVerdict::Invalid(found) => {
             return ReceiptVerdict::Invalid(ReceiptViolation {
                 claim: Claim::Staleness,

@@ -54,13 +54,13 @@ fn repetitions(facts: &Facts<'_>) -> Option<ReceiptViolation> {
                 "it is marked as a repetition, but the earlier request was different.",
             );
         }
-        let told = |answer: &Answer| match answer {
+        let reported = |answer: &Answer| match answer {
             Answer::Written { revision } | Answer::Deleted { revision, .. } => *revision,
             Answer::Read { .. } | Answer::ReadMany { .. } => None,
         };
         let differs = |other: &&&Op| {
-            let one = other.answer().and_then(|(_, answer)| told(answer));
-            one.zip(told(answer)).is_some_and(|(one, other)| one != other)
+            let one = other.answer().and_then(|(_, answer)| reported(answer));
+            one.zip(reported(answer)).is_some_and(|(one, other)| one != other)
         };
         if let Some(other) = others().find(differs) {
             return wrong(

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
+use crate::checkers::Counterexample;
 use crate::history::OpId;
-use crate::judge::Counterexample;
 use crate::recorded::{Described, Ending, Recorded};
 pub use arrows::Arrow;
 use arrows::Routes;

@@ -164,7 +164,7 @@ impl<'g> Search<'g> {
         }
         while let Some((here, length)) = queue.pop_front() {
             if self.reached[to as usize].0 == self.number {
-                return Some(self.told(from, to));
+                return Some(self.edges_between(from, to));
             }
             if length + 1 >= below {
                 break;
@@ -185,7 +185,7 @@ impl<'g> Search<'g> {
                 }
             }
         }
-        (self.reached[to as usize].0 == self.number).then(|| self.told(from, to))
+        (self.reached[to as usize].0 == self.number).then(|| self.edges_between(from, to))
     }
 
     /// Returns the commit that belongs to a start, if both are separate moments.
@@ -193,7 +193,7 @@ impl<'g> Search<'g> {
         (self.view.split && moment.is_multiple_of(2)).then_some(moment + 1)
     }
 
-    fn told(&self, from: u32, to: u32) -> Vec<Edge> {
+    fn edges_between(&self, from: u32, to: u32) -> Vec<Edge> {
         let mut way = Vec::new();
         let mut at = to;
         while at != from {

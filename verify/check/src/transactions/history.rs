@@ -125,7 +125,7 @@ impl TransactionHistory {
     }
 
     /// Records the revision of a committed transaction, which all its writes have.
-    pub fn told_revision(&mut self, id: OpId, revision: u64) -> Result<(), EventError> {
+    pub fn record_revision(&mut self, id: OpId, revision: u64) -> Result<(), EventError> {
         let transaction = &mut self.transactions[id.0];
         if transaction.outcome() != Outcome::Committed {
             return Err(EventError::Completion("only a transaction that committed has a revision"));
@@ -152,10 +152,10 @@ impl TransactionHistory {
                 "a transaction completes with other steps than it was invoked with",
             ));
         }
-        let told = |step: &Step| matches!(step, Step::Read { seen: Some(_), .. });
+        let has_result = |step: &Step| matches!(step, Step::Read { seen: Some(_), .. });
         let read = |step: &&Step| matches!(step, Step::Read { .. });
         if outcome == Outcome::Committed {
-            if !steps.iter().filter(read).all(told) {
+            if !steps.iter().filter(read).all(has_result) {
                 return Err(EventError::Completion(
                     "a read of a transaction that committed needs what it saw",
                 ));
@@ -171,7 +171,7 @@ impl TransactionHistory {
                     "a value has a revision above 0, and what is absent has none",
                 ));
             }
-        } else if steps.iter().any(told) {
+        } else if steps.iter().any(has_result) {
             return Err(EventError::Completion("only a transaction that committed has seen anything"));
         }
         let moment = self.recorder.end(process, time_us)?;

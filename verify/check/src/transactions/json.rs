@@ -160,7 +160,7 @@ pub(crate) fn add(history: &mut TransactionHistory, line: usize, event: Line) ->
         Some(outcome) => history.complete(process, time_us, outcome, &steps),
     };
     let result = result.and_then(|id| match op.revision {
-        Some(revision) => history.told_revision(id, revision),
+        Some(revision) => history.record_revision(id, revision),
         None => Ok(()),
     });
     result.map_err(|source| ParseError::Event { line, source })

@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 
 use super::history::{Outcome, Seen, Shown, Step, TransactionHistory};
-use super::versions::{Direct, Told};
+use super::versions::{Direct, KeyFindings};
 use super::{Anomaly, Isolation};
 use crate::history::OpId;
 
@@ -80,7 +80,12 @@ impl<'a> List<'a> {
     }
 
     /// Checks single reads. Also marks transactions as having taken effect if their elements were read.
-    pub fn resolve(&mut self, name: &str, history: &TransactionHistory, happened: &mut [bool]) -> Told {
+    pub fn resolve(
+        &mut self,
+        name: &str,
+        history: &TransactionHistory,
+        happened: &mut [bool],
+    ) -> KeyFindings {
         let twice: HashSet<&str> = self.again.iter().map(|(value, _)| *value).collect();
         let read_twice =
             |(_, seen): &(OpId, &'a [String])| seen.iter().find(|value| twice.contains(value.as_str()));
@@ -92,7 +97,7 @@ impl<'a> List<'a> {
                  values to a key"
             );
             *self = List::default();
-            return Told { found: Vec::new(), unclear: Some(unclear) };
+            return KeyFindings { found: Vec::new(), unclear: Some(unclear) };
         }
         let longest = self.longest_by.and_then(|by| self.read(name, history, by, self.longest));
         let mut found: Vec<Direct> = longest.clone().into_iter().collect();
@@ -111,7 +116,7 @@ impl<'a> List<'a> {
         for by in &self.writers {
             happened[by.0] = true;
         }
-        Told { found, unclear: None }
+        KeyFindings { found, unclear: None }
     }
 
     /// Determines the writers of unread elements, once it is known which transactions took effect.

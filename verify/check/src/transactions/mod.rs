@@ -214,11 +214,11 @@ impl Search<'_> {
         // depend on that order.
         let mut worst = self.lost_update(&graph);
         let cycle = cycles::worst(&graph, self.isolation, false);
-        worst = worse(worst, cycle.map(|cycle| self.told(&graph, &cycle)));
+        worst = worse(worst, cycle.map(|cycle| self.contradiction(&graph, &cycle)));
         if worst.is_none() && strict {
             graph = self.graph(true)?;
             let cycle = cycles::worst(&graph, self.isolation, true);
-            worst = cycle.map(|cycle| self.told(&graph, &cycle));
+            worst = cycle.map(|cycle| self.contradiction(&graph, &cycle));
         }
         match worst {
             Some(found) if found.anomaly != Anomaly::G2Item && found.anomaly != Anomaly::G2ItemRealtime => {
@@ -241,8 +241,8 @@ impl Search<'_> {
         let split = self.isolation == Isolation::SnapshotIsolation;
         // For read committed, any order without a cycle suffices. For the other levels, no order of versions may be
         // undecided.
-        let told = free.iter().all(|key| key.readings.is_empty()) && (!split || free.is_empty());
-        if self.isolation == Isolation::ReadCommitted || (told && found.is_none()) {
+        let order_is_known = free.iter().all(|key| key.readings.is_empty()) && (!split || free.is_empty());
+        if self.isolation == Isolation::ReadCommitted || (order_is_known && found.is_none()) {
             return Ok(found);
         }
         let order =
@@ -270,7 +270,7 @@ impl Search<'_> {
             match infer::infer(&mut graph, &free, split, &mut round, &mut words) {
                 Inferred::Cycle => {
                     if let Some(cycle) = cycles::inferred(&graph, split) {
-                        return Ok(worse(found, Some(self.told(&graph, &cycle))));
+                        return Ok(worse(found, Some(self.contradiction(&graph, &cycle))));
                     }
                 }
                 Inferred::GaveUp if found.is_none() => {
@@ -302,10 +302,10 @@ impl Search<'_> {
         let key = u32::try_from(key).expect("a history has fewer keys");
         let edge = |from, to| Edge { from: node(from), to: node(to), kind: Kind::Rw, key, why };
         let edges = vec![edge(first, second), edge(second, first)];
-        Some(self.told(graph, &Cycle { anomaly: Anomaly::LostUpdate, edges }))
+        Some(self.contradiction(graph, &Cycle { anomaly: Anomaly::LostUpdate, edges }))
     }
 
-    fn told(&self, graph: &Graph, cycle: &Cycle) -> Contradiction {
+    fn contradiction(&self, graph: &Graph, cycle: &Cycle) -> Contradiction {
         let words = Words { history: self.history, versions: self.versions, graph };
         let explained = words.explain(cycle);
         Contradiction {

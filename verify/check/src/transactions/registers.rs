@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use super::history::{Outcome, Seen, Step, TransactionHistory};
-use super::versions::{Direct, Told};
+use super::versions::{Direct, KeyFindings};
 use super::{Anomaly, Isolation};
 use crate::history::OpId;
 
@@ -94,8 +94,13 @@ impl<'a> Register<'a> {
 
     /// Determines the version that each read saw, and checks it. Also marks transactions as having taken effect if
     /// their values were read.
-    pub fn resolve(&mut self, name: &str, history: &TransactionHistory, happened: &mut [bool]) -> Told {
-        let mut told = Told::default();
+    pub fn resolve(
+        &mut self,
+        name: &str,
+        history: &TransactionHistory,
+        happened: &mut [bool],
+    ) -> KeyFindings {
+        let mut findings = KeyFindings::default();
         for by in &self.wrote {
             if let Some(revision) = history.transactions()[by.0].revision {
                 self.revisions.insert(*by, revision);
@@ -107,9 +112,9 @@ impl<'a> Register<'a> {
                 continue;
             };
             match self.writer(name, history, &read, value) {
-                Err(direct) => told.found.push(direct),
+                Err(direct) => findings.found.push(direct),
                 Ok(None) => {
-                    told.unclear.get_or_insert_with(|| {
+                    findings.unclear.get_or_insert_with(|| {
                         format!(
                             "{value:?} is written to {name:?} by more than one transaction, so its reads are \
                              ambiguous; write only unique values to a key, or record revisions"
@@ -117,14 +122,14 @@ impl<'a> Register<'a> {
                     });
                 }
                 Ok(Some(write)) => {
-                    told.found.extend(dirty(name, history, &read, value, write));
+                    findings.found.extend(dirty(name, history, &read, value, write));
                     happened[write.by.0] = true;
                     self.readings.push((read.by, Some(write.by)));
                 }
             }
         }
         self.readings.dedup();
-        told
+        findings
     }
 
     /// Returns the writer of a value that was read; `None` if the history does not show it.

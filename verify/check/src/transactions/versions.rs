@@ -66,12 +66,12 @@ impl<'a> Versions<'a> {
             versions.note(transaction, &numbers);
         }
         for (name, key) in &mut versions.keys {
-            let told = match key {
+            let findings = match key {
                 Key::List(list) => list.resolve(name, history, &mut versions.happened),
                 Key::Register(register) => register.resolve(name, history, &mut versions.happened),
             };
-            versions.found.extend(told.found);
-            versions.unclear = versions.unclear.take().or(told.unclear);
+            versions.found.extend(findings.found);
+            versions.unclear = versions.unclear.take().or(findings.unclear);
         }
         for (name, key) in &mut versions.keys {
             match key {
@@ -144,7 +144,7 @@ impl<'a> Versions<'a> {
 
 /// Result of checking a key's reads.
 #[derive(Debug, Default)]
-pub struct Told {
+pub struct KeyFindings {
     pub found: Vec<Direct>,
     pub unclear: Option<String>,
 }

@@ -81,12 +81,12 @@ impl Words<'_> {
             lines.push(format!("{indent}{from} had ended before {to} began (real time)"));
             return;
         }
-        let told = match &self.versions.keys[edge.key as usize].1 {
+        let sentence = match &self.versions.keys[edge.key as usize].1 {
             Key::List(list) => self.list(edge, list.longest, &from, &to),
             Key::Register(_) => self.register(edge, &from, &to),
         };
         let Why::Inferred { round, rule, split } = edge.why else {
-            lines.push(format!("{indent}{told}"));
+            lines.push(format!("{indent}{sentence}"));
             return;
         };
         let view = View { graph: self.graph, kinds: ALL, split, rounds: round - 1 };
@@ -94,7 +94,7 @@ impl Words<'_> {
             Rule::ReadEarlier => match self.source(edge) {
                 Some(writer) => (writer, view.commit(writer), view.commit(edge.to)),
                 None => {
-                    lines.push(format!("{indent}{told}"));
+                    lines.push(format!("{indent}{sentence}"));
                     return;
                 }
             },
@@ -108,7 +108,7 @@ impl Words<'_> {
             }
             Rule::NoOverlap => format!("both wrote it, and {from} began before {to} committed"),
         };
-        lines.push(format!("{indent}{told}: {because}"));
+        lines.push(format!("{indent}{sentence}: {because}"));
         let way = Search::new(view).way(begin, end, usize::MAX, |_| true);
         for step in way.unwrap_or_default() {
             self.dependency(&step, depth + 1, named, lines);

@@ -159,7 +159,7 @@ fn run(dice: &mut Dice) -> Events {
     let mut service = Service { semantics, logs, committed: BTreeMap::new() };
     let mut open: BTreeMap<u64, (LogForm, Option<Kind>)> = BTreeMap::new();
     let mut left: Vec<LogForm> = Vec::new();
-    let mut asking = Asking::default();
+    let mut asking = ClientState::default();
     for now_us in 1..220 {
         let process = 1 + dice.below(CONSUMER + 3);
         if dice.chance(10)
@@ -205,14 +205,14 @@ fn run(dice: &mut Dice) -> Events {
 
 /// Knowledge of the clients.
 #[derive(Default)]
-struct Asking {
+struct ClientState {
     /// Position of each consumer in each log.
     positions: BTreeMap<(u64, String), u64>,
     /// Present transaction of each producer.
     transactions: BTreeMap<u64, String>,
 }
 
-impl Asking {
+impl ClientState {
     fn ask(&mut self, dice: &mut Dice, service: &Service, process: u64, now: u64) -> LogForm {
         if process <= PRODUCERS {
             return self.produce(dice, process, now);
@@ -291,7 +291,7 @@ fn sends(events: &Events, kind: Kind) -> Vec<(usize, usize, String, String, u64)
 
 /// Returns the messages in responses: event, index in the response, log, offset, value, and whether the response
 /// was to the group.
-fn told(events: &Events) -> Vec<(usize, usize, String, u64, String, bool)> {
+fn deliveries(events: &Events) -> Vec<(usize, usize, String, u64, String, bool)> {
     let mut all = Vec::new();
     for (place, event) in events.iter().enumerate() {
         if let LogForm::Poll { log, messages, group, .. } = &event.3 {
@@ -315,8 +315,8 @@ fn terms(events: &Events) -> (Semantics, bool) {
 
 fn acknowledged_and_left_out(dice: &mut Dice, events: &mut Events) -> bool {
     let acknowledged = sends(events, Kind::Ok);
-    let mut all = told(events);
-    all.retain(|told| acknowledged.iter().any(|send| (&send.2, send.4) == (&told.2, told.3)));
+    let mut all = deliveries(events);
+    all.retain(|delivery| acknowledged.iter().any(|send| (&send.2, send.4) == (&delivery.2, delivery.3)));
     let Some((place, number, ..)) = dice.pick(&all) else { return false };
     messages(events, place).remove(number);
     true
@@ -340,13 +340,14 @@ fn stands_twice(dice: &mut Dice, events: &mut Events) -> bool {
             *process == 2 && matches!(form, LogForm::Send { value: of, .. } if of == value)
         })
     };
-    let all: Vec<_> = told(events).into_iter().filter(|told| single || numbered(&told.4)).collect();
+    let all: Vec<_> =
+        deliveries(events).into_iter().filter(|delivery| single || numbered(&delivery.4)).collect();
     let Some((_, _, log, _, value, _)) = dice.pick(&all) else { return false };
     append(events, Kind::Ok, poll(&log, false, FAR, &[(FAR, &value)], None));
     true
 }
 
-fn told_again(dice: &mut Dice, events: &mut Events) -> bool {
+fn delivered_again(dice: &mut Dice, events: &mut Events) -> bool {
     let committed: Vec<(String, u64)> = events
         .iter()
         .filter(|event| event.1 == Kind::Ok)
@@ -356,7 +357,7 @@ fn told_again(dice: &mut Dice, events: &mut Events) -> bool {
         })
         .collect();
     let semantics = terms(events).0;
-    let mut all = told(events);
+    let mut all = deliveries(events);
     all.retain(|(_, _, log, offset, _, group)| match semantics {
         Semantics::AtMostOnce => *group,
         Semantics::AtLeastOnce => false,
@@ -390,8 +391,8 @@ fn number_overtaken(dice: &mut Dice, events: &mut Events) -> bool {
     swap(dice, events, true)
 }
 
-fn told_backwards(dice: &mut Dice, events: &mut Events) -> bool {
-    let all: Vec<_> = told(events).into_iter().filter(|told| told.1 > 0).collect();
+fn delivered_backwards(dice: &mut Dice, events: &mut Events) -> bool {
+    let all: Vec<_> = deliveries(events).into_iter().filter(|delivery| delivery.1 > 0).collect();
     let Some((place, ..)) = dice.pick(&all) else { return false };
     messages(events, place).reverse();
     true
@@ -409,20 +410,20 @@ fn never_sent(dice: &mut Dice, events: &mut Events) -> bool {
     true
 }
 
-fn failed_and_told(dice: &mut Dice, events: &mut Events) -> bool {
+fn failed_and_delivered(dice: &mut Dice, events: &mut Events) -> bool {
     let Some((_, _, log, value, _)) = dice.pick(&sends(events, Kind::Fail)) else { return false };
     append(events, Kind::Ok, poll(&log, false, FAR, &[(FAR, &value)], None));
     true
 }
 
-fn aborted_and_told(_: &mut Dice, events: &mut Events) -> bool {
+fn aborted_and_delivered(_: &mut Dice, events: &mut Events) -> bool {
     append(events, Kind::Ok, send("a", "mx", Some(FAR), Some("tx")));
     append(events, Kind::Ok, LogForm::AbortTransaction { transaction: "tx".to_owned() });
     append(events, Kind::Ok, poll("a", false, FAR, &[(FAR, "mx")], None));
     true
 }
 
-fn told_before_committed(_: &mut Dice, events: &mut Events) -> bool {
+fn delivered_before_committed(_: &mut Dice, events: &mut Events) -> bool {
     append(events, Kind::Ok, send("a", "mx", Some(FAR), Some("tx")));
     append(events, Kind::Ok, poll("a", false, FAR, &[(FAR, "mx")], None));
     append(events, Kind::Ok, LogForm::CommitTransaction { transaction: "tx".to_owned() });
@@ -441,7 +442,7 @@ fn half_of_a_transaction(dice: &mut Dice, events: &mut Events) -> bool {
 }
 
 fn passed_by_the_group(_: &mut Dice, events: &mut Events) -> bool {
-    let reads = told(events).into_iter().any(|told| told.2 == "a" && told.5);
+    let reads = deliveries(events).into_iter().any(|delivery| delivery.2 == "a" && delivery.5);
     append(events, Kind::Ok, send("a", "mx", Some(FAR), None));
     let (group, log) = (GROUP.to_owned(), "a".to_owned());
     append(events, Kind::Ok, LogForm::commit(group, log, FAR + 1));
@@ -462,15 +463,15 @@ fn ordered_logs() {
             ("acknowledged and left out", acknowledged_and_left_out),
             ("acknowledged and cut off", acknowledged_and_cut_off),
             ("stands twice", stands_twice),
-            ("told again", told_again),
+            ("told again", delivered_again),
             ("sent later, stands before", sent_later_stands_before),
             ("number overtaken", number_overtaken),
-            ("told backwards", told_backwards),
+            ("told backwards", delivered_backwards),
             ("two at one offset", two_at_one_offset),
             ("never sent", never_sent),
-            ("failed and told", failed_and_told),
-            ("aborted and told", aborted_and_told),
-            ("told before committed", told_before_committed),
+            ("failed and told", failed_and_delivered),
+            ("aborted and told", aborted_and_delivered),
+            ("told before committed", delivered_before_committed),
             ("half of a transaction", half_of_a_transaction),
             ("passed by the group", passed_by_the_group),
             ("a hole", a_hole),

@@ -29,8 +29,8 @@ type Memory = BTreeMap<String, (String, String)>;
 fn execute(memory: &mut Memory, form: &mut EffectForm) -> (Kind, Option<EffectForm>) {
     match form {
         EffectForm::Attempt { key, body, result, reused } => match memory.get(key) {
-            Some((own, told)) if own == body => {
-                *result = Some(told.clone());
+            Some((own, reported)) if own == body => {
+                *result = Some(reported.clone());
                 (Kind::Ok, None)
             }
             Some(_) => {
@@ -38,10 +38,10 @@ fn execute(memory: &mut Memory, form: &mut EffectForm) -> (Kind, Option<EffectFo
                 (Kind::Fail, None)
             }
             None => {
-                let told = format!("r{}", memory.len());
-                memory.insert(key.clone(), (body.clone(), told.clone()));
-                *result = Some(told.clone());
-                (Kind::Ok, Some(effect(key, body, Some(told))))
+                let reported = format!("r{}", memory.len());
+                memory.insert(key.clone(), (body.clone(), reported.clone()));
+                *result = Some(reported.clone());
+                (Kind::Ok, Some(effect(key, body, Some(reported))))
             }
         },
         EffectForm::Effects { key, bodies } => {

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use check::{BUDGET_DEFAULT, CheckResult, Checker, Recorded, judge, timeline};
+use check::{BUDGET_DEFAULT, CheckResult, Checker, Recorded, check_history, timeline};
 use serde_json::{Map, Value, json};
 
 use crate::drawn;
@@ -64,7 +64,7 @@ fn run(lines: &[&str]) -> String {
 fn verdicts(recorded: &Recorded) -> String {
     let mut text = String::new();
     for &checker in Checker::of(recorded) {
-        match judge(recorded, checker, BUDGET_DEFAULT) {
+        match check_history(recorded, checker, BUDGET_DEFAULT) {
             CheckResult::Valid if matches!(checker, Checker::Stream(_)) => {}
             CheckResult::Valid => writeln!(text, "{checker}: valid").unwrap(),
             CheckResult::Unknown { reason } => writeln!(text, "{checker}: UNKNOWN: {reason}").unwrap(),

@@ -34,7 +34,7 @@ impl Service {
     /// Executes a request. Returns its end.
     fn execute(&mut self, process: u64, form: &mut LockForm, ttl: u64) -> Kind {
         let until_us = if self.lives { self.now_us + ttl * 1_000 } else { u64::MAX };
-        let told = self.lives.then_some(ttl);
+        let reported = self.lives.then_some(ttl);
         match form {
             LockForm::Acquire { token, ttl_ms, .. } => {
                 match self.held() {
@@ -48,12 +48,12 @@ impl Service {
                     }
                 }
                 *token = self.tokens.then_some(self.holder.unwrap().1);
-                *ttl_ms = told;
+                *ttl_ms = reported;
             }
             LockForm::KeepAlive { token, ttl_ms, .. } => match self.held() {
                 Some((holder, held, before_us)) if token.map_or(holder == process, |token| token == held) => {
                     self.holder = Some((holder, held, until_us.max(before_us)));
-                    *ttl_ms = told;
+                    *ttl_ms = reported;
                 }
                 _ => return Kind::Fail,
             },

@@ -1,7 +1,7 @@
 //! Tests of the checkers: scripts, generated histories, and comparisons with other checkers.
 
 mod brute;
-mod causal_slow_judge;
+mod causal_slow_checker;
 mod delivery_families;
 mod dice;
 mod drawings;

@@ -7,7 +7,7 @@ use check::receipt::Role;
 use check::{
     Action, Agreement, BUDGET_DEFAULT, CausalVerdict, CheckResult, Checker, Claim, Completion, History,
     Level, Receipt, ReceiptVerdict, Recorded, SessionVerdict, StalenessVerdict, Terms, check_causal,
-    check_receipts, check_sessions, judge, staleness,
+    check_history, check_receipts, check_sessions, staleness,
 };
 
 use crate::{
@@ -27,7 +27,7 @@ fn runs(seeds: std::ops::Range<u64>, setup: Setup) -> impl Iterator<Item = (u64,
 }
 
 #[test]
-fn what_is_right_is_valid() {
+fn correct_runs_are_valid() {
     let checkers = [
         Checker::Linearizable,
         Checker::Sessions,
@@ -38,8 +38,8 @@ fn what_is_right_is_valid() {
     ];
     let mut good = 0;
     for level in [Level::Causal, Level::Bounded, Level::Eventual] {
-        for told in 0..8 {
-            let (revisions, receipts, deletes) = (told & 1 > 0, told & 2 > 0, told & 4 > 0);
+        for flags in 0..8 {
+            let (revisions, receipts, deletes) = (flags & 1 > 0, flags & 2 > 0, flags & 4 > 0);
             let setup = Setup { revisions, receipts, deletes, ..setup(Bug::None, level) };
             for (seed, run) in runs(0..40, setup) {
                 assert!(
@@ -48,8 +48,8 @@ fn what_is_right_is_valid() {
                 );
                 let recorded = Recorded::Operations(run.history);
                 for checker in checkers {
-                    let judgement = judge(&recorded, checker, BUDGET_DEFAULT);
-                    assert_eq!(judgement, CheckResult::Valid, "seed {seed} of {setup:?}, {checker}");
+                    let result = check_history(&recorded, checker, BUDGET_DEFAULT);
+                    assert_eq!(result, CheckResult::Valid, "seed {seed} of {setup:?}, {checker}");
                 }
                 good += 1;
             }
@@ -115,12 +115,12 @@ fn broken_causes_are_found() {
 }
 
 #[test]
-fn what_is_too_old_is_found() {
+fn reads_that_are_too_stale_are_found() {
     let (mut bad, mut good) = (0, 0);
     for (bug, level) in [(Bug::IgnoresBounds, Level::Bounded), (Bug::HidesAge, Level::Eventual)] {
         let setup = Setup { steps: 50, ..setup(bug, level) };
         for (seed, run) in runs(0..300, setup) {
-            let ages = staleness::Ages::AskedAndTold;
+            let ages = staleness::Ages::RequestedAndReported;
             let verdict = check::check_staleness(&run.history, ages, 0, BUDGET_DEFAULT);
             match run.too_old || run.age_hidden {
                 true => {
@@ -280,7 +280,7 @@ const LIES: [Lie; 13] = [
 
 #[test]
 fn lies_of_receipts_are_found() {
-    let mut told = [0; LIES.len()];
+    let mut found_lies = [0; LIES.len()];
     for (seed, run) in runs(0..60, setup(Bug::None, Level::Causal)) {
         assert_eq!(check_receipts(&run.history, 0, BUDGET_DEFAULT), ReceiptVerdict::Valid, "seed {seed}");
         let mut dice = Dice(seed);
@@ -302,11 +302,14 @@ fn lies_of_receipts_are_found() {
                 panic!("seed {seed}, operation {at}, {claim}: {verdict:?}");
             };
             assert_eq!(found.claim, *claim, "seed {seed}, operation {at}: {}", found.explanation);
-            told[number] += 1;
+            found_lies[number] += 1;
         }
     }
-    println!("receipts: lies found {told:?}, seeds 0..60");
-    assert!(told.iter().all(|count| *count >= 30) && told.iter().sum::<usize>() >= LEAST, "{told:?}");
+    println!("receipts: lies found {found_lies:?}, seeds 0..60");
+    assert!(
+        found_lies.iter().all(|count| *count >= 30) && found_lies.iter().sum::<usize>() >= LEAST,
+        "{found_lies:?}"
+    );
 }
 
 /// A stronger level than requested is only valid if the response satisfies it.
@@ -332,7 +335,7 @@ fn claims_to_be_strong_are_held_to_it() {
                 (terms.level, receipt.requested) = (None, Some(Level::Strong));
             });
         }
-        let linearizable = judge(&Recorded::Operations(asked), Checker::Linearizable, BUDGET_DEFAULT);
+        let linearizable = check_history(&Recorded::Operations(asked), Checker::Linearizable, BUDGET_DEFAULT);
         let verdict = check_receipts(&lie, 0, BUDGET_DEFAULT);
         match &verdict {
             ReceiptVerdict::Valid => good += 1,

@@ -6,7 +6,7 @@ use std::time::Instant;
 use check::receipt::Acks;
 use check::{
     Action, Answer, BUDGET_DEFAULT, CheckResult, Checker, Completion, History, Level, Receipt, Recorded,
-    Terms, judge,
+    Terms, check_history,
 };
 
 use crate::dice::Dice;
@@ -37,9 +37,9 @@ fn history(dice: &mut Dice) -> History {
             continue;
         };
         let place = &mut state[key as usize];
-        let told = |revision: u64| (key % 2 == 0 && revision > 0).then_some(revision);
+        let reported = |revision: u64| (key % 2 == 0 && revision > 0).then_some(revision);
         let answer = if read {
-            Answer::Read { value: place.0.clone(), revision: told(place.1) }
+            Answer::Read { value: place.0.clone(), revision: reported(place.1) }
         } else {
             revision += 1;
             let Some(Action::Write { value, .. }) = history.open_op(client).map(|op| &op.action) else {
@@ -50,7 +50,7 @@ fn history(dice: &mut Dice) -> History {
                 history.complete(client, time_us, Completion::Unknown).unwrap();
                 continue;
             }
-            Answer::Written { revision: told(revision) }
+            Answer::Written { revision: reported(revision) }
         };
         let acks = Acks { required: Some(2), got: Some(2), of: Some(3), durable: None };
         let receipt = Receipt {
@@ -65,13 +65,13 @@ fn history(dice: &mut Dice) -> History {
 }
 
 #[test]
-fn a_hundred_thousand_operations_are_judged() {
+fn a_hundred_thousand_operations_are_checked() {
     let recorded = Recorded::Operations(history(&mut Dice(1)));
     for checker in
         [Checker::Sessions, Checker::Causal, Checker::CausalConvergent, Checker::Bounded, Checker::Receipts]
     {
         let began = Instant::now();
-        assert_eq!(judge(&recorded, checker, BUDGET_DEFAULT), CheckResult::Valid, "{checker}");
+        assert_eq!(check_history(&recorded, checker, BUDGET_DEFAULT), CheckResult::Valid, "{checker}");
         println!("{checker}: {OPERATIONS} operations in {} ms", began.elapsed().as_millis());
     }
 }

@@ -5,7 +5,7 @@
 //! `once=KEY` (an idempotency key), an `ok` with a receipt `{...}`. `wait 500` lets 500 milliseconds pass.
 
 use check::{Action, Answer, BUDGET_DEFAULT, CheckResult, Checker, Completion, History, Level, Receipt};
-use check::{Recorded, Terms, judge, timeline};
+use check::{Recorded, Terms, check_history, timeline};
 
 use crate::drawn;
 
@@ -49,7 +49,7 @@ fn verdicts(history: History) -> String {
     let recorded = Recorded::Operations(history);
     let mut text = Vec::new();
     for checker in CHECKERS {
-        match judge(&recorded, checker, BUDGET_DEFAULT) {
+        match check_history(&recorded, checker, BUDGET_DEFAULT) {
             CheckResult::Valid => {}
             CheckResult::Invalid(found) => {
                 drawn::assert_legible(&timeline(&recorded, &found));

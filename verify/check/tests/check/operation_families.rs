@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use check::{
     Action, Answer, BUDGET_DEFAULT, CheckResult, Checker, Completion, History, Recorded, Verdict,
-    check_linearizable, check_linearizable_map, judge,
+    check_history, check_linearizable, check_linearizable_map,
 };
 
 use crate::runs::{Random, Run, real_run};
@@ -76,12 +76,12 @@ fn spoil(history: &mut History, kind: u64) {
     }
 }
 
-fn family(name: &str, run: &Run, judged: fn(&History, u64) -> Verdict, spoil: fn(&mut History, u64)) {
+fn family(name: &str, run: &Run, checker: fn(&History, u64) -> Verdict, spoil: fn(&mut History, u64)) {
     for seed in 0..HISTORIES {
         let mut history = real_run(run, seed);
-        assert_eq!(judged(&history, BUDGET_DEFAULT), Verdict::Valid, "{name}, seed {seed}");
+        assert_eq!(checker(&history, BUDGET_DEFAULT), Verdict::Valid, "{name}, seed {seed}");
         spoil(&mut history, seed);
-        let verdict = judged(&history, BUDGET_DEFAULT);
+        let verdict = checker(&history, BUDGET_DEFAULT);
         let Verdict::Invalid(found) = verdict else { panic!("{name}, spoiled, seed {seed}: {verdict}") };
         assert!(found.shown.len() <= 8, "{name}, seed {seed}: {}", found.explanation);
     }
@@ -176,12 +176,13 @@ fn settled(seed: u64, wrong: Option<&str>) -> History {
 #[test]
 fn convergence() {
     let ways = ["lost", "older", "invented", "one replica is behind", "one replica has nothing"];
-    let converged = |history| judge(&Recorded::Operations(history), Checker::Converged, BUDGET_DEFAULT);
+    let converged =
+        |history| check_history(&Recorded::Operations(history), Checker::Converged, BUDGET_DEFAULT);
     for seed in 0..HISTORIES {
         assert_eq!(converged(settled(seed, None)), CheckResult::Valid, "seed {seed}");
         let way = ways[(seed % 5) as usize];
-        let judgement = converged(settled(seed, Some(way)));
-        assert!(matches!(judgement, CheckResult::Invalid(_)), "{way}, seed {seed}: {judgement:?}");
+        let result = converged(settled(seed, Some(way)));
+        assert!(matches!(result, CheckResult::Invalid(_)), "{way}, seed {seed}: {result:?}");
     }
     println!("convergence: {HISTORIES} good ones are valid, {HISTORIES} bad ones invalid (seeds from 0)");
 }

@@ -39,15 +39,19 @@ impl Specification for Store {
         let key = action.key();
         let (held, last) = rows.get(key).cloned().unwrap_or_default();
         let current = if held.is_some() { last } else { 0 };
-        let changed = |value: Option<&String>, told: Option<u64>| {
+        let changed = |value: Option<&String>, reported: Option<u64>| {
             let rows_after = || {
                 let mut rows = rows.clone();
-                rows.insert(key.to_owned(), (value.cloned(), told.unwrap_or(last)));
+                rows.insert(key.to_owned(), (value.cloned(), reported.unwrap_or(last)));
                 rows
             };
-            if told.is_none_or(|told| told > last) { (true, rows_after()) } else { (false, rows.clone()) }
+            if reported.is_none_or(|reported| reported > last) {
+                (true, rows_after())
+            } else {
+                (false, rows.clone())
+            }
         };
-        let told = match completion {
+        let reported = match completion {
             Completion::Ok(Answer::Written { revision } | Answer::Deleted { revision, .. }) => *revision,
             _ => None,
         };
@@ -60,14 +64,14 @@ impl Specification for Store {
                 same(keys.iter().zip(values).all(|(key, seen)| value(key) == *seen))
             }
             (Action::Read { .. } | Action::ReadMany { .. }, _) => same(unknown),
-            (Action::Write { value, .. }, _) => changed(Some(value), told),
+            (Action::Write { value, .. }, _) => changed(Some(value), reported),
             (Action::Delete { .. }, Completion::Ok(Answer::Deleted { existed: Some(existed), .. }))
                 if *existed != held.is_some() =>
             {
                 same(false)
             }
             (Action::Delete { .. }, _) if held.is_none() => same(true),
-            (Action::Delete { .. }, _) => changed(None, told),
+            (Action::Delete { .. }, _) => changed(None, reported),
             (Action::Cas { expected_revision, .. }, Completion::Fail { current: Some(seen) }) => {
                 same(*seen == current && current != *expected_revision)
             }
@@ -75,9 +79,11 @@ impl Specification for Store {
                 same(*expected != held && current.as_ref().is_none_or(|seen| *seen == held))
             }
             (Action::Cas { expected_revision, value, .. }, _) if current == *expected_revision => {
-                changed(Some(value), told)
+                changed(Some(value), reported)
             }
-            (Action::CasValue { expected, value, .. }, _) if held == *expected => changed(Some(value), told),
+            (Action::CasValue { expected, value, .. }, _) if held == *expected => {
+                changed(Some(value), reported)
+            }
             // Without a known effect, the operation may have had none.
             (Action::Cas { .. } | Action::CasValue { .. }, _) => same(unknown),
             (Action::Final { .. }, _) => unreachable!("none is drawn"),
@@ -87,14 +93,14 @@ impl Specification for Store {
 
 /// Whether any response contains a revision, or any request expects one.
 fn by_revision(ops: &[Op]) -> bool {
-    let told = |op: &Op| match op.answer() {
+    let reported = |op: &Op| match op.answer() {
         Some((
             _,
             Answer::Read { revision, .. } | Answer::Written { revision } | Answer::Deleted { revision, .. },
         )) => revision.is_some(),
         _ => false,
     };
-    ops.iter().any(|op| matches!(op.action, Action::Cas { .. }) || told(op))
+    ops.iter().any(|op| matches!(op.action, Action::Cas { .. }) || reported(op))
 }
 
 /// Whether a store with a deterministic next state can represent all stores: either no response contains a
@@ -137,8 +143,8 @@ fn other(history: &History) -> bool {
 /// Returns the history with one changed response.
 fn changed(history: &History, random: &mut Random) -> History {
     let ops = history.ops();
-    let told: Vec<&Op> = ops.iter().filter(|op| op.completed.is_some()).collect();
-    let chosen = told[random.below(told.len() as u64) as usize];
+    let reported: Vec<&Op> = ops.iter().filter(|op| op.completed.is_some()).collect();
+    let chosen = reported[random.below(reported.len() as u64) as usize];
     let values: Vec<&str> = ops.iter().filter_map(|op| op.action.value()).collect();
     let revisions = by_revision(ops);
     let some_value = |random: &mut Random| {
@@ -171,7 +177,7 @@ fn another(
     action: &Action,
     completion: &Completion,
     random: &mut Random,
-    told: bool,
+    reported: bool,
     some_value: impl Fn(&mut Random) -> Option<String>,
 ) -> Completion {
     let one_less = |revision: &Option<u64>| revision.map(|revision| revision.max(2) - 1);
@@ -193,7 +199,7 @@ fn another(
             Completion::Ok(Answer::ReadMany { values })
         }
         (Action::Delete { .. }, Completion::Ok(Answer::Deleted { existed: Some(existed), .. })) => {
-            let revision = (!existed && told).then(|| 1 + random.below(20));
+            let revision = (!existed && reported).then(|| 1 + random.below(20));
             Completion::Ok(Answer::Deleted { existed: Some(!existed), revision })
         }
         (Action::CasValue { expected, .. }, Completion::Ok(_)) => {
@@ -216,7 +222,7 @@ fn another(
     }
 }
 
-/// Numbers of histories that both checkers judged valid, and that both judged invalid.
+/// Numbers of histories that both checkers found valid, and that both found invalid.
 #[derive(Default)]
 struct Counts {
     valid: u64,
@@ -224,7 +230,7 @@ struct Counts {
 }
 
 impl Counts {
-    fn judge(&mut self, name: &str, seed: u64, history: &History, ours: fn(&History, u64) -> Verdict) {
+    fn compare(&mut self, name: &str, seed: u64, history: &History, ours: fn(&History, u64) -> Verdict) {
         assert!(comparable(history.ops()), "{name}, seed {seed}: the histories are not what they should be");
         let verdict = ours(history, BUDGET_DEFAULT);
         let expected = other(history);
@@ -249,10 +255,10 @@ fn agree(name: &str, run: &Run, ours: fn(&History, u64) -> Verdict) {
     for seed in 0..SEEDS {
         let mut random = Random(seed);
         let mut history = real_run(run, seed);
-        counts.judge(name, seed, &history, ours);
+        counts.compare(name, seed, &history, ours);
         for _ in 0..3 {
             history = changed(&history, &mut random);
-            counts.judge(name, seed, &history, ours);
+            counts.compare(name, seed, &history, ours);
         }
     }
     let Counts { valid, invalid } = counts;
@@ -305,7 +311,7 @@ fn small_histories() {
         let (unique, keys) = (random.below(2) == 0, 1 + random.below(2) as u8);
         let history = small::history(&draws, unique, keys);
         if comparable(history.ops()) {
-            counts.judge("small, as a map", seed, &history, check_linearizable_map);
+            counts.compare("small, as a map", seed, &history, check_linearizable_map);
         }
     }
     let Counts { valid, invalid } = counts;

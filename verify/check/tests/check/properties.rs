@@ -48,41 +48,41 @@ proptest! {
 }
 
 /// Runs of a correct store are valid, and one stale read at the end is found.
-fn judge(name: &str, run: &Run) {
+fn check_run(name: &str, run: &Run) {
     let history = real_run(run, 1);
     let began = Instant::now();
     assert_eq!(check_linearizable(&history, BUDGET_DEFAULT), Verdict::Valid, "{name}");
     assert_eq!(check_revisions(&history), Ok(()), "{name}");
-    println!("{name}: {} operations judged in {:?}", history.ops().len(), began.elapsed());
+    println!("{name}: {} operations checked in {:?}", history.ops().len(), began.elapsed());
 
     let stale = runs::spoiled(&history);
     let began = Instant::now();
     let verdict = check_linearizable(&stale, BUDGET_DEFAULT);
-    println!("{name}, spoiled: judged in {:?}: {verdict}", began.elapsed());
+    println!("{name}, spoiled: checked in {:?}: {verdict}", began.elapsed());
     assert!(matches!(verdict, Verdict::Invalid(_)), "{name}: {verdict}");
 }
 
 #[test]
 fn many_keys() {
     let run = Run { ops: 100_000, keys: 500, processes: 16, deletes: true, ..Run::WITH_REVISIONS };
-    judge("many keys", &run);
+    check_run("many keys", &run);
 }
 
 #[test]
 fn one_key_with_revisions() {
     let run = Run { ops: 5_000, keys: 1, processes: 16, deletes: true, ..Run::WITH_REVISIONS };
-    judge("one key with revisions", &run);
+    check_run("one key with revisions", &run);
 }
 
 #[test]
 fn one_key_without_revisions() {
-    judge("one key without revisions", &Run { ops: 5_000, keys: 1, processes: 16, ..Run::PLAIN });
+    check_run("one key without revisions", &Run { ops: 5_000, keys: 1, processes: 16, ..Run::PLAIN });
 }
 
 #[test]
 fn one_key_whose_values_come_again() {
     let run = Run { ops: 5_000, keys: 1, processes: 4, values: Some(20), cas_by_value: true, ..Run::PLAIN };
-    judge("one key whose values come again", &run);
+    check_run("one key whose values come again", &run);
 }
 
 /// A search that is given up yields no verdict.

@@ -1,7 +1,7 @@
 //! Detection of a history's kind, rejected histories, and the line that an error names.
 
 use check::json_lines::LINE_BYTES_MAX;
-use check::{BUDGET_DEFAULT, CheckResult, Checker, Recorded, judge};
+use check::{BUDGET_DEFAULT, CheckResult, Checker, Recorded, check_history};
 
 const READ: &str = r#"{"process":1,"type":"invoke","time_us":1,"op":{"f":"read","key":"x"}}"#;
 const TXN: &str =
@@ -85,12 +85,12 @@ fn a_checker_of_another_kind_does_not_pass() {
     for checker in Checker::ALL {
         assert_eq!(Checker::named(checker.name()), Some(checker));
         for recorded in &recorded {
-            let judgement = judge(recorded, checker, BUDGET_DEFAULT);
-            // The histories have no final reads to judge.
+            let result = check_history(recorded, checker, BUDGET_DEFAULT);
+            // The histories have no final reads to check.
             let needs_final_reads = ["converged", "stream-kept"].contains(&checker.name());
-            let judges = checker.judges() == recorded.of() && !needs_final_reads;
-            assert_eq!(judgement == CheckResult::Valid, judges, "{checker}: {judgement:?}");
-            assert_eq!(matches!(judgement, CheckResult::Unknown { .. }), !judges);
+            let applies = checker.history_kind() == recorded.of() && !needs_final_reads;
+            assert_eq!(result == CheckResult::Valid, applies, "{checker}: {result:?}");
+            assert_eq!(matches!(result, CheckResult::Unknown { .. }), !applies);
         }
     }
 }

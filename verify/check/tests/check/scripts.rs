@@ -10,8 +10,8 @@
 use std::fmt::Write as _;
 
 use check::{
-    Action, Answer, BUDGET_DEFAULT, CheckResult, Checker, Completion, History, Recorded, check_linearizable,
-    check_linearizable_map, check_revisions, judge as judge_by,
+    Action, Answer, BUDGET_DEFAULT, CheckResult, Checker, Completion, History, Recorded, check_history,
+    check_linearizable, check_linearizable_map, check_revisions,
 };
 
 #[test]
@@ -30,11 +30,11 @@ fn run(lines: &[&str]) -> String {
             [] => panic!("an empty line ends a case"),
         }
     }
-    judge(&history)
+    verdict_text(&history)
 }
 
 /// Returns the verdict on a history. It must stay the same after the history is written and read as JSON lines.
-fn judge(history: &History) -> String {
+fn verdict_text(history: &History) -> String {
     let mut lines = Vec::new();
     history.write(&mut lines).unwrap();
     let parsed = History::parse(lines.as_slice()).unwrap();
@@ -49,7 +49,7 @@ fn judge(history: &History) -> String {
         write!(text, "\nrevisions: {violation}").unwrap();
     }
     if asks(|action| matches!(action, Action::Final { .. })) {
-        match judge_by(&Recorded::Operations(parsed), Checker::Converged, BUDGET_DEFAULT) {
+        match check_history(&Recorded::Operations(parsed), Checker::Converged, BUDGET_DEFAULT) {
             CheckResult::Valid => text.push_str("\nconverged: valid"),
             CheckResult::Invalid(found) => {
                 write!(text, "\nconverged: INVALID, {}: {}", found.anomaly, found.explanation).unwrap();

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::{
     transactions::runs::{Shape, plant, plants, run},
-    transactions::{Event, judge},
+    transactions::{Event, check_events},
 };
 
 const LEVELS: [(Isolation, &str); 4] = [
@@ -79,7 +79,7 @@ fn compare(registers: bool, allowed: impl Fn(Isolation, Anomaly) -> bool) {
             plant(rng, &mut events, planted, seed % 2 == 0);
         }
         for (level, model) in LEVELS {
-            let (ours, theirs) = (judge(&events, level), other(&events, registers, model));
+            let (ours, theirs) = (check_events(&events, level), other(&events, registers, model));
             let count = counts.entry(level).or_default();
             match (&ours, theirs.valid) {
                 (TransactionVerdict::Valid, adya::Valid::True) => count[0] += 1,

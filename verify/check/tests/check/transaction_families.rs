@@ -7,7 +7,7 @@ use check::{Anomaly, Isolation, TransactionVerdict};
 use fastrand::Rng;
 
 use crate::{
-    transactions::judge,
+    transactions::check_events,
     transactions::runs::{Shape, plant, plants, run},
 };
 
@@ -32,7 +32,7 @@ fn runs_that_keep_an_isolation_are_valid() {
                 let shape = Shape::drawn(rng, registers, kept);
                 let events = run(rng, shape);
                 for level in LEVELS.into_iter().filter(|level| *level <= kept) {
-                    match judge(&events, level) {
+                    match check_events(&events, level) {
                         TransactionVerdict::Valid => {}
                         TransactionVerdict::Unknown { .. } => undecided += 1,
                         TransactionVerdict::Invalid(found) => {
@@ -48,7 +48,7 @@ fn runs_that_keep_an_isolation_are_valid() {
 }
 
 #[test]
-fn what_is_planted_is_found_by_name() {
+fn planted_anomalies_are_found_by_name() {
     for registers in [false, true] {
         // For each anomaly, the number of runs with it, and of those in which it was found under its own name.
         let mut counts: BTreeMap<Anomaly, [u64; 2]> = BTreeMap::new();
@@ -65,7 +65,7 @@ fn what_is_planted_is_found_by_name() {
                     continue;
                 }
                 done += 1;
-                let verdicts = LEVELS.map(|level| judge(&events, level));
+                let verdicts = LEVELS.map(|level| check_events(&events, level));
                 let TransactionVerdict::Invalid(found) = &verdicts[3] else {
                     panic!("seed {seed}: {} is not found: {}", planted.anomaly, verdicts[3]);
                 };

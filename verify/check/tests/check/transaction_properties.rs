@@ -74,8 +74,8 @@ fn run(draws: &[Draw]) -> Events {
                 events.push((*process, Some(Outcome::Unknown), asked));
             }
             _ => {
-                let told = execute(&mut lists, &asked);
-                events.push((*process, Some(Outcome::Committed), told));
+                let reported = execute(&mut lists, &asked);
+                events.push((*process, Some(Outcome::Committed), reported));
             }
         }
     }
@@ -111,7 +111,7 @@ fn set(events: &mut Events, event: usize, step: usize, list: Vec<String>) {
     *seen = Some(Seen::List(list));
 }
 
-fn judge(events: &Events, isolation: Isolation) -> TransactionVerdict {
+fn check_events(events: &Events, isolation: Isolation) -> TransactionVerdict {
     check_transactions(&history(events), isolation)
 }
 
@@ -119,7 +119,7 @@ fn is_invalid(verdict: &TransactionVerdict) -> bool {
     matches!(verdict, TransactionVerdict::Invalid(_))
 }
 
-/// Changes one read in each of many good runs, until 300 changed runs were judged. All of them must be invalid.
+/// Changes one read in each of many good runs, until 300 changed runs were checked. All of them must be invalid.
 fn changed_runs_are_invalid(isolation: Isolation, change: impl Fn(&mut Events, usize) -> bool) {
     let changed = Cell::new(0);
     let mut runner = TestRunner::new(Config { cases: 1000, failure_persistence: None, ..Config::default() });
@@ -128,7 +128,7 @@ fn changed_runs_are_invalid(isolation: Isolation, change: impl Fn(&mut Events, u
         let mut events = run(&draws);
         if change(&mut events, choice) {
             changed.set(changed.get() + 1);
-            let verdict = judge(&events, isolation);
+            let verdict = check_events(&events, isolation);
             prop_assert!(is_invalid(&verdict), "{verdict}: {events:#?}");
         }
         Ok(())
@@ -166,8 +166,8 @@ proptest! {
     #[test]
     fn sequential_runs_are_valid(draws in draws(0..80)) {
         let events = run(&draws);
-        prop_assert_eq!(judge(&events, Isolation::Serializable), TransactionVerdict::Valid);
-        prop_assert_eq!(judge(&events, Isolation::StrictSerializable), TransactionVerdict::Valid);
+        prop_assert_eq!(check_events(&events, Isolation::Serializable), TransactionVerdict::Valid);
+        prop_assert_eq!(check_events(&events, Isolation::StrictSerializable), TransactionVerdict::Valid);
     }
 
     #[test]

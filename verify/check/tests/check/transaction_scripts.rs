@@ -48,22 +48,22 @@ fn run(lines: &[&str]) -> String {
                     Step::Read { seen, .. } => Some(seen),
                     Step::Append { .. } | Step::Write { .. } => None,
                 });
-                let (revision, told) = match lists {
-                    [told @ .., last] if last.starts_with('@') => (last[1..].parse().ok(), told),
-                    told => (None, told),
+                let (revision, reported) = match lists {
+                    [reported @ .., last] if last.starts_with('@') => (last[1..].parse().ok(), reported),
+                    reported => (None, reported),
                 };
-                for (seen, told) in reads.zip(told) {
-                    *seen = Some(parse_seen(told));
+                for (seen, reported) in reads.zip(reported) {
+                    *seen = Some(parse_seen(reported));
                 }
                 let id = history.complete(process, time_us, outcome, &steps).unwrap();
                 if let Some(revision) = revision {
-                    history.told_revision(id, revision).unwrap();
+                    history.record_revision(id, revision).unwrap();
                 }
             }
             _ => panic!("no such event: {line}"),
         }
     }
-    judge(&history)
+    verdict_text(&history)
 }
 
 fn parse_steps(words: &[&str]) -> Vec<Step> {
@@ -97,13 +97,14 @@ fn parse_seen(text: &str) -> Seen {
 }
 
 /// Returns the verdicts on a history. They must stay the same after it is written and read as JSON lines.
-fn judge(history: &TransactionHistory) -> String {
+fn verdict_text(history: &TransactionHistory) -> String {
     let mut lines = Vec::new();
     history.write(&mut lines).unwrap();
     assert_eq!(TransactionHistory::parse(lines.as_slice()).unwrap(), *history);
     let recorded = Recorded::Transactions(history.clone());
     assert_eq!(Recorded::parse(lines.as_slice()).unwrap(), recorded);
-    if let CheckResult::Invalid(found) = check::judge(&recorded, Checker::StrictSerializable, BUDGET_DEFAULT)
+    if let CheckResult::Invalid(found) =
+        check::check_history(&recorded, Checker::StrictSerializable, BUDGET_DEFAULT)
     {
         drawn::assert_legible(&timeline(&recorded, &found));
     }

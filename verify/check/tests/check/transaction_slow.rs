@@ -10,7 +10,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 
-use crate::transactions::{Event, Slow, history, judge};
+use crate::transactions::{Event, Slow, check_events, history};
 
 const KEYS: [&str; 2] = ["x", "y"];
 const LEVELS: [Isolation; 3] =
@@ -41,7 +41,7 @@ fn draws() -> impl Strategy<Value = (Vec<Draw>, Vec<u8>)> {
 
 /// Information in a history of registers.
 #[derive(Clone, Copy, PartialEq)]
-enum Told {
+enum RegisterMode {
     /// Each value is written once.
     Unique,
     /// Each value is written once, and some revisions are known.
@@ -104,11 +104,11 @@ fn lists(draws: &[Draw], picks: &[u8]) -> Vec<Event> {
 }
 
 /// Draws a few transactions on registers. Each read sees any value that was written, or none.
-fn registers(draws: &[Draw], picks: &[u8], told: Told) -> Vec<Event> {
+fn registers(draws: &[Draw], picks: &[u8], mode: RegisterMode) -> Vec<Event> {
     let (mut next, mut picks) = (0, picks.iter().cycle().copied());
     let mut events = asked(draws, |read, key| {
         next += 1;
-        let value = if told == Told::Twice { next % 3 } else { next };
+        let value = if mode == RegisterMode::Twice { next % 3 } else { next };
         let (key, value) = (key.to_owned(), value.to_string());
         if read { Step::Read { key, seen: None } } else { Step::Write { key, value } }
     });
@@ -132,7 +132,7 @@ fn registers(draws: &[Draw], picks: &[u8], told: Told) -> Vec<Event> {
                     let drawn = values.get(pick % (values.len() + 1)).cloned();
                     let value =
                         if pick < 230 { known.entry(key.clone()).or_insert(drawn).clone() } else { drawn };
-                    let tell = told == Told::Revisions && value.is_some() && pick % 3 == 0;
+                    let tell = mode == RegisterMode::Revisions && value.is_some() && pick % 3 == 0;
                     let revision = tell
                         .then(|| 1 + value.as_ref().unwrap().parse::<u64>().unwrap() * (1 + pick as u64 % 2));
                     *seen = Some(Seen::Register { value, revision });
@@ -141,7 +141,8 @@ fn registers(draws: &[Draw], picks: &[u8], told: Told) -> Vec<Event> {
             }
         }
         let pick = u64::from(picks.next().unwrap());
-        event.revision = (told == Told::Revisions && pick.is_multiple_of(2)).then_some(1 + pick / 2 % 12);
+        event.revision =
+            (mode == RegisterMode::Revisions && pick.is_multiple_of(2)).then_some(1 + pick / 2 % 12);
     }
     events
 }
@@ -163,7 +164,7 @@ fn compare(
         let history = history(&events);
         for isolation in LEVELS {
             let explained = Slow::explains(&history, registers, isolation);
-            let verdict = judge(&events, isolation);
+            let verdict = check_events(&events, isolation);
             let place = match (&verdict, explained) {
                 (TransactionVerdict::Valid, true) => 0,
                 (TransactionVerdict::Invalid(_), false) => 1,
@@ -187,8 +188,8 @@ fn compare(
             }
         }
         // An anomaly that a weaker level excludes is also excluded by every stronger level.
-        let verdicts =
-            [Isolation::ReadCommitted, LEVELS[0], LEVELS[1], LEVELS[2]].map(|level| judge(&events, level));
+        let verdicts = [Isolation::ReadCommitted, LEVELS[0], LEVELS[1], LEVELS[2]]
+            .map(|level| check_events(&events, level));
         for pair in verdicts.windows(2) {
             let invalid = |verdict: &TransactionVerdict| matches!(verdict, TransactionVerdict::Invalid(_));
             prop_assert!(!invalid(&pair[0]) || invalid(&pair[1]), "{} then {}", pair[0], pair[1]);
@@ -238,7 +239,7 @@ fn lists_agree_with_trying_all_orders() {
 
 #[test]
 fn registers_agree_with_trying_all_orders() {
-    let found = compare(3000, true, false, |draws, picks| registers(draws, picks, Told::Unique));
+    let found = compare(3000, true, false, |draws, picks| registers(draws, picks, RegisterMode::Unique));
     all_found(
         &found,
         &[
@@ -257,11 +258,11 @@ fn registers_agree_with_trying_all_orders() {
 
 #[test]
 fn registers_with_revisions_agree_with_trying_all_orders() {
-    let found = compare(2000, true, false, |draws, picks| registers(draws, picks, Told::Revisions));
+    let found = compare(2000, true, false, |draws, picks| registers(draws, picks, RegisterMode::Revisions));
     all_found(&found, &[Anomaly::IncompatibleOrder, Anomaly::G0, Anomaly::GSingle]);
 }
 
 #[test]
 fn registers_written_twice_agree_with_trying_all_orders() {
-    compare(2000, true, false, |draws, picks| registers(draws, picks, Told::Twice));
+    compare(2000, true, false, |draws, picks| registers(draws, picks, RegisterMode::Twice));
 }

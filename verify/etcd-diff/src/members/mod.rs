@@ -86,8 +86,8 @@ pub async fn ask(members: &[Transport], at: usize, call: Call, base: i64) -> Res
         }
         Call::List { linearizable } => {
             let listed = list(&members[at], linearizable).await?;
-            let told: Vec<_> = listed.members.iter().map(facts).collect();
-            Ok(words(&told))
+            let reported: Vec<_> = listed.members.iter().map(facts).collect();
+            Ok(words(&reported))
         }
         Call::Alarms => {
             let alarms = maintenance.alarm(pb::AlarmRequest::default()).await?.into_inner().alarms;

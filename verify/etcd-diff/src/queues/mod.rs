@@ -85,7 +85,7 @@ struct Waiting {
 }
 
 impl Queues {
-    /// Forgets all calls. Their leases are gone, so every call is answered now or soon.
+    /// Forgets all calls. Their leases are revoked, so every call is answered now or soon.
     ///
     /// # Errors
     /// If a call is not answered.
@@ -160,7 +160,7 @@ impl Queues {
                 Ok("begun".to_owned())
             }
             Call::Observed(name) => {
-                Ok(words(&self.observing.get(name).map(|observing| observing.told(base))))
+                Ok(words(&self.observing.get(name).map(|observing| observing.observed(base))))
             }
             Call::Briefly { name, lease } => {
                 let locked = locks.lock(lock::LockRequest { name: name.into(), lease }).await;
@@ -195,7 +195,7 @@ impl Queues {
                 // A response about an existing place is processed like those of all waiting calls.
                 match place(transport.clone(), name, lease).await? {
                     Some(kv) => break kv.create_revision,
-                    None => return due(&mut answer).await?.map(|(told, _)| told),
+                    None => return due(&mut answer).await?.map(|(response, _)| response),
                 }
             }
             if let Some(kv) = place(transport.clone(), name, lease).await? {
@@ -240,18 +240,18 @@ impl Queues {
                 self.waiting.remove(&number).expect("it waits");
             let answer = due(answer).await?;
             // etcd answers a candidate whose lease has expired that it leads (docs/concepts/etcd.md).
-            let told = if campaigns && place(transport.clone(), name, lease).await?.is_none() {
+            let response = if campaigns && place(transport.clone(), name, lease).await?.is_none() {
                 "its place has gone".to_owned()
             } else {
                 match answer {
-                    Ok((told, leader)) => {
+                    Ok((response, leader)) => {
                         self.leaders.extend(leader.map(|leader| ((name, lease), leader)));
-                        told
+                        response
                     }
                     Err(status) => format!("error {:?}: {}", status.code(), status.message()),
                 }
             };
-            lines += &format!("\ncall {number}: {told}");
+            lines += &format!("\ncall {number}: {response}");
         }
         for (name, observing) in &mut self.observing {
             if let Some(leader) = first(transport.clone(), name, 0).await? {

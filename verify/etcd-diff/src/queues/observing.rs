@@ -13,15 +13,15 @@ use crate::{caller::Transport, operation::key_values};
 /// An observer of an election, with all events so far.
 #[derive(Debug)]
 pub struct Observing {
-    told: Arc<Mutex<Vec<KeyValue>>>,
+    observed: Arc<Mutex<Vec<KeyValue>>>,
     reader: JoinHandle<()>,
 }
 
 impl Observing {
     /// Starts an observer. The connection must have no time limit for calls.
     pub fn begin(mut elections: ElectionClient<Transport>, name: &'static str) -> Observing {
-        let told = Arc::new(Mutex::new(Vec::new()));
-        let telling = Arc::clone(&told);
+        let observed = Arc::new(Mutex::new(Vec::new()));
+        let telling = Arc::clone(&observed);
         let reader = tokio::spawn(async move {
             // The response header only arrives with the first leader.
             let Ok(answers) = elections.observe(LeaderRequest { name: name.into() }).await else { return };
@@ -30,7 +30,7 @@ impl Observing {
                 telling.lock().unwrap_or_else(PoisonError::into_inner).extend(answer.kv);
             }
         });
-        Observing { told, reader }
+        Observing { observed, reader }
     }
 
     /// Waits until the observer has received this leader.
@@ -39,7 +39,7 @@ impl Observing {
     /// If that takes too long.
     pub async fn until(&self, leader: &KeyValue) -> Result<(), Status> {
         let begun = Instant::now();
-        while self.told.lock().unwrap_or_else(PoisonError::into_inner).last() != Some(leader) {
+        while self.observed.lock().unwrap_or_else(PoisonError::into_inner).last() != Some(leader) {
             if begun.elapsed() > PATIENCE {
                 return Err(Status::deadline_exceeded("an observer was not told who leads"));
             }
@@ -49,10 +49,10 @@ impl Observing {
     }
 
     /// Returns all events so far.
-    pub fn told(&self, base: i64) -> Vec<KeyValue> {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        key_values(&mut told, base);
-        told
+    pub fn observed(&self, base: i64) -> Vec<KeyValue> {
+        let mut observed = self.observed.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        key_values(&mut observed, base);
+        observed
     }
 }
 

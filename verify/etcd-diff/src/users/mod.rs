@@ -74,7 +74,7 @@ pub struct Users {
     revision: u64,
 }
 
-macro_rules! told {
+macro_rules! response_text {
     ($answer:expr, $base:expr) => {{
         let mut answer = $answer.await?.into_inner();
         header(&mut answer.header, $base);
@@ -128,8 +128,8 @@ impl Users {
     pub async fn ask(&mut self, transport: Transport, call: Call, base: i64) -> Result<String, Status> {
         let mut auth = AuthClient::new(transport);
         match call {
-            Call::Enable => told!(auth.auth_enable(pb::AuthEnableRequest {}), base),
-            Call::Disable => told!(auth.auth_disable(pb::AuthDisableRequest {}), base),
+            Call::Enable => response_text!(auth.auth_enable(pb::AuthEnableRequest {}), base),
+            Call::Disable => response_text!(auth.auth_disable(pb::AuthDisableRequest {}), base),
             Call::Status => {
                 let mut answer = auth.auth_status(pb::AuthStatusRequest {}).await?.into_inner();
                 header(&mut answer.header, base);
@@ -143,19 +143,19 @@ impl Users {
                 self.tokens.insert(name, token(std::mem::take(&mut answer.token))?);
                 Ok(format!("a token\n{}", words(&answer)))
             }
-            Call::AddUser(user) => told!(auth.user_add(user), base),
-            Call::User(user) => told!(auth.user_get(user), base),
-            Call::Users => told!(auth.user_list(pb::AuthUserListRequest {}), base),
-            Call::DeleteUser(user) => told!(auth.user_delete(user), base),
-            Call::ChangePassword(change) => told!(auth.user_change_password(change), base),
-            Call::GrantRole(grant) => told!(auth.user_grant_role(grant), base),
-            Call::RevokeRole(revoke) => told!(auth.user_revoke_role(revoke), base),
-            Call::AddRole(role) => told!(auth.role_add(role), base),
-            Call::Role(role) => told!(auth.role_get(role), base),
-            Call::Roles => told!(auth.role_list(pb::AuthRoleListRequest {}), base),
-            Call::DeleteRole(role) => told!(auth.role_delete(role), base),
-            Call::Grant(grant) => told!(auth.role_grant_permission(grant), base),
-            Call::Revoke(revoke) => told!(auth.role_revoke_permission(revoke), base),
+            Call::AddUser(user) => response_text!(auth.user_add(user), base),
+            Call::User(user) => response_text!(auth.user_get(user), base),
+            Call::Users => response_text!(auth.user_list(pb::AuthUserListRequest {}), base),
+            Call::DeleteUser(user) => response_text!(auth.user_delete(user), base),
+            Call::ChangePassword(change) => response_text!(auth.user_change_password(change), base),
+            Call::GrantRole(grant) => response_text!(auth.user_grant_role(grant), base),
+            Call::RevokeRole(revoke) => response_text!(auth.user_revoke_role(revoke), base),
+            Call::AddRole(role) => response_text!(auth.role_add(role), base),
+            Call::Role(role) => response_text!(auth.role_get(role), base),
+            Call::Roles => response_text!(auth.role_list(pb::AuthRoleListRequest {}), base),
+            Call::DeleteRole(role) => response_text!(auth.role_delete(role), base),
+            Call::Grant(grant) => response_text!(auth.role_grant_permission(grant), base),
+            Call::Revoke(revoke) => response_text!(auth.role_revoke_permission(revoke), base),
         }
     }
 }

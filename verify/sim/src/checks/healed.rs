@@ -8,7 +8,7 @@ use storage::StoreError;
 use types::{GroupId, NodeId, versions};
 
 use crate::{
-    checks::invariants::Judged,
+    checks::invariants::UnlessLeftOut,
     clients::{Errand, Task, transactions::TOGETHER},
     world::{
         World,

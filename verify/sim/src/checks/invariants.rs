@@ -3,8 +3,8 @@
 //! Guarantee: a violation of an omitted invariant is not reported and does not end a world. Its consequences may
 //! still be reported. So an invariant is needed exactly if some bug goes unnoticed without it.
 //!
-//! A world runs on one thread, and its checks are spread over the code. So [`LeftOut::apply`] stores the selection
-//! in the thread, and [`Judged::unless_left_out`] consults it after a violation.
+//! A world runs on one thread, and its checks are spread over the code. So [`LeftOut::apply`] stores the selection in
+//! the thread, and [`UnlessLeftOut::unless_left_out`] consults it after a violation.
 
 use std::{cell::RefCell, collections::BTreeSet};
 
@@ -232,8 +232,8 @@ impl LeftOut {
         }
         let mut left_out: BTreeSet<_> = all().collect();
         for name in names {
-            for judged in named(name)? {
-                left_out.remove(judged);
+            for invariant in named(name)? {
+                left_out.remove(invariant);
             }
         }
         Ok(LeftOut(left_out))
@@ -275,12 +275,12 @@ pub fn is_left_out(invariant: &str) -> bool {
 }
 
 /// Result of a check.
-pub trait Judged {
+pub trait UnlessLeftOut {
     /// Returns success if the result only breaks an invariant that is left out, otherwise the unchanged result.
     fn unless_left_out(self) -> Self;
 }
 
-impl Judged for Result<(), Broken> {
+impl UnlessLeftOut for Result<(), Broken> {
     fn unless_left_out(self) -> Self {
         self.or_else(|broken| if is_left_out(broken.invariant) { Ok(()) } else { Err(broken) })
     }

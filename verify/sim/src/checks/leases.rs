@@ -231,7 +231,7 @@ impl Lifetimes {
         self.expired.len()
     }
 
-    /// Records that a client was told that a lease lives until `until_us`.
+    /// Records a response which promised a client that a lease lives until `until_us`.
     ///
     /// # Errors
     /// If the lease expired before that time.

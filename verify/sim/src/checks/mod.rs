@@ -1,11 +1,10 @@
-//! What must hold: invariants of the cluster, checked after every step, and checks of the clients' histories at the end.
+//! Invariants of the cluster, checked after every step, and checks of the clients' histories at the end.
 
 pub(crate) mod degrade;
 pub(crate) mod effects;
 pub(crate) mod healed;
 pub(crate) mod histories;
 pub mod invariants;
-pub(crate) mod judge;
 pub(crate) mod keyspaces;
 pub(crate) mod leases;
 pub(crate) mod oracle;
@@ -15,3 +14,4 @@ pub(crate) mod read_leases;
 pub(crate) mod receipts;
 pub(crate) mod streams;
 pub(crate) mod times;
+pub(crate) mod verdict;

@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{
     checks::{
         effects::Effects,
-        invariants::Judged,
+        invariants::UnlessLeftOut,
         keyspaces::Catalog,
         leases::Lifetimes,
         past::{Compaction, Past},

@@ -64,12 +64,12 @@ pub fn check(oracle: &Oracle, asked: NodeId, waiting: &Waiting, reply: &Reply) -
         keyed: matches!(waiting.request.op, Op::Once(..)),
         number: waiting.keyspace,
     };
-    judge(receipt, name, &truth)
+    check_against(receipt, name, &truth)
         .map_err(|what| Broken::safety("receipt_is_true", format!("{what}: {receipt:?}, and {truth:?}")))
 }
 
 /// Returns the first false claim of a receipt as an error.
-fn judge(receipt: &Receipt, keyspace: &str, truth: &Truth) -> Result<(), &'static str> {
+fn check_against(receipt: &Receipt, keyspace: &str, truth: &Truth) -> Result<(), &'static str> {
     let by_leader = truth.leader == Some(receipt.served_by);
     let asked_leader = !truth.write
         && receipt.role == Role::Follower
@@ -188,19 +188,19 @@ mod tests {
     /// The test breaks one field at a time; each false claim must be found.
     #[test]
     fn a_field_that_says_too_much_is_caught() {
-        assert_eq!(judge(&receipt(), "default", &truth()), Ok(()));
+        assert_eq!(check_against(&receipt(), "default", &truth()), Ok(()));
         let from_leader = Receipt {
             delivered: Guarantee::Linearizable,
             served_by: NodeId(2),
             role: Role::Leader,
             ..receipt()
         };
-        assert_eq!(judge(&from_leader, "default", &truth()), Ok(()), "a stronger answer, passed on");
+        assert_eq!(check_against(&from_leader, "default", &truth()), Ok(()), "a stronger answer, passed on");
         let lease = Some(ReadLease { left_ms: 9, clock_drift_percent_max: 10 });
         let leased = Receipt { read_lease: lease, ..from_leader.clone() };
-        assert_eq!(judge(&leased, "default", &truth()), Ok(()));
+        assert_eq!(check_against(&leased, "default", &truth()), Ok(()));
         let elsewhere = Truth { number: 1, ..truth() };
-        assert!(judge(&leased, "default", &elsewhere).is_err(), "a keyspace that has none");
+        assert!(check_against(&leased, "default", &elsewhere).is_err(), "a keyspace that has none");
         let asked = Acks { required: 2, got: 2, of: 3, durable: 0 };
         let mut further = receipt();
         further.session.see(GroupId(64), 10);
@@ -225,7 +225,7 @@ mod tests {
             ),
         ];
         for (receipt, field) in broken {
-            let caught = judge(&receipt, "default", &truth()).expect_err(field);
+            let caught = check_against(&receipt, "default", &truth()).expect_err(field);
             assert!(caught.starts_with(field), "{field}: {caught}");
         }
     }

@@ -7,12 +7,12 @@ use stream::{Fetched, Partition, batch::Header};
 use types::NodeId;
 
 use crate::{
-    checks::invariants::Judged,
+    checks::invariants::UnlessLeftOut,
     world::failure::{Broken, Verdict},
 };
 
 /// Runs the checkers of streams.
-pub fn judge(history: &DeliveryHistory) -> Result<Verdict, Broken> {
+pub fn check(history: &DeliveryHistory) -> Result<Verdict, Broken> {
     let mut verdict = Verdict::Passed;
     for checker in Checker::STREAMS {
         let Checker::Stream(rule) = *checker else { continue };

@@ -41,8 +41,8 @@ impl Times {
     /// If the timestamp is not later than the session's, or too far ahead of the wall clocks.
     pub fn on_reply(&mut self, token: u64, session: &SessionToken, receipt: &Receipt) -> Result<(), Broken> {
         let Some(asked) = self.asked.remove(&token) else { return Ok(()) };
-        let told = |walls: &Walls| walls.get(&receipt.served_by).copied();
-        let (before, now) = (told(&asked), told(&self.walls));
+        let wall_of = |walls: &Walls| walls.get(&receipt.served_by).copied();
+        let (before, now) = (wall_of(&asked), wall_of(&self.walls));
         let wrong = |message: String| Err(Broken::safety("hlc_follows_causality", message));
         if receipt.session.hlc() < receipt.hlc {
             return wrong(format!("the session does not carry the time: {receipt:?}"));

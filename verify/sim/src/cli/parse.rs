@@ -73,13 +73,13 @@ mod tests {
             marks("# of logs\ntorn_tail # a crash\n\n dedup_hit\n"),
             Ok(vec!["torn_tail", "dedup_hit"])
         );
-        assert!(marks("torn_tail\ntorn_trousers").is_err_and(|told| told.contains("torn_trousers")));
+        assert!(marks("torn_tail\ntorn_trousers").is_err_and(|message| message.contains("torn_trousers")));
     }
 
     #[test]
     fn seeds_and_kinds_say_what_can_be_written() {
         assert_eq!(seeds("3..5"), Ok(3..5));
         assert!(seeds("5..5").is_err() && seeds("5").is_err() && seeds("a..b").is_err());
-        assert!(kind("lock").is_err_and(|told| told.contains("locks")));
+        assert!(kind("lock").is_err_and(|message| message.contains("locks")));
     }
 }

@@ -14,7 +14,7 @@ use node::{
 use types::{GroupId, Receipt, contract::Ack};
 
 use crate::{
-    checks::{invariants::Judged, oracle::Oracle},
+    checks::{invariants::UnlessLeftOut, oracle::Oracle},
     clients::Wish,
     machine::host::Host,
     world::{dice::Dice, failure::Broken},
@@ -114,7 +114,7 @@ impl EarlyWrites {
             let committed = |(group, index, term): &(GroupId, u64, u64)| {
                 oracle.committed_term(*group, *index) == Some(*term)
             };
-            // The writes of a deleted keyspace are gone with it and need not be listed.
+            // The writes of a deleted keyspace are deleted with it and need not be listed.
             let deleted = !places.is_empty() && places.iter().all(|(group, ..)| !living.contains(group));
             if deleted || places.iter().any(committed) {
                 continue;

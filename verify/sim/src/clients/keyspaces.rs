@@ -1,6 +1,6 @@
 //! Keyspaces that are created and deleted, and whose contracts change. Every acknowledged write is in every later
 //! strong read of its keyspace. No data appears in another keyspace of the same name. Nodes agree on contracts and
-//! their versions. A deleted keyspace is gone at the node that acknowledged the deletion, later at all nodes, and
+//! their versions. A deleted keyspace is absent at the node that acknowledged the deletion, later at all nodes, and
 //! from every disk.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -52,7 +52,7 @@ struct Holder {
     token: Option<u64>,
     sent_us: u64,
     /// Duration of a pause after the next response, if the client is about to pause.
-    stands_still_us: Option<u64>,
+    pause_us: Option<u64>,
 }
 
 /// The clients that hold locks.
@@ -79,9 +79,9 @@ impl Holders {
     }
 
     /// Returns the duration of a pause that the client makes now.
-    pub fn stands_still_us(&mut self, client: usize) -> Option<u64> {
+    pub fn pause_us(&mut self, client: usize) -> Option<u64> {
         let holder = self.holders.get_mut(client.checked_sub(self.first)?)?;
-        holder.stands_still_us.take()
+        holder.pause_us.take()
     }
 
     /// Draws a client's next step. Returns the keyspace, the step and the request.
@@ -91,7 +91,7 @@ impl Holders {
         if let Some((_, ttl_ms)) = holder.lease
             && dice.chance(120)
         {
-            holder.stands_still_us = Some(ttl_ms * MS * dice.between(8, 25) / 10);
+            holder.pause_us = Some(ttl_ms * MS * dice.between(8, 25) / 10);
         }
         if dice.chance(40) {
             // The client leaves, and abandons its lease and lock.

@@ -32,7 +32,7 @@ use types::{
 use crate::{
     checks::{
         histories::Saw,
-        invariants::{Judged, is_left_out},
+        invariants::{UnlessLeftOut, is_left_out},
         read_leases,
     },
     clients::{
@@ -345,7 +345,7 @@ impl Clients {
                 return Ok(Ended { ok: true, ..ended.expect("it was waiting") });
             }
             Ok(reply) => {
-                self.saw.told(now_us, waiting, reply);
+                self.saw.record_reply(now_us, waiting, reply);
                 reply
             }
             Err(Problem { code: ErrorCode::Conflict, .. }) if matches!(waiting.wish, Wish::Create(_)) => {

@@ -79,7 +79,7 @@ impl Clients {
         match self.dice.below(100) {
             _ if self.idle.contains(&Kind::Sessions) => {}
             0..3 => self.sessions.forget(client),
-            3..10 => self.sessions.hand_over(other, client),
+            3..10 => self.sessions.share_session(other, client),
             _ => {}
         }
         let timeout_ms = self.dice.pick(&[100, 500, 2_000, 4_000]);

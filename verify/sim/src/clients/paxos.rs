@@ -12,7 +12,7 @@ use node::{CatalogAnswer, CatalogOp, Input, Op, Reply, ReplyBody, Request};
 use types::{Applied, Contract, Guarantee, NodeId, Problem, contract::Replication};
 
 use crate::{
-    checks::invariants::{Judged, is_left_out},
+    checks::invariants::{UnlessLeftOut, is_left_out},
     world::{
         World,
         dice::Dice,
@@ -174,8 +174,8 @@ impl PaxosClients {
         Some(client)
     }
 
-    /// Judges the history of all operations.
-    pub fn judge(&self) -> Result<Verdict, Broken> {
+    /// Checks the history of all operations.
+    pub fn check(&self) -> Result<Verdict, Broken> {
         if is_left_out("linearizable") {
             return Ok(Verdict::Passed);
         }

@@ -11,7 +11,7 @@ use node::{Reply, ReplyBody};
 use types::{Guarantee, Role, SessionToken, contract::Read, shard_of};
 
 use crate::{
-    checks::invariants::Judged,
+    checks::invariants::UnlessLeftOut,
     clients::{Clients, Waiting, Wish, typed_values::Tally},
     world::{
         failure::Broken,
@@ -90,7 +90,7 @@ impl Sessions {
     }
 
     /// Adds everything that one client has seen to another client's session.
-    pub fn hand_over(&mut self, from: usize, to: usize) {
+    pub fn share_session(&mut self, from: usize, to: usize) {
         let other = self.clients[from].clone();
         self.clients[to].join(&other);
     }
@@ -173,7 +173,7 @@ pub fn check_read_receipt(wish: &Wish, reply: &Reply, quorum: u32) -> Result<(),
     let linearizable = receipt.delivered == Guarantee::Linearizable;
     // A result made durable by a write came from a leader, which may have been deposed since.
     let written = receipt.acks.durable >= quorum;
-    // A follower answers strong reads after a leader with a confirmed majority has told it the index to reach.
+    // A follower answers strong reads after a leader with a confirmed majority has sent it the index to reach.
     let led = written || matches!(receipt.role, Role::Leader | Role::Follower);
     let backed = receipt.acks.got >= quorum || receipt.read_lease.is_some();
     let confirmed = led && backed && receipt.staleness_ms == Some(0);

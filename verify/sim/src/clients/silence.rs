@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use types::{GroupId, NodeId};
 
 use crate::{
-    checks::invariants::Judged,
+    checks::invariants::UnlessLeftOut,
     world::{World, failure::Broken},
 };
 

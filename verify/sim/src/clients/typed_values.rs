@@ -17,7 +17,7 @@ use types::{Applied, NodeId, contract::Read};
 use values::{Answer, Body, Counter, Operation, Part, Shown};
 
 use crate::{
-    checks::invariants::Judged,
+    checks::invariants::UnlessLeftOut,
     clients::{Clients, Waiting, Wish, op},
     world::{
         World,

@@ -174,7 +174,7 @@ impl Watcher {
     }
 
     /// Returns the revision up to which an event completes the changes, and the changes of that revision.
-    fn told_up_to<'a>(&self, event: &'a WatchEvent) -> Option<(u64, Option<&'a Revision>)> {
+    fn reported_up_to<'a>(&self, event: &'a WatchEvent) -> Option<(u64, Option<&'a Revision>)> {
         let started = self.stream.is_some_and(|stream| stream.started);
         match event {
             WatchEvent::Changed(revision) if started => Some((revision.revision, Some(revision))),
@@ -237,8 +237,8 @@ impl Watcher {
             return Err(format!("it is told of {to}, which is not committed"));
         };
         let expected = past.changes(&self.range(), position, to);
-        let told = changed.map(|revision| (revision.revision, revision.events.as_slice()));
-        let fits = match (expected.as_slice(), told) {
+        let received = changed.map(|revision| (revision.revision, revision.events.as_slice()));
+        let fits = match (expected.as_slice(), received) {
             ([], None) => true,
             ([(revision, changes)], Some((at, events))) => {
                 *revision == at
@@ -252,7 +252,7 @@ impl Watcher {
         if fits {
             Ok(())
         } else {
-            Err(format!("from {position} to {to} it is told {told:?}, not {expected:?}"))
+            Err(format!("from {position} to {to} it is told {received:?}, not {expected:?}"))
         }
     }
 
@@ -472,7 +472,7 @@ impl World {
         let name = |watcher: &Watcher| (watcher.keyspace, watcher.shard());
         let Some(watcher) = self.watchers.of_token(token) else { return Ok(()) };
         let (keyspace, shard) = name(watcher);
-        if let (Some(from), Some((to, changed))) = (watcher.position, watcher.told_up_to(event))
+        if let (Some(from), Some((to, changed))) = (watcher.position, watcher.reported_up_to(event))
             && from <= to
         {
             let seen = watcher.seen(self.clients.keys());

@@ -152,7 +152,7 @@ kinds! {
     StaleRestore "stale_restore" Memory,
     /// A disk is lost: either its machine is lost too, or the machine returns with an empty disk.
     DiskLoss "disk_loss" Memory,
-    /// A leader hands over leadership because its disk is full.
+    /// A leader transfers leadership because its disk is full.
     LeaderTransfer "leader_transfer" Load,
     /// Power is lost while a snapshot is sent, received or installed.
     SnapshotCrash "snapshot_crash" Load,

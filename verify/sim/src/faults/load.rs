@@ -47,7 +47,7 @@ impl World {
     pub(super) fn harm_by_load(&mut self, kind: FaultKind, node: NodeId) -> bool {
         match kind {
             FaultKind::LeaderTransfer => {
-                // A leader without free space hands over leadership; after that it gets free space again.
+                // A leader without free space transfers leadership; after that it gets free space again.
                 let Some(leader) = self.any_leader() else { return false };
                 let host = &mut self.hosts[leader.0 as usize];
                 host.full = true;

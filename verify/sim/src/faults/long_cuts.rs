@@ -17,7 +17,7 @@ use crate::{
 
 /// Time before the first cut, in which clients create the keyspace and reserve amounts.
 const FIRST_CUT_US: u64 = 2 * SECOND;
-/// Shortest cut: a replica notices that its leader is gone, waits, and accepts a few writes.
+/// Shortest cut: a replica notices that it has lost its leader, waits, and accepts a few writes.
 const CUT_US_MIN: u64 = SECOND + DEGRADE_AFTER_MS * MS;
 
 impl World {

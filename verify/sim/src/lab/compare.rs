@@ -6,7 +6,7 @@ use types::{
     plan::{Asked, Outcome, Stale},
 };
 
-use super::Told;
+use super::Response;
 
 /// Time that a response may take in addition to the prediction: the response time of a healthy cluster, and the
 /// turns of a node's loop.
@@ -27,24 +27,29 @@ pub struct When {
     pub news: bool,
 }
 
-/// Compares a response with the prediction. `told` is `None` if no response came.
+/// Compares a response with the prediction. `response` is `None` if no response came.
 ///
 /// # Errors
 /// A description of the difference.
-pub fn compare(asked: Asked, outcome: &Outcome, told: Option<&Told>, when: When) -> Result<(), String> {
-    let Some(told) = told else { return Err("no answer".into()) };
-    let after_ms = told.after_us / 1_000;
+pub fn compare(
+    asked: Asked,
+    outcome: &Outcome,
+    response: Option<&Response>,
+    when: When,
+) -> Result<(), String> {
+    let Some(response) = response else { return Err("no answer".into()) };
+    let after_ms = response.after_us / 1_000;
     let within = |limit_ms: u64| {
         if after_ms <= limit_ms { Ok(()) } else { Err(format!("after {after_ms} ms, more than {limit_ms}")) }
     };
-    match (outcome, &told.result) {
+    match (outcome, &response.result) {
         (Outcome::Served { added_ms_min, added_ms_max, wait_ms, stale, .. }, Ok(reply)) => {
             let wait_ms = if when.settled { 0 } else { *wait_ms };
             within(wait_ms + added_ms_max + SLACK_MS)?;
             if after_ms < *added_ms_min {
                 return Err(format!("after {after_ms} ms, before {added_ms_min}"));
             }
-            check_answer(asked, *stale, told.found(), reply, when)
+            check_answer(asked, *stale, response.found(), reply, when)
         }
         (Outcome::Served { or_refused_first: true, .. }, Err(problem))
             if !when.settled && problem.code == types::ErrorCode::NoQuorum =>

@@ -27,7 +27,7 @@ pub struct Setup {
     pub nodes: u64,
     /// The faults.
     pub faults: Faults,
-    /// Whether the planner is told which node leads.
+    /// Whether the planner knows which node leads.
     pub leader_known: bool,
     /// Whether the last check lets one node more fail than the failure budget allows, instead of exactly as many as
     /// it allows.
@@ -58,10 +58,10 @@ struct Waits {
     writes: Option<String>,
 }
 
-/// The leader that the planner is told, and the actual leader.
+/// The leader that is reported to the planner, and the actual leader.
 struct Known<'a> {
     faults: &'a Faults,
-    told_leader: Option<NodeId>,
+    reported_leader: Option<NodeId>,
     leader: Option<NodeId>,
     /// Whether a leader certainly exists, or certainly does not.
     led: bool,
@@ -94,8 +94,8 @@ impl Experiment<'_> {
         let first = self.lab.leader().ok_or("nobody leads")?;
         self.prepare(first)?;
         let faults = self.setup.faults.clone();
-        let told_leader = self.setup.leader_known.then_some(first);
-        let plan = self.lab.case(&faults, told_leader).plan().map_err(|error| error.to_string())?;
+        let reported_leader = self.setup.leader_known.then_some(first);
+        let plan = self.lab.case(&faults, reported_leader).plan().map_err(|error| error.to_string())?;
         let early = self.write_early(first)?;
 
         let began_us = self.lab.now_us();
@@ -106,7 +106,7 @@ impl Experiment<'_> {
         let leader = self.lab.leader().filter(|leader| plan.leaders.contains(leader));
         self.check_leader(&plan, leader)?;
         let led = plan.led || plan.leaders.is_empty();
-        let known = Known { faults: &faults, told_leader, leader, led };
+        let known = Known { faults: &faults, reported_leader, leader, led };
         self.lab.run_ms(AT_ONCE_TIMEOUT_MS.saturating_sub(settled_ms) + 500)?;
         for waits in &at_once {
             self.check(&known, waits)?;
@@ -122,7 +122,7 @@ impl Experiment<'_> {
         let mut written: Vec<String> = vec!["base".into()];
         for waits in &asked {
             self.check(&known, waits)?;
-            let done = self.lab.told(waits.token).is_some_and(|told| told.result.is_ok());
+            let done = self.lab.response(waits.token).is_some_and(|response| response.result.is_ok());
             let kept = !matches!(waits.asked, Asked::Write(Ack::None | Ack::Leader));
             written.extend(waits.writes.iter().filter(|_| done && kept).cloned());
         }
@@ -141,7 +141,8 @@ impl Experiment<'_> {
     /// Prepares the cluster: every replica has a write and knows its own age, a lease exists, and one write was
     /// acknowledged early.
     fn prepare(&mut self, leader: NodeId) -> Result<(), String> {
-        let done = |told: super::Told| told.result.map_err(|problem| format!("at first: {problem}"));
+        let done =
+            |response: super::Response| response.result.map_err(|problem| format!("at first: {problem}"));
         let grant = LeaseCommand::Grant { id: Some(LEASE), ttl_ms: 120_000, beside: Vec::new() };
         done(self.lab.call(leader, Op::Command(Command::Lease(grant)), Terms::default())?)?;
         done(self.lab.call(leader, Op::Command(put("first")), acknowledged(Ack::Leader))?)?;
@@ -167,7 +168,7 @@ impl Experiment<'_> {
             written.push((key, token));
         }
         self.lab.run_ms(1)?;
-        let accepted = |token: u64| self.lab.told(token).is_some_and(|told| told.result.is_ok());
+        let accepted = |token: u64| self.lab.response(token).is_some_and(|response| response.result.is_ok());
         Ok(written.into_iter().filter(|(_, token)| accepted(*token)).map(|(key, _)| key).collect())
     }
 
@@ -259,7 +260,7 @@ impl Experiment<'_> {
     /// Returns the prediction for a request. If it depends on the leader, it includes the consequences of the
     /// actual leader.
     fn predicted(&self, known: &Known<'_>, node: NodeId, asked: Asked) -> Result<Outcome, String> {
-        let case = self.lab.case(known.faults, known.told_leader);
+        let case = self.lab.case(known.faults, known.reported_leader);
         let outcome = case.outcome(node, asked);
         // The list of keyspaces is in a group with its own leader.
         let Some(leader) = known.leader.filter(|_| asked != Asked::Keyspaces) else { return Ok(outcome) };
@@ -278,7 +279,7 @@ impl Experiment<'_> {
         let mut outcome = self.predicted(known, node, asked)?;
         // Until the election is settled, the former leader may still have answered.
         let open = matches!(
-            self.lab.case(known.faults, known.told_leader).outcome(node, asked),
+            self.lab.case(known.faults, known.reported_leader).outcome(node, asked),
             Outcome::Depends { .. }
         );
         let too_soon = !when.settled && (open || !known.led);
@@ -287,9 +288,9 @@ impl Experiment<'_> {
             return Ok(());
         }
         if asked != Asked::Keyspaces {
-            self.lab.case(known.faults, known.told_leader).wait_first(&mut outcome);
+            self.lab.case(known.faults, known.reported_leader).wait_first(&mut outcome);
         }
-        compare(asked, &outcome, self.lab.told(token), when)
+        compare(asked, &outcome, self.lab.response(token), when)
             .map_err(|reason| format!("node {node}, {asked}, {when:?}: predicted {outcome:?}, {reason}"))?;
         self.count(kind(&outcome, when));
         Ok(())
@@ -306,9 +307,9 @@ impl Experiment<'_> {
     /// Writes something that sides without a leader cannot know. Returns whether the write succeeded.
     fn write_news(&mut self, leader: Option<NodeId>) -> Result<bool, String> {
         let Some(leader) = leader else { return Ok(false) };
-        let told = self.lab.call(leader, Op::Command(put("news")), Terms::default())?;
+        let response = self.lab.call(leader, Op::Command(put("news")), Terms::default())?;
         let reply =
-            told.result.map_err(|problem| format!("the leader {leader} refuses a write: {problem}"))?;
+            response.result.map_err(|problem| format!("the leader {leader} refuses a write: {problem}"))?;
         self.beyond = reply.receipt.session;
         self.lab.run_ms(1_200)?;
         Ok(true)
@@ -324,12 +325,12 @@ impl Experiment<'_> {
             let outcome = self.predicted(known, *node, Asked::Watch)?;
             let events = self.lab.watched(*token);
             let started = matches!(events.first(), Some(WatchEvent::Started { .. }));
-            let told = events.iter().any(|event| matches!(event, WatchEvent::Changed(_)));
+            let notified = events.iter().any(|event| matches!(event, WatchEvent::Changed(_)));
             let ended = events.iter().any(|event| matches!(event, WatchEvent::Ended(_)));
             let fits = match outcome {
-                Outcome::Served { .. } => told == news,
-                Outcome::Silent => !told,
-                Outcome::Depends { .. } => told == news,
+                Outcome::Served { .. } => notified == news,
+                Outcome::Silent => !notified,
+                Outcome::Depends { .. } => notified == news,
                 _ => false,
             };
             if !started || ended || !fits {
@@ -350,9 +351,10 @@ impl Experiment<'_> {
     fn check_kept(&mut self, leader: Option<NodeId>, written: &[String]) -> Result<(), String> {
         let Some(leader) = leader else { return Ok(()) };
         for key in written {
-            let told = self.lab.call(leader, get(key), read(Read::Strong, SessionToken::default()))?;
-            let reply =
-                told.result.map_err(|problem| format!("the leader {leader} refuses a read: {problem}"))?;
+            let response = self.lab.call(leader, get(key), read(Read::Strong, SessionToken::default()))?;
+            let reply = response
+                .result
+                .map_err(|problem| format!("the leader {leader} refuses a read: {problem}"))?;
             match &reply.body {
                 ReplyBody::Answer(QueryAnswer::Get { row: Some(_), .. }) => self.count("a write is kept"),
                 _ => return Err(format!("{key} was acknowledged, and nothing of it was to be lost")),
@@ -387,8 +389,9 @@ impl Experiment<'_> {
         self.lab.run_ms(6_000 + 4 * plan.election_within_ms.unwrap_or(0))?;
         let mut served = false;
         for node in self.lab.running() {
-            let told = self.lab.call(node, Op::Command(put(&format!("budget/{node}"))), Terms::default())?;
-            served |= told.result.is_ok();
+            let response =
+                self.lab.call(node, Op::Command(put(&format!("budget/{node}"))), Terms::default())?;
+            served |= response.result.is_ok();
         }
         if served == self.setup.beyond_budget {
             return Err(format!("budget {budget}, {choice:?} lost beside: writes served: {served}"));

@@ -39,20 +39,20 @@ pub const KEYSPACE: &str = "default";
 pub struct Book {
     last: u64,
     asked_us: BTreeMap<u64, u64>,
-    answers: BTreeMap<u64, Told>,
+    answers: BTreeMap<u64, Response>,
     watched: BTreeMap<u64, Vec<WatchEvent>>,
 }
 
 /// A response.
 #[derive(Clone, Debug)]
-pub struct Told {
+pub struct Response {
     /// Time from the request to the response, in microseconds.
     pub after_us: u64,
     /// The reply or the error.
     pub result: Result<Reply, Problem>,
 }
 
-impl Told {
+impl Response {
     /// Whether a read of one key found the key. `None` if the response is not to such a read.
     pub fn found(&self) -> Option<bool> {
         match &self.result {
@@ -78,7 +78,7 @@ impl Book {
     /// Records a node's response.
     pub fn on_reply(&mut self, now_us: u64, token: u64, result: Result<Reply, Problem>) {
         let after_us = now_us - self.asked_us.get(&token).copied().unwrap_or(now_us);
-        self.answers.insert(token, Told { after_us, result });
+        self.answers.insert(token, Response { after_us, result });
     }
 
     /// Records an event of a watch.
@@ -203,8 +203,8 @@ impl Lab {
     pub fn create(&mut self, keyspace: &str, contract: Contract) -> Result<(), String> {
         self.keyspace = keyspace.into();
         let first = *self.nodes.first().ok_or("there are no nodes")?;
-        let told = self.call(first, Op::Catalog(CatalogOp::Create(contract)), Terms::default())?;
-        told.result.map_err(|problem| problem.to_string())?;
+        let response = self.call(first, Op::Catalog(CatalogOp::Create(contract)), Terms::default())?;
+        response.result.map_err(|problem| problem.to_string())?;
         self.contract = contract;
         self.run_ms(1_000)
     }
@@ -226,19 +226,19 @@ impl Lab {
     ///
     /// # Errors
     /// If an invariant is broken, or no response comes.
-    pub fn call(&mut self, node: NodeId, op: Op, terms: Terms) -> Result<Told, String> {
+    pub fn call(&mut self, node: NodeId, op: Op, terms: Terms) -> Result<Response, String> {
         let token = self.ask(node, op, terms, 10_000)?;
         for _ in 0..10_300 {
             self.run_ms(1)?;
-            if let Some(told) = self.told(token) {
-                return Ok(told.clone());
+            if let Some(response) = self.response(token) {
+                return Ok(response.clone());
             }
         }
         Err(format!("node {node} has not answered"))
     }
 
     /// Returns the response to a request, if there is one yet.
-    pub fn told(&self, token: u64) -> Option<&Told> {
+    pub fn response(&self, token: u64) -> Option<&Response> {
         self.world.book.answers.get(&token)
     }
 

@@ -164,8 +164,11 @@ mod tests {
                 wall_went_back |= now.wall_ms < last.wall_ms;
                 last = now;
             }
-            let (told_ms, true_ms) = (last.mono_ms - first.mono_ms, now_us / 1_000);
-            assert!(told_ms.abs_diff(true_ms) <= true_ms / 100 + 2, "seed {seed}: {told_ms} of {true_ms}");
+            let (reported_ms, true_ms) = (last.mono_ms - first.mono_ms, now_us / 1_000);
+            assert!(
+                reported_ms.abs_diff(true_ms) <= true_ms / 100 + 2,
+                "seed {seed}: {reported_ms} of {true_ms}"
+            );
             assert!(wall_went_back, "seed {seed}");
         }
     }

@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_lie_covers_is_lost_with_the_power() {
+    fn writes_under_a_lying_sync_are_lost_with_the_power() {
         let (files, disk, file) = disk();
         disk.troubles.lie(true);
         file.write_at(0, &[9; 100]).expect("there is room");

@@ -12,7 +12,7 @@ use wire::{PeerMessage, message::RaftKind};
 use super::inputs::Brief;
 use crate::{
     checks::{
-        invariants::{Judged, is_left_out},
+        invariants::{UnlessLeftOut, is_left_out},
         promises, receipts,
     },
     clients::{

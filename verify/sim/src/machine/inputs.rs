@@ -54,8 +54,8 @@ impl std::fmt::Display for Brief<'_> {
                         write!(f, "block at {} of segment {}", block.position, block.file)
                     }
                     Some(wire::PeerBody::LeaderlessRequest(ask)) => write!(f, "ask {} of a replica", ask.id),
-                    Some(wire::PeerBody::LeaderlessResponse(told)) => {
-                        write!(f, "told {} by a replica", told.id)
+                    Some(wire::PeerBody::LeaderlessResponse(response)) => {
+                        write!(f, "told {} by a replica", response.id)
                     }
                     None => f.write_str("nothing known"),
                 }

@@ -26,7 +26,7 @@ pub struct Process {
     jobs: VecDeque<StoreJob>,
     retain: Option<BTreeMap<GroupId, u64>>,
     /// Free bytes of the disk and whether the log is full, as last reported to the node.
-    space_told: Option<(u64, bool)>,
+    space_reported: Option<(u64, bool)>,
     /// Whether a poll is scheduled.
     pub poll_due: bool,
 }
@@ -114,7 +114,7 @@ impl Process {
             in_flight: 0,
             jobs: VecDeque::new(),
             retain: None,
-            space_told: None,
+            space_reported: None,
             poll_due: false,
         }
     }
@@ -224,7 +224,7 @@ impl Process {
         }
         let free_bytes = files.free_bytes().map_err(|error| Stop::Disk(error.to_string()))?;
         let log_is_full = !self.wal.has_space_for_entries();
-        let before = self.space_told.replace((free_bytes, log_is_full));
+        let before = self.space_reported.replace((free_bytes, log_is_full));
         let changed = before != Some((free_bytes, log_is_full));
         Ok(changed.then_some(Input::Space { free_bytes, log_is_full }))
     }

@@ -8,7 +8,7 @@ use types::{GroupId, NodeId, Problem, contract::Read};
 
 use super::drive::fatal;
 use crate::{
-    checks::invariants::Judged,
+    checks::invariants::UnlessLeftOut,
     world::{World, event::Event, failure::Broken, plan::MS},
 };
 

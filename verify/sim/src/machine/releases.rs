@@ -192,7 +192,7 @@ mod tests {
     use super::is_of_first_version;
 
     #[test]
-    fn entries_of_the_first_version_are_told_from_later_ones() {
+    fn entries_of_the_first_version_are_distinguished_from_later_ones() {
         let put = Command::Put { key: b"k".into(), value: vec![7; 300], expect: Expect::Absent, lease: None };
         let key = IdempotencyKey::new(b"once".into()).expect("it is short");
         let once = Once { key, elapsed_ms: 1, ttl_ms: 2, keys_max: 3 };

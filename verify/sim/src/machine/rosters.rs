@@ -58,7 +58,7 @@ impl Host {
         }
     }
 
-    /// Judges the introduction of another node. Returns whether the node is accepted.
+    /// Checks the introduction of another node. Returns whether the node is accepted.
     fn hears(&mut self, now_us: u64, from: NodeId, hello: &Hello) -> bool {
         let Some(roster) = &mut self.roster else { return false };
         let before = roster.standing();
@@ -163,7 +163,7 @@ impl World {
         }
         // The reports of the other nodes are only about the machine's present process once they have met that
         // process.
-        let met = |other: &NodeId| *other == node || self.has_been_judged(node, *other);
+        let met = |other: &NodeId| *other == node || self.has_been_checked(node, *other);
         let members: Vec<NodeId> = (0..self.plan.nodes).map(NodeId).collect();
         if self.hosts[number].process.is_none() || !members.iter().all(met) {
             self.repair_later(node);
@@ -210,7 +210,7 @@ impl World {
     }
 
     /// Whether another node has heard the introduction of a machine's present process.
-    fn has_been_judged(&self, node: NodeId, by: NodeId) -> bool {
+    fn has_been_checked(&self, node: NodeId, by: NodeId) -> bool {
         let present = self.hosts[node.0 as usize].roster.as_ref().map(|roster| roster.starts().last());
         let peers = self.hosts[by.0 as usize].roster.as_ref().map(Roster::peers);
         let said = peers.and_then(|peers| peers.get(&node)?.said.as_ref()).map(|said| said.starts.last());

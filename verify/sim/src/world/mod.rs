@@ -21,10 +21,10 @@ use crate::{
     checks::{
         degrade,
         healed::Stage,
-        invariants::{Judged, LeftOut},
-        judge,
+        invariants::{LeftOut, UnlessLeftOut},
         oracle::Oracle,
         times::Times,
+        verdict,
     },
     clients::{
         Clients, degrade::DegradeClients, early_acks::EarlyWrites, leaderless::LeaderlessClients,
@@ -324,9 +324,9 @@ impl World {
         self.counts
             .add("operations_judged", self.paxos_clients.operations() + self.leaderless_clients.operations());
         let verdicts = [
-            self.paxos_clients.judge()?,
-            self.judge_streams()?,
-            judge::judge(&self.clients, &mut self.counts)?,
+            self.paxos_clients.check()?,
+            self.check_streams()?,
+            verdict::check(&self.clients, &mut self.counts)?,
         ];
         Ok(verdicts.into_iter().rfind(|verdict| *verdict != Verdict::Passed).unwrap_or(Verdict::Passed))
     }
@@ -485,7 +485,7 @@ impl World {
         }
         let usual = self.dice.delay_us(mean_us);
         let usual = self.pause_us(usual);
-        let delay = self.clients.holders.stands_still_us(client).unwrap_or(usual);
+        let delay = self.clients.holders.pause_us(client).unwrap_or(usual);
         self.queue.push(self.now_us + delay, Event::Wake(client));
     }
 

@@ -91,7 +91,7 @@ impl<B: AsRef<[u8]>, F: Fn() -> B> fmt::Display for Content<F> {
     }
 }
 
-/// What a batch writes, for [`Content`].
+/// Returns the data that a batch writes, for [`Content`].
 pub fn entry_data(batch: &WriteBatch) -> Vec<u8> {
     let entries = batch.groups.iter().flat_map(|group| &group.entries);
     entries.flat_map(|entry| entry.data.iter().copied()).collect()

@@ -168,17 +168,17 @@ fn bugs_of_replicas_without_a_leader_are_caught() {
 fn histories_of_sessions_are_enough() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios/fast/sessions.toml");
     let scenarios = vec![Arc::new(Constraints::load(&file).expect("there is such a scenario"))];
-    let judged = [
+    let cases = [
         (Planted::SessionIgnored, "sessions_history"),
         (Planted::StalenessHidden, "ages_history"),
         (Planted::HlcIsWallClock, "receipts_history"),
     ];
-    for (bug, judge) in judged {
-        let left_out = LeftOut::all_but(&[judge.into()]).expect("there is one");
+    for (bug, checker) in cases {
+        let left_out = LeftOut::all_but(&[checker.into()]).expect("there is one");
         let scenarios = scenarios.clone();
         let options = Options { planted: Some(bug), scenarios, left_out, ..Options::default() };
         let (seed, invariant) = comes_to_harm(bug, &options);
-        assert_eq!(invariant, judge);
+        assert_eq!(invariant, checker);
         let without = Options { planted: None, ..options };
         assert_eq!(run_seed(seed, &without).verdict, Verdict::Passed, "seed {seed} without {bug:?}");
     }
@@ -507,33 +507,33 @@ fn no_family_is_idle() {
 fn catch_by_plan(planted: Planted) -> String {
     let options = Options { planted: Some(planted), ..Options::default() };
     let found =
-        (0..50).find_map(|seed| lab::confirm(&lab::any(seed), &options).err().map(|told| (seed, told)));
-    let (seed, told) = found.unwrap_or_else(|| panic!("{planted:?} was not caught"));
-    println!("{planted:?} caught in experiment {seed}: {told}");
+        (0..50).find_map(|seed| lab::confirm(&lab::any(seed), &options).err().map(|message| (seed, message)));
+    let (seed, message) = found.unwrap_or_else(|| panic!("{planted:?} was not caught"));
+    println!("{planted:?} caught in experiment {seed}: {message}");
     lab::confirm(&lab::any(seed), &Options::default()).expect("without the bug it is as predicted");
-    told
+    message
 }
 
 /// All requests are answered and no promise between nodes is broken, but rejections come later than the planner
 /// predicts.
 #[test]
 fn refusing_at_the_deadline_alone_is_caught() {
-    let told = catch_by_plan(Planted::RefusesAtDeadline);
-    assert!(told.contains("NO_QUORUM") || told.contains("after"), "{told}");
+    let message = catch_by_plan(Planted::RefusesAtDeadline);
+    assert!(message.contains("NO_QUORUM") || message.contains("after"), "{message}");
 }
 
 /// A side without a leader should response these reads. No other check notices that it does not.
 #[test]
 fn refusing_eventual_reads_without_a_leader_is_caught() {
-    let told = catch_by_plan(Planted::EventualNeedsLeader);
-    assert!(told.contains("read eventual"), "{told}");
+    let message = catch_by_plan(Planted::EventualNeedsLeader);
+    assert!(message.contains("read eventual"), "{message}");
 }
 
 /// A replica with outdated data passes for fresh, and answers bounded reads for longer than the planner predicts.
 #[test]
 fn serving_bounded_reads_for_too_long_is_caught_by_the_planner() {
-    let told = catch_by_plan(Planted::FreshByHearsay);
-    assert!(told.contains("bounded"), "{told}");
+    let message = catch_by_plan(Planted::FreshByHearsay);
+    assert!(message.contains("bounded"), "{message}");
 }
 
 /// Members with the older release could not continue.

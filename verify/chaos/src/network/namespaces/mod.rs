@@ -29,7 +29,7 @@ use tokio::net::TcpSocket;
 
 use super::{Place, Way};
 use shape::Shaping;
-use tools::{Told, find, ip, remove};
+use tools::{RunningTool, find, ip, remove};
 
 /// Last part of the clients' address. Nodes have addresses from 10.77.0.1 on, and there are fewer nodes than this
 /// number.
@@ -111,7 +111,7 @@ impl Namespaces {
             ip(&["-n", &self.name(whose), "-batch", "-"], &orders)?;
         }
         for place in self.places() {
-            Told::start(&self.name(Whose::Of(place)), "nft", &["-f", "-"], rules::BEGIN)?.end()?;
+            RunningTool::start(&self.name(Whose::Of(place)), "nft", &["-f", "-"], rules::BEGIN)?.end()?;
         }
         Ok(())
     }
@@ -154,7 +154,7 @@ impl Namespaces {
     /// ends there, so this program's other threads never leave their own.
     ///
     /// # Errors
-    /// If the namespace is gone, or no file descriptor is free.
+    /// If the namespace was removed, or no file descriptor is free.
     pub fn socket(&self, whose: Whose) -> io::Result<TcpSocket> {
         let namespace = File::open(PathBuf::from("/run/netns").join(self.name(whose)))?;
         let there = move || {
@@ -174,7 +174,7 @@ impl Namespaces {
             return Ok(());
         }
         let address = |place| address(Whose::Of(place));
-        let mut told = Vec::new();
+        let mut running = Vec::new();
         for place in self.places() {
             let others = self.places().filter(|other| *other != place);
             let heard = others.clone().map(|other| (address(other), way(other, place)));
@@ -182,19 +182,19 @@ impl Namespaces {
             let (rules, shape) = (rules::of(heard), shape::of(said));
             let name = self.name(Whose::Of(place));
             if state.rules.get(&place).map_or(rules::NONE, String::as_str) != rules {
-                told.push(Told::start(&name, "nft", &["-f", "-"], &rules)?);
+                running.push(RunningTool::start(&name, "nft", &["-f", "-"], &rules)?);
                 state.rules.insert(place, rules);
             }
             let before = state.shapes.get(&place).map_or("", String::as_str);
             if before != shape {
                 let orders = format!("{}{shape}", if before.is_empty() { "" } else { shape::END });
-                told.push(Told::start(&name, "tc", &["-batch", "-"], &orders)?);
+                running.push(RunningTool::start(&name, "tc", &["-batch", "-"], &orders)?);
                 state.shapes.insert(place, shape);
             }
         }
         // All commands are started before the first is waited for, so that a partition reaches all its nodes almost
         // at once.
-        told.into_iter().try_for_each(Told::end)
+        running.into_iter().try_for_each(RunningTool::end)
     }
 
     /// Removes the namespaces. Processes in a namespace keep it until they end, but it has no name any more.

@@ -3,7 +3,7 @@
 
 use std::{fmt::Write as _, net::Ipv4Addr};
 
-use super::{super::Way, tools::Told};
+use super::{super::Way, tools::RunningTool};
 
 /// Removes all delays and limits.
 pub const END: &str = "qdisc del dev eth0 root\n";
@@ -69,9 +69,10 @@ impl Shaping {
     pub fn probe(namespace: &str) -> Shaping {
         let one = |way| of([(Ipv4Addr::new(10, 77, 0, 1), way)].into_iter());
         let tried = |orders: String| {
-            let begun = Told::start(namespace, "tc", &["-batch", "-"], &orders).and_then(Told::end);
+            let begun =
+                RunningTool::start(namespace, "tc", &["-batch", "-"], &orders).and_then(RunningTool::end);
             // This removes the effects of a partly successful command. It fails if there are none.
-            let _ = Told::start(namespace, "tc", &["-batch", "-"], END).and_then(Told::end);
+            let _ = RunningTool::start(namespace, "tc", &["-batch", "-"], END).and_then(RunningTool::end);
             begun.err().map(|words| said_of(&words).to_owned())
         };
         let ms = std::time::Duration::from_millis;

@@ -46,7 +46,7 @@ async fn a_cut_loses_what_is_said_without_a_sound_and_what_was_lost_comes_when_i
     let Some(namespaces) = made() else { return };
     let (mut near, mut far) = pair(&namespaces).await;
     namespaces.renew(cut(0, 1)).expect("cut");
-    near.write_all(b"heard").await.expect("whoever says it is not told");
+    near.write_all(b"heard").await.expect("the sender gets no error");
     let mut heard = [0; 5];
     let silence = timeout(Duration::from_millis(600), far.read_exact(&mut heard)).await;
     assert!(silence.is_err(), "what was cut was heard: {heard:?}");

@@ -26,7 +26,7 @@ pub fn find(tool: &str, package: &str) -> Result<(), String> {
 /// # Errors
 /// If it fails.
 pub fn ip(arguments: &[&str], orders: &str) -> Result<(), String> {
-    Told::run("ip", arguments, orders)?.end()
+    RunningTool::run("ip", arguments, orders)?.end()
 }
 
 /// Removes a namespace.
@@ -38,22 +38,27 @@ pub fn remove(name: &str) -> Result<(), String> {
 }
 
 /// A running tool.
-pub struct Told {
+pub struct RunningTool {
     words: String,
     child: Child,
 }
 
-impl Told {
+impl RunningTool {
     /// Starts a tool in a namespace, with commands on its input.
     ///
     /// # Errors
     /// If it cannot be started.
-    pub fn start(namespace: &str, tool: &str, arguments: &[&str], orders: &str) -> Result<Told, String> {
+    pub fn start(
+        namespace: &str,
+        tool: &str,
+        arguments: &[&str],
+        orders: &str,
+    ) -> Result<RunningTool, String> {
         let all = [&["netns", "exec", namespace, tool], arguments].concat();
-        Told::run("ip", &all, orders)
+        RunningTool::run("ip", &all, orders)
     }
 
-    fn run(tool: &str, arguments: &[&str], orders: &str) -> Result<Told, String> {
+    fn run(tool: &str, arguments: &[&str], orders: &str) -> Result<RunningTool, String> {
         let words = format!("{tool} {}", arguments.join(" "));
         let failed = |error| format!("{words}: {error}");
         let mut child = Command::new(tool)
@@ -69,7 +74,7 @@ impl Told {
         let mut input = child.stdin.take().expect("it is piped");
         // Writing fails if the tool has ended. Its exit status then has the reason.
         let _ = input.write_all(orders.as_bytes());
-        Ok(Told { words, child })
+        Ok(RunningTool { words, child })
     }
 
     /// Waits for the tool's end.
@@ -77,7 +82,7 @@ impl Told {
     /// # Errors
     /// If the tool failed.
     pub fn end(self) -> Result<(), String> {
-        let Told { words, child } = self;
+        let RunningTool { words, child } = self;
         let output = child.wait_with_output().map_err(|error| format!("{words}: {error}"))?;
         match output.status.success() {
             true => Ok(()),

@@ -6,7 +6,7 @@ mod kept;
 
 use super::view::{Log, View};
 use super::{DeliveryHistory, order, polls};
-use crate::judge::CheckResult;
+use crate::checkers::CheckResult;
 use crate::ledger::Found;
 
 /// A guarantee of streams.

@@ -72,13 +72,13 @@ fn outcomes(register: &Register, op: &Op) -> Vec<Register> {
     let completion = op.completed.as_ref().map_or(&Completion::Unknown, |(_, completion)| completion);
     let current = if register.value.is_some() { register.revision } else { 0 };
     let same = vec![register.clone()];
-    let changed = |value: Option<&String>, told: Option<u64>| -> Vec<Register> {
+    let changed = |value: Option<&String>, reported: Option<u64>| -> Vec<Register> {
         (register.revision + 1..=REVISION_MAX)
-            .filter(|revision| told.is_none_or(|told| told == *revision))
+            .filter(|revision| reported.is_none_or(|reported| reported == *revision))
             .map(|revision| Register { value: value.cloned(), revision })
             .collect()
     };
-    let told = match completion {
+    let reported = match completion {
         Completion::Ok(Answer::Written { revision } | Answer::Deleted { revision, .. }) => *revision,
         _ => None,
     };
@@ -96,7 +96,7 @@ fn outcomes(register: &Register, op: &Op) -> Vec<Register> {
             if fits { same } else { vec![] }
         }
         (Action::Read { .. }, _) => same,
-        (Action::Write { value, .. }, _) => changed(Some(value), told),
+        (Action::Write { value, .. }, _) => changed(Some(value), reported),
         (Action::Delete { .. }, completion) => {
             let existed = match completion {
                 Completion::Ok(Answer::Deleted { existed, .. }) => *existed,
@@ -114,14 +114,14 @@ fn outcomes(register: &Register, op: &Op) -> Vec<Register> {
                     if existed == Some(false) {
                         vec![]
                     } else {
-                        changed(None, told)
+                        changed(None, reported)
                     }
                 }
             }
         }
         (Action::CasValue { expected, value, .. }, _) => {
             if register.value == *expected {
-                changed(Some(value), told)
+                changed(Some(value), reported)
             } else {
                 vec![]
             }
@@ -129,7 +129,7 @@ fn outcomes(register: &Register, op: &Op) -> Vec<Register> {
         (Action::ReadMany { .. } | Action::Final { .. }, _) => unreachable!("no register knows of it"),
         (Action::Cas { expected_revision, value, .. }, _) => {
             if current == *expected_revision {
-                changed(Some(value), told)
+                changed(Some(value), reported)
             } else {
                 vec![]
             }

@@ -99,13 +99,13 @@ fn only<F: Form>(ledger: &Ledger<F>, ids: &[OpId]) -> Ledger<F> {
 pub type Change<F> = fn(&mut Dice, &mut Vec<Event<F>>) -> bool;
 
 /// A checker of such histories.
-pub type Judge<F> = fn(&Ledger<F>) -> CheckResult;
+pub type CheckFn<F> = fn(&Ledger<F>) -> CheckResult;
 
 /// Runs a checker on good and bad histories of a family. If `shown_suffices`, the operations that the checker shows
 /// must have the same anomaly by themselves.
 pub fn family<F: Form>(
     run: impl Fn(&mut Dice) -> Vec<Event<F>>,
-    judges: &[Judge<F>],
+    checkers: &[CheckFn<F>],
     classes: &[(&str, Change<F>)],
     shown_suffices: bool,
 ) {
@@ -116,9 +116,9 @@ pub fn family<F: Form>(
         }
         let events = run(&mut Dice::new(seed));
         let history = ledger(&events);
-        for judge in judges {
-            let judgement = judge(&history);
-            assert_eq!(judgement, CheckResult::Valid, "seed {seed} is a correct run:\n{}", text(&history));
+        for checker in checkers {
+            let result = checker(&history);
+            assert_eq!(result, CheckResult::Valid, "seed {seed} is a correct run:\n{}", text(&history));
         }
         good += 1;
         for (class, change) in classes {
@@ -127,16 +127,16 @@ pub fn family<F: Form>(
                 continue;
             }
             let history = ledger(&changed);
-            let found = judges.iter().find_map(|judge| match judge(&history) {
-                CheckResult::Invalid(found) => Some((judge, found)),
+            let found = checkers.iter().find_map(|checker| match checker(&history) {
+                CheckResult::Invalid(found) => Some((checker, found)),
                 _ => None,
             });
-            let Some((judge, found)) = found else {
+            let Some((checker, found)) = found else {
                 panic!("seed {seed} is {class}, and passes:\n{}", text(&history));
             };
             *bad.entry(*class).or_insert(0) += 1;
             if shown_suffices {
-                let CheckResult::Invalid(again) = judge(&only(&history, &found.shown)) else {
+                let CheckResult::Invalid(again) = checker(&only(&history, &found.shown)) else {
                     panic!("seed {seed} {class}: what is shown is no violation:\n{}", found.explanation);
                 };
                 assert_eq!(again.anomaly, found.anomaly, "seed {seed} {class}");

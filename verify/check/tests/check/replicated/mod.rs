@@ -94,7 +94,7 @@ struct Done {
     version: usize,
     existed: bool,
     strong: bool,
-    told_ms: Option<u64>,
+    reported_ms: Option<u64>,
 }
 
 /// A run, with the violations that the store knows it contains.
@@ -218,7 +218,7 @@ impl Store {
         let done = asked.executed.take().unwrap_or_else(|| self.execute(&asked));
         let group = group_of(asked.key);
         if asked.read {
-            self.judge(&asked, &done);
+            self.note_anomalies(&asked, &done);
         } else if let Some(entry) =
             done.index.checked_sub(1).filter(|_| asked.value.is_some() || done.existed)
         {
@@ -253,7 +253,14 @@ impl Store {
         if !asked.read {
             let existed = self.at(asked.key, end).0.is_some();
             if asked.value.is_none() && !existed {
-                return Done { index: end, value: None, version: 0, existed, strong: true, told_ms: Some(0) };
+                return Done {
+                    index: end,
+                    value: None,
+                    version: 0,
+                    existed,
+                    strong: true,
+                    reported_ms: Some(0),
+                };
             }
             let mut frontier = self.logs[group].last().map_or([0; GROUPS], |entry| entry.frontier);
             for (known, seen) in frontier.iter_mut().zip(asked.session.token) {
@@ -272,7 +279,7 @@ impl Store {
             };
             self.logs[group].push(entry);
             let (index, version) = (end + 1, end + 1);
-            return Done { index, value: None, version, existed, strong: true, told_ms: Some(0) };
+            return Done { index, value: None, version, existed, strong: true, reported_ms: Some(0) };
         }
         let replica = self.dice.below(REPLICAS as u64) as usize;
         let applied = self.applied[group][replica];
@@ -285,13 +292,13 @@ impl Store {
         };
         let index = if here { applied } else { end };
         let (value, version) = self.at(asked.key, index);
-        let told_ms = match (here, self.setup.bug) {
+        let reported_ms = match (here, self.setup.bug) {
             (false, _) => Some(0),
             (true, Bug::IgnoresBounds) => None,
             (true, Bug::HidesAge) => Some(age_us / 5000),
             (true, _) => Some(age_us.div_ceil(1000)),
         };
-        Done { index, existed: value.is_some(), value, version, strong: !here, told_ms }
+        Done { index, existed: value.is_some(), value, version, strong: !here, reported_ms }
     }
 
     /// Returns the time for which a replica has lacked the first entry that it does not have.
@@ -300,7 +307,7 @@ impl Store {
     }
 
     /// Records the violations of a response.
-    fn judge(&mut self, asked: &Asked, done: &Done) {
+    fn note_anomalies(&mut self, asked: &Asked, done: &Done) {
         let log = &self.logs[group_of(asked.key)];
         let group = group_of(asked.key);
         if asked.level <= Level::Causal {
@@ -326,9 +333,9 @@ impl Store {
         };
         self.run.too_old |= asked.level == Level::Bounded && overwritten(asked.bound_ms * 1000);
         self.run.perhaps_too_old |= asked.level == Level::Bounded && older(asked.bound_ms * 1000);
-        self.run.perhaps_hidden |= done.told_ms.is_some_and(|told_ms| older(told_ms * 1000));
-        self.run.age_hidden |=
-            self.setup.receipts && done.told_ms.is_some_and(|told_ms| overwritten(told_ms * 1000));
+        self.run.perhaps_hidden |= done.reported_ms.is_some_and(|reported_ms| older(reported_ms * 1000));
+        self.run.age_hidden |= self.setup.receipts
+            && done.reported_ms.is_some_and(|reported_ms| overwritten(reported_ms * 1000));
     }
 
     fn learn(&mut self, session: u64, asked: &Asked, done: &Done) {
@@ -376,7 +383,7 @@ impl Store {
             delivered: Some(delivered),
             hlc: Some(Hlc { wall_ms: hlc, counter: 0 }),
             revision: self.setup.revisions.then_some(done.index as u64),
-            staleness_ms: done.told_ms,
+            staleness_ms: done.reported_ms,
             acks: Some(Acks {
                 required: Some(got),
                 got: Some(got),

@@ -134,11 +134,11 @@ impl Store {
         let value = |key: &str| self.rows.get(key).map(|(value, _)| value.clone());
         let key = action.key().to_owned();
         let current = self.rows.get(&key).map_or(0, |(_, revision)| *revision);
-        let told = |revision: u64| revisions.then_some(revision);
+        let reported = |revision: u64| revisions.then_some(revision);
         match action {
             Action::Read { .. } | Action::Final { .. } => {
                 let value = value(&key);
-                let revision = value.as_ref().and_then(|_| told(current));
+                let revision = value.as_ref().and_then(|_| reported(current));
                 Completion::Ok(Answer::Read { value, revision })
             }
             Action::ReadMany { keys } => {
@@ -155,12 +155,12 @@ impl Store {
             Action::Write { value, .. } | Action::Cas { value, .. } | Action::CasValue { value, .. } => {
                 self.revision += 1;
                 self.rows.insert(key, (value.clone(), self.revision));
-                Completion::Ok(Answer::Written { revision: told(self.revision) })
+                Completion::Ok(Answer::Written { revision: reported(self.revision) })
             }
             Action::Delete { .. } => {
                 let existed = self.rows.remove(&key).is_some();
                 self.revision += u64::from(existed);
-                let revision = if existed { told(self.revision) } else { None };
+                let revision = if existed { reported(self.revision) } else { None };
                 Completion::Ok(Answer::Deleted { existed: Some(existed), revision })
             }
         }

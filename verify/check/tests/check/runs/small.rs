@@ -31,7 +31,7 @@ pub fn history(draws: &[Draw], unique: bool, keys: u8) -> History {
             history.invoke(process, 0, action).unwrap();
             continue;
         };
-        let told = (revision > 0 && end < 6).then_some(revision);
+        let reported = (revision > 0 && end < 6).then_some(revision);
         let completion = match (&open.action, end) {
             (_, 8 | 9) => Completion::Unknown,
             (Action::ReadMany { keys }, _) => {
@@ -47,16 +47,16 @@ pub fn history(draws: &[Draw], unique: bool, keys: u8) -> History {
             (Action::CasValue { .. }, 6) => Completion::Fail { current: None },
             (Action::Read { .. }, 0) => Completion::Ok(Answer::Read { value: None, revision: None }),
             (Action::Read { .. }, _) => {
-                Completion::Ok(Answer::Read { value: Some(name(value)), revision: told })
+                Completion::Ok(Answer::Read { value: Some(name(value)), revision: reported })
             }
             (Action::Delete { .. }, 0..=2) => {
-                Completion::Ok(Answer::Deleted { existed: Some(true), revision: told })
+                Completion::Ok(Answer::Deleted { existed: Some(true), revision: reported })
             }
             (Action::Delete { .. }, 3..=4) => {
                 Completion::Ok(Answer::Deleted { existed: Some(false), revision: None })
             }
             (Action::Delete { .. }, _) => Completion::Ok(Answer::Deleted { existed: None, revision: None }),
-            _ => Completion::Ok(Answer::Written { revision: told }),
+            _ => Completion::Ok(Answer::Written { revision: reported }),
         };
         history.complete(process, 0, completion).unwrap();
     }

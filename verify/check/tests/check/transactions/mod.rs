@@ -28,13 +28,13 @@ pub fn history(events: &[Event]) -> TransactionHistory {
             Some(outcome) => history.complete(*process, time_us, *outcome, steps).unwrap(),
         };
         if let (Some(revision), Some(Outcome::Committed)) = (revision, end) {
-            history.told_revision(id, *revision).unwrap();
+            history.record_revision(id, *revision).unwrap();
         }
     }
     history
 }
 
-pub fn judge(events: &[Event], isolation: Isolation) -> TransactionVerdict {
+pub fn check_events(events: &[Event], isolation: Isolation) -> TransactionVerdict {
     check_transactions(&history(events), isolation)
 }
 
@@ -110,7 +110,7 @@ impl<'a> Slow<'a> {
         for transaction in self.all {
             let mut own: Vec<&String> = Vec::new();
             for step in &transaction.steps {
-                let told = match (step, transaction.revision) {
+                let reported = match (step, transaction.revision) {
                     // The transaction's own write has no revision yet.
                     (Step::Read { key, .. }, _) if own.contains(&key) => None,
                     (Step::Write { key, value }, Some(revision)) => Some((key, value, revision)),
@@ -122,7 +122,7 @@ impl<'a> Slow<'a> {
                 if let Step::Write { key, .. } = step {
                     own.push(key);
                 }
-                if let Some((key, value, revision)) = told {
+                if let Some((key, value, revision)) = reported {
                     let before = self.revisions.insert((key.clone(), value.clone()), revision);
                     if before.is_some_and(|before| before != revision) {
                         return false;
@@ -201,8 +201,8 @@ impl<'a> Slow<'a> {
 
     /// Whether the transaction's reads match the store. Afterwards the store includes its writes.
     fn fits(&self, at: usize, store: &mut Store) -> bool {
-        let told = store.clone().execute(&self.all[at].steps, self.registers);
-        (!self.committed(at) || told == plain(&self.all[at].steps)) && self.write(at, store)
+        let reported = store.clone().execute(&self.all[at].steps, self.registers);
+        (!self.committed(at) || reported == plain(&self.all[at].steps)) && self.write(at, store)
     }
 
     /// Applies the transaction's writes. Returns `false` if the revisions do not rise.

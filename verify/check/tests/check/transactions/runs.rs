@@ -149,8 +149,8 @@ fn advance(
                     open.own = store.clone();
                     open.own.execute(&own, shape.registers);
                 }
-                let told = open.own.execute(std::slice::from_ref(step), shape.registers);
-                open.seen.extend(told);
+                let reported = open.own.execute(std::slice::from_ref(step), shape.registers);
+                open.seen.extend(reported);
                 return;
             }
             let keys: BTreeSet<String> = open.asked.iter().filter_map(written).collect();
@@ -204,10 +204,10 @@ impl Planter {
 
     /// Adds a read to transaction `to`. It sees the list, or the last element in a register.
     fn read(self, to: usize, key: &str, list: &[&str]) -> Planter {
-        self.told(to, key, list, None)
+        self.observed(to, key, list, None)
     }
 
-    fn told(mut self, to: usize, key: &str, list: &[&str], revision: Option<u64>) -> Planter {
+    fn observed(mut self, to: usize, key: &str, list: &[&str], revision: Option<u64>) -> Planter {
         let list: Vec<String> = list.iter().map(|value| (*value).to_owned()).collect();
         let seen = if self.registers {
             Seen::Register { value: list.last().cloned(), revision }
@@ -274,9 +274,10 @@ pub fn plants(registers: bool) -> Vec<Plant> {
     ];
     let both = new().write(0, "p", "a").write(0, "q", "a").write(1, "p", "b").write(1, "q", "b");
     if registers {
-        let both = both.told(2, "p", &["a"], Some(1)).told(2, "q", &["a"], Some(4));
-        plants.push(both.told(3, "p", &["b"], Some(2)).told(3, "q", &["b"], Some(3)).is(Anomaly::G0));
-        let two = new().write(0, "p", "a").told(1, "p", &["a"], Some(7)).told(2, "p", &["a"], Some(8));
+        let both = both.observed(2, "p", &["a"], Some(1)).observed(2, "q", &["a"], Some(4));
+        plants.push(both.observed(3, "p", &["b"], Some(2)).observed(3, "q", &["b"], Some(3)).is(Anomaly::G0));
+        let two =
+            new().write(0, "p", "a").observed(1, "p", &["a"], Some(7)).observed(2, "p", &["a"], Some(8));
         plants.push(two.is(Anomaly::IncompatibleOrder));
         let stale = new().write(0, "p", "a").write(1, "p", "b").read(2, "p", &["a"]);
         plants.push(apart(stale.is(Anomaly::GSingleRealtime)));

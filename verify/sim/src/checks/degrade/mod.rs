@@ -26,7 +26,7 @@ use node::{NodeEvent, Output};
 use types::{GroupId, NodeId, clock::Dot};
 
 use crate::{
-    checks::invariants::Judged,
+    checks::invariants::UnlessLeftOut,
     clients::degrade::NAME,
     world::{World, failure::Broken},
 };

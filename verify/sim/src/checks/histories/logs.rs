@@ -14,7 +14,7 @@ const DELETED: &str = "(deleted)";
 
 /// The changes of one key that a watch received without a gap.
 #[derive(Clone, Debug, Default)]
-struct Told {
+struct Segment {
     time_us: u64,
     from: u64,
     next: u64,
@@ -24,9 +24,9 @@ struct Told {
 /// The histories of written values and of the changes that watches received.
 #[derive(Debug, Default)]
 pub struct SawLogs {
-    /// Changes since the last gap, by watcher, keyspace and key. They are not in `told` yet.
-    open: BTreeMap<(usize, usize, String), Told>,
-    told: Vec<((usize, usize, String), Told)>,
+    /// Changes since the last gap, by watcher, keyspace and key. They are not in `closed` yet.
+    open: BTreeMap<(usize, usize, String), Segment>,
+    closed: Vec<((usize, usize, String), Segment)>,
     /// Writes that no majority had to acknowledge: time, keyspace, key and value.
     early: Vec<(u64, usize, String, String)>,
 }
@@ -39,7 +39,7 @@ impl SawLogs {
 
     /// Records the revisions from `from` to `next`, without `next`, that a watch received of a key. At most one of
     /// them changed the key.
-    pub fn told(
+    pub fn record_changes(
         &mut self,
         now_us: u64,
         watcher: usize,
@@ -51,9 +51,9 @@ impl SawLogs {
         let name = (watcher, keyspace, key.to_owned());
         let open = self.open.entry(name.clone()).or_default();
         if open.next != from || open.messages.len() == POLL_MESSAGES_MAX {
-            let done = std::mem::replace(open, Told { from, ..Told::default() });
+            let done = std::mem::replace(open, Segment { from, ..Segment::default() });
             if done.next > done.from {
-                self.told.push((name, done));
+                self.closed.push((name, done));
             }
         }
         (open.time_us, open.next) = (now_us, next);
@@ -63,9 +63,9 @@ impl SawLogs {
 
     /// Returns the values that watches received, with keyspace and revision.
     pub fn values(&self) -> impl Iterator<Item = (usize, u64, &str)> {
-        let all = self.told.iter().map(|(name, told)| (name, told)).chain(&self.open);
-        all.flat_map(|((_, keyspace, _), told)| {
-            told.messages.iter().map(|(revision, value)| (*keyspace, *revision, value.as_str()))
+        let all = self.closed.iter().map(|(name, segment)| (name, segment)).chain(&self.open);
+        all.flat_map(|((_, keyspace, _), segment)| {
+            segment.messages.iter().map(|(revision, value)| (*keyspace, *revision, value.as_str()))
         })
     }
 
@@ -103,13 +103,19 @@ impl SawLogs {
                 events.push((ended.time_us, 1, process, kind, send(keyspace, key, &value, offset)));
             }
         }
-        let told = self.told.iter().map(|(name, told)| (name, told)).chain(&self.open);
-        for ((watcher, _, key), told) in told.filter(|((_, of, _), _)| *of == keyspace) {
+        let segments = self.closed.iter().map(|(name, segment)| (name, segment)).chain(&self.open);
+        for ((watcher, _, key), segment) in segments.filter(|((_, of, _), _)| *of == keyspace) {
             process += 1;
             let consumer = format!("watch {watcher}");
-            let asked = poll(keyspace, key, &consumer, told, false);
-            events.push((told.time_us, 1, process, Kind::Invoke, asked));
-            events.push((told.time_us, 1, process, Kind::Ok, poll(keyspace, key, &consumer, told, true)));
+            let asked = poll(keyspace, key, &consumer, segment, false);
+            events.push((segment.time_us, 1, process, Kind::Invoke, asked));
+            events.push((
+                segment.time_us,
+                1,
+                process,
+                Kind::Ok,
+                poll(keyspace, key, &consumer, segment, true),
+            ));
         }
         // The sort is stable, so the events of a process stay in order.
         events.sort_by_key(|(time_us, rank, ..)| (*time_us, *rank));
@@ -130,15 +136,15 @@ fn send(keyspace: usize, key: &str, value: &str, offset: Option<u64>) -> LogForm
     LogForm::send(log, value, offset)
 }
 
-fn poll(keyspace: usize, key: &str, consumer: &str, told: &Told, answered: bool) -> LogForm {
+fn poll(keyspace: usize, key: &str, consumer: &str, segment: &Segment, answered: bool) -> LogForm {
     LogForm::Poll {
         log: log(keyspace, key),
         consumer: Some(consumer.to_owned()),
         group: None,
-        from: Some(told.from),
+        from: Some(segment.from),
         keys: None,
-        messages: if answered { told.messages.clone() } else { Vec::new() },
-        next: answered.then_some(told.next),
+        messages: if answered { segment.messages.clone() } else { Vec::new() },
+        next: answered.then_some(segment.next),
         at_end: false,
         compacted: Vec::new(),
         aborted: Vec::new(),

@@ -104,9 +104,9 @@ impl Saw {
     }
 
     /// Records a response.
-    pub fn told(&mut self, now_us: u64, waiting: &Waiting, reply: &Reply) {
+    pub fn record_reply(&mut self, now_us: u64, waiting: &Waiting, reply: &Reply) {
         let process = waiting.client as u64;
-        self.sessions.told(now_us, waiting, reply);
+        self.sessions.record_reply(now_us, waiting, reply);
         if let Some(EffectForm::Attempt { key, body, .. }) = attempt(waiting) {
             let result = Some(format!("{:?}", reply.body));
             let form = EffectForm::Attempt { key, body, result, reused: None };
@@ -182,11 +182,11 @@ impl Saw {
         for key in keys {
             let events = changed.iter().flat_map(|revision| &revision.events);
             let event = events.into_iter().find(|event| event.key == key.as_bytes());
-            let told = event.map(|event| {
+            let reported = event.map(|event| {
                 let value = event.put.as_ref().map(|put| String::from_utf8_lossy(&put.value).into_owned());
                 (to, value.as_deref().map(short))
             });
-            self.logs.told(now_us, watcher, keyspace, &key, (from, to + 1), told);
+            self.logs.record_changes(now_us, watcher, keyspace, &key, (from, to + 1), reported);
         }
     }
 }

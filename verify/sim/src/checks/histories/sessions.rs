@@ -69,19 +69,21 @@ impl SawSessions {
     }
 
     /// Records a response. Another check reports a response that does not match its request.
-    pub fn told(&mut self, now_us: u64, waiting: &Waiting, reply: &Reply) {
+    pub fn record_reply(&mut self, now_us: u64, waiting: &Waiting, reply: &Reply) {
         let process = waiting.client as u64;
         let receipt = self.receipt(&reply.receipt);
         let Some(history) = self.histories.get_mut(waiting.keyspace) else { return };
         let Some(open) = history.open_op(process) else { return };
-        let told = match completion(&open.action, &reply.body).map(shorter) {
+        let reported = match completion(&open.action, &reply.body).map(shorter) {
             // The rejected comparison refers to the state at the first try, which the response does not contain.
             Some(Completion::Fail { .. }) if reply.receipt.deduplicated => Completion::Fail { current: None },
-            Some(told) => told,
+            Some(reported) => reported,
             None => return,
         };
-        let receipt = matches!(told, Completion::Ok(_)).then_some(receipt);
-        history.complete_with(process, now_us, told, receipt).expect("the answer is to the open operation");
+        let receipt = matches!(reported, Completion::Ok(_)).then_some(receipt);
+        history
+            .complete_with(process, now_us, reported, receipt)
+            .expect("the answer is to the open operation");
     }
 
     /// Records a request without effect, or with an unknown effect.
@@ -98,8 +100,8 @@ impl SawSessions {
         history.complete(process, now_us, completion).expect("it is open");
     }
 
-    fn age_ms(&self, told_ms: u64) -> u64 {
-        told_ms + told_ms * self.slow_clocks_ppm / 1_000_000
+    fn age_ms(&self, reported_ms: u64) -> u64 {
+        reported_ms + reported_ms * self.slow_clocks_ppm / 1_000_000
     }
 
     /// Converts a receipt to the form that histories have, which is also the form of the HTTP header.
@@ -108,7 +110,7 @@ impl SawSessions {
         let mut receipt: Receipt =
             serde_json::from_value(json).expect("histories have receipts as headers do");
         receipt.hlc = receipt.hlc.filter(|_| self.keeps_hlc);
-        receipt.staleness_ms = receipt.staleness_ms.map(|told_ms| self.age_ms(told_ms));
+        receipt.staleness_ms = receipt.staleness_ms.map(|reported_ms| self.age_ms(reported_ms));
         receipt
     }
 }

@@ -23,7 +23,7 @@ pub struct Sent {
     pub lengths: Vec<u64>,
     /// The provisional writes of the client's session.
     pub own_writes: Vec<ProvisionalId>,
-    /// Whether the client was told that the request had no effect.
+    /// Whether the response said that the request had no effect.
     pub is_refused: bool,
 }
 

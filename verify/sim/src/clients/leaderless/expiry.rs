@@ -1,8 +1,8 @@
 //! Keys of a leaderless keyspace with a time to live: clients set them through any node, always for a second or
 //! two.
 //!
-//! Guarantee G-EXPIRY, checked from outside: after its last write, each key is gone at every node once its time to
-//! live has passed. A client that knows that a key is gone does not see it at any node.
+//! Guarantee G-EXPIRY, checked from outside: after its last write, each key is absent at every node once its time to
+//! live has passed. A client that knows that a key has expired does not see it at any node.
 
 use std::collections::BTreeMap;
 
@@ -29,8 +29,8 @@ const LATE_US: u64 = 8_000_000;
 pub struct Ending {
     /// Latest time at which the last write of each key can take effect.
     set_us: BTreeMap<u64, u64>,
-    /// For each key, the last request made before a read did not find the key. The sessions of all later requests
-    /// know that the key is gone.
+    /// For each key, the last request made before a read did not find the key. The sessions of all later requests know
+    /// that the key has expired.
     gone: BTreeMap<u64, u64>,
 }
 

@@ -96,7 +96,7 @@ impl World {
     /// Checks at the end of the run that each node returns or lists every assignment, unless a later assignment
     /// replaced it.
     pub(crate) fn check_assigned(&mut self) -> Result<(), Broken> {
-        let (mut superseded, mut judged) = (0, 0);
+        let (mut superseded, mut checked) = (0, 0);
         for host in &mut self.hosts {
             let Some(process) = &mut host.process else { continue };
             let group = process.node.known_keyspace_group(NAME);
@@ -115,7 +115,7 @@ impl World {
             }
             let registers = &self.leaderless_clients.registers;
             for own in &registers.assigned {
-                judged += 1;
+                checked += 1;
                 if registers.is_read_or_replaced(own, host.id) {
                     continue;
                 }
@@ -126,7 +126,7 @@ impl World {
                 }
             }
         }
-        self.counts.add("assignments_judged", judged);
+        self.counts.add("assignments_judged", checked);
         // Each of these assignments would be lost without the list.
         self.counts.add("assignments_found_on_the_list", superseded);
         Ok(())

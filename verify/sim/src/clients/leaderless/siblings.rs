@@ -103,12 +103,12 @@ impl Siblings {
     ) -> Option<Result<u64, Broken>> {
         let (context, found) = shown(row)?;
         let siblings = found.len() as u64;
-        let judged = self.due.remove(&token).map_or(Ok(()), |due| self.judge(key, &due, &found));
+        let checked = self.due.remove(&token).map_or(Ok(()), |due| self.check(key, &due, &found));
         self.shown.insert((client, key), (context, found));
-        Some(judged.map(|()| siblings))
+        Some(checked.map(|()| siblings))
     }
 
-    fn judge(&self, key: u64, due: &BTreeSet<u64>, found: &BTreeSet<u64>) -> Result<(), Broken> {
+    fn check(&self, key: u64, due: &BTreeSet<u64>, found: &BTreeSet<u64>) -> Result<(), Broken> {
         for (token, write) in due.iter().map(|token| (token, &self.written[token])) {
             let was_read = || self.written.values().any(|other| other.read.1.contains(token));
             if write.key == key && !found.contains(token) && !was_read() {

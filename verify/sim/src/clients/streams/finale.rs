@@ -13,7 +13,7 @@ use super::{
     setup::{COPIERS, DEAD, INVOICES, ORDERS, READERS, WORKERS, log},
 };
 use crate::{
-    checks::{invariants::Judged, streams},
+    checks::{invariants::UnlessLeftOut, streams},
     world::{failure::Broken, plan::MS},
 };
 

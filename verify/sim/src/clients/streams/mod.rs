@@ -27,7 +27,7 @@ use client::{Call, Client, Response, Shared};
 use setup::{KEYSPACE, Setup};
 
 use crate::{
-    checks::{invariants::Judged, streams},
+    checks::{invariants::UnlessLeftOut, streams},
     world::{
         World,
         dice::Dice,
@@ -212,10 +212,10 @@ impl World {
     }
 
     /// Runs the checkers of streams on the clients' history.
-    pub(crate) fn judge_streams(&mut self) -> Result<Verdict, Broken> {
+    pub(crate) fn check_streams(&mut self) -> Result<Verdict, Broken> {
         let history = &self.streams.shared.borrow().history;
         self.counts.add("stream_operations_judged", history.entries().len() as u64 - 1);
-        streams::judge(history)
+        streams::check(history)
     }
 }
 

@@ -4,13 +4,13 @@
 use check::{
     Action, Answer, BUDGET_DEFAULT, CheckResult, Checker, Claim, Completion, Counterexample, EffectForm,
     History, Kind, check_delivery, check_effects, check_fencing, check_linearizable, check_locks,
-    check_revisions, judge_on_terms,
+    check_on_terms, check_revisions,
 };
 
 use crate::{
     checks::{
         histories::{Saw, short},
-        invariants::{Judged, is_left_out},
+        invariants::{UnlessLeftOut, is_left_out},
     },
     clients::Clients,
     world::{
@@ -21,12 +21,12 @@ use crate::{
 };
 
 /// Runs the checkers on the histories of all keyspaces.
-pub fn judge(clients: &Clients, counts: &mut Counts) -> Result<Verdict, Broken> {
+pub fn check(clients: &Clients, counts: &mut Counts) -> Result<Verdict, Broken> {
     let mut verdict = Verdict::Passed;
     for (number, (name, history)) in KEYSPACES.iter().zip(&clients.histories).enumerate() {
         counts.add("operations_judged", history.ops().len() as u64);
-        let judged = !is_left_out("linearizable");
-        match judged.then(|| check_linearizable(history, BUDGET_DEFAULT / 4)) {
+        let is_enabled = !is_left_out("linearizable");
+        match is_enabled.then(|| check_linearizable(history, BUDGET_DEFAULT / 4)) {
             None | Some(check::Verdict::Valid) => {}
             Some(check::Verdict::Invalid(violation)) => {
                 let message = format!("keyspace {name}, key {}:\n{}", violation.key, violation.explanation);
@@ -46,8 +46,8 @@ pub fn judge(clients: &Clients, counts: &mut Counts) -> Result<Verdict, Broken> 
         in_order.unless_left_out()?;
     }
     for (number, name) in KEYSPACES.iter().enumerate() {
-        for (judgement, broken) in judgements(clients, number, counts) {
-            match judgement {
+        for (result, broken) in other_results(clients, number, counts) {
+            match result {
                 CheckResult::Valid => {}
                 CheckResult::Unknown { reason } => {
                     verdict = Verdict::Unknown(format!("keyspace {name}: {reason}"));
@@ -64,8 +64,8 @@ pub fn judge(clients: &Clients, counts: &mut Counts) -> Result<Verdict, Broken> 
 /// CheckResult of a checker, with the function that makes a failure of it.
 type Word = (CheckResult, fn(String) -> Broken);
 
-/// Judges the histories of one keyspace other than the history of single operations.
-fn judgements(clients: &Clients, number: usize, counts: &mut Counts) -> Vec<Word> {
+/// Checks the histories of one keyspace other than the history of single operations.
+fn other_results(clients: &Clients, number: usize, counts: &mut Counts) -> Vec<Word> {
     let Saw { locks, effects, logs, keyed, sessions, .. } = &clients.saw;
     let mut found: Vec<Word> = Vec::new();
     if let Some(history) = locks.get(number).filter(|_| !is_left_out("holders_history")) {
@@ -110,24 +110,24 @@ fn judgements(clients: &Clients, number: usize, counts: &mut Counts) -> Vec<Word
     found
 }
 
-/// Judges the sessions of a keyspace. Each read must include everything that its session knows and everything
-/// before that, and must be as fresh as requested and reported. No receipt may contradict another.
+/// Checks the sessions of a keyspace. Each read must include everything that its session knows and everything before
+/// that, and must be as fresh as requested and reported. No receipt may contradict another.
 fn of_sessions(history: &History) -> impl Iterator<Item = Word> {
     let of_receipts: fn(String) -> Broken = |what| Broken::safety("receipts_history", what);
     let of_ages: fn(String) -> Broken = |what| Broken::safety("ages_history", what);
     let of_sessions: fn(String) -> Broken = |what| Broken::safety("sessions_history", what);
-    let judges = [
+    let checkers = [
         (Checker::Sessions, "sessions_history", of_sessions),
         (Checker::Causal, "sessions_history", of_sessions),
         (Checker::Bounded, "ages_history", of_ages),
         (Checker::Receipts, "receipts_history", of_receipts),
     ];
-    let judges = judges.into_iter().filter(|(_, name, _)| !is_left_out(name));
-    judges.map(move |(checker, _, broken)| {
-        let judgement = judge_on_terms(history, checker, BUDGET_DEFAULT / 4, 0);
+    let checkers = checkers.into_iter().filter(|(_, name, _)| !is_left_out(name));
+    checkers.map(move |(checker, _, broken)| {
+        let result = check_on_terms(history, checker, BUDGET_DEFAULT / 4, 0);
         // A wrong age breaks the invariant about ages, whichever checker notices it.
         let is_age = |found: &Counterexample| found.anomaly == Claim::Staleness.to_string();
-        let of_age = matches!(&judgement, CheckResult::Invalid(found) if is_age(found));
-        (judgement, if of_age { of_ages } else { broken })
+        let of_age = matches!(&result, CheckResult::Invalid(found) if is_age(found));
+        (result, if of_age { of_ages } else { broken })
     })
 }

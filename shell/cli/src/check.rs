@@ -7,7 +7,7 @@ use std::{
     process::ExitCode,
 };
 
-use check::{CheckResult, Checker, Recorded, judge_with, timeline};
+use check::{CheckResult, Checker, Recorded, check_history_with, timeline};
 use serde_json::{Value, json};
 
 use crate::{args::Check, failure::Failure, output::say};
@@ -17,13 +17,13 @@ const UNDECIDED: u8 = 3;
 
 /// Runs `quorate check`. It has its own exit codes: 0 valid, 1 invalid, 2 unusable, 3 not decided.
 pub fn run(args: &Check, json: bool) -> ExitCode {
-    match judged(args, json) {
+    match check_file(args, json) {
         Ok(code) => code,
         Err(failure) => failure.report(json),
     }
 }
 
-fn judged(args: &Check, json: bool) -> Result<ExitCode, Failure> {
+fn check_file(args: &Check, json: bool) -> Result<ExitCode, Failure> {
     let Some(path) = args.history.as_deref().filter(|_| !args.list) else {
         list(json);
         return Ok(ExitCode::SUCCESS);
@@ -31,12 +31,12 @@ fn judged(args: &Check, json: bool) -> Result<ExitCode, Failure> {
     let named: Vec<Checker> = args.checker.iter().map(|name| named(name)).collect::<Result<_, _>>()?;
     let recorded = read(path)?;
     let checkers = if named.is_empty() { Checker::of(&recorded) } else { &named };
-    let judgements: Vec<(Checker, CheckResult)> = checkers
+    let results: Vec<(Checker, CheckResult)> = checkers
         .iter()
-        .map(|&checker| (checker, judge_with(&recorded, checker, args.budget, args.clock_slack_ms)))
+        .map(|&checker| (checker, check_history_with(&recorded, checker, args.budget, args.clock_slack_ms)))
         .collect();
 
-    let counterexample = judgements.iter().find_map(|(_, judgement)| match judgement {
+    let counterexample = results.iter().find_map(|(_, result)| match result {
         CheckResult::Invalid(found) => Some(found),
         _ => None,
     });
@@ -48,18 +48,18 @@ fn judged(args: &Check, json: bool) -> Result<ExitCode, Failure> {
         }
         _ => None,
     };
-    let verdict = overall(&judgements);
+    let verdict = overall(&results);
     if json {
         let checkers: Vec<Value> =
-            judgements.iter().map(|(checker, judgement)| as_json(&recorded, *checker, judgement)).collect();
+            results.iter().map(|(checker, result)| as_json(&recorded, *checker, result)).collect();
         let svg = drawn.map(|file| file.display().to_string());
         say!(
             "{}",
             json!({"verdict": verdict, "operations": recorded.count(), "checkers": checkers, "svg": svg})
         );
     } else {
-        for (checker, judgement) in &judgements {
-            say!("{checker}: {}", in_words(judgement));
+        for (checker, result) in &results {
+            say!("{checker}: {}", in_words(result));
         }
         say!("{verdict}: {} {}", recorded.count(), unit(&recorded));
         if let Some(file) = drawn {
@@ -110,28 +110,28 @@ fn read(path: &Path) -> Result<Recorded, Failure> {
 }
 
 /// The overall verdict: invalid if any verdict is, and valid only if all are.
-fn overall(judgements: &[(Checker, CheckResult)]) -> &'static str {
-    let any = |wanted: fn(&CheckResult) -> bool| judgements.iter().any(|(_, judgement)| wanted(judgement));
-    if any(|judgement| matches!(judgement, CheckResult::Invalid(_))) {
+fn overall(results: &[(Checker, CheckResult)]) -> &'static str {
+    let any = |wanted: fn(&CheckResult) -> bool| results.iter().any(|(_, result)| wanted(result));
+    if any(|result| matches!(result, CheckResult::Invalid(_))) {
         "invalid"
-    } else if any(|judgement| matches!(judgement, CheckResult::Unknown { .. })) {
+    } else if any(|result| matches!(result, CheckResult::Unknown { .. })) {
         "unknown"
     } else {
         "valid"
     }
 }
 
-fn in_words(judgement: &CheckResult) -> String {
-    match judgement {
+fn in_words(result: &CheckResult) -> String {
+    match result {
         CheckResult::Valid => "valid".to_owned(),
         CheckResult::Invalid(found) => format!("INVALID\n{}", found.explanation),
         CheckResult::Unknown { reason } => format!("UNKNOWN, not a pass: {reason}"),
     }
 }
 
-fn as_json(recorded: &Recorded, checker: Checker, judgement: &CheckResult) -> Value {
+fn as_json(recorded: &Recorded, checker: Checker, result: &CheckResult) -> Value {
     let name = checker.name();
-    match judgement {
+    match result {
         CheckResult::Valid => json!({"checker": name, "verdict": "valid"}),
         CheckResult::Unknown { reason } => json!({"checker": name, "verdict": "unknown", "reason": reason}),
         CheckResult::Invalid(found) => {
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_decided_is_no_pass_and_hides_nothing() {
+    fn an_unknown_result_is_no_pass_and_hides_nothing() {
         let unknown = || (Checker::Linearizable, CheckResult::Unknown { reason: "too long".to_owned() });
         let valid = || (Checker::Revisions, CheckResult::Valid);
         let found = check::Counterexample {

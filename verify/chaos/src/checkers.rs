@@ -44,9 +44,9 @@ const FAMILIES: &[Family] = &[
     ("crash", &[PROCESSES]),
 ];
 
-/// The checkers that judge a run.
+/// The checkers of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Judges {
+pub struct Checkers {
     /// The selected checkers; `None` for the defaults.
     chosen: Option<Chosen>,
 }
@@ -54,19 +54,19 @@ pub struct Judges {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Chosen {
     names: BTreeSet<&'static str>,
-    /// Checkers selected by their own names. They judge every history of their kind, even if they are no default
-    /// for it.
+    /// Checkers selected by their own names. They check every history of their kind, even if they are no default for
+    /// it.
     asked_for: Vec<Checker>,
 }
 
-impl Judges {
+impl Checkers {
     /// Selects checkers by name, or by family as `family:sessions`. Without names, the defaults are selected.
     ///
     /// # Errors
     /// If a name is unknown; the text lists the known names.
-    pub fn named(names: &[String]) -> Result<Judges, String> {
+    pub fn named(names: &[String]) -> Result<Checkers, String> {
         if names.is_empty() {
-            return Ok(Judges::default());
+            return Ok(Checkers::default());
         }
         let mut chosen = Chosen::default();
         for name in names {
@@ -85,7 +85,7 @@ impl Judges {
             chosen.names.insert(found);
             chosen.asked_for.extend(Checker::named(found));
         }
-        Ok(Judges { chosen: Some(chosen) })
+        Ok(Checkers { chosen: Some(chosen) })
     }
 
     /// Whether a check of the nodes is selected.
@@ -97,14 +97,14 @@ impl Judges {
     pub fn of(&self, recorded: &Recorded, also: &[Checker]) -> Vec<Checker> {
         let usual = Checker::of(recorded).iter().chain(also).copied();
         let asked_for = self.chosen.iter().flat_map(|chosen| chosen.asked_for.iter().copied());
-        let of_kind = asked_for.filter(|checker| checker.judges() == recorded.of());
-        let mut judges: Vec<Checker> = Vec::new();
+        let of_kind = asked_for.filter(|checker| checker.history_kind() == recorded.of());
+        let mut selected: Vec<Checker> = Vec::new();
         for checker in usual.filter(|checker| self.has(checker.name())).chain(of_kind) {
-            if !judges.contains(&checker) {
-                judges.push(checker);
+            if !selected.contains(&checker) {
+                selected.push(checker);
             }
         }
-        judges
+        selected
     }
 
     /// Returns the names of the checkers that are not selected.
@@ -121,8 +121,8 @@ fn all() -> impl Iterator<Item = &'static str> {
 mod tests {
     use super::*;
 
-    fn judges(names: &[&str]) -> Result<Judges, String> {
-        Judges::named(&names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>())
+    fn selection(names: &[&str]) -> Result<Checkers, String> {
+        Checkers::named(&names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>())
     }
 
     fn transactions() -> Recorded {
@@ -145,22 +145,22 @@ mod tests {
     #[test]
     fn without_names_all_speak_and_with_names_only_these() {
         let usual = [Checker::Serializable, Checker::StrictSerializable];
-        let of = |judges: &Judges| judges.of(&transactions(), &[Checker::StrictSerializable]);
-        let all = judges(&[]).expect("all");
+        let of = |selected: &Checkers| selected.of(&transactions(), &[Checker::StrictSerializable]);
+        let all = selection(&[]).expect("all");
         assert!(of(&all) == usual && all.has(PROGRESS) && all.left_out().is_empty());
-        let family = judges(&["family:transactions"]).expect("a family");
+        let family = selection(&["family:transactions"]).expect("a family");
         assert!(of(&family) == usual && !family.has(PROGRESS));
         assert!(family.left_out().contains(&"linearizable"));
-        let one = judges(&["snapshot-isolation", "progress"]).expect("two names");
+        let one = selection(&["snapshot-isolation", "progress"]).expect("two names");
         assert!(of(&one) == [Checker::SnapshotIsolation] && one.has(PROGRESS));
-        let other = judges(&["locks"]).expect("a name");
-        assert!(of(&other).is_empty(), "who judges locks has nothing to say of transactions");
+        let other = selection(&["locks"]).expect("a name");
+        assert!(of(&other).is_empty(), "the checker of locks does not apply to transactions");
     }
 
     #[test]
-    fn who_is_not_there_is_an_error_that_says_who_is() {
+    fn an_unknown_checker_is_an_error_that_lists_the_known_ones() {
         for (name, known) in [("linearisable", "strict-serializable"), ("family:magic", "liveness")] {
-            let error = judges(&["linearizable", name]).expect_err("nobody has that name");
+            let error = selection(&["linearizable", name]).expect_err("nobody has that name");
             assert!(error.contains(name.trim_start_matches("family:")) && error.contains(known), "{error}");
         }
     }

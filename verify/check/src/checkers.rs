@@ -122,8 +122,8 @@ impl Checker {
         }
     }
 
-    /// Returns the kind of history that the checker judges; see [`Recorded::of`].
-    pub fn judges(self) -> &'static str {
+    /// Returns the kind of history that the checker accepts; see [`Recorded::of`].
+    pub fn history_kind(self) -> &'static str {
         match self {
             Checker::Linearizable
             | Checker::LinearizableMap
@@ -181,7 +181,7 @@ impl Checker {
         Checker::ALL.into_iter().find(|checker| checker.name() == name)
     }
 
-    /// Returns the checkers that judge a history by default.
+    /// Returns the default checkers for a history.
     pub fn of(recorded: &Recorded) -> &'static [Checker] {
         const ON_TERMS: &[Checker] = &[
             Checker::Linearizable,
@@ -244,19 +244,24 @@ pub struct Counterexample {
     pub arrows: Vec<Arrow>,
 }
 
-/// Judges a history in at most `budget` steps of search for each key. The result is [`CheckResult::Unknown`] if the
-/// checker judges another kind of history.
-pub fn judge(recorded: &Recorded, checker: Checker, budget: u64) -> CheckResult {
-    judge_with(recorded, checker, budget, CLOCK_SLACK_MS)
+/// Checks a history in at most `budget` steps of search for each key. The result is [`CheckResult::Unknown`] if the
+/// checker is for another kind of history.
+pub fn check_history(recorded: &Recorded, checker: Checker, budget: u64) -> CheckResult {
+    check_history_with(recorded, checker, budget, CLOCK_SLACK_MS)
 }
 
-/// Like [`judge`], but responses may be `clock_slack_ms` older than allowed, since clocks differ.
-pub fn judge_with(recorded: &Recorded, checker: Checker, budget: u64, clock_slack_ms: u64) -> CheckResult {
+/// Like [`check_history`], but responses may be `clock_slack_ms` older than allowed, since clocks differ.
+pub fn check_history_with(
+    recorded: &Recorded,
+    checker: Checker,
+    budget: u64,
+    clock_slack_ms: u64,
+) -> CheckResult {
     if let Recorded::Operations(history) = recorded
         && checker != Checker::Provisional
         && let Cow::Owned(history) = undecided(history)
     {
-        return judge_with(&Recorded::Operations(history), checker, budget, clock_slack_ms);
+        return check_history_with(&Recorded::Operations(history), checker, budget, clock_slack_ms);
     }
     match (recorded, checker) {
         (Recorded::Operations(history), Checker::Provisional) => check_provisional(history),
@@ -278,7 +283,7 @@ pub fn judge_with(recorded: &Recorded, checker: Checker, budget: u64, clock_slac
             | Checker::CausalConvergent
             | Checker::Bounded
             | Checker::Receipts,
-        ) => on_terms::judge(history, checker, budget, clock_slack_ms),
+        ) => on_terms::check(history, checker, budget, clock_slack_ms),
         (Recorded::Locks(history), Checker::Locks) => check_locks(history),
         (Recorded::Locks(history), Checker::Fencing) => check_fencing(history),
         (Recorded::Effects(history), Checker::Effects) => check_effects(history),
@@ -289,9 +294,9 @@ pub fn judge_with(recorded: &Recorded, checker: Checker, budget: u64, clock_slac
                 transactions(check_transactions(history, isolation))
             }
             _ => {
-                let (judges, of) = (checker.judges(), recorded.of());
+                let (expected, of) = (checker.history_kind(), recorded.of());
                 CheckResult::Unknown {
-                    reason: format!("{checker} checks {judges}, and this is a history of {of}"),
+                    reason: format!("{checker} checks {expected}, and this is a history of {of}"),
                 }
             }
         },
