@@ -32,7 +32,7 @@ pub const STARTS: [u64; 5] = [0, 10_000, 20_000, 30_000, 40_000];
 /// Number of seeds in one search. A bug that is not found in them counts as not found.
 pub const SEEDS_MAX: u64 = 600;
 
-/// How and where a bug is searched for.
+/// The method and the place of the search for a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Search {
     /// In worlds of this scenario, with all checks, including those between nodes.

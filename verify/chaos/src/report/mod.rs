@@ -63,8 +63,8 @@ const TIMELINE: &str = "All panels share one time axis, and grey bands are fault
     details. A cluster may reject requests while it cannot keep its guarantees, and must make progress after the \
     last fault. It must never return a wrong response.";
 const MAP: &str = "Nodes and links at one moment. Move the slider, or point into the drawing above.";
-const RESULTS_NOTE: &str = "An operation succeeds, is rejected without effect, or has an unknown outcome, for example after \
-    a lost connection.";
+const RESULTS_NOTE: &str = "An operation succeeds, is rejected without effect, or has an unknown outcome, for \
+    example after a lost connection.";
 
 fn section(page: &mut String, title: &str, about: &str) {
     let _ = write!(page, "<h2>{title}</h2><p class=\"about\">{about}</p>");
