@@ -198,9 +198,8 @@ impl<'a> Writers<'a> {
     /// Returns the writer of a value that was seen with a revision, at or before the event `seen`.
     fn wrote(&self, key: &str, value: &str, revision: Option<u64>, seen: usize) -> Shown {
         let writers = self.of.get(&(key, value)).map_or(&[][..], Vec::as_slice);
-        let has_revision = |op: &Op| {
-            matches!((revision_of_change(op), revision), (Some(reported), Some(seen)) if reported == seen)
-        };
+        let has_revision =
+            |op: &Op| matches!((revision_of_change(op), revision), (Some(own), Some(seen)) if own == seen);
         if let Some(writer) = writers.iter().find(|op| has_revision(op)) {
             return if writer.invoked.position < seen {
                 Shown::Version(writer.id)
