@@ -42,7 +42,7 @@ pub struct Failure {
     /// The next step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_step: Option<String>,
-    /// Whether the reader of standard output is gone, so that no message is needed.
+    /// Whether the reader of standard output has closed it, so that no message is needed.
     #[serde(skip)]
     pub nobody_reads: bool,
 }

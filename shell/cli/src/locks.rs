@@ -46,7 +46,7 @@ const SIGNALLED: i32 = 128;
 /// # Errors
 /// If the lock is not acquired, or the command cannot be started.
 pub async fn lock(args: Lock, json: bool) -> Result<(), Failure> {
-    let held = Held { kind: "locks", name: bytes_of(&args.name), value: None };
+    let held = LockTarget { kind: "locks", name: bytes_of(&args.name), value: None };
     run(held, &args.running, &args.connection, json).await
 }
 
@@ -57,7 +57,7 @@ pub async fn lock(args: Lock, json: bool) -> Result<(), Failure> {
 pub async fn election(command: ElectionCommand, json: bool) -> Result<(), Failure> {
     match command {
         ElectionCommand::Campaign(Campaign { name, value, running, connection }) => {
-            let held = Held { kind: "elections", name: bytes_of(&name), value: Some(value) };
+            let held = LockTarget { kind: "elections", name: bytes_of(&name), value: Some(value) };
             run(held, &running, &connection, json).await
         }
         ElectionCommand::Proclaim(args) => proclaim(&args, json).await,
@@ -67,19 +67,24 @@ pub async fn election(command: ElectionCommand, json: bool) -> Result<(), Failur
 }
 
 /// The lock or election to hold.
-struct Held {
+struct LockTarget {
     kind: &'static str,
     name: Vec<u8>,
     value: Option<String>,
 }
 
-impl Held {
+impl LockTarget {
     fn path(&self, keyspace: &str) -> String {
         format!("/v1/keyspaces/{}/{}/{}", encode(keyspace.as_bytes()), self.kind, encode(&self.name))
     }
 }
 
-async fn run(held: Held, running: &Running, connection: &Connection, json: bool) -> Result<(), Failure> {
+async fn run(
+    held: LockTarget,
+    running: &Running,
+    connection: &Connection,
+    json: bool,
+) -> Result<(), Failure> {
     let client = connection.client()?;
     let body = json!({"ttl_ms": running.ttl_ms, "beside": String::from_utf8_lossy(&held.name)});
     let sent = Instant::now();
@@ -110,7 +115,7 @@ async fn run(held: Held, running: &Running, connection: &Connection, json: bool)
 
 /// Waits for the lock, runs the command while the lock is held, and returns the exit code.
 async fn hold(
-    held: &Held,
+    held: &LockTarget,
     lease: LeaseId,
     running: &Running,
     connection: &Connection,
@@ -144,7 +149,7 @@ async fn hold(
 
 /// Requests the lock under one lease until it is held or the time is up.
 async fn acquire(
-    held: &Held,
+    held: &LockTarget,
     lease: LeaseId,
     running: &Running,
     connection: &Connection,
@@ -228,7 +233,7 @@ fn code(status: ExitStatus) -> i32 {
     status.code().unwrap_or_else(|| SIGNALLED + status.signal().unwrap_or(0))
 }
 
-/// Completes once the lock is lost. Never completes if the sender is gone.
+/// Completes once the lock is lost. Never completes if the sender was dropped.
 async fn until_lost(lost: &mut watch::Receiver<bool>) {
     if lost.wait_for(|lost| *lost).await.is_err() {
         std::future::pending::<()>().await;
@@ -265,7 +270,7 @@ impl Alive {
                 Ok(Err(_)) | Err(_) => {}
             }
         }
-        // The receiver is gone if the command has ended meanwhile.
+        // The receiver was dropped if the command has ended meanwhile.
         let _ = lost.send(true);
     }
 }
@@ -283,7 +288,7 @@ fn lost_while_waiting() -> Failure {
 }
 
 fn election_path(keyspace: &str, name: &[u8]) -> String {
-    Held { kind: "elections", name: name.to_owned(), value: None }.path(keyspace)
+    LockTarget { kind: "elections", name: name.to_owned(), value: None }.path(keyspace)
 }
 
 async fn proclaim(args: &Proclaim, json: bool) -> Result<(), Failure> {

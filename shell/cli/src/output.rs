@@ -1,4 +1,4 @@
-//! Printing to standard output, whose reader may have gone away.
+//! Printing to standard output, whose reader may have closed it.
 
 use std::{
     fmt::Arguments,

@@ -16,7 +16,7 @@ use types::ClusterId;
 
 use crate::{args::Server, failure::Failure, output::say};
 
-/// Runs `quorate server` until the node is told to stop.
+/// Runs `quorate server` until the node is requested to stop.
 ///
 /// # Errors
 /// If the configuration is invalid, or the node cannot start or continue.

@@ -135,12 +135,12 @@ pub async fn ask_all(
 
 /// Asks all these endpoints at the same time, and returns the responses in the order of the endpoints.
 pub async fn ask(client: &Client, endpoints: &[Endpoint]) -> Vec<Result<Value, CallError>> {
-    let mut asking = JoinSet::new();
+    let mut requests = JoinSet::new();
     for (at, endpoint) in endpoints.iter().enumerate() {
         let (client, endpoint) = (client.clone(), endpoint.clone());
-        asking.spawn(async move { (at, api::status_once(&client, &endpoint).await) });
+        requests.spawn(async move { (at, api::status_once(&client, &endpoint).await) });
     }
-    let mut answers = asking.join_all().await;
+    let mut answers = requests.join_all().await;
     answers.sort_by_key(|(at, _)| *at);
     answers.into_iter().map(|(_, answer)| answer).collect()
 }
@@ -307,31 +307,31 @@ fn free_space(answers: &[Result<Value, CallError>]) -> Vec<String> {
 
 /// Lists which nodes suspect which other nodes, one a line.
 fn suspicions(answers: &[Result<Value, CallError>]) -> Vec<String> {
-    let mut told = Vec::new();
+    let mut warnings = Vec::new();
     for status in answers.iter().flatten() {
         let peers = status["peers"].as_array().map(Vec::as_slice).unwrap_or_default();
         for peer in peers.iter().filter(|peer| peer["suspected"] == true) {
             let [by, of, silent_ms, phi] =
                 [&status["node"], &peer["node"], &peer["silent_ms"], &peer["phi"]].map(text);
-            told.push(format!(
+            warnings.push(format!(
                 "node {by} suspects node {of}, which has been silent for {silent_ms} ms (phi {phi})"
             ));
         }
     }
-    told
+    warnings
 }
 
-/// Lists the nodes that handed over leadership because their log is slow, one a line.
+/// Lists the nodes that transferred leadership because their log is slow, one a line.
 fn slow_logs(answers: &[Result<Value, CallError>]) -> Vec<String> {
     let handed_over = |status: &&Value| status["log"]["hand_overs"].as_u64().is_some_and(|times| times > 0);
-    let told = answers.iter().flatten().filter(handed_over).map(|status| {
+    let warnings = answers.iter().flatten().filter(handed_over).map(|status| {
         let [node, times] = [&status["node"], &status["log"]["hand_overs"]].map(text);
         let last_s = status["log"]["last_hand_over_ms"].as_u64().unwrap_or_default() / 1_000;
         let sync = status["log"]["sync_us"].as_u64();
         let sync = sync.map_or(String::new(), |us| format!("; a sync takes {:.1} ms now", us as f64 / 1_000.0));
         format!("node {node} transferred leadership because its log was slow: {times} groups, the last {last_s} s ago{sync}")
     });
-    told.collect()
+    warnings.collect()
 }
 
 impl Overview {
@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn suspicions_are_told_in_words() {
+    fn suspicions_are_described_in_words() {
         let mut status = node(1, "follower", 4, json!([])).expect("it answers");
         let peer = |node: u64, suspected: bool| json!({ "node": node, "silent_ms": 900, "phi": 15.21, "suspected": suspected });
         status["peers"] = json!([peer(0, true), peer(2, false)]);
@@ -465,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn free_space_is_told_in_words() {
+    fn free_space_is_described_in_words() {
         let with_free = |number: u64, free_bytes: u64| {
             let mut status = node(number, "follower", 4, json!([])).expect("it answers");
             status["disk"] = json!({ "free_bytes": free_bytes });
@@ -482,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn slow_logs_are_told_in_words() {
+    fn slow_logs_are_described_in_words() {
         let mut status = node(2, "follower", 4, json!([])).expect("it answers");
         status["log"] = json!({ "sync_us": 80_250, "hand_overs": 3, "last_hand_over_ms": 12_400 });
         let quiet = node(1, "leader", 4, json!([]));

@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_pending_is_told_with_the_next_step() {
+    fn a_pending_upgrade_is_reported_with_the_next_step() {
         let upgrade = |cluster: u64, held: bool, left_s: Option<u64>| {
             summary(
                 &json!({"cluster_version": cluster, "newest_version": 2, "held": held, "finalizes_in_s": left_s}),

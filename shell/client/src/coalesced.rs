@@ -20,7 +20,7 @@ impl Client {
     pub(crate) async fn call_coalesced(&self, outgoing: &Outgoing) -> Result<Answer, Error> {
         let address = outgoing.address();
         let strong = !WEAK.iter().any(|weak| address.contains(weak));
-        let (answer, told) = oneshot::channel();
+        let (answer, receiver) = oneshot::channel();
         if lock(&self.shared.reads).join(address.clone(), strong, answer) {
             let (client, outgoing) = (self.clone(), outgoing.clone());
             tokio::spawn(async move { client.ask_for_all(&address, &outgoing).await });
@@ -28,7 +28,7 @@ impl Client {
             self.count(|counters| counters.coalesced += 1);
         }
         let deadline = outgoing.deadline.unwrap_or_else(|| self.settings().deadline);
-        if let Ok(Ok(answer)) = timeout(deadline, told).await {
+        if let Ok(Ok(answer)) = timeout(deadline, receiver).await {
             return answer;
         }
         let next_step = "check which nodes answer, or give the call more time";

@@ -66,7 +66,7 @@ impl Client {
         }
         let time = outgoing.deadline.unwrap_or(settings.deadline);
         let key = outgoing.idempotency_key.clone();
-        let (answer, told) = oneshot::channel();
+        let (answer, receiver) = oneshot::channel();
         let keyspace = outgoing.keyspace.clone();
         let (trace, deadline) = (self.trace(), self.now() + time);
         let write = Write { client: self.clone(), outgoing, trace, deadline, answer };
@@ -86,7 +86,7 @@ impl Client {
                 client.send_all(&keyspace, sent);
             });
         }
-        match timeout(time, told).await {
+        match timeout(time, receiver).await {
             Ok(Ok(answer)) => answer,
             _ => {
                 let next_step = "check which nodes answer, or give the call more time";
@@ -191,7 +191,7 @@ impl Write {
     fn tell(self, answer: Result<Answer, Error>) {
         let key = self.outgoing.idempotency_key.as_deref();
         let answer = answer.map_err(|error| error.under_key(key).in_trace(self.trace.trace_id()));
-        // A caller that no longer waits was told that the outcome is unknown.
+        // A caller that no longer waits was notified that the outcome is unknown.
         drop(self.answer.send(answer));
     }
 }

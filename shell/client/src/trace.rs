@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_malformed_is_refused() {
+    fn malformed_input_is_refused() {
         let bad = [
             String::new(),
             format!("{PARENT}-more"),

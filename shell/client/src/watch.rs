@@ -138,13 +138,14 @@ impl WatchRequest {
 
     async fn begin(self) -> Result<Watch, Error> {
         let WatchRequest { client, outgoing, from, patience, leave } = self;
-        let (told, mut heard) = mpsc::channel(WAITING_MAX);
+        let (notifications, mut heard) = mpsc::channel(WAITING_MAX);
         let follow = Follow::new(client.now(), from, patience, client.settings().backoff);
         let degraded = Arc::default();
-        let listener = Listener { client, outgoing, follow, leave, told, degraded: Arc::clone(&degraded) };
+        let listener =
+            Listener { client, outgoing, follow, leave, notifications, degraded: Arc::clone(&degraded) };
         let task = Abort(tokio::spawn(listener.run()).abort_handle());
         match heard.recv().await {
-            Some(Ok(Told::Started { next, receipt })) => {
+            Some(Ok(Notification::Started { next, receipt })) => {
                 Ok(Watch { heard, next, receipt, degraded, _task: task, over: false })
             }
             Some(Err(error)) => Err(error),
@@ -171,7 +172,7 @@ impl IntoFuture for WatchRequest {
 /// not include it yet, unless it is strong.
 #[derive(Debug)]
 pub struct Watch {
-    heard: mpsc::Receiver<Result<Told<Value>, Error>>,
+    heard: mpsc::Receiver<Result<Notification<Value>, Error>>,
     next: u64,
     receipt: Option<Box<Receipt>>,
     degraded: Arc<Mutex<Option<Degraded>>>,
@@ -189,9 +190,9 @@ impl Watch {
     /// The next change as the node sent it, for tools that pass it on: the JSON object of one revision.
     pub async fn next_json(&mut self) -> Option<Result<Value, Error>> {
         loop {
-            match poll_fn(|context| self.poll_told(context)).await? {
-                Ok(Told::Change(_, change)) => return Some(Ok(change)),
-                Ok(Told::Started { .. } | Told::Progress(_)) => {}
+            match poll_fn(|context| self.poll_notification(context)).await? {
+                Ok(Notification::Change(_, change)) => return Some(Ok(change)),
+                Ok(Notification::Started { .. } | Notification::Progress(_)) => {}
                 Err(error) => return Some(Err(error)),
             }
         }
@@ -215,27 +216,34 @@ impl Watch {
     }
 
     /// The next change or progress notification.
-    pub(crate) async fn told(&mut self) -> Option<Result<Told, Error>> {
+    pub(crate) async fn next_notification(&mut self) -> Option<Result<Notification, Error>> {
         poll_fn(|context| self.poll_parsed(context)).await
     }
 
-    fn poll_parsed(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Told, Error>>> {
-        let told = ready!(self.poll_told(context)).map(|told| told?.parse());
-        self.over |= matches!(told, Some(Err(_)));
-        Poll::Ready(told)
+    fn poll_parsed(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Notification, Error>>> {
+        let notification = ready!(self.poll_notification(context)).map(|notification| notification?.parse());
+        self.over |= matches!(notification, Some(Err(_)));
+        Poll::Ready(notification)
     }
 
-    fn poll_told(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Told<Value>, Error>>> {
+    fn poll_notification(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Notification<Value>, Error>>> {
         if self.over {
             return Poll::Ready(None);
         }
-        let told = ready!(self.heard.poll_recv(context));
-        match &told {
-            Some(Ok(Told::Started { next, receipt })) => (self.next, self.receipt) = (*next, receipt.clone()),
-            Some(Ok(Told::Change(revision, _) | Told::Progress(revision))) => self.next = revision + 1,
+        let notification = ready!(self.heard.poll_recv(context));
+        match &notification {
+            Some(Ok(Notification::Started { next, receipt })) => {
+                (self.next, self.receipt) = (*next, receipt.clone())
+            }
+            Some(Ok(Notification::Change(revision, _) | Notification::Progress(revision))) => {
+                self.next = revision + 1
+            }
             Some(Err(_)) | None => self.over = true,
         }
-        Poll::Ready(told)
+        Poll::Ready(notification)
     }
 }
 
@@ -245,8 +253,8 @@ impl Stream for Watch {
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         loop {
             match ready!(self.poll_parsed(context)) {
-                Some(Ok(Told::Change(_, change))) => return Poll::Ready(Some(Ok(change))),
-                Some(Ok(Told::Started { .. } | Told::Progress(_))) => {}
+                Some(Ok(Notification::Change(_, change))) => return Poll::Ready(Some(Ok(change))),
+                Some(Ok(Notification::Started { .. } | Notification::Progress(_))) => {}
                 Some(Err(error)) => return Poll::Ready(Some(Err(error))),
                 None => return Poll::Ready(None),
             }
@@ -266,7 +274,7 @@ impl Drop for Abort {
 
 /// An event for the owner of a watch.
 #[derive(Debug)]
-pub(crate) enum Told<C = Change> {
+pub(crate) enum Notification<C = Change> {
     /// A node begins at this revision.
     Started { next: u64, receipt: Option<Box<Receipt>> },
     /// The changes of this revision.
@@ -275,14 +283,17 @@ pub(crate) enum Told<C = Change> {
     Progress(u64),
 }
 
-impl Told<Value> {
-    fn parse(self) -> Result<Told, Error> {
+impl Notification<Value> {
+    fn parse(self) -> Result<Notification, Error> {
         Ok(match self {
-            Told::Started { next, receipt } => Told::Started { next, receipt },
-            Told::Progress(revision) => Told::Progress(revision),
-            Told::Change(revision, change) => {
+            Notification::Started { next, receipt } => Notification::Started { next, receipt },
+            Notification::Progress(revision) => Notification::Progress(revision),
+            Notification::Change(revision, change) => {
                 let change = serde_json::from_value(change);
-                Told::Change(revision, change.map_err(|error| Error::misread(Applied::NotApplied, error))?)
+                Notification::Change(
+                    revision,
+                    change.map_err(|error| Error::misread(Applied::NotApplied, error))?,
+                )
             }
         })
     }
@@ -295,12 +306,12 @@ struct Listener {
     follow: Follow,
     leave: Arc<Notify>,
     degraded: Arc<Mutex<Option<Degraded>>>,
-    told: mpsc::Sender<Result<Told<Value>, Error>>,
+    notifications: mpsc::Sender<Result<Notification<Value>, Error>>,
 }
 
 impl Listener {
     async fn run(mut self) {
-        while !self.told.is_closed() {
+        while !self.notifications.is_closed() {
             if let Some(from) = self.follow.next() {
                 self.outgoing.ask("from_revision", from.to_string());
             }
@@ -315,7 +326,7 @@ impl Listener {
             let again = self.follow.on_lost(self.client.now(), fastrand::f64());
             let Some(at) = again.filter(|_| error.is_temporary()) else {
                 // The owner of the watch may have been dropped.
-                drop(self.told.send(Err(error)).await);
+                drop(self.notifications.send(Err(error)).await);
                 return;
             };
             tracing::debug!(target: "quorate", %error, "a watch continues on another node");
@@ -341,7 +352,7 @@ impl Listener {
             }
             while let Some(event) = parser.next_event() {
                 *lock(&self.degraded) = parser.degraded().cloned();
-                let told = match event {
+                let notification = match event {
                     Event::Problem(problem) => {
                         return self.client.error_of(node, AttemptError::Problem(problem));
                     }
@@ -351,16 +362,18 @@ impl Listener {
                             return lost(&client, node, "it would leave something out");
                         }
                         let next = self.follow.next().unwrap_or(from);
-                        Told::Started { next, receipt: serde_json::from_value(receipt).ok() }
+                        Notification::Started { next, receipt: serde_json::from_value(receipt).ok() }
                     }
-                    Event::Progress { revision } if self.follow.on_told(revision) => Told::Progress(revision),
+                    Event::Progress { revision } if self.follow.on_told(revision) => {
+                        Notification::Progress(revision)
+                    }
                     Event::Changes { revision, data } if self.follow.on_told(revision) => {
-                        Told::Change(revision, data)
+                        Notification::Change(revision, data)
                     }
                     // The event was already delivered, or is from a newer version.
                     Event::Progress { .. } | Event::Changes { .. } | Event::Unknown => continue,
                 };
-                if self.told.send(Ok(told)).await.is_err() {
+                if self.notifications.send(Ok(notification)).await.is_err() {
                     return lost(&client, node, "nobody watches any more");
                 }
             }

@@ -15,7 +15,7 @@ use crate::{
     Applied, Error, Keyspace, Read, Version, Watch, WatchRequest,
     client::lock,
     policy::{Watched, WatchedSettings},
-    watch::{Abort, Told},
+    watch::{Abort, Notification},
 };
 
 /// Time after which a watch that has not caught up with a strong read continues at another node. In a busy keyspace
@@ -156,9 +156,9 @@ fn begun(settings: WatchedSettings, watch: &Watch) -> Watched<Option<Version>> {
 /// Applies the watch's events as long as the cache exists.
 async fn keep(request: WatchRequest, mut watch: Watch, state: State) {
     loop {
-        let error = match watch.told().await {
-            Some(Ok(told)) => {
-                take(&mut lock(&state), told);
+        let error = match watch.next_notification().await {
+            Some(Ok(notification)) => {
+                take(&mut lock(&state), notification);
                 continue;
             }
             Some(Err(error)) => error,
@@ -185,11 +185,11 @@ async fn keep(request: WatchRequest, mut watch: Watch, state: State) {
     }
 }
 
-fn take(state: &mut Watched<Option<Version>>, told: Told) {
-    match told {
-        Told::Started { .. } => {}
-        Told::Progress(revision) => state.on_told(revision),
-        Told::Change(_, change) => {
+fn take(state: &mut Watched<Option<Version>>, notification: Notification) {
+    match notification {
+        Notification::Started { .. } => {}
+        Notification::Progress(revision) => state.on_told(revision),
+        Notification::Change(_, change) => {
             for event in change.events {
                 let bytes = event.now.as_ref().map_or(0, |now| now.value.len());
                 state.on_change(&event.key, change.revision, event.now, bytes);

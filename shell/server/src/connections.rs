@@ -66,7 +66,7 @@ pub(crate) struct Server {
 }
 
 impl Server {
-    /// Starts to accept connections. `speaker` is told when the server stops, to end endless responses.
+    /// Starts to accept connections. `speaker` is notified when the server stops, to end endless responses.
     pub(crate) fn start<P: Protocol>(
         listener: TcpListener,
         tls: Option<DoorTls>,

@@ -207,12 +207,12 @@ mod tests {
         /// Sends data and lets seconds pass. Returns whether the server keeps the connection.
         async fn is_kept(&mut self, sent: &str, seconds: u64) -> bool {
             self.client.write_all(sent.as_bytes()).await.unwrap();
-            let is_kept = self.goes_on().await;
+            let is_kept = self.is_open().await;
             self.seconds.fetch_add(seconds, Ordering::Relaxed);
-            is_kept && self.goes_on().await
+            is_kept && self.is_open().await
         }
 
-        async fn goes_on(&mut self) -> bool {
+        async fn is_open(&mut self) -> bool {
             poll_fn(|context| Poll::Ready(self.served.as_mut().poll(context).is_pending())).await
         }
 

@@ -34,7 +34,7 @@ impl RequestContext {
     /// The queue place of a request to this keyspace.
     pub(crate) fn asked(keyspace: &str) -> Asked {
         let known =
-            REQUEST_CONTEXT.try_with(|asking| Asked::new(&asking.principal, keyspace, asking.priority));
+            REQUEST_CONTEXT.try_with(|context| Asked::new(&context.principal, keyspace, context.priority));
         known.unwrap_or_else(|_| Asked::new("", keyspace, Priority::Normal))
     }
 }
@@ -42,7 +42,7 @@ impl RequestContext {
 /// Runs `work` as a single call, however many requests it sends to the node.
 pub(crate) async fn as_one_call<T>(work: impl Future<Output = T>) -> T {
     match RequestContext::now() {
-        Some(asking) => RequestContext { calls: false, ..asking }.run(work).await,
+        Some(context) => RequestContext { calls: false, ..context }.run(work).await,
         None => work.await,
     }
 }

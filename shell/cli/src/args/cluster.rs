@@ -128,7 +128,7 @@ pub struct Server {
     /// Print one JSON object on standard output when ready, or when the node fails.
     #[arg(long, hide = true)]
     pub ready_json: bool,
-    /// Stop when standard input ends, because the process that started this one is gone.
+    /// Stop when standard input ends, because the process that started this one has exited.
     #[arg(long, hide = true)]
     pub exit_on_stdin_close: bool,
 }

@@ -27,7 +27,7 @@ pub fn behind_command(root: &Command, line: impl IntoIterator<Item = OsString>) 
             continue;
         }
         let next = command.find_subcommand(&word);
-        let goes_on = next.is_some() || word.as_encoded_bytes().starts_with(b"--");
+        let continues = next.is_some() || word.as_encoded_bytes().starts_with(b"--");
         found.push(word);
         if let Some(next) = next {
             command = next;
@@ -35,7 +35,7 @@ pub fn behind_command(root: &Command, line: impl IntoIterator<Item = OsString>) 
                 found.append(&mut moved);
             }
         }
-        if !goes_on || !command.has_subcommands() {
+        if !continues || !command.has_subcommands() {
             break;
         }
     }

@@ -35,9 +35,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// A keyspace of the cluster.
 #[derive(Clone, Debug)]
 pub struct Known {
-    /// Its name.
+    /// Name of the keyspace.
     pub name: String,
-    /// Its contract.
+    /// Contract of the keyspace.
     pub contract: Contract,
 }
 

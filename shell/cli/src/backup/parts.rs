@@ -100,9 +100,9 @@ impl<'a> Parts<'a> {
                 Err(Broken::Node(error)) => error,
             };
             at += 1;
-            let may_go_on = output.rewind(&mark)?;
+            let may_resume = output.rewind(&mark)?;
             contents.clone_from(&before);
-            if !may_go_on {
+            if !may_resume {
                 let what =
                     format!("{endpoint} stopped before the end, and the output cannot be rewound: {error}");
                 return Err(Failure::error(what)

@@ -28,7 +28,7 @@ pub enum What {
     },
     /// The process ended unexpectedly.
     Exited {
-        /// Its result.
+        /// Result of the process.
         ended: Ended,
         /// Time until the restart; `None` if there is none.
         restart_in: Option<Duration>,
@@ -38,7 +38,7 @@ pub enum What {
         /// Number of consecutive failed starts.
         failures: u32,
     },
-    /// Its process was told to stop.
+    /// The process was requested to stop.
     Stopping,
     /// The process has stopped as requested.
     Stopped,

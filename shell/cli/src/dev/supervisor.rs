@@ -166,7 +166,7 @@ impl Keeper {
             restarts += 1;
             tokio::select! {
                 () = sleep(pause) => {}
-                () = told(&mut self.order, Order::Stop) => return,
+                () = wait_for_order(&mut self.order, Order::Stop) => return,
             }
         }
     }
@@ -187,7 +187,7 @@ impl Keeper {
                 ended = process.ended() => {
                     return Some((ended.unwrap_or_else(|error| not_started(&error)), was_ready));
                 }
-                () = told(&mut self.order, Order::Stop) => break,
+                () = wait_for_order(&mut self.order, Order::Stop) => break,
             }
         }
         self.tell(What::Stopping);
@@ -202,7 +202,7 @@ impl Keeper {
         tokio::select! {
             _ = process.ended() => return,
             () = sleep(STOP_WITHIN) => {}
-            () = told(&mut self.order, Order::Kill) => {}
+            () = wait_for_order(&mut self.order, Order::Kill) => {}
         }
         process.signal(Signal::KILL);
         let _ = process.ended().await;
@@ -217,7 +217,7 @@ impl Keeper {
 }
 
 /// Waits for an order at least this strict. A dropped supervisor counts as the strictest order.
-async fn told(orders: &mut watch::Receiver<Order>, at_least: Order) {
+async fn wait_for_order(orders: &mut watch::Receiver<Order>, at_least: Order) {
     // This fails only if the sender was dropped.
     let _ = orders.wait_for(|order| *order >= at_least).await;
 }

@@ -50,7 +50,7 @@ impl Cluster {
     ) -> Result<Answer, String> {
         let headers = headers.into_iter().chain([(CLIENT, self.agent.clone())]).collect();
         let request = Request { method, path, headers, body: body.into() };
-        let answer = self.client.call(&request, repeat).await.map_err(|error| told(&error))?;
+        let answer = self.client.call(&request, repeat).await.map_err(|error| describe_error(&error))?;
         if let Some(seen) = answer.session.as_ref().and_then(|token| token.to_str().ok()?.parse().ok()) {
             self.client.library().join_session(&seen);
         }
@@ -79,7 +79,7 @@ impl Cluster {
         repeat: Repeat,
         calls: impl Future<Output = Result<T, quorate::Error>>,
     ) -> Result<T, String> {
-        calls.await.map_err(|error| told(&self.client.failed(&error, repeat)))
+        calls.await.map_err(|error| describe_error(&self.client.failed(&error, repeat)))
     }
 
     /// Watches until something changes or the time is over. Returns the changes and the revision to continue from.
@@ -90,7 +90,7 @@ impl Cluster {
             let headers = [(CLIENT, self.agent.clone())];
             let mut body = match self.client.open(endpoint, path, &headers, BEGIN_TIMEOUT).await {
                 Ok(body) => body,
-                Err(AttemptError::Problem(problem)) => return Err(problem_told(&problem)),
+                Err(AttemptError::Problem(problem)) => return Err(describe_problem(&problem)),
                 Err(error) => {
                     refused = format!("{endpoint}: {error}");
                     continue;
@@ -112,39 +112,39 @@ impl Cluster {
                             next = Some(revision + 1);
                             found.push(data);
                         }
-                        Event::Problem(problem) => return Err(problem_told(&problem)),
+                        Event::Problem(problem) => return Err(describe_problem(&problem)),
                         Event::Unknown => {}
                     }
                 }
             }
-            let mut told = json!({"changes": found, "next_revision": next});
+            let mut response = json!({"changes": found, "next_revision": next});
             if let Some(state) = parser.degraded().map(notices::of_degraded) {
-                told["warning"] =
+                response["warning"] =
                     format!("changes may be missing until a majority is back: the node is {state}").into();
             }
-            return Ok(told);
+            return Ok(response);
         }
         Err(format!("no node serves the watch ({refused}); see which answer with `quorate status`"))
     }
 }
 
 /// Describes a failed call to the agent, including whether the operation may have been applied.
-fn told(error: &CallError) -> String {
-    let told = match &error.error {
-        AttemptError::Problem(problem) => problem_told(problem),
+fn describe_error(error: &CallError) -> String {
+    let cause = match &error.error {
+        AttemptError::Problem(problem) => describe_problem(problem),
         _ => error.to_string(),
     };
     match (error.repeat, error.maybe_applied) {
-        (Repeat::Read, _) => told,
+        (Repeat::Read, _) => cause,
         (_, true) => {
             format!(
-                "{told} [applied: unknown; call again with the same idempotency_key: the change is applied only once]"
+                "{cause} [applied: unknown; call again with the same idempotency_key: the change is applied only once]"
             )
         }
-        (_, false) => format!("{told} [applied: no]"),
+        (_, false) => format!("{cause} [applied: no]"),
     }
 }
 
-fn problem_told(problem: &RemoteProblem) -> String {
+fn describe_problem(problem: &RemoteProblem) -> String {
     format!("{}: {}; next: {}", problem.code, problem.detail, problem.next_step)
 }

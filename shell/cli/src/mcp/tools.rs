@@ -53,7 +53,7 @@ pub struct Tools {
 }
 
 /// The response as JSON text, or the reason of a failure.
-type Told = Result<String, String>;
+type ToolResult = Result<String, String>;
 
 impl Tools {
     /// Creates the tools with a full budget.
@@ -85,13 +85,13 @@ impl Tools {
     }
 
     /// Runs `work` if the budget allows it, and subtracts the length of the response.
-    async fn within_budget(&self, work: impl Future<Output = Result<Value, String>>) -> Told {
+    async fn within_budget(&self, work: impl Future<Output = Result<Value, String>>) -> ToolResult {
         let now_ms = self.started.elapsed().as_millis() as u64;
         self.budget.lock().unwrap_or_else(PoisonError::into_inner).call(now_ms)?;
-        let told = work.await.map(|answer| answer.to_string());
-        let length = told.as_ref().map_or_else(String::len, String::len);
+        let response = work.await.map(|answer| answer.to_string());
+        let length = response.as_ref().map_or_else(String::len, String::len);
         self.budget.lock().unwrap_or_else(PoisonError::into_inner).answered(length);
-        told
+        response
     }
 
     /// Sends a pipeline of reads. An eventual read has no session, so it works even if the session cannot be served.
@@ -114,17 +114,17 @@ impl Tools {
 impl Tools {
     /// Read one key.
     #[tool(annotations(read_only_hint = true))]
-    async fn read(&self, Parameters(asked): Parameters<Read>) -> Told {
+    async fn read(&self, Parameters(asked): Parameters<Read>) -> ToolResult {
         self.within_budget(async {
             let document = json!({"get": [asked.key]});
             let answer = self.pipeline(asked.keyspace.as_deref(), asked.read.as_deref(), &document).await?;
             let read = &answer["steps"][0][0];
-            let mut told = shown(read);
-            told["hint"] = read["receipt"]["hint"].clone();
+            let mut response = shown(read);
+            response["hint"] = read["receipt"]["hint"].clone();
             if asked.receipt {
-                told["receipt"] = read["receipt"].clone();
+                response["receipt"] = read["receipt"].clone();
             }
-            Ok(without_nulls(told))
+            Ok(without_nulls(response))
         })
         .await
     }
@@ -132,7 +132,7 @@ impl Tools {
     /// Read many keys, then the keys named in their values, step by step, in one call. If the result is too long
     /// for one response, left_to_read contains the request for the rest.
     #[tool(annotations(read_only_hint = true))]
-    async fn read_many(&self, Parameters(asked): Parameters<ReadMany>) -> Told {
+    async fn read_many(&self, Parameters(asked): Parameters<ReadMany>) -> ToolResult {
         self.within_budget(async {
             let document = json!({"get": asked.keys, "follow": asked.follow});
             let answer = self.pipeline(asked.keyspace.as_deref(), asked.read.as_deref(), &document).await?;
@@ -140,33 +140,40 @@ impl Tools {
                 step.as_array().into_iter().flatten().map(|read| without_nulls(shown(read))).collect()
             };
             let steps: Vec<Value> = answer["steps"].as_array().into_iter().flatten().map(step).collect();
-            let mut told = json!({"steps": steps, "calls_saved": answer["calls_saved"]});
+            let mut response = json!({"steps": steps, "calls_saved": answer["calls_saved"]});
             if let Value::Object(next) = &answer["next"] {
-                told["left_to_read"] = json!({"keys": next["get"], "follow": next["follow"]});
+                response["left_to_read"] = json!({"keys": next["get"], "follow": next["follow"]});
             }
-            Ok(told)
+            Ok(response)
         })
         .await
     }
 
     /// List keys in order, one page at a time, without their values.
     #[tool(annotations(read_only_hint = true))]
-    async fn list(&self, Parameters(asked): Parameters<List>) -> Told {
+    async fn list(&self, Parameters(asked): Parameters<List>) -> ToolResult {
         self.within_budget(async {
             let (limit, prefix) = (asked.limit.clamp(1, PAGE_MAX), encode(asked.prefix.as_bytes()));
-            let mut path = format!("{}/keys?prefix={prefix}&limit={limit}", self.path(asked.keyspace.as_deref()));
+            let mut path =
+                format!("{}/keys?prefix={prefix}&limit={limit}", self.path(asked.keyspace.as_deref()));
             if let Some(cursor) = &asked.cursor {
                 path += &format!("&cursor={}", encode(cursor.as_bytes()));
             }
             let answer = self.cluster.ask(Method::GET, path, Vec::new(), String::new(), Repeat::Read).await?;
             let page: Value = serde_json::from_slice(&answer.body).map_err(|error| error.to_string())?;
             let items = page["items"].as_array().into_iter().flatten();
-            let item = |item: &Value| json!({"key": bytes_told(&item["key_base64"]), "revision": item["mod_revision"], "value_bytes": item["value_bytes"]});
-            let mut told = json!({"keys": items.map(item).collect::<Vec<_>>(), "next": page["next"]});
+            let item = |item: &Value| {
+                json!({
+                    "key": bytes_as_json(&item["key_base64"]),
+                    "revision": item["mod_revision"],
+                    "value_bytes": item["value_bytes"],
+                })
+            };
+            let mut response = json!({"keys": items.map(item).collect::<Vec<_>>(), "next": page["next"]});
             if let Some(warning) = notices::of_read(&page["receipt"]) {
-                told["warning"] = warning.into();
+                response["warning"] = warning.into();
             }
-            Ok(told)
+            Ok(response)
         })
         .await
     }
@@ -175,7 +182,7 @@ impl Tools {
     /// response contains the changes of one or more revisions, or none if the time is over, and next_revision, from
     /// which to continue without a gap.
     #[tool(annotations(read_only_hint = true))]
-    async fn watch(&self, Parameters(asked): Parameters<Watch>) -> Told {
+    async fn watch(&self, Parameters(asked): Parameters<Watch>) -> ToolResult {
         self.within_budget(async {
             let (name, watched) = match (&asked.key, &asked.prefix) {
                 (Some(key), None) => ("key", key),
@@ -198,7 +205,8 @@ impl Tools {
             for change in answer["changes"].as_array_mut().into_iter().flatten() {
                 for event in change["events"].as_array_mut().into_iter().flatten() {
                     *event = json!({
-                        "type": event["type"], "key": bytes_told(&event["key_base64"]), "value": bytes_told(&event["value_base64"]),
+                        "type": event["type"], "key": bytes_as_json(&event["key_base64"]),
+                        "value": bytes_as_json(&event["value_base64"]),
                     });
                 }
             }
@@ -210,7 +218,7 @@ impl Tools {
     /// Set or remove a key. An answered change is durable on a majority of the nodes, unless the response says that it
     /// is provisional. A change sent several times with the same idempotency_key is applied once.
     #[tool(annotations(destructive_hint = true, idempotent_hint = true))]
-    async fn write(&self, Parameters(asked): Parameters<Write>) -> Told {
+    async fn write(&self, Parameters(asked): Parameters<Write>) -> ToolResult {
         let name = self.begin_change(asked.idempotency_key)?;
         self.within_budget(async {
             let quoted = format!("\"{}\"", name.replace('\\', "\\\\").replace('"', "\\\""));
@@ -235,15 +243,15 @@ impl Tools {
             let answer = answer.map_err(|error| format!("{error} [idempotency_key: {name}]"))?;
             let said: Value = serde_json::from_slice(&answer.body).map_err(|error| error.to_string())?;
             let receipt = &said["receipt"];
-            let mut told = json!({
+            let mut response = json!({
                 "revision": said["revision"], "idempotency_key": name, "done_before": receipt["deduplicated"], "receipt": receipt,
             });
             if let Some(write) = notices::accepted(&said) {
                 let next_step = "Do not repeat it or report it as done; call outcome with provisional.id.";
-                told["warning"] = format!("PROVISIONAL: {}. {next_step}", notices::of_write(&write)).into();
-                told["provisional"] = json!(write);
+                response["warning"] = format!("PROVISIONAL: {}. {next_step}", notices::of_write(&write)).into();
+                response["provisional"] = json!(write);
             }
-            Ok(told)
+            Ok(response)
         })
         .await
     }
@@ -252,7 +260,7 @@ impl Tools {
     /// If it met another writer's value, difference contains both values. The outcome stays the same if an
     /// operator undoes that difference later, so read the key for its current value.
     #[tool(annotations(read_only_hint = true))]
-    async fn outcome(&self, Parameters(asked): Parameters<Outcome>) -> Told {
+    async fn outcome(&self, Parameters(asked): Parameters<Outcome>) -> ToolResult {
         self.within_budget(async {
             let keyspace = asked.keyspace.as_deref().unwrap_or(&self.keyspace);
             let wait = Duration::from_millis(asked.wait_ms.min(WAIT_MS_MAX));
@@ -273,7 +281,7 @@ impl Tools {
     /// List provisional writes that were refused, held, merged, or applied over another value, one page at a time.
     /// Each has excerpts of both values; outcome returns them whole.
     #[tool(annotations(read_only_hint = true))]
-    async fn differences(&self, Parameters(asked): Parameters<Differences>) -> Told {
+    async fn differences(&self, Parameters(asked): Parameters<Differences>) -> ToolResult {
         self.within_budget(async {
             let after = asked.cursor.map(|cursor| format!("?after={}", encode(cursor.as_bytes())));
             let path =
@@ -296,7 +304,7 @@ impl Tools {
 
     /// List streams with their numbers of partitions, one page at a time.
     #[tool(annotations(read_only_hint = true))]
-    async fn list_streams(&self, Parameters(asked): Parameters<ListStreams>) -> Told {
+    async fn list_streams(&self, Parameters(asked): Parameters<ListStreams>) -> ToolResult {
         let work = streams::list(self.handle(asked.keyspace.as_deref()), &asked);
         self.within_budget(self.cluster.run(Repeat::Read, work)).await
     }
@@ -304,7 +312,7 @@ impl Tools {
     /// Read the records of one partition of a stream in order, or wait for new records. Pass next as from to continue
     /// without a gap. Reading removes no records, and moves no consumer group.
     #[tool(annotations(read_only_hint = true))]
-    async fn read_stream(&self, Parameters(asked): Parameters<ReadStream>) -> Told {
+    async fn read_stream(&self, Parameters(asked): Parameters<ReadStream>) -> ToolResult {
         let work = streams::read(self.handle(asked.keyspace.as_deref()), &asked);
         self.within_budget(self.cluster.run(Repeat::Read, work)).await
     }
@@ -312,7 +320,7 @@ impl Tools {
     /// Append records to a stream: all of them or none, durable on a majority of the nodes. Records sent several times
     /// with the same idempotency_key are appended once.
     #[tool(annotations(destructive_hint = false))]
-    async fn append(&self, Parameters(asked): Parameters<Append>) -> Told {
+    async fn append(&self, Parameters(asked): Parameters<Append>) -> ToolResult {
         let name = self.begin_change(asked.idempotency_key.clone())?;
         self.within_budget(async {
             let work = streams::append(self.handle(asked.keyspace.as_deref()), &asked, &name);
@@ -325,14 +333,14 @@ impl Tools {
     /// Show how far a consumer group is behind, in records and milliseconds: in total, and for the 200 partitions with
     /// the most lag. Without a group, list the groups.
     #[tool(annotations(read_only_hint = true))]
-    async fn lag(&self, Parameters(asked): Parameters<Lag>) -> Told {
+    async fn lag(&self, Parameters(asked): Parameters<Lag>) -> ToolResult {
         let work = streams::lag(self.handle(asked.keyspace.as_deref()), &asked);
         self.within_budget(self.cluster.run(Repeat::Read, work)).await
     }
 
     /// Explain in plain words what a receipt guarantees, or what an error code means and what to do about it.
     #[tool(annotations(read_only_hint = true))]
-    async fn explain(&self, Parameters(asked): Parameters<Explain>) -> Told {
+    async fn explain(&self, Parameters(asked): Parameters<Explain>) -> ToolResult {
         match (&asked.receipt, &asked.code) {
             (Some(receipt), None) => words::receipt(receipt),
             (None, Some(code)) => words::error(code),
@@ -359,9 +367,9 @@ fn shown(read: &Value) -> Value {
     let exists = read.get("value_base64").is_some();
     let receipt = &read["receipt"];
     json!({
-        "key": bytes_told(&read["key_base64"]),
+        "key": bytes_as_json(&read["key_base64"]),
         "exists": exists,
-        "value": if exists { bytes_told(&read["value_base64"]) } else { Value::Null },
+        "value": if exists { bytes_as_json(&read["value_base64"]) } else { Value::Null },
         "revision": if exists { read["mod_revision"].clone() } else { Value::Null },
         "guarantee": receipt["delivered"],
         "at_most_ms_old": receipt["staleness_ms"],
@@ -370,7 +378,7 @@ fn shown(read: &Value) -> Value {
 }
 
 /// Converts base64 to text, or keeps the base64 if the bytes are not UTF-8.
-fn bytes_told(base64: &Value) -> Value {
+fn bytes_as_json(base64: &Value) -> Value {
     let Some(text) = base64.as_str() else { return Value::Null };
     BASE64_STANDARD.decode(text).map_or(Value::Null, |bytes| text_or_base64(&bytes))
 }

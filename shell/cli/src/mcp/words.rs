@@ -101,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_receipt_is_told_in_words() {
+    fn a_receipt_is_described_in_words() {
         let read = json!({
             "keyspace": "default", "requested": "linearizable", "delivered": "eventual", "revision": 7,
             "staleness_ms": null, "acks": {"required": 0, "got": 0, "of": 3, "durable": 0}, "served_by": 1,

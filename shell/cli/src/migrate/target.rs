@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_too_long_is_named() {
+    fn an_oversized_key_or_value_is_named() {
         let kv = |key: &str, key_bytes: usize, value_bytes: usize| KeyValue {
             key: format!("{key}{}", "x".repeat(key_bytes)).into(),
             value: vec![0; value_bytes].into(),

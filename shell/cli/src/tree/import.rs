@@ -319,7 +319,7 @@ impl Job {
             let page = self.persist(|| self.keyspace.page(request)).await?;
             for item in page.items {
                 let Some(rest) = item.key.strip_prefix(&self.prefix[..]) else { continue };
-                let noted = match stale::judge(tree, rest) {
+                let noted = match stale::check(tree, rest) {
                     Verdict::Keep => continue,
                     Verdict::Remove => &mut self.stale,
                     Verdict::RemoveUnlessWritten => &mut self.older_parts,

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_path_has_a_name_of_its_own() {
+    fn a_key_that_is_no_valid_path_gets_an_escaped_name() {
         for (path, expected) in [
             ("", ".quorate-keys/%"),
             ("/registry/x", ".quorate-keys/%2Fregistry%2Fx"),

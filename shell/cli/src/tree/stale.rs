@@ -29,7 +29,7 @@ pub enum Verdict {
 pub const MODE_DEFAULT: u32 = 0o644;
 
 /// Decides about a key, given without its prefix.
-pub fn judge(tree: &BTreeMap<Vec<u8>, Kind>, key: &[u8]) -> Verdict {
+pub fn check(tree: &BTreeMap<Vec<u8>, Kind>, key: &[u8]) -> Verdict {
     let (path, piece) = split(key);
     let may_be_in_the_way = !tree.contains_key(path) && is_path(path);
     if may_be_in_the_way
@@ -103,7 +103,7 @@ mod tests {
             ("run\0mode", Verdict::Keep),
         ];
         for (key, verdict) in table {
-            assert_eq!(judge(&tree, key.as_bytes()), verdict, "{key:?}");
+            assert_eq!(check(&tree, key.as_bytes()), verdict, "{key:?}");
         }
     }
 }

@@ -146,7 +146,7 @@ fn a_disk_that_fails_under_a_write_ends_the_process_with_74_and_nothing_is_lost(
 }
 
 #[test]
-fn mistakes_are_told_as_json_to_a_program() {
+fn mistakes_are_reported_as_json_to_a_program() {
     for arguments in
         [&["get", "--json"][..], &["--json", "get", "x", "--bogus"], &["dev", "--nodes", "0", "--json"]]
     {

@@ -59,8 +59,8 @@ fn one_bad_node() {
         "\n| one of three nodes | answered within 1 s | p99 of reads | p99.9 | requests per call |\n|---|---|---|---|---|"
     );
     for (name, trouble, settings) in [
-        ("cannot be reached; no breakers", Trouble::OneGone, unguarded),
-        ("cannot be reached; defaults", Trouble::OneGone, defaults),
+        ("cannot be reached; no breakers", Trouble::OneDown, unguarded),
+        ("cannot be reached; defaults", Trouble::OneDown, defaults),
         ("stands still for 400 ms every 2 s; no hedges", stumbles, unhedged),
         ("stands still for 400 ms every 2 s; defaults", stumbles, defaults),
         ("stands still; no hedges, no breakers", hangs, unguarded),
@@ -82,7 +82,7 @@ fn one_bad_node() {
 
 fn no_node() {
     println!("\n| all nodes, for a minute | requests per call |\n|---|---|");
-    for (name, trouble) in [("cannot be reached", Trouble::Gone), ("do not answer", Trouble::Silent)] {
+    for (name, trouble) in [("cannot be reached", Trouble::AllDown), ("do not answer", Trouble::Silent)] {
         let (clients, settings) = (Clients::Policies, Settings::default());
         let plan =
             Plan { seed: 1, clients, settings, trouble, load_percent: 70, from: 0, to: 60, seconds: 60 };

@@ -35,9 +35,9 @@ pub enum Trouble {
     /// All nodes accept requests, and never respond.
     Silent,
     /// No node can be reached.
-    Gone,
+    AllDown,
     /// The first node cannot be reached.
-    OneGone,
+    OneDown,
     /// The first node pauses for this many milliseconds, at this interval.
     Stumbling(u64, u64),
 }
@@ -198,7 +198,7 @@ impl World {
     }
 
     /// Remaining time for which the node is paused.
-    fn stands_still(&self, node: usize) -> Duration {
+    fn remaining_pause(&self, node: usize) -> Duration {
         let Some(Trouble::Stumbling(for_ms, every_ms)) = self.trouble().filter(|_| node == 0) else {
             return Duration::ZERO;
         };
@@ -244,7 +244,7 @@ impl World {
             }
             Event::Wake { call, turn } => {
                 if self.calls.get(&call).is_some_and(|live| live.turn == turn) {
-                    self.go_on(call);
+                    self.proceed(call);
                 }
             }
         }
@@ -261,11 +261,11 @@ impl World {
             Call::new(policies, self.now, deadline, repeat, room)
         });
         self.calls.insert(self.begun, Live { client, began: self.now, call, room, attempts: 0, turn: 0 });
-        self.go_on(self.begun);
+        self.proceed(self.begun);
     }
 
     /// Carries out the next action of the call's policies.
-    fn go_on(&mut self, id: u64) {
+    fn proceed(&mut self, id: u64) {
         loop {
             let (random, now) = (self.dice.f64(), self.now);
             let Some(live) = self.calls.get_mut(&id) else { return };
@@ -297,8 +297,8 @@ impl World {
         self.second().requests += 1;
         let full = self.queues[node].len() >= QUEUE_MAX;
         let gone = match self.trouble() {
-            Some(Trouble::Gone) => true,
-            Some(Trouble::OneGone) => node == 0,
+            Some(Trouble::AllDown) => true,
+            Some(Trouble::OneDown) => node == 0,
             _ => false,
         };
         if full || gone {
@@ -319,7 +319,7 @@ impl World {
         }
         if !self.queues[node].is_empty() {
             let times = if let Some(Trouble::Slow(times)) = self.trouble() { f64::from(times) } else { 1.0 };
-            let takes = self.stands_still(node) + self.pause(CAPACITY / times);
+            let takes = self.remaining_pause(node) + self.pause(CAPACITY / times);
             self.schedule(takes, Event::Served { node });
         }
     }
@@ -348,11 +348,11 @@ impl World {
         match &mut live.call {
             Some(call) => {
                 call.on_failure(&mut self.policies[live.client], self.now, attempt, failure, (), random);
-                self.go_on(id);
+                self.proceed(id);
             }
             None if attempt != live.attempts => {}
             None if attempt == NAIVE_ATTEMPTS => self.end(id),
-            None => self.go_on(id),
+            None => self.proceed(id),
         }
     }
 

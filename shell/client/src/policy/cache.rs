@@ -56,7 +56,7 @@ impl<K: Ord + Clone, V: Clone> Cache<K, V> {
         Cache { settings, entries: BTreeMap::new(), by_age: BTreeSet::new() }
     }
 
-    /// How it judges.
+    /// The settings of the cache.
     pub fn settings(&self) -> &CacheSettings {
         &self.settings
     }

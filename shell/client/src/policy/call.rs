@@ -97,7 +97,7 @@ pub struct Call<E> {
     /// Whether no further attempt may be made.
     given_up: bool,
     outcome: Outcome,
-    told: Option<(Failure, E)>,
+    reported_failure: Option<(Failure, E)>,
 }
 
 impl<E> Call<E> {
@@ -127,7 +127,7 @@ impl<E> Call<E> {
             resume_at: now,
             given_up: false,
             outcome: Outcome(Applied::NotApplied),
-            told: None,
+            reported_failure: None,
         }
     }
 
@@ -183,10 +183,12 @@ impl<E> Call<E> {
         if let Some(at) = self.flights.iter().position(|flight| flight.number == number) {
             let flight = self.flights.remove(at);
             let took = now.saturating_sub(flight.sent_at);
-            let judged = if self.patience.is_some() { None } else { Some(took) };
-            policies.nodes.on_answer(flight.node, flight.permit, now, judged);
+            let latency_sample = if self.patience.is_some() { None } else { Some(took) };
+            policies.nodes.on_answer(flight.node, flight.permit, now, latency_sample);
             policies.rooms[self.room].bulkhead.on_answer();
-            if let (Repeat::Read, Some(took), Some(hedge)) = (self.repeat, judged, &mut policies.hedge) {
+            if let (Repeat::Read, Some(took), Some(hedge)) =
+                (self.repeat, latency_sample, &mut policies.hedge)
+            {
                 hedge.on_latency(took);
             }
             let first = self.flights.iter().all(|other| other.number < number);
@@ -213,8 +215,8 @@ impl<E> Call<E> {
         if failure.fault.is_of_the_node() {
             policies.nodes.on_failure(flight.node, flight.permit, now, took);
         } else {
-            let judged = if self.patience.is_some() { None } else { Some(took) };
-            policies.nodes.on_answer(flight.node, flight.permit, now, judged);
+            let latency_sample = if self.patience.is_some() { None } else { Some(took) };
+            policies.nodes.on_answer(flight.node, flight.permit, now, latency_sample);
         }
         if matches!(failure.fault, Fault::Overloaded | Fault::Silent) {
             policies.rooms[self.room].bulkhead.on_overload(now);
@@ -225,8 +227,9 @@ impl<E> Call<E> {
         if self.repeat != Repeat::Read {
             self.outcome.learn(&failure);
         }
-        if self.told.as_ref().is_none_or(|(before, _)| tells_more(self.repeat, before, &failure)) {
-            self.told = Some((failure, error));
+        if self.reported_failure.as_ref().is_none_or(|(before, _)| tells_more(self.repeat, before, &failure))
+        {
+            self.reported_failure = Some((failure, error));
         }
         if failure.fault == Fault::Final {
             self.abandon(policies, now);
@@ -327,10 +330,13 @@ impl<E> Call<E> {
         policies.counters.crowded_out += u64::from(reason == Reason::CrowdedOut);
         policies.counters.broken_off += u64::from(reason == Reason::BrokenOff);
         let silence = Failure { applied: Applied::Unknown, ..Failure::not_applied(Fault::Silent) };
-        let tells = self.told.as_ref().is_none_or(|(before, _)| tells_more(self.repeat, before, &silence));
+        let tells = self
+            .reported_failure
+            .as_ref()
+            .is_none_or(|(before, _)| tells_more(self.repeat, before, &silence));
         let unanswered = self.flights.last().filter(|_| tells).map(|flight| flight.node);
         self.close(policies, now);
-        let error = self.told.take().map(|(_, error)| error);
+        let error = self.reported_failure.take().map(|(_, error)| error);
         Step::End(Ending { reason, applied: self.outcome.0, error, attempts: self.attempts, unanswered })
     }
 }

@@ -43,11 +43,11 @@ impl<K: Ord, W> Coalesce<K, W> {
     /// that arrived meanwhile.
     pub fn on_answer(&mut self, key: &K) -> (Vec<W>, bool) {
         let Some(shared) = self.reads.get_mut(key) else { return (Vec::new(), false) };
-        let told = std::mem::replace(&mut shared.waiting, std::mem::take(&mut shared.gathering));
+        let recipients = std::mem::replace(&mut shared.waiting, std::mem::take(&mut shared.gathering));
         let again = !shared.waiting.is_empty();
         if !again {
             self.reads.remove(key);
         }
-        (told, again)
+        (recipients, again)
     }
 }

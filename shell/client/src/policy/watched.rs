@@ -69,7 +69,7 @@ struct Known<V> {
 pub struct Watched<V> {
     settings: WatchedSettings,
     /// Revision up to which the watch has delivered all changes.
-    told: u64,
+    delivered: u64,
     /// Strong reads above that revision, the oldest first.
     proofs: VecDeque<Proof>,
     /// Time up to which all commits are included in the delivered changes.
@@ -82,10 +82,10 @@ pub struct Watched<V> {
 
 impl<V: Clone> Watched<V> {
     /// An empty cache, whose watch begins after this revision.
-    pub fn new(settings: WatchedSettings, told: u64) -> Watched<V> {
+    pub fn new(settings: WatchedSettings, delivered: u64) -> Watched<V> {
         Watched {
             settings,
-            told,
+            delivered,
             proofs: VecDeque::new(),
             proven: None,
             slots: BTreeMap::new(),
@@ -95,7 +95,7 @@ impl<V: Clone> Watched<V> {
         }
     }
 
-    /// How it judges.
+    /// The settings of the cache.
     pub fn settings(&self) -> &WatchedSettings {
         &self.settings
     }
@@ -114,7 +114,7 @@ impl<V: Clone> Watched<V> {
     /// Records the start of a strong read of the key. From now on changes from the watch apply to it too.
     pub fn on_read(&mut self, key: &[u8]) {
         if !self.slots.contains_key(key) {
-            let slot = Slot { since: self.told, known: None, bytes: key.len(), used: self.uses };
+            let slot = Slot { since: self.delivered, known: None, bytes: key.len(), used: self.uses };
             self.bytes += slot.bytes;
             self.by_use.insert(slot.used, key.to_vec());
             self.slots.insert(key.to_vec(), slot);
@@ -152,7 +152,7 @@ impl<V: Clone> Watched<V> {
 
     /// Records that the watch has delivered all changes up to this revision.
     pub fn on_told(&mut self, revision: u64) {
-        self.told = self.told.max(revision);
+        self.delivered = self.delivered.max(revision);
         self.prove();
     }
 
@@ -183,12 +183,12 @@ impl<V: Clone> Watched<V> {
     }
 
     fn prove(&mut self) {
-        let told = self.told;
+        let delivered = self.delivered;
         self.proofs.retain(|proof| {
-            if proof.revision <= told {
+            if proof.revision <= delivered {
                 self.proven = self.proven.max(Some(proof.began));
             }
-            proof.revision > told
+            proof.revision > delivered
         });
     }
 

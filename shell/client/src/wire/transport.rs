@@ -54,7 +54,7 @@ pub struct Request {
 pub struct Reply {
     /// HTTP status.
     pub status: StatusCode,
-    /// Its headers.
+    /// HTTP headers.
     pub headers: HeaderMap,
     /// The whole body.
     pub body: Bytes,

@@ -86,9 +86,9 @@ fn life(seed: u64) {
                 }
                 Step::End(ending) => {
                     assert!(now <= deadline, "seed {seed}: late");
-                    let told = ending.applied;
+                    let reported = ending.applied;
                     assert!(
-                        repeat == Repeat::Read || !happened || told != Applied::NotApplied,
+                        repeat == Repeat::Read || !happened || reported != Applied::NotApplied,
                         "seed {seed}: hidden"
                     );
                     break;

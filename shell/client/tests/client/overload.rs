@@ -50,7 +50,7 @@ fn with_the_defaults_it_is_over_within_seconds() {
 #[test]
 fn an_outage_is_not_made_worse_and_breakers_do_not_flap() {
     for seed in 0..SEEDS {
-        let trouble = [Trouble::Gone, Trouble::Silent][seed as usize % 2];
+        let trouble = [Trouble::AllDown, Trouble::Silent][seed as usize % 2];
         let seen = seen(seed, Clients::Policies, trouble, TO + 3);
         let during = &seen.seconds[FROM..TO];
         let sum_of = |of: fn(&Second) -> u32| during.iter().map(of).sum::<u32>();
@@ -93,7 +93,7 @@ fn hedges_cut_the_tail() {
 fn a_bad_node_is_left_alone() {
     for seed in 0..20 {
         let (clients, settings, from) = (Clients::Policies, Settings::default(), FROM);
-        for trouble in [Trouble::OneGone, Trouble::Stumbling(20_000, 60_000)] {
+        for trouble in [Trouble::OneDown, Trouble::Stumbling(20_000, 60_000)] {
             let seen =
                 run(Plan { seed, clients, settings, trouble, load_percent: 40, from, to: 25, seconds: 26 });
             let percent = prompt_percent(&seen, from..25);

@@ -111,12 +111,12 @@ proptest! {
     /// Nodes begin at the requested position or earlier, repeat events, omit irrelevant ones, and fail at any time.
     /// Each change is still delivered once and in order, and none is missing.
     #[test]
-    fn a_watch_is_told_everything_once(
+    fn a_watch_receives_every_revision_once(
         changes in prop::collection::btree_set(1..200u64, 0..60),
         lives in vec((0..5u64, 0..80usize, -1..3i64, 0..3_000u64), 1..60),
     ) {
         let (mut follow, mut now) = (Follow::new(Duration::ZERO, Some(1), ms(60_000), Backoff::default()), Duration::ZERO);
-        let mut told = Vec::new();
+        let mut delivered = Vec::new();
         for (early, events, skips, lasts) in lives {
             let asked = follow.next().unwrap();
             // A node that begins too late is detected.
@@ -124,13 +124,13 @@ proptest! {
             prop_assert_eq!(follow.on_started(now, from), from <= asked);
             if from <= asked {
                 let next: Vec<u64> = changes.range(from..).copied().take(events).collect();
-                told.extend(next.into_iter().filter(|revision| follow.on_told(*revision)));
+                delivered.extend(next.into_iter().filter(|revision| follow.on_told(*revision)));
             }
             now += ms(lasts);
             now = follow.on_lost(now, 0.5).expect("it is served again and again");
         }
         let expected: Vec<u64> = changes.range(..follow.next().unwrap()).copied().collect();
-        prop_assert_eq!(told, expected);
+        prop_assert_eq!(delivered, expected);
     }
 
     /// For any responses, an open breaker allows nothing, and a half-open one allows at most its probes. The time
@@ -266,12 +266,14 @@ proptest! {
     #[test]
     fn shared_reads_are_new_enough(steps in vec((0..3u8, any::<bool>(), any::<bool>()), 0..300)) {
         let mut reads: Coalesce<u8, u32> = Coalesce::default();
-        let (mut time, mut asked_at, mut told) = (0, BTreeMap::new(), BTreeSet::new());
+        let (mut time, mut asked_at, mut notified) = (0, BTreeMap::new(), BTreeSet::new());
         let mut strong_readers = BTreeSet::new();
         let mut answer = |reads: &mut Coalesce<u8, u32>, asked_at: &mut BTreeMap<u8, u32>, key: u8, time: u32, strong: &BTreeSet<u32>| {
             let (waiting, again) = reads.on_answer(&key);
             let began = if again { asked_at.insert(key, time) } else { asked_at.remove(&key) };
-            waiting.into_iter().all(|reader| told.insert(reader) && (!strong.contains(&reader) || began >= Some(reader)))
+            waiting
+                .into_iter()
+                .all(|reader| notified.insert(reader) && (!strong.contains(&reader) || began >= Some(reader)))
         };
         for (key, joins, strong) in steps {
             time += 1;

@@ -34,8 +34,8 @@ fn life(seed: u64) -> (usize, usize) {
     let mut dice = Rng::with_seed(seed);
     let mut settings = WatchedSettings::default();
     (settings.entries_max, settings.bytes_max) = (ENTRIES_MAX, BYTES_MAX);
-    let (mut history, mut told) = (History::default(), 0);
-    let mut cache: Watched<u64> = Watched::new(settings, told);
+    let (mut history, mut delivered) = (History::default(), 0);
+    let mut cache: Watched<u64> = Watched::new(settings, delivered);
     let mut reads: Vec<(u64, u8)> = Vec::new();
     let (mut hits, mut young) = (0, 0);
     for now_ms in 1..400 {
@@ -44,10 +44,10 @@ fn life(seed: u64) -> (usize, usize) {
         match dice.u8(..10) {
             // The last key is not watched, but its changes count as revisions.
             0..2 => history.0.push((now_ms, dice.u8(..=KEYS))),
-            2..5 if told < head => {
-                let first = told + 1;
-                told = dice.u64(first..=head);
-                for revision in first..=told {
+            2..5 if delivered < head => {
+                let first = delivered + 1;
+                delivered = dice.u64(first..=head);
+                for revision in first..=delivered {
                     let (_, changed) = history.0[revision as usize - 1];
                     if changed < KEYS {
                         cache.on_change(&[changed], revision, revision, dice.usize(..20));

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn who_finds_no_room_waits_and_is_refused_before_the_deadline() {
+    async fn a_request_over_the_limit_waits_and_is_refused_before_the_deadline() {
         let flight = Flight::new();
         let limit = Duration::from_millis(20);
         let all = flight.enter(usize::MAX, limit).await.unwrap();

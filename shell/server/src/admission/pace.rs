@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_back_when_told_is_served() {
+    fn a_retry_after_the_advised_delay_is_served() {
         let mut paces = Paces::default();
         while paces.take(0, "a", 10, 1, 500).is_ok() {}
         let after_ms = paces.take(0, "a", 10, 1, 500).unwrap_err();

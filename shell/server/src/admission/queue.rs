@@ -121,7 +121,7 @@ impl<T> FairQueue<T> {
                 continue;
             };
             self.len -= 1;
-            let outcome = flow.judge(now_us, waiting, self.len >= STANDING_MIN);
+            let outcome = flow.check(now_us, waiting, self.len >= STANDING_MIN);
             if matches!(outcome, Outcome::Serve(_)) {
                 flow.credit -= 1;
             }
@@ -136,7 +136,7 @@ impl<T> FairQueue<T> {
 }
 
 impl<T> Flow<T> {
-    fn judge(&mut self, now_us: u64, waiting: Waiting<T>, queue_stands: bool) -> Outcome<T> {
+    fn check(&mut self, now_us: u64, waiting: Waiting<T>, queue_stands: bool) -> Outcome<T> {
         if waiting.deadline_us <= now_us {
             return Outcome::Expired(waiting.item);
         }
@@ -156,7 +156,7 @@ impl<T> Flow<T> {
     }
 }
 
-/// The time that others have waited: after it the present queue is gone.
+/// Retry delay: the time that other requests have waited, after which the present queue has drained.
 fn retry_after_ms(waited_us: u64) -> u64 {
     (waited_us / 1_000).clamp(DELAY_US_MAX / 1_000, BURST_US_MAX / 1_000)
 }
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn who_asks_little_does_not_wait_behind_who_asks_much() {
+    fn a_light_client_does_not_wait_behind_a_heavy_one() {
         let mut queue = FairQueue::new(10_000);
         for item in 0..1_000 {
             assert_eq!(queue.push(0, asked(1), FOREVER, item), None);

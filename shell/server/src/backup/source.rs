@@ -48,7 +48,7 @@ pub(crate) type Stream = mpsc::Receiver<io::Result<Bytes>>;
 /// Reason for an incomplete shard.
 enum Stopped {
     /// The client disconnected, or does not receive its data.
-    Gone,
+    Disconnected,
     /// The node failed.
     Failed(Problem),
 }
@@ -191,7 +191,7 @@ impl Shipment {
     fn send(&self, section: Option<Section>) -> Result<(), Stopped> {
         let Some(section) = section else { return Ok(()) };
         let sent = self.to.send_timeout(Ok(section.encode().into()), CLIENT_TIMEOUT);
-        self.runtime.block_on(sent).map_err(|_| Stopped::Gone)
+        self.runtime.block_on(sent).map_err(|_| Stopped::Disconnected)
     }
 
     fn send_leases(&self) -> Result<Vec<LeaseId>, Stopped> {

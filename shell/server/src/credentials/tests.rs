@@ -88,7 +88,7 @@ fn peers_and_secrets_are_read_again_too() {
 }
 
 #[test]
-fn what_needs_mending_is_named() {
+fn warnings_name_the_files_to_fix() {
     let directory = tempfile::tempdir().unwrap();
     let files = door(directory.path());
     let credentials = Credentials::new(vec![Box::new(DoorTls::load(&files, HTTP_1).unwrap())]);

@@ -13,7 +13,7 @@ fn directory() -> (tempfile::TempDir, RealFiles) {
 }
 
 #[test]
-fn what_is_written_is_read_by_every_handle() {
+fn written_data_is_read_by_every_handle() {
     let (_directory, files) = directory();
     let file = files.create("log").unwrap();
     assert!(file.is_empty().unwrap());
@@ -112,7 +112,7 @@ fn a_full_device_is_no_space() {
 }
 
 #[test]
-fn a_second_owner_is_refused_and_told_who_the_first_is() {
+fn a_second_owner_is_refused_and_the_error_names_the_first() {
     let directory = tempfile::tempdir().unwrap();
     let first = DataDir::open(directory.path()).unwrap();
     let error = DataDir::open(directory.path()).unwrap_err();

@@ -26,9 +26,9 @@ pub(super) struct Cork<S>(Shared<S>);
 
 /// hyper owns the stream for reading and writing, and the connection's task sends the data at the end. Both happen in
 /// this task, so neither ever waits for the lock.
-type Shared<S> = Arc<Mutex<Held<S>>>;
+type Shared<S> = Arc<Mutex<BufferedStream<S>>>;
 
-struct Held<S> {
+struct BufferedStream<S> {
     stream: S,
     buffer: Vec<u8>,
     /// Length of the buffer's beginning that was already sent.
@@ -41,12 +41,12 @@ struct Held<S> {
 
 /// Splits a stream into the part for the connection and the part that sends the connection's data.
 pub(super) fn corked<S>(stream: S) -> (Corked<S>, Cork<S>) {
-    let held = Held { stream, buffer: Vec::new(), sent: 0, is_unflushed: false, failed: None };
+    let held = BufferedStream { stream, buffer: Vec::new(), sent: 0, is_unflushed: false, failed: None };
     let shared = Arc::new(Mutex::new(held));
     (Corked(shared.clone()), Cork(shared))
 }
 
-fn lock<S>(shared: &Shared<S>) -> MutexGuard<'_, Held<S>> {
+fn lock<S>(shared: &Shared<S>) -> MutexGuard<'_, BufferedStream<S>> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -61,7 +61,7 @@ impl<S: AsyncWrite + Unpin> Cork<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> Held<S> {
+impl<S: AsyncWrite + Unpin> BufferedStream<S> {
     /// Completes when all data has been sent.
     fn send(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         while self.sent < self.buffer.len() {

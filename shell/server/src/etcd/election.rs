@@ -176,15 +176,15 @@ impl Observing {
             return None;
         }
         let mut stopped = self.stopped.clone();
-        let told = tokio::select! {
-            told = self.told() => told,
+        let response = tokio::select! {
+            response = self.next_leader() => response,
             () = stopped.wait() => Err(refused(error::STOPPED)),
         };
-        self.over = told.is_err();
-        Some((told.map_err(of_recipe), self))
+        self.over = response.is_err();
+        Some((response.map_err(of_recipe), self))
     }
 
-    async fn told(&mut self) -> Result<pb::LeaderResponse, Status> {
+    async fn next_leader(&mut self) -> Result<pb::LeaderResponse, Status> {
         loop {
             match &mut self.following {
                 Some(following) => match following.next().await? {
@@ -233,8 +233,12 @@ impl Following {
             match event {
                 WatchEvent::Changed(changed) => {
                     let revision = changed.revision;
-                    let told = events(changed, Telling { no_deletes: true, ..Telling::default() });
-                    return Ok(told.into_iter().next().and_then(|event| event.kv).map(|kv| (kv, revision)));
+                    let put_events = events(changed, Telling { no_deletes: true, ..Telling::default() });
+                    return Ok(put_events
+                        .into_iter()
+                        .next()
+                        .and_then(|event| event.kv)
+                        .map(|kv| (kv, revision)));
                 }
                 WatchEvent::Ended(problem) if problem.code == ErrorCode::Compacted => return Ok(None),
                 WatchEvent::Ended(problem) => return Err(status(&problem)),

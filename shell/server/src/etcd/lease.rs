@@ -101,14 +101,14 @@ impl lease_server::Lease for Lease {
             return Err(unexpected());
         };
         let header = Some(self.door.header(&receipt));
-        let mut told = pb::LeaseTimeToLiveResponse { header, id, ttl: TTL_OF_NONE, ..Default::default() };
+        let mut response = pb::LeaseTimeToLiveResponse { header, id, ttl: TTL_OF_NONE, ..Default::default() };
         if let Some((lease, remaining_ms)) = lease.zip(remaining_ms) {
-            (told.ttl, told.granted_ttl) = (lease::left(remaining_ms), lease::seconds(lease.ttl_ms));
+            (response.ttl, response.granted_ttl) = (lease::left(remaining_ms), lease::seconds(lease.ttl_ms));
             if with_keys {
-                told.keys = keys.into_iter().map(Into::into).collect();
+                response.keys = keys.into_iter().map(Into::into).collect();
             }
         }
-        Ok(answer(told, receipt))
+        Ok(answer(response, receipt))
     }
 
     async fn lease_leases(

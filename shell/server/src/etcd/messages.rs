@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_cannot_be_decompressed_is_refused() {
+    async fn a_message_that_cannot_be_decompressed_is_refused() {
         let refused = got("gzip", &framed(true, b"no gzip\0\0\0\0"), 100).await.unwrap_err();
         assert_eq!(refused.code(), Code::Internal);
         let refused = got("deflate", b"", 100).await.unwrap_err();

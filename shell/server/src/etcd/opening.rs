@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_was_read_is_read_again() {
+    async fn the_opening_bytes_are_read_again() {
         let http1 = b"POST /v3/kv/range HTTP/1.1\r\n\r\n".to_vec();
         let http2 = [&PREFACE[..], b"and frames"].concat();
         for said in [b"P".to_vec(), http1, http2] {

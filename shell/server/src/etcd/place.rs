@@ -32,7 +32,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// A place that has acquired its lock.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct AcquiredLock {
     pub lease: LeaseId,
     /// The fencing token: the revision at which the key was created.
     pub token: u64,
@@ -63,12 +63,17 @@ pub(super) fn of_recipe(mut refused: Status) -> Status {
 }
 
 /// Waits until the lock is acquired. Dropping the future releases the place.
-pub(super) async fn hold(door: &Door, call: Call, stopped: Stopped, wanted: Wanted) -> Result<Held, Status> {
+pub(super) async fn hold(
+    door: &Door,
+    call: Call,
+    stopped: Stopped,
+    wanted: Wanted,
+) -> Result<AcquiredLock, Status> {
     let (answer, answered) = oneshot::channel();
-    let asking =
-        Asking { door: door.clone(), call, stopped, wanted, granted: false, lease: None, token: None };
+    let acquisition =
+        Acquisition { door: door.clone(), call, stopped, wanted, granted: false, lease: None, token: None };
     // A separate task, which has to clean up even if the caller no longer waits.
-    tokio::spawn(asking.run(answer));
+    tokio::spawn(acquisition.run(answer));
     answered.await.unwrap_or_else(|_| Err(refused(error::STOPPED)))
 }
 
@@ -96,7 +101,7 @@ pub(super) async fn wait(
     }
 }
 
-struct Asking {
+struct Acquisition {
     door: Door,
     call: Call,
     stopped: Stopped,
@@ -107,8 +112,8 @@ struct Asking {
     token: Option<u64>,
 }
 
-impl Asking {
-    async fn run(mut self, mut answer: oneshot::Sender<Result<Held, Status>>) {
+impl Acquisition {
+    async fn run(mut self, mut answer: oneshot::Sender<Result<AcquiredLock, Status>>) {
         let begun = Instant::now();
         let taken = self.take_place().await;
         let result = match taken {
@@ -138,7 +143,7 @@ impl Asking {
     }
 
     /// Takes a place in the queue. Returns it if it acquires the lock immediately.
-    async fn take_place(&mut self) -> Result<Option<Held>, Status> {
+    async fn take_place(&mut self) -> Result<Option<AcquiredLock>, Status> {
         let lease = match self.wanted.lease {
             Some(lease) => lease,
             None => {
@@ -154,21 +159,21 @@ impl Asking {
         match lease::change(&self.door, &self.call, enter).await? {
             (Outcome::Lease(LeaseOutcome::Entered { token, held, .. }), receipt) => {
                 (self.token, self.call.options.session) = (Some(token), receipt.session.clone());
-                Ok(held.then_some(Held { lease, token, receipt }))
+                Ok(held.then_some(AcquiredLock { lease, token, receipt }))
             }
             (other, _) => Err(lease::refusal(&other)),
         }
     }
 
     /// Waits for the turn of a place in the queue.
-    async fn turn(&self) -> Result<Held, Status> {
+    async fn turn(&self) -> Result<AcquiredLock, Status> {
         let Some((lease, token)) = self.lease.zip(self.token) else { return Err(unexpected()) };
         loop {
             let query = lock::turn(&self.wanted.name, token);
             let Some((answer, receipt)) = wait(&self.door, &self.call, query).await? else { continue };
             let LeaseAnswer::Lock { holder, .. } = answer else { return Err(unexpected()) };
             return match holder {
-                Some(holder) if holder.token == token => Ok(Held { lease, token, receipt }),
+                Some(holder) if holder.token == token => Ok(AcquiredLock { lease, token, receipt }),
                 _ => Err(refused(lock::SESSION_EXPIRED)),
             };
         }
@@ -180,7 +185,7 @@ impl Asking {
         let command = match self.granted {
             true => Command::Lease(LeaseCommand::Revoke { id: lease }),
             // A place that has acquired the lock stays, as in etcd after a lost response: its client may have
-            // retried under the same lease, and been told that it has the lock.
+            // retried under the same lease, and been notified that it has the lock.
             false => {
                 let name = self.wanted.name.clone();
                 Command::Lease(LeaseCommand::StopWaiting { name, lease, token: self.token })

@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_answered_is_understood() {
+    fn a_fence_from_a_response_is_parsed() {
         assert_eq!(parsed(&[]).unwrap(), None);
         for name in [&b"job"[..], b"a/b", b"{order-17}/lock", b"x:1", b"\xff\x00 %", "ü".as_bytes(), b".."] {
             let fence = Fence { name: name.to_vec(), token: 17 };
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_refused() {
+    fn a_malformed_header_is_refused() {
         for text in ["", ":", "a", "a:", ":1", "a:0", "a:01", "a:-1", "a:1 2", "a%:1", "ü:x"] {
             assert!(parsed(&[text]).is_err(), "{text}");
         }

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_understood_is_refused() {
+    fn a_malformed_header_is_refused() {
         let long = [b'x'; IDEMPOTENCY_KEY_BYTES_MAX + 1];
         let cases: [&[u8]; 13] = [
             b"",

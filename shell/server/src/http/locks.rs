@@ -56,7 +56,7 @@ fn some_whole<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>,
 }
 
 #[derive(Serialize)]
-struct Held {
+struct AcquiredLock {
     name: String,
     lease: LeaseId,
     token: u64,
@@ -131,7 +131,7 @@ pub(super) async fn acquire(
         return Err(keys::refused(body, receipt));
     };
     let (fence, receipt_body) = (fence::text(&name, token), receipt.clone());
-    let held = Held { name: path::encode(&name), lease, token, fence, receipt: receipt_body };
+    let held = AcquiredLock { name: path::encode(&name), lease, token, fence, receipt: receipt_body };
     Ok(receipt::json(StatusCode::OK, held, &receipt))
 }
 

@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_malformed_unknown_or_twice_is_refused() {
+    fn malformed_unknown_or_repeated_parameters_are_refused() {
         assert!(query("a=%f").is_err());
         assert!(query("a=1&a=1").is_err());
         assert!(query("other=1").unwrap().end("").is_err());

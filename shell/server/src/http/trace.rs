@@ -86,9 +86,9 @@ mod tests {
     }
 
     #[test]
-    fn a_trace_goes_on_with_a_step_of_its_own() {
-        for (flags, told) in [("00", "00"), ("01", "01"), ("ff", "01"), ("02", "00")] {
-            let expected = format!("00-{ID}-0000000000000007-{told}");
+    fn a_trace_continues_with_a_new_span() {
+        for (flags, sent_flags) in [("00", "00"), ("01", "01"), ("ff", "01"), ("02", "00")] {
+            let expected = format!("00-{ID}-0000000000000007-{sent_flags}");
             assert_eq!(of(&[&format!("00-{ID}-00f067aa0ba902b7-{flags}")]), Some(expected));
         }
         // The known part of a later version is used.
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_malformed_counts_as_not_sent() {
+    fn a_malformed_header_counts_as_not_sent() {
         let good = format!("00-{ID}-00f067aa0ba902b7-01");
         assert_eq!(of(&[]), None);
         assert_eq!(of(&[&good, &good]), None);

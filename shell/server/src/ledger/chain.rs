@@ -19,8 +19,8 @@ pub(super) struct Chain {
 impl Chain {
     /// Records that a key was read and had this value.
     pub(super) fn read(&mut self, now_ms: u64, key: &[u8], value: &[u8]) {
-        let goes_on = now_ms <= self.at_ms + PAUSE_MS_MAX && names(&self.answer, key);
-        self.depth = if goes_on { self.depth + 1 } else { 1 };
+        let continues = now_ms <= self.at_ms + PAUSE_MS_MAX && names(&self.answer, key);
+        self.depth = if continues { self.depth + 1 } else { 1 };
         self.at_ms = now_ms;
         self.answer.clear();
         self.answer.extend_from_slice(&value[..value.len().min(LOOKED_AT_BYTES_MAX)]);

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn who_repeats_a_read_is_told() {
+    fn a_repeated_read_gets_a_hint() {
         let mut ledger = Ledger::default();
         let hints: Vec<_> = (0..40).map(|at| ledger.read(at, "agent", read(7), None)).collect();
         assert_eq!(hints.iter().position(Option::is_some), Some(REPEATS_HINTED as usize - 1));
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn who_reads_in_a_chain_is_told() {
+    fn a_chain_of_reads_gets_a_hint() {
         let mut ledger = Ledger::default();
         let mut hint = None;
         for at in 0..6_u64 {

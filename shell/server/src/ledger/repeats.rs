@@ -43,8 +43,8 @@ impl Repeats {
         let place = &mut self.0[read.question as usize % PLACES];
         match place {
             Some(known) if known.question == read.question => {
-                let goes_on = known.answer == read.answer && now_ms < known.since_ms + WINDOW_MS;
-                if !goes_on {
+                let continues = known.answer == read.answer && now_ms < known.since_ms + WINDOW_MS;
+                if !continues {
                     (known.answer, known.since_ms, known.times) = (read.answer, now_ms, 0);
                 }
                 known.last_ms = now_ms;
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_read_often_keeps_its_place() {
+    fn a_frequent_read_keeps_its_slot() {
         let mut repeats = Repeats::default();
         let other = 7 + PLACES as u64;
         assert_eq!(repeats.read(0, read(7, 1)), 1);

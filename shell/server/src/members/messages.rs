@@ -13,9 +13,11 @@ pub(super) enum Message {
         number: u64,
         ask: Ask,
     },
-    Told {
+    #[serde(rename = "told")]
+    Response {
         number: u64,
-        told: Result<Told, String>,
+        #[serde(rename = "told")]
+        outcome: Result<Outcome, String>,
     },
 }
 
@@ -32,7 +34,7 @@ pub(super) enum Ask {
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Told {
+pub(super) enum Outcome {
     Report(Report),
     Done,
 }

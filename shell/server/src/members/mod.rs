@@ -33,7 +33,7 @@ use crate::{
     peer::{Disks, PeerHandle},
     run::NodeHandle,
 };
-use messages::{Ask, Message, Told};
+use messages::{Ask, Message, Outcome};
 
 /// Time limit for another member's response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -53,7 +53,7 @@ pub(crate) struct Members {
     members: Vec<NodeId>,
     disks: Arc<Disks>,
     reach: OnceCell<Reach>,
-    asked: Mutex<BTreeMap<u64, oneshot::Sender<Result<Told, String>>>>,
+    asked: Mutex<BTreeMap<u64, oneshot::Sender<Result<Outcome, String>>>>,
     numbers: AtomicU64,
     answering: Arc<Semaphore>,
     replacing: tokio::sync::Mutex<()>,
@@ -266,15 +266,15 @@ impl Members {
             asked.spawn(async move { (other, members.ask(other, Ask::Report { about }).await) });
         }
         let mut reports = BTreeMap::new();
-        while let Some(Ok((other, told))) = asked.join_next().await {
-            if let Ok(Told::Report(report)) = told {
+        while let Some(Ok((other, outcome))) = asked.join_next().await {
+            if let Ok(Outcome::Report(report)) = outcome {
                 reports.insert(other, report);
             }
         }
         reports
     }
 
-    async fn ask(self: &Arc<Self>, to: NodeId, ask: Ask) -> Result<Told, String> {
+    async fn ask(self: &Arc<Self>, to: NodeId, ask: Ask) -> Result<Outcome, String> {
         if to == self.node {
             return self.carry_out(ask).await;
         }
@@ -282,15 +282,15 @@ impl Members {
             return Err("it is not connected".to_owned());
         }
         let number = self.numbers.fetch_add(1, Ordering::Relaxed);
-        let (sender, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         self.asked().insert(number, sender);
         self.send(to, &Message::Ask { number, ask });
-        let told = timeout(ANSWER_TIMEOUT, told).await;
+        let outcome = timeout(ANSWER_TIMEOUT, receiver).await;
         self.asked().remove(&number);
-        told.ok().and_then(Result::ok).unwrap_or_else(|| Err("it did not answer in time".to_owned()))
+        outcome.ok().and_then(Result::ok).unwrap_or_else(|| Err("it did not answer in time".to_owned()))
     }
 
-    fn asked(&self) -> MutexGuard<'_, BTreeMap<u64, oneshot::Sender<Result<Told, String>>>> {
+    fn asked(&self) -> MutexGuard<'_, BTreeMap<u64, oneshot::Sender<Result<Outcome, String>>>> {
         self.asked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -304,18 +304,18 @@ impl Members {
     /// Handles a request or response of a peer.
     pub(crate) fn arrived(self: &Arc<Self>, from: NodeId, bytes: &[u8]) {
         match serde_json::from_slice(bytes) {
-            Ok(Message::Told { number, told }) => {
+            Ok(Message::Response { number, outcome }) => {
                 if let Some(asked) = self.asked().remove(&number) {
                     // The caller may have stopped waiting.
-                    let _ = asked.send(told);
+                    let _ = asked.send(outcome);
                 }
             }
             Ok(Message::Ask { number, ask }) => {
                 let Ok(permit) = self.answering.clone().try_acquire_owned() else { return };
                 let members = self.clone();
                 tokio::spawn(async move {
-                    let told = members.carry_out(ask).await;
-                    members.send(from, &Message::Told { number, told });
+                    let outcome = members.carry_out(ask).await;
+                    members.send(from, &Message::Response { number, outcome });
                     drop(permit);
                 });
             }
@@ -323,17 +323,17 @@ impl Members {
         }
     }
 
-    async fn carry_out(&self, ask: Ask) -> Result<Told, String> {
+    async fn carry_out(&self, ask: Ask) -> Result<Outcome, String> {
         let reach = self.reach.get().ok_or("it is starting")?;
         match ask {
             Ask::Report { about } => {
                 let status = reach.node.status().await.map_err(|problem| problem.message)?;
                 let now_ms = self.disks.now_ms();
-                Ok(Told::Report(self.disks.read(|roster| Report::of(&status, roster, now_ms, about))))
+                Ok(Outcome::Report(self.disks.read(|roster| Report::of(&status, roster, now_ms, about))))
             }
             Ask::DecideAnew { run } => {
                 reach.node.tell(Input::DecideAnew { run });
-                Ok(Told::Done)
+                Ok(Outcome::Done)
             }
             Ask::Accept { node, start } => {
                 // This comes first: the node must discard the old disk's messages before any of the new disk
@@ -343,7 +343,7 @@ impl Members {
                 let recorded = spawn_blocking(move || disks.change(|roster, _| roster.accept(node, start)));
                 recorded.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
                 tracing::warn!(%node, disk = %start.disk, "node {node} may vote with its new disk");
-                Ok(Told::Done)
+                Ok(Outcome::Done)
             }
         }
     }

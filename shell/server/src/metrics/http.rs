@@ -16,7 +16,7 @@ use prometheus_client::{
 
 /// Labels of a request. Every value is from a fixed set, so that clients cannot create series.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Answered {
+struct ResponseLabels {
     method: &'static str,
     route: String,
     status: u16,
@@ -36,7 +36,7 @@ struct Saved {
 /// Metrics of HTTP requests.
 #[derive(Debug)]
 pub(crate) struct HttpMetrics {
-    requests: Family<Answered, Counter>,
+    requests: Family<ResponseLabels, Counter>,
     seconds: Family<Routed, Histogram, fn() -> Histogram>,
     saved: Family<Saved, Counter>,
     pub(crate) connections: Gauge,
@@ -66,7 +66,9 @@ impl HttpMetrics {
         let method = method_name(method);
         let routed = Routed { method, route };
         self.seconds.get_or_create(&routed).observe(time.as_secs_f64());
-        self.requests.get_or_create(&Answered { method, route: routed.route, status: status.as_u16() }).inc();
+        self.requests
+            .get_or_create(&ResponseLabels { method, route: routed.route, status: status.as_u16() })
+            .inc();
     }
 
     /// Records calls that a batch or a pipeline saved.

@@ -67,13 +67,13 @@ impl Disks {
     }
 
     /// Whether messages may be exchanged with a peer that sent this hello.
-    pub(super) async fn judge(self: &Arc<Self>, peer: NodeId, hello: &Hello) -> Result<(), Refusal> {
+    pub(super) async fn check(self: &Arc<Self>, peer: NodeId, hello: &Hello) -> Result<(), Refusal> {
         let (disks, hello) = (self.clone(), hello.clone());
-        let judged =
+        let checked =
             spawn_blocking(move || disks.change(|roster, now_ms| roster.judge(now_ms, peer, &hello)));
-        let judged: Result<(), Mismatch> =
-            judged.await.expect("judging does not panic").map_err(Refusal::Unrecorded)?;
-        Ok(judged?)
+        let checked: Result<(), Mismatch> =
+            checked.await.expect("the check does not panic").map_err(Refusal::Unrecorded)?;
+        Ok(checked?)
     }
 
     /// Changes the roster, makes the change durable, and reports it. It blocks on the disk if something changed.

@@ -233,7 +233,7 @@ pub async fn dial(
     stream.flush().await?;
     let (hello, received) = read_hello(&mut stream).await?;
     let session = negotiate(&ours, &hello, peer)?;
-    shared.options.disks.judge(peer, &hello).await?;
+    shared.options.disks.check(peer, &hello).await?;
     Ok(Connection { stream, peer, session, hello, received })
 }
 
@@ -246,14 +246,14 @@ pub async fn accept(
     let is_member = |node| shared.options.peers.contains_key(&node);
     let peer = check_member(shared, stream.get_ref().1.peer_certificates(), is_member)?;
     let (hello, received) = read_hello(&mut stream).await?;
-    let judged = match negotiate(&shared.hello(peer), &hello, peer) {
-        Ok(session) => shared.options.disks.judge(peer, &hello).await.map(|()| session),
+    let checked = match negotiate(&shared.hello(peer), &hello, peer) {
+        Ok(session) => shared.options.disks.check(peer, &hello).await.map(|()| session),
         Err(error) => Err(error.into()),
     };
     // The response includes what is now known about the peer.
     stream.write_all(&shared.hello(peer).encode()).await?;
     stream.flush().await?;
-    match judged {
+    match checked {
         Ok(session) => Ok(Connection { stream, peer, session, hello, received }),
         Err(error) => {
             // The peer reads this node's hello and finds the same problem. It may have disconnected already.

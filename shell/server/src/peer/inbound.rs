@@ -30,7 +30,7 @@ struct State {
 }
 
 impl Inbound {
-    /// Registers a new connection as the peer's only one. An older connection is told to close.
+    /// Registers a new connection as the peer's only one. An older connection is requested to close.
     pub fn claim(&self, peer: NodeId) -> Claim {
         let (sender, close) = oneshot::channel();
         let mut state = self.state();

@@ -133,7 +133,7 @@ impl Channels {
     /// Delivers a message to this node's clients. Returns the number of deliveries.
     fn deliver(&self, Published { channel, message }: &Published) -> usize {
         let text = |text: &'static str| Reply::Bulk(Bytes::from_static(text.as_bytes()));
-        let (listeners, mut told) = (self.listeners(), 0);
+        let (listeners, mut recipients) = (self.listeners(), 0);
         let by_name = listeners.names.get(channel);
         let is_of = |(pattern, _): &(&Bytes, _)| glob::matches(pattern, channel);
         let by_pattern: Vec<_> = listeners.patterns.iter().filter(is_of).collect();
@@ -146,17 +146,17 @@ impl Channels {
         for mailbox in by_name.into_iter().flat_map(BTreeMap::values) {
             let reply = Reply::Push(vec![text("message"), name.clone(), said.clone()]);
             mailbox.push(reply, channel.len() + message.len());
-            told += 1;
+            recipients += 1;
         }
         for (pattern, clients) in by_pattern {
             for mailbox in clients.values() {
                 let by = Reply::Bulk(pattern.clone());
                 let reply = Reply::Push(vec![text("pmessage"), by, name.clone(), said.clone()]);
                 mailbox.push(reply, pattern.len() + channel.len() + message.len());
-                told += 1;
+                recipients += 1;
             }
         }
-        told
+        recipients
     }
 
     /// `PUBSUB`: the subscriptions at this node.
@@ -387,15 +387,18 @@ mod tests {
     }
 
     #[test]
-    fn each_listener_is_told_once_in_order_and_no_more_once_it_left() {
+    fn each_listener_is_notified_once_and_in_order_until_it_leaves() {
         let channels = Arc::new(Channels::default());
         let (one, other) = (listener(&channels, 1, &["a", "b"]), listener(&channels, 2, &["a", "a"]));
-        let told = |channel: &'static str, number: u8| {
+        let publish_number = |channel: &'static str, number: u8| {
             channels.publish(&channel.into(), &Bytes::from(vec![number])).unwrap()
         };
-        assert_eq!([told("a", 1), told("b", 2), told("c", 3)], [Reply::Int(2), Reply::Int(1), Reply::Int(0)]);
+        assert_eq!(
+            [publish_number("a", 1), publish_number("b", 2), publish_number("c", 3)],
+            [Reply::Int(2), Reply::Int(1), Reply::Int(0)]
+        );
         drop(other);
-        assert_eq!(told("a", 4), Reply::Int(1));
+        assert_eq!(publish_number("a", 4), Reply::Int(1));
         let last = |reply: Reply| match reply {
             Reply::Push(mut fields) => fields.pop().unwrap(),
             other => panic!("{other:?}"),
@@ -408,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn who_takes_nothing_is_cut_off_and_holds_up_nobody() {
+    fn a_stalled_listener_is_cut_off_and_blocks_no_other() {
         let channels = Arc::new(Channels::default());
         let (slow, quick) = (listener(&channels, 1, &["a"]), listener(&channels, 2, &["a"]));
         let message = Bytes::from(vec![0; VALUE_BYTES_MAX]);

@@ -144,7 +144,7 @@ impl Door {
         let key = only_key(asked)?;
         let visit = self.places().visit(keyspace, [key].into_iter());
         let (place, ticket) = (&visit.places[0].1, self.places().tickets.fetch_add(1, Ordering::Relaxed));
-        let (done, mut told) = oneshot::channel();
+        let (done, mut receiver) = oneshot::channel();
         let (own, own_seen) = (asked.to_vec(), seen.clone());
         place.waiting().push_back(Waiting {
             ticket,
@@ -164,10 +164,10 @@ impl Door {
                 return Some(failed(asked, &contended()));
             }
             // Commands that another task has taken are running, with their own time limit.
-            return Some(told.await.unwrap_or_else(|_| failed(asked, &stopped())));
+            return Some(receiver.await.unwrap_or_else(|_| failed(asked, &stopped())));
         };
         loop {
-            match told.try_recv() {
+            match receiver.try_recv() {
                 Ok(done) => return Some(done),
                 Err(oneshot::error::TryRecvError::Closed) => return Some(failed(asked, &stopped())),
                 Err(oneshot::error::TryRecvError::Empty) => {}

@@ -211,13 +211,13 @@ impl NodeHandle {
         bytes: usize,
         time_limit: Duration,
     ) -> Result<Reply, Problem> {
-        let asking = RequestContext::now().filter(|asking| asking.calls);
-        let question = asking.as_ref().and_then(|_| Question::of(&request));
+        let context = RequestContext::now().filter(|context| context.calls);
+        let question = context.as_ref().and_then(|_| Question::of(&request));
         let mut reply = self.answer(request, bytes, time_limit).await?;
-        if let (Some(asking), Some(question)) = (asking, question)
+        if let (Some(context), Some(question)) = (context, question)
             && let Some((read, row)) = question.answered(&reply.body)
         {
-            reply.receipt.hint = self.noted().read(self.clock.mono_ms(), &asking.principal, read, row);
+            reply.receipt.hint = self.noted().read(self.clock.mono_ms(), &context.principal, read, row);
         }
         Ok(reply)
     }
@@ -229,8 +229,8 @@ impl NodeHandle {
 
     /// Records calls that the current client saved.
     pub(crate) fn calls_saved(&self, calls: u64) {
-        if let Some(asking) = RequestContext::now() {
-            self.noted().saved(self.clock.mono_ms(), &asking.principal, calls);
+        if let Some(context) = RequestContext::now() {
+            self.noted().saved(self.clock.mono_ms(), &context.principal, calls);
         }
     }
 

@@ -375,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_refused_is_answered_and_the_node_never_hears_of_it() {
+    fn a_refused_request_is_answered_and_never_reaches_the_node() {
         let inbox = inbox(1);
         let ask = |client: &str, time_limit| {
             let (reply, answer) = oneshot::channel();
@@ -433,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_when_it_closes_is_still_taken() {
+    fn queued_inputs_are_still_taken_after_the_inbox_closes() {
         let inbox = inbox(1);
         inbox.push_input(Input::Tick);
         inbox.close();

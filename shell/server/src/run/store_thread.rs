@@ -126,12 +126,12 @@ fn reclaim(job: &ReclaimJob) -> Option<storage::ReclaimDone> {
 
 /// Waits for disk space: the group accepts no writes before the installation is done in any case.
 fn install(job: &InstallJob) -> storage::InstallDone {
-    let mut told = false;
+    let mut warned = false;
     loop {
         match job.run() {
             Ok(done) => return done,
             Err(StoreError::Disk(DiskError::NoSpace)) => {
-                if !std::mem::replace(&mut told, true) {
+                if !std::mem::replace(&mut warned, true) {
                     tracing::warn!(group = %job.group(), "too little disk space to install a snapshot; waiting for free space");
                 }
                 thread::sleep(NO_SPACE_PAUSE);

@@ -22,8 +22,8 @@ impl NodeHandle {
     /// A set of watches whose events arrive in one sequence.
     pub(crate) fn watch_many(&self) -> ManyWatching {
         let (sender, events) = mpsc::unbounded_channel();
-        let (sender, told, tokens) = (sender.downgrade(), VecDeque::new(), BTreeMap::new());
-        ManyWatching { node: self.clone(), sender, events, told, tokens }
+        let (sender, undelivered, tokens) = (sender.downgrade(), VecDeque::new(), BTreeMap::new());
+        ManyWatching { node: self.clone(), sender, events, undelivered, tokens }
     }
 }
 
@@ -66,7 +66,7 @@ pub(crate) struct ManyWatching {
     sender: mpsc::WeakUnboundedSender<WatchBatch>,
     events: mpsc::UnboundedReceiver<WatchBatch>,
     /// Events that were received and not taken yet.
-    told: VecDeque<(u64, WatchEvent)>,
+    undelivered: VecDeque<(u64, WatchEvent)>,
     tokens: BTreeMap<u64, Credit>,
 }
 
@@ -87,10 +87,10 @@ impl ManyWatching {
             if self.tokens.is_empty() {
                 return None;
             }
-            match self.told.pop_front() {
+            match self.undelivered.pop_front() {
                 Some((token, event)) => {
-                    if let Some(told) = self.noted(token, event) {
-                        return Some(told);
+                    if let Some(delivery) = self.noted(token, event) {
+                        return Some(delivery);
                     }
                 }
                 None => {
@@ -104,19 +104,19 @@ impl ManyWatching {
     /// Like [`ManyWatching::next`], but only returns an event that is already available.
     pub(crate) fn ready(&mut self) -> Option<(u64, WatchEvent)> {
         loop {
-            let Some((token, event)) = self.told.pop_front() else {
+            let Some((token, event)) = self.undelivered.pop_front() else {
                 let together = self.events.try_recv().ok()?;
                 self.receive(together);
                 continue;
             };
-            if let Some(told) = self.noted(token, event) {
-                return Some(told);
+            if let Some(delivery) = self.noted(token, event) {
+                return Some(delivery);
             }
         }
     }
 
     fn receive(&mut self, (token, events): WatchBatch) {
-        self.told.extend(events.into_iter().map(|event| (token, event)));
+        self.undelivered.extend(events.into_iter().map(|event| (token, event)));
     }
 
     /// A new channel. The old one ended with the last watch, so the node has none of these watches.
@@ -131,11 +131,11 @@ impl ManyWatching {
 
     /// Passes on an event, or drops it if its watch was ended here.
     fn noted(&mut self, token: u64, event: WatchEvent) -> Option<(u64, WatchEvent)> {
-        let told = match event {
+        let is_watched = match event {
             WatchEvent::Ended(_) => self.tokens.remove(&token).is_some(),
             _ => self.tokens.contains_key(&token),
         };
-        told.then_some((token, event))
+        is_watched.then_some((token, event))
     }
 
     /// Returns credit for `bytes` bytes of a watch's events.

@@ -57,7 +57,7 @@ impl FetchBudget {
     }
 }
 
-/// The job keeps its permit even if the caller is gone.
+/// The job keeps its permit even if the caller no longer waits.
 async fn limited<T: Send + 'static>(limit: &Arc<Semaphore>, job: impl FnOnce() -> T + Send + 'static) -> T {
     let permit = acquire(limit, 1).await;
     off_runtime(move || (job(), permit).0).await

@@ -137,14 +137,14 @@ async fn lines(stream: &mut BufReader<TcpStream>, count: usize) -> Vec<String> {
     let mut lines = Vec::new();
     for _ in 0..count {
         let mut line = String::new();
-        timeout(RESUME_TIMEOUT, stream.read_line(&mut line)).await.expect("it is told").unwrap();
+        timeout(RESUME_TIMEOUT, stream.read_line(&mut line)).await.expect("a message").unwrap();
         lines.push(line.trim_end().to_owned());
     }
     lines
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_published_at_one_node_reaches_who_listens_at_another_once() {
+async fn a_message_published_at_one_node_reaches_a_listener_at_another_once() {
     let directory = tempfile::tempdir().unwrap();
     let configs = configs(directory.path());
     let nodes = start_all(&configs).await;

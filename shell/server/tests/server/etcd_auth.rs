@@ -410,7 +410,7 @@ async fn every_node_knows_the_users_and_the_tokens_of_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_watch_that_may_not_be_is_refused_and_the_others_of_its_stream_go_on() {
+async fn a_forbidden_watch_is_refused_and_the_others_of_its_stream_continue() {
     let directory = tempfile::tempdir().unwrap();
     let node = start(with_door(directory.path())).await.unwrap();
     let anybody = Door::of(&node);
@@ -425,8 +425,8 @@ async fn a_watch_that_may_not_be_is_refused_and_the_others_of_its_stream_go_on()
     // This stream began before checks were switched on.
     let (early, requests) = tokio::sync::mpsc::channel(8);
     early.send(create("a")).await.unwrap();
-    let mut told = watch.watch(ReceiverStream::new(requests)).await.unwrap().into_inner();
-    assert!(!told.message().await.unwrap().unwrap().canceled);
+    let mut responses = watch.watch(ReceiverStream::new(requests)).await.unwrap().into_inner();
+    assert!(!responses.message().await.unwrap().unwrap().canceled);
 
     anybody.enable().await;
     let (root, bob) = (anybody.login("root", "rootpw").await, anybody.login("bob", "bobpw").await);
@@ -437,23 +437,23 @@ async fn a_watch_that_may_not_be_is_refused_and_the_others_of_its_stream_go_on()
         assert_eq!(response.cancel_reason, format!("rpc error: code = {reason}"));
     };
     early.send(create("a")).await.unwrap();
-    denied(told.message().await.unwrap(), "InvalidArgument desc = etcdserver: user name is empty");
+    denied(responses.message().await.unwrap(), "InvalidArgument desc = etcdserver: user name is empty");
 
     let (sender, requests) = tokio::sync::mpsc::channel(8);
     let mut request = tonic::Request::new(ReceiverStream::new(requests));
     request.metadata_mut().insert("token", bob.token.as_ref().unwrap().parse().unwrap());
-    let mut told = watch.watch(request).await.unwrap().into_inner();
+    let mut responses = watch.watch(request).await.unwrap().into_inner();
     sender.send(create("a")).await.unwrap();
-    denied(told.message().await.unwrap(), "PermissionDenied desc = etcdserver: permission denied");
+    denied(responses.message().await.unwrap(), "PermissionDenied desc = etcdserver: permission denied");
     sender.send(create("foo")).await.unwrap();
-    let created = told.message().await.unwrap().unwrap();
+    let created = responses.message().await.unwrap().unwrap();
     assert!(created.created && !created.canceled, "{created:?}");
     sender.send(create("wide")).await.unwrap();
-    denied(told.message().await.unwrap(), "PermissionDenied desc = etcdserver: permission denied");
+    denied(responses.message().await.unwrap(), "PermissionDenied desc = etcdserver: permission denied");
     root.ask("kv/put", r#"{"key":"YQ=="}"#).await.unwrap();
     root.ask("kv/put", r#"{"key":"Zm9v"}"#).await.unwrap();
-    let event = told.message().await.unwrap().unwrap();
+    let event = responses.message().await.unwrap().unwrap();
     assert_eq!(event.events[0].kv.as_ref().unwrap().key, "foo");
-    drop((early, sender, told));
+    drop((early, sender, responses));
     node.stop().await;
 }

@@ -112,8 +112,8 @@ async fn watches_leases_and_waiting_locks_outlive_the_leader() {
         KvClient::new(other.clone()).put(put).await
     })
     .await;
-    let told = watch.next().await.unwrap().unwrap();
-    assert_eq!(told.events[0].kv.as_ref().unwrap().value, "v");
+    let received = watch.next().await.unwrap().unwrap();
+    assert_eq!(received.events[0].kv.as_ref().unwrap().value, "v");
     let kept = through(|| async {
         let asked = tokio_stream::once(pb::LeaseKeepAliveRequest { id: holding });
         let mut answers = LeaseClient::new(one.clone()).lease_keep_alive(asked).await?.into_inner();
@@ -145,7 +145,7 @@ fn is_without_leader(status: &Status) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_that_wait_at_a_node_without_a_leader_are_told_so() {
+async fn clients_that_wait_at_a_node_without_a_leader_are_notified() {
     let directory = tempfile::tempdir().unwrap();
     let configs = configs(directory.path());
     let [node, second, third] = start_all(&configs).await;
@@ -172,8 +172,8 @@ async fn clients_that_wait_at_a_node_without_a_leader_are_told_so() {
     is_without_leader(&watch.next().await.unwrap().unwrap_err());
     is_without_leader(&kept.next().await.unwrap().unwrap_err());
     is_without_leader(&client.watch(with_leader(create())).await.unwrap_err());
-    let told = events.text().await.unwrap();
-    let last = told.trim_end().rsplit("\n\n").next().unwrap();
+    let received = events.text().await.unwrap();
+    let last = received.trim_end().rsplit("\n\n").next().unwrap();
     assert!(last.starts_with("event: error\n") && last.contains("\"code\":\"NO_QUORUM\""), "{last}");
     let refused = http("/v1/keyspaces/default/watch").await.unwrap();
     let code = refused.headers()["quorate-error"].to_str().unwrap();

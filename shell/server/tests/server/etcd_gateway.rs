@@ -27,7 +27,7 @@ async fn post(client: &Client, etcd: SocketAddr, path: &str, body: impl Into<req
 }
 
 /// The status, and the body as text.
-async fn told(response: Response) -> (u16, String) {
+async fn status_and_text(response: Response) -> (u16, String) {
     (response.status().as_u16(), response.text().await.unwrap())
 }
 
@@ -71,7 +71,7 @@ async fn web_pages_of_other_sites_reach_nothing() {
     let body = r#"{"key":"Zm9v","value":"YmFy"}"#;
     let put =
         Client::new().post(&url).header("origin", "http://page.example").body(body).send().await.unwrap();
-    let (status, text) = told(put).await;
+    let (status, text) = status_and_text(put).await;
     assert_eq!(status, 403);
     assert!(text.contains(r#""code":7"#) && text.contains("another site"), "{text}");
     assert_eq!(post(&Client::new(), etcd, "/v3/kv/put", body).await.status(), 200);
@@ -87,16 +87,17 @@ async fn refusals_are_written_as_grpc_gateway_writes_them() {
     let message = "etcdserver: key is not provided";
     let expected = format!(r#"{{"error":"{message}","code":3,"message":"{message}"}}"#);
     for body in ["", "{}", r#"{"key":null}"#] {
-        let refused = told(post(&client, etcd, "/v3/kv/put", body).await).await;
+        let refused = status_and_text(post(&client, etcd, "/v3/kv/put", body).await).await;
         assert_eq!(refused, (400, expected.clone()), "{body:?}");
     }
     for body in ["{", "[]", "nothing", r#"{"key":"*"}"#, r#"{"key":5}"#, r#"{"key":"Zm9v","lease":"x"}"#] {
-        let (status, text) = told(post(&client, etcd, "/v3/kv/put", body).await).await;
+        let (status, text) = status_and_text(post(&client, etcd, "/v3/kv/put", body).await).await;
         let refused: Value = serde_json::from_str(&text).unwrap();
         assert_eq!((status, &refused["code"]), (400, &json!(3)), "{body:?}: {text}");
         assert_eq!(refused["error"], refused["message"]);
     }
-    let (status, text) = told(post(&client, etcd, "/v3/watch", r#"{"create_request":"x"}"#).await).await;
+    let (status, text) =
+        status_and_text(post(&client, etcd, "/v3/watch", r#"{"create_request":"x"}"#).await).await;
     assert_eq!(status, 400, "{text}");
 
     // Sizes above the limit of a change, of any request, and of a request's body. A connection whose body was not
@@ -107,17 +108,17 @@ async fn refusals_are_written_as_grpc_gateway_writes_them() {
         (6_000_000, 429, "grpc: received message larger than max"),
     ] {
         let body = format!(r#"{{"key":"Zm9v","value":"{}"}}"#, "A".repeat(bytes));
-        let (status, text) = told(post(&Client::new(), etcd, "/v3/kv/put", body).await).await;
+        let (status, text) = status_and_text(post(&Client::new(), etcd, "/v3/kv/put", body).await).await;
         assert!(status == expected && text.contains(words), "{bytes}: {status} {text}");
     }
 
-    let unknown = told(post(&client, etcd, "/v3/nothing", "{}").await).await;
+    let unknown = status_and_text(post(&client, etcd, "/v3/nothing", "{}").await).await;
     assert_eq!(unknown, (404, "Not Found\n".to_owned()));
-    let unknown = told(client.get(format!("http://{etcd}/nothing")).send().await.unwrap()).await;
+    let unknown = status_and_text(client.get(format!("http://{etcd}/nothing")).send().await.unwrap()).await;
     assert_eq!(unknown, (404, "404 page not found\n".to_owned()));
     for (method, path) in [("GET", "/v3/kv/put"), ("PUT", "/v3/kv/put"), ("POST", "/health")] {
         let request = client.request(method.parse().unwrap(), format!("http://{etcd}{path}"));
-        let refused = told(request.send().await.unwrap()).await;
+        let refused = status_and_text(request.send().await.unwrap()).await;
         assert_eq!(refused, (405, "Method Not Allowed\n".to_owned()), "{method} {path}");
     }
     node.stop().await;
@@ -137,7 +138,7 @@ async fn metadata_come_from_headers() {
     }
     for (name, value) in [("quorate-read", "perhaps"), ("grpc-timeout", "soon")] {
         let put = client.post(format!("http://{etcd}/v3/kv/put")).header(name, value).body(body);
-        let (status, text) = told(put.send().await.unwrap()).await;
+        let (status, text) = status_and_text(put.send().await.unwrap()).await;
         assert!(status == 400 && text.contains(name), "{status} {text}");
     }
     node.stop().await;
@@ -147,7 +148,8 @@ async fn metadata_come_from_headers() {
 async fn tools_find_version_health_and_metrics() {
     let directory = tempfile::tempdir().unwrap();
     let (node, etcd) = started(directory.path()).await;
-    let get = async |path: &str| told(reqwest::get(format!("http://{etcd}{path}")).await.unwrap()).await;
+    let get =
+        async |path: &str| status_and_text(reqwest::get(format!("http://{etcd}{path}")).await.unwrap()).await;
 
     let (status, version) = get("/version").await;
     let version: Value = serde_json::from_str(&version).unwrap();
@@ -255,7 +257,8 @@ async fn answers_of_a_stream_are_lines() {
     // Two keep-alives, followed by an invalid message: the first two get their responses, and the stream ends.
     let grant = post(&client, etcd, "/v3/lease/grant", r#"{"TTL":"100","ID":"7"}"#).await;
     assert_eq!(grant.json::<Value>().await.unwrap()["TTL"], "100");
-    let kept = told(post(&client, etcd, "/v3/lease/keepalive", r#"{"ID":7}{"ID":"8"} x"#).await).await;
+    let kept =
+        status_and_text(post(&client, etcd, "/v3/lease/keepalive", r#"{"ID":7}{"ID":"8"} x"#).await).await;
     let lines: Vec<Value> = kept.1.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!((kept.0, lines.len()), (200, 2), "{lines:?}");
     assert_eq!((&lines[0]["result"]["ID"], &lines[0]["result"]["TTL"]), (&json!("7"), &json!("100")));
@@ -297,7 +300,7 @@ async fn an_answer_too_long_for_one_object_is_refused_with_what_to_do() {
     }
     let client = Client::new();
     let all = json!({"key": "bG9uZw==", "range_end": "bG9uaA=="});
-    let (status, body) = told(post(&client, etcd, "/v3/kv/range", all.to_string()).await).await;
+    let (status, body) = status_and_text(post(&client, etcd, "/v3/kv/range", all.to_string()).await).await;
     assert_eq!(status, 429, "{body}");
     assert!(body.contains("set a limit and read the range in parts"), "{body}");
     let part = json!({"key": "bG9uZw==", "range_end": "bG9uaA==", "limit": "30"});

@@ -116,7 +116,7 @@ fn unknown(message: &str) -> (Code, String) {
 }
 
 #[tokio::test]
-async fn who_waits_holds_the_lock_after_who_held_it() {
+async fn a_waiter_acquires_the_lock_after_its_holder() {
     let door = Door::open().await;
     let (first, second) = (door.lease().await, door.lease().await);
     let held = door.lock("jobs", first).await.unwrap().unwrap();
@@ -174,7 +174,7 @@ async fn a_client_that_goes_away_gives_up_its_place() {
 }
 
 #[tokio::test]
-async fn a_place_that_ends_with_its_lease_is_told() {
+async fn a_waiter_whose_lease_ends_is_notified() {
     let door = Door::open().await;
     let (first, second) = (door.lease().await, door.lease().await);
     door.lock("jobs", first).await.unwrap().unwrap();
@@ -213,18 +213,18 @@ async fn candidates_lead_one_after_the_other() {
 }
 
 #[tokio::test]
-async fn who_observes_is_told_every_leader_and_all_they_proclaim() {
+async fn an_observer_receives_every_leader_and_every_proclamation() {
     let door = Door::open().await;
     let request = election::LeaderRequest { name: "boss".into() };
     let mut observed = door.election().observe(request).await.unwrap().into_inner();
     let (first, second) = (door.lease().await, door.lease().await);
     let leader = door.campaign("boss", first, "a").await.unwrap().unwrap();
     let mut values = Vec::new();
-    let told = |answer: Option<Result<election::LeaderResponse, Status>>| {
+    let leader_value = |answer: Option<Result<election::LeaderResponse, Status>>| {
         let kv = answer.expect("it goes on").unwrap().kv.expect("a leader");
         (String::from_utf8_lossy(&kv.value).into_owned(), kv.lease)
     };
-    values.push(told(observed.next().await));
+    values.push(leader_value(observed.next().await));
     let waiting = door.campaign("boss", second, "d");
     door.until("boss/", 2).await;
     for value in ["b", "c"] {
@@ -233,7 +233,7 @@ async fn who_observes_is_told_every_leader_and_all_they_proclaim() {
     door.resign(&leader).await;
     waiting.await.unwrap().unwrap();
     for _ in 0..3 {
-        values.push(told(observed.next().await));
+        values.push(leader_value(observed.next().await));
     }
     let expected = [("a", first), ("b", first), ("c", first), ("d", second)];
     assert_eq!(values, expected.map(|(value, lease)| (value.to_owned(), lease)));

@@ -133,13 +133,13 @@ fn prefix(key: &str, end: &str) -> WatchCreateRequest {
 }
 
 /// Kind, key, value and modification revision of each event.
-fn told(events: &[Event]) -> Vec<(EventType, String, String, i64)> {
+fn summarize(events: &[Event]) -> Vec<(EventType, String, String, i64)> {
     let text = |bytes: &bytes::Bytes| String::from_utf8_lossy(bytes).into_owned();
-    let told = events.iter().map(|event| {
+    let summaries = events.iter().map(|event| {
         let kv = event.kv.as_ref().expect("an event has a key");
         (event.r#type(), text(&kv.key), text(&kv.value), kv.mod_revision)
     });
-    told.collect()
+    summaries.collect()
 }
 
 fn put(key: &str, value: &str, revision: i64) -> (EventType, String, String, i64) {
@@ -158,7 +158,7 @@ async fn one_stream_carries_many_watches() {
     answers.sort_by_key(|answer| answer.watch_id);
     assert_eq!(answers.each_ref().map(|answer| answer.watch_id), [0, 1]);
     for answer in answers {
-        assert_eq!((revision(answer.header), told(&answer.events)), (2, vec![put("a", "1", 2)]));
+        assert_eq!((revision(answer.header), summarize(&answer.events)), (2, vec![put("a", "1", 2)]));
     }
     watches.cancel(0);
     let canceled = watches.next().await;
@@ -167,11 +167,11 @@ async fn one_stream_carries_many_watches() {
     watches.cancel(99);
     door.put("a", "2").await;
     let answer = watches.next().await;
-    assert_eq!((answer.watch_id, told(&answer.events)), (1, vec![put("a", "2", 3)]));
+    assert_eq!((answer.watch_id, summarize(&answer.events)), (1, vec![put("a", "2", 3)]));
     assert_eq!(answer.events[0].prev_kv.as_ref().unwrap().value, "1");
     door.delete("a").await;
     let answer = watches.next().await;
-    assert_eq!(told(&answer.events), [(EventType::Delete, "a".to_owned(), String::new(), 4)]);
+    assert_eq!(summarize(&answer.events), [(EventType::Delete, "a".to_owned(), String::new(), 4)]);
     assert_eq!(answer.events[0].prev_kv.as_ref().unwrap().value, "2");
     drop(watches);
     door.stop().await;
@@ -200,7 +200,7 @@ async fn refused_watches_are_created_and_canceled_at_once() {
 }
 
 #[tokio::test]
-async fn history_is_told_from_where_it_is_asked_for_and_filtered() {
+async fn history_is_sent_from_the_requested_revision_and_filtered() {
     let mut door = Door::open().await;
     for value in ["1", "2", "3"] {
         door.put("a", value).await;
@@ -213,10 +213,10 @@ async fn history_is_told_from_where_it_is_asked_for_and_filtered() {
         events.extend(watches.next().await.events);
     }
     let gone = (EventType::Delete, "a".to_owned(), String::new(), 5);
-    assert_eq!(told(&events), [put("a", "2", 3), put("a", "3", 4), gone.clone()]);
+    assert_eq!(summarize(&events), [put("a", "2", 3), put("a", "3", 4), gone.clone()]);
     let filters = vec![FilterType::Noput as i32];
     watches.begin(WatchCreateRequest { start_revision: 1, filters, ..of("a") }).await;
-    assert_eq!(told(&watches.next().await.events), [gone]);
+    assert_eq!(summarize(&watches.next().await.events), [gone]);
     let filters = vec![FilterType::Nodelete as i32];
     watches.begin(WatchCreateRequest { start_revision: 5, filters, watch_id: 20, ..of("a") }).await;
     let (future, _) = watches.begin(WatchCreateRequest { start_revision: 8, ..of("b") }).await;
@@ -224,13 +224,13 @@ async fn history_is_told_from_where_it_is_asked_for_and_filtered() {
     door.put("b", "at 7").await;
     door.put("b", "at 8").await;
     let answer = watches.next().await;
-    assert_eq!((answer.watch_id, told(&answer.events)), (future, vec![put("b", "at 8", 8)]));
+    assert_eq!((answer.watch_id, summarize(&answer.events)), (future, vec![put("b", "at 8", 8)]));
     drop(watches);
     door.stop().await;
 }
 
 #[tokio::test]
-async fn what_is_compacted_cannot_be_watched() {
+async fn compacted_revisions_cannot_be_watched() {
     let mut door = Door::open().await;
     for value in ["1", "2", "3", "4"] {
         door.put("a", value).await;
@@ -244,7 +244,7 @@ async fn what_is_compacted_cannot_be_watched() {
         assert_eq!((answer.compact_revision, revision(answer.header)), (5, 0));
     }
     watches.begin(WatchCreateRequest { start_revision: 5, ..of("a") }).await;
-    assert_eq!(told(&watches.next().await.events), [put("a", "4", 5)]);
+    assert_eq!(summarize(&watches.next().await.events), [put("a", "4", 5)]);
     drop(watches);
     door.stop().await;
 }
@@ -263,7 +263,7 @@ async fn a_stream_hears_how_far_all_of_its_watches_are() {
     assert_eq!(door.put("x", "2").await, 4);
     watches.progress();
     watches.progress();
-    assert_eq!(told(&watches.next().await.events), [put("a", "1", 3)]);
+    assert_eq!(summarize(&watches.next().await.events), [put("a", "1", 3)]);
     for _ in 0..2 {
         let answer = watches.next().await;
         assert_eq!((answer.watch_id, revision(answer.header)), (-1, 4));
@@ -274,7 +274,7 @@ async fn a_stream_hears_how_far_all_of_its_watches_are() {
 }
 
 #[tokio::test]
-async fn a_quiet_watch_is_told_from_time_to_time_how_far_it_is() {
+async fn a_quiet_watch_receives_periodic_progress_notifications() {
     let mut door = Door::with(|config| config.etcd_progress_ms = 100).await;
     let mut watches = door.stream().await;
     watches.begin(of("silent")).await;
@@ -319,7 +319,7 @@ async fn a_large_revision_comes_in_parts_to_whoever_asks_for_that() {
     let (one, two) = (parts.next().await, parts.next().await);
     assert_eq!((one.fragment, two.fragment), (true, false));
     let keys: Vec<String> =
-        told(&[one.events, two.events].concat()).into_iter().map(|(_, key, ..)| key).collect();
+        summarize(&[one.events, two.events].concat()).into_iter().map(|(_, key, ..)| key).collect();
     assert_eq!(keys, (0..10).map(|number| format!("k{number}")).collect::<Vec<_>>());
     drop((whole, parts));
     door.stop().await;

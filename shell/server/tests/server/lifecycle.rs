@@ -19,7 +19,7 @@ use crate::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_acknowledged_is_there_after_a_restart() {
+async fn acknowledged_writes_survive_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let node = start(config(directory.path())).await.unwrap();
     let client = Client::new();

@@ -58,7 +58,7 @@ async fn replies_are_in_order_whatever_comes_together() {
 }
 
 #[tokio::test]
-async fn what_is_no_request_ends_the_connection() {
+async fn a_malformed_request_ends_the_connection() {
     let door = Door::open(None).await;
     let garbage = door.said(&[b"SET a 1\r\n*1\r\n!\r\nGET a\r\n"]).await;
     assert_eq!(garbage, "+OK|-ERR Protocol error: expected '$', got '!'|");
@@ -79,7 +79,7 @@ async fn a_password_is_asked_for() {
 }
 
 #[tokio::test]
-async fn who_changes_one_key_with_others_hears_of_its_own_change() {
+async fn concurrent_writers_of_one_key_each_get_their_own_result() {
     let door = std::sync::Arc::new(Door::open(None).await);
     let clients: Vec<_> = (0..32)
         .map(|client| {
@@ -103,12 +103,12 @@ async fn who_changes_one_key_with_others_hears_of_its_own_change() {
 }
 
 #[tokio::test]
-async fn what_was_told_comes_before_the_answer_that_ends_it() {
+async fn published_messages_precede_the_reply_to_unsubscribe() {
     let door = Door::open(None).await;
     let said =
         door.said(&[b"HELLO 3\r\nSUBSCRIBE a\r\nPUBLISH a x\r\nUNSUBSCRIBE a\r\nPING\r\nQUIT\r\n"]).await;
-    let told = ">3|$9|subscribe|$1|a|:1|:1|>3|$7|message|$1|a|$1|x|>3|$11|unsubscribe|$1|a|:0|+PONG|+OK|";
-    assert!(said.ends_with(told), "{said}");
+    let expected = ">3|$9|subscribe|$1|a|:1|:1|>3|$7|message|$1|a|$1|x|>3|$11|unsubscribe|$1|a|:0|+PONG|+OK|";
+    assert!(said.ends_with(expected), "{said}");
     door.node.stop().await;
 }
 
@@ -126,7 +126,7 @@ async fn a_command_that_is_too_large_is_refused_by_itself() {
 }
 
 #[tokio::test]
-async fn who_speaks_http_is_cut_off() {
+async fn a_client_that_speaks_http_is_cut_off() {
     let door = Door::open(None).await;
     let page = b"POST / HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 9\r\n\r\nSET a 1\r\n";
     assert_eq!(door.said(&[page]).await, "");
@@ -155,12 +155,12 @@ async fn one_command_names_any_number_of_keys() {
 }
 
 #[tokio::test]
-async fn what_a_transaction_publishes_comes_once_it_is_carried_out() {
+async fn messages_of_a_transaction_are_published_once_it_is_executed() {
     let door = Door::open(None).await;
     let mut listener = TcpStream::connect(door.address).await.unwrap();
     listener.write_all(b"SUBSCRIBE done\r\n").await.unwrap();
-    let mut told = vec![0; "*3\r\n$9\r\nsubscribe\r\n$4\r\ndone\r\n:1\r\n".len()];
-    listener.read_exact(&mut told).await.unwrap();
+    let mut received = vec![0; "*3\r\n$9\r\nsubscribe\r\n$4\r\ndone\r\n:1\r\n".len()];
+    listener.read_exact(&mut received).await.unwrap();
     let said = door
         .said(&[
             b"MULTI\r\nSETEX r 100 x\r\nPUBLISH done r\r\nEXEC\r\n",
@@ -171,9 +171,9 @@ async fn what_a_transaction_publishes_comes_once_it_is_carried_out() {
     let first = "+OK|+QUEUED|+QUEUED|*2|+OK|:1|";
     assert_eq!(said, format!("{first}+OK|+QUEUED|+OK|+OK|+OK|+OK|+QUEUED|*-1|:1|+OK|"));
     let message = |text: &str| format!("*3\r\n$7\r\nmessage\r\n$4\r\ndone\r\n${}\r\n{text}\r\n", text.len());
-    let mut told = vec![0; (message("r") + &message("last")).len()];
-    listener.read_exact(&mut told).await.unwrap();
-    assert_eq!(String::from_utf8(told).unwrap(), message("r") + &message("last"));
+    let mut received = vec![0; (message("r") + &message("last")).len()];
+    listener.read_exact(&mut received).await.unwrap();
+    assert_eq!(String::from_utf8(received).unwrap(), message("r") + &message("last"));
     door.node.stop().await;
 }
 

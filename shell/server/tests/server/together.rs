@@ -140,7 +140,7 @@ async fn a_feed_its_posts_and_their_authors_are_one_round_trip() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_does_not_fit_an_answer_is_in_the_next() {
+async fn results_that_do_not_fit_a_response_are_in_the_next() {
     let (_directory, node) = node().await;
     for at in 0..6 {
         let value = json!({"next": at + 1, "filling": "x".repeat(1_000_000)}).to_string();
@@ -159,7 +159,7 @@ async fn what_does_not_fit_an_answer_is_in_the_next() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_repeats_a_read_is_told_and_noted() {
+async fn a_repeated_read_gets_a_hint_and_is_recorded() {
     let (_directory, node) = node().await;
     fill(&node, [("price".to_owned(), "1.08".to_owned())].into_iter()).await;
     let key = node.url("/v1/keyspaces/default/keys/price");

@@ -142,7 +142,7 @@ async fn a_repeated_addition_adds_once_under_its_key() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn conditions_fences_and_other_kinds_are_told_apart() {
+async fn conditions_fences_and_other_kinds_are_distinguished() {
     let (_directory, node) = node().await;
     let one = || json!([{"increment": {"by": 1}}]);
     let tag = |response: &Response| response.headers()["etag"].to_str().unwrap().to_owned();

@@ -97,17 +97,17 @@ async fn a_watch_tells_every_revision_with_its_id() {
     assert_eq!((started.name.as_str(), started.id), ("started", Some(first - 1)));
     assert_eq!(started.data["from_revision"], first);
     assert_eq!(started.data["receipt"]["keyspace"], "default");
-    let told = events.next().await.unwrap();
+    let received = events.next().await.unwrap();
     let version = json!({"type": "put", "key": "a/b", "key_base64": "YS9i", "create_revision": first, "mod_revision": first,
         "version": 1, "value_base64": "MQ==", "prev_revision": 0});
-    assert_eq!(told.data, json!({"revision": first, "events": [version]}));
+    assert_eq!(received.data, json!({"revision": first, "events": [version]}));
 
     let url = node.url("/v1/keyspaces/default/txn");
     let txn = json!({"then": [{"put": {"key": "a", "value": "2"}}, {"delete": {"key": "a/b"}}, {"put": {"key": "b", "value": "3"}}]});
     Client::new().post(url).body(txn.to_string()).send().await.unwrap();
-    let told = events.changes().await;
-    assert_eq!(told.id, Some(first + 1));
-    let changes = told.data["events"].as_array().unwrap();
+    let received = events.changes().await;
+    assert_eq!(received.id, Some(first + 1));
+    let changes = received.data["events"].as_array().unwrap();
     assert_eq!(changes.len(), 2, "{changes:?}");
     assert_eq!((&changes[0]["key"], &changes[0]["type"]), (&json!("a"), &json!("put")));
     assert_eq!((&changes[1]["key"], &changes[1]["type"]), (&json!("a/b"), &json!("delete")));
@@ -117,7 +117,7 @@ async fn a_watch_tells_every_revision_with_its_id() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_goes_on_after_the_last_event_that_it_saw() {
+async fn a_client_resumes_after_the_last_event_that_it_saw() {
     let (_directory, node) = node().await;
     let first = put(&node, "a", "1").await;
     put(&node, "a", "2").await;
@@ -130,7 +130,7 @@ async fn a_client_goes_on_after_the_last_event_that_it_saw() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_compacted_is_gone_and_the_rest_is_read_as_it_was() {
+async fn compacted_revisions_are_refused_and_the_rest_is_read_as_it_was() {
     let (_directory, node) = node().await;
     let mut revisions = Vec::new();
     for value in ["1", "2", "3"] {
@@ -176,7 +176,7 @@ async fn a_stream_ends_after_the_time_that_was_asked_for_or_with_its_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_makes_no_sense_is_refused() {
+async fn invalid_requests_are_refused() {
     let (_directory, node) = node().await;
     for query in
         ["key=a&prefix=b", "key=", "from_revision=0", "from_revision=x", "shard=1", "other=1", "prev=yes"]

@@ -120,9 +120,9 @@ struct Part {
 
 /// Prepared clients, before they start.
 enum Clients {
-    Asking(Vec<Channel>),
-    Keeping(Vec<Kept>),
-    Watching(Vec<Channel>, Vec<Watcher>),
+    Requests(Vec<Channel>),
+    KeepAlives(Vec<Kept>),
+    Watchers(Vec<Channel>, Vec<Watcher>),
 }
 
 impl Part {
@@ -159,37 +159,37 @@ impl Part {
                 for channel in each {
                     kept.push(Kept::open(channel).await.map_err(failed)?);
                 }
-                Ok(Clients::Keeping(kept))
+                Ok(Clients::KeepAlives(kept))
             }
             Workload::Watch => {
                 let mut watchers = Vec::new();
                 for channel in each {
                     watchers.push(Watcher::open(channel, &self.plan, self.thread).await.map_err(failed)?);
                 }
-                Ok(Clients::Watching(channels, watchers))
+                Ok(Clients::Watchers(channels, watchers))
             }
-            _ => Ok(Clients::Asking(channels)),
+            _ => Ok(Clients::Requests(channels)),
         }
     }
 
     async fn work(self: Rc<Self>, clients: Clients, window: Window, tally: &Tallied) {
         let mut working = JoinSet::new();
         match clients {
-            Clients::Asking(channels) if self.workload == Workload::Outage => {
+            Clients::Requests(channels) if self.workload == Workload::Outage => {
                 return self.at_a_fixed_rate(&channels, window, tally).await;
             }
-            Clients::Asking(channels) => {
+            Clients::Requests(channels) => {
                 for client in 0..self.clients as usize {
                     let kv = KvClient::new(channels[client % channels.len()].clone());
                     working.spawn_local(Rc::clone(&self).closed_loop(kv, window, Rc::clone(tally)));
                 }
             }
-            Clients::Keeping(kept) => {
+            Clients::KeepAlives(kept) => {
                 for kept in kept {
                     working.spawn_local(kept.run(window, Rc::clone(tally)));
                 }
             }
-            Clients::Watching(channels, watchers) => {
+            Clients::Watchers(channels, watchers) => {
                 let (round, count) = (Round::new(), watchers.len());
                 for watcher in watchers {
                     working.spawn_local(watcher.run(Rc::clone(&round), Rc::clone(tally)));

@@ -85,13 +85,17 @@ pub struct Round {
     begun: Cell<Instant>,
     /// Number of watchers without its event.
     missing: Cell<usize>,
-    told: Notify,
+    all_notified: Notify,
 }
 
 impl Round {
     /// No put yet.
     pub fn new() -> Rc<Round> {
-        Rc::new(Round { begun: Cell::new(Instant::now()), missing: Cell::new(0), told: Notify::new() })
+        Rc::new(Round {
+            begun: Cell::new(Instant::now()),
+            missing: Cell::new(0),
+            all_notified: Notify::new(),
+        })
     }
 }
 
@@ -122,7 +126,7 @@ impl Watcher {
             tally.borrow_mut().record(round.begun.get(), result);
             round.missing.set(round.missing.get().saturating_sub(1));
             if round.missing.get() == 0 {
-                round.told.notify_one();
+                round.all_notified.notify_one();
             }
             if ended {
                 return;
@@ -148,7 +152,7 @@ pub async fn write_rounds(
             continue;
         }
         // A watcher without the event after the time limit of a request has failed.
-        if tokio::time::timeout(plan.timeout, round.told.notified()).await.is_err() {
+        if tokio::time::timeout(plan.timeout, round.all_notified.notified()).await.is_err() {
             let late =
                 Status::deadline_exceeded(format!("{} watchers received no event", round.missing.get()));
             tally.borrow_mut().record(round.begun.get(), Err(late));

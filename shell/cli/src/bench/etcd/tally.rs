@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_answered_outside_the_window_does_not_count() {
+    fn responses_outside_the_window_do_not_count() {
         let (mut late, mut early) = (Tally::new(window(0, 5_000)), Tally::new(window(60_000, 90_000)));
         assert!(!late.record(Instant::now(), Ok(())));
         assert!(!early.record(Instant::now(), Err(Status::internal("no"))));

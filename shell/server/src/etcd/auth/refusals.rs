@@ -73,9 +73,9 @@ impl Asked {
                     let Err(refused) = self.may(&framed[PREFIX_BYTES..]).await else {
                         return Some(Ok(framed));
                     };
-                    let told = self.refusals.send(denied(&refused)).await;
+                    let sent = self.refusals.send(denied(&refused)).await;
                     // The client has disconnected.
-                    told.ok()?;
+                    sent.ok()?;
                     continue;
                 }
                 Ok(None) => {}

@@ -36,7 +36,7 @@ async fn messages_end_where_their_objects_end_however_they_come() {
 }
 
 #[tokio::test]
-async fn what_is_no_message_is_refused() {
+async fn an_invalid_message_is_refused() {
     for (text, words) in [
         ("{", "unexpected EOF"),
         ("[]", "is a JSON object"),

@@ -42,7 +42,7 @@ const COMPRESSED_BYTES_MAX: usize = 1024 * 1024;
 /// Outcome of a command; `None` if it was acknowledged before it was applied.
 type Done = Option<Outcome>;
 /// The response to a unary call.
-type Answered<T> = Result<(T, Trailing), Status>;
+type CallResult<T> = Result<(T, Trailing), Status>;
 
 impl Kv {
     pub fn new(door: Door) -> Kv {
@@ -64,7 +64,7 @@ impl Kv {
         }
     }
 
-    pub async fn range(&self, call: Call, request: pb::RangeRequest) -> Answered<pb::RangeResponse> {
+    pub async fn range(&self, call: Call, request: pb::RangeRequest) -> CallResult<pb::RangeResponse> {
         let range = Range::of(&request).map_err(refused)?;
         let (Keys::One(key), None) = (range.keys(), range.revision()) else {
             // Boxed, so that the future of a read of one key stays small.
@@ -83,7 +83,7 @@ impl Kv {
         Ok((filling.finish(Some(self.door.header(&receipt)), count), Trailing::new(receipt).with_room(room)))
     }
 
-    async fn read_pages(&self, call: Call, range: Range) -> Answered<pb::RangeResponse> {
+    async fn read_pages(&self, call: Call, range: Range) -> CallResult<pb::RangeResponse> {
         let mut reading = Reading::begin(&self.door, call, range.clone()).await?;
         let in_key_order = range.is_in_key_order();
         let mut room = self.rooms.open();
@@ -104,7 +104,7 @@ impl Kv {
         Ok((filling.finish(Some(self.door.header(&receipt)), count), Trailing::new(receipt).with_room(room)))
     }
 
-    pub async fn put(&self, call: Call, put: pb::PutRequest) -> Answered<pb::PutResponse> {
+    pub async fn put(&self, call: Call, put: pb::PutRequest) -> CallResult<pb::PutResponse> {
         let command = change::put(&put).map_err(refused)?;
         let (done, receipt) = self.change(&call, call.command(command), put.encoded_len()).await?;
         let header = Some(self.door.header(&receipt));
@@ -119,7 +119,7 @@ impl Kv {
         &self,
         call: Call,
         delete: pb::DeleteRangeRequest,
-    ) -> Answered<pb::DeleteRangeResponse> {
+    ) -> CallResult<pb::DeleteRangeResponse> {
         let command = change::delete(&delete).map_err(refused)?;
         let (done, receipt) = self.change(&call, call.command(command), delete.encoded_len()).await?;
         let header = Some(self.door.header(&receipt));
@@ -130,7 +130,7 @@ impl Kv {
         Ok((response.ok_or_else(mismatch)?, Trailing::new(receipt)))
     }
 
-    pub async fn txn(&self, call: Call, message: pb::TxnRequest) -> Answered<pb::TxnResponse> {
+    pub async fn txn(&self, call: Call, message: pb::TxnRequest) -> CallResult<pb::TxnResponse> {
         let txn = txn::txn(&message).map_err(refused)?;
         let call = if txn::is_serializable(&message) { call.serializable() } else { call };
         let (done, receipt) = self.change(&call, call.txn(txn), message.encoded_len()).await?;

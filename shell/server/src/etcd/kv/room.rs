@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_does_not_fit_is_refused_until_others_are_sent() {
+    fn a_response_that_does_not_fit_is_refused_until_others_are_sent() {
         let rooms = Rooms::new();
         let (mut first, mut second) = (rooms.open(), rooms.open());
         first.fit(1, ANSWERS_BYTES_MAX / COPIES / 2).unwrap();

@@ -78,7 +78,7 @@ pub(super) struct OfWatch {
     /// Whether the watch has regular progress notifications.
     pub wanted: bool,
     /// Whether the watch had an event since the last notification was due.
-    pub told: bool,
+    pub had_event: bool,
     /// Origins of the unanswered requests, in order; at most one of each kind.
     asked: VecDeque<Who>,
 }
@@ -99,8 +99,8 @@ impl OfWatch {
 
     /// A regular notification is due. Returns whether the node must be asked.
     pub fn turn(&mut self) -> bool {
-        let told = std::mem::take(&mut self.told);
-        self.wanted && !told && self.ask(Who::Clock)
+        let had_event = std::mem::take(&mut self.had_event);
+        self.wanted && !had_event && self.ask(Who::Clock)
     }
 
     /// The node has reported progress. Returns the origin of the answered request.
@@ -132,9 +132,9 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_that_was_told_something_need_not_hear_that_it_is_so_far() {
+    fn a_watch_that_had_an_event_skips_the_progress_notification() {
         let mut watch = OfWatch::of(true);
-        watch.told = true;
+        watch.had_event = true;
         assert!(!watch.turn());
         assert!(watch.turn());
         assert!(!watch.turn(), "it has not been answered");

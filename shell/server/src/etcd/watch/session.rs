@@ -277,7 +277,7 @@ impl Session {
         if events.is_empty() {
             return;
         }
-        watch.progress.told = true;
+        watch.progress.had_event = true;
         let telling = watch.telling;
         let answer = WatchResponse { events, ..self.at(id, last) };
         match telling.fragment {

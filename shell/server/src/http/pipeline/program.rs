@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_is_a_document_that_goes_on() {
+    fn the_remainder_is_a_document_that_resumes_the_program() {
         let list = json!({"get": ["a"], "follow": [{"times": 3}, {"pointer": "/x"}]});
         let program = next(&list, &["b"]);
         let rest = program.rest().unwrap();
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn invalid_requests_are_refused() {
         let many = json!({"get": (0..=KEYS_MAX).map(|key| key.to_string()).collect::<Vec<_>>()});
         for document in [
             json!([]),

@@ -35,7 +35,7 @@ pub(in crate::http) const RECORDS_MAX: u64 = 10_000;
 pub(in crate::http) const WAIT_MS_MAX: u64 = 60_000;
 /// Size at which a page ends, in decoded bytes.
 const PAGE_BYTES: usize = 1024 * 1024;
-/// The pages of server-sent events. A fetch whose client has gone stays in the node for this wait.
+/// The pages of server-sent events. A fetch whose client has disconnected stays in the node for this wait.
 const EVENTS: Wanted = Wanted { records: RECORDS_MAX as usize, bytes: PAGE_BYTES, wait_ms: 10_000 };
 
 #[derive(Clone, Copy, PartialEq)]

@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_operation_is_refused() {
+    fn an_invalid_operation_is_refused() {
         for operation in [
             r#"{"increment": {}}"#,
             r#"{"increment": {"by": 0.5}}"#,

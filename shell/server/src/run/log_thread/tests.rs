@@ -122,7 +122,7 @@ fn batches_are_reported_in_order_and_survive_a_crash_from_then_on() {
 }
 
 #[test]
-fn a_full_disk_keeps_batches_in_order_and_goes_on_when_there_is_space() {
+fn a_full_disk_keeps_batches_in_order_and_resumes_when_there_is_space() {
     let files = MemFiles::new();
     let fixture = fixture(files.clone());
     fixture.write(batch(1, 100));
@@ -135,8 +135,8 @@ fn a_full_disk_keeps_batches_in_order_and_goes_on_when_there_is_space() {
     fixture.until(|input| matches!(input, Input::Space { log_is_full: true, .. }));
     files.set_capacity(None);
     let reports = fixture.until_written(200);
-    let told = reports.iter().any(|input| matches!(input, Input::Space { log_is_full: false, .. }));
-    if !told {
+    let reported = reports.iter().any(|input| matches!(input, Input::Space { log_is_full: false, .. }));
+    if !reported {
         fixture.until(|input| matches!(input, Input::Space { log_is_full: false, .. }));
     }
     let files = fixture.stop();
@@ -159,7 +159,7 @@ fn free_space_is_reported_while_votes_are_written() {
 }
 
 #[test]
-fn what_is_no_longer_needed_is_freed() {
+fn obsolete_log_files_are_freed() {
     let fixture = fixture(MemFiles::new());
     for index in 1..=200 {
         fixture.write(batch(index, 3_000));

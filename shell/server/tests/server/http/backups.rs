@@ -54,7 +54,7 @@ async fn a_shard_is_sent_whole_and_comes_back_into_an_empty_keyspace_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_no_section_is_refused() {
+async fn an_invalid_backup_or_restore_request_is_refused() {
     let (_directory, node) = node().await;
     problem(get(&node, "/v1/keyspaces/other/backup", &[]).await, 404, "KEYSPACE_NOT_FOUND").await;
     problem(get(&node, &format!("{BACKUP}?shard=1"), &[]).await, 400, "INVALID_ARGUMENT").await;

@@ -409,7 +409,7 @@ async fn a_node_tells_of_itself() {
 /// The disk counts as short, since the required free space exceeds any disk's. Deletes still succeed, and the state
 /// file can be shortened.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_short_disk_is_told_of_and_takes_deletes() {
+async fn a_nearly_full_disk_is_reported_and_accepts_deletes() {
     let directory = tempfile::tempdir().unwrap();
     let mut config = config(directory.path());
     config.limits.disk_free_bytes_min = Some(1 << 60);
@@ -468,7 +468,7 @@ async fn reads_say_how_new_they_must_be_and_what_was_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_asked_for_and_not_understood_is_refused() {
+async fn invalid_options_are_refused() {
     let (_directory, node) = node().await;
     put(&node, "k", "v", &[]).await;
     for asked in ["read=stale", "read=bounded(0s)", "read=bounded(2h)", "read=", "ack=all", "b"] {

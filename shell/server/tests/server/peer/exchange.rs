@@ -95,7 +95,7 @@ async fn a_peer_that_restarts_is_found_again_without_stale_messages() {
 }
 
 #[tokio::test]
-async fn a_peer_that_is_told_to_go_comes_back() {
+async fn a_disconnected_peer_reconnects() {
     let certificates = Certificates::new();
     let [mut zero, one] = Node::pair(&certificates).await;
     one.transport.handle().disconnect(NodeId(0), "a vote for term 0");

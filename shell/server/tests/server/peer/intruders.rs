@@ -148,7 +148,7 @@ async fn another_cluster_than_its_certificate_says() {
 }
 
 #[tokio::test]
-async fn a_version_too_new_is_told_ours() {
+async fn a_peer_with_too_new_a_version_is_sent_ours() {
     let mut scene = Scene::new().await;
     let mut raw = scene.connect_as_two().await;
     raw.write(&Hello { protocol_min: 98, protocol_max: 99, ..hello(2) }.encode()).await.unwrap();
