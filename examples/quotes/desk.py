@@ -39,22 +39,22 @@ def quote(desk: Keyspace, pair: str) -> Quote:
     The store lets the quote expire, by its own clock: customers' clocks, and this machine's, have no say.
     """
     price = desk.get(f"price/{pair}", read="strong")
-    told = Quote(str(uuid.uuid4()), pair, price.text, price.mod_revision)
+    offer = Quote(str(uuid.uuid4()), pair, price.text, price.mod_revision)
     lease = desk.lease(QUOTE_S, keep_alive=False)
     lease.grant()
-    desk.put(f"quote/{told.id}", told.price, lease=lease)
-    return told
+    desk.put(f"quote/{offer.id}", offer.price, lease=lease)
+    return offer
 
 
-def accept(desk: Keyspace, told: Quote, *, recheck: bool = True) -> bool:
+def accept(desk: Keyspace, offer: Quote, *, recheck: bool = True) -> bool:
     """Orders at the quoted price, if the quote still lives and the price is still that version.
 
     Between the check and the order there is no time in which either could change.
     """
-    checks = [txn.exists(f"quote/{told.id}"), txn.unchanged(f"price/{told.pair}", told.version)]
+    checks = [txn.exists(f"quote/{offer.id}"), txn.unchanged(f"price/{offer.pair}", offer.version)]
     done = desk.transact(
         when=checks if recheck else [],
-        then=[txn.put(f"order/{told.id}", told.price), txn.delete(f"quote/{told.id}")],
+        then=[txn.put(f"order/{offer.id}", offer.price), txn.delete(f"quote/{offer.id}")],
     )
     return done.succeeded
 

@@ -37,12 +37,12 @@ class Market:
             self.committed = publish(self.desk, self.pair, f"{self.dice.uniform(1, 1.2):.4f}")
             return
         newest = self.committed
-        told = quote(self.desk, self.pair)
-        if told.version < newest:
-            self.stale.append(f"quoted revision {told.version} after {newest} was committed")
+        offer = quote(self.desk, self.pair)
+        if offer.version < newest:
+            self.stale.append(f"quoted revision {offer.version} after {newest} was committed")
         time.sleep(QUOTE_S * 2 if self.dice.random() < 0.05 else self.dice.uniform(0, 0.2))
-        if accept(self.desk, told, recheck=self.recheck):
-            self.accepted.append(told)
+        if accept(self.desk, offer, recheck=self.recheck):
+            self.accepted.append(offer)
         else:
             self.refused += 1
 
@@ -50,13 +50,13 @@ class Market:
 def findings(market: Market) -> list[str]:
     """Returns the violations of the invariant."""
     wrong = list(market.stale)
-    for told in market.accepted:
-        order = market.desk.get(f"order/{told.id}")
+    for offer in market.accepted:
+        order = market.desk.get(f"order/{offer.id}")
         before = order.create_revision - 1
-        price = market.desk.get(f"price/{told.pair}", revision=before)
-        if price.mod_revision != told.version or order.text != price.text:
+        price = market.desk.get(f"price/{offer.pair}", revision=before)
+        if price.mod_revision != offer.version or order.text != price.text:
             wrong.append(f"ordered at {order.text} when the price was {price.text}")
-        if not market.desk.get(f"quote/{told.id}", revision=before).exists:
+        if not market.desk.get(f"quote/{offer.id}", revision=before).exists:
             wrong.append(f"ordered at {order.text} by a quote that had expired")
     return wrong
 

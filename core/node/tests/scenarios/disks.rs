@@ -106,7 +106,7 @@ impl Machines {
         };
         let machine = &mut self.all[who];
         let roster = machine.roster.as_mut().unwrap();
-        let result = roster.judge(now_ms, NodeId(from as u64), &hello);
+        let result = roster.check_peer(now_ms, NodeId(from as u64), &hello);
         machine.disk.as_mut().unwrap().1 = roster.records().clone();
         result
     }

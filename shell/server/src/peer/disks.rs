@@ -70,7 +70,7 @@ impl Disks {
     pub(super) async fn check(self: &Arc<Self>, peer: NodeId, hello: &Hello) -> Result<(), Refusal> {
         let (disks, hello) = (self.clone(), hello.clone());
         let checked =
-            spawn_blocking(move || disks.change(|roster, now_ms| roster.judge(now_ms, peer, &hello)));
+            spawn_blocking(move || disks.change(|roster, now_ms| roster.check_peer(now_ms, peer, &hello)));
         let checked: Result<(), Mismatch> =
             checked.await.expect("the check does not panic").map_err(Refusal::Unrecorded)?;
         Ok(checked?)

@@ -62,7 +62,7 @@ impl Host {
     fn hears(&mut self, now_us: u64, from: NodeId, hello: &Hello) -> bool {
         let Some(roster) = &mut self.roster else { return false };
         let before = roster.standing();
-        let accepted = roster.judge(now_us / MS, from, hello).is_ok();
+        let accepted = roster.check_peer(now_us / MS, from, hello).is_ok();
         self.heed(now_us, before);
         accepted
     }

@@ -134,7 +134,7 @@ impl Roster {
     ///
     /// # Errors
     /// Why no message may be exchanged with it.
-    pub fn judge(&mut self, now_ms: u64, peer: NodeId, hello: &Hello) -> Result<(), Mismatch> {
+    pub fn check_peer(&mut self, now_ms: u64, peer: NodeId, hello: &Hello) -> Result<(), Mismatch> {
         let said = hello.introduction.as_ref();
         let result = self.compare(peer, said);
         match &result {
