@@ -3,7 +3,7 @@
 //!
 //! Guarantee G-PLAN: predictions match what happens. [`Plan`] is a function of the nodes, a keyspace's contract and
 //! the faults; the simulator sets the same faults up around real nodes, requests every operation at every node, and
-//! compares the results (`verify/sim/tests/plan.rs`). `Contract::explain` uses the same numbers.
+//! compares the results (`verify/sim/tests/worlds/plan.rs`). `Contract::explain` uses the same numbers.
 //!
 //! A plan assumes that all replicas had caught up when the faults began, and that nothing else fails. It describes
 //! operations requested after the faults began; `wait_ms` and `within_ms` say how much longer they take at first.

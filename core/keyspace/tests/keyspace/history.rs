@@ -1,18 +1,17 @@
 //! Compares the history with a model that keeps every earlier state.
 
-mod memory;
-
 use std::collections::BTreeMap;
 
 use keyspace::history::{Events, NotReadable, Version, Wanted, at, count_records, events, floor};
 use keyspace::{
     Command, Expect, KeyRange, Keys, LogCommand, Outcome, Query, QueryAnswer, Terms, Txn, TxnOp, apply, entry,
 };
-use memory::MemoryRows;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use storage::{ReadRows, Row};
 use types::{GroupId, LogPosition, limits::RESERVED_KEY_PREFIX};
+
+use crate::memory::MemoryRows;
 
 const GROUP: GroupId = GroupId(7);
 

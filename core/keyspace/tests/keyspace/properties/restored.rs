@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use storage::ReadRows;
 use types::{GroupId, LeaseId, LogPosition};
 
-use super::memory::MemoryRows;
+use crate::memory::MemoryRows;
 
 const FROM: GroupId = GroupId(7);
 const TO: GroupId = GroupId(9);

@@ -2,7 +2,7 @@
 
 use keyspace::{Command, Expect, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, LockWait, Query};
 
-use crate::{bytes, show};
+use super::{bytes, show};
 
 /// The request in a line of a script.
 pub enum Asked {

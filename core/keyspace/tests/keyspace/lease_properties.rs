@@ -1,7 +1,5 @@
 //! Properties of leases, locks and fences: their encodings, and the invariants under any sequence of commands.
 
-mod memory;
-
 use std::collections::BTreeMap;
 
 use keyspace::{
@@ -13,10 +11,11 @@ use keyspace::{
     },
     entry::{decode_entry, encode_entry},
 };
-use memory::MemoryRows;
 use proptest::{collection::vec, option, prelude::*};
 use storage::ReadRows;
 use types::{GroupId, LeaseId, LogPosition, limits::RESERVED_KEY_PREFIX};
+
+use crate::memory::MemoryRows;
 
 const GROUP: GroupId = GroupId(7);
 

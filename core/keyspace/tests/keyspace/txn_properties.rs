@@ -1,8 +1,6 @@
 //! Properties of transactions: compares them with a plain model, and checks their encoding. A failure prints its
 //! seed and a shrunk case.
 
-mod memory;
-
 use std::collections::BTreeMap;
 
 use keyspace::{
@@ -10,11 +8,12 @@ use keyspace::{
     PutValue, Query, QueryAnswer, Relation, Target, Txn, TxnOp, TxnOutcome, TxnRefusal, TxnResult, answer,
     apply, codec, history::NotReadable,
 };
-use memory::MemoryRows;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use storage::{ReadRows, Row};
 use types::{GroupId, LeaseId, LogPosition, limits::RESERVED_KEY_PREFIX};
+
+use crate::memory::MemoryRows;
 
 const GROUP: GroupId = GroupId(7);
 /// Number of existing leases, counted from 1.

@@ -1,18 +1,17 @@
 //! Compares commands with idempotency keys to a model that remembers every key. A failure prints its seed and a
 //! shrunk case.
 
-mod memory;
-
 use std::collections::BTreeMap;
 
 use keyspace::{
     Command, Effect, Expect, IdempotencyKey, LogCommand, Once, Outcome, Terms, apply, codec, entry,
 };
-use memory::MemoryRows;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use storage::ReadRows;
 use types::{GroupId, LogPosition};
+
+use crate::memory::MemoryRows;
 
 const GROUP: GroupId = GroupId(3);
 

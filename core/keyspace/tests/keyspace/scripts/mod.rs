@@ -4,7 +4,6 @@
 //! Keys and values may have `\xNN` escapes; `""` is empty; `@N` is a text of N bytes.
 
 mod leases;
-mod memory;
 mod transactions;
 mod typed;
 
@@ -15,10 +14,11 @@ use keyspace::{
     Command, Effect, Expect, Fence, IdempotencyKey, KeyRange, Once, Outcome, Query, QueryAnswer, Terms,
     answer, apply, entry,
 };
-use memory::MemoryRows;
 use storage::{ReadRows, Row};
 use transactions::{show_txn, txn};
 use types::{GroupId, LogPosition, contract::Values};
+
+use crate::memory::MemoryRows;
 
 const GROUP: GroupId = GroupId(2);
 

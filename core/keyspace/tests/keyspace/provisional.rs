@@ -1,15 +1,12 @@
 //! Stored entries about provisional writes: their bytes and effects stay as they are, and outcomes are kept as long as
 //! documented. The rules of reconciliation have their scripts in the crate `node`.
 
-mod memory;
-
 use keyspace::{
     Command, Effect, Expect, IdempotencyKey, Once, Terms, apply,
     codec::{decode_outcome, encode_outcome},
     entry::{decode_entry, encode_entry},
     provisional::{Base, Draw, Holder, OUTCOMES_MAX, ProvisionalCommand, ProvisionalId, Records, Write},
 };
-use memory::MemoryRows;
 use storage::ReadRows;
 use types::{
     GroupId, Hlc, LogPosition, NodeId,
@@ -18,6 +15,8 @@ use types::{
 };
 use values::{Answer, Operation};
 use xxhash_rust::xxh3::xxh3_64;
+
+use crate::memory::MemoryRows;
 
 const GROUP: GroupId = GroupId(64);
 

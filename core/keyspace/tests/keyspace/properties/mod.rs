@@ -1,17 +1,17 @@
 //! Properties over arbitrary commands and bytes. A failure prints its seed and a shrunk case.
 
-mod memory;
 mod restored;
 
 use keyspace::{
     Command, Effect, Expect, Item, KeyRange, Outcome, Query, QueryAnswer, answer, apply, codec, prefix_range,
 };
-use memory::MemoryRows;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use storage::{ReadRows, Row};
 use types::{GroupId, LeaseId, LogPosition};
 use values::{Answer, Kind, Operation, Part, Refusal, Score};
+
+use crate::memory::MemoryRows;
 
 const GROUP: GroupId = GroupId(7);
 

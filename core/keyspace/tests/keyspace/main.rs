@@ -1,0 +1,11 @@
+//! Tests of the state machine. They share one binary, so that they build once and run side by side.
+
+mod history;
+mod lease_properties;
+mod memory;
+mod once;
+mod properties;
+mod provisional;
+mod scripts;
+mod streams;
+mod txn_properties;
