@@ -81,10 +81,10 @@ fn row(what: &str, store: &mut Store, work: impl FnOnce(&mut Store)) {
     // The allocator tidies up memory freed by the last checkpoint at the next large request. This request makes
     // that happen before the measured work.
     drop(std::hint::black_box(vec![1_u8; 100_000]));
-    let (before, began) = (store.overlay_bytes(), computing_ns());
+    let (before, began) = (store.memtable_bytes(), computing_ns());
     work(store);
     let ms = (computing_ns() - began) as f64 / 1e6;
-    println!("| {what} | {ms:.1} | {} |", (store.overlay_bytes() - before) >> 20);
+    println!("| {what} | {ms:.1} | {} |", (store.memtable_bytes() - before) >> 20);
 }
 
 /// Returns the processor time of this thread in nanoseconds.

@@ -158,7 +158,7 @@ impl Host<'_> {
 
     /// Whether memory has no room for more changes before a checkpoint ends.
     pub fn is_memory_full(&self) -> bool {
-        self.store.overlay_bytes() >= 2 * self.config.limits.overlay_bytes
+        self.store.memtable_bytes() >= 2 * self.config.limits.overlay_bytes
     }
 
     /// Whether the node runs with this bug.

@@ -19,7 +19,8 @@ class Follow:
     """A step of a pipeline: it reads the keys that are named in the values of the previous step.
 
     `pointer` leads to the names in a JSON value (`/posts/*`: every element of `posts`). Without it the whole value is
-    the name. The key is the name between `prefix` and `suffix`. The step is repeated `times`, or until no key is new.
+    the name. The key is the name between `prefix` and `suffix`. The step is repeated `times`. If a repetition names no
+    new key, the pipeline ends.
     """
 
     pointer: str = ""

@@ -1,4 +1,6 @@
 //! Commands on hashes. A hash is one value; its fields are ordered by name.
+//!
+//! Each command also has a row in the table of `command.rs`.
 
 use std::collections::BTreeMap;
 

@@ -65,7 +65,7 @@ impl Disk {
             if now.mono_ms < since_ms + HISTORY_WAIT_MS && self.has_compacted_history(raft_groups())? {
                 return Ok(false);
             }
-            must_checkpoint = self.store.overlay_bytes() > 0 || self.store.checkpoint_running();
+            must_checkpoint = self.store.memtable_bytes() > 0 || self.store.checkpoint_running();
             self.shrinking.asked = Some(if must_checkpoint { Asked::Checkpointing } else { Asked::Now });
         }
         let asked = self.shrinking.asked == Some(Asked::Now);

@@ -234,7 +234,7 @@ impl Disk {
     pub(super) fn checkpoint_grows_too_long(&self) -> bool {
         let Some(free_bytes) = self.space.free_bytes else { return false };
         let (always, all) = (self.store.checkpoint_bytes_least(), self.store.checkpoint_bytes_required());
-        self.store.overlay_bytes() > 0 && (all - always) >= free_bytes.saturating_sub(always) / 4
+        self.store.memtable_bytes() > 0 && (all - always) >= free_bytes.saturating_sub(always) / 4
     }
 
     /// Free space that a copy of the state file leaves, in bytes. Deletes continue meanwhile, and so do puts, unless

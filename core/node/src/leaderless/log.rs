@@ -3,7 +3,7 @@
 //! Records of a replica are entries of its group in the write-ahead log that all groups share. They take effect once
 //! they are on disk ([`Replicas::written`]), as entries of a Raft group do once they are committed, and are in the same
 //! checkpoints. After a crash the log is applied from the checkpoint on. How long a client waits for the disk is
-//! decided in the crate `leaderless` (`replica/answering.rs`).
+//! decided in the crate `leaderless` (`replica.rs`, and `replica/answering.rs` for several copies).
 
 use std::collections::BTreeMap;
 

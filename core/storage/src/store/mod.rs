@@ -1,15 +1,15 @@
 //! The state store: every group's rows, as of the last applied entry.
 //!
-//! It has three layers, newest first: the **active memtable** (memtable) takes writes, the **frozen memtable**
-//! (immutable memtable) is being written to disk, and the database holds the last durable checkpoint. A crash loses
-//! only the memtables. The write-ahead log has their entries, which are applied again.
+//! It has three layers, newest first: the **active memtable** takes writes, the **frozen memtable** is being written
+//! to disk, and the database holds the last durable checkpoint. A crash loses only the memtables.
+//! The write-ahead log has their entries, which are applied again.
 //!
 //! Guarantees: a checkpoint or install is durable as a whole or not at all, rows and group states together. Every
 //! row and value read from disk was verified by checksum. Equal calls give equal bytes. The groups on disk need not
 //! be equally new after a crash: all are from the same checkpoint, but groups apply their entries independently.
 //!
 //! The owner's duties: run jobs one at a time, in the order in which they were begun, and return their results in
-//! that order; begin a checkpoint when [`Store::overlay_bytes`] passes its limit; drop [`SnapshotReader`]s in
+//! that order; begin a checkpoint when [`Store::memtable_bytes`] passes its limit; drop [`SnapshotReader`]s in
 //! bounded time. See `docs/internals/state-format.md`.
 
 mod access;
@@ -161,7 +161,7 @@ impl Store {
     }
 
     /// Returns the approximate memory of the active memtable, in bytes.
-    pub fn overlay_bytes(&self) -> u64 {
+    pub fn memtable_bytes(&self) -> u64 {
         self.active.bytes()
     }
 

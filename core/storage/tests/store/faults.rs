@@ -85,7 +85,7 @@ fn a_full_disk_delays_a_checkpoint_and_loses_nothing() {
     }
     files.set_capacity(None);
     checkpoint(&mut store).unwrap();
-    assert_eq!(store.overlay_bytes(), 0);
+    assert_eq!(store.memtable_bytes(), 0);
     drop(store);
     files.crash(&mut || 0);
     assert_eq!(read(&open(&files).unwrap(), GROUP).unwrap(), model);

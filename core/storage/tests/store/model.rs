@@ -190,7 +190,7 @@ impl World {
         self.store = open_with(&self.files, Format::First).unwrap();
         self.viewed = self.durable.clone();
         self.current = self.durable.clone();
-        assert_eq!(self.store.overlay_bytes(), 0);
+        assert_eq!(self.store.memtable_bytes(), 0);
     }
 
     fn step(&mut self, op: Op) {
@@ -318,7 +318,7 @@ fn a_value_that_moves_to_the_history_is_not_written_again() {
     for key in &keys {
         change(&mut store, &mut model, GROUP, key, None, true);
     }
-    assert!(store.overlay_bytes() < 20_000, "{} bytes in memory", store.overlay_bytes());
+    assert!(store.memtable_bytes() < 20_000, "{} bytes in memory", store.memtable_bytes());
     checkpoint(&mut store).unwrap();
     assert_eq!(read(&store, GROUP).unwrap(), model);
     assert_eq!(store.scrub(GROUP).unwrap(), model.state.state_hash);

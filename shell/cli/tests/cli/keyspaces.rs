@@ -16,6 +16,7 @@ async fn commands_respect_the_kind_of_keyspace() {
     scores_keep_their_last_digit(&cluster).await;
     a_pipeline_merges_copies(&cluster).await;
     assert!(cluster.run(0, "value expire --keyspace loose none 1000").await.contains("no expiry was set"));
+    assert!(cluster.run(0, "value persist --keyspace loose k").await.contains("had no expiry"));
     a_benchmark_deletes_keys_that_cannot_be_listed(&cluster).await;
     a_missing_keyspace_is_reported(&cluster).await;
     an_invalid_file_is_not_applied_in_part(&cluster).await;

@@ -101,7 +101,7 @@ fn pipeline() -> Value {
     let mut pipeline = optional(object(&[("get", keys)]), &[("follow", list(follow))]);
     pipeline["description"] = json!(
         "`pointer` is a path into a JSON value (RFC 6901; `*` matches every element or field). Without it, the value itself \
-         is the name. A step is repeated `times`, or until it names no new key."
+         is the name. A step is repeated `times`. If a repetition names no new key, the pipeline ends."
     );
     pipeline
 }

@@ -50,7 +50,7 @@ pub(super) struct Program {
     /// Keys to read next, without duplicates.
     pub(super) keys: Vec<Vec<u8>>,
     follow: Vec<Follow>,
-    /// Keys that were already read under the first rule of `follow`, so that cycles end.
+    /// Keys that the first rule of `follow` has named. If the rule repeats, also its first keys, so that cycles end.
     seen: BTreeSet<Vec<u8>>,
 }
 
