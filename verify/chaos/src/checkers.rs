@@ -1,7 +1,7 @@
 //! Selection of checkers: all, or only those that a scenario names under `[checkers]`.
 //!
-//! Guarantee: an unknown name is an error before anything starts. Checkers that do not run are reported as skipped,
-//! so a run with few checkers never looks like a run with all of them.
+//! Guarantee: an unknown name is an error before anything starts. Checkers that do not run are reported as skipped, so
+//! a run with few checkers never looks like a run with all of them.
 
 use std::collections::BTreeSet;
 

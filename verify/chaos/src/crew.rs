@@ -60,7 +60,7 @@ pub struct Crew {
     stop: watch::Sender<bool>,
     histories: BTreeMap<&'static str, History>,
     working: JoinSet<()>,
-    /// Number of the present set of lists.
+    /// Number of the set of lists that the clients use now.
     generation: Arc<AtomicU64>,
 }
 

@@ -16,7 +16,7 @@ use crate::{checkers::Checkers, record::Recorder};
 pub enum Word {
     /// All results are explained.
     Valid,
-    /// The check could not decide, which counts as no pass.
+    /// The check could not decide, which does not count as a pass.
     Unknown,
     /// A result cannot be explained.
     Invalid,
@@ -46,9 +46,9 @@ pub struct Verdict {
     pub checker: String,
     /// Name of the history; empty for checks of the nodes.
     pub of: String,
-    /// The question that the check responses, in a line.
+    /// The question that the check answers, in a line.
     pub asks: String,
-    /// The verdict.
+    /// Outcome of the check.
     pub word: Word,
     /// The reason; empty if the verdict is valid.
     pub words: String,

@@ -222,7 +222,7 @@ pub enum CheckResult {
     Valid,
     /// The history has no explanation.
     Invalid(Counterexample),
-    /// The checker could not decide. This counts as no pass and no failure.
+    /// The checker could not decide. This is neither a pass nor a failure.
     Unknown {
         /// The reason.
         reason: String,

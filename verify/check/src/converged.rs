@@ -28,7 +28,7 @@ pub enum ConvergedVerdict {
     Valid,
     /// The replicas differ, or the operations do not explain their values.
     Invalid(Divergence),
-    /// Some final reads are missing or came too early. This counts as no pass and no failure.
+    /// Some final reads are missing or came too early. This is neither a pass nor a failure.
     Unknown {
         /// A text that names what is missing.
         reason: String,

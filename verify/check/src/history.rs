@@ -296,7 +296,7 @@ impl History {
         &self.ops
     }
 
-    /// Returns the operations for changes that remove information from their outcomes.
+    /// Returns the operations mutably, for callers that remove information from their outcomes.
     pub(crate) fn ops_mut(&mut self) -> &mut [Op] {
         &mut self.ops
     }

@@ -23,7 +23,7 @@ pub const TEXT_BYTES_MAX: usize = 1024 * 1024 * 1024;
 /// Largest number of events in a history. An answered operation has two.
 pub const EVENTS_MAX: usize = 2_000_000;
 
-/// Reason why a text is no history.
+/// Reason why a text is not a valid history.
 #[derive(Debug, thiserror::Error)]
 pub enum ParseError {
     /// The text could not be read.
@@ -52,7 +52,7 @@ pub enum ParseError {
         /// Number of the line, from 1.
         line: usize,
     },
-    /// The line is no event.
+    /// The line is not a valid event.
     #[error("line {line}: {reason}")]
     Syntax {
         /// Number of the line, from 1.
@@ -71,7 +71,7 @@ pub enum ParseError {
 }
 
 impl ParseError {
-    /// Creates the error of a line that is no event.
+    /// Creates the error of a line that is not a valid event.
     pub(crate) fn syntax(line: usize, reason: impl ToString) -> ParseError {
         ParseError::Syntax { line, reason: reason.to_string() }
     }

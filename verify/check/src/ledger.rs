@@ -192,7 +192,7 @@ impl<F: Form> Ledger<F> {
     /// Reads a history of this kind. The memory is proportional to the length of the text, which is limited.
     ///
     /// # Errors
-    /// If the text is no such history.
+    /// If the text is not a valid history of this kind.
     pub fn parse(text: impl BufRead) -> Result<Ledger<F>, ParseError> {
         let (mut ledger, mut lines) = (Ledger::new(), EventLines::new(text));
         while let Some((line, content)) = lines.next()? {
@@ -228,7 +228,7 @@ impl<F: Form> Ledger<F> {
     }
 }
 
-/// Reason why a line is no event of this kind of history.
+/// Reason why a line is not a valid event of this kind of history.
 pub(crate) enum LineError {
     /// The line is not JSON, or has another structure.
     Json(serde_json::Error),

@@ -35,7 +35,7 @@ pub enum Verdict {
     Valid,
     /// No order explains the history.
     Invalid(Violation),
-    /// The search was given up. This counts as no pass and no failure.
+    /// The search was given up. This is neither a pass nor a failure.
     Unknown {
         /// The limit that was reached, and the key.
         reason: String,

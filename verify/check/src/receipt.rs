@@ -9,7 +9,7 @@ use crate::terms::Level;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Acks {
-    /// Replicas that had to confirm before the response.
+    /// Number of replicas that had to confirm before the response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub required: Option<u64>,
     /// Replicas known to have the write; for a read, replicas that confirmed the leader.

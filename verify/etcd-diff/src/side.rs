@@ -390,8 +390,8 @@ fn sorted_by(target: SortTarget, kv: &mvccpb::KeyValue) -> (i64, Bytes) {
     }
 }
 
-/// Unifies the errors for a put that lacks both its lease and its previous value. Each system reports another one
-/// of the two (docs/concepts/etcd.md).
+/// Unifies the errors for a put that lacks both its lease and its previous value. The two systems disagree on which
+/// error to report (docs/concepts/etcd.md).
 fn either(lacks_both: bool, status: Status) -> Status {
     let lacking = ["etcdserver: requested lease not found", "etcdserver: key not found"];
     if lacks_both && lacking.contains(&status.message()) {

@@ -94,8 +94,8 @@ pub fn check(scenario: &Scenario) -> Vec<String> {
     found.list("network.latency_us", network.latency_us.as_ref(), (1, 1_000_000));
     found.list("network.jitter_us", network.jitter_us.as_ref(), (0, 1_000_000));
     found.list("network.bytes_per_s", network.bytes_per_s.as_ref(), (0, 10_000_000_000));
-    // With more than half of all messages lost for long, the cluster owes no progress, and the run would show
-    // nothing.
+    // If more than half of all messages are lost for a long time, the cluster need not make progress, and the run would
+    // show nothing.
     found.span("network.loss_per_mille", network.loss_per_mille, (0, 500));
     found.span("network.duplicate_per_mille", network.duplicate_per_mille, (0, 500));
     found.span("network.reorder_per_mille", network.reorder_per_mille, (0, 500));

@@ -13,7 +13,7 @@ const FILE_BYTES_MAX: u64 = 64 * 1024;
 /// Reason why a scenario could not be read. Nothing was run.
 #[derive(Debug, thiserror::Error)]
 pub enum Problem {
-    /// The text is no TOML, or has an unknown field or kind.
+    /// The text is not valid TOML, or has an unknown field or kind.
     #[error("{name}: {error}")]
     Syntax {
         /// Name of the scenario.
@@ -48,7 +48,7 @@ pub enum Problem {
 /// Parses a scenario and gives it this name.
 ///
 /// # Errors
-/// If the text is no valid scenario.
+/// If the text is not a valid scenario.
 pub fn parse(name: &str, text: &str) -> Result<Scenario, Problem> {
     let mut scenario: Scenario = toml::from_str(text)
         .map_err(|error| Problem::Syntax { name: name.into(), error: Box::new(error) })?;

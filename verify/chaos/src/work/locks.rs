@@ -162,8 +162,8 @@ impl Locks {
             CallOutcome::Refused(code) => (Kind::Fail, code),
             CallOutcome::Unknown(code) => (Kind::Unknown, code),
         };
-        // A late write must be rejected by its token, and a late keep-alive must find no lease. These errors are no
-        // trouble of the system.
+        // A late write must be rejected by its token, and a late keep-alive must find no lease. These rejections do not
+        // count as errors of the system.
         let trouble = Some(code).filter(|code| code != "FENCED" && code != "LEASE_NOT_FOUND");
         self.client.complete(began, kind, &op, trouble.as_deref());
         None

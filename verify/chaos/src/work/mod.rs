@@ -93,7 +93,7 @@ impl Client {
         timeout(pause, self.stop.wait_for(|stop| *stop)).await.is_err() && !self.recorder.is_full()
     }
 
-    /// Records the begin of an operation.
+    /// Records the start of an operation.
     pub fn invoke(&self, op: &Value) -> Instant {
         self.recorder.note(self.process, Kind::Invoke, op);
         Instant::now()

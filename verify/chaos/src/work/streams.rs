@@ -1,5 +1,5 @@
-//! Workload for streams: one stream and one group for each kind of delivery. Clients append under idempotency keys, read,
-//! poll, commit, and ask for committed offsets. With `exactly_once`, the transaction that commits also counts.
+//! Workload for streams: one stream and one group for each kind of delivery. Clients append under idempotency keys,
+//! read, poll, commit, and ask for committed offsets. With `exactly_once`, the transaction that commits also counts.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -20,9 +20,9 @@ const DELIVERIES: [&str; 3] = [AT_MOST_ONCE, "at_least_once", EXACTLY_ONCE];
 const AT_MOST_ONCE: &str = "at_most_once";
 const EXACTLY_ONCE: &str = "exactly_once";
 const PARTITIONS: usize = 2;
-/// Most attempts of an append.
+/// Largest number of attempts of an append.
 const ATTEMPTS_MAX: usize = 3;
-/// Most records of a read, so that it fits into a line of the history.
+/// Largest number of records in a read, so that it fits into a line of the history.
 const PAGE_RECORDS: usize = 1_000;
 const LEASE_MS: u64 = 500;
 
@@ -137,7 +137,7 @@ impl Streams {
         let claim = claim.ok()?;
         let (partition, (messages, next)) = (claim["partition"].as_u64()? as usize, records(&claim)?);
         let (log, count, from) = (log(stream, partition), messages.len(), messages.first()?.0);
-        // Only the response names the partition. The checkers use the end of a group's poll, not its begin.
+        // Only the response names the partition. The checkers use the end of a group's poll, not its start.
         let poll = LogForm::poll(log.clone(), Some(stream.to_owned()), from..next, messages);
         self.client.invoke(&json!(poll.asked()));
         self.client.recorder.note(self.client.process, Kind::Ok, &json!(poll));

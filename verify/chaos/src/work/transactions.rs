@@ -57,7 +57,7 @@ impl Transactions {
         let node = self.client.any_node();
         let (kind, lists, trouble) = self.attempt(node, &keys, &appends).await;
         let op = json!({"f": "txn", "steps": steps(&keys, lists.as_deref(), &appends)});
-        // A transaction that another client overtook is no trouble of the system.
+        // A conflict with another client's transaction does not count as an error of the system.
         self.client.complete(began, kind, &op, trouble.as_deref());
         let longest = lists.iter().flatten().map(Vec::len).max();
         if longest >= Some(LIST_MAX) {

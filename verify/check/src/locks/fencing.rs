@@ -108,8 +108,7 @@ fn alone<'a>(write: &'a Of) -> Cluster<'a> {
     cluster(Some(write), token(write), &[])
 }
 
-/// Builds a cluster. The cluster without a write is the state at the begin of the history, so it precedes
-/// everything.
+/// Builds a cluster. The cluster without a write is the state at the start of the history, so it precedes everything.
 fn cluster<'a>(write: Option<&'a Of>, token: Option<u64>, reads: &[&'a Of]) -> Cluster<'a> {
     let all = || write.iter().chain(reads);
     let ended = all().map(|entry| (entry.known_at(), entry.id)).min();

@@ -272,8 +272,8 @@ impl Edges {
             }
         }
         events.sort_unstable_by_key(|(position, ..)| *position);
-        // Transactions that ended, while no transaction that began after them has ended; and this set at the begin
-        // of each transaction.
+        // Transactions that ended, while no transaction that began after them has ended; and this set at the start of
+        // each transaction.
         let mut frontier: Vec<OpId> = Vec::new();
         let mut before: HashMap<OpId, Vec<OpId>> = HashMap::new();
         for (_, id, ended) in events {

@@ -65,7 +65,7 @@ pub enum Anomaly {
     Invented,
     /// A list with the same element twice.
     Duplicate,
-    /// Two lists that are no prefixes of each other, or contradicting revisions.
+    /// Two lists of which neither is a prefix of the other, or contradictory revisions.
     IncompatibleOrder,
     /// A transaction that does not see its own writes, sees them in the wrong order, or sees a key change.
     Internal,
@@ -132,7 +132,7 @@ pub enum TransactionVerdict {
     Valid,
     /// No order explains the history.
     Invalid(Contradiction),
-    /// The checker could not decide. This counts as no pass and no failure.
+    /// The checker could not decide. This is neither a pass nor a failure.
     Unknown {
         /// The reason.
         reason: String,

@@ -115,7 +115,7 @@ impl World {
             let stage = self.stage;
             let message = format!("{stage:?}: {missing}");
             Err(Broken::liveness("healed_cluster_comes_together", message)).unless_left_out()?;
-            // The stage will not end, and its end is all that was left to check.
+            // The stage will never end, and nothing else is left to check.
             self.stage = Stage::Done;
             return Ok(());
         }

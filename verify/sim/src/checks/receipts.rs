@@ -1,7 +1,8 @@
 //! Compares the node, time and state in a receipt with the oracle's observations.
 //!
-//! Guarantee G-RECEIPT: no field claims more than what happened. Acknowledgements, staleness and consistency levels
-//! are checked with the responses ([`crate::clients::sessions`], [`crate::checks::oracle`]); the other fields are checked here.
+//! Guarantee G-RECEIPT: no field claims more than what happened. Acknowledgements, staleness and consistency levels are
+//! checked with the responses ([`crate::clients::sessions`], [`crate::checks::oracle`]); the other fields are checked
+//! here.
 
 use node::{Op, Reply};
 use types::{Guarantee, NodeId, Receipt, Role, SessionToken};

@@ -61,7 +61,7 @@ pub fn check(clients: &Clients, counts: &mut Counts) -> Result<Verdict, Broken> 
     Ok(verdict)
 }
 
-/// CheckResult of a checker, with the function that makes a failure of it.
+/// Result of a checker, with the function that makes a failure of it.
 type Word = (CheckResult, fn(String) -> Broken);
 
 /// Checks the histories of one keyspace other than the history of single operations.

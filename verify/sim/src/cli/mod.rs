@@ -95,8 +95,8 @@ struct Arguments {
     /// Run every seed twice and compare the traces.
     #[arg(long)]
     meta: bool,
-    /// Write a digest of each seed's trace to this file. Builds that behave alike write equal files: renamed identifiers
-    /// and reworded messages change no digest.
+    /// Write a digest of each seed's trace to this file. Builds that behave alike write equal files: renamed
+    /// identifiers and reworded messages change no digest.
     #[arg(long, value_name = "FILE", conflicts_with = "replay")]
     digests: Option<PathBuf>,
     /// Check only results that clients can see, not the promises between nodes.

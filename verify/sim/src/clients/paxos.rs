@@ -1,4 +1,5 @@
-//! Clients of a keyspace with `replication = paxos`: reads, writes, compare-and-sets and deletes of a few keys, through any node.
+//! Clients of a keyspace with `replication = paxos`: reads, writes, compare-and-sets and deletes of a few keys, through
+//! any node.
 //!
 //! Guarantee G-PAXOS, checked from outside: the history of each key is linearizable, every request has a response
 //! by its deadline, and a receipt names a majority. After the faults every node serves writes and reads, and every

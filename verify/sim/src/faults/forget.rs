@@ -1,11 +1,11 @@
 //! Members that forget votes or acknowledgements: their disk returns to an earlier state, loses the end of its log,
 //! is lost completely, or never stored what it reported as synced.
 //!
-//! Consensus among fixed members does not survive that in general. A member that forgets a vote may vote twice, and
-//! one that forgets an entry may help to elect a leader that never had it. An emptied disk, or a copy that lacks a
-//! start that all others know of, may return at any time: the others reject it until an empty disk takes its place
-//! ([`crate::machine::rosters`]). A disk with false syncs, or one whose log lost its end, cannot be detected. For these the
-//! simulator checks, with every invariant in force, that such a member may safely return once each of the remaining
+//! Consensus among fixed members does not survive that in general. A member that forgets a vote may vote twice, and one
+//! that forgets an entry may help to elect a leader that never had it. An emptied disk, or a copy that lacks a start
+//! that all others know of, may return at any time: the others reject it until an empty disk takes its place
+//! ([`crate::machine::rosters`]). A disk with false syncs, or one whose log lost its end, cannot be detected. For these
+//! the simulator checks, with every invariant in force, that such a member may safely return once each of the remaining
 //! others
 //!
 //! - follows, or is, one and the same leader that runs, in one term;

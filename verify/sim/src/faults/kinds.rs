@@ -1,5 +1,6 @@
-//! The kinds of fault that are injected at a given moment: one table with the description, name and target of each. A new kind
-//! also belongs in a list in `world/plan.rs`, so that earlier seeds keep their faults, and in `verify/chaos/src/faults/kind.rs`.
+//! The kinds of fault that are injected at a given moment: one table with the description, name and target of each. A
+//! new kind also belongs in a list in `world/plan.rs`, so that earlier seeds keep their faults, and in
+//! `verify/chaos/src/faults/kind.rs`.
 
 use std::{fmt, str::FromStr};
 

@@ -37,7 +37,8 @@ impl World {
                 && (self.now_us >= self.injector.next_cut_us || self.dice.chance(40))
     }
 
-    /// Schedules the end of a cut, about `mean_us` after replicas degrade. Sometimes one node returns before the others.
+    /// Schedules the end of a cut, about `mean_us` after replicas degrade. Sometimes one node returns before the
+    /// others.
     pub(super) fn end_long_cut(&mut self, mean_us: u64, links: Links) {
         let Some(&(first, _)) = links.get(self.dice.below(links.len() as u64) as usize) else { return };
         let is_gradual = self.dice.chance(300);

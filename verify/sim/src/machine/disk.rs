@@ -84,7 +84,7 @@ impl Troubles {
         self.lock().lies
     }
 
-    /// Marks the begin or end of the simulator's own reads.
+    /// Marks the start or end of the simulator's own reads.
     pub fn look(&self, looks: bool) {
         self.lock().looked_at = looks;
     }

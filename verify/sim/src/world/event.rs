@@ -51,11 +51,11 @@ pub enum Event {
     },
     /// The next turn of this watching client is due.
     WatchTurn(usize),
-    /// The next turn is due of this client of a keyspace without a leader, where majorities decide.
+    /// The next turn of this client of a Paxos keyspace is due.
     PaxosTurn(usize),
-    /// The next turn is due of this client of a keyspace whose copies merge.
+    /// The next turn of this client of a leaderless keyspace is due.
     LeaderlessTurn(usize),
-    /// The next turn is due of this client of a keyspace that degrades.
+    /// The next turn of this client of a keyspace that degrades is due.
     DegraderTurn(usize),
     /// The pause of this client of streams is over, or its request has ended.
     StreamTurn(usize, Option<Box<Delivered>>),

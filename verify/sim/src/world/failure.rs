@@ -65,7 +65,7 @@ pub enum Verdict {
     Passed,
     /// An invariant was broken.
     Failed(Failure),
-    /// A checker gave up. This counts as no pass.
+    /// A checker gave up. This does not count as a pass.
     Unknown(String),
     /// The run stopped where `--until` said.
     Stopped,

@@ -226,7 +226,7 @@ impl Plan {
             idempotency_keys_max: 100_000,
             history_revisions_max: dice.pick(&[20, 100, 1_000]),
             watchers_max: dice.pick(&[4, 100]) as usize,
-            // The batches are small, so only the least share makes them pause.
+            // The batches are small, so only the smallest share makes them pause.
             stream_share_percent: 1,
             leases_per_poll: dice.pick(&[1, 3, 100]) as usize,
             snapshot_chunk_bytes: SNAPSHOT_CHUNK_BYTES,

@@ -70,8 +70,8 @@ impl Trace {
         self.hash.digest128()
     }
 
-    /// Hash of the digits of all lines: equal for two builds that do the same, also if identifiers and messages are
-    /// worded differently.
+    /// Returns the hash of the digits of all lines. Two builds that behave alike have the same digest, even if their
+    /// identifiers and messages are worded differently.
     pub fn digest(&self) -> u128 {
         self.digits.digest128()
     }
@@ -82,7 +82,7 @@ impl Trace {
     }
 }
 
-/// Stands in a line for bytes that are too long for it. Hashed only if the line is written.
+/// Placeholder for bytes that are too long for a trace line. The bytes are hashed only if the line is written.
 pub struct Content<F>(pub F);
 
 impl<B: AsRef<[u8]>, F: Fn() -> B> fmt::Display for Content<F> {

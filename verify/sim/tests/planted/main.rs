@@ -340,7 +340,7 @@ fn reading_without_asking_a_majority_is_caught() {
     passes_without(Planted::ReadUnconfirmed, seed);
 }
 
-/// A follower answers a strong read with the leader's response to an older question.
+/// A follower answers a strong read with the leader's response to an earlier ReadIndex request.
 #[test]
 fn joining_a_question_that_is_under_way_is_caught() {
     let (seed, invariant) = catch(Planted::QuestionJoined);
@@ -522,7 +522,7 @@ fn refusing_at_the_deadline_alone_is_caught() {
     assert!(message.contains("NO_QUORUM") || message.contains("after"), "{message}");
 }
 
-/// A side without a leader should response these reads. No other check notices that it does not.
+/// A side without a leader should answer these reads. No other check notices that it does not.
 #[test]
 fn refusing_eventual_reads_without_a_leader_is_caught() {
     let message = catch_by_plan(Planted::EventualNeedsLeader);

@@ -23,7 +23,7 @@ pub fn of(heard: impl Iterator<Item = (Ipv4Addr, Way)>) -> String {
             let _ = writeln!(rules, "{rule} numgen random mod 1000 < {} drop", way.lost_per_mille);
         }
         if way.refused {
-            // The kernel responses every packet with a reset, except packets that are resets themselves.
+            // The kernel answers every packet with a reset, except packets that are resets themselves.
             let _ = writeln!(rules, "{rule} tcp flags & rst == 0 reject with tcp reset");
         }
     }

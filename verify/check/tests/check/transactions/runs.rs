@@ -42,7 +42,7 @@ impl Shape {
 /// An open transaction.
 struct Open {
     asked: Vec<Step>,
-    /// The store as it was at the begin, with the transaction's own steps applied.
+    /// The store as it was at its start, with the transaction's own steps applied.
     own: Store,
     began: Store,
     seen: Vec<Step>,
@@ -366,7 +366,7 @@ fn insert(rng: &mut Rng, events: &mut Vec<Event>, count: usize, apart: bool) {
         .map(|number| (ALONE + number / 2, (number % 2 == 1).then_some(Outcome::Committed)))
         .collect();
     if !apart {
-        // The first appearance of a transaction is its begin.
+        // The first appearance of a transaction is its start.
         rng.shuffle(&mut ends);
         let mut begun = BTreeSet::new();
         for (process, end) in &mut ends {

@@ -40,8 +40,8 @@ fn untrue(message: String) -> Broken {
 }
 
 impl Shard {
-    /// Returns the writes in the first `length` entries of a node's provisional log that have no decision up to `index`,
-    /// in the order in which reads apply them.
+    /// Returns the writes in the first `length` entries of a node's provisional log that have no decision up to
+    /// `index`, in the order in which reads apply them.
     pub(super) fn pending(&self, host: &Host, length: u64, index: u64) -> Vec<&Write> {
         let log = self.logs.get(&(host.id, host.lost_disks.len()));
         let dots = log.into_iter().flat_map(|log| log.range(..=length)).filter_map(|(_, dot)| *dot);

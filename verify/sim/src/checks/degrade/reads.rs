@@ -1,5 +1,5 @@
-//! Reads from the keyspace that degrades. A read shows exactly a committed state, or, if its receipt says so, that state
-//! with the pending writes of its node on top.
+//! Reads from the keyspace that degrades. A read shows exactly a committed state, or, if its receipt says so, that
+//! state with the pending writes of its node on top.
 
 use std::collections::{BTreeMap, BTreeSet};
 

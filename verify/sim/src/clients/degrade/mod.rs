@@ -1,6 +1,6 @@
-//! Clients of a keyspace with `on_partition = degrade`. They read and write on all sides of a partition, with and without
-//! a named level, repeat requests on other sides, settle differences, spend reservations and alter the contract.
-//! [`crate::checks::degrade`] checks every response.
+//! Clients of a keyspace with `on_partition = degrade`. They read and write on all sides of a partition, with and
+//! without a named level, repeat requests on other sides, settle differences, spend reservations and alter the
+//! contract. [`crate::checks::degrade`] checks every response.
 
 mod requests;
 mod sent;
@@ -152,8 +152,9 @@ impl DegradeClients {
             Some(hosts.flat_map(|host| self.last_reads().into_iter().map(|read| (host.id, read))).collect());
     }
 
-    /// Adapts the request of an ordinary client to a world with these clients: the keyspaces that it creates degrade, and
-    /// it names its levels. All checks of those keyspaces then show that a named level is as strong as under `reject`.
+    /// Adapts the request of an ordinary client to a world with these clients: the keyspaces that it creates degrade,
+    /// and it names its levels. All checks of those keyspaces then show that a named level is as strong as under
+    /// `reject`.
     pub fn with_named_level(&self, mut request: Request) -> Request {
         if self.clients.is_empty() || !KEYSPACES.contains(&request.keyspace.as_str()) {
             return request;

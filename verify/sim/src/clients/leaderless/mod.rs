@@ -1,11 +1,11 @@
 //! Clients of a keyspace with `replication = leaderless`. They add marks to a few sets, remove some, read and list,
 //! through any node, with sessions that move from node to node.
 //!
-//! Guarantee G-LEADERLESS, checked from outside: a response to a session has every mark that the session knows of,
-//! and the marks that the writers of these knew of. After the faults all nodes show the same sets. Every
-//! acknowledged mark is there unless a client removed it, and no removed mark is back. The clients also set
-//! registers of another such keyspace ([`crate::clients::leaderless::registers`]), some with a time to live ([`crate::clients::leaderless::expiry`]), and
-//! siblings of a third ([`crate::clients::leaderless::siblings`]).
+//! Guarantee G-LEADERLESS, checked from outside: a response to a session has every mark that the session knows of, and
+//! the marks that the writers of these knew of. After the faults all nodes show the same sets. Every acknowledged mark
+//! is there unless a client removed it, and no removed mark is back. The clients also set registers of another such
+//! keyspace ([`crate::clients::leaderless::registers`]), some with a time to live
+//! ([`crate::clients::leaderless::expiry`]), and siblings of a third ([`crate::clients::leaderless::siblings`]).
 
 mod copies;
 mod expiry;

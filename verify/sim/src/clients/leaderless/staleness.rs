@@ -11,8 +11,8 @@ use crate::{
     world::{failure::Broken, plan::MS},
 };
 
-/// Returns the marks of a key that a read must include, given the staleness in its receipt. These are the marks
-/// answered before the time `taken_us` at which the node took in the read, minus the staleness by the node's clock.
+/// Returns the marks of a key that a read must include, given the staleness in its receipt. These marks were in a
+/// response before `taken_us`, when the node received the read, minus the staleness by the node's clock.
 pub fn due<'a>(
     answered_us: &'a BTreeMap<Mark, u64>,
     key: u64,

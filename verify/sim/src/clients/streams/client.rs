@@ -65,7 +65,8 @@ pub(super) struct Shared {
     pub is_created: bool,
     pub response: Option<Result<Response, Applied>>,
     pub call: Option<Call>,
-    /// With a call, it means that the client does not wait for the response.
+    /// The pause that the client requests. Together with a call, it means that the client does not wait for the
+    /// response.
     pub pause_us: Option<u64>,
     pub history: DeliveryHistory,
     /// Every last stable offset and high watermark that a fetch has reported.

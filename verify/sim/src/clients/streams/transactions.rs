@@ -15,7 +15,7 @@ use super::{
 use crate::world::{failure::Broken, plan::MS};
 
 const TIMEOUT_MS: u64 = 1_000;
-/// Most attempts of a request.
+/// Largest number of attempts of a request.
 const ATTEMPTS_MAX: usize = 4;
 
 /// Runs the producer that consumes a partition, if the stream has that partition.
