@@ -1,4 +1,5 @@
-//! `quorate defragment`: returns unused space of the nodes' state files to their file systems, one node after the other.
+//! `quorate defragment`: returns unused space of the nodes' state files to their file systems, one node after the
+//! other.
 
 use std::time::Duration;
 
@@ -24,7 +25,7 @@ pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     let (endpoints, _) = ask_all(connection).await?;
     let (mut nodes, mut failed) = (Vec::new(), Vec::new());
     for endpoint in endpoints {
-        // A node that hangs would take the whole time limit.
+        // The status is checked first, since a node that hangs would otherwise use up the long time limit.
         let node = client.only(endpoint.clone());
         if let Err(error) = node.ask(http::Method::GET, "/v1/status".to_owned(), None, Repeat::Read).await {
             failed.push(error.to_string());

@@ -19,7 +19,7 @@ use crate::{
 };
 
 const USERS: &str = "/v1/kafka/users";
-/// Most bytes that are read of a password. The server refuses a password that was cut here.
+/// Maximum number of bytes that are read of a password. The server refuses a password that was cut here.
 const LINE_BYTES_MAX: u64 = 8 * 1024;
 
 /// Runs `quorate kafka`.

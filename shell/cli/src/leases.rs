@@ -117,7 +117,7 @@ async fn list(args: &Leases, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns a string field of a response; empty if the field is no string.
+/// Returns a string field of a response; empty if the field is not a string.
 pub fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }

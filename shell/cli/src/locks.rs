@@ -31,8 +31,8 @@ const KEEP_ALIVES_PER_TTL: u32 = 3;
 /// Divisor of the safety margin: the client takes 1/50 off each time to live that a node promises, since the
 /// monotonic clocks of two machines differ by far less than that.
 const DRIFT_MARGIN: u32 = 50;
-/// Time of one request that waits for the lock, in milliseconds: the longest that a node allows. The place in the
-/// queue is kept between requests.
+/// Time of one request that waits for the lock, in milliseconds: slightly below the 60 s that a node allows. The place
+/// in the queue is kept between requests.
 const WAIT_MS: u64 = 55_000;
 /// Longest wait of a request for the lock until a node has responded, in milliseconds.
 const FIRST_WAIT_MS: u64 = 3_000;

@@ -41,7 +41,7 @@ pub async fn run(args: LostWrites, json: bool) -> Result<(), Failure> {
             let mut acknowledged = 0;
             for some in chosen.chunks(ACKNOWLEDGED_AT_ONCE) {
                 let path = format!("/v1/lost-writes?ids={}", encode(some.join(",").as_bytes()));
-                // The second time nothing is left to acknowledge.
+                // The request is safe to repeat: a repetition finds nothing left to acknowledge.
                 let answer = client.ask(Method::DELETE, path, None, Repeat::Keyed).await?;
                 acknowledged += answer["acknowledged"].as_u64().unwrap_or(0);
             }

@@ -72,8 +72,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Reports a command line that clap could not parse: in clap's words, or as JSON if the caller asked for JSON. Help
-/// and version output are no failures.
+/// Reports a command line that clap could not parse: in clap's words, or as JSON if the caller asked for JSON. Help and
+/// version output are not failures.
 fn not_parsed(error: &clap::Error) -> ExitCode {
     let json =
         std::env::args_os().take_while(|argument| argument != "--").any(|argument| argument == "--json");

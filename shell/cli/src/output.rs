@@ -8,7 +8,7 @@ use std::{
 
 static IS_INCOMPLETE: AtomicBool = AtomicBool::new(false);
 
-/// Prints a line, with colours only on a terminal. A closed pipe (`| head`) is no failure: a cluster started by
+/// Prints a line, with colours only on a terminal. A closed pipe (`| head`) is not a failure: a cluster started by
 /// `quorate dev` must not end because its events are no longer read.
 pub fn line(text: Arguments<'_>) {
     let mut out = anstream::stdout().lock();

@@ -28,7 +28,7 @@ struct Cluster {
     /// leaders.
     leaders: BTreeMap<String, NodeId>,
     timing: Timing,
-    /// Nodes from which their leaders hear nothing, or without a leader, from which no answering node hears anything.
+    /// Nodes that their leaders do not hear. If there is no leader, the nodes that no responding node hears.
     silent: BTreeSet<NodeId>,
 }
 
@@ -311,7 +311,7 @@ fn at_first(answer: &Answer, node: &NodePlan) -> String {
     }
 }
 
-/// The response of a node that degraded after this time.
+/// The response of a node once it has degraded, which happens after `after_ms`.
 fn later(answer: &Answer, after_ms: u64) -> String {
     let named = match answer.outcome {
         Outcome::Until { ms } if ms <= after_ms => ErrorCode::TooStale.to_string(),

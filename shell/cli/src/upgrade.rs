@@ -40,7 +40,7 @@ pub async fn run(command: UpgradeCommand, json: bool) -> Result<(), Failure> {
 /// # Errors
 /// If no node answers, or all run the first release.
 pub async fn ask(client: &Client, method: Method, path: &str) -> Result<Value, Failure> {
-    // Each request may be repeated: the second time nothing is left to do.
+    // Each request is safe to repeat: a repetition has no further effect.
     let ask = async |client: &Client| client.ask(method.clone(), path.to_owned(), None, Repeat::Keyed).await;
     let mut answer = ask(client).await;
     // Nodes of the first release do not know this route. In the middle of an upgrade, other nodes do.

@@ -117,7 +117,7 @@ impl ReadCall<Page> {
         self
     }
 
-    /// Continues after the page whose `next` this is.
+    /// Continues the listing at the position in a previous page's `next`.
     pub fn after(mut self, next: &str) -> ReadCall<Page> {
         self.outgoing.ask("cursor", next);
         self
@@ -235,7 +235,7 @@ impl WriteCall<Written> {
         self.on_condition(revision)
     }
 
-    /// Binds the key to this [lease](crate::Lease), with which it ends.
+    /// Binds the key to this [lease](crate::Lease). The key is removed when the lease ends.
     pub fn lease(mut self, id: &str) -> WriteCall<Written> {
         self.outgoing.ask("lease", id);
         self

@@ -276,7 +276,7 @@ impl Client {
         nodes.map(|(node, endpoint)| (endpoint, policies.nodes().breaker(node))).collect()
     }
 
-    /// A client of one node, with the connections, session and trace of this client.
+    /// Returns a client that uses only one node, and shares this client's connections, session and trace.
     pub(crate) fn pinned(&self, endpoint: &str) -> Result<Client, Error> {
         let settings = Settings { gather: None, ..self.settings() };
         let mut shared = Client::over(self.shared.transport.clone(), [endpoint], settings)?.shared;
@@ -382,7 +382,7 @@ impl Client {
                         ending.error = Some(self.error_of(node, AttemptError::TimedOut));
                     }
                     let error = Error::of_ending(ending, outgoing.idempotency_key.as_deref());
-                    // Only with an idempotency key does the last response also decide about the earlier attempts.
+                    // Without an idempotency key, the last response says nothing about the outcome of earlier attempts.
                     let is_open = maybe_applied && outgoing.repeat() != Repeat::Read && !outgoing.is_keyed();
                     let error =
                         if is_open { error.maybe_applied() } else { error }.in_trace(trace.trace_id());

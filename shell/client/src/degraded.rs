@@ -22,7 +22,7 @@ impl Client {
     pub(crate) fn search_if_degraded(&self, keyspace: &str, result: &Result<Reply, AttemptError>) {
         let degraded = match result {
             Ok(reply) => {
-                // Matching the text spares all other responses a second parse.
+                // A substring match avoids parsing the receipt of every response twice.
                 let receipt = reply.headers.get("quorate-receipt").and_then(|receipt| receipt.to_str().ok());
                 receipt.is_some_and(|receipt| receipt.contains("\"degraded\":{"))
             }
@@ -72,7 +72,7 @@ impl Client {
     }
 }
 
-/// Whether a receipt is of a degraded node.
+/// Whether a receipt comes from a degraded node.
 pub(crate) fn is_degraded(receipt: &Value) -> bool {
     receipt["degraded"].is_object()
 }

@@ -304,7 +304,7 @@ impl Error {
         self.0.attempt.as_ref().map(|(endpoint, error)| (endpoint, error))
     }
 
-    /// The same error, of a change that an earlier attempt may have applied.
+    /// Marks the outcome as unknown, because an earlier attempt may have applied the change.
     pub(crate) fn maybe_applied(mut self) -> Error {
         if self.0.applied == Applied::NotApplied {
             self.0.applied = Applied::Unknown;

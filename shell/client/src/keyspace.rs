@@ -50,7 +50,7 @@ impl Keyspace {
         WriteCall::new(self.client.clone(), outgoing, answers::json)
     }
 
-    /// Removes a key. It is no error if the key does not exist.
+    /// Removes a key. It is not an error if the key does not exist.
     pub fn delete(&self, key: impl AsRef<[u8]>) -> WriteCall<Deleted> {
         let outgoing = self.outgoing(Class::Write, Method::DELETE, &format!("keys/{}", encode(key.as_ref())));
         WriteCall::new(self.client.clone(), outgoing, answers::json)

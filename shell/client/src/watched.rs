@@ -178,7 +178,7 @@ async fn keep(request: WatchRequest, mut watch: Watch, state: State) {
             }
         };
         if from.is_none() {
-            // No later event covers the changes in between.
+            // The new watch does not deliver the changes made while no watch ran, so the cache is emptied.
             let mut state = lock(&state);
             *state = begun(*state.settings(), &watch);
         }

@@ -1,5 +1,5 @@
-//! The committed code for etcd's API equals what its definitions in `core/doors/proto` give. So a build needs neither protoc nor
-//! a generator. `UPDATE=1 cargo test -p etcd-rpc --test generated` writes the code anew.
+//! The committed code for etcd's API equals the code generated from its definitions in `core/doors/proto`. So a build
+//! needs neither protoc nor a generator. `UPDATE=1 cargo test -p etcd-rpc --test generated` writes the code anew.
 
 use std::{fmt::Write, fs, path::Path};
 
@@ -58,7 +58,8 @@ fn generate_services(definitions: FileDescriptorSet, into: &Path) {
     }
 }
 
-/// Compares a folder of committed code with one that was just written, or takes it over.
+/// Compares a folder of committed code with the code that was just generated. With `UPDATE`, replaces the committed
+/// code.
 fn accept(written: &Path, committed: &str) {
     if std::env::var_os("UPDATE").is_some() {
         fs::create_dir_all(committed).unwrap();

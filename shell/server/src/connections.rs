@@ -187,8 +187,8 @@ async fn handshake(
     None
 }
 
-/// Sends data immediately, since responses are complete when they are written. Enables keep-alive probes, since a
-/// client that only receives a silent stream cannot be missed otherwise.
+/// Sends data immediately, since responses are complete when they are written. Enables keep-alive probes, since they
+/// are the only way to detect the loss of a client that waits on a silent stream.
 fn prepare(stream: &TcpStream, write_timeout_ms: u32) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     sockopt::set_tcp_user_timeout(stream, write_timeout_ms)?;

@@ -6,7 +6,7 @@ use clap::{ArgAction, Args};
 
 use super::connection::DEV_HTTP_PORT;
 
-/// Most nodes of a cluster on one machine. With more, HTTP ports and peer ports would overlap.
+/// Maximum number of nodes in a cluster on one machine. With more, HTTP ports and peer ports would overlap.
 pub const DEV_NODES_MAX: u16 = 99;
 /// Distance of a node's peer port from its HTTP port.
 pub const PEER_PORT_OFFSET: u16 = 100;

@@ -91,7 +91,8 @@ impl Target {
                 }
                 Some(_) if !self.delete(name).await? => match fixed(content, name) {
                     Some((field, _)) => {
-                        // The check for other data has begun a restore.
+                        // The check for other data has started a restore, which must be ended before the error is
+                        // returned.
                         self.finish(name).await?;
                         return Err(unalterable(name, field, &prepared));
                     }
@@ -218,7 +219,7 @@ impl Target {
         headers.extend(alters.then(|| (header::IF_MATCH, HeaderValue::from_static("*"))));
         let request = Request { method: method.clone(), path, headers, body };
         match self.client.call(&request, Repeat::Keyed).await {
-            // The deletion was sent twice.
+            // An earlier attempt already deleted the keyspace.
             Err(error) if method == Method::DELETE && error.code() == Some("KEYSPACE_NOT_FOUND") => {
                 Ok(Answer {
                     body: Bytes::new(),

@@ -57,7 +57,7 @@ impl Undegraded {
 async fn degrading(client: &Client, keyspace: &str) -> Result<Option<Contract>, CallError> {
     let found = match client.ask(Method::GET, format!("{keyspace}?read=eventual"), None, Repeat::Read).await {
         Err(error) => match error.code().map(Code::from_name) {
-            // Releases without the parameter cannot degrade.
+            // A release that does not know this parameter cannot degrade.
             Some(Code::InvalidArgument) => Value::Null,
             // The node may not have learned of a new keyspace yet.
             Some(Code::KeyspaceNotFound) => {

@@ -6,7 +6,7 @@ use types::{ErrorCode, Guarantee, Receipt};
 /// Explains a receipt in plain words.
 ///
 /// # Errors
-/// If the value is no receipt.
+/// If the value is not a receipt.
 pub fn receipt(receipt: &Value) -> Result<String, String> {
     // Naming every field lets the compiler find a new one.
     let Receipt {

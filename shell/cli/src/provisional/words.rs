@@ -14,7 +14,7 @@ use crate::tree::keys::readable;
 const SHOWN_BYTES_MAX: usize = 60;
 const DAY_S: u64 = 24 * 60 * 60;
 
-/// A command for this keyspace, as a next step names it.
+/// Formats a command for this keyspace, for use in a next step.
 pub fn command(keyspace: &str, arguments: &str) -> String {
     format!("`quorate {arguments} --keyspace {keyspace}`")
 }
@@ -106,7 +106,7 @@ fn found(found: &Found) -> String {
     format!("{value} of revision {}", found.revision)
 }
 
-/// A node that may hold writes which no list has yet.
+/// Describes an unreachable node, which may hold provisional writes that are not listed yet.
 pub fn absent(absent: &Absent) -> String {
     let since = absent.since_ms.map(|at_ms| format!(" since {}", time(at_ms))).unwrap_or_default();
     format!("node {} has been unreachable{since}, and may hold provisional writes", absent.node)

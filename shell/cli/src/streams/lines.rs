@@ -39,7 +39,7 @@ pub struct Splitting {
     pub separator: Option<String>,
     /// The limit in the stream's contract.
     pub batch_bytes_max: usize,
-    /// Most bytes that a record has besides its line.
+    /// Maximum size of a record besides its line, in bytes.
     pub overhead_bytes: usize,
     /// Whether a chunk ends when the next line has not arrived yet.
     pub eager: bool,

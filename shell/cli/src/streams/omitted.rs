@@ -12,7 +12,7 @@ use crate::{
     provisional::words::{command, counted},
 };
 
-/// Most names in the note about one keyspace.
+/// Maximum number of names in the note about one keyspace.
 const NAMES_MAX: usize = 20;
 
 /// Names of streams, by keyspace. Keyspaces without streams have no entry.

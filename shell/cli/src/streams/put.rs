@@ -34,7 +34,7 @@ use crate::{
     tree::progress::Progress,
 };
 
-/// Most bytes that the encoding adds to a record, or to a header.
+/// Maximum number of bytes that the encoding adds to a record, or to a header.
 const FRAMING_BYTES_MAX: usize = 32;
 
 pub async fn run(args: &Put, json: bool) -> Result<(), Failure> {
@@ -186,9 +186,9 @@ impl Producer<'_> {
         let (mut interrupt, mut terminate) =
             (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
         let (sender, mut receiver) = mpsc::channel(1);
-        // The runtime would wait for a blocking task at its end, and the input may never end.
+        // A plain thread is used, since the runtime waits for blocking tasks at shutdown, and the input may never end.
         thread::Builder::new().spawn(move || chunks.try_for_each(|chunk| sender.blocking_send(chunk)))?;
-        // The hash leaves space for a line number, however long the user's key is.
+        // The user's key is hashed, so that a line number still fits after it, however long the key is.
         let prefix = xxh3_128(self.idempotency_key.as_bytes());
         loop {
             let chunk = tokio::select! {

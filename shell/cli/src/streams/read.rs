@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const WAIT: Duration = Duration::from_secs(5);
 /// Time after which the uncommitted records of a killed command go to another member.
 const LEASE: Duration = Duration::from_secs(15);
-/// Most records of a poll, and so the most that a crash repeats.
+/// Maximum number of records in a poll, and so of the records that a crash repeats.
 const POLL_RECORDS_MAX: u64 = 1_000;
 
 pub async fn run(args: &Read, json: bool) -> Result<(), Failure> {

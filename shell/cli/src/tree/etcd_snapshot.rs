@@ -21,7 +21,8 @@ use crate::{
 const WHAT: &str = "the cluster";
 const SUM_BYTES: usize = 32;
 
-/// Runs `quorate export --etcd-snapshot`. The file appears under its name only when it is whole and its checksum is right.
+/// Runs `quorate export --etcd-snapshot`. The file appears under its name only when it is whole and its checksum is
+/// right.
 ///
 /// # Errors
 /// If the cluster does not answer, the file cannot be written, or the received bytes are damaged.

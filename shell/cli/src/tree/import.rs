@@ -51,7 +51,7 @@ struct Job {
     root: PathBuf,
     prefix: Vec<u8>,
     paths: Vec<(Vec<u8>, Kind)>,
-    /// Place below the root of each path whose place differs from the path.
+    /// Location below the root, for each path that is stored under a substitute name.
     locations: BTreeMap<Vec<u8>, Vec<u8>>,
     next: AtomicUsize,
     /// Keys left by older, split files. They are removed unless the import writes them anew.

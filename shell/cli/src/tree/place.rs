@@ -121,7 +121,7 @@ impl Place {
     /// Begins the file at `path`, which must be a result of [`super::keys::location`].
     ///
     /// # Errors
-    /// If a component above the path is no directory, or the path is a directory.
+    /// If a component above the path is not a directory, or the path is a directory.
     pub fn create_file(&mut self, path: &[u8]) -> Result<NewFile, PlaceError> {
         let (dir, name) = self.parent(path)?;
         match fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW) {
@@ -151,7 +151,7 @@ impl Place {
     /// Creates a directory and its parents, if they are missing.
     ///
     /// # Errors
-    /// If the path or a component above it is no directory.
+    /// If the path or a component above it is not a directory.
     pub fn create_dir(&mut self, path: &[u8]) -> Result<(), PlaceError> {
         self.enter(path).map(|_| ())
     }

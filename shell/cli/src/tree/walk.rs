@@ -79,8 +79,8 @@ impl Tree {
             self.entries.extract_if(.., |location, _| !is_path(location)).collect::<Vec<_>>()
         {
             match path_at(&location) {
-                // Most directories there only hold longer names; an empty directory has a substitute name of its
-                // own.
+                // Most of these directories only hold the continuation of a long name. An empty directory has a
+                // substitute name of its own.
                 Some(path) if kind != Kind::Dir => {
                     self.entries.insert(path.clone(), kind);
                     self.locations.insert(path, location);

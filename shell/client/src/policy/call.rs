@@ -9,8 +9,8 @@ use crate::Applied;
 
 /// Shortest remaining time for an attempt. Nodes reject requests with less.
 pub const ATTEMPT_MIN: Duration = Duration::from_millis(50);
-/// Shortest remaining time for which an expired wait is repeated. A shorter attempt can expire before its write commits,
-/// and would then report a missing quorum.
+/// Shortest remaining time for which an expired wait is repeated. A shorter attempt can expire before its write
+/// commits, and would then report a missing quorum.
 pub const WAIT_MIN: Duration = Duration::from_millis(200);
 
 /// An attempt: the node to use, and the time limit.
@@ -59,7 +59,7 @@ pub enum Step<E> {
     Send(Attempt),
     /// Poll again when an attempt has ended, or at this time.
     Wait(Duration),
-    /// The same, or when another call has left the bulkhead.
+    /// Poll again when an attempt has ended, when another call has left the bulkhead, or at this time.
     Queue(Duration),
     /// The call has failed.
     End(Ending<E>),

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use crate::Applied;
 
-/// Effect of repeating a request.
+/// Effect of sending a request twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repeat {
-    /// None, since the request changes nothing.
+    /// No effect, since the request changes nothing.
     Read,
-    /// None, since the request has an idempotency key, or sets an absolute value.
+    /// No further effect, since the request has an idempotency key, or sets an absolute value.
     Keyed,
     /// The change may be applied twice, so it is repeated only if it surely was not applied.
     Once,

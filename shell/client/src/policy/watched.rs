@@ -126,7 +126,8 @@ impl<V: Clone> Watched<V> {
     /// Records the result of the read that began at `began`: the value at this revision, with its size in bytes.
     pub fn on_answer(&mut self, began: Duration, key: &[u8], revision: u64, value: V, bytes: usize) {
         if let Some(slot) = self.slots.get_mut(key) {
-            // Otherwise a change may have been delivered before this key was tracked, or the cached value is newer.
+            // The result is stored only if it is at least as new as the start of tracking and as the cached value. An
+            // older result may miss a change that the watch delivered before it tracked this key.
             let is_newest = slot.known.as_ref().is_none_or(|known| revision >= known.revision);
             if revision >= slot.since && is_newest {
                 slot.known = Some(Known { value, revision, began: Some(began) });

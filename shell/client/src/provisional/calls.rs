@@ -50,7 +50,7 @@ impl Keyspace {
     /// If the ID is malformed, or no node responds within `patience`.
     pub async fn wait_for_outcome(&self, id: &str, patience: Duration) -> Result<Report, Error> {
         let end = self.client.now().saturating_add(patience);
-        // The class gives waiting lookups a bulkhead apart from reads.
+        // This class gives waiting lookups their own bulkhead, separate from that of reads.
         let lookup = self.outgoing(Class::Read, Method::GET, &write_path(id));
         let mut outgoing = Outgoing { class: Class::Wait, repeatable: true, ..lookup };
         let mut known = None;

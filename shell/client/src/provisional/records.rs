@@ -33,7 +33,7 @@ pub enum State {
 }
 
 impl State {
-    /// Whether a majority has processed the write. Of these states, only [`State::Held`] is not final.
+    /// Whether a majority has processed the write. All reconciled states are final, except [`State::Held`].
     pub fn is_reconciled(self) -> bool {
         !matches!(self, State::Pending | State::Unknown)
     }

@@ -27,7 +27,7 @@ impl Contract {
         self.set("delivery", json!(delivery))
     }
 
-    /// Sets the least age of a record at its removal, in whole seconds; `None` sets no limit.
+    /// Sets the age from which a record may be removed, in whole seconds; `None` sets no limit.
     pub fn retention(self, age: Option<Duration>) -> Contract {
         self.set("retention_s", age.map(|age| age.as_secs()))
     }

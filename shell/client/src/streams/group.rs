@@ -117,7 +117,8 @@ impl Group {
         document["stream"] = json!(batch.stream);
         document["partition"] = json!(batch.partition);
         document["token"] = json!(batch.token);
-        // The idempotency key keeps the result of a commit whose partition another member has leased since.
+        // With the idempotency key, a repeated commit gets its original result even if another member has leased the
+        // partition since.
         self.keyspace.post(&self.path("/commit"), &document, answers::json)
     }
 

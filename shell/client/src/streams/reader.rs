@@ -13,9 +13,9 @@ use tokio::task::JoinSet;
 use super::{Records, Start, Stream, StreamState};
 use crate::{Applied, Code, Error, Read, ReadCall, calls::Sent, policy::Follow};
 
-/// Most concurrent fetches of a reader, and so the most pages in its memory.
+/// Maximum number of concurrent fetches of a reader, and so of the pages in its memory.
 const FETCHES_MAX: usize = 16;
-/// Most records of a page.
+/// Maximum number of records in a page.
 const PAGE_RECORDS_MAX: u32 = 1_000;
 /// Longest wait for records at one node, and the interval at which new partitions are discovered.
 const WAIT: Duration = Duration::from_secs(5);
@@ -199,7 +199,7 @@ impl Reader {
     }
 
     fn fetch_due(&mut self) {
-        // One of the calls of a following reader is the next description.
+        // A following reader needs one extra call, which fetches the stream's next description.
         let calls_max = if self.follows { FETCHES_MAX + 1 } else { 1 };
         while self.calls.len() < calls_max
             && let Some(partition) = self.due.pop_front()

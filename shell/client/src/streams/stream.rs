@@ -16,7 +16,7 @@ use crate::{
     outgoing::{Class, encode},
 };
 
-/// Most records of one [append](Stream::append_all).
+/// Maximum number of records in one [append](Stream::append_all).
 pub const APPEND_RECORDS_MAX: usize = 256;
 
 /// A stream of a Raft keyspace with one shard. It is cheap to clone.

@@ -10,7 +10,7 @@ use values::{Body, Operation, Value};
 
 /// Largest size of one command's members, in bytes.
 const COMMAND_BYTES: usize = 256 * 1024;
-/// Most operations of one command.
+/// Maximum number of operations in one command.
 const OPERATIONS_MAX: usize = 100;
 /// Smallest size that a member of a set counts for, so that the size of a command also limits its members.
 const MEMBER_BYTES_MIN: usize = 32;
@@ -18,7 +18,7 @@ const MEMBER_BYTES_MIN: usize = 32;
 const _: () = assert!(COMMAND_BYTES / MEMBER_BYTES_MIN + OPERATIONS_MAX <= values::MEMBERS_MAX);
 
 /// Commands that create the value again, each a list of operations, in order. There are none for an expired key.
-/// `None`: a counter's sum does not fit 64 bits, which only a merge can cause.
+/// Returns `None` if a counter's sum does not fit 64 bits, which only a merge can cause.
 pub(super) fn commands(value: &Value, wall_ms: u64) -> Option<Vec<Vec<Operation>>> {
     let expiry = match value.expires() {
         Some((ends_ms, _)) if ends_ms <= wall_ms => return Some(Vec::new()),

@@ -234,7 +234,8 @@ impl Target<'_> {
 
     async fn check_begun(&self, info: &KeyspaceInfo) -> Result<(), Problem> {
         let (name, value) = self.marked(info);
-        // This node's copy is enough if it has the record, and costs nothing; otherwise it may be behind.
+        // The local copy is cheap to read, and suffices if it has the record. If it does not, it may be stale, so the
+        // meta group is asked.
         if self.node.facts().borrow().get(&name).is_some_and(|fact| fact.value == value) {
             return Ok(());
         }
@@ -364,7 +365,8 @@ impl Target<'_> {
     async fn rebuild_key(&self, Row { key, value, .. }: Row) -> Result<Option<String>, Problem> {
         let name = key.escape_ascii().to_string();
         let value = decode_value(&value).map_err(|error| invalid(format!("the value of {name}: {error}")))?;
-        // The deletions remove the part of a value that was written earlier, so that nothing counts twice.
+        // The first delete removes what an earlier attempt wrote, so that nothing counts twice. The second delete
+        // removes a partly written value that exceeded a limit.
         let delete = || self.command(Command::Delete { key: key.clone(), expect: Expect::Anything });
         delete().await?;
         let Some(reason) = self.write_value(&key, &value).await? else { return Ok(None) };

@@ -13,7 +13,7 @@ use super::{ConfigError, value};
 /// Part of a segment that is reserved for votes and commits when the disk is full.
 const ENTRY_RESERVE_BYTES_MAX: u64 = 1024 * 1024;
 const MEMORY_RESERVE_BYTES_DEFAULT: u64 = 64 * 1024 * 1024;
-/// Most lanes that can be configured, and the most by default.
+/// Maximum number of lanes that can be configured, and the upper bound of the default number.
 const LANES_MAX: usize = 64;
 const LANES_DEFAULT_MAX: usize = 8;
 

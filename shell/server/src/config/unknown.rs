@@ -4,7 +4,7 @@ use toml::{Table, Value};
 
 use super::ConfigError;
 
-/// Least similarity (0 to 1, Jaro-Winkler) of a name to be suggested.
+/// Minimum similarity (0 to 1, Jaro-Winkler) of a name to be suggested.
 const ALIKE_MIN: f64 = 0.7;
 
 const SERVER: &[&str] = &[

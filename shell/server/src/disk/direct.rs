@@ -10,12 +10,13 @@ const PAGE_BYTES: usize = 4096;
 /// Largest single write. A sync of the log may have to wait for it.
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// A writer with a second descriptor of a file. Its methods take the first one, which uses the cache.
+/// A direct writer, which has its own descriptor of the file. Its methods take the file's ordinary descriptor, which
+/// uses the page cache, as `cached`.
 #[derive(Debug)]
 pub(super) struct Direct {
     /// `None` if the system has no direct writes for this file.
     file: Option<File>,
-    /// The buffer is the aligned part.
+    /// Allocation whose page-aligned part is the write buffer.
     memory: Vec<u8>,
     /// The part of the file that the buffer holds since the last append.
     held: Range<u64>,

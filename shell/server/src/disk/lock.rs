@@ -52,7 +52,7 @@ impl DataDir {
             let path = path.to_owned();
             move |source| DataDirError::Io { path, source }
         };
-        // The content is for this user alone. An existing directory keeps its mode.
+        // Only this user may access the content. An existing directory keeps its mode.
         let mut builder = fs::DirBuilder::new();
         builder.recursive(true).mode(0o700).create(path).map_err(failed(path))?;
         let lock_path = path.join(LOCK_FILE);

@@ -184,8 +184,8 @@ impl Acquisition {
         let Some(lease) = self.lease else { return };
         let command = match self.granted {
             true => Command::Lease(LeaseCommand::Revoke { id: lease }),
-            // A place that has acquired the lock stays, as in etcd after a lost response: its client may have
-            // retried under the same lease, and been notified that it has the lock.
+            // A place that has already acquired the lock is kept, as in etcd after a lost response. Its client may have
+            // retried under the same lease, and been notified that it holds the lock.
             false => {
                 let name = self.wanted.name.clone();
                 Command::Lease(LeaseCommand::StopWaiting { name, lease, token: self.token })

@@ -53,7 +53,7 @@ impl Trailing {
         self.long_body.take()
     }
 
-    /// A response for tonic, from which [`Trailing::take`] gets this back.
+    /// Returns a tonic response with this value attached. [`Trailing::take`] retrieves the value.
     pub fn attach<T>(self, message: T) -> tonic::Response<T> {
         let mut response = tonic::Response::new(message);
         response.extensions_mut().insert(Attached(Arc::new(Mutex::new(Some(self)))));
@@ -107,7 +107,7 @@ fn insert(trailers: &mut HeaderMap, wanted: Wanted, receipt: &Receipt) {
 
 fn add(trailers: &mut HeaderMap, name: HeaderName, value: Bytes) {
     if let Ok(mut value) = HeaderValue::from_maybe_shared(value) {
-        // No two values are equal, so HTTP/2's table of repeated headers shall not keep them.
+        // Every value is unique, so it is kept out of HTTP/2's table of repeated headers.
         value.set_sensitive(true);
         trailers.insert(name, value);
     }

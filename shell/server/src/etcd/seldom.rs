@@ -1,4 +1,4 @@
-//! A stream that is polled only after it has asked for it.
+//! A stream that is polled only after it has woken its task.
 //!
 //! A watch is polled twice for each event. Its other sources, such as the client's requests, seldom have anything, but
 //! polling them reads memory that the cache has lost since the last event.

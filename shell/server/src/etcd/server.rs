@@ -24,7 +24,7 @@ use crate::{
 /// Interval of HTTP/2 pings on a silent connection, and time limit of their responses.
 const PING_EVERY: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
-/// Most concurrent calls of a connection. etcd's clients may open as many.
+/// Maximum number of concurrent calls of a connection. etcd's clients may open as many.
 const STREAMS_MAX: u32 = 4_096;
 /// Calls that the client canceled before the server accepted them. After a short pause of the server, these can be
 /// all of a connection's calls.

@@ -19,7 +19,7 @@ use types::{ErrorCode, Problem};
 use super::{AppState, HttpProblem, body, idempotency, params, path};
 use crate::backup::{self, Target};
 
-/// Most shards that a node sends at once. The state file grows while they are read.
+/// Maximum number of shards that a node sends at once. The state file grows while they are read.
 pub(super) const BACKUPS_MAX: usize = 4;
 /// Length of a backup's id in bytes.
 const ID_BYTES_MAX: usize = 32;

@@ -25,11 +25,11 @@ use super::{
     txn::{Object, given},
 };
 
-/// Most requests of one batch.
+/// Maximum number of requests in one batch.
 pub(super) const REQUESTS_MAX: usize = 128;
 /// Largest document, in bytes.
 const DOCUMENT_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Size of the responses from which on no further request is started.
+/// Total size of the responses at which no further request is started.
 const ANSWERS_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Concurrent requests. They bound the size of the responses beyond [`ANSWERS_BYTES_MAX`].
 const AT_ONCE: usize = 32;

@@ -103,7 +103,7 @@ impl EventStream {
     }
 }
 
-/// Repeats the stream's last ID line in a notice. The Python client of release 0.1 takes a missing ID for revision 0.
+/// Repeats the stream's last ID line in a notice. The Python client of release 0.1 treats a missing ID as revision 0.
 fn with_position(mut text: String, last_id: &mut String) -> String {
     if let Some(id) = text.lines().rfind(|line| line.starts_with("id: ")) {
         *last_id = format!("{id}\n");
@@ -144,7 +144,7 @@ impl Notices {
         })
     }
 
-    /// Completes once the keyspace has no leader, and has had its time to degrade. A node that still reaches a
+    /// Completes once the keyspace has no leader and the wait for degradation has passed. A node that still reaches a
     /// follower of the leader never degrades.
     async fn leader_lost(&self) {
         loop {
@@ -162,7 +162,8 @@ impl Notices {
     }
 }
 
-/// Error for a stream at a node without a leader. Released clients continue at another node after this error.
+/// Error for a stream at a node without a leader. Clients of published releases continue at another node after this
+/// error.
 fn no_leader(keyspace: &str) -> Problem {
     Problem::not_applied(
         ErrorCode::NoQuorum,

@@ -1,7 +1,7 @@
 //! The two layers around every handler: [`Measured`] outside, [`Guarded`] inside.
 //!
-//! axum clones everything inside a layer for each request, once for each layer, and twice for a function as
-//! middleware. Further checks therefore belong into one of these two.
+//! axum clones everything inside a layer for each request, once for each layer, and twice for a function as middleware.
+//! Further checks therefore belong in one of these two.
 
 use std::{
     convert::Infallible,

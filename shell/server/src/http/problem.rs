@@ -73,7 +73,7 @@ impl HttpProblem {
         HttpProblem { basis: Some(Box::new(Basis { receipt, fields })), ..self }
     }
 
-    /// The error of a write with an idempotency key: it is always safe to send the same request again.
+    /// Marks the error as that of a write with an idempotency key, which is always safe to send again.
     pub(super) fn under_key(self) -> HttpProblem {
         HttpProblem { under_key: true, ..self }
     }

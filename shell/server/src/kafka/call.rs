@@ -193,8 +193,8 @@ impl Call {
         Leader::of(self.door().keyspace()).await
     }
 
-    /// The sender of a request about a transaction. Numbers order only the connections of one term: since an earlier
-    /// term, the client may have continued at another leader.
+    /// Identifies the sender of a request about a transaction. A connection from an earlier term is closed: connection
+    /// numbers are ordered only within one term, and the client may have continued at another leader since.
     pub(super) fn transactional(
         &self,
         leader: &Leader,

@@ -14,7 +14,8 @@ use super::{
     security, topics, transactions,
 };
 
-/// Most submissions that wait for their commit. Each has all Produce requests that had arrived together.
+/// Maximum number of submissions that wait for their commit. Each submission has all Produce requests that arrived
+/// together.
 const PIPELINE_MAX: usize = 8;
 /// Smallest submission that the next one may overlap. After a smaller one, the requests that arrive until its commit
 /// share one log entry.

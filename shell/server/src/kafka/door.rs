@@ -30,7 +30,7 @@ use crate::{
 
 /// Memory for the large requests of all connections. Further requests wait unread.
 const REQUESTS_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// Most threads that check batches. Each may hold a decompressed batch.
+/// Maximum number of threads that check batches. Each may hold a decompressed batch.
 const VERIFIERS_MAX: usize = 8;
 /// Threads that check passwords.
 const HASHERS: usize = 2;

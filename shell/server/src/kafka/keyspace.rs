@@ -43,7 +43,7 @@ pub(super) struct Keyspace {
 
 #[derive(Default)]
 struct Known {
-    /// The lead under which the local replica has applied all earlier terms.
+    /// The term and leader for which the local replica is known to have applied the entries of all earlier terms.
     caught_up: Option<Lead>,
     /// The group that `topics` belongs to, and the last time at which they were current.
     checked: Option<(GroupId, Instant)>,
@@ -75,7 +75,7 @@ impl Keyspace {
         self.node.leadership().of(&self.name)
     }
 
-    /// This node's lead, once its replica has applied all earlier terms.
+    /// Returns this node's leadership of the keyspace, once its replica has applied the entries of all earlier terms.
     pub(super) async fn own_lead(&self) -> Result<Lead, Failure> {
         let lead = self.lead().filter(|lead| lead.leader == Some(self.node_id)).ok_or(Refusal::OtherTerm)?;
         if self.known().caught_up != Some(lead) {
@@ -85,7 +85,7 @@ impl Keyspace {
         Ok(lead)
     }
 
-    /// Completes when the lead ends or the server stops.
+    /// Completes when this leadership ends or the server stops.
     pub(super) async fn ended(&self, lead: Lead) {
         let mut stopped = self.stopped.clone();
         tokio::select! {
@@ -148,7 +148,8 @@ impl Keyspace {
         if let Some(topics) = self.cached(group, version) {
             return Ok(topics);
         }
-        // The pages are at least as new as the version, so a change between them causes another listing.
+        // The pages are read after the version. If a stream changes in between, the cached version is outdated, which
+        // causes another listing.
         let mut all: Vec<stream::Stream> = Vec::new();
         loop {
             let page = Query::Streams { after: all.last().map(|last| last.name.clone()) };

@@ -18,7 +18,7 @@ use types::{NodeId, contract::Read};
 
 use super::{Call, Close, Response, door::Door, leader::epoch_of};
 
-/// Most topics that one request creates. The client's next request creates more.
+/// Maximum number of topics that one request creates. The client's next request creates more.
 const CREATED_MAX: usize = 64;
 /// The endpoint type of brokers, as opposed to controllers.
 const BROKERS: i8 = 1;
@@ -157,7 +157,7 @@ impl View {
         let ids = |brokers: &[Broker]| brokers.iter().map(|broker| broker.node_id).collect();
         let (error_code, leader_id, leader_epoch) = match leader {
             Some(leader) => (Code::NONE, leader.node_id, epoch),
-            // With an older epoch, a client that knows this term's leader keeps it.
+            // The previous epoch is reported, so that a client that knows this term's leader keeps using it.
             None => (Code::LEADER_NOT_AVAILABLE, -1, epoch - 1),
         };
         let partition = PartitionMetadata {

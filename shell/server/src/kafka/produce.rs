@@ -19,7 +19,7 @@ use stream::{
 
 use super::{Call, Close, Leader, Response, door::Door, keyspace::TIME_LIMIT, metadata::Redirect};
 
-/// Most uncompressed bytes that are checked on the connection's task, in about 0.1 ms.
+/// Maximum number of uncompressed bytes that are checked on the connection's task, in about 0.1 ms.
 const INLINE_BYTES_MAX: usize = 256 * 1024;
 /// Upper bound of the bytes that a command, or a batch in it, takes beside names and records.
 const OVERHEAD_BYTES: usize = 32;

@@ -19,7 +19,7 @@ use types::contract::Read;
 
 use super::{Call, Close, Response, door::Door};
 
-/// Most changes of one request that run at a time.
+/// Maximum number of changes of one request that run at a time.
 const CONCURRENT_MAX: usize = 16;
 /// Attempts at changing a contract that others change at the same time.
 const ATTEMPTS_MAX: usize = 16;

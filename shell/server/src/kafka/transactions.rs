@@ -22,7 +22,7 @@ pub(super) async fn init_producer(call: &Call) -> Result<Response, Close> {
 
 async fn init(call: &Call, request: InitProducerIdRequest) -> Result<Changed, Failure> {
     let Some(id) = request.transactional_id else {
-        // Such a producer asks any broker, and has no coordinator to look for.
+        // A producer without a transactional ID asks any broker, and has no coordinator to look for.
         return call.door().keyspace().change(Change::NewProducer).await.map_err(|failure| {
             match failure.code(Role::Coordinator) {
                 Code::NOT_COORDINATOR | Code::COORDINATOR_NOT_AVAILABLE => {

@@ -24,9 +24,9 @@ pub(super) enum Message {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Ask {
-    /// Requests the sender's record of this member's disk, and the progress of its groups.
+    /// Requests the receiver's record of this member's disk, and the progress of the receiver's groups.
     Report { about: NodeId },
-    /// Requests a new decision of the registers of all Paxos keyspaces.
+    /// Requests that the registers of all Paxos keyspaces are decided again.
     DecideAnew { run: u64 },
     /// Requests that the receiver records this disk as the member's.
     Accept { node: NodeId, start: KnownStart },

@@ -241,7 +241,7 @@ impl Members {
                 return Err(refused(message, "repeat the command: it continues from there"));
             }
             for other in late {
-                // A member that does not respond is named after the next reports.
+                // The error is ignored: the next round of reports reveals a member that does not respond.
                 let _ = self.ask(other, Ask::DecideAnew { run }).await;
             }
             sleep(LOOK_EVERY).await;

@@ -23,7 +23,7 @@ use super::{
     until_stopped,
 };
 
-/// Most connections that are not authenticated yet. It bounds the cost of strangers.
+/// Maximum number of connections that are not authenticated yet. It bounds the cost of strangers.
 const HANDSHAKES_MAX: usize = 64;
 /// Size of one read.
 const READ_BYTES: usize = 64 * 1024;

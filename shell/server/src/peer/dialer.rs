@@ -21,8 +21,8 @@ use super::{
 
 /// Bytes that each write timeout covers, so that a slow link does not count as dead.
 ///
-/// It is no multiple of the page size. rustls copies each part to the fifth byte of an aligned buffer, and AMD's Zen 3
-/// copies many times slower if the target is a few bytes behind the source within its page.
+/// It is not a multiple of the page size. rustls copies each part to the fifth byte of an aligned buffer, and AMD's Zen
+/// 3 copies many times slower if the target is a few bytes behind the source within its page.
 const WRITE_BYTES: usize = 64 * 1024 - 192;
 /// Time limit for closing a connection cleanly.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);

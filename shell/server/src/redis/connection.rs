@@ -18,7 +18,7 @@ use tokio::{
 use super::{Door, run::Asked, session::Session};
 use crate::connections::Stopped;
 
-/// Most commands that run together. These limits are within those of a transaction.
+/// Maximum number of commands that run together. These limits are within those of a transaction.
 const TOGETHER_MAX: usize = 64;
 const TOGETHER_KEYS_MAX: usize = 96;
 const TOGETHER_BYTES_MAX: usize = 512 * 1024;

@@ -9,7 +9,7 @@ use std::{
 
 use types::NodeId;
 
-/// Most cursors; older ones are forgotten. Each has a key of at most 4 KiB.
+/// Maximum number of cursors; older ones are forgotten. Each has a key of at most 4 KiB.
 const CURSORS_MAX: usize = 4_096;
 /// Distance between consecutive cursors of a node. Some clients support only 53 bits.
 const NODES: u64 = 64;

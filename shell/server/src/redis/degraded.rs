@@ -81,7 +81,8 @@ impl Door {
         Ok(())
     }
 
-    /// Runs a read with one query for each key. Returns `None` if a leader is back to read all keys at one revision.
+    /// Runs a read with one query for each key. Returns `None` if a leader is available again, which can read all keys
+    /// at one revision.
     async fn read_degraded(
         &self,
         keyspace: &str,

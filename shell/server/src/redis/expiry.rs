@@ -29,7 +29,7 @@ const OWN_BITS: u32 = 44;
 const DRAWS_MAX: usize = 4;
 /// Leases that are granted concurrently.
 const GRANTS_AT_ONCE: usize = 256;
-/// Most commands whose leases are being revoked. Leases of further commands expire by themselves.
+/// Maximum number of commands whose leases are being revoked. Leases of further commands expire by themselves.
 const REVOKING_MAX: usize = 256;
 
 /// Shards of keyspaces, and the leases that are being revoked.
@@ -152,8 +152,8 @@ impl Door {
         let query = Query::Lease(LeaseQuery::Show { id });
         match self.ask(keyspace, Op::Query(query), seen, deadline).await?.body {
             ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease { lease, remaining_ms, .. })) => {
-                // The wall-clock expiry applies unless the lease lives longer, which happens because a new leader
-                // gives it its whole time again.
+                // The remaining time comes from the wall-clock expiry while that is in the future. A lease can outlive
+                // it, because a new leader restarts the lease's whole time to live.
                 let until_ms = lease.and_then(|lease| lease.until_ms).filter(|until_ms| *until_ms > now_ms);
                 let left_ms = until_ms.map(|until_ms| until_ms - now_ms);
                 Ok(lease.and(remaining_ms).map(|remaining_ms| left_ms.unwrap_or(remaining_ms)))

@@ -153,7 +153,7 @@ impl Door {
                     all.extend(answers);
                     last = Some(reply.receipt);
                 }
-                // The earlier commands were applied.
+                // Earlier operations were already applied, so the error affects only these operations.
                 Err(problem) if last.is_some() => all.extend(vec![Err(problem); count]),
                 Err(problem) => return Err(problem),
             }

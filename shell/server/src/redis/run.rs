@@ -28,9 +28,9 @@ use super::{
 /// commands succeeded.
 const TRIES_MAX: usize = 64;
 
-/// Most keys of one query, since the node handles nothing else meanwhile.
+/// Maximum number of keys in one query, since the node handles nothing else meanwhile.
 const QUESTION_KEYS_MAX: usize = 10_000;
-/// Most bytes of values that commands read together.
+/// Maximum number of value bytes that commands read together.
 const READ_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// A command on keys, with its arguments.
@@ -53,12 +53,12 @@ impl Asked {
     }
 }
 
-/// Whether commands already have the turns of their keys.
+/// Whether commands already hold the per-key locks (turns) of their keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Turns {
-    /// The commands must wait for them.
+    /// The commands must still acquire the turns.
     Wanted,
-    /// The commands have them.
+    /// The commands hold the turns.
     Held,
 }
 
@@ -352,7 +352,7 @@ pub(super) fn failed(asked: &[Asked], problem: &Problem) -> Done {
     Done { replies: vec![reply; asked.len()], receipt: None }
 }
 
-/// Error for commands that other clients' changes always preceded.
+/// Error for commands whose keys were changed by other clients in every attempt.
 pub(super) fn contended() -> Problem {
     Problem::not_applied(
         ErrorCode::Conflict,

@@ -14,10 +14,10 @@ use super::{
     run::{Asked, Turns},
 };
 
-/// Most queued commands, and their size: the limits of one transaction of the keyspace.
+/// Maximum number and size of queued commands: the limits of one transaction of the keyspace.
 const QUEUED_MAX: usize = KEYS_MAX;
 const QUEUED_BYTES_MAX: usize = TXN_BYTES_MAX;
-/// Most watched keys.
+/// Maximum number of watched keys.
 const WATCHED_MAX: usize = 16_384;
 
 const WITHOUT_LEADER: &str = "EXECABORT quorate: nothing was carried out: a leaderless keyspace does not support \

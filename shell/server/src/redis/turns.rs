@@ -25,18 +25,19 @@ use super::{
     run::{Asked, Done, Turns, contended, failed},
 };
 
-/// Most commands of one turn, and their size. They all name one key, so they are within the limits of a transaction.
+/// Maximum number and size of the commands in one turn. They all name one key, so they are within the limits of a
+/// transaction.
 const TURN_COMMANDS_MAX: usize = 256;
 const TURN_BYTES_MAX: usize = 512 * 1024;
 
-/// The places at which keys have their turns, by the hash of keyspace and key. A place exists while it is visited.
+/// Table of the per-key locks (places), by the hash of keyspace and key. A place exists only while a task refers to it.
 #[derive(Debug, Default)]
 pub(super) struct Places {
     places: Mutex<BTreeMap<u64, Arc<Place>>>,
     tickets: AtomicU64,
 }
 
-/// A task's use of places, with the turns that it has there. Dropping it passes the turns on.
+/// A task's references to places, with the turns that it holds. Dropping it passes the turns to the next waiting tasks.
 #[derive(Debug)]
 pub(super) struct Visit<'a> {
     all: &'a Places,
@@ -49,7 +50,7 @@ impl Drop for Visit<'_> {
         self.turns.clear();
         let mut all = self.all.lock();
         for (hash, place) in self.places.drain(..) {
-            // The table has the other reference. References are made and dropped only under its lock.
+            // The only other reference is the table's. References are made and dropped only under the table's lock.
             if Arc::strong_count(&place) == 2 {
                 all.remove(&hash);
             }

@@ -19,7 +19,7 @@ use super::{
 
 /// Largest response to `KEYS`, in bytes.
 const KEYS_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Most bytes of values that one step of `FLUSHDB` deletes: half of a transaction's limit.
+/// Maximum number of value bytes that one step of `FLUSHDB` deletes: half of a transaction's limit.
 const FLUSH_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Number of keys in a step of `SCAN` by default, as in Redis.
 const SCAN_COUNT_DEFAULT: u32 = 10;

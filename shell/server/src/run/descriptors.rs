@@ -30,7 +30,7 @@ pub(super) fn http_connections(wanted: usize) -> usize {
     wanted.min(most)
 }
 
-/// The same for a limit of `open_files`; `None` means no limit.
+/// Largest number of connections for a limit of `open_files`; `None` means no limit.
 fn most_connections(open_files: Option<u64>) -> usize {
     let Some(open_files) = open_files else { return usize::MAX };
     let most = open_files.saturating_sub(KEPT_BACK).max(open_files / 4).max(1);

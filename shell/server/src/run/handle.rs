@@ -285,7 +285,7 @@ impl NodeHandle {
         self.enqueue(request, prover, asked, deadline)?.await
     }
 
-    /// The part of a strong read in sharing a confirmation of the leader.
+    /// Makes a strong read the prover or a sharer of a confirmation of the leader; `None` if the read cannot share one.
     fn share(&self, request: &Request) -> Option<Share> {
         if !is_get(request) || !self.shared.allows_reads() {
             return None;
@@ -412,8 +412,8 @@ impl NodeHandle {
         own_answer(answer, STATUS_TIMEOUT).await
     }
 
-    /// The means to verify the checkpoint of a keyspace's shard. With `verify` the checkpoint is of the current
-    /// state, and the replicas are compared again.
+    /// Returns the data needed to verify the checkpoint of a keyspace's shard. With `verify` the checkpoint is of the
+    /// current state, and the replicas are compared again.
     pub(crate) async fn scrub(&self, keyspace: String, shard: u32, verify: bool) -> Result<Scrub, Problem> {
         let (reply, answer) = oneshot::channel();
         self.push(NodeMessage::Scrub { keyspace, shard, verify, reply })?;

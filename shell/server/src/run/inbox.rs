@@ -25,11 +25,11 @@ use crate::{
 
 /// Limit of peers' waiting messages, in bytes: some hundred milliseconds of a fast network.
 pub const PEER_BYTES_MAX: u32 = 64 * 1024 * 1024;
-/// Most messages taken at once. It bounds how long a tick waits behind a full queue.
+/// Maximum number of messages taken at once. It bounds how long a tick waits behind a full queue.
 pub const BATCH_MAX: usize = 4_096;
-/// Most client requests taken at once. It bounds how long a new request waits behind others.
+/// Maximum number of client requests taken at once. It bounds how long a new request waits behind others.
 const REQUESTS_MAX: usize = 256;
-/// Number of messages that wait after a round of the task, from which the node's thread takes over.
+/// Backlog after a round of the task, in messages, at which the node's thread takes over.
 const BACKLOG_MIN: usize = 64;
 
 /// A watch's token, and the events of one step of the node. They stay together, so that the grouping of events in
@@ -49,8 +49,8 @@ pub(crate) enum NodeMessage {
     Watch { token: u64, request: WatchRequest, events: mpsc::UnboundedSender<WatchBatch> },
     /// Requests the node's status.
     Status(oneshot::Sender<NodeStatus>),
-    /// Requests the means to verify a keyspace's checkpoint, with the expected state. With `verify` the checkpoint
-    /// is of the current state.
+    /// Requests the data needed to verify a keyspace's checkpoint, with the expected state. With `verify` the
+    /// checkpoint is of the current state.
     Scrub { keyspace: String, shard: u32, verify: bool, reply: oneshot::Sender<Result<Scrub, Problem>> },
     /// Requests the replacement of this node's replica of a keyspace with a snapshot from its leader.
     Rebuild { keyspace: String, reply: oneshot::Sender<Result<(), Problem>> },
@@ -113,7 +113,7 @@ struct Queue {
     /// Number of client messages in `messages`: requests about the node, and watches.
     clients: usize,
     requests: FairQueue<ClientRequest>,
-    /// The taker of the next messages; `None` while both takers wait.
+    /// The runner that takes the next messages; `None` while both the task and the thread wait.
     taker: Option<Taker>,
     /// Whether the node's task runs. Without it, the thread takes all messages.
     has_task: bool,

@@ -14,7 +14,7 @@ use node::{ApplyJob, Lanes};
 use super::stop::guard;
 use crate::metrics::{LaneCounters, LaneMetrics};
 
-/// Fewest entries for which another lane is woken. A wake-up costs as much as applying a few entries.
+/// Minimum number of entries for which another lane is woken. A wake-up costs as much as applying a few entries.
 const ENTRIES_PER_LANE_MIN: usize = 8;
 const NOT_POISONED: &str = "a panic on a lane ends the process";
 

@@ -42,7 +42,7 @@ impl Leadership {
         }
     }
 
-    /// The lead of a keyspace's first shard; `None` if this node has no such replica.
+    /// The term and leader of a keyspace's first shard; `None` if this node has no such replica.
     pub(crate) fn of(&self, keyspace: &str) -> Option<Lead> {
         let known = self.0.borrow();
         let group = *known.first_shards.get(keyspace)?;

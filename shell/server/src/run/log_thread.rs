@@ -1,8 +1,8 @@
 //! The thread that owns the write-ahead log: combines all waiting batches into one append and one sync, then
 //! reports them durable.
 //!
-//! Guarantee G-LOG-DURABLE, towards the node: `Input::Written` is sent for a batch only after the sync that covers it. While
-//! the disk is full batches are kept, in order; a failing disk stops the process.
+//! Guarantee G-LOG-DURABLE, towards the node: `Input::Written` is sent for a batch only after the sync that covers it.
+//! While the disk is full batches are kept, in order; a failing disk stops the process.
 
 #[cfg(test)]
 mod tests;
@@ -106,7 +106,8 @@ impl Work {
         match job {
             LogJob::Write(batch) => self.pending.push_back(batch),
             LogJob::Retain(first_needed) => {
-                // A deleted group is listed only once, so earlier entries are kept.
+                // A deleted group is listed only once, so its entry is carried over from the list that this one
+                // replaces.
                 let earlier = self.retain.replace(first_needed).into_iter().flatten();
                 let waiting = self.retain.get_or_insert_default();
                 waiting.extend(earlier.filter(|(_, needed)| *needed == u64::MAX));
@@ -172,7 +173,7 @@ impl Work {
             return batches.len();
         }
         let mut bytes = 0;
-        // The sum of single frames is at least as large as the combined frame.
+        // The sum of the batches' separate frame sizes is an upper bound for the combined frame.
         let fitting = batches.iter().take_while(|batch| {
             bytes += Wal::frame_bytes(std::slice::from_ref(*batch));
             bytes <= frame_bytes_max

@@ -16,7 +16,7 @@ use types::{
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Most sharers of one prover.
+/// Maximum number of sharers of one prover.
 const SHARERS_MAX: usize = 256;
 /// Number of shards whose provers can accept sharers at the same time, unless their hashes collide.
 const SLOTS: usize = 256;
@@ -28,7 +28,7 @@ type Open = Mutex<Option<Sharers>>;
 #[derive(Debug)]
 pub(super) struct Provers([Mutex<(u64, Weak<Open>)>; SLOTS]);
 
-/// The part of a strong read in sharing.
+/// The role of a strong read in sharing a proof.
 #[derive(Debug)]
 pub(super) enum Share {
     Prover(Prover),

@@ -29,8 +29,8 @@ use super::{
 };
 use crate::{metrics::Metrics, peer::PeerHandle};
 
-/// Most ticks that are made up for at once. After a longer pause (a suspended process) the rest is skipped, so that
-/// messages that arrived meanwhile are handled before an election begins.
+/// Maximum number of ticks that are made up for at once. After a longer pause (a suspended process) the rest is
+/// skipped, so that messages that arrived meanwhile are handled before an election begins.
 const TICKS_BEHIND_MAX: u32 = 3;
 
 /// Records of the client APIs in the meta group, by name.

@@ -25,7 +25,8 @@ pub(super) struct Busy;
 pub(super) type Locked<'a> = RwLockWriteGuard<'a, Option<Rounds>>;
 
 impl Shared {
-    /// A read may wait for the disk, so one of the runtime's `workers` is always left for the sockets.
+    /// Creates the lock. A read may wait for the disk, so one of the runtime's `workers` is always left for the
+    /// sockets.
     pub(crate) fn new(workers: usize) -> Shared {
         let readers = workers.saturating_sub(1);
         Shared {

@@ -58,9 +58,10 @@ fn yield_to_requests() {
 
 fn work(jobs: &mpsc::Receiver<StoreJob>, inbox: &Inbox, metrics: &Metrics) {
     yield_to_requests();
-    // Freed here, since freeing can take a tenth of a second, in which the node's thread would be blocked.
+    // The last checkpoint's data is freed on this thread. Freeing can take a tenth of a second, which would block the
+    // node's thread.
     let mut written: Option<CheckpointJob> = None;
-    // Closed here for the same reason: closing a replaced file returns its space.
+    // Replaced files are closed on this thread for the same reason: closing such a file frees its disk space.
     let mut replaced: Vec<ShrinkJob> = Vec::new();
     loop {
         written.take_if(|job| !job.is_read());
@@ -124,7 +125,8 @@ fn reclaim(job: &ReclaimJob) -> Option<storage::ReclaimDone> {
     }
 }
 
-/// Waits for disk space: the group accepts no writes before the installation is done in any case.
+/// Installs a snapshot, and waits if the disk is full. The group accepts no writes until the installation is done
+/// anyway.
 fn install(job: &InstallJob) -> storage::InstallDone {
     let mut warned = false;
     loop {

@@ -27,8 +27,8 @@ impl NodeHandle {
     }
 }
 
-/// Credit is returned once it amounts to this part of a watch's buffer, instead of waking the node for each event. The
-/// node sends while a watch has any credit, and the remaining parts are always enough.
+/// Credit is returned once it reaches a watch's buffer divided by this number, so that the node is not woken for each
+/// event. The node sends while a watch has any credit, and the remaining parts are always enough.
 const CREDIT_PARTS: u64 = 4;
 
 /// Credit of one watch that was not returned to the node yet.

@@ -44,7 +44,7 @@ struct Progress {
 }
 
 impl NodeStreams {
-    /// Uses `read`, `ack` and `session` of the options.
+    /// Creates the sequence. Only `read`, `ack` and `session` of the options are used.
     pub(crate) fn new(
         node: NodeHandle,
         budget: FetchBudget,
@@ -66,7 +66,8 @@ impl NodeStreams {
         }
     }
 
-    /// For the leader's own work: it reads its replica, and leaves the contract's request rate to clients.
+    /// Creates a sequence for the leader's own work. It reads the local replica, and does not count against the
+    /// contract's request rate.
     pub(super) fn of_leader(node: &NodeHandle, budget: &FetchBudget, group: &GroupStatus) -> NodeStreams {
         let options = Options { read: Some(Read::Causal), ack: Some(Ack::Quorum), ..Options::default() };
         let streams = NodeStreams::new(node.unpaced(), budget.clone(), group.keyspace.clone(), options);

@@ -8,11 +8,11 @@ use tokio::{
     task::spawn_blocking,
 };
 
-/// Most bytes of fetched batches in flight. Further fetches wait in order.
+/// Maximum number of bytes of fetched batches in flight. Further fetches wait in order.
 const BYTES_MAX: u32 = 64 * 1024 * 1024;
-/// Most jobs that unpack batches at once. Each may need [`stream::batch::UNPACKED_BYTES_MAX`].
+/// Maximum number of jobs that unpack batches at once. Each may need [`stream::batch::UNPACKED_BYTES_MAX`].
 const JOBS_MAX: usize = 4;
-/// Most fetches that read the disk at once. Each has a thread and an open file.
+/// Maximum number of fetches that read the disk at once. Each has a thread and an open file.
 const READS_MAX: usize = 32;
 
 /// Bytes of the budget. Dropping it returns them.
@@ -37,8 +37,8 @@ impl Default for FetchBudget {
 }
 
 impl FetchBudget {
-    /// The most that a new fetch should ask for: an eighth of the free bytes, so that a few clients that do not read
-    /// their responses cannot hold the whole budget.
+    /// The largest size that a new fetch should request: an eighth of the free bytes, so that a few clients that do not
+    /// read their responses cannot hold the whole budget.
     pub(crate) fn share_bytes(&self) -> u64 {
         self.bytes.available_permits() as u64 / 8
     }

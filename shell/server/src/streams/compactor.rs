@@ -34,7 +34,8 @@ pub(crate) async fn compact_forever(node: NodeHandle, budget: FetchBudget, metri
 
 async fn compact_keyspace(access: &NodeStreams, keyspace: &str, metrics: &Metrics) {
     let mut after = None;
-    // The list fails before the cluster's version has streams, and under overload. The next round asks again.
+    // Listing fails while the cluster's version does not support streams, and under overload. The next round asks
+    // again.
     while let Ok(Answer::Streams { mut streams, more }) = access.query(Query::Streams { after }).await {
         for stream in streams.iter().filter(|stream| stream.contract.cleanup.contains(&Cleanup::Compact)) {
             for partition in 0..stream.contract.partitions {
@@ -60,7 +61,7 @@ async fn compact_partition(
     match compact(access, stream, partition, KEYS_MAX).await {
         Ok(false) => {}
         Ok(true) => metrics.streams.compacted(),
-        // Retention, a client or an election came first.
+        // Retention, a client's change or an election overtook the compaction.
         Err(problem)
             if matches!(
                 problem.code,

@@ -10,7 +10,7 @@ use types::ErrorCode;
 use super::{FetchBudget, NodeStreams, led};
 use crate::run::NodeHandle;
 
-/// Most pairs of group and stream in the metrics of a node.
+/// Maximum number of pairs of group and stream in the metrics of a node.
 const LAGS_MAX: usize = 2_000;
 /// Longest time for collecting them.
 const TIME_LIMIT: Duration = Duration::from_secs(1);
@@ -54,7 +54,7 @@ async fn collect(access: &NodeStreams, keyspace: &str, lags: &mut Vec<Lag>) -> O
     loop {
         let (mut groups, more) = match access.query(Query::Groups { after }).await {
             Ok(Answer::Groups { groups, more }) => (groups, more),
-            // The cluster's version or the keyspace has no streams.
+            // The cluster's version or the keyspace does not support streams.
             Err(problem)
                 if matches!(problem.code, ErrorCode::UnsupportedVersion | ErrorCode::InvalidArgument) =>
             {

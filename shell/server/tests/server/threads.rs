@@ -8,7 +8,7 @@ use reqwest::Client;
 use crate::{cluster::configs, support::Running, three::start_all};
 
 const CLIENTS: usize = 48;
-/// Fewest writes of each client.
+/// Minimum number of writes of each client.
 const WRITES_MIN: u64 = 10;
 /// A generous limit for a loaded machine.
 const PATIENCE: Duration = Duration::from_secs(120);

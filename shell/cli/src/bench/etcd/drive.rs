@@ -33,7 +33,7 @@ use crate::{args::Workload, failure::Failure};
 
 /// Default number of puts per second in the workload `outage`.
 const OUTAGE_RATE: f64 = 100.0;
-/// Most puts in progress in the workload `outage`. Further ones count as errors.
+/// Maximum number of puts in progress in the workload `outage`. Further ones count as errors.
 const OUTAGE_MAX: usize = 4_096;
 
 /// Results that the clients of one thread share.
@@ -85,7 +85,7 @@ pub fn measure(plan: &Arc<Plan>, workload: Workload, clients: u32) -> Result<Mea
     if workload != Workload::Fill {
         thread::sleep(plan.seconds);
     }
-    // Read before the last requests end, since these do not count.
+    // Usage is read before the workers end, since their last requests do not count.
     let timely = (Usage::of(&plan.server_pids), Usage::own()?);
     let parts: Vec<_> =
         workers.into_iter().map(|worker| worker.join().expect("a client does not panic")).collect();

@@ -83,13 +83,13 @@ pub struct Watcher {
 pub struct Round {
     /// Start of the current put.
     begun: Cell<Instant>,
-    /// Number of watchers without its event.
+    /// Number of watchers that have not received the put's event.
     missing: Cell<usize>,
     all_notified: Notify,
 }
 
 impl Round {
-    /// No put yet.
+    /// Creates the state before the first put.
     pub fn new() -> Rc<Round> {
         Rc::new(Round {
             begun: Cell::new(Instant::now()),

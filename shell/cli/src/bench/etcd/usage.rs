@@ -54,7 +54,7 @@ impl Usage {
 impl Sub for Usage {
     type Output = Usage;
 
-    /// Difference of two readings, except for memory, which is the current one.
+    /// Returns the difference of two readings. The memory figures are those of the later reading.
     fn sub(self, earlier: Usage) -> Usage {
         Usage {
             cpu_seconds: self.cpu_seconds - earlier.cpu_seconds,

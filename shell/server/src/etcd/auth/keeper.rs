@@ -153,7 +153,7 @@ impl Keeper {
         Err(refused(TIMED_OUT))
     }
 
-    /// Waits until this node's copy has this revision.
+    /// Waits until this node's copy of the users and roles has reached this revision.
     async fn follow(&self, revision: u64) {
         let Ok(node) = self.0.door.node() else { return };
         let mut facts = node.facts().clone();
@@ -203,7 +203,7 @@ impl Keeper {
             return Ok(());
         }
         if let Needs::Keys { local: true, .. } = needs {
-            // A token that this node does not accept may be newer than its copy.
+            // A token that this node does not accept may be newer than the node's copy of the users.
             if let Ok(user) = self.caller(&store, headers, extensions)
                 && store.admits(user.as_deref(), needs).is_ok()
             {

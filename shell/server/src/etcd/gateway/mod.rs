@@ -4,9 +4,9 @@
 //! The gateway is a client of the gRPC services in the same process, so its calls have the same limits, checks and
 //! errors. One line of [`routes`] is one method of a service.
 //!
-//! Names are those of the messages' definitions (their camel-case forms are accepted too). 64-bit integers are
-//! strings, bytes are base64, and default values are omitted. A stream of responses is one line of JSON each. Web
-//! pages of other origins may not read the responses; etcd allows it to all.
+//! Names are those of the messages' definitions (their camel-case forms are accepted too). 64-bit integers are strings,
+//! bytes are base64, and default values are omitted. A stream of responses is one line of JSON each. Web pages of other
+//! origins may not read the responses; etcd allows all origins.
 
 mod body;
 mod call;

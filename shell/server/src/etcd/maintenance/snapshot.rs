@@ -146,7 +146,7 @@ async fn attempt(door: &Door, call: &Call) -> Result<Option<Made>, Status> {
         });
         builder = added.await?;
     }
-    // Every lease that a key names was granted before the revision, or has been listed since.
+    // A lease that a key names is either in the earlier listing or in this one.
     let mut all = leases(door, call).await?;
     for id in builder.leases() {
         if !all.contains_key(id) {

@@ -6,13 +6,13 @@
 
 use types::limits::WATCH_BUFFER_BYTES_MAX;
 
-/// Most watches of a stream. A client that needs more opens another stream.
+/// Maximum number of watches in a stream. A client that needs more opens another stream.
 pub(super) const WATCHES_MAX: usize = 4_096;
 /// Watches of a stream that have a whole buffer.
 const WIDE_MAX: usize = 16;
 /// Buffer of each further watch.
 const NARROW_BYTES: u64 = 1024;
-/// Most data that the node sends to one stream before the stream takes it.
+/// Maximum number of bytes that the node sends to one stream before the stream takes it.
 pub(super) const STREAM_BYTES_MAX: u64 =
     WIDE_MAX as u64 * WATCH_BUFFER_BYTES_MAX + (WATCHES_MAX - WIDE_MAX) as u64 * NARROW_BYTES;
 

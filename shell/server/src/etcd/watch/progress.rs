@@ -1,9 +1,9 @@
 //! Progress requests of watches, and their responses.
 //!
-//! Two parties request progress: the client, for all watches of its stream at once, and this server, for each watch
-//! with progress notifications that had no event since the last one. The node answers the progress request of a
-//! watch in order, after all earlier events of the watch. So all events up to the reported revision have been
-//! delivered.
+//! Progress requests have two origins. The client requests progress for all watches of its stream at once. This server
+//! requests it for each watch that has progress notifications and had no event since the last notification. The node
+//! answers the progress request of a watch in order, after all earlier events of the watch. So all events up to the
+//! reported revision have been delivered.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -52,8 +52,9 @@ impl OfStream {
         self.open.remove(&token);
     }
 
-    /// The response to a request to which no watch must still report: the revision up to which all watches are
-    /// complete, or `None` if no watch could report.
+    /// Completes the current request once all watches have reported. Returns the revision up to which all watches are
+    /// complete, or `Some(None)` if no watch could report. Returns `None` while reports are missing or no request is
+    /// running.
     pub fn answer(&mut self) -> Option<Option<u64>> {
         if !self.open.is_empty() {
             return None;

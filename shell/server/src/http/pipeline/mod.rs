@@ -32,7 +32,7 @@ pub(super) use program::{DEPTH_MAX, KEYS_MAX};
 const DOCUMENT_BYTES_MAX: usize = 1024 * 1024;
 /// Largest size of a response's values. A step that would exceed it is left to the next request.
 const VALUES_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Most reads in a response, since each has a receipt.
+/// Maximum number of reads in a response, since each has a receipt.
 const READS_MAX: usize = 4 * KEYS_MAX;
 /// Concurrent reads. They bound the values in memory beyond those of the response.
 const READS_AT_ONCE: usize = 32;
@@ -78,13 +78,13 @@ pub(super) async fn post(
     let (mut steps, mut reads, mut bytes) = (Vec::new(), 0, 0);
     while !program.keys.is_empty() && reads + program.keys.len() <= READS_MAX {
         let step = read(node, &keyspace, &program.keys, &options, deadline, VALUES_BYTES_MAX - bytes);
-        // The client requested the first step itself. The other steps count as a single call, which saves it the
-        // rest.
+        // The first step counts as the client's own reads. Each later step counts as part of a single call, since the
+        // pipeline saves the client those reads.
         let found = if steps.is_empty() { step.await } else { as_one_call(step).await };
         let found = match found {
             Ok(Some(found)) => found,
             Ok(None) if steps.is_empty() => return Err(too_large()),
-            // The client continues from there.
+            // The client requests the remaining steps in another call.
             Ok(None) => break,
             Err(problem) if problem.code() == ErrorCode::DeadlineExceeded && !steps.is_empty() => break,
             Err(problem) => return Err(problem),

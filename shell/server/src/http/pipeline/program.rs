@@ -13,9 +13,9 @@ use crate::http::{
     values::Text,
 };
 
-/// Most keys of one step. With the size of their values it bounds the memory of a response.
+/// Maximum number of keys in one step. With the size of their values it bounds the memory of a response.
 pub(in crate::http) const KEYS_MAX: usize = 1_024;
-/// Most steps after the first, including repetitions, since each waits for the previous one.
+/// Maximum number of steps after the first, including repetitions, since each waits for the previous one.
 pub(in crate::http) const DEPTH_MAX: u32 = 64;
 
 #[derive(Deserialize)]

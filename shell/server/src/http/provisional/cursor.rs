@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::http::HttpProblem;
 
-/// The client's word for the position before the oldest decision that is kept. No response contains it.
+/// The cursor with which a client requests the oldest decision that is kept. No response contains it.
 pub(super) const OLDEST: &[u8] = b"0";
 
 /// For each shard, the number of the last decision that the client has. The text is like `d17.0.4`.

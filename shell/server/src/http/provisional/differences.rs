@@ -43,7 +43,7 @@ pub(super) async fn list(
     let (mut page, mut bytes, mut has_more) = (Vec::new(), 0, false);
     let (mut total, mut held, mut pending, mut away, mut receipts) = (0, 0, 0, Vec::new(), Vec::new());
     for (shard, position) in (0..).zip(&mut cursor.0) {
-        // The shards beyond the page only add to the counts.
+        // Once the page is full, the remaining shards only add to the counts.
         let is_beyond = is_full(page.len(), bytes);
         let after = if is_beyond { u64::MAX } else { *position };
         let (answer, receipt) = call.look_up(Lookup::Differences { shard, after }).await?;

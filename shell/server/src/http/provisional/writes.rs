@@ -69,7 +69,7 @@ pub(super) async fn list(
     Ok(ok(json!({"pending": pending, "next": next}), &receipt_of_all(receipts)?))
 }
 
-/// Whether a page of this size takes no items of a further shard.
+/// Whether a page of this size is full, so that no items of the next shard are added.
 pub(super) fn is_full(items: usize, bytes: usize) -> bool {
     items >= RANGE_ITEMS_MAX as usize || bytes >= RANGE_BYTES_MAX
 }

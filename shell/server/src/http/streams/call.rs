@@ -182,7 +182,7 @@ pub(in crate::http) fn refused(refusal: Refusal, receipt: Receipt) -> HttpProble
     let problem = HttpProblem::from(Problem::from(refusal.clone())).with_receipt(receipt);
     match (refusal, problem.code()) {
         (Refusal::TooLarge { .. }, _) => problem.with_status(StatusCode::PAYLOAD_TOO_LARGE),
-        // Only a version is a precondition.
+        // Only a version mismatch is a failed precondition (412). Other conflicts get 409.
         (Refusal::OtherVersion(_), _) => problem,
         (_, ErrorCode::Conflict) => problem.with_status(StatusCode::CONFLICT),
         _ => problem,

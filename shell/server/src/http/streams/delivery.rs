@@ -89,7 +89,7 @@ pub(super) async fn poll(call: Call, body: Body) -> Result<Response, HttpProblem
     let (access, poll) = (call.streams()?, Poll { group: call.name(), stream, member, lease_ms, wanted });
     let Polled { delivery, claim, more } = tokio::select! {
         polled = consume::poll(&access, &poll) => polled?,
-        // A claim may be on its way.
+        // The poll may already have proposed a claim, so its outcome is unknown.
         problem = call.stopped(), if wanted.wait_ms > 0 => {
             return Err(Problem { applied: Applied::Unknown, ..problem }.into());
         }

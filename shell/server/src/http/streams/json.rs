@@ -164,7 +164,7 @@ impl Position {
         Position { name, ..Position::default() }
     }
 
-    /// Known only if all records went to one partition.
+    /// Returns the position of an append. It is known only if all records went to one partition.
     pub(super) fn of_append(name: String, appended: &[stream::Appended]) -> Position {
         let first = appended.first().map(|first| first.partition);
         if appended.iter().any(|record| Some(record.partition) != first) {

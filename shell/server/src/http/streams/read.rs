@@ -27,9 +27,9 @@ use crate::{
     streams::NodeStreams,
 };
 
-/// Most records of a page, unless the request says otherwise.
+/// Default maximum number of records in a page.
 pub(in crate::http) const RECORDS_DEFAULT: u64 = 100;
-/// Most records of a page.
+/// Maximum number of records in a page.
 pub(in crate::http) const RECORDS_MAX: u64 = 10_000;
 /// Longest wait for records, in milliseconds.
 pub(in crate::http) const WAIT_MS_MAX: u64 = 60_000;
@@ -113,7 +113,7 @@ async fn first_page(
     wanted: Wanted,
 ) -> Result<(u64, Page), Problem> {
     loop {
-        // Each case has a query, which gives the read its consistency level.
+        // Every case runs a query, since the read gets its consistency level from that query.
         let from = match start {
             Start::Offset(offset) => access.query(Query::Version).await.map(|_| offset)?,
             Start::Earliest => bounds(access, at).await?.start,

@@ -142,7 +142,7 @@ pub(in crate::http) fn whole<'de, D: Deserializer<'de>, T: TryFrom<i128>>(
 }
 
 fn integer<T: TryFrom<i128>>(number: &Number) -> Option<T> {
-    // From there on the parser has rounded numbers that do not fit 64 bits, so the original number is unknown.
+    // From 2^63 on, a float may be a rounded integer that did not fit 64 bits, so the original number is unknown.
     let is_whole = |float: &f64| float.fract() == 0.0 && float.abs() < 2_f64.powi(63);
     let float = || number.as_f64().filter(is_whole).map(|float| float as i128);
     T::try_from(number.as_i128().or_else(float)?).ok()

@@ -55,7 +55,8 @@ async fn try_commit(term: Leading, request: &OffsetCommitRequest) -> Result<Verd
     let (term, group, mut verdicts) = (term?, &request.group_id, Verdicts::default());
     let topics = term.leader().topics().await?;
     let (offsets, mut cleared) = verdicts.sort(&request.topics, &topics);
-    // A member that cleared such an offset would receive the committed records again.
+    // Clearing the offset of an exactly-once stream would deliver the committed records again, so members may not clear
+    // it.
     let needs_transaction = |at: &mut Partition| {
         request.generation_id_or_member_epoch >= 0
             && topics.get(&at.stream).is_some_and(|topic| topic.contract.delivery == Delivery::ExactlyOnce)

@@ -19,7 +19,7 @@ const IDLE: Duration = Duration::from_secs(30);
 
 pub(super) struct Slot {
     name: String,
-    /// Locked during the load. It has a failure after a failed load, and after the term.
+    /// The group's state, locked during the load. It is an error after a failed load, and after the end of the term.
     state: Arc<Mutex<Result<Live, Failure>>>,
     wake: Notify,
 }

@@ -16,7 +16,7 @@ use stream::{
 use super::{Leader, slot::Slot};
 use crate::log_limit::LogLimit;
 
-/// Most groups in memory. Requests can also name groups that do not exist.
+/// Maximum number of groups in memory. Requests can also name groups that do not exist.
 const LOADED_MAX: usize = 2 * GROUPS_MAX as usize;
 /// Pause after a failed load or store.
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -137,7 +137,7 @@ impl Term {
     /// precedes every store that would have fenced it.
     pub(super) fn submit(&self, change: Change) -> impl Future<Output = Result<Changed, Failure>> {
         let mut outcome = Box::pin(maybe_done(self.leader.change(change)));
-        // The first poll queues the change. The task's spent budget must not defer that.
+        // The first poll queues the change. It is unconstrained, so that an exhausted tokio budget cannot defer it.
         tokio::task::unconstrained(outcome.as_mut()).now_or_never();
         async move {
             outcome.as_mut().await;

@@ -514,8 +514,8 @@ async fn early_acknowledgements_claim_no_more_than_they_know() {
     let body: Value = taken.json().await.unwrap();
     assert_eq!((&body["revision"], &body["receipt"]["acks"]["required"]), (&Value::Null, &0.into()));
     assert_eq!(body["receipt"]["delivered"], "eventual");
-    // The first early write is acknowledged only after its commit: it informs all replicas that later ones will not
-    // be.
+    // The first early write is acknowledged only after its commit. It tells all replicas that later writes may be
+    // acknowledged before their commit.
     assert_eq!(early("leader", "b").await.status(), 201);
     let taken: Value = early("leader", "c").await.json().await.unwrap();
     assert_eq!(taken["receipt"]["acks"]["required"], 1);

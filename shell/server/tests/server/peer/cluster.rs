@@ -106,7 +106,8 @@ pub fn timeouts() -> PeerTimeouts {
     PeerTimeouts { backoff_max: Duration::from_millis(200), ..PeerTimeouts::default() }
 }
 
-/// Disk records of a node with the same disk in every test, and one more start. Members are not compared.
+/// Disk records of a node. The disk is the same in every test, and each call counts one more start. Members are not
+/// compared.
 fn disks(node: u64) -> Arc<Disks> {
     static STARTS: AtomicU64 = AtomicU64::new(1);
     let count = STARTS.fetch_add(1, Ordering::Relaxed);

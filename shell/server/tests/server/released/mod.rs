@@ -1,8 +1,9 @@
 //! Data directories written by earlier releases, a folder for each: every later release has to open them with all
 //! their data.
 //!
-//! `b7708da` is one node, killed after it had written 300 strings, 40 large values and a deletion, a transaction, a lease with a key, a write under an
-//! idempotency key, and keyspaces of each kind. Some of it is in its checkpoint, the rest in its log. Files are compressed with zstd.
+//! `b7708da` is one node, killed after it had written 300 strings, 40 large values and a deletion, a transaction, a
+//! lease with a key, a write under an idempotency key, and keyspaces of each kind. Some of it is in its checkpoint, the
+//! rest in its log. Files are compressed with zstd.
 
 use std::{fs, path::Path};
 
