@@ -8,8 +8,8 @@ use prost::Message;
 pub(crate) const HEADER_BYTES: usize = 16;
 /// Size at which a section is complete.
 const FULL_BYTES: usize = 256 * 1024;
-/// Longest records of a section, in bytes. A complete section has one row more than needed, whose value may consist
-/// of several merged ones.
+/// Maximum total size of a section's records, in bytes. A section may exceed the size at which it is complete by one
+/// row, and that row's value may be merged from several values.
 pub const CONTENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Most records of a section.
 pub const RECORDS_MAX: usize = 4_096;

@@ -329,7 +329,7 @@ pub(crate) fn read(
             })
         };
         let proceed = match read() {
-            // A backup has no records, so a retried append must run again after a restore.
+            // A backup contains no records of streams, so a retried append must run again after a restore.
             Ok(once) if once.outcome.get(1) == Some(&crate::codec::kind::OUTCOME_STREAM) => true,
             Ok(once) => visit(once),
             Err(error) => {

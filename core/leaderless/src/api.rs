@@ -11,15 +11,15 @@ use crate::requests::{Refused, Reply, Request};
 /// Bounds of one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of own changes that are kept for peers that are away: the hinted handoff.
+    /// Maximum bytes of this replica's changes that are buffered for unreachable peers (hinted handoff).
     pub outbox_bytes_max: usize,
-    /// Bytes of changes on their way to one peer.
+    /// Maximum bytes of changes in flight to one peer.
     pub window_bytes: usize,
-    /// Bytes of others' changes that wait for their causes.
+    /// Maximum bytes of other replicas' changes that wait for their dependencies.
     pub waiting_bytes_max: usize,
-    /// Bytes of values in one answer to a comparison; a single value may be longer.
+    /// Maximum bytes of values in one anti-entropy response. A single value may be longer.
     pub answer_bytes: usize,
-    /// Clients' requests that wait.
+    /// Maximum number of pending client requests.
     pub requests_max: usize,
 }
 
@@ -56,39 +56,39 @@ pub struct Config {
 /// An event for a replica.
 #[derive(Debug)]
 pub enum Input<'a> {
-    /// Time passed. Some ten times a second.
+    /// A timer tick, about ten times a second.
     Tick,
-    /// A message came.
+    /// A message from a peer.
     Message {
         /// Sender.
         from: NodeId,
         /// The message, as it was sent.
         bytes: &'a [u8],
     },
-    /// A client asks.
+    /// A client's request.
     Request {
-        /// Number under which the answer will come.
+        /// ID of the request, which its reply repeats.
         id: u64,
         /// The request.
         request: Request,
-        /// Time of the answer at the latest, on the monotonic clock.
+        /// Deadline for the reply, on the monotonic clock.
         deadline_ms: u64,
     },
-    /// More records are on disk, in the order in which they were given.
+    /// More log records are durable. Records become durable in the order in which the replica emitted them.
     Written {
         /// Number of records.
         records: usize,
     },
 }
 
-/// Work that a replica wants done.
+/// An action that the caller must perform for the replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Append this to the replica's log, and sync it.
+    /// Append this record to the replica's log, and sync it.
     Log(Vec<u8>),
-    /// Send this. It may be lost.
+    /// Send a message to a peer. The message may be lost.
     Send {
-        /// To this node's replica.
+        /// Node of the receiving replica.
         to: NodeId,
         /// The message.
         bytes: Vec<u8>,
@@ -129,7 +129,7 @@ pub enum MessageError {
         /// Number of this replica's changes that the sender knows.
         theirs: u64,
     },
-    /// The answer does not fit its question.
+    /// A response does not match its request.
     #[error("an answer does not fit its question")]
     Unfit,
 }
@@ -137,7 +137,7 @@ pub enum MessageError {
 /// Status of a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// The changes whose effects its values have.
+    /// Changes that are reflected in the replica's values.
     pub seen: VersionVector,
     /// Further changes on which values may depend. Empty unless values are being fetched from another replica.
     pub missing: VersionVector,

@@ -35,7 +35,7 @@ pub struct Convergence {
     pub converged_in_ms: Option<u64>,
 }
 
-/// Times at which peers were heard again, and changes that each replica had then.
+/// State for measuring the time to converge: when a peer became reachable again, and the changes seen by then.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Meetings {
     heard: BTreeSet<NodeId>,

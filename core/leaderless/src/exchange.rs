@@ -1,13 +1,13 @@
 //! Anti-entropy: a replica that lacks changes which no peer still sends recovers them from another replica's values.
 //!
-//! It compares digests with the other replica from the top down, then requests the values under the sums that differ,
-//! and merges them. Once nothing is left to request, this replica *claims* all changes that the other had seen when the
-//! comparison began. The claim is true:
+//! It compares digests with the other replica from the top down, then requests the values under the digests that
+//! differ, and merges them. Once nothing is left to request, this replica *claims* all changes that the other had seen
+//! when the comparison began. The claim is true:
 //!
 //! - Each part was compared or merged after the comparison began, and a replica never loses changes that it has seen.
 //! - Until then no change in the claim is accepted from its writer ([`Exchange::may_take`]). If accepted after its part
 //!   was compared, the change could bring back data that a later change, also in the claim, has removed.
-//! - The comparison therefore begins when no such change is on its way through the log.
+//! - The comparison therefore begins when no such change is waiting to be written to the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +33,7 @@ const ASK_AGAIN_MS: u64 = 1_000;
 /// Number of times that a request is sent before the comparison is abandoned.
 const QUESTIONS_MAX: u32 = 4;
 
-/// The answer that is awaited.
+/// The response or confirmation that the exchange waits for.
 #[derive(Clone, Debug)]
 enum Asked {
     Digests(Vec<Node>),
@@ -44,7 +44,7 @@ enum Asked {
     Claim,
 }
 
-/// An exchange of values, on the side that asks.
+/// State of an anti-entropy exchange on the requesting replica.
 #[derive(Clone, Debug)]
 pub(crate) struct Exchange {
     pub with: NodeId,
@@ -64,7 +64,7 @@ pub(crate) enum Next {
     Ask(Message),
     /// Append this record to the log, then continue.
     Log(Record),
-    /// The answer was not to the last question.
+    /// The response does not belong to the last request, and is ignored.
     Nothing,
 }
 
@@ -74,7 +74,8 @@ pub(crate) enum Next {
 pub(crate) struct Unfit;
 
 impl Exchange {
-    /// Starts at the root. Call [`Exchange::proceed`] once no change of another replica is on its way through the log.
+    /// Starts at the root. Call [`Exchange::proceed`] once no change of another replica is waiting to be written to the
+    /// log.
     pub fn begin(with: NodeId) -> Exchange {
         Exchange {
             with,
@@ -93,12 +94,12 @@ impl Exchange {
         self.claim.as_ref().is_some_and(|claim| !claim.seen.contains(dot))
     }
 
-    /// Whether the claim, which ends the exchange, is on its way through the log.
+    /// Whether the claim, which ends the exchange, is waiting to be written to the log.
     pub fn claims(&self) -> bool {
         matches!(self.asked, Asked::Claim)
     }
 
-    /// Whether nothing was asked yet.
+    /// Whether no request was sent yet.
     pub fn is_new(&self) -> bool {
         self.times == 0
     }
@@ -164,7 +165,7 @@ impl Exchange {
         Ok(Some(next))
     }
 
-    /// Whether this responds to the last request, and comes from a replica that has all changes in the claim.
+    /// Whether a response belongs to the last request, and comes from a replica that has all changes in the claim.
     fn fits(&self, question: u64, known: &Known) -> bool {
         let mut claim = self.claim.iter().flat_map(|claim| claim.seen.dots());
         question == self.question && claim.all(|dot| known.seen.contains(dot))

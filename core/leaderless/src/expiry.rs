@@ -23,15 +23,15 @@ use crate::{
 
 /// Extra wait before a replica removes a key whose time to live another replica accepted, in milliseconds.
 pub(crate) const PATIENCE_MS: u64 = 1_000;
-/// Keys that are deleted at once.
+/// Maximum number of expired keys that are deleted in one batch.
 const KEYS_AT_ONCE: usize = 128;
 /// First byte of the keys of rows that name keys by their expiry time.
 const PREFIX: u8 = b'e';
 
-/// Facts about a value that a replica stores beside it.
+/// Metadata of a value that a replica stores separately.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Noted {
-    /// Siblings beside the first.
+    /// Number of siblings beyond the first.
     pub siblings: u64,
     /// Whether the row holds only expiry metadata, for a key that does not exist.
     pub is_bare: bool,
@@ -40,7 +40,7 @@ pub(crate) struct Noted {
 }
 
 impl Noted {
-    /// Facts about the value of a key, or about a part of it; `is_there` says whether the whole value holds anything.
+    /// Metadata of a key's value, or of a part of it. `is_there` says whether the whole value has any content.
     pub fn of(key: &[u8], value: &Value, is_there: bool) -> Noted {
         let siblings = match value.body() {
             Body::Siblings(siblings) => siblings.len().saturating_sub(1) as u64,
@@ -56,7 +56,7 @@ impl Noted {
     }
 }
 
-/// Some keys whose time is up.
+/// A batch of expired keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Over {
     pub keys: Vec<Vec<u8>>,

@@ -17,7 +17,7 @@ use crate::{
     state::State,
 };
 
-/// Time without progress on an actor of which a peer has more changes, after which values are compared, in
+/// Time after which values are compared if a peer has more changes of an actor and none of them arrives, in
 /// milliseconds.
 const PATIENCE_MS: u64 = 2_000;
 /// Time after which changes that no replica has are given up, in milliseconds.
@@ -26,18 +26,19 @@ const GIVE_UP_MS: u64 = 30_000;
 /// Changes that this replica lacks and that no peer sends.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lag {
-    /// Actors of whose changes other replicas have more: the number of changes here when it last grew, and the time.
+    /// Actors for which a peer has more changes than this replica. Each has its number of changes here, and the time
+    /// since which that number has not grown.
     behind: BTreeMap<u64, (u64, u64)>,
     /// Replica with which values were compared last.
     last: Option<NodeId>,
     /// Time of the last comparison.
     compared_ms: Option<u64>,
-    /// Changes that no replica has, and the time since which that is so.
+    /// Changes that no replica has, and the time at which this was first noticed.
     nowhere: Option<(VersionVector, u64)>,
 }
 
 impl Lag {
-    /// Replica with which to compare values now, if it is time.
+    /// The peer with which to compare values now; `None` if no comparison is due.
     pub fn repair(&mut self, now_ms: u64, state: &State, outbox: &Outbox) -> Option<NodeId> {
         let seen = &state.seen;
         let mut behind = BTreeMap::new();
@@ -61,7 +62,7 @@ impl Lag {
             }
         }
         self.behind = behind;
-        // Prefer another peer than last time: the last peer may not have responded.
+        // Prefer a different peer than last time, since the last peer may not have responded.
         let next = choices.iter().copied().find(|node| Some(*node) > self.last);
         let with = next.or_else(|| choices.first().copied())?;
         (self.last, self.compared_ms) = (Some(with), Some(now_ms));

@@ -1,7 +1,7 @@
 //! Keys in order, a page at a time.
 //!
-//! A hash of its key positions a value's row, so that keys that are summed together are adjacent. In addition, every
-//! key that has a value has an empty row, and these rows are in key order.
+//! The rows of values are ordered by a hash of the key, so that the keys of one leaf of the digest tree are adjacent.
+//! In addition, every key that has a value has an empty row, and these rows are in key order.
 
 use types::limits::RANGE_BYTES_MAX;
 use values::{Value, codec::encode_value};

@@ -19,7 +19,7 @@ pub(crate) enum Message {
     Writes(Vec<Write>),
     /// Progress of the sender.
     Have(Have),
-    /// Request for the digests that each of these sums is made of.
+    /// Request for the digests of the children of these tree nodes.
     Compare { question: u64, nodes: Vec<Node> },
     /// Digests, in the order of the request.
     Digests { question: u64, known: Known, digests: Vec<[u64; CHILDREN]> },
@@ -37,16 +37,16 @@ pub(crate) enum Message {
     Copy { question: u64, known: Known, value: Option<Value> },
 }
 
-/// Changes that are on a replica's disk.
+/// A replica's progress report: the changes that are on its disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Have {
-    /// Number under which the replica counts its changes.
+    /// Actor ID under which the replica numbers its changes.
     pub actor: u64,
-    /// The changes whose effects it has.
+    /// Changes that are reflected in the replica's values.
     pub seen: VersionVector,
-    /// The first of its own changes that it can still send by itself.
+    /// Counter of the replica's oldest own change that is still in its outbox.
     pub first: u64,
-    /// Hash of all its values; `None` while some of them are ahead.
+    /// Hash of all its values; `None` while some values depend on changes that the replica has not seen.
     pub hash: Option<u128>,
     /// Digest of its list of superseded writes.
     pub listed: u64,
@@ -61,7 +61,7 @@ pub(crate) struct Have {
 /// Changes that a replica had seen when it answered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Known {
-    /// The changes whose effects the replica had.
+    /// Changes that were reflected in the replica's values.
     pub seen: VersionVector,
     /// Changes on which its values may depend.
     pub after: VersionVector,
@@ -70,7 +70,7 @@ pub(crate) struct Known {
 /// The number of a leaf, with the fingerprints of the values under it.
 pub(crate) type Prints = (u16, Vec<u64>);
 
-/// Values that one replica has under a sum over keys, and another has not.
+/// Values of one leaf of the digest tree that the responding replica has and the requesting replica lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Leaf {
     pub values: Vec<(Vec<u8>, Value)>,
@@ -80,7 +80,7 @@ pub(crate) struct Leaf {
     pub more: bool,
 }
 
-/// The message with writes that are encoded already.
+/// Builds the message for writes that are already encoded.
 pub(crate) fn encode_writes<'a>(writes: impl ExactSizeIterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut to = Writer::default();
     to.byte(1);

@@ -22,9 +22,10 @@ pub(crate) struct Peer {
     pub have: Option<Have>,
     /// Time of the peer's last message.
     pub heard_ms: Option<u64>,
-    /// The last of the own changes that was sent.
+    /// Counter of the last change of this replica that was sent to the peer.
     sent: u64,
-    /// Time at which the peer last had more of them, or was sent them again.
+    /// Start of the resend timeout: when the peer last reported progress, had no changes in flight, or was sent changes
+    /// again.
     moved_ms: u64,
 }
 
@@ -37,13 +38,13 @@ pub(crate) struct Outbox {
     bytes: usize,
     bytes_max: usize,
     window_bytes: usize,
-    /// The replica's own number and the count of its changes.
+    /// This replica's actor ID, and the counter of its last change.
     actor: u64,
     last: u64,
 }
 
 impl Peer {
-    /// Whether it was heard lately.
+    /// Whether the peer counts as reachable, because a message from it arrived recently.
     pub fn is_there(&self, now_ms: u64) -> bool {
         self.heard_ms.is_some_and(|heard_ms| now_ms - heard_ms < SILENT_MS)
     }
@@ -68,7 +69,7 @@ impl Outbox {
         }
     }
 
-    /// Sets the number under which the replica counts, and its last change. Earlier writes are not kept here.
+    /// Sets this replica's actor ID and the counter of its last change. The outbox has no changes up to that counter.
     pub fn begin(&mut self, actor: u64, last: u64) {
         (self.actor, self.last) = (actor, last);
         self.writes.clear();
@@ -93,18 +94,19 @@ impl Outbox {
         self.last + 1 - self.writes.len() as u64
     }
 
-    /// Number of replicas with a change of this one's on disk, this one included.
+    /// Number of replicas, including this one, that have this replica's change `counter` on disk.
     pub fn copies(&self, counter: u64) -> u32 {
         1 + self.peers.values().filter(|peer| peer.holds(self.actor) >= counter).count() as u32
     }
 
-    /// Peer that counts its changes under this number.
+    /// The peer with this actor ID.
     pub fn node_of(&self, actor: u64) -> Option<NodeId> {
         let is_of = |peer: &Peer| peer.have.as_ref().is_some_and(|have| have.actor == actor);
         self.peers.iter().find(|(_, peer)| is_of(peer)).map(|(node, _)| *node)
     }
 
-    /// Number of replicas with all of these changes on disk, of those that this one has, this one included.
+    /// Number of replicas, including this one, that have all changes in `seen` on disk. This replica is assumed to have
+    /// them.
     pub fn copies_of(&self, seen: &VersionVector) -> u32 {
         let has_all = |have: &Have| seen.dots().all(|dot| have.seen.contains(dot));
         1 + self.peers.values().filter(|peer| peer.have.as_ref().is_some_and(has_all)).count() as u32

@@ -22,9 +22,10 @@ use crate::{
     state::{corrupt, fingerprint},
 };
 
-/// A value with more members or fields is kept in parts. The same on every replica, for ever.
+/// A value with more members or fields than this is kept in parts. The limit must be the same on every replica, and
+/// never changes.
 pub(crate) const WHOLE_NAMES_MAX: u64 = 16;
-/// The first byte of a head. Values that are kept whole begin with another.
+/// First byte of a head. A value that is kept whole begins with a different byte.
 const HEAD: u8 = 0x80;
 /// First byte of the keys of rows with pieces.
 const PIECE: u8 = b'p';
@@ -34,7 +35,7 @@ const PIECE: u8 = b'p';
 pub(crate) struct Head {
     /// The value without its pieces.
     pub frame: Value,
-    /// Number of pieces, and of members in all of them.
+    /// Number of pieces, and total number of members in them.
     pub names: u64,
     members: u64,
     /// Bytes of all pieces.
@@ -43,11 +44,11 @@ pub(crate) struct Head {
     print: u128,
 }
 
-/// Pieces of a value as they are in their rows.
+/// The stored pieces of a value that were read.
 #[derive(Clone, Debug)]
 pub(crate) struct Parts {
     head: Head,
-    /// The names that were asked for; `None`: all pieces are here.
+    /// Names of the requested pieces; `None` if all pieces were read.
     asked: Option<BTreeSet<Vec<u8>>>,
     /// Pieces, by the keys of their rows.
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -137,7 +138,8 @@ impl Head {
     }
 }
 
-/// The fingerprint of a value that is kept whole and would be in parts by now.
+/// The fingerprint that a value would have if it were kept in parts. It is used for large values that are still stored
+/// whole.
 pub(crate) fn fingerprint_in_parts(key: &[u8], value: &Value) -> u128 {
     let mut head = Head::new(value.kind());
     head.frame = value.frame();
@@ -191,12 +193,12 @@ impl Parts {
         Ok((Parts { head, asked: asked.cloned(), rows: found }, value))
     }
 
-    /// Whether it has pieces that were not read.
+    /// Whether only some of the pieces were requested.
     pub fn is_partial(&self) -> bool {
         self.asked.is_some()
     }
 
-    /// Parts of the value beside the pieces that were read, which `value` has.
+    /// Size of the pieces that were not read. `value` consists of the pieces that were read.
     pub fn rest(&self, value: &Value) -> Rest {
         if self.asked.is_none() {
             return Rest::default();

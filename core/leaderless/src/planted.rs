@@ -19,22 +19,22 @@ macro_rules! catalogue {
 catalogue! {
     /// A deleted value comes back with a copy that has not seen the deletion.
     DeletionForgotten,
-    /// Changes are answered and sent before they are on disk: after a crash others get their dots.
+    /// Changes are acknowledged and sent before they are on disk, so after a crash their dots are reused.
     DotReused,
     /// An incoming change replaces the existing value instead of being merged with it.
     LastWriteWins,
-    /// A comparison of values claims all that the other replica had seen in the end, not in the beginning.
+    /// An exchange claims the changes that the other replica had seen at its end, instead of at its beginning.
     ClaimedTooMuch,
     /// Changes are applied as they arrive, without waiting for their dependencies.
     CausesIgnored,
-    /// Writes that a merge leaves unread are not listed.
+    /// Writes that a merge supersedes are not listed.
     SupersededInSilence,
-    /// A read of several copies counts them, and shows this replica's.
+    /// A read of several copies counts the copies, but returns only this replica's copy.
     CopiesNotMerged,
     /// A write replaces all siblings that its replica has, instead of the siblings that its client has read.
     ContextIgnored,
-    /// A key whose time is up is taken out of a replica's rows, and no change says so.
+    /// An expired key is removed from a replica's rows without a change that records the deletion.
     ExpiredInSilence,
-    /// A report of another replica counts as new when it comes, not when it was requested.
+    /// A peer's report is dated by its arrival, instead of by the time at which it was requested.
     AgeByArrival,
 }

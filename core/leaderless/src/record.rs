@@ -21,9 +21,9 @@ use crate::superseded::Superseded;
 pub enum Change {
     /// All operations, or none.
     Operate(Vec<Operation>),
-    /// Removes all that the replica has of the value.
+    /// Deletes all content of the value that the replica has.
     Delete,
-    /// Deletion by a replica of a key whose time is up.
+    /// Deletion of an expired key, made by the replica itself.
     End,
 }
 

@@ -1,4 +1,4 @@
-//! Requests and their answers on the way to a replica on another node and back.
+//! Encoding of requests that are forwarded to a replica on another node, and of their replies.
 
 use types::clock::VersionVector;
 use values::{
@@ -42,7 +42,7 @@ impl Request {
                 to.bytes(key);
                 let operations = match change {
                     Change::Operate(operations) => Some(encode_operations(operations)),
-                    // Clients end no key before its time is up.
+                    // Clients never send `End`: only a replica deletes expired keys.
                     Change::Delete | Change::End => None,
                 };
                 to.option(operations, |to, operations| to.bytes(&operations));
@@ -56,7 +56,7 @@ impl Request {
                 to.option(*age_ms_max, Writer::number);
                 write_vector(&mut to, after);
             }
-            // Another node answers the whole value.
+            // Forwarded as a plain read, so the other node returns the whole value.
             Request::ReadPart { key, after, .. } => {
                 to.byte(2);
                 to.bytes(key);

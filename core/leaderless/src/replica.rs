@@ -42,7 +42,7 @@ pub struct Replica {
     kind: Kind,
     state: State,
     clock: HybridClock,
-    /// Changes in the log: the state will have seen them once they are written.
+    /// Changes that were appended to the log. The state includes them once they are on disk.
     logged: VersionVector,
     /// All changes that this replica has ever heard of. They must fit in one version vector.
     met: VersionVector,
@@ -62,7 +62,7 @@ pub struct Replica {
     /// Row at which the deletion of expired keys continues; `None`: the first row.
     ended_to: Option<Vec<u8>>,
     outputs: Vec<Output>,
-    /// Records that had their effect before they were on disk.
+    /// Planted bug: number of records that were applied before they were on disk.
     #[cfg(feature = "planted")]
     early: usize,
 }
@@ -169,7 +169,7 @@ impl Replica {
         if self.state.actor == Some(actor) { Some(own) } else { self.outbox.node_of(actor) }
     }
 
-    /// Work that has come up since the last call, in order.
+    /// Returns the outputs since the last call, in order.
     pub fn poll(&mut self) -> Vec<Output> {
         std::mem::take(&mut self.outputs)
     }
@@ -342,7 +342,8 @@ impl Replica {
         self.ask_first(now, rows)
     }
 
-    /// A change of a value that is ahead is made again once `after` is seen.
+    /// Postpones a change of a value that depends on unseen changes. The change is retried once this replica has seen
+    /// `after`.
     fn put_off(&mut self, pending: Option<Pending>, record: &Record, after: VersionVector) {
         if let (Some(Pending { id, copies, deadline_ms }), Record::Own { key, change, .. }) =
             (pending, record)
@@ -513,12 +514,13 @@ impl Replica {
 
     fn take_one(&mut self, now: Now, write: Write) {
         self.logged.add(write.dot).expect("it was met");
-        // A clock that is far ahead of this one is not followed; the change itself is taken.
+        // The local clock ignores a timestamp that is far ahead, but the change itself is accepted.
         let at = self.clock.observe(write.at, now.wall_ms).unwrap_or_else(|_| self.clock.tick(now.wall_ms));
         self.log(Record::Others { at, write }, None);
     }
 
-    /// An exchange that has begun asks its first question once no change of others is on its way through the log.
+    /// Sends the first request of a new exchange, once no change of another replica is waiting to be written to the
+    /// log.
     fn ask_first<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), Failed<R::Error>> {
         let is_others = |(record, _): &(Record, _)| matches!(record, Record::Others { .. });
         if self.exchange.as_ref().is_some_and(Exchange::is_new) && !self.unwritten.iter().any(is_others) {

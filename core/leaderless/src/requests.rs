@@ -1,4 +1,4 @@
-//! Clients' requests, from when they come until they are answered, by their deadlines.
+//! Client requests, which are tracked from their arrival until their reply or deadline.
 
 use std::collections::BTreeMap;
 
@@ -32,7 +32,8 @@ pub enum Request {
         /// Changes that the client has seen, for a causal read; none for an eventual one.
         after: VersionVector,
     },
-    /// Read one member or field of a value as it is on this replica's disk. The answer may have others beside it.
+    /// Read one member or field of a value as it is on this replica's disk. The reply may also contain other members or
+    /// fields.
     ReadPart {
         /// The value's key.
         key: Vec<u8>,
@@ -41,8 +42,7 @@ pub enum Request {
         /// As for [`Request::Read`].
         after: VersionVector,
     },
-    /// Read a page of keys with their values, in the order of the keys, as all of it is on this replica's disk at one
-    /// moment.
+    /// Read a page of keys with their values, in key order. The page is a snapshot of this replica's disk.
     List {
         /// Range of keys.
         span: Span,
@@ -98,7 +98,7 @@ impl Request {
         }
     }
 
-    /// Whether it may not be answered at once though its causes are here: it waits for the log, or for other replicas.
+    /// Whether the request may have to wait for the log or for other replicas, even if this replica has all its causes.
     pub(crate) fn waits_for_others(&self) -> bool {
         match self {
             Request::Change { .. } | Request::Spread { .. } => true,
@@ -119,17 +119,17 @@ pub enum Reply {
         changed: bool,
         /// Number of disks that have the change.
         copies: u32,
-        /// All that the client has seen now: to be given with its next requests, at any replica.
+        /// The client's new causal context, which it sends with its next requests to any replica.
         context: VersionVector,
     },
     /// The value.
     Value {
-        /// `None`: nothing is there.
+        /// `None` if the key does not exist.
         value: Option<Value>,
         /// Number of copies that were merged.
         copies: u32,
-        /// Maximum age of the answer, in milliseconds: it includes all that any replica had answered before. `None`
-        /// if unknown.
+        /// Maximum age of the reply, in milliseconds. The reply includes every change that any replica acknowledged
+        /// longer ago. `None` if the age is unknown.
         age_ms: Option<u64>,
         /// Causal context of the answer, as for a change.
         context: VersionVector,
@@ -152,14 +152,14 @@ pub enum Reply {
         /// Causal context of the answer, as for a change.
         context: VersionVector,
     },
-    /// Replicas have the change on disk.
+    /// Reply to a count of the replicas that have the client's changes on disk.
     Spread {
         /// Number of replicas, this one included.
         copies: u32,
     },
 }
 
-/// Why a request was not carried out, or not as asked.
+/// Reasons why a request failed, or did not get the requested guarantee.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refused {
     /// Nothing was done: the operations do not fit the value.
@@ -237,7 +237,7 @@ pub(crate) struct Counting {
 /// All waiting requests.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Requests {
-    /// Requests that wait for causes, or for news of other replicas, in the order in which they came.
+    /// Requests that wait for their causes or for progress reports of other replicas, in order of arrival.
     pub causes: Vec<(u64, u64, Request)>,
     /// Changes that wait for copies, by their number.
     pub copying: BTreeMap<u64, Copying>,
@@ -254,7 +254,8 @@ impl Requests {
         self.causes.len() + self.copying.len() + self.counting.len() + self.reading.len() + self.logging
     }
 
-    /// Takes out those changes that have enough copies. Earlier changes never have fewer than later ones.
+    /// Removes and returns the changes that have enough copies. An earlier change never has fewer copies than a later
+    /// one.
     pub fn copied(&mut self, copies: impl Fn(u64) -> u32) -> Vec<(u32, Copying)> {
         let spread = self
             .copying
@@ -273,7 +274,7 @@ impl Requests {
         late.map(|(id, _, request)| (id, request)).collect()
     }
 
-    /// Takes out the changes that have waited for copies until their deadline.
+    /// Removes the changes that have waited for copies until their deadline.
     pub fn without_copies(&mut self, now_ms: u64) -> Vec<(u64, Pending)> {
         let late = self.copying.extract_if(.., |_, copying| copying.pending.deadline_ms <= now_ms);
         late.map(|(counter, copying)| (counter, copying.pending)).collect()

@@ -1,10 +1,10 @@
-//! Rows of a replica: one for each key that has a value, and a few of its own. Keys whose digests are summed together
-//! have neighbouring rows, found by the number of the sum.
+//! Rows of a replica: one for each key that has a value, and a few for metadata. The keys of one leaf of the digest
+//! tree have adjacent rows, which begin with the leaf's number.
 
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Ordered rows of one replica. A change is seen by later reads at once, and becomes durable with the log's record that
-/// it came from.
+/// Ordered rows of one replica. A change is visible to later reads immediately, and becomes durable with the log record
+/// that caused it.
 pub trait Rows {
     /// Why reading may fail.
     type Error;
@@ -63,7 +63,7 @@ pub(crate) const OWN: &[u8] = b"m";
 const VALUE: u8 = b'v';
 const KEY: u8 = b'k';
 
-/// Sum that a key belongs to.
+/// The leaf of the digest tree that a key belongs to.
 pub(crate) fn leaf_of(key: &[u8]) -> u16 {
     (xxh3_64(key) >> 48) as u16
 }
@@ -89,7 +89,7 @@ pub(crate) fn key_of_row(row: &[u8]) -> &[u8] {
     &row[3..]
 }
 
-/// The key of the empty row that a key has in the order of keys.
+/// Key of the empty row by which a key is listed in key order.
 pub(crate) fn key_row(key: &[u8]) -> Vec<u8> {
     [&[KEY], key].concat()
 }

@@ -1,4 +1,4 @@
-//! The state of a replica: its values, and how much of history is in them.
+//! The state of a replica: its values, and the changes that these reflect.
 //!
 //! `seen` is one version vector for all keys: every change in it has had its effect on the values here. A key without a
 //! row is therefore *known* to be absent: anything that another copy still holds, and that `seen` covers, was deleted.
@@ -34,9 +34,9 @@ use crate::{
 #[derive(Clone, Debug)]
 pub(crate) struct State {
     kind: Kind,
-    /// Number under which this replica counts its changes; `None` before its first record.
+    /// Actor ID under which this replica numbers its changes; `None` before its first record.
     pub actor: Option<u64>,
-    /// The changes whose effects the values have.
+    /// Changes that are reflected in the values.
     pub seen: VersionVector,
     /// Further changes on which values may depend.
     pub after: VersionVector,
@@ -46,7 +46,7 @@ pub(crate) struct State {
     pub tree: Tree,
     /// Superseded writes.
     pub list: List,
-    /// Siblings beside the first of their key.
+    /// Total number of siblings beyond the first of each key.
     pub siblings: u64,
     /// Number of rows of keys that do not exist.
     bare: u64,
@@ -74,18 +74,18 @@ pub(crate) enum Effect {
     Silent,
 }
 
-/// A value as it is kept, or those members of it that were asked for.
+/// A stored value, or only its requested members.
 struct Kept {
     value: Value,
     /// Pieces of the value, if it is kept in parts.
     parts: Option<Parts>,
-    /// `None`: there is no row.
+    /// Fingerprint of the value; `None` if it has no row.
     print: Option<u128>,
-    /// Facts that were stored beside it.
+    /// Metadata that was stored with the value.
     noted: Noted,
 }
 
-/// Fingerprint of a key with its value: the same on every replica that has seen the same.
+/// Fingerprint of a key with its value. It is equal on all replicas that have seen the same changes.
 pub(crate) fn fingerprint(key: &[u8], value: &[u8]) -> u128 {
     let mut bytes = Vec::with_capacity(8 + key.len() + value.len());
     bytes.extend_from_slice(&(key.len() as u64).to_be_bytes());
@@ -127,7 +127,7 @@ impl State {
         Ok(state)
     }
 
-    /// Reads all values, and sums them up.
+    /// Reads all values, and computes their digests and totals.
     fn sum_up<R: Rows>(&mut self, rows: &R) -> Result<(), Failed<R::Error>> {
         (self.tree, self.siblings, self.bare) = (Tree::default(), 0, 0);
         let mut damaged = None;
@@ -206,17 +206,17 @@ impl State {
         self.after.is_empty().then(|| self.tree.hash())
     }
 
-    /// Keys that are there.
+    /// Number of existing keys.
     pub fn keys(&self) -> u64 {
         self.tree.keys() - self.bare
     }
 
-    /// Changes that this replica's values have now.
+    /// The changes that this replica has seen, and the further changes on which its values may depend.
     pub fn known(&self) -> Known {
         Known { seen: self.seen.clone(), after: self.after.clone() }
     }
 
-    /// The value of a key; `None` when nothing is there.
+    /// The value of a key; `None` if the key does not exist.
     pub fn value<R: Rows>(&self, rows: &R, key: &[u8]) -> Result<Option<Value>, Failed<R::Error>> {
         Ok(self.copy(rows, key)?.filter(|value| !value.is_empty()))
     }
@@ -226,7 +226,7 @@ impl State {
         Ok(Some(self.kept(rows, key, None)?.value).filter(|value| !value.is_gone()))
     }
 
-    /// The value of a key with these members or fields alone, or more; `None` when nothing is there.
+    /// The value of a key with at least these members or fields; `None` if the key does not exist.
     pub fn part<R: Rows>(
         &self,
         rows: &R,
@@ -391,7 +391,7 @@ impl State {
         self.list.merged(rows, key, before, value.unread())
     }
 
-    /// Changes that this replica knows of any key, when a copy is merged into its own.
+    /// The changes that count as seen for every key when another replica's copy is merged.
     fn history(&self) -> &VersionVector {
         types::planted!(if self.planted == Some(crate::Planted::DeletionForgotten) {
             static NOTHING: std::sync::LazyLock<VersionVector> =
@@ -418,7 +418,7 @@ impl State {
         Ok(Kept { value, parts, print, noted })
     }
 
-    /// Writes the rows of a value, whose previous fingerprint was `print`, and the facts stored beside it.
+    /// Writes the rows and the metadata of a value whose previous fingerprint was `print`.
     fn keep<R: Rows>(
         &mut self,
         rows: &mut R,
@@ -474,7 +474,7 @@ pub(crate) fn follows(write: &Write, seen: &VersionVector) -> bool {
     write.dot.counter - 1 == seen.get(write.dot.actor) && write.after.dots().all(|dot| seen.contains(dot))
 }
 
-/// Changes of a history that another lacks.
+/// The last dot of each actor for which `history` has changes that `seen` lacks.
 pub(crate) fn beyond(history: &VersionVector, seen: &VersionVector) -> VersionVector {
     let mut rest = VersionVector::default();
     for dot in history.dots().filter(|dot| !seen.contains(*dot)) {

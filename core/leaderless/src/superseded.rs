@@ -37,7 +37,7 @@ pub struct Superseded {
     pub part: Option<Vec<u8>>,
     /// Number and time of the write.
     pub write: Stamp,
-    /// The latest concurrent write that replicas have met, which was read instead.
+    /// The latest known concurrent write, which reads returned instead.
     pub by: Stamp,
     /// The value that it set, up to [`KEPT_BYTES_MAX`] bytes of it.
     pub value: Vec<u8>,
@@ -108,7 +108,7 @@ fn fingerprint(row: &[u8], entry: &[u8]) -> u64 {
 /// Summary of the list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct List {
-    /// Writes on it.
+    /// Number of listed writes.
     pub len: u64,
     /// Digest of all listed writes: equal for equal lists.
     pub digest: u64,

@@ -1,6 +1,6 @@
-//! Digests of a replica's values: sums over groups of keys, sums of sixteen such sums, and so on up to the root. Two
-//! replicas find their differences by comparing from the root, with traffic in proportion to the differences. A change
-//! of one value changes the five sums above it, and reads no other value.
+//! The digest tree of a replica's values. A leaf has the sum of the fingerprints of a group of keys, and an inner node
+//! has the sum of its sixteen children. Two replicas find their differences by comparing from the root, with traffic in
+//! proportion to the differences. A change of one value updates the five sums above it, and reads no other value.
 
 use std::collections::BTreeMap;
 
@@ -8,10 +8,10 @@ use crate::rows::leaf_of;
 
 /// Number of children of an inner node.
 pub(crate) const CHILDREN: usize = 16;
-/// Depth of the sums over keys: there are 16^4, so that a million keys are 15 in each.
+/// Depth of the leaves. There are 16^4 leaves, so a million keys give about 15 keys per leaf.
 const LEAF_DEPTH: u8 = 4;
 
-/// Place of a sum in the tree.
+/// Position of a node in the tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Node {
     depth: u8,
@@ -19,24 +19,24 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// The sum of all.
+    /// The root, which covers all keys.
     pub const ROOT: Node = Node { depth: 0, index: 0 };
 
     pub fn child(self, number: usize) -> Node {
         Node { depth: self.depth + 1, index: self.index * CHILDREN as u16 + number as u16 }
     }
 
-    /// Number of the leaf, if the node sums keys.
+    /// Number of the leaf; `None` for an inner node.
     pub fn leaf(self) -> Option<u16> {
         (self.depth == LEAF_DEPTH).then_some(self.index)
     }
 
-    /// As a number: its place among the sums of its depth, behind a bit that says which depth.
+    /// Encodes the node as its index within its depth, with one higher bit set that marks the depth.
     pub fn to_number(self) -> u64 {
         (1 << (4 * self.depth)) | u64::from(self.index)
     }
 
-    /// Place of a sum of other sums.
+    /// Decodes the number of an inner node; `None` for any other number.
     pub fn from_number(number: u64) -> Option<Node> {
         (0..LEAF_DEPTH).find_map(|depth| {
             let index = number.checked_sub(1 << (4 * depth))?;
@@ -45,7 +45,7 @@ impl Node {
     }
 }
 
-/// Sums over the fingerprints of all keys. Sums of nothing take no memory.
+/// Sums over the fingerprints of all keys. Empty nodes take no memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tree {
     sums: BTreeMap<Node, u64>,

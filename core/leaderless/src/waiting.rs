@@ -33,7 +33,7 @@ impl Waiting {
         }
     }
 
-    /// The next change whose causes are all in `seen`, if it may be taken.
+    /// Removes and returns the next change whose causes are all in `seen`, and that `may` allows.
     pub fn next(&mut self, seen: &VersionVector, may: impl Fn(Dot) -> bool) -> Option<Write> {
         let mut from = Dot { actor: 0, counter: 0 };
         while let Some((Dot { actor, .. }, _)) = self.writes.range(from..).next() {

@@ -7,7 +7,7 @@ use crate::Ballot;
 /// Invariant: `accepted <= promised`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Acceptor {
-    /// Ballot below which the acceptor takes part in none.
+    /// Highest promised ballot. The acceptor rejects all lower ballots.
     pub promised: Ballot,
     /// Ballot of its register; [`Ballot::NONE`] if it has none.
     pub accepted: Ballot,

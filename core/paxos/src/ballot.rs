@@ -59,7 +59,7 @@ pub struct Ballots {
 }
 
 impl Ballots {
-    /// The source of this node, with a random number that no other start of it has.
+    /// Creates the source for this node. `boot` is a random number that differs for each start of the node.
     pub fn new(node: NodeId, boot: u64) -> Ballots {
         Ballots { last: Ballot { counter: 0, node, boot } }
     }

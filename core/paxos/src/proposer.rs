@@ -33,7 +33,8 @@ const BACKOFF_MS_MIN: u64 = 20;
 pub const REPEAT_MS: u64 = 200;
 /// Number of consecutive reads without agreement after which a read completes the pending change itself.
 const LOOKS_MAX: u32 = 2;
-/// Attempts of a change whose outcome is open. After them its clients are notified that it is unknown.
+/// Maximum number of attempts with an undecided outcome. At the limit, the clients are notified that the outcome of
+/// their changes is unknown.
 const TRIES_MAX: usize = 64;
 
 /// A client's operation.
@@ -353,7 +354,8 @@ impl Proposer {
         mut register: Register,
         out: &mut Vec<Output>,
     ) {
-        // The register contains the last change of this node. Its mark shows which attempt that was.
+        // The register records the ballot of this node's last change, which shows whether an earlier attempt was
+        // adopted.
         let mark = register.mark_of(at.node);
         let taken_up = self.tries.iter().find(|tried| Some(tried.ballot) == mark);
         let mut outcomes = taken_up.map(|tried| tried.outcomes.clone()).unwrap_or_default();
@@ -435,7 +437,7 @@ impl Proposer {
         self.decide(at, out)
     }
 
-    /// Gives up every change whose outcome is open.
+    /// Gives up every change whose outcome is undecided.
     fn give_up(&mut self, out: &mut Vec<Output>) {
         let tries = std::mem::take(&mut self.tries);
         self.waiting.retain(|Waiting { id, .. }| {
@@ -447,7 +449,8 @@ impl Proposer {
         });
     }
 
-    /// Ends a turn that met another proposer after a random time. Late responses may still complete it.
+    /// Schedules the end of a turn that conflicted with another proposer, after a random wait. Late responses may still
+    /// complete the turn.
     fn back_off(&mut self, at: &mut Situation<'_>) {
         let bound_ms = (BACKOFF_MS_MIN << self.failures.min(8)).min(BACKOFF_MS_MAX);
         let wait_ms = at.random.next_u64() % bound_ms + 1;

@@ -183,7 +183,7 @@ impl Register {
         }
     }
 
-    /// The register of a key without one, whose revisions continue above this one.
+    /// The initial register for a key that has none. Its revisions continue above `revision`.
     pub(crate) fn after(revision: u64) -> Register {
         Register { revision, ..Register::default() }
     }

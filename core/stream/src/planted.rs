@@ -1,4 +1,4 @@
-//! The longer ones of the deliberate bugs in [`storage::planted`].
+//! Those deliberate bugs of [`storage::planted`] whose code is too long to be inline.
 
 use bytes::Bytes;
 use storage::planted::StreamBug;
@@ -8,7 +8,7 @@ use crate::{
     batch::{self, Header},
 };
 
-/// The batch as a reader gets it.
+/// The batch that a reader receives. The planted bug shifts its offsets by one.
 pub fn shifted(batch: Bytes, header: &Header, start: u64) -> Bytes {
     if start == 0 || !StreamBug::OffsetsFromIndexes.is_planted() {
         return batch;

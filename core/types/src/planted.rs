@@ -1,7 +1,7 @@
 //! Deliberate bugs in the core's code, which prove that the checkers catch them.
 //!
-//! Builds with the feature `planted` of a crate have that crate's bugs. In all others both macros compile to nothing, so a bug
-//! takes one line beside the code that it breaks: `planted!(let acks = planted::acks(acks));`
+//! Builds with the feature `planted` of a crate have that crate's bugs. In all other builds both macros compile to
+//! nothing, so a bug takes one line beside the code that it breaks: `planted!(let acks = planted::acks(acks));`
 
 /// Statement of a deliberate bug.
 #[macro_export]

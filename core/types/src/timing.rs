@@ -27,10 +27,10 @@ impl Default for Timing {
 /// milliseconds. It doubles with each attempt, so as not to overload a slow leader.
 pub const FORWARD_SILENCE_MS: u64 = 1_000;
 
-/// Number of election timeouts that may pass until an election succeeds, for delays of messages in eighths of the
-/// shortest timeout, there and back. Two nodes that campaign at the same time split the votes, and wait again. This
-/// happens once in twenty elections with fast messages, and more often with slow ones, since a node learns later
-/// that another campaigns. With these numbers the chance that all elections fail is below 1 in 5,000.
+/// Pairs of a round-trip delay, in eighths of the shortest election timeout, and the number of election timeouts that
+/// may pass at this delay until an election succeeds. Two nodes that campaign at the same time split the votes, and
+/// wait again. This happens once in twenty elections with fast messages, and more often with slow ones, since a node
+/// learns later that another campaigns. With these numbers the chance that all elections fail is below 1 in 5,000.
 const CAMPAIGNS: [(u64, u64); 5] = [(0, 3), (1, 6), (2, 8), (4, 13), (6, 22)];
 
 impl Timing {

@@ -75,7 +75,7 @@ proptest! {
                 Some(cause) => {
                     let (hlc, lamport, vector) = &events[cause];
                     vectors[*node].join(vector).unwrap();
-                    // Each history stays within the bound, so no timestamp is rejected.
+                    // Histories in which a timestamp exceeds the drift bound are discarded.
                     let hlc = hybrids[*node].observe(*hlc, now_ms);
                     prop_assume!(hlc.is_ok());
                     (hlc.unwrap(), lamports[*node].receive(*lamport).unwrap())

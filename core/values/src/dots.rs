@@ -63,7 +63,8 @@ impl<V: Clone> Dots<V> {
         };
         let mut all = kept(self, other, others_seen);
         all.extend(kept(other, self, seen));
-        // Both sides can only have kept the same dot of an actor: a side with a later one has seen the earlier.
+        // If both sides kept a piece of an actor, it has the same dot: a side with a later dot has seen the earlier
+        // one.
         all.sort_by_key(|(dot, _)| (dot.actor, std::cmp::Reverse(dot.counter)));
         all.dedup_by_key(|(dot, _)| dot.actor);
         Dots(all)

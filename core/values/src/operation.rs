@@ -290,7 +290,7 @@ pub enum Answer {
     /// Result of [`Operation::Assign`], [`Operation::Put`], [`Operation::SetField`], [`Operation::Expire`],
     /// [`Operation::ExpireAt`] and [`Operation::Persist`].
     Assigned {
-        /// Whether there was a previous value or, for the last operation, an expiry.
+        /// Whether there was a previous value. For `Persist`: whether there was an expiry.
         existed: bool,
     },
     /// Result of [`Operation::Add`], [`Operation::AddToField`] and [`Operation::Reset`].
@@ -319,7 +319,7 @@ pub enum Answer {
     Beside {
         /// The new number of siblings. If it is above one, a client should resolve them.
         siblings: u32,
-        /// The write, if it set a value. Its client knows that value.
+        /// Dot of the write, if it set a value. The writing client already knows that value.
         written: Option<Dot>,
     },
 }

@@ -22,8 +22,8 @@ use crate::{
     value::Stamp,
 };
 
-/// Most siblings after a write, unless the write does not add any. It is limited since every reader of the key has
-/// to read all of them.
+/// Most siblings after a write, unless the write does not increase their number. The limit exists because every reader
+/// of the key has to read all siblings.
 pub const SIBLINGS_MAX: usize = 32;
 
 /// Concurrent values, each with the dot and timestamp of its write.
@@ -64,8 +64,8 @@ impl Siblings {
         self.0.keys().copied()
     }
 
-    /// Removes the siblings that the client has read, and adds a value if there is one. A value that already exists
-    /// is not added again, so a repeated write has no effect.
+    /// Removes the siblings that the client has read, and adds a value if there is one. The value also replaces an
+    /// equal sibling, so a repeated write creates no duplicate.
     pub(crate) fn write(
         &mut self,
         read: &Context,

@@ -214,8 +214,8 @@ pub struct NodeHeartbeat {
     /// The sender's release, for people.
     #[prost(string, tag = "4")]
     pub release: String,
-    /// Space on the sender's disk: enough for 1 nothing, 2 entries that free space, 3 a leader's entries, 4
-    /// everything. 0 means that an earlier release does not report it.
+    /// Entries that the sender's disk has space for: 1 = none, 2 = entries that free space, 3 = a leader's entries, 4 =
+    /// all. 0 means that the sender's release does not report it.
     #[prost(uint32, tag = "5")]
     pub room: u32,
     /// A number that changes when there is space for a snapshot that the sender had rejected.

@@ -1,4 +1,5 @@
-//! The messages, generated from `proto/etcd/*.proto` (see `shell/etcd-rpc/tests/generated.rs`). Their JSON form is that of etcd's gateway.
+//! The messages, generated from `proto/etcd/*.proto` (see `shell/etcd-rpc/tests/generated.rs`). Their JSON form is that
+//! of etcd's gateway.
 
 #![allow(missing_docs, clippy::all, rust_2018_idioms)]
 

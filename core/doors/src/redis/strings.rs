@@ -1,5 +1,5 @@
-//! Commands on strings. No command decides whether a key has expired: a key exists until the end of its lease is applied
-//! (`core/node/src/raft/leases.rs`).
+//! Commands on strings. No command decides whether a key has expired: a key exists until the end of its lease is
+//! applied (`core/node/src/raft/leases.rs`).
 
 use bytes::Bytes;
 use types::limits::VALUE_BYTES_MAX;

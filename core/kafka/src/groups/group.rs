@@ -124,7 +124,7 @@ pub(super) struct Arrival {
 }
 
 impl Arrival {
-    /// An ID that no member has had.
+    /// A member ID that was never used before.
     pub(super) fn new_member_id(&self, instance: Option<&str>) -> String {
         format!("{}-{:016x}-{:x}", label(instance.unwrap_or(&self.client.id)), self.salt, self.ticket.0)
     }
@@ -289,8 +289,8 @@ impl Group {
         mem::take(&mut self.released.events)
     }
 
-    /// Checks that offsets come from a current member. They must enter the log before any store that begins later,
-    /// so that a partition's next owner reads them.
+    /// Checks that offsets come from a current member. The offsets must enter the log before any group state that is
+    /// stored later, so that a partition's next owner reads them.
     pub fn check_commit(&mut self, now_ms: u64, by: Committer<'_>) -> Result<(), Code> {
         // Producers from before KIP-447 name no member. Only their transactional ID fences them.
         let unnamed = by.transactional && by.member.is_empty() && by.instance.is_none();

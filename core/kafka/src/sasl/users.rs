@@ -37,7 +37,8 @@ impl Password {
 /// All users, each with at least one verifier.
 #[derive(Serialize, Deserialize)]
 pub struct Users {
-    /// Source of the salts of unknown users, so that they look the same in each attempt and on each node.
+    /// Secret from which the salts of unknown users are derived, so that each salt is the same in every attempt and on
+    /// every node.
     secret: [u8; 32],
     verifiers: BTreeMap<String, Vec<Verifier>>,
 }

@@ -192,7 +192,7 @@ pub(crate) fn walk(
     if let Some(error) = failed {
         return Err(error);
     }
-    // This page has no versions of later keys.
+    // The page ends at the first key whose versions were not loaded.
     let end = known_to.as_deref().unwrap_or(end);
     let mut stopped = None;
     let mut show = |key: &[u8], meta: RowMeta, record: Record<'_>| match visit(key, meta, record) {

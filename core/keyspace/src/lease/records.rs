@@ -100,7 +100,7 @@ impl Records<'_> {
             subtract(self.state, key, old);
             self.rows.delete(self.group, key);
             self.delete(&bound_key(id, key))?;
-            // The lease's own record is removed as a whole.
+            // The lease's count of keys is not updated, since its whole record is removed below.
             queue::changed(self, key, old, None)?;
         }
         self.forget(id)?;

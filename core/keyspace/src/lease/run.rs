@@ -109,7 +109,8 @@ fn enter(
         if place.is_none()
             && let Some(row) = old.take()
         {
-            // This key has no place, so it is created again, after the waiting ones.
+            // The key exists but has no place in the queue. It is created again, so that it queues behind all waiting
+            // keys.
             subtract(state, &key, Some(RowMeta::of(&row)));
             let mut records = Records { rows, group, state };
             records.changed(&key, Some(RowMeta::of(&row)), None)?;

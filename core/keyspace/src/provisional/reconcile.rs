@@ -116,13 +116,13 @@ impl Shard<'_> {
             && (key_revision > 0 || history::has_no_version_after(rows, group, key, revision)?))
     }
 
-    /// The plan for a write whose idempotency key was used before, or may have been. A repetition would have changed the
-    /// key, so forgotten idempotency keys do not matter while the key `is_unchanged`.
+    /// The plan for a write whose idempotency key was used before, or may have been. A repetition would have changed
+    /// the key, so forgotten idempotency keys do not matter while the key `is_unchanged`.
     fn by_idempotency_key(&self, write: &Write, is_unchanged: bool) -> Result<Option<Plan>, StoreError> {
         let Some(key) = &write.idempotency_key else { return Ok(None) };
         let reason = match self.records().repetition(key, &write.command)? {
             Some(Effect::Done { outcome, .. }) => return Ok(Some(Plan::Repeat(outcome))),
-            // The client of a spend got a final response.
+            // A spend is never refused here, since its client already got a final response.
             _ if write.draw.is_some() => return Ok(None),
             Some(Effect::KeyReused) => Reason::KeyReused,
             None if is_unchanged => return Ok(None),

@@ -257,7 +257,8 @@ impl<'a> Shard<'a> {
         self.drop_if_unused(&oldest)
     }
 
-    /// Removes the rows that lead to a decision, once neither list has the decision.
+    /// Removes the index rows that refer to a decision, unless it is still among the newest decisions or the
+    /// differences.
     pub fn drop_if_unused(&mut self, decision: &Decision) -> Result<(), StoreError> {
         let dot = decision.id.dot;
         if self.records().decision(dot)?.is_some() {

@@ -99,7 +99,8 @@ impl Shard<'_> {
         let (key, holder) = (write.key(), Holder { node: write.id.node, disk });
         let before = self.records().reserved(key, holder)?;
         let Some(remaining) = before.checked_sub(amount) else {
-            // Only a node on an old copy of its disk can have forgotten its spends.
+            // A node can spend more than its reservation only if it runs on an old copy of its disk, and has forgotten
+            // earlier spends.
             let refusal = Refusal::BelowMinimum { at_least: 0 };
             return Ok(Outcome::OperateRefused { revision: self.revision(), refusal });
         };

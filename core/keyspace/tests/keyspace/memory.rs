@@ -72,7 +72,7 @@ impl WriteRows for MemoryRows {
         self.rows.remove(&(group, key.to_vec()));
     }
 
-    /// The rows have the checksums of all batches.
+    /// Batches need not be stored, since the rows have the checksums of all batches.
     fn change_segments(&mut self, _: GroupId, _: storage::segments::SegmentChange) {}
 
     fn set_state(&mut self, group: GroupId, state: GroupState) {

@@ -79,7 +79,8 @@ impl Shard {
             }
             // OFFSET BYTES
             "fetch" => self.fetch(number(0), number(1)),
-            // Seconds by both clocks; by the wall clock; until another leader.
+            // Pass seconds: `wait` on both clocks, `jump` on the wall clock only, `failover` until another leader takes
+            // over.
             "wait" => self.pass(number(0) * 1_000, number(0) * 1_000),
             "jump" => self.pass(0, number(0) * 1_000),
             "failover" => {

@@ -12,13 +12,13 @@ use types::{NodeId, Now, clock::VersionVector};
 use super::Replica;
 use crate::rows::{Failed, Rows};
 
-/// Questions that an answer may still come to: the last half a minute of them.
+/// Number of recent questions whose answers are still accepted. They cover about half a minute.
 const QUESTIONS_MAX: usize = 64;
 
 /// Shortest interval at which waiting reads request progress reports, in milliseconds.
 const ASK_AGAIN_MS: u64 = 50;
 
-/// Proofs of how old this replica's values can be.
+/// State from which the maximum age of this replica's values is computed.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fresh {
     /// Numbers of questions with the times at which they were sent, oldest first.
@@ -30,9 +30,9 @@ pub(super) struct Fresh {
 struct Peer {
     /// The peer's last question, which is echoed back to it.
     question: u64,
-    /// Time as of which all the peer's changes are here.
+    /// This replica has all changes that the peer had at this time.
     as_of_ms: Option<u64>,
-    /// Changes that it had at a later time, while some of them are missing here.
+    /// A later time with the changes that the peer had then, while some of these changes are still missing here.
     next: Option<(u64, VersionVector)>,
 }
 
@@ -73,7 +73,7 @@ impl Fresh {
         }
     }
 
-    /// Updates the proofs with the changes that this replica has seen.
+    /// Advances each peer's time if this replica has now seen all changes in the peer's report.
     pub fn seen(&mut self, seen: &VersionVector) {
         for peer in self.peers.values_mut() {
             let all_here =

@@ -1,4 +1,4 @@
-//! Checks of the history in a message, before anything else in it is used.
+//! Validation of the version vectors in a message, before any other part of the message is used.
 
 use types::clock::VersionVector;
 use values::Value;

@@ -1,4 +1,4 @@
-//! Start of keeping large values in parts ([`crate::parts`]).
+//! Switches a replica to keeping large values in parts ([`crate::parts`]).
 
 use super::Replica;
 use crate::record::Record;

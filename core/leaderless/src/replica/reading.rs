@@ -85,7 +85,7 @@ impl Reading {
         now_ms >= self.deadline_ms || (can_answer < self.asked && now_ms - self.begun_ms >= REFUSE_AFTER_MS)
     }
 
-    /// The answer, when this replica's copy was of this age at most.
+    /// Builds the reply. `age_ms` is the maximum age of this replica's copy.
     pub fn answer(self, age_ms: Option<u64>) -> Reply {
         let copies = self.copies();
         let mut context = self.seen;

@@ -10,9 +10,9 @@ use values::{Body, Kind, Operation};
 
 use crate::world::{Faults, World};
 
-/// Several, so that values stay short.
+/// Writes are spread over several keys, so that values stay short.
 const KEYS: u64 = 10;
-/// Clients are patient: no answer is missing.
+/// Client timeout, long enough for every request to get a reply.
 const PATIENCE_MS: u64 = 60_000;
 /// The longest delay of a message, in milliseconds.
 const DELAY_MS_MAX: u64 = 1_500;
@@ -25,7 +25,7 @@ fn name(key: u64) -> Vec<u8> {
 
 /// Writes and reads every ten milliseconds. Returns how many reads reported an age.
 fn suffer(mut world: World) -> u64 {
-    // By then all know of each other.
+    // After one second, all replicas have heard from each other.
     world.run(1_000);
     let (mut asked, mut known_ms, mut aged) = (BTreeMap::new(), BTreeMap::new(), 0);
     for step in 0..STEPS {

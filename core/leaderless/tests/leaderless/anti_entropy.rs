@@ -50,13 +50,13 @@ fn a_comparison_costs_what_differs() {
          {filled} bytes in {filled_ms} ms, after a lost disk {} in {refilled_ms} ms",
         world.bytes
     );
-    // Of one difference: three sums of sixteen digests, those of its neighbours, and itself.
+    // One difference costs three groups of sixteen digests, the fingerprints of its neighbours, and its own value.
     assert!(healed < 100 * 1_200 + keys / 10, "{healed} bytes for 100 differences");
     assert!(world.bytes < 3 * data + 1_000_000, "{} bytes for {data}", world.bytes);
 }
 
-/// `FIELDS=40000 cargo test --profile sim -p leaderless anti_entropy::a_change -- --nocapture` measures it with as
-/// many.
+/// `FIELDS=40000 cargo test --profile sim -p leaderless anti_entropy::a_change -- --nocapture` measures the cost with
+/// that many fields.
 #[test]
 #[allow(clippy::disallowed_methods, reason = "what it costs is measured, and decides nothing")]
 fn a_change_of_a_large_map_costs_what_it_names() {
@@ -77,7 +77,7 @@ fn a_change_of_a_large_map_costs_what_it_names() {
             world.request(at, Request::Change { key, change, copies: 1, after }, 60_000)
         };
         world.run(1_000);
-        // More than one replica takes alone.
+        // Each replica writes a third of the fields while partitioned, since one replica alone may not accept so many.
         world.sides = vec![0, 1, 2];
         for at in 0..3 {
             let own: Vec<usize> = (0..fields).filter(|field| field % 3 == at).collect();

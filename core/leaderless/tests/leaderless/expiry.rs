@@ -11,7 +11,7 @@ use values::{Body, Kind, Operation, Value};
 use crate::world::{Faults, World};
 
 const KEYS: u64 = 4;
-/// Clients are patient: no answer is missing.
+/// Client timeout, long enough for every request to get a reply.
 const PATIENCE_MS: u64 = 60_000;
 const TTL_MS_MAX: u64 = 4_000;
 

@@ -11,7 +11,7 @@ use crate::world::{Faults, Random, World};
 
 const KEYS: u64 = 6;
 
-/// So small that every bound is met.
+/// Limits so small that each of them is reached.
 const SMALL: Limits = Limits {
     outbox_bytes_max: 2_000,
     window_bytes: 600,
@@ -42,7 +42,7 @@ enum Asked {
         mark: u64,
     },
     Delete,
-    /// With the marks that a read of so many copies must find.
+    /// A read, with the marks that it must find given its number of copies.
     Read {
         key: u64,
         due: BTreeSet<u64>,
@@ -84,7 +84,8 @@ fn within(field: &str, operation: Operation) -> Operation {
     Operation::Within { field: field.into(), operation: Box::new(operation) }
 }
 
-/// The marks in a value, and its counter. Those that are fields of their own have longer names than the others.
+/// The marks in a value, and its counter. A mark is either a member of the set `marks`, or a field of its own whose
+/// name begins with `mark `.
 fn read(value: Option<&Value>) -> (BTreeSet<u64>, i128) {
     let Some(value) = value else { return (BTreeSet::new(), 0) };
     let Body::Map(map) = value.body() else { panic!("values are maps") };
@@ -112,7 +113,8 @@ struct Run {
     next_mark: u64,
     /// Whether marks are removed and keys deleted.
     removals: bool,
-    /// Whether marks are fields, of which values have many, and replicas come to keep them in parts.
+    /// Whether each mark is a field of its own. Values then have many fields, and replicas switch to keeping them in
+    /// parts.
     fields: bool,
 }
 
@@ -168,7 +170,7 @@ impl Run {
                 (Change::Delete, Asked::Delete)
             }
             _ => {
-                // Half of them ask for nothing but copies.
+                // Half of the reads are not causal, and require only a number of copies.
                 let is_causal = what < 8;
                 let after = if is_causal { after } else { VersionVector::default() };
                 let (due, asked_ms) = (self.due(key, copies), self.world.now_ms);
@@ -222,7 +224,7 @@ impl Run {
                 Asked::Read { key, mut due, is_causal, asked_ms },
                 Ok(Reply::Value { value, age_ms, context, .. }),
             ) => {
-                // It was answered at that time at the earliest.
+                // The reply was made at `asked_ms` at the earliest.
                 let lost_disk = self.world.lost_disk;
                 if lost_disk {
                     // The disk may have been lost while the read was under way.
@@ -268,7 +270,7 @@ impl Run {
                 self.account.acknowledged.insert((key, mark), (copies, at));
             }
             (_, Err(Refused::Behind { .. } | Refused::LogSlow | Refused::FewCopies { .. })) => {
-                // A session that no replica can serve for long is begun anew.
+                // Occasionally start a new session, so that a client is not stuck with one that no replica can serve.
                 if self.world.random.percent(5) {
                     *client = Client::default();
                 }

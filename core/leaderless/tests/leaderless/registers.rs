@@ -11,7 +11,7 @@ use values::{Kind, Operation};
 use crate::world::{Faults, World};
 
 const KEYS: u64 = 4;
-/// Clients are patient: no answer is missing.
+/// Client timeout, long enough for every request to get a reply.
 const PATIENCE_MS: u64 = 60_000;
 
 /// So small that replicas often have to compare values.

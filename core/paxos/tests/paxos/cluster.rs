@@ -243,8 +243,8 @@ impl Cluster {
         self.network.extend(all.into_iter().map(ask));
     }
 
-    /// Handles a response to that. Once all acceptors have settled, it asks them to remove the register. Returns
-    /// whether it was such a response.
+    /// Handles a response to a settle request. Once all acceptors have settled, asks them to remove the register.
+    /// Returns whether the response was to a settle request.
     fn settled(&mut self, node: u64, from: u64, boot: u64, of: u64, reply: &Reply) -> bool {
         let member = &mut self.members[node as usize];
         let Some((round, ballot, silent)) = &mut member.settling else { return false };

@@ -40,7 +40,7 @@ pub struct SegmentFiles {
     files: Arc<dyn Files>,
     /// Held while a file is created or removed, so that no thread replaces another's file.
     naming: Mutex<()>,
-    /// Never held while the disk works.
+    /// This lock is never held during disk I/O.
     state: Mutex<State>,
 }
 
@@ -122,7 +122,7 @@ impl SegmentFiles {
         self.state().held.insert(group);
     }
 
-    /// Lets go of the files that a group has copied for a snapshot which it no longer needs.
+    /// Allows the removal of the files that a group copied for a snapshot which it no longer needs.
     pub fn release(&self, group: GroupId) {
         let mut state = self.state();
         state.has_leftovers |= state.held.remove(&group);
@@ -170,7 +170,8 @@ impl SegmentFiles {
         })
     }
 
-    /// Removes the files without rows in the newest checkpoint. `released`: its job has removed rows of blocks.
+    /// Removes the files that have no rows in the newest checkpoint. `released` says whether the checkpoint's job
+    /// removed rows of blocks.
     pub(crate) fn sweep(&self, view: &View, released: bool) -> Result<(), StoreError> {
         if !std::mem::take(&mut self.state().has_leftovers) && !released {
             return Ok(());

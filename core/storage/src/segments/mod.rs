@@ -31,6 +31,7 @@ pub enum SegmentChange {
     },
     /// Rows of blocks were removed, so a file may be unused.
     Release,
-    /// The readable records of a partition changed, given by stream and number. Waiting readers are to look again.
+    /// The readable records of a partition changed, so waiting readers must check again. The fields are the stream's ID
+    /// and the partition's number.
     Touch(u64, u32),
 }

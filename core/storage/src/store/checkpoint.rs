@@ -28,8 +28,8 @@ use crate::{
 
 /// Number of consecutive new keys after which a cursor is tried. For a few keys it costs more than single inserts.
 const CURSOR_AFTER_KEYS: usize = 32;
-/// A run of the history takes at least one version for each such part of the cache. Checkpoints rewrite the newest run,
-/// which is cheap while the run is a small part of the cache.
+/// The cache size divided by this number is the minimum number of versions in a complete run of the history.
+/// Checkpoints rewrite the newest run, which is cheap while the run is a small part of the cache.
 const CACHE_BYTES_PER_RUN_ROW: u64 = 2_048;
 
 /// Job that writes an immutable memtable to disk. Jobs of one store run one at a time, in the order in which they
@@ -56,7 +56,8 @@ impl CheckpointJob {
         self.frozen.bytes()
     }
 
-    /// Whether the store still reads the memtable. Its last owner frees as many pieces of memory as it has changes.
+    /// Whether the store still reads the memtable. Dropping the last reference is slow, since it frees memory for each
+    /// change.
     pub fn is_read(&self) -> bool {
         Arc::strong_count(&self.frozen) > 1
     }

@@ -29,7 +29,7 @@ impl Store {
         self.active.tail_bytes()
     }
 
-    /// Whether some of these batches are a group's.
+    /// Whether a group has batches that wait for the next checkpoint.
     pub fn has_tail(&self, group: GroupId) -> bool {
         self.active.groups.get(&group).is_some_and(|own| own.tails.bytes() > 0)
     }

@@ -137,7 +137,7 @@ impl<V> Table<V> {
         batches.flatten().map(|number| self.entry(number)).map(|(key, value)| (&**key, value))
     }
 
-    /// All entries, the oldest key first.
+    /// All entries, in the order in which their keys were first inserted.
     pub fn entries(&self) -> impl Iterator<Item = (&[u8], &V)> {
         self.chunks.iter().flatten().map(|(key, value)| (&**key, value))
     }

@@ -123,8 +123,8 @@ impl Groups {
         }
     }
 
-    /// Handles a write during recovery that replaces entries whose first ones were in freed segments. The position
-    /// before the write then becomes the beginning of the log.
+    /// Handles a recovered write that replaces entries from before the log's start, which were in freed segments. The
+    /// position before the write then becomes the start of the log.
     pub fn lower_start(&mut self, write: &GroupWrite, previous_term: u64) {
         let (Some(first), None) = (write.entries.first(), write.reset) else { return };
         let log = self.logs.entry(write.group).or_default();

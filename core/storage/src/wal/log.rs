@@ -203,8 +203,8 @@ impl Wal {
         self.keep_failure(made)
     }
 
-    /// Fills the next spare segment as far as the active one is used. Calls between appends spread this work, for which
-    /// all writes would otherwise wait when a segment ends.
+    /// Fills the next spare segment up to the write offset of the active segment. Calls between appends spread this
+    /// work, for which all writes would otherwise wait when a segment ends.
     ///
     /// # Errors
     /// The disk failed, now or earlier, which is as final as [`AppendError::Disk`].

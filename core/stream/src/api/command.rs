@@ -8,7 +8,7 @@ use super::{Contract, Refusal, Stream};
 /// A change of a keyspace's streams.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
-    /// Applies the change only in this Raft term. A leader that decides from its own memory is fenced by it.
+    /// Applies the change only in this Raft term. This fences a leader that decided from state in its own memory.
     pub term: Option<u64>,
     pub change: Change,
 }
@@ -234,9 +234,10 @@ pub struct Producer {
 pub struct Transactional {
     pub id: String,
     pub producer: Producer,
-    /// Number of the connection, which grows on the leader. [`Command::term`] must be the term in which the connection
-    /// was accepted. An `End` without `bumps` names no transaction, so it is refused with `StaleConnection` if a newer
-    /// connection has used the ID. So is a `Stage` without `joins`, if a newer connection has staged offsets.
+    /// Number of the client's connection. The leader gives newer connections higher numbers. [`Command::term`] must be
+    /// the term in which the connection was accepted. An `End` without `bumps` names no transaction, so it is refused
+    /// with `StaleConnection` if a newer connection has used the ID. A `Stage` without `joins` is refused likewise if a
+    /// newer connection has staged offsets.
     pub connection: u64,
 }
 

@@ -8,7 +8,7 @@ use super::{Bounds, Partition, Refusal};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fetch {
     pub parts: Vec<FetchPart>,
-    /// The fetch waits for so many bytes or a refusal, for at most `wait_ms`.
+    /// The fetch waits until this many bytes are available or a part is refused, for at most `wait_ms`.
     pub min_bytes: u64,
     pub wait_ms: u64,
     /// Only the first batch of the first partition with records may exceed this limit, or that of its part.

@@ -51,7 +51,8 @@ pub enum Query {
         at: Partition,
         after: u64,
     },
-    /// Like `Offsets`, and answered so, for some partitions. It leaves out streams that the group has not used.
+    /// Like `Offsets`, with the same answer, but only for the given partitions. It omits streams that the group has not
+    /// used.
     Committed {
         group: String,
         partitions: Vec<Partition>,

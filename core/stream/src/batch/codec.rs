@@ -83,7 +83,8 @@ fn read_bounded(decoder: impl Read) -> Result<Vec<u8>, BatchError> {
 }
 
 fn unpack_lz4(rest: &mut &[u8]) -> Result<Vec<u8>, BatchError> {
-    // Unlike Kafka's clients, the decoder accepts a frame without its end mark. It then reads beyond the input.
+    // Unlike Kafka's clients, the decoder accepts a frame without its end mark. It then tries to read beyond the input,
+    // which the extra byte detects.
     let mut beyond: &[u8] = &[0];
     let plain = read_bounded(FrameDecoder::new(rest.chain(&mut beyond)))?;
     if beyond.is_empty() { Err(UNREADABLE) } else { Ok(plain) }
@@ -107,7 +108,8 @@ fn unpack_snappy(packed: &[u8]) -> Result<Vec<u8>, BatchError> {
 
 fn add_snappy_block(block: &[u8], plain: &mut Vec<u8>) -> Result<(), BatchError> {
     let (start, length) = (plain.len(), snap::raw::decompress_len(block).map_err(|_| UNREADABLE)?);
-    // Three bytes yield at most 64, so a false length reserves no memory.
+    // Three compressed bytes expand to at most 64. A longer claimed length is rejected before memory is reserved for
+    // it.
     if length / 64 > block.len() / 3 {
         return Err(UNREADABLE);
     }

@@ -14,7 +14,8 @@ pub(super) struct Keys {
     newest: BTreeMap<u128, u64>,
     keys_max: usize,
     full_at: Option<u64>,
-    /// One bit for each offset from `marks_from`, within one segment: an earlier round found a newer record.
+    /// One bit for each offset from `marks_from`, within one segment. A set bit means that an earlier round found a
+    /// newer record with the same key.
     marks: Vec<u8>,
     marks_from: u64,
 }

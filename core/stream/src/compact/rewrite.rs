@@ -85,7 +85,7 @@ impl<S: Streams> Pass<'_, S> {
                 if only.compacted_for_ms.is_some() && only.purged == purged {
                     return Ok(());
                 }
-                // A segment that replaces itself only gets its marks.
+                // A segment that replaces itself is not copied: it is only marked as compacted or purged.
                 only.file
             }
             [.., (last, _)] => self.copy(run, last.end).await?,
@@ -135,7 +135,7 @@ impl<S: Streams> Pass<'_, S> {
     }
 }
 
-/// The remainders of batches. The batch that ends at `end` stays even without records, so that readers get there.
+/// Filters the batches. The batch that ends at `end` is kept even without records, so that readers advance to `end`.
 fn sift(mut sieve: Sieve, batches: &[Stored], end: u64) -> Result<(Sieve, Vec<Bytes>), BatchError> {
     let mut kept = Vec::new();
     for stored in batches {

@@ -25,7 +25,8 @@ pub(super) struct Survey {
 #[derive(Clone)]
 pub(super) struct Sieve {
     keys: Arc<Keys>,
-    /// Producers with a remaining record whose marker lies ahead: at most a partition's open transactions.
+    /// Producers that have a kept record whose transaction marker was not reached yet. There are at most as many as a
+    /// partition has open transactions.
     unmarked: BTreeSet<i64>,
     /// Whether the retention of the current segment's tombstones and markers has ended.
     expired: bool,
@@ -54,7 +55,7 @@ impl Sieve {
         Ok(self)
     }
 
-    /// The remainder of a batch, if a record stays.
+    /// The batch without its removed records; `None` if nothing is kept.
     pub(super) fn sift(&mut self, batch: &Stored) -> Result<Option<Bytes>, BatchError> {
         let unpacked = Unpacked::new(&batch.bytes)?;
         Ok(match self.count(batch, &unpacked)? {

@@ -107,14 +107,16 @@ async fn claim<S: Streams>(
 ) -> Result<Option<Claim>, S::Error> {
     let Offer { partition, token, committed, from, until, attempts } = offer;
     let at = Partition::new(&poll.stream, partition);
-    // A repeated or last attempt has one record, so that a poison record does not take its neighbours along.
+    // A retry or a last attempt delivers a single record, so that a poison record does not turn its neighbours into
+    // dead letters.
     let is_single = contract.attempts_max.is_some_and(|max| attempts > 0 || max == 1);
     let records = if is_single { 1 } else { poll.wanted.records };
     let wanted = Wanted { records, wait_ms: 0, ..poll.wanted };
     let Some(page) = read_offered(streams, &at, from..until, wanted).await? else { return Ok(None) };
     let mut is_dead = contract.attempts_max.is_some_and(|max| attempts >= max);
     if is_dead && page.next < until {
-        // The attempts of a whole batch, made before the stream had a limit, do not show which record fails.
+        // A whole batch may have used up its attempts before the stream had a limit. These attempts do not show which
+        // record fails, so only a single offered record becomes a dead letter.
         let Some(rest) = read_offered(streams, &at, page.next..until, wanted).await? else { return Ok(None) };
         is_dead = rest.records.is_empty() && rest.next >= until;
     }

@@ -1,7 +1,8 @@
 //! Deliveries to members of a native group. A member reads an offer and its records, and then claims them. The claim
 //! leases the partition, so that one member at a time processes its records, in order.
 //!
-//! Guarantee G-DELIVERY: a group passes no record undelivered, or with `at_most_once` gets none twice.
+//! Guarantee G-DELIVERY: a group's offset moves past a record only after the record was delivered. With `at_most_once`,
+//! a group instead never receives a record twice.
 
 use super::{
     Machine, Step, require,
@@ -20,7 +21,8 @@ fn offer_of(log: &Log, progress: &Progress) -> Offer {
     let from = progress.next().max(log.start);
     let (end, attempts) = progress.delivered(from);
     let (partition, until) = (log.place.1, end.min(log.stable()));
-    // Before the first claim, the stream's ID tells it from a deleted stream of the same name.
+    // Before the first claim, the token is the stream's ID, which differs from that of a deleted stream with the same
+    // name.
     let token = progress.stamp.max(log.place.0);
     Offer { partition, token, committed: progress.next(), from, until, attempts }
 }

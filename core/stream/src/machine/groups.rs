@@ -51,7 +51,7 @@ impl Rows<'_> {
 }
 
 impl Machine<'_> {
-    /// The caller saves a new group.
+    /// The group with this name, or a new group, which the caller must save.
     fn group_or_new(&mut self, name: &str) -> Step<Group> {
         if let Some(group) = self.rows.get(&key::group(name))? {
             return Ok(group);
@@ -80,7 +80,7 @@ impl Machine<'_> {
         let mut group = last.map_or_else(|| self.group_or_new(name), Ok)?;
         if let Err(at) = group.streams.binary_search_by_key(&stream.id, |(id, _)| *id) {
             group.streams.insert(at, (stream.id, stream.contract.partitions));
-            // At each doubling, so that the cost per stream stays constant.
+            // Deleted streams are pruned only when the list has doubled, so that the cost per stream stays constant.
             if group.streams.len().is_power_of_two() {
                 self.forget_deleted_streams(&mut group)?;
             }

@@ -36,7 +36,7 @@ pub struct Located {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Part {
-    /// Without its batches.
+    /// The part's result, still without its batches.
     fetched: Fetched,
     partition: u32,
     from: u64,
@@ -169,12 +169,12 @@ impl Located {
             .any(|source| matches!(source, Source::Disk(..)))
     }
 
-    /// Whether a fetch that waits for so many bytes is to be answered.
+    /// Whether a fetch that waits for `min_bytes` can be answered now.
     pub fn ends_wait(&self, min_bytes: u64) -> bool {
         self.useful_bytes >= min_bytes || self.is_cut || self.parts.iter().any(Result::is_err)
     }
 
-    /// Its partitions, by the ID of their stream.
+    /// The fetched partitions, each as its stream's ID and its number.
     pub fn partitions(&self) -> Vec<(u64, u32)> {
         self.parts.iter().flatten().map(|part| (part.fetched.id, part.partition)).collect()
     }

@@ -1,6 +1,6 @@
 //! A partition's log: batches get their offsets, and go into segments and blocks.
 //!
-//! Guarantee G-STREAM-ORDER: an offset has one record, on every replica and for good.
+//! Guarantee G-STREAM-ORDER: an offset identifies the same record on every replica, permanently.
 
 use bytes::Bytes;
 use storage::segments::{Block, SegmentChange};

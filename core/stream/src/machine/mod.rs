@@ -78,7 +78,7 @@ pub struct Machine<'a> {
     wall_ms: u64,
     /// New IDs are above this number.
     ids_from: u64,
-    /// The group of the entry's last offset, as in its row. A group of many streams is costly to decode.
+    /// Cached row of the group whose offset this entry used last. A group with many streams is costly to decode.
     last_group: Option<schema::Group>,
     segments: Vec<SegmentChange>,
     touched: BTreeSet<(u64, u32)>,

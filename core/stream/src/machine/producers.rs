@@ -96,7 +96,7 @@ impl Machine<'_> {
                 let expected = recent.last().map_or(0, |last| last.next);
                 (recent, expected)
             }
-            // The producer may continue the numbers of a deleted stream with the same name.
+            // The producer may continue the sequence numbers that it used in a deleted stream with the same name.
             None if row.returned
                 || number < self.rows.get(&key::deleted(&at.stream))?.unwrap_or(0).min(stream.id) =>
             {
@@ -147,7 +147,7 @@ impl Machine<'_> {
         let is_idle = |row: &ProducerRow| {
             row.open.is_none() && self.head.clock_ms >= row.used_ms + USE_NOTED_MS + PRODUCER_EVICTED_MS
         };
-        // The oldest producers first. They may all be in use, so the second search begins anywhere.
+        // Search the oldest producers first. They may all be in use, so a second search starts at a pseudo-random ID.
         let used = (self.head.last_id - self.ids_from).max(1);
         let anywhere = self.ids_from + self.head.clock_ms.wrapping_mul(0x9e37_79b9_7f4a_7c15) % used;
         for from in [0, (self.head.producer_base + anywhere) as i64] {
@@ -167,7 +167,7 @@ impl Machine<'_> {
                 self.rows.delete(key::transactional(name));
             }
         }
-        // In this entry, since the producer may return with the next.
+        // The sequence numbers are deleted in this entry, not later, since the producer may return in the next entry.
         let sequences = self.rows.take(key::sequence(id, (0, 0)).onwards(1), usize::MAX)?;
         sequences.into_iter().for_each(|(key, _)| self.rows.delete(key));
         Ok(())

@@ -145,7 +145,8 @@ impl Rows<'_> {
     ) -> Step<GroupOffset> {
         let (log, progress) = (self.log(place)?, self.progress(group, place)?);
         let from = progress.next().max(log.start);
-        // A consumer that starts at the end by default would miss the first records of an added partition.
+        // A partition that was added after the group first used the stream reports its start as committed. Otherwise a
+        // consumer that starts at the end by default would miss the partition's first records.
         let is_added = place.1 >= first_partitions && progress.claim.is_none();
         let offset = GroupOffset {
             at: Partition::new(&stream.name, place.1),

@@ -18,7 +18,7 @@ const REMOVED_PER_REVIEW: usize = 64;
 pub(super) const REVIEW_PAUSE_MS: u64 = 1_000;
 
 impl Machine<'_> {
-    /// Has the partition reviewed after this time at the latest. The caller saves the log.
+    /// Schedules a review of the partition in at most `after_ms`. The caller saves the log.
     pub(super) fn review_in(&mut self, log: &mut Log, after_ms: u64) {
         if log.review.is_none_or(|timer| timer.due_ms > self.head.clock_ms.saturating_add(after_ms)) {
             self.cancel(log.review);

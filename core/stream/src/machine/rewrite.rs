@@ -61,7 +61,8 @@ impl Machine<'_> {
         let compacted_ms = old.iter().map(|(_, old)| old.compacted_ms.unwrap_or(self.head.clock_ms)).max();
         let new = Segment { start: first.start, appended_ms: last.appended_ms, compacted_ms, purged, ..new };
         if purged {
-            // A reader that learns of an aborted transaction drops the producer's records until the marker.
+            // Forget the aborted transactions, since their markers are gone. A reader that learns of an aborted
+            // transaction drops the producer's records until it finds the marker.
             let aborted = key::aborted(log.place, new.start).until(key::aborted(log.place, new.end));
             self.rows.take(aborted, usize::MAX)?.into_iter().for_each(|(key, _)| self.rows.delete(key));
         }
@@ -77,7 +78,7 @@ impl Machine<'_> {
         Ok(log)
     }
 
-    /// The log, and its unfinished segment taken out of it.
+    /// Returns the log and, separately, the unfinished segment that was removed from it.
     fn rewriting(&self, at: &Partition, file: u64) -> Step<(Log, Segment)> {
         let mut log = self.compacted_log(at)?;
         let segment = log.rewrite.take().filter(|segment| segment.file == file).ok_or(Refusal::Taken)?;

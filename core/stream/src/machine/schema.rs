@@ -189,7 +189,7 @@ pub struct Span {
 }
 
 impl Span {
-    /// The share of `amount` that lies before an offset: nothing for the first offset, and all for the last.
+    /// Linear interpolation of `amount` over the offsets: 0 at the first offset, and `amount` at the last.
     pub fn before(&self, offset: u64, amount: u64) -> u64 {
         let steps = (self.end - self.start - 1).max(1);
         let passed = offset.saturating_sub(self.start).min(steps);
@@ -224,14 +224,14 @@ pub struct Aborted {
 pub struct ProducerRow {
     pub producer: Producer,
     pub used_ms: u64,
-    /// Whether it was forgotten and came back, so that its sequence numbers are unknown.
+    /// Whether the producer returned after it had expired, so that its sequence numbers are unknown.
     pub returned: bool,
     pub transactional_id: Option<String>,
     pub timeout_ms: u64,
     pub open: Option<Transaction>,
-    /// Producer and decision of the last end, for its retries.
+    /// Producer and decision (true for a commit) of the last `End`, so that a retry is recognized.
     pub ended: Option<(Producer, bool)>,
-    /// The producer before the last epoch, unless another client has fenced it.
+    /// The producer's ID and epoch before the last epoch bump, unless another client has fenced the producer.
     pub previous: Option<Producer>,
     pub timed_out: bool,
     /// Term and number of the newest connection that has used the transactional ID.
@@ -269,7 +269,7 @@ pub struct Group {
     pub name: String,
     pub id: u64,
     pub summary: GroupSummary,
-    /// The streams that it has used, by ID, each with its number of partitions at the first use.
+    /// IDs of the streams that the group has used, each with its number of partitions at the first use.
     pub streams: Vec<(u64, u32)>,
     pub used_ms: u64,
     pub expiry: TimerId,
@@ -291,7 +291,7 @@ pub struct Progress {
     /// Token and offset of the last commit under a token, for its retries.
     pub settled: Option<(u64, u64)>,
     pub lease: Option<Lease>,
-    /// Falling end offsets, each with the deliveries of the uncommitted records below it.
+    /// End offsets in descending order, each with the number of deliveries of the uncommitted records below it.
     pub deliveries: Vec<(u64, u32)>,
 }
 
@@ -301,7 +301,8 @@ impl Progress {
         self.committed.as_ref().map_or(0, |committed| committed.next)
     }
 
-    /// The end of the records that were delivered as often as the record at `offset`, and that number.
+    /// End of the range of records that were delivered as often as the record at `offset`, and that number of
+    /// deliveries.
     pub fn delivered(&self, offset: u64) -> (u64, u32) {
         self.deliveries.iter().rev().find(|(end, _)| *end > offset).copied().unwrap_or((u64::MAX, 0))
     }

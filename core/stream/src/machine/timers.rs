@@ -10,7 +10,8 @@ use super::{
     schema::{Timer, TimerId, key},
 };
 
-/// Longest time between ticks while there are streams or timers. A failover stops the clock for at most so much longer.
+/// Longest time between ticks while there are streams or timers. It bounds the time that the streams' clock loses in a
+/// failover, in addition to the failover itself.
 const TICK_EVERY_MS: u64 = 10_000;
 /// Number of changed rows after which a tick runs no further timer.
 const TICK_ROWS: usize = 1_024;

@@ -208,7 +208,7 @@ impl Contract {
         best.expect("the default words hold in every cluster").1
     }
 
-    /// The contract with its numbers within their limits, and without fields that other settings need.
+    /// The contract with its numbers clamped to their limits, and without fields that its other settings do not allow.
     fn within_bounds(self, nodes: u32) -> Contract {
         let degrades = self.on_partition == OnPartition::Degrade;
         Contract {

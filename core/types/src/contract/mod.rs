@@ -230,8 +230,8 @@ impl Default for Contract {
 const DEGRADE_AFTER_MS_DEFAULT: u64 = 10_000;
 
 impl Contract {
-    /// The contract with all defaults that depend on the cluster's size filled in. Two contracts have the same
-    /// guarantees if these are equal.
+    /// The contract with the defaults filled in that depend on the cluster's size or on `on_partition`. Two contracts
+    /// have the same guarantees if their resolved forms are equal.
     pub fn resolved(self, nodes: u32) -> Contract {
         let degrades = self.on_partition == OnPartition::Degrade;
         Contract {

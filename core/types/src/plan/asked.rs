@@ -62,7 +62,7 @@ impl Asked {
         writes.chain(others).collect()
     }
 
-    /// Whether a request without options of its own is this operation.
+    /// Whether this operation is the contract's default, which a request without options gets.
     pub(super) fn is_by_contract(self, contract: &Contract) -> bool {
         match self {
             Asked::Write(ack) => contract.ack == ack,

@@ -53,7 +53,7 @@ impl Case<'_> {
         is_possible.then_some(Degradation { after_ms, certain: heard == 0 })
     }
 
-    /// Response of a degraded node to this operation, if a request without options is this operation.
+    /// Response of a degraded node to this operation, if the operation is the contract's default.
     pub(super) fn fallback(&self, asked: Asked) -> Option<Fallback> {
         asked.is_by_contract(&self.contract).then_some(match asked {
             Asked::Write(_) => Fallback::AcceptedProvisionally,

@@ -94,7 +94,7 @@ pub struct Answer {
     /// The operation.
     #[serde(serialize_with = "asked::as_text")]
     pub asked: Asked,
-    /// Whether a request without options of its own is this operation.
+    /// Whether the operation is the contract's default, which a request without options gets.
     pub by_contract: bool,
     /// The outcome.
     #[serde(flatten)]
@@ -183,7 +183,7 @@ impl Case<'_> {
     pub fn wait_ms(&self) -> u64 {
         let Some(delay_ms) = self.reach().leaders().election else { return 0 };
         let elected_ms = self.timing.elected_within_ms(delay_ms);
-        // Nodes in between may believe in a leader without a majority until it steps down.
+        // In a partial partition, nodes may keep following a leader without a majority until it steps down.
         let unheard_ms = if self.reach().is_even() { 0 } else { self.timing.election_max_ms() };
         elected_ms.map_or(0, |elected_ms| elected_ms + unheard_ms)
     }

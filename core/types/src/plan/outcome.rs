@@ -181,8 +181,7 @@ impl Case<'_> {
         }
     }
 
-    /// The effective acknowledgement: an early acknowledgement does not wait for a majority, unless the keyspace
-    /// has a quota.
+    /// The effective acknowledgement. In a keyspace with a quota, even an early acknowledgement waits for a majority.
     fn acknowledged(&self, ack: Ack) -> Ack {
         match ack {
             Ack::None | Ack::Leader if self.contract.quota_bytes.is_some() => Ack::Quorum,
@@ -198,7 +197,7 @@ impl Case<'_> {
         }
     }
 
-    /// Outcome at a running node if this node leads, or none.
+    /// Outcome at the running `node` if `leader` leads; `None` means that there is no leader.
     pub fn led(&self, leader: Option<NodeId>, node: NodeId, asked: Asked) -> Outcome {
         let reach = self.reach();
         let Some(leader) = leader.filter(|leader| reach.linked(node, *leader)) else {

@@ -118,7 +118,8 @@ impl Reach<'_> {
         side.iter().all(|one| side.iter().all(|other| self.linked(*one, *other)))
     }
 
-    /// Whether that is true for every side, so that no node sees more of the cluster than its neighbours.
+    /// Whether the nodes of every side can all communicate directly, so that no node sees more of the cluster than its
+    /// neighbours.
     pub fn is_even(&self) -> bool {
         self.sides().iter().all(|side| self.is_whole(side))
     }

@@ -137,8 +137,8 @@ fn txn_needs(txn: pb::TxnRequest, accesses: &mut Vec<Access>) {
     }
 }
 
-/// Omits accesses with an empty key, which the service rejects with its own error. With an empty key the end would
-/// make a range of it.
+/// Omits accesses with an empty key, which the service rejects with its own error. Otherwise an empty key with an end
+/// would be checked as a range.
 fn known(accesses: Vec<Access>) -> Vec<Access> {
     let is_known = |access: &Access| match access {
         Access::Read { key, .. } | Access::Write { key, .. } => !key.is_empty(),

@@ -22,7 +22,8 @@ const FREE: u16 = 0x10;
 const BUCKET: u32 = 0x01;
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
-/// Least number of elements on a full branch page: it may have to pass one on, and keep two.
+/// Minimum number of elements on a full branch page. The page may have to give one element to the next page, and must
+/// keep two.
 const BRANCH_ELEMENTS_MIN: usize = 3;
 /// Number of the first page of a tree.
 const FIRST_PAGE: u64 = 3;

@@ -68,7 +68,7 @@ impl Classic {
         Ok(())
     }
 
-    /// Checks that a member, which takes the place of `former`, fits the other members and the limits.
+    /// Checks that a joining member is compatible with the other members and within the limits. It replaces `former`.
     fn admit(
         &self,
         id: &str,
@@ -134,7 +134,7 @@ impl Classic {
         member.waiting = Some(Waiting::Join(arrival.ticket));
     }
 
-    /// Starts a generation once all members have joined, or one has after the rebalance timeout.
+    /// Starts a generation once all members have joined. After the rebalance timeout, one joined member is enough.
     pub(super) fn try_end_join(&mut self, now_ms: u64, out: &mut Effects) {
         let next = self.generation.saturating_add(1);
         if self.members.is_empty() {

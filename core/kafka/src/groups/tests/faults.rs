@@ -97,8 +97,8 @@ impl World {
         }
     }
 
-    /// A leader that started now would accept commits for a partition from at most one member, and would not go back
-    /// behind a generation that a member knows.
+    /// Checks that a leader which started now would accept commits for a partition from at most one member, and that
+    /// its generation is not below any generation that a member knows.
     fn check_owners(&self) {
         let generation = stored::Membership::load(&self.broker.disk, 0).unwrap().summary().generation;
         let mut group = Group::load(&self.broker.disk, 0, 0, 0).unwrap();

@@ -170,9 +170,9 @@ impl World {
         self.lost_disk = false;
     }
 
-    /// Power is back: the last checkpoint, and the log after it.
+    /// Restarts a machine from its last checkpoint and the log after it.
     pub fn start(&mut self, at: usize) {
-        // Small numbers, so that a vector is short to read; never used twice.
+        // Actor IDs are never reused, and are small so that version vectors are easy to read.
         self.requests += 1;
         let machine = &mut self.machines[at];
         machine.config.new_actor = self.requests * 10 + at as u64;
@@ -190,7 +190,7 @@ impl World {
         self.drain(at);
     }
 
-    /// From now on it keeps large values in parts.
+    /// Makes a machine keep large values in parts from now on.
     pub fn keep_parts(&mut self, at: usize) {
         let machine = &mut self.machines[at];
         machine.parts = true;
@@ -337,7 +337,7 @@ impl World {
         (0..ms / 10).for_each(|_| self.step());
     }
 
-    /// Whether all replicas are up, have seen the same and are the same.
+    /// Whether all replicas are up, have seen the same changes, and have equal state.
     pub fn agrees(&self) -> bool {
         let all: Option<Vec<_>> =
             self.machines.iter().map(|machine| Some(machine.replica.as_ref()?.status())).collect();

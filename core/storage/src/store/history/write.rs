@@ -19,8 +19,8 @@ use crate::{
     },
 };
 
-/// A run is complete when it has this part of its group's versions. More runs make reads of old revisions slower, and
-/// fewer runs make each checkpoint rewrite more blocks.
+/// A run is complete when it has at least `1 / RUN_PART` of its group's versions. More runs make reads of old revisions
+/// slower, and fewer runs make each checkpoint rewrite more blocks.
 const RUN_PART: u64 = 16;
 
 /// A new row: its key, its head and its inline value.
