@@ -1,8 +1,8 @@
-//! Sources of backups: shards as of a durable checkpoint, which does not change while any thread reads it.
+//! Sources of backups: shards as of a durable checkpoint. A checkpoint does not change while any thread reads it.
 //!
-//! A checkpoint consists of whole log entries. A Raft shard in it is therefore of one revision. A leaderless replica in
-//! it includes all changes on which its values depend, unless the replica was taking values from another one at that
-//! moment.
+//! A checkpoint consists of whole log entries. A Raft shard in it is therefore at a single revision. A leaderless
+//! replica in it includes all changes on which its values depend, unless the replica was taking values from another one
+//! at that moment.
 
 use leaderless::{Failed, beside};
 use storage::{Checkpoint, ReadRows, Store, StoreError};
@@ -19,7 +19,7 @@ pub struct ShardView {
     pub contract: Contract,
     /// Number of nodes in the cluster.
     pub nodes: u32,
-    /// The node that it is of.
+    /// The node that took the checkpoint.
     pub node: NodeId,
     /// The rows of all groups.
     pub rows: Checkpoint,
@@ -30,7 +30,7 @@ pub struct ShardView {
 pub enum Viewed {
     /// The checkpoint is new enough.
     Now(Box<ShardView>),
-    /// A checkpoint with this entry of the group was requested: call again, for this entry.
+    /// A checkpoint that includes this log index was requested. Call again later with this index.
     Later(u64),
 }
 
@@ -121,7 +121,7 @@ impl ShardView {
     }
 }
 
-/// The refusal of a checkpoint that did not come in time.
+/// The error for a checkpoint that did not complete in time.
 pub fn no_checkpoint() -> Problem {
     Problem::not_applied(
         ErrorCode::Unavailable,

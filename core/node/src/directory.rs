@@ -139,7 +139,7 @@ impl Directory {
         self.get(name).is_some_and(|keyspace| keyspace.contract.replication == Replication::Leaderless)
     }
 
-    /// The level that a read asks for, or its keyspace's contract for it.
+    /// The level that a read requests, or else the default of its keyspace's contract.
     pub fn read_level(&self, request: &Request) -> Read {
         if matches!(&request.op, Op::Query(query) if is_leaders(query)) {
             return Read::Strong;
@@ -148,7 +148,7 @@ impl Directory {
         request.options.read.unwrap_or(of_contract)
     }
 
-    /// The guarantee that a request to a group with a leader, or to a Paxos keyspace, asks for.
+    /// The guarantee requested by a request to a Raft group or a Paxos keyspace.
     pub fn requested(&self, request: &Request) -> Guarantee {
         match request.op {
             Op::Query(_) => self.read_level(request).guarantee(),

@@ -60,9 +60,9 @@ pub(crate) enum Effect {
     Refuse { id: u64, problem: Problem },
     /// Route a request again: it had no effect.
     Retry { id: u64 },
-    /// Route a request again, though it may have had its effect: it may be repeated.
+    /// Route a request again that may have taken effect, but is safe to repeat.
     Repeat { id: u64 },
-    /// Route requests that were forwarded to another node than the leader of this group again, if they may be repeated.
+    /// A group's leader is known: route the repeatable requests again that were forwarded to another node.
     LeaderKnown { group: GroupId, leader: NodeId },
     /// Submit a request of the engine's own.
     Ask { origin: Origin, request: Request, group: Option<GroupId>, deadline_ms: u64 },
@@ -87,7 +87,7 @@ pub(crate) struct ReceiptFacts {
     pub served_by: Option<NodeId>,
     pub role: Role,
     pub term: u64,
-    /// Tries that the engine made; `None`: as many as the router.
+    /// Number of attempts that the engine made; `None`: use the router's count.
     pub attempts: Option<u32>,
     pub deduplicated: bool,
     pub siblings: Option<u32>,
@@ -98,7 +98,7 @@ pub(crate) struct ReceiptFacts {
 }
 
 impl ReceiptFacts {
-    /// An answer without a leader, of which nothing else is known.
+    /// Facts for an answer without a leader, with all optional fields unset.
     pub fn new(requested: Guarantee, delivered: Guarantee, acks: Acks) -> ReceiptFacts {
         ReceiptFacts {
             requested,
@@ -146,7 +146,7 @@ impl Host<'_> {
         self.effects.push(Effect::KeyspacesChanged);
     }
 
-    /// Requests whose deadline is at or before this are late: their answer must leave now.
+    /// Cutoff for deadlines: a request whose deadline is at or before this time must be answered now.
     pub fn late_ms(&self) -> u64 {
         self.config.late_ms(self.now)
     }

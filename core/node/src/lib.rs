@@ -31,7 +31,7 @@
 //!
 //! | module | content |
 //! |---|---|
-//! | `node` | the coordinator: the driver's calls, and the way of a request through the parts |
+//! | `node` | the coordinator: the driver's calls, and the path of a request through the parts |
 //! | [`watch`], [`backup`], [`status`] | watches, views for backups, and the types of the status |
 //! | `router` | requests that wait: admission, forwarding, deadlines and receipts |
 //! | [`catalog`] | the meta group: keyspaces and their contracts, the cluster's version |

@@ -1,4 +1,4 @@
-//! The refusals that a node itself makes, worded once.
+//! The errors that a node itself returns, each worded in one place.
 
 use types::{
     Applied, ErrorCode, NodeId, Problem,
@@ -203,7 +203,7 @@ pub(crate) fn overloaded(what: &str, limit: impl std::fmt::Display) -> Problem {
     )
 }
 
-/// Puts are refused, since these nodes have too little room.
+/// The error for a put when these nodes have too little disk space.
 pub(crate) fn no_space(nodes: &[NodeId]) -> Problem {
     let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
     let names = names.join(", ");
@@ -245,13 +245,13 @@ pub(crate) fn idempotency_key_reused() -> Problem {
     )
 }
 
-/// The problem with the next step for a request under an idempotency key, which can be repeated.
+/// Gives a problem the next step for a request with an idempotency key, which is safe to repeat.
 pub(crate) fn under_key(problem: Problem) -> Problem {
     let next_step = "send it again with the same idempotency key: it is carried out at most once";
     Problem { next_step: next_step.into(), ..problem }
 }
 
-/// The refusal of a request of which an earlier try may have been carried out.
+/// The error for a request whose earlier attempt may have been carried out.
 pub(crate) fn after_a_try(problem: Problem) -> Problem {
     let message =
         format!("{}; an earlier attempt, whose leader was lost, may have been applied", problem.message);
@@ -320,7 +320,7 @@ pub(crate) fn only_without_leader() -> Problem {
     )
 }
 
-/// The change of a keyspace is done, and not known here yet.
+/// The error for a committed change of a keyspace that this node has not applied yet.
 pub(crate) fn not_followed(name: &str) -> Problem {
     let message =
         format!("the change of keyspace {name:?} is committed, but this node has not applied it yet");
@@ -329,7 +329,7 @@ pub(crate) fn not_followed(name: &str) -> Problem {
     Problem { applied: Applied::Applied, ..problem }
 }
 
-/// The creation of a keyspace is done, and it has not started here.
+/// The error for a keyspace that was created, but has not started on this node yet.
 pub(crate) fn not_started(name: &str) -> Problem {
     let message = format!("keyspace {name:?} was created, but this node does not know its leader yet");
     let next_step = "do not create it again: requests wait for the leader until their deadline";

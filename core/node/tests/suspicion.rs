@@ -23,8 +23,8 @@ fn after(pauses_ms: &[u64]) -> (Suspicion, u64) {
 }
 
 proptest! {
-    /// A steady machine on a network that adds up to 60 ms: no pause of it is taken for a failure. It is suspected
-    /// before any follower campaigns.
+    /// A steady peer on a network that adds up to 60 ms: none of its pauses counts as a failure. Once silent, it is
+    /// suspected before any follower campaigns.
     #[test]
     fn the_regular_are_suspected_in_time(pauses_ms in prop::collection::vec(60_u64..120, 8..200)) {
         let (suspicion, last_ms) = after(&pauses_ms);

@@ -18,7 +18,7 @@ impl RaftGroup {
         self.aside = aside;
     }
 
-    /// Whether it must not campaign now for that reason.
+    /// Whether this replica must not campaign now, because it leaves leadership to others.
     pub(crate) fn leaves_campaign(&self) -> bool {
         let raft = &self.engine.raft;
         self.aside && raft.election_elapsed < LAST_RESORT_TIMEOUTS * raft.election_timeout()

@@ -167,8 +167,8 @@ impl Receiver<'_> {
                     return Ok(Verdict::Ignore);
                 }
             }
-            // The leader that transfers its leadership has no lease. No other leader can have one, since that one
-            // led before.
+            // The leader that transfers its leadership has given up its lease. Any other leader led before it, and so
+            // has no lease either.
             RaftKind::RequestVote if message.context == raft::CAMPAIGN_TRANSFER => {}
             RaftKind::RequestVote | RaftKind::RequestPreVote => {
                 if self.refuses_votes {

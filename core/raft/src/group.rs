@@ -117,7 +117,7 @@ pub struct RaftGroup {
 /// A write that is not durable yet, and the messages that wait for it.
 pub(crate) struct Outstanding {
     pub ready: u64,
-    /// The engine's last output number that needs nothing beyond this write.
+    /// Number of the engine's last output that needs no later write than this one.
     pub through: u64,
     pub term: u64,
     pub install: Option<LogPosition>,

@@ -78,8 +78,8 @@ catalogue! {
     KeepAliveUnconfirmed,
     /// A node votes immediately after its start, though it may have confirmed a leader just before.
     StartedVotesAtOnce,
-    /// A node forgets with the term that it has heard from a leader, so it votes and campaigns as the engine alone
-    /// would.
+    /// A node forgets on a change of term that it has heard from a leader, so it votes and campaigns as the engine
+    /// alone would.
     VotesNotRefused,
     /// A leader counts its lease from the arrival of the confirmation.
     LeaseFromConfirmation,
@@ -147,8 +147,7 @@ catalogue! {
     RoomNeverNoticed,
     /// A leader whose disk is nearly full rejects deletes too. A bug in the node.
     DeletesNeedRoom,
-    /// The positions that the writers of a keyspace had seen of others are not stored with their writes. A bug in
-    /// the node.
+    /// Writes are stored without the positions in other groups that their writers had seen. A bug in the node.
     FrontierForgotten,
     /// Frames are accepted whatever their checksum. A bug in the peer protocol.
     ChecksumIgnored,

@@ -14,7 +14,7 @@ pub enum CatalogOp {
         /// Version that the contract must have, if given.
         version: Option<u64>,
     },
-    /// Delete it with all that is in it.
+    /// Delete the keyspace with all its data.
     Delete {
         /// Version that the contract must have, if given.
         version: Option<u64>,
@@ -32,20 +32,20 @@ pub enum CatalogOp {
 /// The new contract of a keyspace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Altered {
-    /// The present contract with other values in these fields.
+    /// The current contract with these fields changed.
     But(Changes),
     /// A complete new contract.
     Whole(Contract),
 }
 
-/// The answer to a [`CatalogOp`]. Its receipt is of the meta group.
+/// The answer to a [`CatalogOp`]. The receipt is the meta group's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CatalogAnswer {
     /// The keyspace exists under the contract, and can be used on this node.
     Created {
         /// The keyspace.
         keyspace: KeyspaceInfo,
-        /// False: it existed already.
+        /// False if the keyspace already existed.
         created: bool,
     },
     /// The keyspace has this contract, and this node follows it.
@@ -99,7 +99,7 @@ pub enum FactOp {
 /// A fact, and the meta group's revision that recorded it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fact {
-    /// 0: there is none.
+    /// The revision; 0 if the fact does not exist.
     pub revision: u64,
     /// The value; empty where only its revision was requested.
     pub value: Vec<u8>,

@@ -9,9 +9,9 @@ pub struct Acquire {
     pub name: Vec<u8>,
     /// Lease of the lock.
     pub under: Under,
-    /// The value of the key; `None`: as it is, or empty.
+    /// Value for the lock's key. `None` keeps an existing value, and leaves a new key empty.
     pub value: Option<Vec<u8>>,
-    /// Whether the place in the queue stays after the deadline, for a client that asks again under its own lease.
+    /// Whether to keep the place in the queue after the deadline, for a client that retries under its own lease.
     pub keep_place: bool,
 }
 

@@ -5,7 +5,7 @@ use types::{GroupId, NodeId};
 /// An operation on the list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LostOp {
-    /// A page of it.
+    /// Read a page of the list.
     List {
         /// List only the items after the item of this name.
         after: Option<String>,
@@ -17,14 +17,14 @@ pub enum LostOp {
     },
 }
 
-/// The answer to a [`LostOp`]. Its receipt is of the meta group.
+/// The answer to a [`LostOp`]. The receipt is the meta group's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LostAnswer {
     /// Answer to [`LostOp::List`].
     Listed {
         /// Bounds, then counts, then writes.
         items: Vec<LostItem>,
-        /// More come after the last.
+        /// Whether another page follows.
         more: bool,
     },
     /// Answer to [`LostOp::Acknowledge`]: the number of items that were on the list.
@@ -42,7 +42,7 @@ pub enum LostItem {
     More(LostMore),
 }
 
-/// A write that may be lost, or is.
+/// A write that is lost, or may be.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostWrite {
     /// The keyspace's group.
@@ -84,7 +84,7 @@ pub struct LostBound {
     pub term: u64,
     /// Writes acknowledged with `ack = leader` in earlier terms may be lost if their index is above this.
     pub after_index: u64,
-    /// Nodes of which one accepted the writes.
+    /// Nodes that may have accepted the writes.
     pub nodes: Vec<NodeId>,
     /// The writes were accepted after this moment, by the current leader's wall clock and as far as that leader knows.
     /// 0: unknown.

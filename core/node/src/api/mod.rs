@@ -37,7 +37,7 @@ use self::{
     watch::{WatchEvent, WatchRequest},
 };
 
-/// Identity, limits and speeds of a node.
+/// Identity, limits and timing of a node.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     /// The cluster it belongs to.
@@ -48,9 +48,9 @@ pub struct NodeConfig {
     pub members: Vec<NodeId>,
     /// Keyspaces that the first leader creates when the cluster is new.
     pub keyspaces: Vec<String>,
-    /// Speeds.
+    /// Intervals and timeouts.
     pub timing: Timing,
-    /// Bounds.
+    /// Limits on sizes and counts.
     pub limits: Limits,
     /// The newest cluster version that this node knows, of [`types::versions`].
     pub newest_version: u32,
@@ -64,8 +64,7 @@ pub struct NodeConfig {
 }
 
 impl NodeConfig {
-    /// Node `node` of `members`, which are sorted here, with default speeds and bounds, no keyspaces,
-    /// and no planted bug.
+    /// Configuration of `node` with default timing and limits, no keyspaces and no planted bug. Sorts `members`.
     pub fn new(cluster: ClusterId, node: NodeId, mut members: Vec<NodeId>, seed: u64) -> NodeConfig {
         members.sort();
         NodeConfig {
@@ -89,7 +88,7 @@ impl NodeConfig {
         self.planted == Some(bug)
     }
 
-    /// Nodes of the cluster.
+    /// Number of nodes in the cluster.
     pub(crate) fn nodes(&self) -> u32 {
         self.members.len() as u32
     }
@@ -99,24 +98,24 @@ impl NodeConfig {
         self.members.iter().copied().filter(|node| *node != self.node)
     }
 
-    /// Nodes that make a majority.
+    /// Number of nodes in a majority.
     pub(crate) fn quorum(&self) -> u32 {
         self.nodes() / 2 + 1
     }
 
-    /// Requests whose deadline is at or before this are late: their answer must leave now. Two ticks early, so that it
-    /// leaves before the deadline and not after it.
+    /// Cutoff for deadlines: a request whose deadline is at or before this time must be answered now. The cutoff is two
+    /// ticks ahead, so that the answer leaves before the deadline.
     pub(crate) fn late_ms(&self, now: Now) -> u64 {
         now.mono_ms + 2 * self.timing.tick_ms
     }
 
-    /// Nodes that have a copy of a leaderless group; without a number of replicas all have.
+    /// Nodes that hold a replica of a leaderless group; all nodes if `replicas` is `None`.
     pub(crate) fn holders(&self, group: GroupId, replicas: Option<u32>) -> Vec<NodeId> {
         types::placement::holders(group, replicas.unwrap_or(self.nodes()), &self.members)
     }
 }
 
-/// Something that happened.
+/// An event that the driver passes to the node.
 #[derive(Debug)]
 pub enum Input {
     /// A tick passed.
@@ -138,27 +137,27 @@ pub enum Input {
         /// Number of the run.
         run: u64,
     },
-    /// Whether this node takes part from now on. It takes part until this input says otherwise.
+    /// Sets whether this node takes part in elections and replication. It does by default.
     Standing(Standing),
-    /// A client asks. Exactly one [`Output::Reply`] with this token follows, at the latest at the deadline.
+    /// A client's request. Exactly one [`Output::Reply`] with this token follows, at the latest at the deadline.
     Client {
-        /// Chosen by the driver, unique among the waiting ones.
+        /// Chosen by the driver, unique among the pending requests.
         token: u64,
         /// The request.
         request: Request,
         /// Time until which the client waits, on the monotonic clock.
         deadline_ms: u64,
     },
-    /// A client watches. Any number of [`Output::Watch`] with this token follow, until one of them is
-    /// [`WatchEvent::Ended`] or the driver says [`Input::Unwatch`].
+    /// A client starts a watch. Any number of [`Output::Watch`] with this token follow, until one of them is
+    /// [`WatchEvent::Ended`] or the driver sends [`Input::Unwatch`].
     Watch {
         /// Chosen by the driver, unique among the watches.
         token: u64,
         /// The keys to watch, and from where.
         request: WatchRequest,
     },
-    /// The driver has passed on this length of a watch's events, and as much more may follow. A watch begins with
-    /// [`WatchRequest::buffer_bytes`], and never has more.
+    /// Returns flow-control credit: the driver has delivered this many bytes of a watch's events. A watch starts with a
+    /// credit of [`WatchRequest::buffer_bytes`], which is also the maximum.
     WatchCredit {
         /// Token of the watch; ignored if the watch has ended.
         token: u64,
@@ -219,7 +218,7 @@ impl Request {
     }
 }
 
-/// Options of a request. Those that are left out are as the keyspace's contract says.
+/// Options of a request. Unset options default to the keyspace's contract.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Options {
     /// Level of acknowledgement of a write.
@@ -234,7 +233,7 @@ pub struct Options {
     pub client: String,
     /// Name of the request, likewise.
     pub request_id: String,
-    /// Carry out a write only while this is the fence of a lock's holder.
+    /// Fencing condition: the write is carried out only while this fence belongs to the lock's current holder.
     pub fence: Option<Fence>,
     /// Whether the client's API can deliver a degraded response. Without it, the request counts as naming the guarantee
     /// of the contract.
@@ -243,7 +242,8 @@ pub struct Options {
     pub reconcile: Option<Reconcile>,
 }
 
-/// Longest name of a client or a request, in bytes: it is in the entry of every write that is acknowledged early.
+/// Longest name of a client or a request, in bytes. The names are stored in the entry of every write that is
+/// acknowledged early.
 pub const CLIENT_BYTES_MAX: usize = 64;
 
 impl Options {
@@ -274,13 +274,13 @@ impl Options {
     }
 }
 
-/// A change or a question.
+/// The operation of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
     /// Replicated, durable on a majority, then applied.
     Command(Command),
-    /// As [`Op::Command`], but carried out at most once for as long as the key is remembered, however
-    /// often and wherever it is asked. The node tries it again by itself when a leader is lost.
+    /// Like [`Op::Command`], but carried out at most once while the key is remembered, however often and to whichever
+    /// node it is sent. The node retries it when a leader is lost.
     Once(IdempotencyKey, Command),
     /// Linearizable read.
     Query(Query),
@@ -295,11 +295,11 @@ pub enum Op {
         /// List only the writes after this position: [`SupersededPage::next`] of the previous page.
         after: Vec<u8>,
     },
-    /// Batch of commands or queries of single keys in a leaderless keyspace: each is carried out by itself, in this
-    /// order, and all are answered together.
+    /// Batch of single-key commands or queries in a leaderless keyspace. They are carried out independently, in this
+    /// order, and answered together.
     Each(Vec<Op>),
-    /// Wait, in a leaderless keyspace, until all that the session has seen is on the disks of this many nodes. Answered
-    /// then, or at the deadline.
+    /// In a leaderless keyspace, waits until everything that the session has seen is on the disks of this many nodes,
+    /// or until the deadline.
     Copies(u32),
     /// Read about the provisional writes of a Raft keyspace, from this node's replica.
     Provisional(Lookup),
@@ -320,7 +320,7 @@ impl Op {
 }
 
 impl From<Txn> for Op {
-    /// A transaction that changes nothing, whichever way it goes, needs no place in the log.
+    /// A transaction that writes nothing in either branch needs no log entry.
     fn from(txn: Txn) -> Op {
         if txn.is_read_only() { Op::Query(Query::Txn(txn)) } else { Op::Command(Command::Txn(txn)) }
     }
@@ -352,7 +352,7 @@ pub enum ReplyBody {
     Acquired(Acquired),
     /// To [`Op::Superseded`].
     Superseded(SupersededPage),
-    /// To [`Op::Each`]: to each, in their order.
+    /// To [`Op::Each`]: one result per operation, in their order.
     Each(Vec<Result<ReplyBody, Problem>>),
     /// To [`Op::Copies`].
     Copies(u32),
@@ -386,7 +386,7 @@ pub enum Output {
     /// Run off the loop, strictly after every store job given before; then [`Input::ReclaimDone`].
     Reclaim(ReclaimJob),
     /// Run off the loop, strictly after every store job given before; then [`Input::ShrinkDone`]. Drop the job off the
-    /// loop too, and not before [`ShrinkJob::is_read`] says no.
+    /// loop too, and not before [`ShrinkJob::is_read`] returns false.
     Shrink(ShrinkJob),
     /// The log may free segments without entries from these indexes on. The highest number marks a deleted group.
     Retain(BTreeMap<GroupId, u64>),
@@ -481,7 +481,7 @@ pub enum NodeEvent {
         group: GroupId,
         /// Name of the keyspace.
         keyspace: String,
-        /// Log index after which they were compared.
+        /// Log index at which the replicas were compared.
         index: u64,
         /// Nodes whose replicas differ from the majority; all that were compared if there is none.
         nodes: Vec<NodeId>,
@@ -538,7 +538,7 @@ pub enum NodeEvent {
         /// Time that a sync takes at the other node, in microseconds.
         to_sync_us: u64,
     },
-    /// The disk has room for other writes than before.
+    /// The set of writes that the disk has room for changed.
     Room {
         /// Writes that the disk has room for.
         room: Room,
@@ -575,7 +575,7 @@ pub enum Fatal {
         /// The reason.
         reason: String,
     },
-    /// The cluster's version is one that this release does not know.
+    /// This release does not know the cluster's version.
     #[error(
         "the cluster was upgraded to cluster version {found}, and this release knows versions up to {newest}: start the newer \
          release again; see docs/operating/upgrade.md"

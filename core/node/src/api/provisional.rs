@@ -39,14 +39,14 @@ pub enum Lookup {
     Decisions {
         /// The shard.
         shard: u32,
-        /// [`Decision::number`] of the last one that the client has; 0 for none.
+        /// [`Decision::number`] of the last decision that the client has; 0 for none.
         after: u64,
     },
     /// A page of differences, in the order of their decisions.
     Differences {
         /// The shard.
         shard: u32,
-        /// [`Decision::number`] of the last one that the client has; 0 for none.
+        /// [`Decision::number`] of the last decision that the client has; 0 for none.
         after: u64,
     },
     /// The reservations of a counter.

@@ -6,7 +6,7 @@ pub enum Standing {
     /// The node votes and replicates.
     #[default]
     Member,
-    /// It has no data, and waits to hear from all other members that they are new too.
+    /// The node has no data, and waits until all other members report that they are new too.
     Waiting,
     /// A peer refused the node's disk, so the node serves nothing from that disk either.
     Refused,

@@ -19,8 +19,8 @@ pub struct SupersededPage {
 pub struct SupersededWrite {
     /// The write.
     pub write: Superseded,
-    /// Node that made it; `None`: its disk was lost since, or it was not heard of.
+    /// Node that made the write; `None` if that node has lost its disk since, or is unknown here.
     pub node: Option<NodeId>,
-    /// Node that made the write which is read instead.
+    /// Node that made the superseding write.
     pub by_node: Option<NodeId>,
 }

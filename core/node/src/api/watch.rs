@@ -12,7 +12,8 @@ pub struct WatchRequest {
     pub keys: Keys,
     /// The shard, which a range needs in a keyspace of several.
     pub shard: Option<u32>,
-    /// The first revision to report; `None`: the one after all that this replica has applied, and this node has answered.
+    /// The first revision to report. `None`: start after everything that this replica has applied and every write that
+    /// this node has answered.
     pub from: Option<u64>,
     /// Whether events include the previous versions.
     pub prev: bool,
@@ -32,17 +33,18 @@ pub enum WatchEvent {
         /// Guarantees of the replica that serves the watch.
         receipt: Box<Receipt>,
     },
-    /// A revision changed keys that are watched: these are all of its changes.
+    /// All changes that one revision made to the watched keys.
     Changed(history::Revision),
     /// Every change up to this revision, itself included, has been sent.
     Progress(u64),
-    /// As [`WatchEvent::Progress`], for [`crate::Input::WatchAsk`]: of all that this replica had applied when it was asked, or more.
+    /// Like [`WatchEvent::Progress`], in response to [`crate::Input::WatchAsk`]. It covers at least everything that
+    /// this replica had applied when the request arrived.
     Reached(u64),
     /// The watch is over. The last event.
     Ended(Problem),
 }
 
-/// Bytes that an event counts for beside its changes.
+/// Fixed size that an event is charged in addition to its changes, in bytes.
 const EVENT_BYTES: u64 = 64;
 
 impl WatchEvent {

@@ -21,8 +21,9 @@ use crate::{
 };
 
 impl Catalog {
-    /// The refusal of a change to the meta group. Except for the cluster's version, only the leader refuses. An entry
-    /// of its log creates one keyspace at most, so each entry that is not applied yet counts as one towards the limit.
+    /// Returns the error if a change to the meta group is not allowed. Only the leader rejects changes, except for
+    /// those of the cluster's version. A log entry creates at most one keyspace, so each unapplied entry counts as one
+    /// keyspace towards the limit.
     pub(crate) fn refuse_change(
         &self,
         now: Now,

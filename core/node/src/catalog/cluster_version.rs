@@ -45,9 +45,9 @@ const LOOK_EVERY_MS: u64 = 1_000;
 const RECORDS: u64 = 144;
 /// Timeout of this node's own changes to the meta group, in milliseconds.
 const CHANGE_TIMEOUT_MS: u64 = 3_000;
-/// The fact that says which version the upgrade is held at.
+/// Name of the fact with the version at which the upgrade is held.
 const HELD: &str = "upgrade/held";
-/// The fact that says for how long all members have run a version.
+/// Name of the fact that records how long all members have run a version.
 const RAN: &str = "upgrade/ran";
 
 /// The cluster's version, and the members' releases as far as they are known.
@@ -79,10 +79,10 @@ pub struct MemberRelease {
     pub silent_ms: Option<u64>,
 }
 
-/// A row of the two facts. Fields are only ever added.
+/// Stored value of the facts `HELD` and `RAN`. Fields are only ever added.
 #[derive(Clone, Copy, PartialEq, Message)]
 struct Record {
-    /// The version that it is about.
+    /// The cluster version that the fact refers to.
     #[prost(uint32, tag = "1")]
     version: u32,
     #[prost(uint64, tag = "2")]
@@ -103,15 +103,15 @@ struct Report {
 pub(super) struct Upgrade {
     /// The version in this node's replica of the meta group.
     version: u32,
-    /// Revision of the row that has it, 0 if there is none.
+    /// Revision of the version's row; 0 if there is none.
     version_revision: u64,
     held: Record,
     ran: Record,
-    /// Revision of the fact that is `ran`, 0 if there is none.
+    /// Revision of the fact that `ran` was read from; 0 if there is none.
     ran_revision: u64,
     reports: BTreeMap<NodeId, Report>,
     looked_ms: u64,
-    /// Time in which all members ran the newest version and that is not in `ran`.
+    /// Time for which all members have run the newest version, and that is not recorded in `ran` yet.
     counted_ms: u64,
     /// A change is on its way to the meta group.
     changing: bool,
@@ -178,7 +178,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// The first leader of a new cluster's meta group records the newest version, before anything else is in its log.
+    /// Records the newest version as the first change in a new cluster's meta group, if this node is its first leader.
     /// Returns false if it could not do so yet. Nothing else may be recorded until then.
     pub(crate) fn record_first_version(
         &self,
@@ -240,7 +240,7 @@ impl Catalog {
         }
     }
 
-    /// Whether a member's last report is of an older version than this node knows.
+    /// Whether any member last reported an older version than the newest that this node knows.
     fn runs_older(&self, config: &NodeConfig) -> bool {
         types::planted!(if config.has_bug(raft_group::Planted::FinalizedUnasked) {
             return false;

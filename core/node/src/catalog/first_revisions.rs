@@ -2,9 +2,9 @@
 //! `If-Match` for the old keyspace never holds.
 //!
 //! A keyspace's record says when it was created, in microseconds. No keyspace changes a million times a second, so that
-//! number is above every revision of the keyspaces deleted before. It counts from the cluster's first deletion on,
-//! which a fact of the meta group notes; until then revisions begin at 1. Both are written from cluster version 2 on:
-//! earlier releases would begin at 1 all the same.
+//! number is above every revision of the keyspaces deleted before. The number applies only after the cluster's first
+//! deletion, which a fact of the meta group records. Until then revisions begin at 1. The number and the fact are
+//! written only from cluster version 2 on, since earlier releases would begin at 1 regardless.
 //!
 //! Replicas agree since they read the same rows: the fact is written once and never changed, and the record's number
 //! stays when its contract is altered.
@@ -29,9 +29,10 @@ impl Catalog {
         if self.cluster_version() < SINCE_VERSION { 0 } else { clock.answer_hlc(config).wall_ms() * 1_000 }
     }
 
-    /// The request that notes this cluster's first deletion; `None`: it is noted already, or cannot be.
+    /// The request that records this cluster's first deletion. `None` if it is already recorded, or the cluster's
+    /// version is too old.
     pub(super) fn note_deletion(&self, store: &Store) -> Option<Op> {
-        // A replica that cannot be read does no harm here: the fact is recorded once, however often that is requested.
+        // A read error is harmless here: the fact is recorded only once, however often that is requested.
         let noted = store.meta(GroupId::META, &facts::key(DELETED)).is_ok_and(|noted| noted.is_some());
         let put = FactOp::Put { value: Vec::new(), revision: 0 };
         (self.cluster_version() >= SINCE_VERSION && !noted).then(|| facts::asked(DELETED, &put))

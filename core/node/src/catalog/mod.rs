@@ -1,8 +1,8 @@
 //! The cluster's list of keyspaces: the meta group records it, and each node follows it.
 //!
-//! Guarantee G-KEYSPACE: a keyspace's name is one group with one contract on every node, until its contract is altered
-//! as a compare-and-set on its version, or it is deleted. A keyspace that is created again under the same name is
-//! empty.
+//! Guarantee G-KEYSPACE: a keyspace's name maps to the same group and the same contract on every node, until its
+//! contract is altered as a compare-and-set on its version, or it is deleted. A keyspace that is created again under
+//! the same name is empty.
 
 mod checks;
 pub mod cluster_version;

@@ -13,9 +13,9 @@ const KEYSPACES: &[u8] = b"keyspaces/";
 /// version 1 stop at a keyspace that they cannot read.
 pub(crate) const VERSION_NAME: &str = "(cluster version)";
 
-/// Record of a keyspace in the meta group, under `keyspaces/<name>`. Its version is that of the row. Fields are only
-/// ever added: a record without the later ones was written before contracts had them, and means their defaults. Words
-/// are as in contracts.
+/// Record of a keyspace in the meta group, under `keyspaces/<name>`. The contract's version is the row's version.
+/// Fields are only ever added: a field that an older record lacks has its default. Settings are spelled as in
+/// contracts.
 #[derive(Clone, PartialEq, Message)]
 struct KeyspaceRecord {
     #[prost(string, tag = "1")]
@@ -48,14 +48,15 @@ pub(crate) fn version_key() -> Vec<u8> {
     keyspace_key(VERSION_NAME)
 }
 
-/// The change that raises the cluster's version, if its row is still of this revision; 0: if there is none.
+/// The change that raises the cluster's version if its row still has this revision. Revision 0 requires that the row is
+/// absent.
 pub(crate) fn raise_version(version: u32, revision: u64) -> Command {
     let needs = format!("this cluster was upgraded: start a release that supports cluster version {version}");
     let value = VersionRecord { needs, version }.encode_to_vec();
     Command::Put { key: version_key(), value, expect: facts::expect(revision), lease: None }
 }
 
-/// The version to which a change to the meta group sets the cluster's; `None`: it is about something else.
+/// The cluster version that a change to the meta group sets; `None` for any other change.
 pub(crate) fn raises_version(command: &Command) -> Option<Result<u32, String>> {
     match command {
         Command::Put { key, value, .. } if *key == version_key() => Some(decode_version(value)),
@@ -76,7 +77,7 @@ pub(crate) fn decode_version(bytes: &[u8]) -> Result<u32, String> {
     }
 }
 
-/// The bytes that record a contract in which everything is spelled out.
+/// Encodes the record of a contract in which every setting is spelled out.
 pub(crate) fn encode_contract(contract: &Contract, revisions_from: u64) -> Vec<u8> {
     let record = KeyspaceRecord {
         replication: contract.replication.to_string(),
@@ -119,7 +120,7 @@ pub(crate) fn create(name: &str, contract: &Contract, revisions_from: u64) -> Co
     }
 }
 
-/// The change that gives a keyspace another contract, if its record is still this one.
+/// The change that gives a keyspace another contract, provided that `record` is still current.
 pub(crate) fn alter(name: &str, contract: &Contract, record: &Row) -> Command {
     let expect = Expect::Revision(record.mod_revision);
     let value = encode_contract(contract, revisions_from(&record.value));

@@ -40,7 +40,7 @@ pub(super) struct Task {
     deadline_ms: u64,
     /// The record that a change is about to replace, and the changed fields.
     found: Option<(KeyspaceInfo, Vec<String>)>,
-    /// Whether the meta group knows that this cluster deletes keyspaces.
+    /// Whether this task has already asked the meta group to record the cluster's first deletion.
     noted: bool,
     /// Answer to give once this node follows the change.
     done: Option<(CatalogAnswer, Receipt)>,
@@ -370,7 +370,7 @@ fn unchanged(task: &Task, receipt: Receipt) -> Option<(CatalogAnswer, Receipt)> 
     Some((CatalogAnswer::Altered { keyspace, changes }, receipt))
 }
 
-/// A failure of the meta group, reworded for the client's operation.
+/// Rewords an error of the meta group for the client's operation.
 fn of_change(op: &CatalogOp, problem: Problem) -> Problem {
     let next_step = match op {
         _ if problem.applied != Applied::Unknown => return problem,

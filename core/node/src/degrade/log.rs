@@ -58,7 +58,7 @@ struct Pending {
 pub(super) struct PendingLog {
     group: GroupId,
     own: OwnLog,
-    /// The last write that this start of the node has accepted.
+    /// The last write that this node has accepted since it started.
     last_own: Dot,
     last_time: Hlc,
     /// [`Holder::disk`], with the index of the entry that stores it.
@@ -88,7 +88,7 @@ impl PendingLog {
         let disk = host.store.get(stored, DISK_KEY)?.map(|row| row.value.try_into().map(u64::from_be_bytes));
         let disk =
             disk.transpose().map_err(|_| damaged("the number of the disk has another length".into()))?;
-        // 48 bits, which keep IDs and session tokens short.
+        // 48 bits, to keep IDs and session tokens short.
         let writer = ChaCha8Rng::seed_from_u64(host.boot ^ stored.0).next_u64() >> 16;
         let mut log = PendingLog {
             group,
@@ -148,7 +148,7 @@ impl PendingLog {
         Ok(())
     }
 
-    /// Drops the writes that the replica has reconciled from memory. Returns whether there were any.
+    /// Drops from memory the writes that the replica has reconciled. Returns whether there were any.
     pub fn drop_reconciled(&mut self, host: &Host<'_>) -> Result<bool, StoreError> {
         let mut dropped = Vec::new();
         for (writer, writes) in &mut self.writers {
@@ -293,7 +293,7 @@ impl PendingLog {
             self.by_idempotency_key.entry(key.clone()).or_default().insert(order_of(write));
         }
         if let Some(amount) = self.own_draw(write) {
-            // Rows of reconciled writes count for a moment after a start, and their sum has no bound.
+            // Rows of reconciled writes are counted briefly after a start, so the sum has no bound.
             let drawn = self.drawn.entry(write.key().to_vec()).or_default();
             *drawn = drawn.wrapping_add(amount);
         }

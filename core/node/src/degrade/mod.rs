@@ -68,7 +68,7 @@ pub(crate) struct Fallback {
     unanswered: BTreeMap<u64, writes::Unanswered>,
     /// Requests that wait for this replica to catch up, with the end of each wait.
     waits: BTreeMap<u64, u64>,
-    /// The replica's applied index, as of which `log`, `view` and `totals` are.
+    /// The applied index of the replica that `log`, `view` and `totals` reflect.
     applied_index: u64,
     /// The greatest applied index so far. A replica is back at its last checkpoint while it installs a snapshot.
     highest_index: u64,

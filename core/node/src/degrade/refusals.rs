@@ -41,7 +41,7 @@ impl Fallback {
             );
             return Some(Problem::not_applied(ErrorCode::NoQuorum, message, WITH_A_MAJORITY));
         }
-        // Spends are promised, so other writes must not use up their room.
+        // Spends are guaranteed to succeed, so other writes must not use up their room.
         let (totals, factor) = if write.draw.is_some() { (Totals::default(), 2) } else { (self.totals, 1) };
         let pending = &write.base.pending;
         let writers = pending.len() + usize::from(pending.get(write.id.dot.actor) == 0);

@@ -69,7 +69,8 @@ impl Fallback {
             _ if types::has_bug!(self.planted_dirty_read(host, replica, id, request)?) => Ok(Step::Done),
             _ if !may_degrade(request) => Ok(Step::Raft),
             _ if self.degraded().is_some() => self.take_degraded(host, replica, (id, deadline_ms), request),
-            // The partition has just ended. A short wait spares the client an error, or overtaking its own write.
+            // The partition has just ended. A short wait spares the client an error, and keeps the request from
+            // overtaking the client's earlier write.
             op if self.isolation.is_returning(host)
                 && (replica.leader.is_none()
                     || self.has_pending(op) && self.may_wait(host, id, deadline_ms)) =>

@@ -182,8 +182,9 @@ impl Fallback {
         Ok(Admission::Accepted(response))
     }
 
-    /// The last pending write to a key, if this replica shows the same result of it as its writer saw. A replica that
-    /// lacks a committed change of the key does not, and its write has to conflict with that change.
+    /// The last pending write to a key, if this replica shows the same result for it as its writer saw. A replica that
+    /// lacks a committed change of the key shows another result. Its new write then has no predecessor, so that it
+    /// conflicts with that change.
     fn predecessor(&self, key: &[u8], key_revision: u64) -> Option<Dot> {
         let (_, dot) = self.log.by_key().get(key)?.last()?;
         let Write { command, base, .. } = self.log.get(*dot)?;

@@ -25,13 +25,13 @@ const RETRY_MS: u64 = 1_000;
 /// Groups of deleted keyspaces, until their data is removed.
 #[derive(Debug, Default)]
 pub(super) struct DeletedGroups {
-    /// Revision of the meta state in which this node first missed the group, and whether rows may be left.
+    /// For each group: the meta revision at which this node first found it deleted, and whether rows may remain.
     groups: BTreeMap<GroupId, (u64, bool)>,
     not_before_ms: u64,
 }
 
 impl DeletedGroups {
-    /// Groups that the checkpoint knows to be deleted, given its meta revision: a start no longer runs them.
+    /// Groups that are already deleted at the checkpoint's meta revision, so a restart no longer runs them.
     fn checkpointed(&self, meta_revision: u64) -> impl Iterator<Item = (GroupId, bool)> {
         let groups = self.groups.iter().filter(move |(_, (since, _))| *since <= meta_revision);
         groups.map(|(group, (_, rows))| (*group, *rows))

@@ -142,9 +142,9 @@ fn merge(earlier: &mut GroupWrite, later: &GroupWrite) -> bool {
     true
 }
 
-/// Cuts a write into parts of bounded entry bytes. Every part carries the term and vote, so that no
-/// entry is ever durable without the term that it was accepted in, and a commit index no higher than
-/// the entries durable with it.
+/// Splits a write into parts of bounded entry bytes. Every part carries the term and vote, so that no entry is ever
+/// durable without the term in which it was accepted. A part's commit index never exceeds the entries that are durable
+/// with it.
 fn split(write: GroupWrite, bytes_max: u64) -> Vec<GroupWrite> {
     if entries_bytes(&write) <= bytes_max {
         return vec![write];

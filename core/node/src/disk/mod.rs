@@ -30,7 +30,7 @@ pub(crate) struct Disk {
     log_speed: LogSpeed,
     space: space::Space,
     shrinking: shrink::Shrinking,
-    /// The next checkpoint begins no earlier: the last one found no space.
+    /// Earliest start of the next checkpoint, after one that found no space.
     checkpoint_not_before_ms: u64,
     /// Time of the next check for segment files that a checkpoint would remove.
     sweep_at_ms: u64,

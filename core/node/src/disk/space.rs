@@ -57,11 +57,11 @@ pub struct DiskStatus {
 #[derive(Clone, Copy, Debug, Default)]
 struct PeerRoom {
     room: Room,
-    /// Changes when there is room for a snapshot that it refused.
+    /// Counter that changes when the peer gains room for a snapshot that it had refused.
     news: u32,
 }
 
-/// Something that a peer had no room for.
+/// Entries or a snapshot that a peer had no room for.
 #[derive(Clone, Copy, Debug)]
 struct Refused {
     /// For entries: end of the peer's log when it refused them. Once the log is longer, the peer accepts some.
@@ -86,15 +86,15 @@ pub(crate) struct Space {
     log_is_full: bool,
     room: Room,
     peers: BTreeMap<NodeId, PeerRoom>,
-    /// Free space that a snapshot needs which this node refused.
+    /// Free space needed by a snapshot that this node refused.
     wanted_bytes: Option<u64>,
     news: u32,
     entries: BTreeMap<(GroupId, NodeId), Refused>,
     snapshots: BTreeMap<(GroupId, NodeId), Refused>,
 }
 
-/// Free space that deletes may take before they return any, in bytes: for a checkpoint, and for the segment that the
-/// log begins when the present one is full.
+/// Free space that deletes may consume before they free any, in bytes: enough for a checkpoint, and for the log's next
+/// segment.
 fn reserve_bytes(store: &Store, limits: &Limits) -> u64 {
     store.checkpoint_bytes_required().saturating_add(limits.segment_bytes)
 }
@@ -183,8 +183,8 @@ impl Disk {
         (self.space.free_bytes, self.space.log_is_full) = (Some(free_bytes), log_is_full);
     }
 
-    /// Recomputes the room, and announces a change. Returns whether the room changed. More room counts only with a
-    /// sixteenth to spare.
+    /// Recomputes the room, and announces a change. Returns whether the room changed. The level rises only with a
+    /// sixteenth of the free space to spare (hysteresis).
     pub fn follow_space(&mut self, config: &NodeConfig, peers: &mut Peers, out: &mut Outbox) -> bool {
         let Some(free_bytes) = self.space.free_bytes else { return false };
         let (before, store, limits) = (self.space.room, &self.store, &config.limits);
@@ -273,7 +273,8 @@ impl Host<'_> {
         self.space.peers.get(&peer).copied().unwrap_or_default().room
     }
 
-    /// Refuses a change for want of space: here, or on so many peers that it would not be committed.
+    /// Returns the error for a change that has no room on this node, or on so many peers that it could not be
+    /// committed.
     pub(crate) fn refuse_for_space(&self, group: GroupId, command: &Command) -> Option<Problem> {
         types::planted!(if self.has_bug(raft_group::Planted::DeletesNeedRoom)
             && self.room() < Room::Everything
@@ -329,8 +330,9 @@ impl Host<'_> {
         }
     }
 
-    /// Number of a leader's entries that this node accepts, given that its log has `held` of them. Puts that leaders
-    /// accepted before they began to refuse puts are stored in the reserve, since deletes wait behind them.
+    /// Number of entries of a leader's append that this node accepts, given that its log already has `held` of them.
+    /// Puts that a leader accepted before it began to refuse puts are stored in the reserve, since deletes wait behind
+    /// them.
     pub(crate) fn entries_taken(&self, group: GroupId, append: &RaftMessage, held: usize) -> usize {
         match self.room() {
             Room::Everything | Room::Following => append.entries.len(),

@@ -1,4 +1,4 @@
-//! The engines' share in a checkpoint: log bytes that call for it, and log entries that it frees.
+//! The engines' part in a checkpoint: the log bytes that trigger it, and the log entries that it frees.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use types::{GroupId, Limits};
 use super::Engines;
 use crate::degrade::Fallback;
 
-/// Divisor of the memory for log entries that is used while every follower has them. It helps a follower that falls
-/// behind as its leader changes, since the next leader does not know how far each follower is.
+/// Divisor of the log cache's limit for entries that every follower already has. Keeping some of them helps a follower
+/// that falls behind during a change of leaders, since the next leader does not know each follower's progress.
 const CAUGHT_UP_PART: u64 = 8;
 
 /// A log index for each group.
@@ -39,8 +39,8 @@ impl Engines {
         for id in self.raft.ids() {
             let index = store.checkpointed(id).applied_index;
             applied.insert(id, index);
-            // Until the log on disk begins at an installed snapshot, its old entries explain to a recovery
-            // why the two do not fit: they all stay.
+            // Keep all old entries until the log on disk begins at the installed snapshot. Recovery needs them to tell
+            // why log and checkpoint do not match.
             if self.raft.get(id).is_some_and(|group| group.raft().log_follows_checkpoint()) {
                 needed.insert(id, index + 1);
             }

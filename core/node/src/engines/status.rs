@@ -62,8 +62,8 @@ impl Engines {
 
     /// Whether a majority of a Paxos group can be asked, as far as is known.
     fn may_reach_majority(&self, config: &NodeConfig, peers: &Peers, group: GroupId) -> bool {
-        // The silence may have ended since it was last noticed: a node that knows a leader hears a node that a majority
-        // hears.
+        // A majority may be back since the last request failed. A known leader indicates that: this node hears the
+        // leader, and so does a majority.
         let led = self.raft.meta().raft().leader().is_some();
         let members = config.members.iter();
         let reached = members.filter(|node| !peers.is_down(**node)).count();

@@ -20,12 +20,12 @@ use crate::{
 /// Copies behind an answer.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct AckSummary {
-    /// Disks that every change is on; `None`: nothing was changed.
+    /// Number of disks that have every change; `None` if nothing was changed.
     pub changed: Option<u32>,
     /// Fewest copies that were merged for a read, and the greatest age of the data, in milliseconds; `None`: nothing
     /// was read.
     pub read: Option<(u32, Option<u64>)>,
-    /// Siblings that the key has; `None`: values of the keyspace are of another kind.
+    /// Number of the key's siblings; `None` if the keyspace has another kind of values.
     pub siblings: Option<u32>,
 }
 
@@ -166,7 +166,7 @@ pub(super) fn receipt_facts(
     }
 }
 
-/// The answer to a read. There are no revisions: they are 0.
+/// The answer to a read. Leaderless keyspaces have no revisions, so all revisions are 0.
 fn shown(op: &Op, value: Option<&Value>) -> QueryAnswer {
     match op {
         Op::Query(Query::Value { part, .. }) => {

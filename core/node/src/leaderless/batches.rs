@@ -1,5 +1,5 @@
-//! Batches: keys that a client reads or changes together, each by itself. A batch is one request with one answer, and
-//! has a part for each key at the replicas. All parts share a sync of the log.
+//! Batches: independent reads or changes of several keys. A batch is one request with one answer, and the replicas get
+//! one part per key. All parts share a sync of the log.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,10 +1,10 @@
-//! Number of copies that a request needs: as its options say, else its keyspace's contract.
+//! Number of copies that a request needs: set by its options, or else by its keyspace's contract.
 //!
 //! With `on_partition = reject`, writes are on at least a majority of the disks when they are answered, and reads merge
 //! a majority of the copies. Each read therefore finds each write that was answered before it (R + W > N: Gifford,
-//! "Weighted voting for replicated data", SOSP 1979). This holds whatever `ack` is, was before, or still is on nodes
-//! that have not heard of a change. Requests can ask for less: `ack=none`, `copies=one`. A request is not begun if too
-//! few replicas can be reached.
+//! "Weighted voting for replicated data", SOSP 1979). This holds for any `ack` setting, including earlier settings and
+//! those of nodes that have not seen a change of the contract yet. Requests can ask for less: `ack=none`, `copies=one`.
+//! A request is not begun if too few replicas can be reached.
 
 use keyspace::Query;
 use types::{
@@ -21,7 +21,7 @@ use crate::{
 pub(super) struct CopiesNeeded<'a> {
     contract: Contract,
     options: &'a Options,
-    /// Nodes that have a copy.
+    /// Number of nodes that have a copy.
     pub of: u32,
 }
 
@@ -57,9 +57,9 @@ impl CopiesNeeded<'_> {
     }
 }
 
-/// Why a request is not begun on this side of a partition, if its keyspace's contract says so. Replicas that have only
-/// just fallen silent count as reachable: a request that needs them ends at its deadline, and its answer states the
-/// outcome. A replica that was never heard does not count.
+/// Returns the error if the contract has `on_partition = reject` and this node reaches too few replicas for the
+/// request. A replica that has only just fallen silent counts as reachable: a request that needs it ends at its
+/// deadline, and the answer states the outcome. A replica that was never heard does not count.
 pub(super) fn refuse_side(host: &Host<'_>, group: GroupId, request: &Request, op: &Op) -> Option<Problem> {
     let copies = CopiesNeeded::new(host, request);
     let contract = copies.contract;

@@ -54,7 +54,7 @@ struct LoggedReplica {
     last_index: u64,
     /// Entries up to this one are on disk, and applied.
     written: u64,
-    /// Position after which the log on disk has to begin anew: the checkpoint has entries that the log never got.
+    /// Position after which the log on disk must restart. Set if the checkpoint has entries that never reached the log.
     reset: Option<LogPosition>,
     /// Entry bytes since the last checkpoint began.
     bytes: u64,
@@ -113,7 +113,7 @@ impl Replicas {
         self.groups.remove(&group).is_some()
     }
 
-    /// Lets all replicas here keep large values in parts: all nodes are of releases that can read them.
+    /// Allows all replicas here to store large values in parts, once every node's release can read that format.
     pub fn keep_parts(&mut self) {
         self.groups.values_mut().for_each(|logged| logged.replica.keep_parts());
     }

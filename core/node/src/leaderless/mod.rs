@@ -46,7 +46,7 @@ pub(crate) use rows::OnlyRead;
 /// Ticks before a request's deadline at which its replica reports how far the request got.
 const TICKS_BEFORE_DEADLINE: u64 = 4;
 
-/// All leaderless groups of a node: their replicas here, and the way to those elsewhere.
+/// All leaderless groups of a node: the local replicas, and requests to replicas on other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderlessGroups {
     replicas: Replicas,
@@ -95,7 +95,7 @@ impl LeaderlessGroups {
                 requests_max: host.config.limits.pending_requests_max,
                 ..Limits::default()
             },
-            // 48 bits: a session token has one for each replica.
+            // 48 bits, because a session token holds one such ID per replica.
             new_actor: random.next_u64() >> 16,
             #[cfg(feature = "planted")]
             planted: crate::planted::of_replica(host.config.planted),

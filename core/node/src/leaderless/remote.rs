@@ -1,9 +1,9 @@
-//! Replicas on other nodes, for keyspaces of which not every node has a copy: the node that receives a request sends it to a
-//! node with a copy, and answers for it.
+//! Replicas on other nodes, for keyspaces that not every node has a copy of. The node that receives a request forwards
+//! it to a node with a copy, and relays the answer.
 //!
-//! Every request gets one answer here: that of a replica, or by its deadline that none was heard. A change is carried out at
-//! most once: it is sent to one node alone, which takes each number once, and none that was meant for it before it last
-//! started.
+//! Every request gets exactly one answer: a replica's, or an error by its deadline. A change is carried out at most
+//! once, since it is sent to only one node. That node accepts each request number once, and ignores requests that were
+//! addressed to it before its last restart.
 
 use std::collections::BTreeMap;
 
@@ -29,9 +29,9 @@ use crate::{
 /// Requests to replicas on other nodes, and requests of other nodes to replicas here.
 #[derive(Debug, Default)]
 pub(super) struct RemoteReplicas {
-    /// Requests to other nodes, by the number of the try: each try has its own.
+    /// Requests forwarded to other nodes, by the number of the attempt. Each attempt gets a new number.
     forwarded: BTreeMap<u64, Forwarded>,
-    /// Requests of other nodes, by the number that they have here.
+    /// Requests from other nodes, by their local number.
     taken: BTreeMap<u64, Taken>,
     seen: ForwardsSeen,
     /// Random number of each peer's last start.
@@ -58,12 +58,13 @@ impl Forwarded {
         !matches!(self.request, Ask::Change { .. })
     }
 
-    /// Until when its last try may be met with silence: longer each time, since an answer to an earlier one counts no more.
+    /// Time at which the last attempt times out. The timeout grows with each attempt, because a retry discards late
+    /// answers to earlier attempts.
     fn patient_until_ms(&self, sent_ms: u64) -> u64 {
         sent_ms + (FORWARD_SILENCE_MS << self.tries.min(5))
     }
 
-    /// The refusal of a request without an answer by its deadline.
+    /// The error for a request that got no usable answer.
     fn unheard(&self) -> Problem {
         match self.sent {
             Some(_) if !self.is_read() => problems::deadline_unknown(),
@@ -81,7 +82,7 @@ struct Taken {
 }
 
 impl LeaderlessGroups {
-    /// Asks a replica of a group: the one here, or one elsewhere.
+    /// Sends a request to a replica of a group: the local replica if there is one, otherwise a remote replica.
     pub(super) fn ask_replica(
         &mut self,
         host: &mut Host<'_>,
@@ -101,18 +102,18 @@ impl LeaderlessGroups {
         Ok(())
     }
 
-    /// The nodes among the holders that can be asked now.
+    /// The holders that seem reachable and whose boot number is known.
     fn askable(&self, host: &Host<'_>, holders: &[NodeId]) -> Vec<NodeId> {
         let is_there =
             |node: &NodeId| self.remote.boots.contains_key(node) && host.peers.seems_there(host.now, *node);
         holders.iter().copied().filter(is_there).collect()
     }
 
-    /// Sends a request to a replica that seems to be there, to another than the last time if there are several.
+    /// Sends a request to a reachable replica. Retries rotate through the replicas.
     fn forward(&mut self, host: &mut Host<'_>, mut forwarded: Forwarded) {
         let there = self.askable(host, &forwarded.holders);
         let number = host.ids.take(1);
-        // Nodes begin with different ones.
+        // The node's id offsets the choice, so that nodes start with different replicas.
         let chosen = (host.config.node.0 as usize).wrapping_add(forwarded.tries).checked_rem(there.len());
         forwarded.sent = chosen.map(|chosen| (there[chosen], host.now.mono_ms));
         if let Some((to, _)) = forwarded.sent {
@@ -129,7 +130,8 @@ impl LeaderlessGroups {
         self.remote.forwarded.insert(number, forwarded);
     }
 
-    /// Sends again what may be sent again and was not answered, and answers what waited in vain.
+    /// Retries unsent requests and unanswered reads. Fails requests that are past their deadline, or that have had no
+    /// reachable replica for too long.
     pub(super) fn tick_remote(&mut self, host: &mut Host<'_>) {
         let now = host.now;
         let remote = &mut self.remote;
@@ -158,27 +160,28 @@ impl LeaderlessGroups {
         }
     }
 
-    /// A peer says which start of it this is.
+    /// Records a peer's boot number. A new number means that the peer restarted, so requests to it may be lost.
     pub fn on_boot(&mut self, host: &mut Host<'_>, peer: NodeId, boot: u64) {
         if self.remote.boots.insert(peer, boot).is_some_and(|before| before != boot) {
             self.unheard_from(host, peer);
         }
     }
 
-    /// The connection to a peer ended. It may be starting anew: it is asked nothing before it said which start of it this is.
+    /// Handles a lost connection. The peer may be restarting, so it gets no requests until it reports its boot number
+    /// again.
     pub fn on_peer_down(&mut self, host: &mut Host<'_>, peer: NodeId) {
         self.remote.boots.remove(&peer);
         self.unheard_from(host, peer);
     }
 
-    /// A peer's answers may be lost, and so may requests to it.
+    /// Handles the requests in flight to a peer, which may be lost: reads are retried, and changes fail.
     fn unheard_from(&mut self, host: &mut Host<'_>, peer: NodeId) {
         let asked = |forwarded: &Forwarded| forwarded.sent.is_some_and(|(to, _)| to == peer);
         let lost: Vec<(u64, Forwarded)> =
             self.remote.forwarded.extract_if(.., |_, forwarded| asked(forwarded)).collect();
         for (number, forwarded) in lost {
             if forwarded.is_read() {
-                // Under a number that nobody has heard of it goes to another with the next tick.
+                // The next tick sends the read to another replica, under a new number.
                 self.remote.forwarded.insert(number, Forwarded { sent: None, ..forwarded });
             } else {
                 let problem = problems::replica_lost(peer);
@@ -187,7 +190,7 @@ impl LeaderlessGroups {
         }
     }
 
-    /// A peer asks a replica here.
+    /// Handles a peer's request to a local replica.
     pub(super) fn on_ask(
         &mut self,
         host: &mut Host<'_>,
@@ -226,7 +229,8 @@ impl LeaderlessGroups {
         self.give(host, group, Input::Request { id, request, deadline_ms })
     }
 
-    /// Tells a peer what the replica here said to its request. Answers whether it was one of a peer's.
+    /// Sends the local replica's result to the peer that made the request. Returns false if the request did not come
+    /// from a peer.
     pub(super) fn tell_peer(
         &mut self,
         host: &mut Host<'_>,
@@ -241,7 +245,7 @@ impl LeaderlessGroups {
         true
     }
 
-    /// A peer's replica answers, or has not started.
+    /// Handles a peer's response: its replica's result, or a notice that the replica has no space or has not started.
     pub(super) fn on_reply(&mut self, host: &mut Host<'_>, from: NodeId, answer: &LeaderlessResponse) {
         let asked = |forwarded: &Forwarded| forwarded.sent.is_some_and(|(to, _)| to == from);
         let waits = self.remote.forwarded.get(&answer.id).is_some_and(asked);
@@ -259,7 +263,7 @@ impl LeaderlessGroups {
             },
             None if answer.no_space => Err(Failed::Problem(problems::no_space(&[from]))),
             None => {
-                // Nothing was done: another is asked with the next tick, or it again.
+                // The request had no effect. The next tick retries it, at another replica or the same.
                 forwarded.sent = None;
                 self.remote.forwarded.insert(answer.id, forwarded);
                 return;

@@ -8,9 +8,9 @@ use types::GroupId;
 
 /// First byte of the keys of a replica's rows.
 const WHOLE: u8 = b'r';
-/// First byte of the keys of rows that continue a long one.
+/// First byte of the keys of continuation rows, which hold the rest of a long row.
 const REST: u8 = b'x';
-/// Length of every row of a long one but the last, in bytes. Part of the format on disk: with another length, stored
+/// Length of each part of a long row except the last, in bytes. Part of the format on disk: with another length, stored
 /// rows would be read truncated.
 const ROW_PART_BYTES: usize = 1_536 * 1024;
 // The store must accept such rows.

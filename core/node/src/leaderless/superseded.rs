@@ -16,7 +16,7 @@ use crate::{
 
 /// Bytes of writes on a page of the list.
 const PAGE_BYTES: usize = 256 * 1024;
-/// Bytes of a shard's number in a place on the list.
+/// Length of the shard number within a list position, in bytes.
 const SHARD_BYTES: usize = 4;
 
 impl LeaderlessGroups {

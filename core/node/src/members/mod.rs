@@ -98,8 +98,9 @@ impl Peers {
         others.map(|peer| self.suspicion.status(now, *peer)).collect()
     }
 
-    /// Whether to send a peer requests now. Otherwise the requests wait until the peer is heard, or for another node. A
-    /// write that can still be carried out elsewhere thus does not end with an unknown outcome.
+    /// Whether a peer seems reachable, so that requests may be sent to it now. Otherwise they wait for a message from
+    /// the peer, or for another node. This avoids an unknown outcome for a write that could still be carried out
+    /// elsewhere.
     pub fn seems_there(&self, now: Now, peer: NodeId) -> bool {
         !self.unreachable.contains(&peer) && !self.suspicion.suspects(now, peer)
     }

@@ -41,7 +41,8 @@ impl Node {
             )
     }
 
-    /// Continues the arrivals whose keyspace is known now, and refuses those that wait in vain.
+    /// Admits the waiting requests and watches whose keyspace is known now, and refuses those that cannot wait any
+    /// longer.
     pub(super) fn admit_known(&mut self, now: Now) {
         if self.unknown.len() == 0 {
             return;

@@ -1,4 +1,4 @@
-//! Inputs, each on its way to the parts that it concerns.
+//! Dispatch of inputs to the parts of the node.
 
 use types::{GroupId, Hlc, NodeId, Now};
 use wire::{PeerBody, PeerMessage};
@@ -11,7 +11,7 @@ use crate::{
 };
 
 impl Node {
-    /// Takes in one event.
+    /// Handles one input.
     ///
     /// # Errors
     /// [`Fatal`]: stop the process and keep the files.
@@ -20,7 +20,7 @@ impl Node {
         match input {
             Input::Tick => self.on_tick(now)?,
             Input::Standing(standing) => self.standing = standing,
-            // An answer of this node could rest on a vote that it has forgotten.
+            // This node's answer could depend on a vote that it has forgotten.
             Input::Peer { .. } if self.standing != Standing::Member => {}
             Input::Peer { from, message } => {
                 self.clock.observe(Hlc(message.hlc));
@@ -61,7 +61,7 @@ impl Node {
             }
             Input::InstallDone(done) => {
                 if !self.with_engines(now, |engines, host| engines.raft.on_install_done(host, done))? {
-                    // Its keyspace was deleted meanwhile: only now there are rows to be removed.
+                    // The keyspace was deleted during the installation, which left rows to remove.
                     self.find_deleted();
                 }
             }

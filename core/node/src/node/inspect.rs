@@ -29,7 +29,7 @@ impl Node {
         self.disk.store().format()
     }
 
-    /// Everything that this node knows of itself.
+    /// The node's full status.
     pub fn status(&self, now: Now) -> NodeStatus {
         let Node { config, directory, engines, peers, .. } = self;
         let store = self.disk.store();
@@ -69,7 +69,7 @@ impl Node {
         }
     }
 
-    /// Keyspaces of which a shard has had no leader for so long that clients must not wait in silence.
+    /// Keyspaces with a shard that has had no leader for `no_quorum_after_ms`. Waiting clients must be notified.
     pub fn without_leader(&self, now: Now) -> BTreeSet<String> {
         types::planted!(if self.config.has_bug(raft_group::Planted::NoLeaderUnsaid) {
             return BTreeSet::new();
@@ -77,10 +77,10 @@ impl Node {
         self.engines.raft.without_leader(now, self.config.timing.no_quorum_after_ms)
     }
 
-    /// The list of superseded writes after a place, as this node has it: perhaps without what it has not heard of yet.
+    /// This node's list of superseded writes after a position. It may lack writes that this node has not heard of yet.
     ///
     /// # Errors
-    /// When the store cannot be read: the node must stop. Inside that, when the keyspace has no such list here.
+    /// Outer: the store cannot be read, and the node must stop. Inner: the keyspace has no such list here.
     pub fn known_superseded(
         &self,
         name: &str,
@@ -115,18 +115,18 @@ impl Node {
         catalog::facts::all(self.disk.store())
     }
 
-    /// Changes whenever [`Node::facts`] may have.
+    /// A revision that changes whenever [`Node::facts`] may have changed.
     pub fn facts_revision(&self) -> u64 {
         self.disk.store().state(GroupId::META).revision
     }
 
-    /// The formats that may be written now. Follows this node's replica of the meta group, so it may be lower than that of other
-    /// nodes, never higher than the cluster's.
+    /// The cluster version, which decides the formats that may be written now. It comes from this node's replica of the
+    /// meta group, so it may lag behind other nodes, but never exceeds the cluster's version.
     pub fn cluster_version(&self) -> u32 {
         self.catalog.cluster_version()
     }
 
-    /// The list, as this node's replica of the meta group has it now: perhaps not the newest.
+    /// The list of lost writes, as this node's replica of the meta group has it now: perhaps not the newest.
     ///
     /// # Errors
     /// When the replica cannot be read, with the reason.
@@ -164,7 +164,7 @@ impl Node {
         self.engines.paxos.groups()
     }
 
-    /// Groups with rows in the state store, those of deleted keyspaces included that are not removed yet.
+    /// Groups with rows in the state store, including groups of deleted keyspaces that are not removed yet.
     pub fn stored_groups(&self) -> Vec<GroupId> {
         self.disk.store().groups()
     }
@@ -201,7 +201,7 @@ impl Node {
         Ok(keyspace.groups().collect())
     }
 
-    /// The number above which a group's revisions begin: not 0 if its keyspace may have had a predecessor of its name.
+    /// The number above which a group's revisions begin. Nonzero if an earlier keyspace may have had the same name.
     pub fn group_revisions_from(&self, group: GroupId) -> u64 {
         self.directory.of_group(group).map_or(0, |keyspace| keyspace.revisions_from)
     }
@@ -223,8 +223,7 @@ impl Node {
         self.disk.store().scrub(group)
     }
 
-    /// Verifying a group's checkpoint as a job that runs off the loop, and the state whose hash it
-    /// must find.
+    /// A job that verifies a group's checkpoint off the loop, and the state whose hash the job must find.
     pub fn scrub_job(&self, group: GroupId) -> (ScrubJob, GroupState) {
         (self.disk.store().scrub_job(group), self.disk.store().checkpointed(group))
     }

@@ -5,7 +5,7 @@
 //! | `handle`, `poll` | the driver's two calls |
 //! | `read` | reads between those calls, on any thread |
 //! | `arrivals` | clients' requests and watches, until their keyspace is known |
-//! | `requests` | the way of a request: submit, route, answer |
+//! | `requests` | the path of a request: submit, route, answer |
 //! | `keyspaces` | start and stop of groups |
 //! | `inspect`, `operations` | read-only access, and operators' commands |
 
@@ -62,7 +62,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Builds a node from what its disk holds.
+    /// Builds a node from its recovered log and state store.
     ///
     /// # Errors
     /// When the log and the state store do not fit together. Nothing on disk is changed.

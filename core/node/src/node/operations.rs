@@ -16,7 +16,8 @@ impl Node {
     /// after an election timeout, during which writes wait. No write is lost either way.
     ///
     /// # Errors
-    /// `KEYSPACE_NOT_FOUND`; `INVALID_ARGUMENT` if `to` is no member; `NOT_LEADER` if this node leads none of its groups.
+    /// `KEYSPACE_NOT_FOUND`; `INVALID_ARGUMENT` if `to` is no member; `NOT_LEADER` if this node leads none of its
+    /// groups.
     pub fn transfer_leadership(&mut self, keyspace: &str, to: NodeId) -> Result<(), Problem> {
         let groups = self.keyspace_groups(keyspace)?;
         if !self.config.members.contains(&to) {
@@ -27,13 +28,13 @@ impl Node {
         self.engines.raft.transfer_leadership(&groups, to)
     }
 
-    /// Transfers everything that this node leads to other nodes, from now on: the process is about to stop.
+    /// Starts transferring all of this node's leaderships, now and later, because the process is about to stop.
     pub fn prepare_stop(&mut self, now: Now) {
         self.with_engines(now, Engines::prepare_stop);
     }
 
-    /// Whether this node can stop without making clients wait for an election: other nodes lead what they can, and what this node
-    /// took as a leader is answered.
+    /// Whether this node can stop without making clients wait for an election: other nodes lead every group that they
+    /// can, and the writes that this node accepted as a leader are answered.
     pub fn may_stop(&self, now: Now) -> bool {
         self.engines.raft.may_stop(now, &self.config, &self.peers)
     }
@@ -43,8 +44,8 @@ impl Node {
         self.with_engines(now, |engines, host| engines.raft.begin_verify(host, group));
     }
 
-    /// Replaces this node's replica of a keyspace by a snapshot from its leader. It is over once the replica was sent one; its log and its
-    /// votes stay.
+    /// Replaces this node's replica of a keyspace by a snapshot from its leader. The rebuild ends once the replica has
+    /// received a snapshot. Its log and its votes stay.
     ///
     /// # Errors
     /// `KEYSPACE_NOT_FOUND`; `INVALID_ARGUMENT` where no leader has a state to send.
@@ -67,8 +68,8 @@ impl Node {
         self.disk.request_shrink(now);
     }
 
-    /// A shard as of a checkpoint that has all that a session has seen, and this entry of its group; without one, all that is applied here
-    /// now.
+    /// A shard as of a checkpoint that includes everything that `session` has seen, and the group's entry at `index`.
+    /// Without an index, the checkpoint must include everything that is applied here now.
     ///
     /// # Errors
     /// When there is no such keyspace or shard, or no copy of it here.

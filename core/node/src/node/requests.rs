@@ -1,4 +1,4 @@
-//! The way of a request through the parts, in the order of this file.
+//! The path of a request through the parts, in the order of this file.
 //!
 //! 1. `submit` checks the request, which then waits in the router.
 //! 2. `route` gives it to an engine, or forwards it to its group's leader.

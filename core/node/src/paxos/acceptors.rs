@@ -24,10 +24,10 @@ use crate::{
 const UNSENT_MAX: usize = 16_384;
 /// Most bytes by which a register grows when its key is deleted, through the marks of nodes that had not changed it.
 const DELETION_BYTES: u64 = 256;
-/// Letter of the records with a key's ballots.
+/// Prefix byte of the records with a key's ballots.
 const BALLOTS: u8 = b'b';
 
-/// Letter of the floor's record.
+/// Prefix byte of the floor's record.
 const FLOOR: u8 = b'f';
 
 /// The floor of all keys without a record, and the index of the entry that changed it last.
@@ -271,7 +271,7 @@ impl PaxosGroups {
         Ok(None)
     }
 
-    /// Lets the revisions of all keys of a group that has no entry yet begin above this one.
+    /// Makes the revisions of all keys begin above this number, in a group that has no log entry yet.
     pub(super) fn begin_revisions(
         &mut self,
         host: &mut Host<'_>,

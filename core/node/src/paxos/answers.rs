@@ -1,5 +1,5 @@
-//! Answers to clients of a Paxos keyspace, with the facts for their receipts, and refusals that say what may have
-//! happened.
+//! Answers to clients of a Paxos keyspace, with the facts for their receipts, and errors that state the possible
+//! outcome.
 
 use keyspace::QueryAnswer;
 use paxos::{Answer, ChangeOutcome, Response};

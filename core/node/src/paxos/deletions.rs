@@ -16,9 +16,9 @@ use crate::{api::Fatal, engine::Host};
 
 /// Interval of looking for deleted keys, in milliseconds.
 const EVERY_MS: u64 = 1_000;
-/// Registers looked at each time.
+/// Most registers examined per scan.
 const KEYS_MAX: usize = 256;
-/// Maximum length of their rows in bytes, without the last one.
+/// Most bytes of rows per scan; the last row may exceed the limit.
 const BYTES_MAX: usize = 1024 * 1024;
 /// Time after which a round is abandoned if some acceptors have not settled, in milliseconds. A later scan asks them
 /// again.

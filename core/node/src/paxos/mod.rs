@@ -41,8 +41,8 @@ pub(crate) use requests::cannot;
 /// Most proposers kept per group, with the promise for their next ballot. Above this number all idle proposers are
 /// dropped: the next change of their keys takes another round trip.
 const PROPOSERS_MAX: usize = 4_096;
-/// Wait of a request for a majority after another request was refused for lack of one, in milliseconds: long enough
-/// to notice that the majority is back.
+/// Time that a request waits for a majority after another request failed for lack of one, in milliseconds. It is long
+/// enough to notice that the majority is back.
 const PATIENCE_MS: u64 = 2 * REPEAT_MS + 100;
 
 /// All Paxos groups of a node: acceptors, and proposers for this node's clients.
@@ -69,7 +69,7 @@ struct Keys {
     busy: BTreeSet<Vec<u8>>,
     /// Keys that got an operation since the last poll.
     asked: BTreeSet<Vec<u8>>,
-    /// Replies of this node's acceptors, by the index that must be durable first, and a number.
+    /// Unsent replies of this node's acceptors, keyed by the index that must be durable first and a sequence number.
     unsent: BTreeMap<(u64, u64), (NodeId, PaxosReply)>,
     last_unsent: u64,
     /// No majority answered the last time that one was needed.
@@ -140,7 +140,7 @@ impl PaxosGroups {
         let ran = self.logs.stop(group);
         if ran {
             self.keys.remove(&group);
-            // Its part of the run is lost.
+            // The run that decides all registers anew may have lost this group's operations.
             self.anew.interrupt();
         }
         ran
@@ -263,7 +263,8 @@ impl PaxosGroups {
         (next.key().0 <= durable).then(|| next.remove())
     }
 
-    /// After a tick: repeats questions, begins again after refusals, and refuses requests that no majority answers.
+    /// After a tick: resends unanswered messages, restarts rejected rounds, and fails requests that no majority
+    /// answers.
     fn wake(&mut self, host: &mut Host<'_>, group: GroupId) -> Result<(), Fatal> {
         let now_ms = host.now.mono_ms;
         let keys = self.keys(group);
@@ -296,7 +297,7 @@ impl PaxosGroups {
             self.refuse(host, group, id, problem);
         }
         for key in silent {
-            // The next request is given the full time again.
+            // Drop the proposer, so that the next request gets the full timeout again.
             let keys = self.keys(group);
             keys.proposers.remove(&key);
             keys.busy.remove(&key);

@@ -86,7 +86,7 @@ impl RaftGroups {
         Ok(())
     }
 
-    /// Answers a read whose leader was confirmed in this term: as that leader, or as the follower that asked it.
+    /// Answers a read whose leader was confirmed in this term. This node is that leader, or the follower that asked it.
     pub(crate) fn answer_confirmed(
         &mut self,
         host: &mut Host<'_>,

@@ -36,7 +36,7 @@ impl EarlyWrites {
         self.waiting.push_back((index, term, id));
     }
 
-    /// Everything up to this index is decided.
+    /// Forgets the writes up to this applied index.
     pub fn applied(&mut self, index: u64) {
         while self.waiting.front().is_some_and(|(waiting, ..)| *waiting <= index) {
             self.waiting.pop_front();
@@ -99,7 +99,7 @@ pub(crate) fn receipt_facts(acks: Acks, role: Role, term: u64) -> ReceiptFacts {
     ReceiptFacts { role, term, ..ReceiptFacts::new(Guarantee::Eventual, Guarantee::Eventual, acks) }
 }
 
-/// Marks for the entry of a write that is acknowledged early.
+/// Metadata for the log entry of a write with `ack = leader`; `None` for any other write.
 pub(super) fn early(host: &Host<'_>, request: &Request) -> Option<Early> {
     let options = &request.options;
     (ack_of(host.directory, request) == Ack::Leader).then(|| Early {

@@ -45,8 +45,7 @@ impl RaftGroups {
     pub(super) fn may_read_at_follower(&self, host: &Host<'_>, asked: &Asked, group: GroupId) -> bool {
         let Op::Query(query) = &asked.request.op else { return false };
         let leased = host.directory.get(&asked.request.keyspace).is_none_or(|at| at.contract.lease_reads);
-        // Only the leader answers about the time of leases and the queues of locks, and reads that its lease lets it
-        // answer alone.
+        // Only the leader answers queries about lease times and lock queues, and reads that its read lease covers.
         let leaders = leased || is_leaders(query) || matches!(query, Query::Lease(_));
         asked.is_first
             && !leaders

@@ -59,9 +59,9 @@ pub(crate) struct Group {
     pub(super) frontier: SessionToken,
     /// Whether `frontier` lacks stored groups that this node did not know.
     pub(super) is_frontier_partial: bool,
-    /// Highest index of the leader's answers that this node passed on. It may not have applied that index itself.
+    /// Highest index in the leader's answers that this node has relayed. This replica may not have applied it yet.
     pub(super) passed_on: u64,
-    /// The term that recovery found. This node no longer knows its actions as a leader up to that term.
+    /// The term that recovery found. This node does not remember what it did as a leader up to that term.
     pub(super) recovered_term: u64,
     /// The entry after the checkpoint that recovery found, if it was in the log then.
     #[cfg(feature = "planted")]
@@ -84,7 +84,7 @@ pub(crate) struct Group {
 /// Strong reads, by stage. There are three stages at the leader, and three at a follower.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
-    /// Wait for the next ReadIndex.
+    /// Reads that wait for the next ReadIndex round.
     pub waiting: Vec<u64>,
     /// Reads that wait for a majority to confirm a ReadIndex round: start time and requests, by the round's number.
     pub asked: BTreeMap<u64, (u64, Vec<u64>)>,
@@ -98,7 +98,7 @@ pub(crate) struct Reads {
     pub read_index: BTreeMap<u64, (u64, Vec<u64>)>,
     /// Number of the last ReadIndex request.
     pub last_read_index: u64,
-    /// Wait for the state to reach an index.
+    /// Confirmed reads that wait for the state to reach an index.
     pub confirmed: VecDeque<Confirmed>,
 }
 
@@ -117,7 +117,7 @@ pub(crate) struct Confirmed {
     pub backing: ReadEvidence,
 }
 
-/// Proof that nothing newer was acknowledged than the state from which a read is answered.
+/// Evidence that the state that serves a read includes every acknowledged write.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReadEvidence {
     /// A majority confirmed this leader.
@@ -132,7 +132,7 @@ pub(crate) enum ReadEvidence {
 }
 
 impl Reads {
-    /// Requests in all stages, those answered meanwhile included.
+    /// Number of requests in all stages, including those that were answered meanwhile.
     pub(crate) fn len(&self) -> usize {
         let asked: usize = self.asked.values().map(|(_, ids)| ids.len()).sum();
         let questions: usize = self.read_index.values().map(|(_, ids)| ids.len()).sum();
@@ -161,7 +161,7 @@ pub(crate) struct Installing {
     pub transfer: u64,
     /// Number of the transfer's last chunk.
     pub last: u64,
-    /// Writes that must follow it.
+    /// Log writes that must wait for the installation.
     pub held: Vec<GroupReady>,
 }
 
@@ -259,8 +259,8 @@ impl Group {
         self.comparing.is_replaced()
     }
 
-    /// Index up to which clients of this node know the leader's state, while there is a leader: this replica may be
-    /// behind.
+    /// Highest index of the leader's state that this node's clients have seen; 0 without a leader. This replica may be
+    /// behind it.
     pub(crate) fn known_index(&self) -> u64 {
         if self.no_leader_since_ms.is_none() { self.passed_on } else { 0 }
     }
@@ -278,7 +278,7 @@ impl Group {
         self.receiving.take().map_or(Ok(()), |receiving| receiving.staging.discard())
     }
 
-    /// Takes out every request that has left no trace in the log: they can be tried elsewhere.
+    /// Removes and returns every request that has left no trace in the log, and so can be retried elsewhere.
     pub(crate) fn take_unstarted(&mut self) -> Vec<u64> {
         let mut ids: Vec<u64> = self.proposing.drain(..).collect();
         ids.append(&mut self.reads.waiting);

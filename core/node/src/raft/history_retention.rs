@@ -17,7 +17,8 @@ use crate::{
     raft::{RaftGroups, group::Group},
 };
 
-/// Most moments that a leader remembers. The time to live is measured in this many parts.
+/// Most samples of time and revision that a leader keeps. Ages are measured in steps of the time to live divided by
+/// this number.
 const MOMENTS_MAX: u64 = 32;
 /// History may exceed its maximum by the maximum divided by this number before it is compacted, so that compaction
 /// takes few entries.
@@ -28,7 +29,7 @@ const SLACK_PART: u64 = 16;
 pub(crate) struct HistoryRetention {
     /// The term that the other fields belong to.
     term: u64,
-    /// Moments in which this node led, and the group's revision then; the oldest first.
+    /// Samples of the time and the group's revision, taken while this node led; oldest first.
     moments: VecDeque<(u64, u64)>,
     /// Index of the last proposal, while it is not applied.
     proposed: Option<u64>,
@@ -37,8 +38,8 @@ pub(crate) struct HistoryRetention {
 }
 
 impl RaftGroups {
-    /// Proposes the next step, if there is one and none is under way. Looks once a tick, and again as soon as a step
-    /// is applied.
+    /// Proposes the next step of retention, if there is one and none is under way. The check runs once per tick, and
+    /// again as soon as a step is applied.
     pub(super) fn keep_history(&self, host: &Host<'_>, group: &mut Group) -> Result<(), Fatal> {
         if group.id == GroupId::META || group.raft.role() != Role::Leader {
             return Ok(());
@@ -90,7 +91,7 @@ impl HistoryRetention {
             self.moments.push_back((now_ms, revision));
         }
         let mut old = 0;
-        // The newest moment that is old enough stays until a newer moment is old enough.
+        // Keep the newest expired sample until a newer sample has expired too.
         while let Some((at_ms, revision)) = self.moments.front()
             && now_ms.saturating_sub(*at_ms) >= ttl_ms
         {

@@ -4,20 +4,20 @@ use std::collections::VecDeque;
 
 use types::Role;
 
-/// Moments kept. With one for every 20 ms in which something was written, a lag of 20 s is still exact.
+/// Most samples kept. With one sample per 20 ms of writing, a lag of 20 s is still exact.
 const MOMENTS_MAX: usize = 1_024;
-/// Entries within this many milliseconds share a moment.
+/// Entries within this many milliseconds share a sample.
 const MOMENT_MS: u64 = 20;
 
 /// Times at which entries entered the leader's log.
 #[derive(Debug, Default)]
 pub(crate) struct Appended {
-    /// Last index and when it was first seen; both rise.
+    /// Samples of the last index and the time at which it was first seen; both ascending.
     moments: VecDeque<(u64, u64)>,
 }
 
 impl Appended {
-    /// The leader's log ends here now.
+    /// Records the current end of the leader's log.
     pub fn note(&mut self, role: Role, last_index: u64, now_ms: u64) {
         if role != Role::Leader {
             self.moments.clear();
@@ -36,8 +36,8 @@ impl Appended {
         }
     }
 
-    /// Time for which a replica that holds everything up to `matched` has lacked the next entry, in milliseconds: a
-    /// lower bound if the leader has led for less or kept no older time, and 0 if it lacks nothing.
+    /// Time for which a replica that holds everything up to `matched` has lacked the next entry, in milliseconds; 0 if
+    /// it lacks nothing. The result is a lower bound if the lag is older than this leadership or the oldest sample.
     pub fn lag_ms(&self, matched: u64, last_index: u64, now_ms: u64) -> u64 {
         if matched >= last_index {
             return 0;

@@ -1,4 +1,4 @@
-//! The time of leases, which only a leader counts.
+//! Expiry of leases, which only a leader tracks.
 //!
 //! Guarantee G-LEASE: a lease lives at least its time to live from when its last acknowledged grant or keep-alive was
 //! *sent*, however leaders change and wall clocks jump. Monotonic clocks must run at the same speed: a client that
@@ -43,14 +43,14 @@ use crate::{
     raft::{RaftGroups, group::Group},
 };
 
-/// Most leases ended by one proposal; with more than [`LEASE_KEYS_MAX`] keys in all, only one.
+/// Most leases that one proposal ends. If they have more than [`LEASE_KEYS_MAX`] keys in total, it ends only one.
 const EXPIRE_BATCH_MAX: usize = 32;
 
 /// Leases that are swept for each grant, and the most that are swept at once.
 const SWEPT_PER_GRANT: usize = 2;
 const SWEPT_MAX: usize = 1_024;
 
-/// A lease's time.
+/// Timer of one lease.
 #[derive(Clone, Copy, Debug)]
 struct Timed {
     ttl_ms: u64,
@@ -97,12 +97,12 @@ pub(crate) struct Leases {
 }
 
 impl Leases {
-    /// Whether this node counts the time in this term.
+    /// Whether this node runs the lease timers in this term.
     pub(crate) fn counts_in(&self, term: u64) -> bool {
         self.term == Some(term) && self.reading.is_none()
     }
 
-    /// Whether it knows the time of a lease.
+    /// Whether a lease has a timer here.
     #[cfg(feature = "planted")]
     pub(crate) fn knows(&self, id: LeaseId) -> bool {
         self.timed.contains_key(&id)
@@ -164,7 +164,7 @@ impl Leases {
                 self.to_sweep += SWEPT_PER_GRANT;
             }
             LeaseOutcome::Ended { id, .. } => self.remove(id),
-            // It ended with the last of its keys before its time was up.
+            // The lease ended with its last key, before it expired.
             LeaseOutcome::NotFound { id, .. } if self.timed.get(&id).is_some_and(|timed| timed.expiring) => {
                 self.remove(id);
             }
@@ -207,13 +207,13 @@ impl Leases {
         Some(if timed.expiring { 0 } else { timed.ends_ms.saturating_sub(now_ms) })
     }
 
-    /// Leases whose time is up, with their grants: the first of them.
+    /// The first batch of expired leases, each with its grant.
     pub(crate) fn due(&self, now_ms: u64) -> Vec<(LeaseId, u64)> {
         let due = self.ends.iter().take_while(|(ends_ms, _)| *ends_ms <= now_ms).take(EXPIRE_BATCH_MAX);
         due.map(|(_, id)| (*id, self.timed[id].granted)).collect()
     }
 
-    /// The next leases to look at, in a circle.
+    /// The next leases to sweep, round-robin.
     fn next_to_sweep(&mut self) -> Vec<LeaseId> {
         let count = std::mem::take(&mut self.to_sweep).min(SWEPT_MAX);
         let after = self.swept_to.map_or(Bound::Unbounded, Bound::Excluded);
@@ -223,7 +223,7 @@ impl Leases {
         found
     }
 
-    /// The end of a lease is proposed.
+    /// Records that the expiry of a lease is proposed.
     pub(crate) fn expiring(&mut self, id: LeaseId) {
         if let Some(timed) = self.timed.get_mut(&id) {
             timed.expiring = true;
@@ -232,8 +232,8 @@ impl Leases {
     }
 }
 
-/// Adds to an answer the remaining time, which only a leader knows, and carries out a keep-alive whose round began at
-/// `asked_ms`. Returns the lease whose end the request must wait for instead, if there is one.
+/// Adds a lease's remaining time, which only a leader knows, to an answer. Carries out a keep-alive whose round began
+/// at `asked_ms`. If the request must instead wait for a lease to end, returns that lease.
 pub(crate) fn tell_time(
     leases: &mut Leases,
     now: Now,
@@ -256,7 +256,7 @@ pub(crate) fn tell_time(
 }
 
 impl RaftGroups {
-    /// Begins to count the time of leases where this node has come to lead, and ends those whose time is up.
+    /// Starts the lease timers if this node has become the leader, and proposes the expiry of leases whose time is up.
     pub(crate) fn count_leases(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<(), StoreError> {
         let term = group.raft.term();
         let now = host.now;
@@ -270,7 +270,7 @@ impl RaftGroups {
         }
         if group.leases.term != Some(term) {
             self.forget_leases(host, group);
-            // Its own first entry, or a later one: it has applied all that was committed before it led.
+            // An applied entry of this term means that everything that earlier leaders committed is applied too.
             if host.store.state(group.id).applied_term == term {
                 group.leases.begin(term);
             }
@@ -301,8 +301,8 @@ impl RaftGroups {
     }
 }
 
-/// The time of leases that came back from a backup begins to run, if this node counts it. A later leader gives them
-/// their whole time, as it does all others.
+/// Starts the timers of leases restored from a backup, if this node runs the timers. A later leader gives them their
+/// whole time to live, like all other leases.
 pub(super) fn time_restored(
     host: &Host<'_>,
     group: &mut Group,
@@ -366,7 +366,7 @@ fn end_leases(host: &Host<'_>, now: Now, group: &mut Group, term: u64) -> Result
         let (id, granted) = (*id, *granted);
         encode_command(&Command::Lease(LeaseCommand::Expire { id, granted, term })).into()
     };
-    // If it is refused, the next poll tries again: the leases live a little longer.
+    // If the proposal is rejected, the next poll tries again, and the leases live a little longer.
     if group.raft.propose(due.iter().map(expire).collect()).is_ok() {
         due.iter().for_each(|(id, _)| group.leases.expiring(*id));
     }

@@ -178,12 +178,12 @@ impl RaftGroups {
         group.abandon_snapshot()?;
         self.forget_differing(store, &group)?;
         self.read_index_answers.retain(|answered| answered.group != id);
-        // The group's transfers end with it: there is no consensus engine left to notify.
+        // Drop the group's transfers without a report, since its consensus engine is gone.
         drop(self.sending.drop_where(|at, _| at == id));
         Ok(true)
     }
 
-    /// Takes a request: keeps it, answers it from this replica, or says where it goes.
+    /// Handles a request: keeps it, answers it from this replica, or returns where to send it.
     pub fn take(
         &mut self,
         host: &mut Host<'_>,
@@ -263,7 +263,7 @@ impl RaftGroups {
             return Some(Ok(()));
         }
         Some(Err(if is_command && forward.term <= group.recovered_term {
-            // A copy of it may have come before this node's last stop, and be in the log.
+            // A duplicate of the request may have arrived before this node's restart, and be in the log.
             problems::leader_restarted(node)
         } else {
             problems::not_leader(group.raft.leader())
@@ -323,7 +323,7 @@ impl RaftGroups {
         group.map(|group| group.raft.persisted(ready)).is_some()
     }
 
-    /// Lets time pass. Without `takes_part` this node neither campaigns nor answers.
+    /// Handles a tick. Unless `takes_part` is set, this node neither campaigns nor answers.
     pub fn tick(&mut self, host: &mut Host<'_>, takes_part: bool) -> Result<(), Fatal> {
         self.tick_comparisons(host)?;
         self.find_damage(host)?;
@@ -419,7 +419,7 @@ impl RaftGroups {
         self.get(GroupId::META).expect("the meta group always runs")
     }
 
-    /// Asks for a checkpoint: it has the states of all groups.
+    /// Requests a checkpoint, which covers the states of all groups.
     pub fn request_checkpoint(&mut self) {
         self.groups.get_mut(GroupId::META).expect("the meta group always runs").wants_checkpoint = true;
     }
@@ -447,8 +447,9 @@ impl RaftGroups {
         self.groups.values_mut().for_each(|group| group.wants_checkpoint = true);
     }
 
-    /// A checkpoint is done: followers can be sent the newer one, and memory before it is freed. `bytes_max` bounds the
-    /// entries that each group keeps in memory, and those that it keeps while a follower lags.
+    /// Handles a completed checkpoint: followers can be sent the newer snapshot, and cached entries before it are
+    /// freed. `bytes_max` bounds the entries that each group keeps in memory. The second limit applies while a follower
+    /// lags.
     pub fn checkpointed(&mut self, store: &Store, (bytes_max, lagging_bytes_max): (u64, u64)) {
         for group in self.groups.values_mut() {
             let state = store.checkpointed(group.id);
@@ -479,14 +480,14 @@ impl RaftGroups {
         }
     }
 
-    /// Gives back a request that had no effect.
+    /// Returns a request that had no effect to the router.
     fn retry(&mut self, host: &mut Host<'_>, id: u64) {
         if self.requests.remove(id).is_some() {
             host.effects.push(crate::engine::Effect::Retry { id });
         }
     }
 
-    /// Gives back a request that may have had its effect, if it may be repeated. Returns false if it may not.
+    /// Returns a request that may have taken effect to the router, if it is safe to repeat. Returns false if it is not.
     fn retry_repeatable(&mut self, host: &mut Host<'_>, id: u64) -> bool {
         let Some(taken) = self.requests.get(id) else { return true };
         if !taken.is_repeatable() {

@@ -32,7 +32,7 @@ pub(super) fn read(config: &NodeConfig, applied: u64, staleness_ms: Option<u64>)
     }
 }
 
-/// The contract that a leader with a bug goes by.
+/// The contract that a leader with a bug uses.
 pub(super) fn contract(host: &Host<'_>, contract: Contract, term: u64) -> Contract {
     match host.config.planted {
         Some(Planted::QuotaForgotten) if term.is_multiple_of(2) => Contract { quota_bytes: None, ..contract },
@@ -48,7 +48,7 @@ pub(super) fn acks(host: &Host<'_>, got: u32, required: u32) -> u32 {
     }
 }
 
-/// How far a leader with a bug believes its log to be durable.
+/// The index up to which a leader with a bug believes its log to be durable.
 pub(super) fn durable(host: &Host<'_>, persisted: u64) -> u64 {
     match host.config.planted {
         Some(Planted::EarlyBeforeFsync) => u64::MAX,
@@ -56,7 +56,7 @@ pub(super) fn durable(host: &Host<'_>, persisted: u64) -> u64 {
     }
 }
 
-/// The acknowledgements that a leader with a bug writes in the receipt of an early one.
+/// The acknowledgements that a leader with a bug reports in the receipt of an early-acknowledged write.
 pub(super) fn early_acks(host: &Host<'_>, acks: Acks) -> Acks {
     match host.config.planted {
         Some(Planted::EarlyClaimsQuorum) => {
@@ -87,7 +87,7 @@ pub(super) fn history_ms(host: &Host<'_>, history_ms: u64) -> u64 {
     }
 }
 
-/// When a leader with a bug begins to count the time of leases, and of which.
+/// The time from which a new leader with a bug counts, and the leases whose timers it restarts.
 pub(super) fn leases(
     host: &Host<'_>,
     now: Now,
@@ -179,7 +179,7 @@ pub(super) fn clock(host: &Host<'_>, now: Now) -> Now {
     }
 }
 
-/// When, on that clock, a keep-alive was asked.
+/// Converts the time of a keep-alive's round to the clock of a leader with a bug.
 pub(super) fn asked_ms(host: &Host<'_>, asked_ms: u64) -> u64 {
     clock(host, host.now).mono_ms.saturating_sub(host.now.mono_ms - asked_ms)
 }
@@ -289,7 +289,7 @@ fn lose_kept_leases(txn: &mut Txn) {
     }
 }
 
-/// The first of several operations adds nothing to the counter that it is about.
+/// Makes the first of several operations add nothing to its counter.
 fn forget_first(operations: &mut [Operation]) {
     if let [Operation::Within { operation, .. }, _, ..] = operations
         && let Operation::Add { by } = &mut **operation
@@ -307,7 +307,7 @@ fn ignore_compares(txn: &mut Txn) {
     }
 }
 
-/// Of several additions of one branch only the first counts.
+/// Makes all increments of a transaction's first branch add nothing, except the first.
 fn apply_in_part(txn: &mut Txn) {
     let additions = txn.then.iter_mut().filter_map(|op| match op {
         TxnOp::Increment { by, .. } => Some(by),

@@ -23,7 +23,7 @@ impl RaftGroups {
         let mut ids = Vec::new();
         let mut commands = Vec::new();
         let (mut bytes, mut bulk_bytes) = (0, 0);
-        // Appends that other commands pass.
+        // Stream appends that have to wait, and that other commands overtake.
         let mut passed = Vec::new();
         // Whether a command of this proposal is stamped with the time.
         let mut stamped = false;
@@ -113,7 +113,7 @@ impl RaftGroups {
                 }
             }
             Err(ProposeError::NotLeader { .. } | ProposeError::Transferring) => {
-                // The waiting appends too, so that none overtakes an earlier one.
+                // Return the waiting appends too, so that none overtakes an earlier append.
                 for id in ids.into_iter().map(|(id, _)| id).chain(group.proposing.drain(..passed.len())) {
                     if self.requests.get(id).is_some_and(|taken| appends::is_ordered(&taken.request.op)) {
                         self.refuse(host, id, problems::not_leader(None));

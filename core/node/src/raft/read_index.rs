@@ -25,16 +25,17 @@ const READ_ROUNDS_MAX: usize = 8;
 const QUICK_ROUND_MS: u64 = 3;
 /// Age at which an unconfirmed ReadIndex round is repeated under a new number, in milliseconds.
 const READ_RETRY_MS: u64 = 300;
-/// Reads answered by their deadline, such as while a full disk holds up applying, that may be kept
-/// beside those that still wait.
+/// Number of already answered reads that may stay in the queues before they are purged. Reads time out there, for
+/// example, while a full disk holds up applying.
 const READS_ANSWERED_MAX: usize = 1_024;
 
 impl Group {
-    /// Takes a strong read at the leader. It waits for a confirmation, unless it brings its own.
+    /// Takes a strong read at the leader. The read waits for a confirmation, unless the follower that forwarded it
+    /// completes a majority.
     pub(super) fn take_read(&mut self, host: &Host<'_>, id: u64, asked: &Asked) {
         let is_majority = host.config.quorum() <= 2
             || types::has_bug!(host.has_bug(raft_group::Planted::FollowerIsMajority));
-        // Reads by lease must come to the queue, since they renew the lease.
+        // With read leases, reads must go through the queue, since they renew the lease.
         let is_confirmed =
             asked.from_peer && is_majority && !host.directory.contract_of(&asked.request).lease_reads;
         let Some(index) = self.raft.committed_in_term().filter(|_| is_confirmed) else {
@@ -47,7 +48,7 @@ impl Group {
 }
 
 impl RaftGroups {
-    /// Has the waiting reads confirmed, by the lease or by a round.
+    /// Confirms the leadership for the waiting reads, by the lease or by a round.
     pub(super) fn ask_reads(&mut self, host: &mut Host<'_>, group: &mut Group) {
         if group.reads.len() > 2 * host.pending_requests + READS_ANSWERED_MAX {
             group.reads.keep(|id| self.requests.get(id).is_some());

@@ -23,18 +23,18 @@ use crate::{
     },
 };
 
-/// Rest of a lease, in milliseconds, below which a read requests the next lease.
+/// Remaining time of a lease, in milliseconds, below which a read renews the lease.
 const RENEW_LEFT_MS: u64 = 200;
 
 impl RaftGroups {
-    /// Takes the reads that the lease allows out of those that wait for a round.
+    /// Removes the reads that the lease covers from those that wait for a round.
     pub(crate) fn read_by_lease(&mut self, host: &mut Host<'_>, group: &mut Group) {
         let has_lease_reads =
             || host.directory.get(&group.name).is_some_and(|keyspace| keyspace.contract.lease_reads);
         if group.reads.waiting.is_empty() || !has_lease_reads() {
             return;
         }
-        // Everything that waits came in before this poll began, and `now` was read after it did.
+        // All waiting reads arrived before this poll began, and `now` was read after the poll began.
         let Some(leased) = group.raft.read_by_lease(host.now.mono_ms) else { return };
         let is_allowed = |id: &mut u64| {
             self.requests.get(*id).is_some_and(|taken| match &taken.request.op {

@@ -160,7 +160,7 @@ impl RaftGroups {
         }
     }
 
-    /// Asks the leader for nothing but the proof of this replica's age, if none is recent.
+    /// Requests a proof of this replica's age from the leader, unless there is a recent proof.
     fn ask_for_proof(&mut self, host: &mut Host<'_>, id: GroupId, every_ms: u64) {
         let Some(group) = self.groups.get_mut(id) else { return };
         // The read that was just answered still counts as pending.

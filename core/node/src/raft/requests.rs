@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::api::{Op, Request};
 
-/// Stage of a request. Its possible effects follow from this alone.
+/// Stage of a request. This alone determines which effects the request may have had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
     /// A command waits to enter this leader's log.
@@ -36,7 +36,7 @@ impl Taken {
         matches!(self.request.op, Op::Query(_))
     }
 
-    /// Whether it may be tried again though an earlier try may have been carried out.
+    /// Whether the request is safe to retry even if an earlier attempt was carried out.
     pub fn is_repeatable(&self) -> bool {
         matches!(self.request.op, Op::Query(_) | Op::Once(..))
     }

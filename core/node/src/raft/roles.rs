@@ -37,7 +37,7 @@ impl RaftGroups {
         );
         group.reported_role = Some(seen);
         if role == Role::Leader && !leads_on {
-            // Its last entry is the one that opens its term, or was proposed since.
+            // The leader's last entry either opens its term, or was proposed later.
             let opened = group.raft.first_index_of_term().unwrap_or(group.raft.last_index());
             group.lost.elected(host.now, term, opened);
             group.settled_at_ms = host.now.mono_ms + SETTLED_MS;
@@ -52,8 +52,8 @@ impl RaftGroups {
             }
         }
         if let Some(leader) = leader {
-            // A read does no harm twice, nor does a write under an idempotency key: they need not wait for
-            // a leader that may be gone.
+            // Reads, and writes with an idempotency key, are safe to repeat. They need not wait for an old leader that
+            // may be gone.
             host.effects.push(Effect::LeaderKnown { group: group.id, leader });
         }
         host.event(NodeEvent::Role { group: group.id, role, term, leader });

@@ -61,7 +61,7 @@ impl RaftGroups {
     /// Transfers the leadership of this node's groups if its log takes `own_us` to sync, and others are much faster.
     pub fn transfer_when_slow(&mut self, host: &mut Host<'_>, own_us: Option<u64>) {
         let Some(own_us) = own_us.filter(|own_us| *own_us >= SLOW_US) else { return };
-        // A log that waits for room is another matter.
+        // A log that waits for disk space is handled separately.
         if host.room() < Room::Everything {
             return;
         }
@@ -84,8 +84,8 @@ impl RaftGroups {
     }
 }
 
-/// The next leader: a node with a fast log that holds all that is committed. Groups differ in their choice, so that
-/// not all go to one.
+/// The next leader: a node with a fast log that holds all committed entries. The choice varies by group, so that not
+/// all groups move to one node.
 fn successor(group: GroupId, raft: &RaftGroup, fast: &BTreeMap<NodeId, u64>) -> Option<NodeId> {
     if fast.is_empty() {
         return None;

@@ -24,20 +24,20 @@ pub const PROOF_EVERY_MS: u64 = 200;
 /// Proofs of how old one replica's state is.
 #[derive(Debug, Default)]
 pub(crate) struct Staleness {
-    /// Index, and when the question that it answers was asked; both rise.
+    /// Each proof's index, and the time at which the proof was requested; both ascending.
     proofs: VecDeque<(u64, u64)>,
     /// Time at which this node last requested a proof alone.
     asked_ms: Option<u64>,
 }
 
 impl Staleness {
-    /// A question asked at this time was answered from a state of at least this index; this replica's is at
+    /// Records a proof: a request sent at `asked_ms` was answered from a state at `index` or later. This replica is at
     /// `applied`.
     pub fn prove(&mut self, index: u64, asked_ms: u64, applied: u64) {
         if self.proofs.back().is_some_and(|(_, newest_ms)| *newest_ms >= asked_ms) {
             return;
         }
-        // An answer to a later question can be of an earlier index only by a leader's fault; the greater holds.
+        // Only a faulty leader answers a later request with a lower index. Keep the higher index.
         let index = self.proofs.back().map_or(index, |(highest, _)| index.max(*highest));
         self.proofs.push_back((index, asked_ms));
         let reached = self.proofs.iter().take_while(|(index, _)| *index <= applied).count();

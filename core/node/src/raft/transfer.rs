@@ -62,11 +62,11 @@ impl RaftGroups {
                 group.raft.transfer_leader(to);
             }
         }
-        // This node may be the first to start again, alone.
+        // Persist the commit index: this node may be the first to restart, with no peer to learn it from.
         self.groups.values_mut().for_each(|group| group.raft.write_commit());
     }
 
-    /// The disk has room for other writes than before: a node without room looks for other leaders at once.
+    /// Notes a change of the disk's room, so that a full node tries to transfer its leaderships at once.
     pub fn room_changed(&mut self, now: Now) {
         self.transfer_not_before_ms = now.mono_ms;
     }
@@ -87,7 +87,7 @@ impl RaftGroups {
     }
 }
 
-/// The node that takes over a group when this one stops; `None` if no other is there.
+/// The node that takes over a group when this node stops; `None` if no other node is reachable.
 fn heir(now: Now, config: &NodeConfig, peers: &Peers, raft: &RaftGroup) -> Option<NodeId> {
     successor(raft, config.node, |to| peers.seems_there(now, to))
 }

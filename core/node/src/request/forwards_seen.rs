@@ -1,17 +1,16 @@
 //! Carries out each forwarded request at most once, though the network may repeat it.
 //!
-//! Every try has a number of its own, and a node remembers which numbers it has accepted or refused. A copy is dropped
-//! without an answer, whatever has become of the leadership meanwhile: a refusal would say that nothing happened, while
-//! the first copy may be in the log.
+//! Every attempt has its own number, and a node remembers which numbers it has accepted or refused. A duplicate is
+//! dropped without an answer, whatever has become of the leadership meanwhile: a refusal would say that nothing
+//! happened, while the first copy may be in the log.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use types::NodeId;
 
-/// Requests of one boot of one peer that are remembered exactly; older numbers count as seen.
+/// Number of requests that are tracked individually per boot of a peer. Older request numbers count as seen.
 const WINDOW: u64 = 65_536;
-/// Boots remembered per peer: a copy that is still under way after its sender started this many
-/// times more is beyond any real network's delay.
+/// Boots remembered per peer. No real network delays a duplicate until its sender has restarted this many times.
 const BOOTS_MAX: usize = 8;
 
 /// Numbers of the forwarded requests that came since this node started.

@@ -43,7 +43,7 @@ impl Submission {
 pub(crate) enum Origin {
     /// A client of this node.
     Client {
-        /// The driver's name for it.
+        /// The driver's token for the request.
         token: u64,
     },
     /// A peer, on behalf of its client.
@@ -85,7 +85,7 @@ pub(crate) enum Origin {
     Nobody,
     /// A client of this node, about the list of lost writes.
     LostTask {
-        /// The driver's name for it.
+        /// The driver's token for the request.
         token: u64,
     },
     /// This node, to list the writes that a group's log loses as lost writes; `None`: to decide the listed writes.
@@ -93,7 +93,7 @@ pub(crate) enum Origin {
         /// The group.
         group: Option<GroupId>,
     },
-    /// This node, to say within which bounds writes of a group may be lost.
+    /// This node, to list the bound of a group's writes that may be lost.
     LostBound {
         /// The group.
         group: GroupId,
@@ -105,7 +105,7 @@ pub(crate) enum Origin {
     },
     /// This node, to know whether its list of keyspaces is current.
     KeyspaceList {
-        /// Time of the question.
+        /// Time at which the request was sent.
         asked_ms: u64,
     },
     /// This node, working on a request about the list of keyspaces.

@@ -29,7 +29,7 @@ pub(crate) fn refuse_other_kind(directory: &Directory, request: &Request) -> Opt
         .or_else(refused)
 }
 
-/// The refusal of `copies` where replicas do not take writes by themselves.
+/// The error for the option `copies` in a keyspace that is not leaderless.
 pub(crate) fn refuse_copies(contract: &Contract, request: &Request) -> Option<Problem> {
     request.options.copies?;
     let replication = contract.replication;
@@ -44,7 +44,7 @@ pub(crate) fn refuse_copies(contract: &Contract, request: &Request) -> Option<Pr
     })
 }
 
-/// The refusal of streams where no leader orders their records.
+/// The error for a stream operation in a keyspace that has no leader to order the records.
 fn refuse_streams(replication: Replication, op: &Op) -> Option<Problem> {
     let asks = match op {
         Op::Command(command) | Op::Once(_, command) => {
@@ -145,7 +145,7 @@ fn refuse_part(kind: Values, part: &Part) -> Option<Problem> {
     Some(refusal(format!("a {kind} has no such part"), format!("of a {kind} can be read: {parts}")))
 }
 
-/// Whether a transaction sets keys; it may remove them.
+/// Whether a transaction sets keys. Deletes do not count.
 fn writes(txn: &Txn) -> bool {
     txn.then.iter().chain(&txn.otherwise).any(|op| match op {
         TxnOp::Put { .. } | TxnOp::Increment { .. } => true,

@@ -1,10 +1,11 @@
-//! Acquiring a lock, on whichever node is asked: granting a lease if the client brings none, taking a place in the
-//! queue, waiting for the turn.
+//! Acquiring a lock, on whichever node receives the request: grant a lease if the client has none, join the lock's
+//! queue, and wait for the turn.
 //!
-//! Each step is a request to the leader of the lock's shard like any other. A place is taken under a lease, which
-//! bounds what can be left behind: at the deadline the place is given up, or the lease revoked that was granted
-//! for it, unless the client says that it will ask again under its lease. Should that fail, or this node stop, the place stays until its lease ends: a client that gave up holds
-//! the lock no longer than that. A lease that was granted here is kept alive while its client waits.
+//! Each step is an ordinary request to the leader of the lock's shard. A place in the queue is held under a lease,
+//! which limits what a failure can leave behind. At the deadline the place is given up, or the lease that was granted
+//! for it is revoked, unless the client will retry under its own lease. If that cleanup fails or this node stops, the
+//! place stays until its lease ends, so a client that gave up holds the lock no longer than that. A lease that was
+//! granted here is kept alive while its client waits.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +28,7 @@ use crate::{
 
 /// Timeout of giving up a place in the queue, in milliseconds; its lease ends anyway.
 const GIVE_UP_TIMEOUT_MS: u64 = 5_000;
-/// A lease that waits is kept alive so many times in its time to live.
+/// Number of keep-alives per time to live, for a lease whose client waits.
 const KEEP_ALIVES_PER_TTL: u64 = 3;
 
 /// The requests of this node's clients that are under way.
@@ -52,7 +53,7 @@ struct Task {
 }
 
 impl Task {
-    /// The lease that was granted for it.
+    /// The lease that this node granted for the request; `None` if the client brought its own.
     fn granted(&self) -> Option<LeaseId> {
         self.lease.filter(|_| matches!(self.acquire.under, Under::Ttl(_)))
     }
@@ -163,7 +164,8 @@ impl Router {
         let command = match (task.granted(), task.lease, task.place) {
             (Some(id), ..) => Command::Lease(LeaseCommand::Revoke { id }),
             (None, Some(lease), Some(token)) if !task.acquire.keep_place => {
-                // Its client may ask again before this is done, under the same lease, and learn that it holds the lock.
+                // Only stop waiting: the client may retry under the same lease before this runs, and learn that it
+                // holds the lock.
                 let name = task.acquire.name.clone();
                 Command::Lease(LeaseCommand::StopWaiting { name, lease, token: Some(token) })
             }
@@ -176,7 +178,7 @@ impl Router {
         Some(Submission::new(Origin::Nobody, request, deadline_ms))
     }
 
-    /// Requests that keep leases alive whose clients wait for a lock and do not know the lease yet.
+    /// The keep-alives that are due, for leases whose clients still wait for a lock and do not know their lease yet.
     pub fn due_keep_alives(&mut self, now: Now) -> Vec<Submission> {
         let mut kept = Vec::new();
         for task in self.acquires.tasks.values_mut() {
@@ -203,7 +205,7 @@ fn enter(acquire: &Acquire, lease: LeaseId) -> Op {
     Op::Command(Command::Lease(LeaseCommand::Enter { name, lease, value }))
 }
 
-/// Gives up a lease's place in the queue of a lock; with a token, only if it is that one.
+/// Gives up a lease's place in the queue of a lock. With a token, the place must have that token.
 pub fn leave(name: &[u8], lease: LeaseId, token: Option<u64>) -> Txn {
     let key = Keys::One(lock_key(name, lease));
     let (target, relation) = match token {

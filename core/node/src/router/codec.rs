@@ -21,7 +21,7 @@ struct WireRequest {
     options: Option<WireOptions>,
 }
 
-/// Absent: as the contract says. Words are as in contracts.
+/// Options of a request. An absent field defaults to the contract. Settings are spelled as in contracts.
 #[derive(Clone, PartialEq, Message)]
 struct WireOptions {
     #[prost(string, optional, tag = "1")]
@@ -198,7 +198,8 @@ fn encode_options(options: &Options) -> Option<WireOptions> {
     if *options == (Options { may_degrade: options.may_degrade, ..Options::default() }) {
         return None;
     }
-    // A keyspace whose reads merge copies has no leader to send them to, and a leader is never degraded.
+    // The ignored options mean nothing to a leader: keyspaces that merge copies have none, and a leader is never
+    // degraded.
     let Options { ack, read, session, client, request_id, fence, copies: _, may_degrade: _, reconcile: _ } =
         options;
     let (ack, read) = (ack.map(|ack| ack.to_string()), read.map(|read| read.to_string()));

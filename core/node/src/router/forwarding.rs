@@ -1,4 +1,4 @@
-//! Requests that another node leads: sent there, repeated, and answered from what it says.
+//! Forwarding of requests to a group's leader on another node: sending, retrying, and relaying the answer.
 
 use storage::Store;
 use types::{
@@ -33,7 +33,8 @@ impl Router {
         leader: NodeId,
         out: &mut Outbox,
     ) {
-        // A number of its own for every try: a late or repeated answer to an earlier one says nothing of it.
+        // Every attempt gets its own number, since a late or repeated answer to an earlier attempt says nothing about
+        // this one.
         let retried = self.get(id).is_some_and(|waiting| waiting.attempts > 1);
         let id = if retried { self.renumber(id).unwrap_or(id) } else { id };
         let Some(waiting) = self.get(id) else { return };
@@ -107,7 +108,7 @@ impl Router {
         self.at(|place| matches!(place, Place::Forwarded(_, leader) if leader == peer))
     }
 
-    /// Repeats requests that were not answered for long, if they may be: a message may have been lost.
+    /// Retries repeatable requests that have had no answer for too long, since a message may have been lost.
     pub(crate) fn repeat_unanswered(&mut self, now: Now) {
         while let Some(&(at_ms, id)) = self.forwarded.first().filter(|(at_ms, _)| *at_ms <= now.mono_ms) {
             self.forwarded.remove(&(at_ms, id));
@@ -164,7 +165,7 @@ pub(crate) fn admit(
 pub(crate) fn refuse_deleted(from: NodeId, id: GroupId, forward: &Forward, out: &mut Outbox) {
     match codec::decode_request(&forward.request) {
         Ok(request) => {
-            // A copy of it may have come while the group ran.
+            // A duplicate of the request may have arrived while the group still ran.
             let applied =
                 if matches!(request.op, Op::Query(_)) { Applied::NotApplied } else { Applied::Unknown };
             let problem = problems::keyspace_deleted(&request.keyspace, applied);
@@ -190,8 +191,8 @@ pub(crate) fn reply(to: NodeId, boot: u64, id: u64, result: &Result<Reply, Probl
     out.send(GroupId::META, to, PeerBody::ForwardReply(reply));
 }
 
-/// The request without the session's position in the group itself: the leader has reached it, and its answer has the leader's
-/// own position.
+/// The request without the session's position in the target group. The leader has reached that position, and its answer
+/// carries the leader's own position.
 fn without_own(request: &Request, group: GroupId) -> Request {
     let session = request.options.session.clone().without(group);
     Request { options: Options { session, ..request.options.clone() }, ..request.clone() }

@@ -1,7 +1,7 @@
 //! Reads of all shards of a keyspace: each shard is asked for its part, and the parts are put together.
 //!
-//! Each part is as its own receipt says; together they are no snapshot, since the shards have no order in
-//! common. The receipt of the whole says so: it has no revision, and names the number of shards.
+//! Each part has the guarantees of its own receipt. Together the parts are not a snapshot, since the shards have no
+//! common order. The combined receipt therefore has no revision, and names the number of shards.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Receipts: from what an engine knows of an answer, and what the router knows of its request.
+//! Receipts, built from the engine's facts about an answer and the router's facts about its request.
 
 use keyspace::provisional::Records;
 use storage::Store;

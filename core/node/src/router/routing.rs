@@ -16,8 +16,8 @@ use crate::{
 };
 
 impl Waiting {
-    /// The request's group; `None` while its keyspace is in the configuration and not yet created. Refuses a request that
-    /// the group cannot carry out in any state.
+    /// The request's group; `None` while its keyspace is in the configuration and not yet created. Refuses a request
+    /// that the group cannot carry out in any state.
     pub fn destination(
         &self,
         config: &NodeConfig,
@@ -102,7 +102,7 @@ pub(crate) fn group_of(
             "count copies in several shards",
             "use a keyspace with one shard; receipts state how many copies each write has",
         )),
-        // Each part of it has its own.
+        // Each part of a batch is routed to its own shard later.
         Op::Copies(_) | Op::Each(_) => Ok(0),
         Op::Catalog(_) | Op::Lost(_) | Op::Acquire(_) => {
             unreachable!("it was turned into other requests")
@@ -115,7 +115,7 @@ pub(crate) fn group_of(
     Some(shard.and_then(fenced).map(|shard| keyspace.group.shard(shard)))
 }
 
-/// Whether a request that a peer sent on concerns this group, as far as this node knows its keyspace.
+/// Whether a request that a peer forwarded belongs to this group. True if this node does not know the keyspace.
 pub(super) fn may_come_by(directory: &Directory, request: &Request, group: GroupId) -> bool {
     let Some(keyspace) = directory.get(&request.keyspace) else { return true };
     let shards = keyspace.contract.shards;

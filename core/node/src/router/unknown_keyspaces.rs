@@ -6,7 +6,7 @@
 //! revision that the meta group's leader named, confirmed by a majority, and that this replica has reached. Without a
 //! leader of the meta group there is no proof, and the answer is `NO_QUORUM`.
 //!
-//! Requests wait as they came, since what becomes of one depends on its keyspace's contract.
+//! Requests wait unprocessed, since their handling depends on the keyspace's contract.
 
 use keyspace::Query;
 use types::{GroupId, Guarantee, Now, Problem};
@@ -21,11 +21,11 @@ use crate::{
     request::{Origin, Submission},
 };
 
-/// Age up to which a proof counts, in milliseconds: unknown names cost the leader one question a second.
+/// Age up to which a proof counts, in milliseconds. Unknown names thus cost the leader one request per second.
 const PROOF_AGE_MAX_MS: u64 = 1_000;
-/// Pause between two questions to the leader.
+/// Pause between two requests for a proof.
 const QUESTION_EVERY_MS: u64 = 200;
-/// Longest time that a question to the leader may take.
+/// Timeout of a request for a proof.
 const QUESTION_MS: u64 = 1_000;
 /// Longest wait of a watch, which has no deadline.
 const WATCH_WAIT_MS: u64 = 5_000;
@@ -54,7 +54,7 @@ pub(crate) struct Arrival {
 #[derive(Debug)]
 pub(crate) enum Arrived {
     Request(Request),
-    /// Watch, with the number of its progress questions.
+    /// A watch, with the number of its requests for progress.
     Watch(WatchRequest, u32),
 }
 
@@ -73,8 +73,8 @@ impl UnknownKeyspaces {
         self.arrivals.len()
     }
 
-    /// Whether a request has to wait whose keyspace is not in the directory. `followed` is the meta group's revision, if
-    /// the directory reflects it.
+    /// Whether a request for a keyspace that is not in the directory has to wait. `followed` is the meta group's
+    /// revision, if the directory reflects it.
     pub fn must_wait(&self, now: Now, config: &NodeConfig, followed: Option<u64>, name: &str) -> bool {
         types::planted!(if config.has_bug(raft_group::Planted::UnknownIsNotFound) {
             return false;
@@ -110,7 +110,7 @@ impl UnknownKeyspaces {
         self.arrivals.push(Arrival { came_ms, deadline_ms: came_ms + WATCH_WAIT_MS, token, what });
     }
 
-    /// Removes the arrivals whose wait is over, each with its refusal if it waited in vain.
+    /// Removes the arrivals whose wait is over, each with its error if the wait failed.
     pub fn release(
         &mut self,
         now: Now,
@@ -144,7 +144,7 @@ impl UnknownKeyspaces {
         Some(Submission::new(origin, Request::new(META_NAME, query), config.late_ms(now) + QUESTION_MS))
     }
 
-    /// A client asks how far a watch is. False: it does not wait here.
+    /// Counts a request for the progress of a waiting watch. Returns false if the watch does not wait here.
     pub fn ask(&mut self, asked: u64) -> bool {
         let waiting = self.arrivals.iter_mut().find_map(|arrival| match &mut arrival.what {
             Arrived::Watch(_, asks) if arrival.token == asked => Some(asks),
@@ -169,8 +169,8 @@ impl UnknownKeyspaces {
         }
     }
 
-    /// Whether it is proved that no such keyspace existed around `came_ms`. A keyspace of the configuration never counts
-    /// as missing, because the next leader creates it.
+    /// Whether it is proved that no such keyspace existed around `came_ms`. A keyspace of the configuration never
+    /// counts as missing, because the next leader creates it.
     fn is_known_to_lack(&self, config: &NodeConfig, followed: Option<u64>, name: &str, came_ms: u64) -> bool {
         let is_current = self.proof.zip(followed).is_some_and(|((revision, asked_ms), followed)| {
             revision <= followed && came_ms <= asked_ms + PROOF_AGE_MAX_MS

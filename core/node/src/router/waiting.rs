@@ -1,4 +1,4 @@
-//! Requests that wait for an answer on this node, its own clients' and those that peers sent on.
+//! Requests that wait for an answer on this node, its own clients' and those that peers forwarded.
 //!
 //! Guarantee G-PROMPT: every request is answered once, by its deadline; without a majority it is refused sooner, with
 //! `NO_QUORUM`.
@@ -13,7 +13,7 @@ use crate::{
     request::{Origin, Submission},
 };
 
-/// Part of the node that has a request. Its possible effects follow from this alone.
+/// The part of the node that currently has a request. This alone determines which effects the request may have had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
     /// Looking for a leader. Nothing was done.
@@ -26,7 +26,7 @@ pub(crate) enum Place {
     Leaderless(GroupId),
     /// In the provisional log of a shard, and waiting for disks.
     Provisional(GroupId),
-    /// Sent to the leader; it may have done anything.
+    /// Forwarded to the leader; the outcome is unknown.
     Forwarded(GroupId, NodeId),
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct Waiting {
     pub origin: Origin,
     /// Shared with the engine that works on it.
     pub request: Arc<Request>,
-    /// The group that it came by, or is for; `None`: the one of its keys.
+    /// The group that the request was forwarded or addressed to; `None`: the group of its keys.
     pub group: Option<GroupId>,
     pub deadline_ms: u64,
     /// Time at which it was last sent to the leader.
@@ -56,7 +56,8 @@ impl Waiting {
         matches!(self.request.op, Op::Query(_))
     }
 
-    /// Whether it is a write that may be tried again though an earlier try may have been carried out.
+    /// Whether the request is a write with an idempotency key, which is safe to retry even if an earlier attempt was
+    /// carried out.
     pub(crate) fn is_once(&self) -> bool {
         matches!(self.request.op, Op::Once(..))
     }
@@ -180,8 +181,8 @@ impl Router {
         self.waiting.iter().filter(|(_, waiting)| part(waiting)).map(|(id, _)| *id).collect()
     }
 
-    /// Lets requests that were forwarded to another node than a group's leader be routed again, if they may be repeated: they need
-    /// not wait for a leader that may be gone.
+    /// Routes the repeatable requests again that were forwarded to a node other than the group's `leader`. They need
+    /// not wait for an old leader that may be gone.
     pub(crate) fn leave_others(&mut self, group: GroupId, leader: NodeId) {
         for id in self.at(|place| matches!(place, Place::Forwarded(at, to) if at == group && to != leader)) {
             self.retry_repeatable(id, 0);

@@ -14,13 +14,13 @@ const PREFIX_BYTES_MAX: usize = 256;
 /// that has ended. It never omits a watch that needs one.
 #[derive(Debug, Default)]
 pub(super) struct Due {
-    /// Each watch, after the hash of the prefix that all keys of its range share.
+    /// Pairs of a hash and a watch's token. The hash is of the prefix that all keys of the watch's range share.
     by_prefix: BTreeSet<(u64, u64)>,
     /// Number of watches for each length of prefix.
     lengths: BTreeMap<usize, usize>,
     at_next_poll: Vec<u64>,
     at_next_revision: BTreeSet<u64>,
-    /// Each waiting watch, after its time on the monotonic clock in milliseconds.
+    /// Pairs of a due time, in milliseconds on the monotonic clock, and a waiting watch's token.
     at_time: BTreeSet<(u64, u64)>,
 }
 

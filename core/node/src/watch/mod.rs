@@ -5,10 +5,10 @@
 //! notified which revisions are complete, so that it can be resumed after them, at any replica. A replica that
 //! has not applied R yet waits until it has.
 //!
-//! A watch is a position in the history, not a queue: one that falls behind costs no memory. Those at the
-//! newest revisions share a copy of them (`recent`); those behind read the history from the store, in
-//! bounded pages. Data in flight to a client is bounded by credit, which the driver gives back as the
-//! client takes it. A poll visits only the watches that may need an event (`due`).
+//! A watch is a position in the history, not a queue, so a watch that falls behind costs no memory. Watches at the
+//! newest revisions share a cache of them (`recent`). Watches that are behind read the history from the store, in
+//! bounded pages. Data in flight to a client is bounded by credit, which the driver gives back as the client takes it.
+//! A poll visits only the watches that may need an event (`due`).
 
 mod due;
 mod recent;
@@ -33,9 +33,9 @@ use registry::{Served, Watcher};
 pub use crate::api::watch::{WatchEvent, WatchRequest};
 pub(crate) use registry::Watches;
 
-/// Pages of the history read in one poll, for all watches together: bounds how long they hold up others.
+/// Most pages of history read in one poll, by all watches together. It bounds how long they hold up other work.
 const PAGES_MAX: usize = 16;
-/// Events that are looked at for one page.
+/// Most events examined for one page.
 const PAGE_EVENTS_MAX: usize = 512;
 
 impl Watches {

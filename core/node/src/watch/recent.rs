@@ -21,7 +21,7 @@ pub(super) struct Recent {
 }
 
 impl Recent {
-    /// Begins after this revision.
+    /// An empty cache that begins after this revision.
     pub(super) fn after(revision: u64) -> Recent {
         Recent { from: revision + 1, next: revision + 1, ..Recent::default() }
     }
@@ -31,7 +31,7 @@ impl Recent {
         self.from
     }
 
-    /// The first that is not here yet.
+    /// The first revision that is not cached yet.
     pub(super) fn next(&self) -> u64 {
         self.next
     }
@@ -43,7 +43,7 @@ impl Recent {
         group: GroupId,
         revision: u64,
     ) -> Result<(), StoreError> {
-        // While a snapshot is installed, the state is an older one for a moment.
+        // While a snapshot is installed, the state briefly goes back to an older revision.
         if revision < self.next {
             return Ok(());
         }

@@ -38,8 +38,7 @@ pub(super) struct Watched {
     revision: u64,
     /// Whether a watch may need an event though the revision is the same.
     pub(super) unfinished: bool,
-    /// Token that is served first: the one that was second before, so that no watch is always last when pages are
-    /// short.
+    /// Token of the watch that is served first. It rotates, so that no watch is always last when pages run out.
     first: u64,
 }
 
@@ -68,7 +67,7 @@ const _: () = assert!(size_of::<Watcher>() <= 320);
 /// Result of serving a watch.
 pub(super) struct Served {
     pub(super) events: Vec<WatchEvent>,
-    /// Whether there is more that it has credit for.
+    /// Whether the watch has further events, and credit for them.
     pub(super) behind: bool,
 }
 
@@ -103,7 +102,7 @@ impl Watches {
         tokens
     }
 
-    /// A watch that has been taken out of its group ended.
+    /// Forgets the token of an ended watch that was already removed from its group.
     pub(super) fn forget(&mut self, token: u64) {
         self.tokens.remove(&token);
     }

@@ -71,13 +71,14 @@ pub struct Cluster {
     pub mute: Option<GroupId>,
     /// Nodes whose log is paused.
     pub slow: BTreeSet<NodeId>,
-    /// How long the log of a node is said to take for a sync, in microseconds; 100 for all others.
+    /// Sync time that each node's log reports, in microseconds; 100 for nodes that are not listed.
     pub sync_us: BTreeMap<NodeId, u64>,
     /// Nodes whose disk has no room for checkpoints.
     pub full: BTreeSet<NodeId>,
     /// Leadership transfers because of a slow log: time, old leader and group.
     pub slow_hand_overs: Vec<(u64, NodeId, GroupId)>,
-    /// The newest cluster version that each node knows from its next start on; those that are not here know all.
+    /// The newest cluster version that each node knows from its next start on. Nodes that are not listed know all
+    /// versions.
     pub knows: BTreeMap<NodeId, u32>,
     /// For how long all nodes have to run a newer version until it is finalized.
     pub finalize_after_s: u64,
@@ -105,7 +106,7 @@ impl Cluster {
         cluster
     }
 
-    /// All of its nodes are of a release that knows no version but the first.
+    /// A cluster whose nodes run a release that knows only the first cluster version.
     pub fn of_first_version(size: u64) -> Cluster {
         let mut cluster = Cluster::unborn(size, Limits::default());
         cluster.knows = cluster.members.iter().map(|node| (*node, versions::FIRST)).collect();
@@ -113,7 +114,7 @@ impl Cluster {
         cluster
     }
 
-    /// All of its nodes have this bug.
+    /// A cluster whose nodes all have this bug.
     #[cfg(feature = "planted")]
     pub fn planted(size: u64, limits: Limits, bug: raft_group::Planted) -> Cluster {
         let mut cluster = Cluster::unborn(size, limits);

@@ -1,4 +1,5 @@
-//! Leaderless keyspaces with `on_partition = reject`: majorities meet, and a side without one refuses.
+//! Leaderless keyspaces with `on_partition = reject`: majorities overlap, and a side without a majority rejects
+//! requests.
 
 use keyspace::{KeyRange, Query, QueryAnswer};
 use node::{Altered, CatalogOp, Op, Options, ReplyBody};

@@ -1,4 +1,4 @@
-//! Contracts that change and keyspaces that go, while nodes are down, restart and catch up by snapshots.
+//! Altering and deleting keyspaces while nodes are down, restart and catch up by snapshots.
 
 use node::{Altered, CatalogAnswer, CatalogOp, KeyspaceInfo, Op, ReplyBody};
 use types::{
@@ -67,7 +67,7 @@ fn an_altered_contract_holds_at_once_where_it_was_asked_for() {
     let read = call(&mut cluster, at, "orders", get("k")).expect("it serves");
     assert_eq!(read.receipt.delivered, types::Guarantee::Eventual);
     assert_eq!(written.receipt.acks.required, 3);
-    // Again: nothing changes, and the version stays.
+    // Repeating the change has no effect, and the version stays.
     let (again, reported) = altered(call(&mut cluster, NodeId(0), "orders", alter(r#"{"ack":"all"}"#, None)));
     assert_eq!((again.version, reported), (2, Vec::new()));
     for node in (0..3).map(NodeId) {
@@ -207,7 +207,7 @@ fn a_node_that_was_down_learns_of_a_deletion_by_the_log_or_by_a_snapshot() {
         assert_eq!(cluster.machines[&away].node.keyspace_group("orders"), Ok(second.group));
         let found = call(&mut cluster, away, "orders", get("old")).expect("it serves");
         assert!(matches!(found.body, ReplyBody::Answer(keyspace::QueryAnswer::Get { row: None, .. })));
-        // With a checkpoint its rows go too; and nothing comes back with a restart.
+        // After a checkpoint the old group's rows are removed too, and a restart brings nothing back.
         for number in 0..20 {
             call(&mut cluster, at, "orders", put(&format!("k{number}"), "v")).expect("it serves");
         }
@@ -222,7 +222,7 @@ fn a_node_that_was_down_learns_of_a_deletion_by_the_log_or_by_a_snapshot() {
     }
 }
 
-/// Restarted at every moment of a deletion, everything at once, all nodes end without the group.
+/// Whenever during a deletion all nodes restart at once, they all end up without the group.
 #[test]
 fn a_deletion_survives_the_loss_of_every_process() {
     for wait_ms in [0, 20, 60, 100, 200] {

@@ -50,7 +50,7 @@ fn compared(cluster: &Cluster, node: NodeId) -> Compared {
     status(cluster, node).compared.expect("the replicas were compared")
 }
 
-/// Reads whatever the node's replica has, if it is read.
+/// An eventual read from the node's replica, unless the replica is out of service.
 fn eventual(cluster: &mut Cluster, at: NodeId) -> Answer {
     let options = Options { read: Some(Read::Eventual), ..Options::default() };
     let request = Request { options, ..Request::new("default", get("k")) };

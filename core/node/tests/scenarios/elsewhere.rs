@@ -84,7 +84,7 @@ fn reads_find_another_copy_and_nobody_waits_for_the_only_one() {
     assert_eq!((refused.code, refused.applied), (ErrorCode::Unavailable, Applied::NotApplied), "{refused:?}");
 }
 
-/// The count after one addition whose request came several times, the last time after its receiver had restarted.
+/// The count after one addition whose request arrived several times, the last time after its receiver had restarted.
 fn counted_of_one(cluster: &mut Cluster) -> i128 {
     let (have, without) = counters(cluster, 1);
     cluster.copies = 2;

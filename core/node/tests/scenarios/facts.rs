@@ -47,7 +47,7 @@ fn every_node_knows_what_one_recorded_and_nobody_overwrites_another() {
         assert_eq!(facts.get(NAME), Some(&newest));
         assert!(machine.node.facts_revision() >= second);
     }
-    // The meta group is no keyspace to its clients, facts or not.
+    // Clients cannot address the meta group as a keyspace, not even to reach facts.
     for op in [get("doors/etcd/default"), put("doors/etcd/default", "mine")] {
         let refused = call(&mut cluster, NodeId(0), META_NAME, op).expect_err("it is no keyspace");
         assert_eq!(refused.code, ErrorCode::KeyspaceNotFound);

@@ -19,7 +19,7 @@ fn put_if(revision: u64) -> Op {
     Op::Command(Command::Put { key: "k".into(), value: "late".into(), expect, lease: None })
 }
 
-/// A client of the old keyspace writes under the condition that it knows, to the new one.
+/// A client of the old keyspace writes to the new keyspace, with a condition on a revision of the old one.
 fn old_tags_never_match(contract: Contract) {
     let mut cluster = Cluster::new(3, Limits::default());
     cluster.elect();

@@ -28,7 +28,7 @@ fn forwards(cluster: &Cluster, from: NodeId) -> Vec<(NodeId, PeerMessage, Forwar
     .collect()
 }
 
-/// The revision at which one more write ends: one more than the writes that were carried out.
+/// Makes one more write, and returns its revision: the number of earlier writes that were carried out, plus one.
 fn revision_of_next(cluster: &mut Cluster, at: NodeId) -> u64 {
     match cluster.call(at, put("next", "v")).expect("the write succeeds").body {
         ReplyBody::Outcome(Outcome::Put { revision, .. }) => revision,
@@ -98,7 +98,7 @@ fn a_late_refusal_of_one_try_does_not_answer_the_next() {
     let (mut cluster, leader, asker, _) = cluster();
     cluster.cut.insert((asker, leader));
     let token = cluster.ask(asker, put("k", "v"), 3_000);
-    // A refusal in the leader's own words, to a request of another term.
+    // Get a real refusal from the leader, by forwarding a request with another term.
     let (_, message, first) = forwards(&cluster, asker).remove(0);
     let stale = Forward { id: first.id + 1_000, term: first.term + 1, ..first.clone() };
     cluster.inject(asker, leader, PeerMessage { body: Some(PeerBody::Forward(stale)), ..message });

@@ -52,7 +52,7 @@ fn every_node_answers_a_repeated_request_alike() {
 #[test]
 fn requests_at_the_same_time_run_once() {
     let (mut cluster, leader, one, two) = cluster();
-    // Together in the leader's log before any is applied.
+    // All requests are in the leader's log before any is applied.
     cluster.slow.extend([leader, one, two]);
     let tokens: Vec<_> =
         [leader, leader, one, two].map(|at| (at, cluster.ask(at, once("a", "k", "v"), 5_000))).into();
@@ -123,7 +123,7 @@ fn a_node_that_caught_up_by_snapshot_knows_the_keys() {
     assert_eq!(state(&cluster, lagging), state(&cluster, leader), "the snapshot caught it up");
     assert_eq!(state(&cluster, lagging).keys, 1, "only the client's key is counted");
 
-    // Of the two left, only the one with the snapshot is asked: it must lead.
+    // Of the two remaining nodes, the one with the snapshot must lead, so that its state answers the request.
     cluster.kill(leader);
     for _ in 0..200 {
         if cluster.elect() == lagging {
@@ -144,7 +144,7 @@ fn a_node_that_caught_up_by_snapshot_knows_the_keys() {
 #[test]
 fn a_lost_leader_is_no_reason_to_give_up() {
     let (mut cluster, leader, asker, _) = cluster();
-    // The leader carries it out, and its answer is lost with it.
+    // The leader carries out the write, but its answer is lost.
     cluster.cut.insert((leader, asker));
     let token = cluster.ask(asker, once("a", "k", "v"), 10_000);
     cluster.run_ms(100);
@@ -260,8 +260,8 @@ fn txn_once(idempotency_key: &str, then: Vec<TxnOp>) -> Op {
     Op::Once(key, Command::Txn(Txn { then, ..Txn::default() }))
 }
 
-/// Its answer is kept in several pieces, and given again whole, by every node, after a failover too; and it
-/// happened once.
+/// A transaction's answer is stored in several pieces. Every node repeats it whole, also after a failover, and the
+/// transaction takes effect once.
 #[test]
 fn a_transaction_is_answered_again_as_it_was() {
     let (mut cluster, leader, one, two) = cluster();

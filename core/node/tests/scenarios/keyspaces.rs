@@ -220,7 +220,7 @@ fn a_node_learns_of_keyspaces_by_a_snapshot() {
         let state = |node: NodeId| cluster.machines[&node].node.group_state(keyspace.group);
         assert_eq!(state(away), state(at), "{}", keyspace.name);
     }
-    // And by its own disk, after a restart of everyone.
+    // The node also recovers the keyspaces from its own disk, after all nodes restart.
     let disks: Vec<_> = (0..3).map(NodeId).map(|node| (node, cluster.kill(node))).collect();
     for (node, disk) in disks {
         cluster.boot(node, disk);

@@ -269,7 +269,7 @@ fn requests_of_single_keys_go_together_and_copies_are_counted() {
         call_with(&mut cluster, NodeId(1), "l", Op::Each(parts), quorum).expect("each has its answer");
     let ReplyBody::Each(answers) = reply.body else { panic!("not an answer to each") };
     assert_eq!(answers.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, true, true, false, true, true]);
-    // It was read at once, before the changes were on disk.
+    // The read was served at once, before the changes were on disk.
     assert!(matches!(answers[5], Ok(ReplyBody::Answer(QueryAnswer::Get { row: None, .. }))));
     assert_eq!(read(&mut cluster, NodeId(1), "k").as_deref(), Some("b"));
 

@@ -139,7 +139,7 @@ fn the_old_leader_acknowledges(cluster: &mut Cluster) -> bool {
     cluster.isolate(leader);
     let token = cluster.ask(leader, keep_alive(lease), 3_000);
     cluster.run_ms(900);
-    // Its time was up some 400 ms ago, by the clock of the leader that was lost.
+    // By the old leader's clock, the lease expired about 400 ms ago.
     let next = cluster
         .machines
         .values()
@@ -167,7 +167,7 @@ fn locks_are_had_in_the_order_of_asking() {
     let third = cluster.ask(two, acquire("job", Under::Lease(leases[2])), 5_000);
     cluster.run_ms(500);
     assert!(cluster.answer(one, second).is_none() && cluster.answer(two, third).is_none());
-    // Asking again under the lease that holds it answers the same token.
+    // Acquiring the lock again under the holder's lease returns the same token.
     let again = cluster.call(two, acquire("job", Under::Lease(leases[0])));
     assert_eq!(acquired(&again), first);
     let written = fenced(&mut cluster, one, put("data", "1"), "job", first.token).expect("it is answered");
@@ -180,7 +180,7 @@ fn locks_are_had_in_the_order_of_asking() {
     assert!(
         matches!(late.body, ReplyBody::Outcome(Outcome::Fenced { current: Some(current), .. }) if current == held.token)
     );
-    // The holder's lease ends: the next has it, through a change of leaders.
+    // When the holder's lease ends, the next waiter gets the lock, even across a change of leaders.
     cluster.kill(leader);
     cluster.elect();
     cluster

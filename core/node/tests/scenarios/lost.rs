@@ -37,7 +37,7 @@ fn accepted(cluster: &Cluster, at: NodeId, token: u64) -> bool {
     answer.is_some_and(|reply| matches!(reply.body, ReplyBody::Accepted))
 }
 
-/// A cluster whose leader was cut off, acknowledged `a` and `b`, and has another leader beside it.
+/// A cluster whose leader was cut off and then acknowledged `a` and `b`, while the others elected a new leader.
 fn deposed() -> (Cluster, NodeId, NodeId) {
     let mut cluster = Cluster::new(3, limits());
     let old = cluster.elect();

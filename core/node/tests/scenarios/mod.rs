@@ -1,4 +1,4 @@
-//! Rarer ways: repeated and late messages, snapshots under disturbance.
+//! Scenarios for rarer paths: repeated and late messages, and disturbed snapshots.
 
 mod backlog;
 mod backup;

@@ -104,7 +104,7 @@ fn a_change_that_was_sent_and_not_confirmed_is_said_to_be_unknown() {
     let mut cluster = cluster(Limits::default());
     assert!(call(&mut cluster, NodeId(0), "p", put("k", "a")).is_ok());
     cluster.isolate(NodeId(0));
-    // The promise for its next ballot came with the last: the change goes out at once.
+    // The last round also got the promise for the next ballot, so the change is sent at once.
     let problem = call(&mut cluster, NodeId(0), "p", put("k", "b")).unwrap_err();
     assert_eq!((problem.code, problem.applied), (ErrorCode::NoQuorum, Applied::Unknown));
     let problem = call(&mut cluster, NodeId(0), "p", put("other", "b")).unwrap_err();

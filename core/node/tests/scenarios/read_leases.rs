@@ -45,7 +45,7 @@ fn read(cluster: &mut Cluster, at: NodeId) -> Reply {
     call(cluster, at, "quotes", get("k")).expect("it is read")
 }
 
-/// Lets so much time pass that no lease is left.
+/// Lets time pass until every lease has expired.
 fn outlive(cluster: &mut Cluster) {
     cluster.run_ms(VOTE_REFUSAL_MS + 40);
 }

@@ -1,4 +1,4 @@
-//! Keyspaces of several shards: each key is in one, wherever it is asked for; listings show all.
+//! Keyspaces of several shards: each key is in one shard, whichever node is asked, and listings cover all shards.
 
 use keyspace::{Command, Expect, KeyRange, Outcome, Query, QueryAnswer, Txn, TxnOp, TxnOutcome};
 use node::{CatalogOp, Op, ReplyBody};

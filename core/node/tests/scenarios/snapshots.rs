@@ -18,7 +18,7 @@ fn lagging() -> (Cluster, NodeId, NodeId) {
     cluster.full.extend((0..3).map(NodeId));
     let leader = cluster.elect();
     let lagging = (0..3).map(NodeId).find(|node| *node != leader).expect("there are three");
-    // Nothing is checkpointed there: it will have something to write as soon as there is room.
+    // The lagging node has no checkpoint yet, so it has data to write as soon as there is room.
     let disk = cluster.kill(lagging);
     cluster.full.clear();
     cluster.run_ms(1_500);

@@ -137,7 +137,7 @@ fn a_put_passes_waiting_appends_which_stay_in_order() {
     assert!(index(put) < index(appends[3]));
 }
 
-/// The appends that one client gets through in 200 ms, if a sync takes 2 ms.
+/// Number of appends that one client completes in 200 ms, if a sync takes 2 ms.
 fn appends_done(stream_share_percent: u64, bytes: usize, uses_keys: bool) -> usize {
     let mut cluster =
         Cluster::new(1, Limits { segment_bytes: 1 << 20, stream_share_percent, ..Limits::default() });

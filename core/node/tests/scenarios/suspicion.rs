@@ -1,4 +1,4 @@
-//! Nodes that fall silent, as those that work with them see it.
+//! Silent nodes, as their peers see them.
 
 use crate::cluster::{Cluster, get, put};
 use node::ReplyBody;
@@ -51,7 +51,8 @@ fn campaigns_in_silence(cluster: &mut Cluster) -> bool {
         cluster.machines.values().flat_map(groups).map(|group| group.term).collect()
     };
     let before = terms(cluster);
-    // Each time the last heartbeat was another tick ago, and the silence before is forgotten.
+    // Each round starts at another offset from the last heartbeat, after the detector has forgotten the previous
+    // silence.
     for _ in 0..3 {
         cluster.isolate(old);
         cluster.run_ms(320);

@@ -29,7 +29,7 @@ fn restart(cluster: &mut Cluster, node: NodeId, version: u32) {
     cluster.run_ms(HEARD_MS);
 }
 
-/// A cluster that has run releases of the first version, and whose nodes all run this one since.
+/// A cluster that started at the first version, and whose nodes have all been restarted with this release.
 fn upgraded(finalize_after_s: u64) -> Cluster {
     let mut cluster = Cluster::of_first_version(3);
     cluster.finalize_after_s = finalize_after_s;
@@ -135,7 +135,7 @@ fn nobody_finalizes_what_a_member_does_not_know() {
     cluster.run_ms(HEARD_MS);
     assert_eq!(cluster_versions(&cluster), [versions::NEWEST; 3]);
     assert_eq!(cluster.call(NodeId(0), get("k")).expect("it is read").receipt.revision, put.receipt.revision);
-    // The way back is closed: the release of before stops at the entry that raised the version, at the latest.
+    // A downgrade is no longer possible: the old release stops at the entry that raised the version, at the latest.
     change(&mut cluster, NodeId(1), UpgradeOp::Hold(true)).expect("it is noted");
     let files = cluster.kill(NodeId(1));
     cluster.knows.insert(NodeId(1), versions::FIRST);

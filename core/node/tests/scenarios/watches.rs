@@ -260,7 +260,7 @@ fn a_watch_below_the_floor_ends_truthfully_and_what_is_below_is_reclaimed() {
         cluster.watch(node, 3, of_prefix("a/", Some(591)));
         assert_eq!(cluster.changes(node, 3).len(), 10);
     }
-    // Above the floor: ten events, and the nine versions before them that are not the floor's own, and that one.
+    // Ten events are above the floor. Ten versions remain: nine above the floor, and the floor's own.
     let rows = rows_of_history(&cluster, leader);
     assert_eq!(rows, (10, 10));
     let at = |revision| {
@@ -295,7 +295,7 @@ fn history_lives_as_long_as_the_contract_says_and_no_longer() {
     cluster.run_ms(19_900 - (cluster.now.mono_ms - written_ms));
     cluster.watch(leader, 1, request(1));
     assert_eq!(cluster.changes(leader, 1).len(), 2);
-    // The age is measured in parts of the whole.
+    // Ages are measured in steps, each a fraction of the time to live.
     cluster.run_ms(20_000 / 16);
     let group = cluster.machines[&leader].node.keyspace_group("short").unwrap();
     assert_eq!(cluster.machines[&leader].node.history_records(group), Ok((0, 0)));

@@ -108,7 +108,7 @@ fn without_a_majority_no_keyspace_is_denied() {
 fn a_node_that_restarts_alone_answers_from_what_it_has() {
     let (mut cluster, at) = cluster();
     let written = cluster.call(at, put("k", "v")).expect("there is a leader").receipt.session;
-    // The followers hear that it is committed, and write that down in the pause that follows.
+    // The followers learn that the write is committed, and persist the commit index in the pause that follows.
     cluster.run_ms(1_000);
     restarts_alone(&mut cluster, at);
     for (level, session, delivered) in [

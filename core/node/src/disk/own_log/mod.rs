@@ -75,7 +75,7 @@ impl OwnLogError {
 pub struct OwnLog {
     last_index: u64,
     durable_index: u64,
-    /// Position after which the log on disk has to begin anew: the checkpoint has entries that the log never got.
+    /// Position after which the log on disk must restart. Set if the checkpoint has entries that never reached the log.
     reset: Option<LogPosition>,
     /// Entry bytes since the last checkpoint began.
     bytes: u64,
@@ -87,7 +87,7 @@ pub struct OwnLog {
 struct Content(u128);
 
 impl Content {
-    /// Digest of the rows in the store; records of the group's own do not count.
+    /// Digest of the rows in the store, without the group's internal records.
     fn of(store: &Store, group: GroupId) -> Result<Content, StoreError> {
         let mut content = Content::default();
         store.scan_meta(group, &[], Some(&RESERVED_KEY_PREFIX), &mut |key, row| {
@@ -296,7 +296,7 @@ fn apply(
     Ok(())
 }
 
-/// Counts a row in or out; records of the group's own count as nothing.
+/// Adds a row to the group's counts, or subtracts it. The group's internal records are not counted.
 fn count(state: &mut GroupState, key: &[u8], row: &RowMeta, by: impl Fn(&mut u64, u64)) {
     if !is_reserved_key(key) {
         by(&mut state.keys, 1);

@@ -38,7 +38,7 @@ pub enum Mismatch {
         /// The peer.
         peer: NodeId,
     },
-    /// This node has another disk than the peer knows, or no data where the peer has.
+    /// The peer knows this node by another disk, or the peer has data and this node has none.
     #[error(
         "node {by} knows this node by another disk: this data directory was emptied, or the disk is not mounted; mount it and start again, \
          or run `quorate node replace {node} --new-disk` if it is lost"
@@ -60,7 +60,7 @@ pub enum Mismatch {
         /// This node.
         node: NodeId,
     },
-    /// The peer is of a release that does not say whether it is new.
+    /// The peer's release does not report whether the peer is new.
     #[error(
         "this node has no data, and node {peer} runs an earlier release, which does not say whether it has any; upgrade node {peer}, or, if \
          the cluster is new, start this node with --first-election"

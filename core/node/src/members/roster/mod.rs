@@ -5,7 +5,8 @@
 //! know that start, is refused. The refused node stops taking part as soon as one peer has notified it, and is accepted
 //! again once the others have recorded its disk (`quorate node replace`).
 //!
-//! Guarantee G-DISK: a disk that was lost or copied never gets the votes back that were made from it.
+//! Guarantee G-DISK: a node on an empty disk or an old copy never regains the right to vote that it had on its original
+//! disk.
 //!
 //! A node without data takes part only once every other member has said that it is new as well, or knows this node's
 //! disk. Nodes whose disks are not mounted therefore elect no leader of an empty cluster.
@@ -47,7 +48,7 @@ pub struct Roster {
     records: PeerRecords,
     /// Whether the disk had entries, votes or rows when the node started, or the node was configured not to wait.
     has_begun: bool,
-    /// Members that said since the start that they are new, or know this disk.
+    /// Members that have reported, since this node started, that they are new or know this disk.
     heard: BTreeSet<NodeId>,
     peers: BTreeMap<NodeId, PeerDisk>,
     #[cfg(feature = "planted")]
@@ -86,13 +87,13 @@ impl Roster {
         }
     }
 
-    /// The same with a bug.
+    /// The same roster with a planted bug.
     #[cfg(feature = "planted")]
     pub fn with(self, planted: Option<raft_group::Planted>) -> Roster {
         Roster { planted, ..self }
     }
 
-    /// Whether one disk's starts include the one that is remembered.
+    /// Checks that a disk's history of starts includes the remembered start.
     fn check(&self, starts: &Starts, known: &KnownStart) -> Result<(), Contradiction> {
         match starts.check(known) {
             Err(Contradiction::OtherDisk)
@@ -139,7 +140,7 @@ impl Roster {
         let result = self.compare(peer, said);
         match &result {
             Ok(()) => {}
-            // A peer that knows nothing of this node may have only just begun: the next hello decides.
+            // A peer that knows nothing of this node may have only just started, so the next hello decides.
             Err(mismatch) if mismatch.is_own() && said.is_some_and(|said| said.knows.is_some()) => {
                 self.records.refused_by.insert(peer);
             }
@@ -158,7 +159,7 @@ impl Roster {
 
     fn compare(&mut self, peer: NodeId, said: Option<&Introduction>) -> Result<(), Mismatch> {
         let Some(said) = said else {
-            // It cannot say whether it is new.
+            // The peer cannot report whether it is new.
             return if self.is_new() { Err(Mismatch::Silent { peer }) } else { Ok(()) };
         };
         if !self.has_our_members(said) {
@@ -198,13 +199,13 @@ impl Roster {
             Some(Err(Contradiction::OtherDisk)) => Err(Mismatch::PeerDisk { peer }),
             Some(Err(Contradiction::OldCopy)) => Err(Mismatch::PeerCopy { peer }),
             Some(Ok(())) => Ok(()),
-            // A cluster that exists knows the disks of all members that were there when it began.
+            // An existing cluster knows the disks of all its founding members.
             None if said.is_new && self.records.formed => Err(Mismatch::PeerDisk { peer }),
             None => Ok(()),
         }
     }
 
-    /// Knowledge of a peer that is to be replaced.
+    /// This node's knowledge of a peer whose disk is to be replaced.
     pub fn seen(&self, now_ms: u64, peer: NodeId) -> Seen {
         let Some(PeerDisk { known, mismatch, said, .. }) = self.peers.get(&peer) else {
             return Seen::Nothing;
@@ -229,7 +230,7 @@ impl Roster {
         }
     }
 
-    /// Whether this node has neither data nor heard that the cluster begins.
+    /// Whether this node has no data, and has not learned that the cluster has formed.
     fn is_new(&self) -> bool {
         !self.records.formed && !self.has_begun
     }

@@ -24,7 +24,7 @@ pub struct Report {
     pub peer: Seen,
     /// Its replicas of groups with a leader.
     pub groups: Vec<GroupReport>,
-    /// The last number under which it decided all its registers of Paxos keyspaces anew.
+    /// Number of the last run in which the member decided all its Paxos registers anew.
     pub decided_anew: u64,
 }
 
@@ -60,7 +60,7 @@ pub struct GroupReport {
     pub leader: Option<NodeId>,
     /// Highest index that it knows to be committed.
     pub commit_index: u64,
-    /// As the leader: up to where the member had acknowledged the log.
+    /// On the leader: index up to which the member to be replaced had acknowledged the log.
     pub acknowledged: u64,
 }
 
@@ -97,7 +97,7 @@ pub enum Unmet {
         "node {0} was configured with other members; correct its list, and start it with an empty data directory"
     )]
     OtherMembers(NodeId),
-    /// The member was refused too short a time ago.
+    /// The member has not been refused for long enough.
     #[error(
         "node {node} has been refused for only {for_ms} ms, and at least {REFUSED_MS_MIN} ms are required; repeat this command later"
     )]

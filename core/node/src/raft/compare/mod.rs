@@ -32,7 +32,7 @@ use crate::{
 const EVERY_MS: u64 = 5_000;
 /// Time until a comparison after a peer is back, in milliseconds: its state may have changed.
 const ANEW_MS: u64 = 1_000;
-/// Node number and hash in a message.
+/// Length of a node number and its hash in a message, in bytes.
 const HASH_BYTES: usize = 24;
 
 type Hashes = BTreeMap<NodeId, u128>;
@@ -57,7 +57,7 @@ pub struct Compared {
 pub(crate) struct Comparing {
     /// The index after which this replica must send its hash, and the node that requested it.
     asked: Option<(u64, NodeId)>,
-    /// Index and hash that it sent last.
+    /// Index and hash that this replica sent last.
     last_sent: Option<(u64, u128)>,
     /// The last term whose leader compared. That leader understands a request for a snapshot, which earlier releases do
     /// not.
@@ -73,7 +73,7 @@ pub(crate) struct Comparing {
     result: Option<(u64, u64, Hashes)>,
     /// The index at which this replica was found to differ. It is not read, and does not lead.
     differs: Option<u64>,
-    /// An operator wants its state replaced, whatever it is.
+    /// Whether an operator ordered the state replaced, even if it does not differ.
     ordered: bool,
 }
 
@@ -146,7 +146,7 @@ impl RaftGroups {
     /// Requests a checkpoint of a group's present state, and a comparison of its replicas if the group has leaders.
     pub fn begin_verify(&mut self, host: &mut Host<'_>, id: GroupId) {
         let Some(mut group) = self.groups.take(id) else {
-            // A checkpoint has all groups.
+            // A checkpoint covers all groups.
             self.request_checkpoint();
             return;
         };
@@ -160,7 +160,7 @@ impl RaftGroups {
         self.groups.values_mut().for_each(|group| group.comparing.anew = true);
     }
 
-    /// Begins the comparisons that are due, and replaces the states that are to be replaced.
+    /// Begins the comparisons that are due, and advances pending replacements of states.
     pub(crate) fn tick_comparisons(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
         let members = host.config.members.len();
         let leads = |group: &Group| group.raft.role() == Role::Leader && members > 1;

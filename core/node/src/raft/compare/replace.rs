@@ -29,7 +29,7 @@ impl RaftGroups {
         group.raft.stand_aside(group.comparing.is_replaced());
     }
 
-    /// This replica differs: from now on nothing is answered from its state.
+    /// Takes this replica out of service because it differs: nothing is answered from its state any more.
     pub(super) fn take_out(
         &mut self,
         host: &mut Host<'_>,
@@ -60,7 +60,7 @@ impl RaftGroups {
         Ok(())
     }
 
-    /// Gives back the requests that wait to be answered from a state that is not read.
+    /// Returns the waiting requests to the router, since this replica's state must not be read.
     pub(crate) fn leave_to_others(&mut self, host: &mut Host<'_>, group: &mut Group) {
         let confirmed =
             group.reads.confirmed.drain(..).flat_map(|confirmed| confirmed.ids).collect::<Vec<_>>();
@@ -69,14 +69,14 @@ impl RaftGroups {
         }
     }
 
-    /// This replica's state is good: it was replaced, or a comparison says so.
+    /// Puts this replica back into service: its state was replaced, or a comparison found it correct.
     pub(super) fn take_in(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<(), Fatal> {
         (group.comparing.differs, group.comparing.ordered) = (None, false);
         group.raft.stand_aside(false);
         differing::clear(&*host.store.files(), group.id).map_err(|error| StoreError::from(error).into())
     }
 
-    /// The group's keyspace was deleted.
+    /// Forgets that a replica differs, because its keyspace was deleted.
     pub(crate) fn forget_differing(&self, store: &Store, group: &Group) -> Result<(), Fatal> {
         match group.comparing.differs {
             Some(_) => {
@@ -137,7 +137,7 @@ impl RaftGroups {
         live.max_by_key(|replica| replica.matched).map(|replica| replica.node)
     }
 
-    /// Finds another replica for a request to one that is not read, or refuses the request.
+    /// Forwards a request for an out-of-service replica to the leader, refuses it, or lets it wait.
     pub(crate) fn route_around(
         &self,
         host: &mut Host<'_>,

@@ -41,7 +41,7 @@ impl RaftGroups {
             let Some(LostItem::Write(write)) = LostItem::decode(key, &row.value) else { return true };
             match self.fate(host, &write) {
                 Ok(Some(op)) => {
-                    // Unless an operator took it off, or it was decided, meanwhile.
+                    // The compare fails if the item was acknowledged by an operator, or decided, in the meantime.
                     txn.compares.push(Compare {
                         keys: Keys::One(key.to_vec()),
                         target: Target::ModRevision(row.mod_revision),
@@ -76,7 +76,8 @@ impl RaftGroups {
         if write.decided {
             return Ok(None);
         }
-        // Terms never fall along a log: if a higher term is at or before the entry's index, the entry is in no history.
+        // Terms never decrease along a log. If a higher term is committed at or before the entry's index, the entry can
+        // never be committed.
         let applied = host.store.state(write.group).applied_index.min(write.index);
         let reached = applied == write.index;
         Ok(match keyspace::term_of(host.store, write.group, applied)? {

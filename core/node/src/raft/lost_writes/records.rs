@@ -90,7 +90,7 @@ fn numbers<const N: usize>(rest: &[u8]) -> Option<[u64; N]> {
 }
 
 impl LostWrite {
-    /// The row that lists it.
+    /// Key of the item's row.
     pub(crate) fn row_key(&self) -> Vec<u8> {
         [LOST, &[self.group.0, self.term, self.index].map(u64::to_be_bytes).concat()].concat()
     }

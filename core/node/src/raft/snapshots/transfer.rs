@@ -46,7 +46,7 @@ pub(crate) struct Ended {
 }
 
 impl Sending {
-    /// `first_transfer` is higher in every boot, so that an old acknowledgement matches nothing.
+    /// `first_transfer` must be higher after every restart, so that old acknowledgements match no transfer.
     pub(crate) fn new(first_transfer: u64) -> Sending {
         Sending { transfers: BTreeMap::new(), last_transfer: first_transfer }
     }
@@ -178,7 +178,7 @@ pub(crate) enum ChunkStep {
     Append,
     /// A new transfer begins: stage afresh, then append it.
     Begin,
-    /// Already there, or too early: say again which is expected.
+    /// The chunk is a duplicate, or came too early: repeat the number of the expected chunk.
     Repeat(u64),
     /// The chunk is of a transfer that was never begun here, or was replaced.
     Ignore,
@@ -203,7 +203,8 @@ impl Receiving {
                 if chunk.number == receiving.next && !receiving.blocks.is_full() {
                     ChunkStep::Append
                 } else {
-                    // The sender waits for as long as it has a chunk to repeat.
+                    // While blocks are missing, leave the last chunk unacknowledged: the sender keeps waiting as long
+                    // as it has a chunk to repeat.
                     ChunkStep::Repeat(receiving.next - u64::from(receiving.announce.is_some()))
                 }
             }

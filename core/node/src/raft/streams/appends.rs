@@ -80,7 +80,8 @@ pub(in crate::raft) fn needs_all_replicas(
 }
 
 impl RaftGroups {
-    /// Proposes a tick if a timer is due. Looks once per tick of the node, and as soon as the last one is applied.
+    /// Proposes a tick if a timer is due. The check runs once per tick of the node, and as soon as the last tick entry
+    /// is applied.
     pub(in crate::raft) fn keep_time(&self, host: &Host<'_>, group: &mut Group) -> Result<(), StoreError> {
         if group.id == GroupId::META || group.raft.role() != Role::Leader {
             return Ok(());

@@ -18,9 +18,11 @@ use crate::{
     raft::RaftGroups,
 };
 
-/// Blocks, and their bytes, from which no further one is requested before some arrive.
+/// Limits on the number and the bytes of requested blocks. At either limit, further requests wait until some blocks
+/// arrive.
 const IN_FLIGHT: (usize, u64) = (256, 4 * 1024 * 1024);
-/// Blocks from which a snapshot's next chunk waits, and further damage waits for its next read.
+/// Most queued blocks. At this limit a snapshot's next chunk waits, and a damaged block is queued only when a later
+/// read reports it again.
 const WANTED_MAX: usize = 32_768;
 /// Time without any block after which the next peer is asked.
 const SILENCE_MS: u64 = 1_000;
@@ -56,7 +58,7 @@ impl Wanted {
         Wanted { source: Some(source), sender: Some(source), ..Wanted::default() }
     }
 
-    /// Returns whether the block was not wanted yet.
+    /// Adds a block. Returns whether it was not wanted yet.
     pub fn add(&mut self, block: Block) -> bool {
         !self.requested.contains_key(&block) && self.queued.insert(block)
     }

@@ -66,7 +66,7 @@ impl Fetches {
 }
 
 impl Group {
-    /// Has all fetches tried again, since a snapshot has replaced the state.
+    /// Makes all fetches due again, since a snapshot has replaced the state.
     pub(in crate::raft) fn wake_fetches(&mut self) {
         for (id, Waiting { until_ms, .. }) in std::mem::take(&mut self.streams.fetches).waiting {
             self.streams.fetches.insert(id, Waiting { until_ms, ..Waiting::default() });
@@ -137,7 +137,7 @@ impl RaftGroups {
         }
         let located = stream::locate(host.store, group.id, fetch)?;
         if now_ms < until_ms && !located.ends_wait(fetch.min_bytes) {
-            // A fetch that collects many small appends is not located again for each.
+            // A fetch that already has some records is retried once per tick, not after each small append.
             return Ok(Some(match located.bytes() {
                 0 => Waiting { partitions: located.partitions(), ..waiting },
                 _ => Waiting { look_ms: until_ms.min(now_ms + host.config.timing.tick_ms), ..waiting },

@@ -8,9 +8,9 @@ use raft_group::RaftGroup;
 
 use crate::{api::Op, engine::Host};
 
-/// Appends wait while this part of a group's limit for unapplied entries is in use.
+/// Divisor of a group's limit for unapplied entries. Appends wait while that fraction of the limit is in use.
 const IN_FLIGHT_PART: u64 = 16;
-/// The same part while clients use keys on this node.
+/// The same divisor while clients use keys on this node.
 const SHARED_IN_FLIGHT_PART: u64 = 256;
 /// Time after a request for keys during which appends are paced.
 const SHARED_FOR_MS: u64 = 100;
