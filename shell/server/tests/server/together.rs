@@ -154,7 +154,7 @@ async fn results_that_do_not_fit_a_response_are_in_the_next() {
     assert_eq!((steps, &second["next"]), (vec![vec!["4"], vec!["5"], vec!["6"]], &Value::Null));
     let all = json!({"get": ["0", "1", "2", "3", "4", "5"]});
     let (status, problem) = post(&node, "/v1/keyspaces/default/pipeline", &all).await;
-    assert_eq!((status.as_u16(), &problem["next_step"]), (400, &json!("start with fewer keys")));
+    assert_eq!((status.as_u16(), &problem["next_step"]), (400, &json!("read fewer keys in that step")));
     node.stop().await;
 }
 
