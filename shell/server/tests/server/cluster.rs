@@ -205,11 +205,17 @@ async fn a_replica_whose_state_was_changed_by_hand_is_rebuilt() {
     let configs = configs(directory.path());
     let [first, second, third] = start_all(&configs).await;
     let client = Client::new();
-    client.put(first.url("/v1/keyspaces/default/keys/k")).body("v").send().await.unwrap();
+    let put = client.put(first.url("/v1/keyspaces/default/keys/k")).body("v").send().await.unwrap();
+    assert!(put.status().is_success(), "{put:?}");
     let verify = async |node: &support::Running| -> Value {
         let answer = reqwest::get(node.url("/v1/keyspaces/default/hash?verify=true")).await.unwrap();
         answer.json().await.unwrap()
     };
+    // The checkpoint of the last verification must contain the key, so the replica must have applied it before.
+    let end = Instant::now() + RESUME_TIMEOUT;
+    while verify(&third).await["revision"] != 1 {
+        assert!(Instant::now() < end, "the third node does not apply the write");
+    }
     let hash = verify(&third).await;
     assert_eq!(
         (&hash["compared"]["nodes"], &hash["verified"]["matches"]),

@@ -100,17 +100,25 @@ async fn refusals_are_written_as_grpc_gateway_writes_them() {
         status_and_text(post(&client, etcd, "/v3/watch", r#"{"create_request":"x"}"#).await).await;
     assert_eq!(status, 400, "{text}");
 
-    // Sizes above the limit of a change, of any request, and of a request's body. A connection whose body was not
-    // read completely is closed after the response, so no other request is sent on it.
+    // Sizes above the limit of a change, and of any request.
     for (bytes, expected, words) in [
         (2_400_000, 400, "etcdserver: request is too large"),
         (2_820_000, 429, "grpc: received message larger than max (2115010 vs. 2097152)"),
-        (6_000_000, 429, "grpc: received message larger than max"),
     ] {
         let body = format!(r#"{{"key":"Zm9v","value":"{}"}}"#, "A".repeat(bytes));
         let (status, text) = status_and_text(post(&Client::new(), etcd, "/v3/kv/put", body).await).await;
         assert!(status == expected && text.contains(words), "{bytes}: {status} {text}");
     }
+    // The server rejects a longer body at its first byte above the limit, and closes the connection. The client stops
+    // at that byte, since further writes would race with the close.
+    let mut stream = TcpStream::connect(etcd).await.unwrap();
+    let head = format!("POST /v3/kv/put HTTP/1.1\r\nhost: {etcd}\r\ncontent-length: 6000000\r\n\r\n");
+    let mut body = br#"{"value":""#.to_vec();
+    body.resize(2_861_737, b'A');
+    stream.write_all(&[head.as_bytes(), &body].concat()).await.unwrap();
+    let mut text = String::new();
+    stream.read_to_string(&mut text).await.unwrap();
+    assert!(text.starts_with("HTTP/1.1 429") && text.contains("(2861737 vs. 2861736)"), "{text}");
 
     let unknown = status_and_text(post(&client, etcd, "/v3/nothing", "{}").await).await;
     assert_eq!(unknown, (404, "Not Found\n".to_owned()));
