@@ -13,7 +13,7 @@ use proptest::prelude::*;
 use storage::{ReadRows, Row};
 use types::{GroupId, LeaseId, LogPosition, limits::RESERVED_KEY_PREFIX};
 
-use crate::memory::MemoryRows;
+use crate::{memory::MemoryRows, properties::rows};
 
 const GROUP: GroupId = GroupId(7);
 /// Number of existing leases, counted from 1.
@@ -86,31 +86,23 @@ fn txns() -> impl Strategy<Value = Txn> {
     })
 }
 
-fn rows() -> impl Strategy<Value = Row> {
-    let leases = proptest::option::of((1..u64::MAX).prop_map(LeaseId));
-    (any::<(u64, u64, u64)>(), leases, values()).prop_map(
-        |((create_revision, mod_revision, version), lease, value)| Row {
-            create_revision,
-            mod_revision,
-            version,
-            lease,
-            value,
-        },
-    )
-}
-
 fn results() -> impl Strategy<Value = TxnResult> {
-    let item =
-        || (keys(), rows(), any::<u64>()).prop_map(|(key, row, value_bytes)| Item { key, row, value_bytes });
+    let item = || {
+        (keys(), rows(values()), any::<u64>()).prop_map(|(key, row, value_bytes)| Item {
+            key,
+            row,
+            value_bytes,
+        })
+    };
     let leaf = prop_oneof![
-        (any::<(u64, u64)>(), proptest::option::of(rows()))
+        (any::<(u64, u64)>(), proptest::option::of(rows(values())))
             .prop_map(|((create_revision, version), prev)| TxnResult::Put { create_revision, version, prev }),
         any::<(i64, u64, u64)>().prop_map(|(value, create_revision, version)| TxnResult::Increment {
             value,
             create_revision,
             version
         }),
-        proptest::option::of(rows()).prop_map(|row| TxnResult::Get { row }),
+        proptest::option::of(rows(values())).prop_map(|row| TxnResult::Get { row }),
         (vec(item(), 0..3), proptest::option::of(keys()), proptest::option::of(any::<u64>()))
             .prop_map(|(items, next, count)| TxnResult::Range { items, next, count }),
         (any::<u64>(), vec(item(), 0..3)).prop_map(|(keys, prev)| TxnResult::Deleted { keys, prev }),

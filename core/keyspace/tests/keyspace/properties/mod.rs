@@ -107,8 +107,8 @@ fn leases() -> impl Strategy<Value = Option<LeaseId>> {
     proptest::option::of((1..u64::MAX).prop_map(LeaseId))
 }
 
-fn rows() -> impl Strategy<Value = Row> {
-    (any::<(u64, u64, u64)>(), leases(), blobs()).prop_map(
+pub fn rows(values: impl Strategy<Value = Vec<u8>>) -> impl Strategy<Value = Row> {
+    (any::<(u64, u64, u64)>(), leases(), values).prop_map(
         |((create_revision, mod_revision, version), lease, value)| Row {
             create_revision,
             mod_revision,
@@ -120,10 +120,13 @@ fn rows() -> impl Strategy<Value = Row> {
 }
 
 fn answers() -> impl Strategy<Value = QueryAnswer> {
-    let items =
-        (blobs(), rows(), any::<u64>()).prop_map(|(key, row, value_bytes)| Item { key, row, value_bytes });
+    let items = (blobs(), rows(blobs()), any::<u64>()).prop_map(|(key, row, value_bytes)| Item {
+        key,
+        row,
+        value_bytes,
+    });
     prop_oneof![
-        (any::<u64>(), proptest::option::of(rows()))
+        (any::<u64>(), proptest::option::of(rows(blobs())))
             .prop_map(|(revision, row)| QueryAnswer::Get { revision, row }),
         (any::<u64>(), vec(items, 0..5), proptest::option::of(blobs()))
             .prop_map(|(revision, items, next)| QueryAnswer::Range { revision, items, next }),
