@@ -2,7 +2,7 @@
 //! and the checker that caught it.
 //!
 //! A node runs with at most one of them. Each bug is a call of `types::planted!` or `types::has_bug!` that skips a
-//! safeguard. Only builds with debug assertions can have the feature `planted`, so release builds contain no bug.
+//! safeguard. Only builds with debug assertions can have the feature `planted`, so release builds have none of them.
 
 use raft::StateRole;
 use types::HardState;
