@@ -91,7 +91,8 @@ pub use members::{
 };
 pub use node::Node;
 pub use raft::{
-    compare::Compared, early_acks::is_unconditional, lost_writes, read_proof::ReadProof, slow_log,
+    compare::Compared, early_acks::is_unconditional, lost_writes, read_proof::ReadProof, shared_keep_alives,
+    slow_log,
 };
 pub use router::acquire::{leave, proclaim};
 pub use status::{GroupStatus, LeaderlessStatus, NodeStatus, PaxosStatus, PeerReplica, ReplicaStatus};

@@ -76,6 +76,8 @@ catalogue! {
     LeasesOfOldTerm,
     /// A leader acknowledges keep-alives without confirming its leadership. A bug in the node.
     KeepAliveUnconfirmed,
+    /// A leader reports the leases that share a keep-alive as renewed, and does not renew them. A bug in the node.
+    SharedLeasesNotRenewed,
     /// A node votes immediately after its start, though it may have confirmed a leader just before.
     StartedVotesAtOnce,
     /// A node forgets on a change of term that it has heard from a leader, so it votes and campaigns as the engine

@@ -107,7 +107,9 @@ pub fn search(bug: Planted) -> Search {
         Planted::LateReplyPanics => Breach(Promise::Crash, "late_messages"),
         Planted::SeedOfTheProcess => Twice("quiet"),
         Planted::RefusesAtDeadline | Planted::EventualNeedsLeader => Experiments,
-        Planted::KeepAliveUnconfirmed => Directed("core/node/tests/scenarios/leases.rs"),
+        Planted::KeepAliveUnconfirmed | Planted::SharedLeasesNotRenewed => {
+            Directed("core/node/tests/scenarios/leases.rs")
+        }
         Planted::FollowerIsMajority => Directed("core/node/tests/scenarios/follower_reads.rs"),
         Planted::AgeByArrival => Directed("core/leaderless/tests/leaderless/ages.rs"),
         Planted::DotReused => Directed("core/leaderless/tests/leaderless/properties.rs"),

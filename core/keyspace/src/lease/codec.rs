@@ -167,10 +167,12 @@ fn record_from_wire(body: RecordBody) -> (LeaseId, LeaseRecord) {
 
 pub(crate) fn encode_answer(answer: &LeaseAnswer) -> Vec<u8> {
     match answer {
-        LeaseAnswer::Lease { revision, id, lease, remaining_ms, keys } => {
+        LeaseAnswer::Lease { revision, id, lease, remaining_ms, keys, also_renewed } => {
             let lease = lease.as_ref().map(|record| record_to_wire(*id, record));
             let (remaining_ms, keys) = (*remaining_ms, keys.clone());
-            let body = LeaseAnswerBody { revision: *revision, id: id.0, lease, remaining_ms, keys };
+            let also_renewed = also_renewed.iter().map(|(id, record)| record_to_wire(*id, record)).collect();
+            let body =
+                LeaseAnswerBody { revision: *revision, id: id.0, lease, remaining_ms, keys, also_renewed };
             encode(kind::ANSWER_LEASE, &body)
         }
         LeaseAnswer::List { revision, leases, more } => {
@@ -199,6 +201,7 @@ pub(crate) fn decode_answer(kind: u8, body: &[u8]) -> Option<Result<LeaseAnswer,
             lease: body.lease.map(|record| record_from_wire(record).1),
             remaining_ms: body.remaining_ms,
             keys: body.keys,
+            also_renewed: body.also_renewed.into_iter().map(record_from_wire).collect(),
         }),
         kind::ANSWER_LEASES => lenient(ANSWER, body).map(|body: ListAnswerBody| LeaseAnswer::List {
             revision: body.revision,

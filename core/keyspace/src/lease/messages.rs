@@ -137,6 +137,8 @@ pub struct LeaseAnswerBody {
     pub remaining_ms: Option<u64>,
     #[prost(bytes = "vec", repeated, tag = "5")]
     pub keys: Vec<Vec<u8>>,
+    #[prost(message, repeated, tag = "6")]
+    pub also_renewed: Vec<RecordBody>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

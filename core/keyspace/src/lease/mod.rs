@@ -254,6 +254,8 @@ pub enum LeaseAnswer {
         remaining_ms: Option<u64>,
         /// The keys bound to it, if they were requested.
         keys: Vec<Vec<u8>>,
+        /// Other leases that shared the keep-alive. The leader renewed each for its whole time to live.
+        also_renewed: Vec<(LeaseId, LeaseRecord)>,
     },
     /// Response to [`LeaseQuery::List`].
     List {

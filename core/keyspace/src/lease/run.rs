@@ -172,7 +172,14 @@ pub(crate) fn answer(
             let lease = record(rows, group, *id)?;
             let show = matches!(query, LeaseQuery::Show { .. });
             let keys = if show { keys(rows, group, *id)? } else { Vec::new() };
-            Ok(LeaseAnswer::Lease { revision, id: *id, lease, remaining_ms: None, keys })
+            Ok(LeaseAnswer::Lease {
+                revision,
+                id: *id,
+                lease,
+                remaining_ms: None,
+                keys,
+                also_renewed: Vec::new(),
+            })
         }
         LeaseQuery::List { after, limit, .. } => {
             let (mut found, mut more) = (Vec::new(), false);

@@ -95,13 +95,21 @@ fn answers() -> impl Strategy<Value = LeaseAnswer> {
     let holders = (any::<u64>(), leases(), any::<u64>(), bytes())
         .prop_map(|(token, lease, mod_revision, value)| LockHolder { token, lease, mod_revision, value });
     prop_oneof![
-        (any::<u64>(), leases(), option::of(records()), option::of(any::<u64>()), vec(bytes(), 0..4))
-            .prop_map(|(revision, id, lease, remaining_ms, keys)| LeaseAnswer::Lease {
+        (
+            any::<u64>(),
+            leases(),
+            option::of(records()),
+            option::of(any::<u64>()),
+            vec(bytes(), 0..4),
+            vec((leases(), records()), 0..4)
+        )
+            .prop_map(|(revision, id, lease, remaining_ms, keys, also_renewed)| LeaseAnswer::Lease {
                 revision,
                 id,
                 lease,
                 remaining_ms,
-                keys
+                keys,
+                also_renewed
             }),
         (any::<u64>(), vec((leases(), records()), 0..4), any::<bool>())
             .prop_map(|(revision, leases, more)| LeaseAnswer::List { revision, leases, more }),

@@ -3,6 +3,7 @@
 pub(crate) mod catalog;
 pub(crate) mod locks;
 pub(crate) mod lost_writes;
+mod options;
 pub(crate) mod provisional;
 pub(crate) mod room;
 pub(crate) mod standing;
@@ -12,7 +13,7 @@ pub(crate) mod watch;
 use std::collections::BTreeMap;
 
 use keyspace::{
-    Command, Fence, IdempotencyKey, Outcome, Query, QueryAnswer, Txn,
+    Command, IdempotencyKey, Outcome, Query, QueryAnswer, Txn,
     provisional::{Decision, ProvisionalId},
 };
 use storage::{
@@ -20,12 +21,11 @@ use storage::{
     Shrunk,
 };
 use types::{
-    ClusterId, Degraded, ErrorCode, GroupId, Limits, NodeId, Now, Problem, Receipt, Role, SessionToken,
-    Timing, WriteBatch, WriteSeq,
-    contract::{Ack, Copies, Read, Reconcile},
+    ClusterId, Degraded, GroupId, Limits, NodeId, Now, Problem, Receipt, Role, Timing, WriteBatch, WriteSeq,
 };
 use wire::PeerMessage;
 
+pub use self::options::{CLIENT_BYTES_MAX, Options};
 use self::{
     catalog::{CatalogAnswer, CatalogOp},
     locks::{Acquire, Acquired},
@@ -215,62 +215,6 @@ impl Request {
     /// A request to a keyspace, with the defaults of its contract.
     pub fn new(keyspace: impl Into<String>, op: Op) -> Request {
         Request { keyspace: keyspace.into(), op, options: Options::default() }
-    }
-}
-
-/// Options of a request. Unset options default to the keyspace's contract.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Options {
-    /// Level of acknowledgement of a write.
-    pub ack: Option<Ack>,
-    /// Consistency level of a read.
-    pub read: Option<Read>,
-    /// Number of copies that a read merges, in a leaderless keyspace.
-    pub copies: Option<Copies>,
-    /// Token of the session: the state that its client has seen.
-    pub session: SessionToken,
-    /// Name of the client, for the list of lost writes; at most [`CLIENT_BYTES_MAX`] bytes.
-    pub client: String,
-    /// Name of the request, likewise.
-    pub request_id: String,
-    /// Fencing condition: the write is carried out only while this fence belongs to the lock's current holder.
-    pub fence: Option<Fence>,
-    /// Whether the client's API can deliver a degraded response. Without it, the request counts as naming the guarantee
-    /// of the contract.
-    pub may_degrade: bool,
-    /// The rule for this write if it becomes provisional: `refuse` or `hold`.
-    pub reconcile: Option<Reconcile>,
-}
-
-/// Longest name of a client or a request, in bytes. The names are stored in the entry of every write that is
-/// acknowledged early.
-pub const CLIENT_BYTES_MAX: usize = 64;
-
-impl Options {
-    /// Validates the options.
-    ///
-    /// # Errors
-    /// `INVALID_ARGUMENT`, for options that no keyspace supports.
-    pub fn validate(&self) -> Result<(), Problem> {
-        self.session.validate()?;
-        self.read.map_or(Ok(()), Read::validate)?;
-        if let Some(rule @ (Reconcile::Apply | Reconcile::Merge)) = self.reconcile {
-            let message =
-                format!("a request cannot name reconcile = {rule}: only the contract allows overwriting");
-            return Err(Problem::not_applied(
-                ErrorCode::InvalidArgument,
-                message,
-                "use refuse or hold, or omit reconcile",
-            ));
-        }
-        if self.client.len().max(self.request_id.len()) <= CLIENT_BYTES_MAX {
-            return Ok(());
-        }
-        Err(Problem::not_applied(
-            ErrorCode::InvalidArgument,
-            format!("the name of a client or request is longer than {CLIENT_BYTES_MAX} bytes"),
-            "use a shorter name, such as a UUID",
-        ))
     }
 }
 

@@ -52,7 +52,7 @@ impl Node {
         for (Arrival { token, deadline_ms, what, .. }, refusal) in released {
             match (what, refusal) {
                 (Arrived::Request(request), None) => {
-                    self.submit(Submission::new(Origin::Client { token }, request, deadline_ms));
+                    self.submit(Submission::new(Origin::Client { token }, *request, deadline_ms));
                 }
                 (Arrived::Watch(request, asks), None) => {
                     self.admit_watch(token, request);

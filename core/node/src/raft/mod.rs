@@ -26,6 +26,7 @@ pub mod read_proof;
 mod reads;
 mod requests;
 mod roles;
+pub mod shared_keep_alives;
 pub mod slow_log;
 mod snapshots;
 mod staleness;

@@ -13,6 +13,7 @@ use super::{
     blocked_reads::{ends_wait, is_leaders},
     group::{Confirmed, Group, ReadEvidence},
     leases::tell_time,
+    shared_keep_alives,
 };
 use crate::{
     api::{Fatal, Op, ReplyBody},
@@ -123,6 +124,7 @@ impl RaftGroups {
                     group.leases.hold(ending, id);
                     continue;
                 }
+                shared_keep_alives::renew(host, group, asked_ms, &waiting.request, &mut answer)?;
                 let body = ReplyBody::Answer(answer);
                 match confirmed.backing {
                     ReadEvidence::Majority => {

@@ -7,7 +7,7 @@ use keyspace::codec::{
 };
 use keyspace::{Fence, IdempotencyKey};
 use prost::Message;
-use types::{Acks, Applied, ErrorCode, Guarantee, Hlc, NodeId, Problem, ReadLease, Receipt, Role};
+use types::{Acks, Applied, ErrorCode, Guarantee, Hlc, LeaseId, NodeId, Problem, ReadLease, Receipt, Role};
 
 use crate::api::{Op, Options, Reply, ReplyBody, Request};
 
@@ -36,6 +36,9 @@ struct WireOptions {
     request_id: String,
     #[prost(message, optional, tag = "7")]
     fence: Option<WireFence>,
+    /// A leader of an earlier release skips this field, so it renews none of these leases and reports none.
+    #[prost(uint64, repeated, tag = "8")]
+    also_renew: Vec<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -200,12 +203,23 @@ fn encode_options(options: &Options) -> Option<WireOptions> {
     }
     // The ignored options mean nothing to a leader: keyspaces that merge copies have none, and a leader is never
     // degraded.
-    let Options { ack, read, session, client, request_id, fence, copies: _, may_degrade: _, reconcile: _ } =
-        options;
+    let Options {
+        ack,
+        read,
+        session,
+        client,
+        request_id,
+        fence,
+        also_renew,
+        copies: _,
+        may_degrade: _,
+        reconcile: _,
+    } = options;
     let (ack, read) = (ack.map(|ack| ack.to_string()), read.map(|read| read.to_string()));
     let (client, request_id) = (client.clone(), request_id.clone());
     let fence = fence.as_ref().map(|fence| WireFence { name: fence.name.clone(), token: fence.token });
-    Some(WireOptions { ack, read, session: session.to_string(), client, request_id, fence })
+    let also_renew = also_renew.iter().map(|id| id.0).collect();
+    Some(WireOptions { ack, read, session: session.to_string(), client, request_id, fence, also_renew })
 }
 
 fn decode_options(wire: WireOptions) -> Result<Options, DecodeError> {
@@ -217,7 +231,8 @@ fn decode_options(wire: WireOptions) -> Result<Options, DecodeError> {
         .map_err(|error: types::session::SessionTokenError| malformed(error.to_string()))?;
     let fence = wire.fence.map(|fence| Fence { name: fence.name, token: fence.token });
     let (client, request_id) = (wire.client, wire.request_id);
-    Ok(Options { ack, read, session, client, request_id, fence, ..Options::default() })
+    let also_renew = wire.also_renew.into_iter().map(LeaseId).collect();
+    Ok(Options { ack, read, session, client, request_id, fence, also_renew, ..Options::default() })
 }
 
 /// Encodes an answer for [`wire::message::ForwardReply`].

@@ -53,7 +53,7 @@ pub(crate) struct Arrival {
 
 #[derive(Debug)]
 pub(crate) enum Arrived {
-    Request(Request),
+    Request(Box<Request>),
     /// A watch, with the number of its requests for progress.
     Watch(WatchRequest, u32),
 }
@@ -100,7 +100,7 @@ impl UnknownKeyspaces {
             came_ms: now.mono_ms,
             deadline_ms,
             token,
-            what: Arrived::Request(request),
+            what: Arrived::Request(Box::new(request)),
         });
     }
 

@@ -4,7 +4,9 @@ use keyspace::{
     Command, Expect, Fence, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, LockWait, Outcome, Query,
     QueryAnswer,
 };
-use node::{Acquire, Acquired, CatalogOp, Input, Op, Options, ReplyBody, Request, Under, leave};
+use node::{
+    Acquire, Acquired, CatalogOp, Input, Op, Options, ReplyBody, Request, Under, leave, shared_keep_alives,
+};
 use types::{Contract, ErrorCode, LeaseId, Limits, NodeId, contract};
 
 use super::keyspaces::call;
@@ -115,6 +117,60 @@ fn a_lease_ends_with_its_keys_unless_it_is_kept_alive() {
     assert_eq!(alive_ms(&answer), None);
     let refused = cluster.call(other, put_leased("late", left)).expect("it is answered");
     assert!(matches!(refused.body, ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::NotFound { .. }))));
+}
+
+/// Sends a keep-alive of `id` that `others` share. Returns the time that the response promises to each of the others.
+fn share_keep_alive(cluster: &mut Cluster, at: NodeId, id: LeaseId, others: &[LeaseId]) -> Vec<Option<u64>> {
+    let mut request = Request::new("default", keep_alive(id));
+    request.options.also_renew = others.to_vec();
+    let token = cluster.ask_request(at, request, 1_000);
+    cluster.run_ms(50);
+    let shared = cluster.answer(at, token).expect("it is answered").as_ref().expect("it was confirmed");
+    others.iter().map(|id| alive_ms(&Ok(shared_keep_alives::reply_for(*id, shared)?))).collect()
+}
+
+/// Whether a lease that only shares the keep-alives of another lease lives as long as the last response promised.
+fn a_shared_lease_lives_as_promised(cluster: &mut Cluster) -> bool {
+    let leader = cluster.elect();
+    let (own, shared) = (grant(cluster, leader, 60_000), grant(cluster, leader, 2 * TTL_MS));
+    cluster.call(leader, put_leased("shared", shared)).expect("there is a leader");
+    for at in [leader, others(leader)[0]] {
+        cluster.run_ms(TTL_MS / 2);
+        assert_eq!(share_keep_alive(cluster, at, own, &[shared]), [Some(2 * TTL_MS)]);
+    }
+    cluster.run_ms(2 * TTL_MS - 400);
+    let lives = exists(cluster, "shared");
+    cluster.run_ms(TTL_MS);
+    assert!(!exists(cluster, "shared"));
+    lives
+}
+
+#[test]
+fn a_shared_keep_alive_renews_the_other_leases() {
+    assert!(a_shared_lease_lives_as_promised(&mut Cluster::new(3, Limits::default())));
+}
+
+#[cfg(feature = "planted")]
+#[test]
+fn a_shared_lease_that_was_not_renewed_is_noticed() {
+    let mut cluster = Cluster::planted(3, Limits::default(), raft_group::Planted::SharedLeasesNotRenewed);
+    assert!(!a_shared_lease_lives_as_promised(&mut cluster), "the bug was not noticed");
+}
+
+#[test]
+fn a_shared_keep_alive_reports_only_live_leases_within_its_limit() {
+    let mut cluster = Cluster::new(3, Limits::default());
+    let leader = cluster.elect();
+    let [other, _] = others(leader);
+    let [expired, revoked, live] = [TTL_MS, 60_000, 30_000].map(|ttl_ms| grant(&mut cluster, leader, ttl_ms));
+    cluster
+        .call(leader, Op::Command(Command::Lease(LeaseCommand::Revoke { id: revoked })))
+        .expect("it leads");
+    cluster.run_ms(2 * TTL_MS);
+    let promised = share_keep_alive(&mut cluster, other, expired, &[expired, revoked, LeaseId(0), live]);
+    assert_eq!(promised, [None, None, None, Some(30_000)]);
+    let too_many = [vec![revoked; shared_keep_alives::LEASES_MAX], vec![live]].concat();
+    assert_eq!(share_keep_alive(&mut cluster, other, expired, &too_many).last(), Some(&None));
 }
 
 #[test]

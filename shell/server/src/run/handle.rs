@@ -9,7 +9,9 @@ use std::{
 };
 
 use keyspace::{Command, Query};
-use node::{Input, NodeStatus, Op, ReadProof, Reply, Request, backup::Viewed, degrade::Lookup};
+use node::{
+    Input, NodeStatus, Op, ReadProof, Reply, Request, backup::Viewed, degrade::Lookup, shared_keep_alives,
+};
 use storage::Shrunk;
 use tokio::{
     runtime::Handle,
@@ -24,9 +26,9 @@ use super::{
     inbox::{ClientRequest, Inbox, NodeMessage, Refused, Scrub},
     leadership::Leadership,
     node_thread::after_ready_tasks,
-    proofs::{Prover, Provers, Share},
     rounds::{Contracts, Facts, Leaderless},
     shared::Shared,
+    sharing::{Carrier, Carriers, Role, Share},
     verifying,
 };
 use crate::{
@@ -44,8 +46,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for shortening the state file. A large file takes minutes on a slow disk.
 const SHRINK_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Time after which a strong read no longer relies on the proof of another read alone.
-const PROOF_LATE: Duration = Duration::from_millis(25);
+/// Time after which a sharer no longer relies on its carrier alone.
+const SHARE_LATE: Duration = Duration::from_millis(25);
 /// Attempts of a read with a proof to find the node between two rounds.
 const PROVEN_TRIES_MAX: usize = 4;
 
@@ -72,7 +74,7 @@ fn turns(op: &Op) -> u64 {
 pub(crate) struct NodeHandle {
     inbox: Arc<Inbox>,
     shared: Arc<Shared>,
-    provers: Arc<Provers>,
+    carriers: Arc<Carriers>,
     clock: Clock,
     watches: Arc<AtomicU64>,
     facts: watch::Receiver<Facts>,
@@ -103,7 +105,7 @@ impl NodeHandle {
         NodeHandle {
             inbox,
             shared: Arc::new(Shared::new(Handle::current().metrics().num_workers())),
-            provers: Arc::new(Provers::new()),
+            carriers: Arc::new(Carriers::new()),
             clock,
             watches,
             facts,
@@ -269,9 +271,9 @@ impl NodeHandle {
     ) -> Result<Reply, Problem> {
         let deadline = Instant::now() + time_limit;
         let asked = self.admit(&request, time_limit).await?;
-        let prover = match self.share(&request) {
-            Some(Share::Prover(prover)) => Some(prover),
-            Some(Share::Sharer(proof)) => return self.await_proof(request, proof, asked, deadline).await,
+        let carrier = match self.share(&request) {
+            Some(Role::Carrier(carrier)) => Some(carrier),
+            Some(Role::Sharer(share)) => return self.await_share(request, share, asked, deadline).await,
             None if is_get(&request) => match self.shared.read(&request, None) {
                 Ok(Some(reply)) => return Ok(reply),
                 _ => None,
@@ -282,57 +284,68 @@ impl NodeHandle {
             0 => None,
             _ => Some(self.flight.enter(bytes, deadline.saturating_duration_since(Instant::now())).await?),
         };
-        self.enqueue(request, prover, asked, deadline)?.await
+        self.enqueue(request, carrier, asked, deadline)?.await
     }
 
-    /// Makes a strong read the prover or a sharer of a confirmation of the leader; `None` if the read cannot share one.
-    fn share(&self, request: &Request) -> Option<Share> {
-        if !is_get(request) || !self.shared.allows_reads() {
+    /// Makes a request the carrier or a sharer of a confirmation of the leader; `None` if it cannot share one.
+    fn share(&self, request: &Request) -> Option<Role> {
+        let is_keep_alive = shared_keep_alives::lease_of(request).is_some();
+        if !(is_keep_alive || is_get(request) && self.shared.allows_reads()) {
             return None;
         }
-        self.provers.join(&self.contract(&request.keyspace)?, request)
+        self.carriers.join(&self.contract(&request.keyspace)?, request)
     }
 
-    /// Answers a strong read with the proof of another read. If the proof is late, the read also takes the usual path,
-    /// and the first response counts. So a read keeps its own place in the fair queue, and its own errors.
-    async fn await_proof(
+    /// Answers a request with its share of the carrier's result. If the share is late, the request also takes the usual
+    /// path, and the first response counts. So a request keeps its own place in the fair queue, and its own errors.
+    async fn await_share(
         &self,
         request: Box<Request>,
-        mut proof: oneshot::Receiver<ReadProof>,
+        mut share: oneshot::Receiver<Share>,
         asked: Asked,
         deadline: Instant,
     ) -> Result<Reply, Problem> {
         let now = Instant::now();
-        let late = now + PROOF_LATE.min(deadline.saturating_duration_since(now) / 4);
-        let proof = match timeout_at(late, &mut proof).await {
-            Ok(proof) => proof.ok(),
+        let late = now + SHARE_LATE.min(deadline.saturating_duration_since(now) / 4);
+        let share = match timeout_at(late, &mut share).await {
+            Ok(share) => share.ok(),
             // Boxed, so that the future of the other requests stays small.
-            Err(_) => return Box::pin(self.race(request, proof, asked, deadline)).await,
+            Err(_) => return Box::pin(self.race(request, share, asked, deadline)).await,
         };
-        match self.read_proven(&request, proof).await {
+        match self.use_share(&request, share).await {
             Some(reply) => Ok(reply),
             None => self.enqueue(request, None, asked, deadline)?.await,
         }
     }
 
-    /// Queues a read that still waits for its proof.
+    /// Queues a request that still waits for its share.
     async fn race(
         &self,
         request: Box<Request>,
-        proof: oneshot::Receiver<ReadProof>,
+        share: oneshot::Receiver<Share>,
         asked: Asked,
         deadline: Instant,
     ) -> Result<Reply, Problem> {
         let usual = self.enqueue(request.clone(), None, asked, deadline)?;
         tokio::select! {
             result = usual => result,
-            Some(reply) = async { self.read_proven(&request, proof.await.ok()).await } => Ok(reply),
+            Some(reply) = async { self.use_share(&request, share.await.ok()).await } => Ok(reply),
+        }
+    }
+
+    /// The response that a share gives a request. `None`: the request must take the usual path.
+    async fn use_share(&self, request: &Request, share: Option<Share>) -> Option<Reply> {
+        match share? {
+            Share::Proof(proof) => self.read_proven(request, proof).await,
+            Share::Renewed(reply) => {
+                self.metrics.shared_keep_alives.inc();
+                Some(*reply)
+            }
         }
     }
 
     /// Answers a strong read on this thread. `None`: the read must take the usual path.
-    async fn read_proven(&self, request: &Request, proof: Option<ReadProof>) -> Option<Reply> {
-        let proof = proof?;
+    async fn read_proven(&self, request: &Request, proof: ReadProof) -> Option<Reply> {
         for _ in 0..PROVEN_TRIES_MAX {
             if let Ok(reply) = self.shared.read(request, Some(&proof)) {
                 self.metrics.reads_with_shared_proof.inc_by(reply.is_some().into());
@@ -374,14 +387,14 @@ impl NodeHandle {
     fn enqueue(
         &self,
         request: Box<Request>,
-        prover: Option<Prover>,
+        carrier: Option<Carrier>,
         asked: Asked,
         deadline: Instant,
     ) -> Result<impl Future<Output = Result<Reply, Problem>> + use<>, Problem> {
         let time_limit = deadline.saturating_duration_since(Instant::now());
         let (reply, answer) = oneshot::channel();
         let deadline_ms = self.clock.mono_ms() + time_limit.as_millis() as u64;
-        let request = ClientRequest { request, deadline_ms, reply, prover };
+        let request = ClientRequest { request, deadline_ms, reply, carrier };
         self.inbox.push_request(asked, time_limit, request).map_err(refused)?;
         Ok(async move {
             match timeout_at(deadline + GRACE, answer).await {

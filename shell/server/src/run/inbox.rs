@@ -17,7 +17,7 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use types::{NodeId, Problem, SessionToken};
 use wire::PeerMessage;
 
-use super::proofs::Prover;
+use super::sharing::Carrier;
 use crate::{
     admission::{self, Asked, FairQueue, Outcome},
     metrics::Metrics,
@@ -73,8 +73,8 @@ pub(crate) struct ClientRequest {
     pub(crate) request: Box<Request>,
     pub(crate) deadline_ms: u64,
     pub(crate) reply: oneshot::Sender<Result<Reply, Problem>>,
-    /// Set for a strong read whose proof other reads can share.
-    pub(crate) prover: Option<Prover>,
+    /// Set for a request whose confirmation of the leader other requests can share.
+    pub(crate) carrier: Option<Carrier>,
 }
 
 /// The response to a [`NodeMessage::Scrub`].
@@ -383,7 +383,7 @@ mod tests {
                 request: Request::new("a", Op::Query(Query::Get { key: vec![1] })).into(),
                 deadline_ms: 0,
                 reply,
-                prover: None,
+                carrier: None,
             };
             inbox.push_request(Asked::new(client, "a", Priority::Normal), time_limit, request).unwrap();
             answer

@@ -62,7 +62,7 @@ fn run_round(mut locked: Locked<'_>) -> Option<Instant> {
     // The process ends before the lock is released, so that no round or read follows a failed round.
     let (next_tick, proven) = (or_stop(|| rounds.run()), rounds.take_proven());
     drop(locked);
-    proven.into_iter().for_each(|(proof, sharers)| sharers.send(proof));
+    proven.into_iter().for_each(|(proof, sharers)| sharers.send_proof(proof));
     Some(next_tick)
 }
 

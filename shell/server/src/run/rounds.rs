@@ -23,7 +23,7 @@ use super::{
     lanes::LaneThreads,
     leadership::Leadership,
     log_thread::LogJob,
-    proofs::{Prover, Sharers},
+    sharing::Sharers,
     store_thread::StoreJob,
     verifying::Verifying,
 };
@@ -80,8 +80,8 @@ pub(crate) struct Parts {
 pub(super) struct Rounds {
     parts: Parts,
     waiting: BTreeMap<u64, oneshot::Sender<Result<Reply, Problem>>>,
-    /// Reads that wait for the proof of a strong read, with that read's group, by its token.
-    sharers: BTreeMap<u64, (GroupId, Sharers)>,
+    /// Requests that wait for their carrier, by its token. Strong reads have their group.
+    sharers: BTreeMap<u64, (Option<GroupId>, Sharers)>,
     /// Proofs of this round, with the reads that wait for them.
     proven: Vec<(ReadProof, Sharers)>,
     /// Channels for the events of watches, by token.
@@ -214,13 +214,11 @@ impl Rounds {
             NodeMessage::Peer(from, message, _) => self.handle(Input::Peer { from, message }),
             // The client has disconnected, so the cluster need not do the work.
             NodeMessage::Client(ClientRequest { reply, .. }) if reply.is_closed() => Ok(()),
-            NodeMessage::Client(ClientRequest { request, deadline_ms, reply, prover }) => {
+            NodeMessage::Client(ClientRequest { mut request, deadline_ms, reply, carrier }) => {
                 self.last_token += 1;
                 let token = self.last_token;
-                if let Some(sharers) = prover.and_then(Prover::close)
-                    && let Some(group) = self.parts.node.group_of_read(&request)
-                {
-                    self.sharers.insert(token, (group, sharers));
+                if let Some(sharers) = carrier.and_then(|carrier| carrier.close(&mut request)) {
+                    self.sharers.insert(token, (self.parts.node.group_of_read(&request), sharers));
                 }
                 self.waiting.insert(token, reply);
                 self.handle(Input::Client { token, request: *request, deadline_ms })
@@ -296,9 +294,13 @@ impl Rounds {
                 Output::Shrink(job) => drop(self.parts.store.send(StoreJob::Shrink(job))),
                 Output::Reply { token, result } => {
                     let reply = self.waiting.remove(&token).expect("a client is answered once");
-                    if let (Some((group, sharers)), Ok(reply)) = (self.sharers.remove(&token), &result) {
-                        self.proven
-                            .extend(ReadProof::of(group, &reply.receipt).map(|proof| (proof, sharers)));
+                    match (self.sharers.remove(&token), &result) {
+                        (Some((Some(group), sharers)), Ok(reply)) => {
+                            let proof = ReadProof::of(group, &reply.receipt);
+                            self.proven.extend(proof.map(|proof| (proof, sharers)));
+                        }
+                        (Some((None, sharers)), Ok(reply)) => sharers.send_renewals(reply),
+                        (None, _) | (_, Err(_)) => {}
                     }
                     let _ = reply.send(result);
                 }

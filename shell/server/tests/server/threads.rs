@@ -1,4 +1,4 @@
-//! Three nodes with several lanes, under concurrent writes and strong reads.
+//! Three nodes with several lanes, under concurrent writes, strong reads and keep-alives.
 
 use std::time::{Duration, Instant};
 
@@ -66,4 +66,53 @@ async fn reads_with_shared_proofs_see_the_writes_that_lanes_applied() {
         assert_eq!(problem["code"], "NO_QUORUM", "{problem}");
     }
     first.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn shared_keep_alives_get_the_answers_for_their_own_leases() {
+    let directory = tempfile::tempdir().unwrap();
+    let (nodes, client) = (start_all(&configs(directory.path())).await, Client::new());
+    let url = |node: usize, path: &str| nodes[node % 3].url(&format!("/v1/keyspaces/default/leases{path}"));
+    let ttl_ms = |own: usize| 3_600_000 + own;
+    let is_revoked = |own: usize| own.is_multiple_of(8);
+    let mut ids = Vec::new();
+    for own in 0..CLIENTS {
+        let grant = client.post(url(own, "")).header("quorate-timeout-ms", "30000");
+        let grant = grant.header("idempotency-key", format!("grant-{own}"));
+        let granted = grant.json(&serde_json::json!({"ttl_ms": ttl_ms(own)})).send().await.unwrap();
+        let id = granted.json::<serde_json::Value>().await.unwrap()["id"].as_str().unwrap().to_owned();
+        if is_revoked(own) {
+            let revoke = client.delete(url(own, &format!("/{id}"))).header("quorate-timeout-ms", "30000");
+            let revoke = revoke.header("idempotency-key", format!("revoke-{own}"));
+            assert_eq!(revoke.send().await.unwrap().status(), 200);
+        }
+        ids.push(id);
+    }
+
+    let keep_alive = async |own: usize| {
+        let request = client.post(url(own, &format!("/{}/keepalive", ids[own])));
+        let response = request.header("quorate-timeout-ms", "30000").send().await.unwrap();
+        // Requests may fail during an election.
+        if response.status().is_server_error() {
+            return;
+        }
+        let answer = response.json::<serde_json::Value>().await.unwrap();
+        if is_revoked(own) {
+            assert_eq!(answer["code"], "LEASE_NOT_FOUND", "{answer}");
+        } else {
+            assert_eq!(answer["id"], ids[own], "{answer}");
+            assert_eq!(answer["remaining_ms"], ttl_ms(own), "{answer}");
+            assert_eq!(answer["receipt"]["delivered"], "linearizable", "{answer}");
+        }
+    };
+    let (end, mut sharing) = (Instant::now() + PATIENCE, 0);
+    // At least two nodes are followers, whose shared keep-alives are forwarded.
+    while sharing < nodes.len() {
+        assert!(Instant::now() < end, "only {sharing} nodes shared keep-alives");
+        join_all((0..CLIENTS).map(keep_alive)).await;
+        let shared =
+            join_all(nodes.chunks(1).map(|node| total(node, "quorate_shared_keep_alives_total"))).await;
+        sharing = shared.iter().filter(|shared| **shared > 0).count();
+    }
+    join_all(nodes.map(Running::stop)).await;
 }

@@ -8,7 +8,7 @@ use keyspace::{
     PutLease, PutValue, Query, QueryAnswer, Relation, Target, Txn, TxnOp, TxnOutcome, TxnResult,
     lease::lock_key,
 };
-use node::{Acquire, Acquired, Op, Reply, ReplyBody, Request, Under, leave};
+use node::{Acquire, Acquired, Op, Reply, ReplyBody, Request, Under, leave, shared_keep_alives};
 use types::{ErrorCode, LeaseId, NodeId, Problem};
 
 use crate::{
@@ -132,6 +132,27 @@ impl Holders {
         (holder.keyspace, hold, request)
     }
 
+    /// The leases of the other clients in a client's keyspace.
+    fn leases_beside(&self, client: usize) -> Vec<LeaseId> {
+        let own = &self.holders[client - self.first];
+        let others =
+            self.holders.iter().filter(|other| other.keyspace == own.keyspace && other.lease != own.lease);
+        others.filter_map(|other| Some(other.lease?.0)).collect()
+    }
+
+    /// The promises that a response makes for the leases that shared a keep-alive: each lease, and the virtual time
+    /// until which it lives, in microseconds.
+    fn shared_promises(&self, client: usize, shared: &[LeaseId], reply: &Reply) -> Vec<(LeaseId, u64)> {
+        let sent_us = self.holders[client - self.first].sent_us;
+        let promise = |id: &LeaseId| match shared_keep_alives::reply_for(*id, reply)?.body {
+            ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease { remaining_ms, .. })) => {
+                Some((*id, sent_us + remaining_ms? * PROMISED_PER_MILLE))
+            }
+            _ => None,
+        };
+        shared.iter().filter_map(promise).collect()
+    }
+
     /// Records a response. Returns the virtual time until which the response promises that the lease lives, in
     /// microseconds.
     ///
@@ -228,10 +249,13 @@ fn proclaim(lease: LeaseId, token: u64, value: String) -> Txn {
 }
 
 impl Clients {
-    /// Starts a client's next step.
-    pub fn invoke_holder(&mut self, client: usize, now_us: u64, nodes: u64) -> u64 {
+    /// Starts a client's next step. With `may_share`, some keep-alives also renew the leases of other clients.
+    pub fn invoke_holder(&mut self, client: usize, now_us: u64, nodes: u64, may_share: bool) -> u64 {
         let value = self.value();
         let (keyspace, hold, mut request) = self.holders.next(&mut self.dice, client, now_us, value);
+        if may_share && hold == Hold::KeepAlive && self.dice.chance(500) {
+            request.options.also_renew = self.holders.leases_beside(client);
+        }
         self.tokens += 1;
         let node = NodeId(self.dice.below(nodes));
         let timeout_ms = self.dice.pick(&[200, 1_000, 3_000]);
@@ -261,6 +285,12 @@ impl World {
         let Some(waiting) = self.clients.waiting(token) else { return Ok(()) };
         let Wish::Hold(hold) = waiting.wish.clone() else { return Ok(()) };
         let (client, keyspace) = (waiting.client, waiting.keyspace);
+        let shared = waiting.request.options.also_renew.clone();
+        let group = self.oracle.catalog.group(KEYSPACES[keyspace]);
+        for (lease, until_us) in self.clients.holders.shared_promises(client, &shared, reply) {
+            self.counts.add("keep_alives_shared", 1);
+            group.map_or(Ok(()), |group| self.oracle.lifetimes.promise(group, lease, until_us))?;
+        }
         match (&hold, &reply.body) {
             (Hold::Acquire, ReplyBody::Acquired(_)) => self.counts.add("locks_held", 1),
             (Hold::Write(_), ReplyBody::Outcome(Outcome::Put { .. })) => {
@@ -275,7 +305,7 @@ impl World {
             _ => {}
         }
         match self.clients.holders.on_reply(client, &hold, reply)? {
-            Some(Some((lease, until_us))) => match self.oracle.catalog.group(KEYSPACES[keyspace]) {
+            Some(Some((lease, until_us))) => match group {
                 Some(group) => self.oracle.lifetimes.promise(group, lease, until_us),
                 None => Ok(()),
             },

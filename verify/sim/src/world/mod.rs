@@ -412,7 +412,7 @@ impl World {
         let token = match self.stage {
             _ if again.is_some() => again,
             Stage::Chaos if self.clients.holders.has(client) => {
-                Some(self.clients.invoke_holder(client, self.now_us, self.plan.nodes))
+                Some(self.clients.invoke_holder(client, self.now_us, self.plan.nodes, self.plan.threads))
             }
             _ if self.clients.tallies.has(client) => {
                 self.clients.invoke_tally(client, self.now_us, self.plan.nodes, self.in_chaos())

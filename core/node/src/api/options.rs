@@ -1,0 +1,65 @@
+//! Options of a client's request.
+
+use keyspace::Fence;
+use types::{
+    ErrorCode, LeaseId, Problem, SessionToken,
+    contract::{Ack, Copies, Read, Reconcile},
+};
+
+/// Options of a request. Unset options default to the keyspace's contract.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Options {
+    /// Level of acknowledgement of a write.
+    pub ack: Option<Ack>,
+    /// Consistency level of a read.
+    pub read: Option<Read>,
+    /// Number of copies that a read merges, in a leaderless keyspace.
+    pub copies: Option<Copies>,
+    /// Token of the session: the state that its client has seen.
+    pub session: SessionToken,
+    /// Name of the client, for the list of lost writes; at most [`CLIENT_BYTES_MAX`] bytes.
+    pub client: String,
+    /// Name of the request, likewise.
+    pub request_id: String,
+    /// Fencing condition: the write is carried out only while this fence belongs to the lock's current holder.
+    pub fence: Option<Fence>,
+    /// Whether the client's API can deliver a degraded response. Without it, the request counts as naming the guarantee
+    /// of the contract.
+    pub may_degrade: bool,
+    /// The rule for this write if it becomes provisional: `refuse` or `hold`.
+    pub reconcile: Option<Reconcile>,
+    /// Other leases of the shard that [share](crate::shared_keep_alives) this keep-alive. Other requests ignore them.
+    pub also_renew: Vec<LeaseId>,
+}
+
+/// Longest name of a client or a request, in bytes. The names are stored in the entry of every write that is
+/// acknowledged early.
+pub const CLIENT_BYTES_MAX: usize = 64;
+
+impl Options {
+    /// Validates the options.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT`, for options that no keyspace supports.
+    pub fn validate(&self) -> Result<(), Problem> {
+        self.session.validate()?;
+        self.read.map_or(Ok(()), Read::validate)?;
+        if let Some(rule @ (Reconcile::Apply | Reconcile::Merge)) = self.reconcile {
+            let message =
+                format!("a request cannot name reconcile = {rule}: only the contract allows overwriting");
+            return Err(Problem::not_applied(
+                ErrorCode::InvalidArgument,
+                message,
+                "use refuse or hold, or omit reconcile",
+            ));
+        }
+        if self.client.len().max(self.request_id.len()) <= CLIENT_BYTES_MAX {
+            return Ok(());
+        }
+        Err(Problem::not_applied(
+            ErrorCode::InvalidArgument,
+            format!("the name of a client or request is longer than {CLIENT_BYTES_MAX} bytes"),
+            "use a shorter name, such as a UUID",
+        ))
+    }
+}
