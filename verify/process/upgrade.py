@@ -12,6 +12,7 @@ the old release must refuse to start and give the reason.
 
 import base64
 import collections
+import http.client
 import itertools
 import json
 import os
@@ -98,6 +99,24 @@ def refuses_streams(servers: Servers, node: int) -> None:
         assert (said.get("code"), said.get("applied")) == ("UNSUPPORTED_VERSION", "not_applied"), (path, said)
 
 
+def renews_concurrent_leases(servers: Servers, node: int) -> None:
+    """Checks keep-alives that reach a node together. They share a request, of which an old leader renews one lease."""
+    ttls = {}
+    for ttl_ms in range(600_000, 600_016):
+        status, _, body = servers.ask(node, "POST", f"{KEYSPACE}/leases", json.dumps({"ttl_ms": ttl_ms}))
+        assert status == 201, body
+        ttls[json.loads(body)["id"]] = ttl_ms
+    connections = {lease: http.client.HTTPConnection(*servers.http_address(node), timeout=10) for lease in ttls}
+    servers.signal(node, signal.SIGSTOP)
+    for lease, connection in connections.items():
+        connection.request("POST", f"{KEYSPACE}/leases/{lease}/keepalive")
+    servers.signal(node, signal.SIGCONT)
+    for lease, connection in connections.items():
+        said = json.load(connection.getresponse())
+        assert (said.get("id"), said.get("remaining_ms")) == (lease, ttls[lease]), said
+        connection.close()
+
+
 def restore_changes_nothing(servers: Servers, version: int) -> None:
     """Version 1 allows no restore, so `--replace` must not delete anything. The check of all writes follows later."""
     if version > 1:
@@ -139,6 +158,7 @@ def upgrade(options, scratch: str, dice: random.Random) -> str:
         for node in order:
             restart(servers, node, new)
             refuses_streams(servers, node)
+            renews_concurrent_leases(servers, node)
         wait_until("all nodes know the new release of all", lambda: all_know(servers, NEWEST))
         assert {upgrade_of(servers, node)["cluster_version"] for node in range(NODES)} == {before}
         restore_changes_nothing(servers, before)
@@ -166,6 +186,8 @@ def upgrade(options, scratch: str, dice: random.Random) -> str:
         refuses_to_start(servers, back, old)
         servers.binary = new
         servers.start(back).wait_ready()
+        # A node can be ready before it has applied the entry with the version again.
+        wait_until("the node has caught up", lambda: upgrade_of(servers, back)["cluster_version"] == NEWEST)
         # Not earlier: the old release may apply the entry of a stream before the version, and stop with another error.
         start_stream(servers, back)
 
