@@ -210,6 +210,8 @@ catalogue! {
     NoLeaderUnsaid,
     /// A leader that is about to stop does not transfer its leadership.
     StopsAsLeader,
+    /// A node stops while a peer still waits for the response to a forwarded write.
+    StopsUnreleased,
     /// The commit index is written to disk only with entries. So a node that restarts alone lacks the last writes
     /// and keyspaces.
     CommitWrittenLate,

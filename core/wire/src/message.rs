@@ -221,6 +221,12 @@ pub struct NodeHeartbeat {
     /// A number that changes when there is space for a snapshot that the sender had rejected.
     #[prost(uint32, tag = "6")]
     pub space_news: u32,
+    /// Whether the sender is about to stop.
+    #[prost(bool, tag = "7")]
+    pub is_stopping: bool,
+    /// Whether the stopping receiver may stop: the sender no longer follows it, and waits for no write's outcome.
+    #[prost(bool, tag = "8")]
+    pub releases_receiver: bool,
     /// The sender's time, in microseconds on a scale of its own; 0 if it does not measure round trips.
     #[prost(fixed64, tag = "10")]
     pub sent_us: u64,

@@ -116,7 +116,7 @@ pub fn search(bug: Planted) -> Search {
         Planted::AskTakenTwice => Directed("core/node/tests/scenarios/elsewhere.rs"),
         Planted::UnknownIsNotFound => Outcomes("restarts"),
         Planted::NoLeaderUnsaid => Breach(Promise::Liveness, "restarts"),
-        Planted::StopsAsLeader | Planted::CommitWrittenLate => {
+        Planted::StopsAsLeader | Planted::StopsUnreleased | Planted::CommitWrittenLate => {
             Directed("core/node/tests/scenarios/without_leader.rs")
         }
         Planted::ProvisionalLogDropped

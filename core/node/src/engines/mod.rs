@@ -30,8 +30,6 @@ pub(crate) struct Engines {
     pub leaderless: LeaderlessGroups,
     /// The fallbacks of Raft shards that have one.
     fallbacks: BTreeMap<GroupId, Fallback>,
-    /// The process is about to stop, so other nodes are to lead.
-    is_stopping: bool,
 }
 
 impl Engines {
@@ -42,7 +40,6 @@ impl Engines {
             paxos: PaxosGroups::new(node, boot),
             leaderless: LeaderlessGroups::default(),
             fallbacks: BTreeMap::new(),
-            is_stopping: false,
         })
     }
 
@@ -161,16 +158,10 @@ impl Engines {
         self.leaderless.on_peer_down(host, peer);
     }
 
-    /// Transfers leadership to other nodes, now and at every later tick.
-    pub fn prepare_stop(&mut self, host: &mut Host<'_>) {
-        self.is_stopping = true;
-        self.raft.transfer_to_stop(host);
-    }
-
     /// Does the periodic upkeep of Raft groups: transfers of leadership, lost writes, and proofs of staleness.
     pub fn maintain(&mut self, host: &mut Host<'_>, log_sync_us: Option<u64>) -> Result<(), Fatal> {
         self.raft.transfer_when_full(host);
-        if self.is_stopping {
+        if host.peers.is_stop_announced() {
             self.raft.transfer_to_stop(host);
         }
         self.raft.transfer_when_slow(host, log_sync_us);

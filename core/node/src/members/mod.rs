@@ -1,6 +1,7 @@
 //! The other members of the cluster, as this node knows them: their disks, and whether they can be reached.
 
 pub mod roster;
+mod stops;
 pub mod suspicion;
 
 use std::collections::BTreeSet;
@@ -9,6 +10,7 @@ use types::{GroupId, NodeId, Now, Timing};
 use wire::{PeerBody, message::NodeHeartbeat};
 
 use crate::{api::NodeConfig, outbox::Outbox};
+use stops::Stops;
 use suspicion::{PeerStatus, Suspicion};
 
 /// Members that can be reached.
@@ -17,11 +19,12 @@ pub(crate) struct Peers {
     suspicion: Suspicion,
     /// Members whose connection was lost and that have not been heard since.
     unreachable: BTreeSet<NodeId>,
+    stops: Stops,
 }
 
 impl Peers {
     pub fn new(timing: &Timing) -> Peers {
-        Peers { suspicion: Suspicion::new(timing), unreachable: BTreeSet::new() }
+        Peers { suspicion: Suspicion::new(timing), unreachable: BTreeSet::new(), stops: Stops::default() }
     }
 
     pub fn on_tick(&mut self, now: Now) {
@@ -45,11 +48,42 @@ impl Peers {
 
     pub fn on_heartbeat(&mut self, from: NodeId, heartbeat: &NodeHeartbeat) {
         self.suspicion.on_heartbeat(from, heartbeat.log_sync_us);
+        self.stops.on_heartbeat(from, heartbeat);
     }
 
     /// Notes that the connection to a peer was lost.
     pub fn on_down(&mut self, peer: NodeId) {
         self.unreachable.insert(peer);
+        self.stops.on_down(peer);
+    }
+
+    /// Notifies all peers that this node is about to stop.
+    pub fn announce_stop(&mut self, config: &NodeConfig) {
+        self.stops.begin();
+        self.hasten_heartbeats(config);
+    }
+
+    /// Whether this node has announced its stop.
+    pub fn is_stop_announced(&self) -> bool {
+        self.stops.has_begun()
+    }
+
+    /// Notifies each stopping peer whether this node still needs it.
+    pub fn release_stopping(&mut self, needs: impl Fn(NodeId) -> bool) {
+        self.stops.release(needs).into_iter().for_each(|peer| self.suspicion.on_back(peer));
+    }
+
+    /// Whether all peers that keep running have released this node.
+    pub fn have_released(&self, now: Now, config: &NodeConfig) -> bool {
+        types::planted!(if config.has_bug(raft_group::Planted::StopsUnreleased) {
+            return true;
+        });
+        config.peers().all(|peer| !self.keeps_running(now, peer) || self.stops.is_released_by(peer))
+    }
+
+    /// Whether a peer seems reachable, and is not about to stop.
+    pub fn keeps_running(&self, now: Now, peer: NodeId) -> bool {
+        self.has_heard(peer) && self.seems_there(now, peer) && !self.stops.is_stopping(peer)
     }
 
     /// Makes a heartbeat to every peer due, because its content changed.
@@ -69,7 +103,7 @@ impl Peers {
         out.receivers().for_each(|peer| self.suspicion.on_said(now, peer));
         for peer in config.peers() {
             if self.suspicion.owes_heartbeat(now, peer) {
-                out.send(GroupId::META, peer, PeerBody::NodeHeartbeat(heartbeat()));
+                out.send(GroupId::META, peer, PeerBody::NodeHeartbeat(self.stops.add_to(heartbeat(), peer)));
             }
         }
     }

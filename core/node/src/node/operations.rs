@@ -7,7 +7,6 @@ use crate::{
     api::standing::Standing,
     backup::{self, Viewed},
     directory::META_NAME,
-    engines::Engines,
     problems,
 };
 
@@ -30,13 +29,15 @@ impl Node {
 
     /// Starts transferring all of this node's leaderships, now and later, because the process is about to stop.
     pub fn prepare_stop(&mut self, now: Now) {
-        self.with_engines(now, Engines::prepare_stop);
+        self.peers.announce_stop(&self.config);
+        self.with_engines(now, |engines, host| engines.raft.transfer_to_stop(host));
     }
 
-    /// Whether this node can stop without making clients wait for an election: other nodes lead every group that they
-    /// can, and the writes that this node accepted as a leader are answered.
+    /// Whether this node can stop without causing an election or an unknown outcome. Other nodes then lead every group
+    /// that they can, and have the responses to all writes that they forwarded to this node.
     pub fn may_stop(&self, now: Now) -> bool {
         self.engines.raft.may_stop(now, &self.config, &self.peers)
+            && self.peers.have_released(now, &self.config)
     }
 
     /// Requests a checkpoint of a group's present state, and a comparison of its replicas if the group has leaders.

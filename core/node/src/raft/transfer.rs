@@ -51,6 +51,11 @@ impl RaftGroups {
         self.groups.values().all(is_left) && !self.requests.has_open_writes()
     }
 
+    /// Whether a node leads any group, as far as this node knows.
+    pub fn is_any_led_by(&self, node: NodeId) -> bool {
+        self.groups.values().any(|group| group.raft.leader() == Some(node))
+    }
+
     /// Transfers the leadership of all groups that this node leads, since it is about to stop.
     pub fn transfer_to_stop(&mut self, host: &Host<'_>) {
         types::planted!(if host.has_bug(raft_group::Planted::StopsAsLeader) {
@@ -87,9 +92,9 @@ impl RaftGroups {
     }
 }
 
-/// The node that takes over a group when this node stops; `None` if no other node is reachable.
+/// The node that takes over a group when this node stops; `None` if all other nodes are unreachable or stopping.
 fn heir(now: Now, config: &NodeConfig, peers: &Peers, raft: &RaftGroup) -> Option<NodeId> {
-    successor(raft, config.node, |to| peers.seems_there(now, to))
+    successor(raft, config.node, |to| peers.keeps_running(now, to))
 }
 
 /// The live replica that holds most of the log, among those that may take over.

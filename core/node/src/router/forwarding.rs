@@ -46,7 +46,7 @@ impl Router {
             term: raft.get(group_id).map_or(0, |group| group.raft().term()),
             boot: self.boot,
         };
-        if waiting.is_query() || waiting.is_once() {
+        if waiting.is_repeatable() {
             let patience_ms = FORWARD_SILENCE_MS << (waiting.attempts.saturating_sub(1)).min(5);
             self.forwarded.insert((now.mono_ms + patience_ms, id));
         }
@@ -106,6 +106,14 @@ impl Router {
     /// Requests that were forwarded to a peer and wait for its answer.
     pub fn forwarded_to(&self, peer: NodeId) -> Vec<u64> {
         self.at(|place| matches!(place, Place::Forwarded(_, leader) if leader == peer))
+    }
+
+    /// Whether a peer owes the response to a write that cannot be repeated.
+    pub fn awaits_outcome_from(&self, peer: NodeId) -> bool {
+        self.forwarded_to(peer)
+            .into_iter()
+            .filter_map(|id| self.get(id))
+            .any(|waiting| !waiting.is_repeatable())
     }
 
     /// Retries repeatable requests that have had no answer for too long, since a message may have been lost.

@@ -61,6 +61,11 @@ impl Waiting {
     pub(crate) fn is_once(&self) -> bool {
         matches!(self.request.op, Op::Once(..))
     }
+
+    /// Whether the request can be sent again after an attempt with an unknown outcome.
+    pub(crate) fn is_repeatable(&self) -> bool {
+        self.is_query() || self.is_once()
+    }
 }
 
 impl Router {
@@ -136,7 +141,7 @@ impl Router {
     /// the request may be repeated.
     pub(crate) fn retry_repeatable(&mut self, id: u64, not_before_ms: u64) -> bool {
         let Some(waiting) = self.waiting.get_mut(&id) else { return true };
-        if !waiting.is_query() && !waiting.is_once() {
+        if !waiting.is_repeatable() {
             return false;
         }
         waiting.maybe_applied |= waiting.is_once();

@@ -57,6 +57,8 @@ pub struct Cluster {
     pub now: Now,
     /// Pairs (from, to) whose messages vanish.
     pub cut: BTreeSet<(NodeId, NodeId)>,
+    /// Nodes whose incoming messages stay in the network.
+    pub delayed: BTreeSet<NodeId>,
     /// Every message is delivered this many times.
     pub copies: usize,
     /// Every message but consensus and heartbeats, including those that vanished.
@@ -135,6 +137,7 @@ impl Cluster {
             machines: BTreeMap::new(),
             now: Now { mono_ms: 1_000, wall_ms: 1_700_000_000_000 },
             cut: BTreeSet::new(),
+            delayed: BTreeSet::new(),
             copies: 1,
             sent: Vec::new(),
             catch_snapshots: false,
@@ -240,8 +243,10 @@ impl Cluster {
             for id in ids {
                 worked |= self.poll(id);
             }
-            while let Some((from, to, message)) = self.network.pop_front() {
-                if let Some(machine) = self.machines.get_mut(&to) {
+            for (from, to, message) in std::mem::take(&mut self.network) {
+                if self.delayed.contains(&to) {
+                    self.network.push_back((from, to, message));
+                } else if let Some(machine) = self.machines.get_mut(&to) {
                     machine.node.handle(self.now, Input::Peer { from, message }).expect("no node fails");
                     worked = true;
                 }

@@ -4,7 +4,8 @@
 use keyspace::{Keys, LeaseQuery, LockWait, Query, QueryAnswer};
 use node::{Input, Op, Options, ReplyBody, Request, WatchEvent, WatchRequest};
 use types::{
-    ErrorCode, GroupId, Guarantee, Limits, NodeId, Role, contract::Read, limits::WATCH_BUFFER_BYTES_MAX,
+    Applied, ErrorCode, GroupId, Guarantee, Limits, NodeId, Role, contract::Read,
+    limits::WATCH_BUFFER_BYTES_MAX,
 };
 
 use super::keyspaces::{call, call_with, create, created, meta_leader};
@@ -68,6 +69,27 @@ fn prepare_stop(cluster: &mut Cluster, at: NodeId) {
     cluster.machines.get_mut(&at).expect("it runs").node.prepare_stop(now);
     // No time passes: the next leader is elected by messages alone.
     cluster.settle();
+}
+
+/// Stops the leader as early as it may, while messages to `late` are delayed. Returns the outcome of a write that `late`
+/// forwards to the old leader.
+fn write_during_a_stop(cluster: &mut Cluster, late: NodeId) -> Result<(), Applied> {
+    let leader = cluster.leader().expect("there is one");
+    // The node that holds more of the log becomes the next leader.
+    cluster.delayed.insert(late);
+    cluster.call(leader, put("k", "1")).expect("two nodes are a majority");
+    prepare_stop(cluster, leader);
+    let write = cluster.ask(late, put("k", "2"), 5_000);
+    if !cluster.machines[&leader].node.may_stop(cluster.now) {
+        cluster.delayed.clear();
+        cluster.settle();
+        assert!(cluster.machines[&leader].node.may_stop(cluster.now));
+    }
+    cluster.kill(leader);
+    cluster.delayed.clear();
+    cluster.run_ms(100);
+    let answer = cluster.answer(late, write).expect("no election is needed");
+    answer.as_ref().map(drop).map_err(|problem| problem.applied)
 }
 
 #[test]
@@ -188,6 +210,47 @@ fn a_leader_that_stops_transfers_all_that_it_leads() {
     assert!(cluster.machines[&last].node.may_stop(cluster.now));
 }
 
+#[test]
+fn a_leader_stops_only_after_its_peers_have_the_outcomes_of_their_writes() {
+    let (mut cluster, late) = cluster();
+    assert_eq!(write_during_a_stop(&mut cluster, late), Ok(()));
+}
+
+#[test]
+fn a_peer_that_has_not_got_its_response_keeps_a_former_leader_from_stopping() {
+    let (mut cluster, at) = cluster();
+    let leader = cluster.leader().expect("there is one");
+    cluster.cut.insert((at, leader));
+    let write = cluster.ask(at, put("k", "v"), 200);
+    cluster.cut.clear();
+    prepare_stop(&mut cluster, leader);
+    assert_ne!(cluster.leader(), Some(leader));
+    assert!(!cluster.machines[&leader].node.may_stop(cluster.now));
+    cluster.run_ms(200);
+    assert!(cluster.answer(at, write).is_some());
+    assert!(cluster.machines[&leader].node.may_stop(cluster.now));
+}
+
+#[test]
+fn nodes_that_all_stop_do_not_wait_for_each_other() {
+    let (mut cluster, _) = cluster();
+    (0..3).for_each(|node| prepare_stop(&mut cluster, NodeId(node)));
+    assert!(cluster.machines.values().all(|machine| machine.node.may_stop(cluster.now)));
+}
+
+#[test]
+fn a_paused_peer_delays_a_stop_only_until_it_is_suspected() {
+    let (mut cluster, paused) = cluster();
+    let leader = cluster.leader().expect("there is one");
+    cluster.run_ms(1_000);
+    cluster.isolate(paused);
+    cluster.call(leader, put("k", "v")).expect("two nodes are a majority");
+    prepare_stop(&mut cluster, leader);
+    assert!(!cluster.machines[&leader].node.may_stop(cluster.now));
+    cluster.run_ms(1_500);
+    assert!(cluster.machines[&leader].node.may_stop(cluster.now));
+}
+
 #[cfg(feature = "planted")]
 mod planted {
     use raft_group::Planted;
@@ -225,6 +288,12 @@ mod planted {
         let found = answer
             .map(|reply| matches!(reply.body, ReplyBody::Answer(QueryAnswer::Get { row: Some(_), .. })));
         assert_ne!(found.ok(), Some(true));
+    }
+
+    #[test]
+    fn a_stop_before_the_peers_agree_is_noticed() {
+        let (mut cluster, late) = cluster(Planted::StopsUnreleased);
+        assert_eq!(write_during_a_stop(&mut cluster, late), Err(Applied::Unknown));
     }
 
     #[test]

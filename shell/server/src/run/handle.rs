@@ -173,7 +173,7 @@ impl NodeHandle {
         &self.leadership
     }
 
-    /// Transfers everything that this node leads to other nodes. Returns once they lead it, or after `time_limit`.
+    /// Transfers everything that this node leads to other nodes. Returns once it may stop, or after `time_limit`.
     pub(crate) async fn prepare_stop(&self, time_limit: Duration) {
         let (done, answer) = oneshot::channel();
         if self.push(NodeMessage::PrepareStop(done)).is_ok() {

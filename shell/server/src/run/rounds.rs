@@ -93,7 +93,7 @@ pub(super) struct Rounds {
     statuses: Vec<(oneshot::Sender<NodeStatus>, NodeStatus)>,
     last_token: u64,
     facts_revision: u64,
-    /// Notified once other nodes lead everything that this node led.
+    /// Notified once the node [may stop](Node::may_stop).
     stopping: Option<oneshot::Sender<()>>,
     next_tick: Instant,
     inputs: Vec<NodeMessage>,

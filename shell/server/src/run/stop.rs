@@ -12,8 +12,8 @@ use std::{
 
 use storage::StoreError;
 
-/// Time limit for a stopping node to transfer its leadership. If the transfer fails, the others elect a leader
-/// after the node has stopped.
+/// Time limit for a stopping node to transfer its leadership, and to be released by its peers. If the transfer fails,
+/// the others elect a leader after the node has stopped.
 pub(crate) const TRANSFER_MAX: Duration = Duration::from_secs(2);
 
 /// Exit code when an invariant of the program broke (`EX_SOFTWARE` of sysexits).
