@@ -1,5 +1,7 @@
 //! Requests for watches, and their events.
 
+use std::sync::Arc;
+
 use keyspace::{KeyRange, Keys, Query, checked_shard, history};
 use types::{ErrorCode, Problem, Receipt, SessionToken, limits::WATCH_BUFFER_BYTES_MAX, shard_of};
 
@@ -33,8 +35,8 @@ pub enum WatchEvent {
         /// Guarantees of the replica that serves the watch.
         receipt: Box<Receipt>,
     },
-    /// All changes that one revision made to the watched keys.
-    Changed(history::Revision),
+    /// All changes that one revision made to the watched keys. Other watches may receive the same copy.
+    Changed(Arc<history::Revision>),
     /// Every change up to this revision, itself included, has been sent.
     Progress(u64),
     /// Like [`WatchEvent::Progress`], in response to [`crate::Input::WatchAsk`]. It covers at least everything that

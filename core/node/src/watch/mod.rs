@@ -13,6 +13,7 @@
 mod due;
 mod recent;
 mod registry;
+mod selections;
 
 use keyspace::history;
 use storage::ReadRows;
@@ -29,6 +30,7 @@ use crate::{
     router::receipts::Replicas,
 };
 use registry::{Served, Watcher};
+use selections::Selections;
 
 pub use crate::api::watch::{WatchEvent, WatchRequest};
 pub(crate) use registry::Watches;
@@ -114,6 +116,7 @@ impl Watches {
         // A watch that begins now waits for the writes that this node has answered, so that it does not report them.
         let known = raft.get(id).map_or(0, |group| group.known_index());
         watched.recent.fill(store, id, state.revision)?;
+        let mut selections = Selections::default();
         for token in watched.in_turn(now.mono_ms, floor) {
             let Some(watcher) = watched.watchers.get_mut(&token) else { continue };
             if watcher.position.is_none() {
@@ -144,7 +147,7 @@ impl Watches {
             types::planted!(if let Some(position) = &mut watcher.position {
                 *position = crate::planted::watch_position(config, *position, watched.recent.from(), floor);
             });
-            let served = watcher.serve(store, id, &watched.recent, floor, pages)?;
+            let served = watcher.serve(store, id, &watched.recent, &mut selections, floor, pages)?;
             let Served { events, behind } = served;
             watched.unfinished |= behind;
             let ended = matches!(events.last(), Some(WatchEvent::Ended(_)));

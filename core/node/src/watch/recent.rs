@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use keyspace::{
     KeyRange,
-    history::{self, Events, KeyEvent, Revision, Wanted},
+    history::{self, Events, Revision, Wanted},
 };
 use storage::{ReadRows, StoreError};
 use types::{GroupId, limits::WATCH_RECENT_BYTES_MAX};
@@ -90,18 +90,4 @@ impl Recent {
         assert!(self.revisions.front().is_none_or(|one| one.revision >= self.from));
         assert!(self.revisions.back().is_none_or(|one| one.revision < self.next));
     }
-}
-
-/// Changes of a revision that are in the range; `None` if there are none.
-pub(super) fn within(revision: &Revision, range: &KeyRange, prev: bool) -> Option<Revision> {
-    let inside =
-        |event: &&KeyEvent| event.key >= range.start && range.end.as_ref().is_none_or(|end| event.key < *end);
-    let mut events: Vec<KeyEvent> = revision.events.iter().filter(inside).cloned().collect();
-    if events.is_empty() {
-        return None;
-    }
-    if !prev {
-        events.iter_mut().for_each(|event| event.prev = None);
-    }
-    Some(Revision::of(revision.revision, events))
 }

@@ -1,6 +1,6 @@
 //! The watches of a node, and the next events of each.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use keyspace::{
     KeyRange,
@@ -9,11 +9,7 @@ use keyspace::{
 use storage::{ReadRows, StoreError};
 use types::GroupId;
 
-use super::{
-    PAGE_EVENTS_MAX, WatchEvent, WatchRequest,
-    due::Due,
-    recent::{Recent, within},
-};
+use super::{PAGE_EVENTS_MAX, WatchEvent, WatchRequest, due::Due, recent::Recent, selections::Selections};
 use crate::problems;
 
 /// Longest time in which a watch receives nothing though there are new revisions.
@@ -229,6 +225,7 @@ impl Watcher {
         rows: &dyn ReadRows,
         group: GroupId,
         recent: &Recent,
+        selections: &mut Selections,
         floor: u64,
         pages: &mut usize,
     ) -> Result<Served, StoreError> {
@@ -262,7 +259,7 @@ impl Watcher {
                 break;
             }
             for revision in revisions {
-                self.change(&mut served, revision);
+                self.change(&mut served, Arc::new(revision));
             }
             position = next;
         }
@@ -272,7 +269,7 @@ impl Watcher {
                     break;
                 }
                 position = revision.revision + 1;
-                if let Some(revision) = within(revision, &self.range, self.request.prev) {
+                if let Some(revision) = selections.within(revision, &self.range, self.request.prev) {
                     self.change(&mut served, revision);
                 }
             }
@@ -299,7 +296,7 @@ impl Watcher {
         Some(event)
     }
 
-    fn change(&mut self, served: &mut Served, revision: Revision) {
+    fn change(&mut self, served: &mut Served, revision: Arc<Revision>) {
         let event = WatchEvent::Changed(revision);
         self.credit = self.credit.saturating_sub_unsigned(event.bytes());
         served.events.push(event);

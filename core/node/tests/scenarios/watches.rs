@@ -1,6 +1,10 @@
 //! Watches: their events, when they wait, and when they end.
 
-use keyspace::{Command, Keys, Query, QueryAnswer, history::Revision, prefix_range};
+use std::sync::Arc;
+
+use keyspace::{
+    Command, Keys, PutLease, PutValue, Query, QueryAnswer, Txn, TxnOp, history::Revision, prefix_range,
+};
 use node::{CatalogOp, Input, Op, ReplyBody, WatchEvent, WatchRequest};
 use types::{Contract, ErrorCode, Limits, NodeId, Problem, limits::WATCH_BUFFER_BYTES_MAX};
 
@@ -101,6 +105,38 @@ fn every_replica_tells_what_it_applies_from_any_revision() {
     cluster.call(leader, put("a/3", "4")).unwrap();
     assert_eq!(cluster.changes(leader, 1).len(), 3, "nobody listens any more");
     assert_eq!(cluster.changes(leader, 2).len(), 2);
+}
+
+#[test]
+fn watches_share_the_changes_that_they_select_alike() {
+    let mut cluster = Cluster::new(1, Limits::default());
+    let leader = cluster.elect();
+    cluster.call(leader, put("a/1", "old")).unwrap();
+    let without_prev = WatchRequest { prev: false, ..of_prefix("a/", None) };
+    let requests = [
+        of_prefix("a/", None),
+        of_prefix("a", None),
+        without_prev,
+        of_prefix("b/", None),
+        of_prefix("", None),
+    ];
+    (0..).zip(requests).for_each(|(token, request)| cluster.watch(leader, token, request));
+    let puts = ["b/1", "a/2", "a/1"].map(|key| TxnOp::Put {
+        key: key.into(),
+        value: PutValue::Given(b"new".into()),
+        lease: PutLease::Given(None),
+        prev: false,
+    });
+    let txn = Txn { then: puts.into(), ..Txn::default() };
+    call(&mut cluster, leader, "default", Op::from(txn)).unwrap();
+    let keys = [0, 1, 2, 3, 4].map(|token| cluster.changes(leader, token).remove(0).1);
+    assert_eq!(keys, ["a/1 a/2", "a/1 a/2", "a/1 a/2", "b/1", "a/1 a/2 b/1"]);
+    let [first, same, without_prev] = [0, 1, 2].map(|token| match &cluster.received(leader, token)[1] {
+        WatchEvent::Changed(changes) => changes,
+        other => panic!("{other:?}"),
+    });
+    assert!(Arc::ptr_eq(first, same));
+    assert!(first.events[0].prev.is_some() && without_prev.events[0].prev.is_none());
 }
 
 #[test]

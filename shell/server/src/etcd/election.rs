@@ -1,6 +1,6 @@
 //! The service `Election`, on the keyspace's locks: a candidate's key has a value.
 
-use std::pin::Pin;
+use std::{pin::Pin, sync::Arc};
 
 use doors::etcd::{
     election::{self, MISSING_LEADER_KEY, NO_LEADER, NOT_LEADER},
@@ -233,8 +233,8 @@ impl Following {
             match event {
                 WatchEvent::Changed(changed) => {
                     let revision = changed.revision;
-                    let put_events = events(changed, Telling { no_deletes: true, ..Telling::default() });
-                    return Ok(put_events
+                    let only_puts = Telling { no_deletes: true, ..Telling::default() };
+                    return Ok(events(Arc::unwrap_or_clone(changed), only_puts)
                         .into_iter()
                         .next()
                         .and_then(|event| event.kv)

@@ -34,7 +34,7 @@ use axum::Extension;
 use etcd_rpc::{
     etcdserverpb::{
         auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer,
-        lease_server::LeaseServer, maintenance_server::MaintenanceServer, watch_server::WatchServer,
+        lease_server::LeaseServer, maintenance_server::MaintenanceServer,
     },
     v3electionpb::election_server::ElectionServer,
     v3lockpb::lock_server::LockServer,
@@ -65,12 +65,12 @@ fn services(door: &Door, stopped: Stopped) -> Services {
         .add_service(service!(AuthServer, Arc::new(auth::Auth::new(keeper.clone()))))
         .add_service(service!(ClusterServer, Arc::new(cluster::Cluster::new(door.clone()))))
         .add_service(service!(MaintenanceServer, Arc::new(maintenance::Maintenance::new(door.clone()))))
-        .add_service(service!(WatchServer, Arc::new(watch::Watch::new(door.clone()))))
         .add_service(service!(LeaseServer, Arc::new(lease::Lease::new(door.clone()))))
         .add_service(service!(LockServer, Arc::new(lock::Lock::new(door.clone()))))
         .add_service(service!(ElectionServer, Arc::new(election::Election::new(door.clone()))))
         .add_service(service!(HealthServer, Arc::new(health::Health(door.clone()))))
         .into_axum_router()
+        .route(watch::PATH, watch::route(door.clone()))
         .layer(Extension(stopped));
     Services::new(door.clone(), keeper, kv, router)
 }

@@ -4,7 +4,7 @@
 //! The bytes on their way to a client are bounded: the node sends a watch no more than its credit, which is renewed
 //! only when the connection takes the next bytes.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     extract::{Extension, State},
@@ -149,7 +149,8 @@ fn framed(event: WatchEvent) -> Frames {
         WatchEvent::Started { from, receipt } => {
             frame("started", id(from.saturating_sub(1)), &Started { from_revision: from, receipt: &receipt })
         }
-        WatchEvent::Changed(Revision { revision, events, .. }) => {
+        WatchEvent::Changed(changes) => {
+            let Revision { revision, events, .. } = Arc::unwrap_or_clone(changes);
             let events = events.into_iter().map(change).collect();
             frame("changes", id(revision), &Changes { revision, events })
         }

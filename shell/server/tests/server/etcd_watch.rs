@@ -13,7 +13,7 @@ use reqwest::Client;
 use server::ServerConfig;
 use tokio::sync::mpsc;
 use tokio_stream::{Stream, StreamExt};
-use tonic::{Streaming, transport::Channel};
+use tonic::{Streaming, codec::CompressionEncoding::Gzip, transport::Channel};
 
 use crate::support::{Running, config, start};
 
@@ -174,6 +174,31 @@ async fn one_stream_carries_many_watches() {
     assert_eq!(summarize(&answer.events), [(EventType::Delete, "a".to_owned(), String::new(), 4)]);
     assert_eq!(answer.events[0].prev_kv.as_ref().unwrap().value, "2");
     drop(watches);
+    door.stop().await;
+}
+
+#[tokio::test]
+async fn watches_of_the_same_change_keep_their_own_options() {
+    let mut door = Door::open().await;
+    let mut client = WatchClient::new(door.channel.clone()).send_compressed(Gzip).accept_compressed(Gzip);
+    let (asked, requests) = mpsc::unbounded_channel();
+    let (metadata, answers, _) = client.watch(Requests(requests)).await.unwrap().into_parts();
+    assert_eq!(metadata.get("grpc-encoding").unwrap(), "gzip");
+    let mut compressed = Watches { asked, answers };
+    let (mut plain, mut only_deletes) = (door.stream().await, door.stream().await);
+    compressed.begin(of("a")).await;
+    plain.begin(WatchCreateRequest { watch_id: 7, ..of("a") }).await;
+    only_deletes.begin(WatchCreateRequest { filters: vec![FilterType::Noput as i32], ..of("a") }).await;
+    door.put("a", "1").await;
+    for (watches, id) in [(&mut compressed, 0), (&mut plain, 7)] {
+        let answer = watches.next().await;
+        assert_eq!((answer.watch_id, summarize(&answer.events)), (id, vec![put("a", "1", 2)]));
+    }
+    door.delete("a").await;
+    for watches in [&mut compressed, &mut plain, &mut only_deletes] {
+        assert_eq!(summarize(&watches.next().await.events), [(EventType::Delete, "a".into(), "".into(), 3)]);
+    }
+    drop((compressed, plain, only_deletes));
     door.stop().await;
 }
 

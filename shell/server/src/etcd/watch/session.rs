@@ -1,6 +1,9 @@
 //! One stream of watches: a state machine that returns the next response on request.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
 
 use doors::etcd::{
     error,
@@ -23,6 +26,7 @@ use super::{
         door::{Door, refused, status},
         seldom::Seldom,
     },
+    encoding::{Answer, Encodings},
     limits::{Room, WATCHES_MAX},
     progress::{OfStream, OfWatch, Who},
 };
@@ -34,6 +38,7 @@ const ANSWER_BYTES: u64 = 64 * 1024;
 /// The watches of one stream.
 pub(super) struct Session {
     door: Door,
+    encodings: Arc<Encodings>,
     call: Call,
     signals: Seldom<Signal>,
     /// The client's requests; empty after the last one. The watches continue after it.
@@ -50,7 +55,7 @@ pub(super) struct Session {
     /// An event that did not fit into the previous response.
     ahead: Option<(u64, WatchEvent)>,
     /// Finished responses.
-    answers: VecDeque<WatchResponse>,
+    answers: VecDeque<Answer>,
     /// Bytes of these responses by watch token. Credit is returned once the stream asks for the next response.
     untaken: BTreeMap<u64, u64>,
     /// The newest known revision and term.
@@ -74,6 +79,7 @@ struct Watch {
 impl Session {
     pub fn new(
         door: Door,
+        encodings: Arc<Encodings>,
         call: Call,
         mut stopped: Stopped,
         requests: Streaming<WatchRequest>,
@@ -87,6 +93,7 @@ impl Session {
         Ok(Session {
             watching: door.node()?.watch_many(),
             door,
+            encodings,
             call,
             signals: Seldom::new(stream::select(ticks, stop)),
             requests: Seldom::new(requests),
@@ -106,7 +113,7 @@ impl Session {
     }
 
     /// The next response. It is called when the stream has taken the previous one.
-    pub async fn next(mut self: Box<Session>) -> Option<(Result<WatchResponse, Status>, Box<Session>)> {
+    pub async fn next(mut self: Box<Session>) -> Option<(Result<Answer, Status>, Box<Session>)> {
         if self.over {
             return None;
         }
@@ -165,7 +172,7 @@ impl Session {
                 if let Some(watch) = self.forget(cancel.watch_id) {
                     self.watching.end(watch.token);
                     let canceled = WatchResponse { canceled: true, ..self.about(cancel.watch_id) };
-                    self.answers.push_back(canceled);
+                    self.answers.push_back(canceled.into());
                 }
             }
             Some(RequestUnion::ProgressRequest(_)) => self.progress.ask(),
@@ -221,7 +228,7 @@ impl Session {
             cancel_reason: reason.into(),
             ..self.about(NO_WATCH)
         };
-        self.answers.push_back(refused);
+        self.answers.push_back(refused.into());
     }
 
     async fn tell(&mut self, token: u64, event: WatchEvent) -> Result<(), Status> {
@@ -235,7 +242,7 @@ impl Session {
                 // miss changes.
                 let revision = receipt.revision.unwrap_or(self.revision);
                 let created = WatchResponse { created: true, ..self.at(id, revision) };
-                self.answers.push_back(created);
+                self.answers.push_back(created.into());
             }
             WatchEvent::Changed(revision) => self.tell_changes(id, token, revision),
             WatchEvent::Progress(revision) => self.revision = self.revision.max(revision),
@@ -243,7 +250,7 @@ impl Session {
                 self.revision = self.revision.max(revision);
                 match self.watches.get_mut(&id).and_then(|watch| watch.progress.answered()) {
                     Some(Who::Stream) => self.progress.reached(token, revision),
-                    Some(Who::Clock) => self.answers.push_back(self.at(id, revision)),
+                    Some(Who::Clock) => self.answers.push_back(self.at(id, revision).into()),
                     None => {}
                 }
             }
@@ -255,17 +262,15 @@ impl Session {
     }
 
     /// Sends a revision, and the later ones that are already available.
-    fn tell_changes(&mut self, id: i64, token: u64, first: Revision) {
-        let Some(watch) = self.watches.get_mut(&id) else { return };
-        let mut last = first.revision;
-        let mut events = watch::events(first, watch.telling);
+    fn tell_changes(&mut self, id: i64, token: u64, first: Arc<Revision>) {
+        let (mut last, mut revisions) = (first.revision, vec![first]);
         while self.untaken.get(&token).is_none_or(|bytes| *bytes < ANSWER_BYTES) {
             match self.watching.ready() {
                 Some((other, event)) if other == token && matches!(event, WatchEvent::Changed(_)) => {
                     *self.untaken.entry(token).or_default() += event.bytes();
                     let WatchEvent::Changed(next) = event else { unreachable!("it was looked at") };
                     last = next.revision;
-                    events.extend(watch::events(next, watch.telling));
+                    revisions.push(next);
                 }
                 ahead => {
                     self.ahead = ahead;
@@ -274,15 +279,24 @@ impl Session {
             }
         }
         self.revision = self.revision.max(last);
-        if events.is_empty() {
+        let response = self.at(id, last);
+        let Some(watch) = self.watches.get_mut(&id) else { return };
+        let (telling, revisions) = (watch.telling, revisions.into_iter());
+        if telling.fragment {
+            // A fragment can end within a revision, so these events are encoded for each watch.
+            let events = revisions.flat_map(|changes| watch::events(Arc::unwrap_or_clone(changes), telling));
+            let response = WatchResponse { events: events.collect(), ..response };
+            if !response.events.is_empty() {
+                watch.progress.had_event = true;
+                let fragments = watch::fragments(response, ETCD_REQUEST_BYTES_MAX);
+                self.answers.extend(fragments.into_iter().map(Answer::from));
+            }
             return;
         }
-        watch.progress.had_event = true;
-        let telling = watch.telling;
-        let answer = WatchResponse { events, ..self.at(id, last) };
-        match telling.fragment {
-            true => self.answers.extend(watch::fragments(answer, ETCD_REQUEST_BYTES_MAX)),
-            false => self.answers.push_back(answer),
+        let encoded_events: Vec<_> = revisions.map(|changes| self.encodings.of(changes, telling)).collect();
+        if encoded_events.iter().any(|events| !events.is_empty()) {
+            watch.progress.had_event = true;
+            self.answers.push_back(Answer { response, encoded_events });
         }
     }
 
@@ -298,12 +312,12 @@ impl Session {
             }
             let cancel_reason = in_words(problem);
             let canceled = WatchResponse { canceled: true, cancel_reason, ..self.about(id) };
-            return self.answers.push_back(canceled);
+            return self.answers.push_back(canceled.into());
         };
         if fresh {
             self.look().await;
             let created = WatchResponse { created: true, ..self.about(id) };
-            self.answers.push_back(created);
+            self.answers.push_back(created.into());
         }
         let header = ResponseHeader { revision: 0, ..self.header(0) };
         // The oldest revision that can be watched. Clients resume from it.
@@ -315,7 +329,7 @@ impl Session {
             compact_revision,
             ..WatchResponse::default()
         };
-        self.answers.push_back(canceled);
+        self.answers.push_back(canceled.into());
     }
 
     fn forget(&mut self, id: i64) -> Option<Watch> {
@@ -338,7 +352,7 @@ impl Session {
                 Box::pin(self.look()).await;
             }
             let revision = answer.unwrap_or(self.revision);
-            self.answers.push_back(self.at(NO_WATCH, revision));
+            self.answers.push_back(self.at(NO_WATCH, revision).into());
             self.begin_progress();
         }
     }
