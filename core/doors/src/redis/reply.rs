@@ -71,6 +71,27 @@ impl Reply {
         Reply::Int(count as i64)
     }
 
+    /// Approximate length of the encoded reply.
+    pub fn bytes(&self) -> usize {
+        const FRAMING_BYTES: usize = 8;
+        let content = match self {
+            Reply::Bulk(bytes) => bytes.len(),
+            Reply::Array(items) | Reply::Set(items) | Reply::Push(items) | Reply::Several(items) => {
+                items.iter().map(Reply::bytes).sum()
+            }
+            Reply::Map(pairs) | Reply::Pairs(pairs) => {
+                pairs.iter().map(|(one, other)| one.bytes() + other.bytes()).sum()
+            }
+            Reply::Simple(_)
+            | Reply::Error(_)
+            | Reply::Int(_)
+            | Reply::Double(_)
+            | Reply::Null
+            | Reply::NullArray => 0,
+        };
+        FRAMING_BYTES + content
+    }
+
     /// Appends the encoded reply to `out`.
     pub fn encode(&self, protocol: Protocol, out: &mut Vec<u8>) {
         let three = protocol == Protocol::Three;

@@ -15,15 +15,19 @@ use tokio::{
     time::{Instant, timeout, timeout_at},
 };
 
-use super::{Door, run::Asked, session::Session};
+use super::{
+    Door,
+    read_ahead::ReadAhead,
+    replies::{PIECE_BYTES, Replies},
+    run::Asked,
+    session::Session,
+};
 use crate::connections::Stopped;
 
 /// Maximum number of commands that run together. These limits are within those of a transaction.
 const TOGETHER_MAX: usize = 64;
 const TOGETHER_KEYS_MAX: usize = 96;
 const TOGETHER_BYTES_MAX: usize = 512 * 1024;
-/// Size of replies after which they are written before more commands run.
-const REPLIES_BYTES: usize = 256 * 1024;
 /// Size of an incomplete request that needs no reservation in the shared memory limit.
 const FREE_BYTES: usize = 64 * 1024;
 /// Time limit for a request, from its first byte.
@@ -32,18 +36,18 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time for which the rest of a rejected request is read.
 const LINGER: Duration = Duration::from_secs(2);
 
-/// Time limit for a client to receive its waiting replies, usually a few hundred KiB. It does not apply to
-/// subscribers.
+/// Time limit for a client to receive one piece of its replies. It does not apply to subscribers.
 const REPLIES_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Serves a client until it disconnects, or sends an invalid request.
 pub(super) async fn serve(
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    stream: impl AsyncRead + AsyncWrite + Unpin,
     client: SocketAddr,
     door: Door,
     mut stopped: Stopped,
 ) -> io::Result<()> {
     let _connected = door.connected();
+    let mut stream = ReadAhead::new(stream, door.read_ahead().clone());
     let mut connection = Connection {
         session: Session::new(door.clone(), client),
         door,
@@ -51,7 +55,7 @@ pub(super) async fn serve(
         together: Vec::new(),
         together_keys: 0,
         together_bytes: 0,
-        replies: Vec::new(),
+        replies: Replies::default(),
         room: None,
         begun: None,
     };
@@ -59,7 +63,7 @@ pub(super) async fn serve(
         while connection.answer().await {
             connection.send(&mut stream).await?;
         }
-        connection.tell(REPLIES_BYTES);
+        connection.tell(PIECE_BYTES);
         connection.send(&mut stream).await?;
         if connection.session.ends {
             stream.shutdown().await?;
@@ -104,7 +108,7 @@ struct Connection {
     /// Number of keys that these commands name, and size of their arguments.
     together_keys: usize,
     together_bytes: usize,
-    replies: Vec<u8>,
+    replies: Replies,
     /// Memory reservation of an incomplete request. All connections and the HTTP API share the limit.
     room: Option<OwnedSemaphorePermit>,
     /// Arrival time of the first byte of an incomplete request.
@@ -119,7 +123,7 @@ impl Connection {
                 Ok(Some(arguments)) => {
                     self.begun = None;
                     self.take(arguments).await;
-                    if self.replies.len() > REPLIES_BYTES {
+                    if self.replies.is_piece_full() {
                         return true;
                     }
                 }
@@ -132,7 +136,7 @@ impl Connection {
                     self.begun = None;
                     self.run_together().await;
                     if !matches!(error, ProtocolError::TooLarge { .. }) {
-                        self.reply(&Reply::from(Failure::new(format!("ERR Protocol error: {error}"))));
+                        self.reply(Reply::from(Failure::new(format!("ERR Protocol error: {error}"))));
                         self.session.ends = true;
                         continue;
                     }
@@ -141,7 +145,7 @@ impl Connection {
                         true => self.session.transaction.push(Err(failure)),
                         false => failure.into(),
                     };
-                    self.reply(&reply);
+                    self.reply(reply);
                 }
             }
         }
@@ -151,26 +155,29 @@ impl Connection {
     /// Writes the finished replies. A subscriber that does not read is disconnected when too many messages wait for
     /// it.
     async fn send(&mut self, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
-        let replies = mem::take(&mut self.replies);
-        let write = async {
-            stream.write_all(&replies).await?;
-            // TLS buffers a part of the data until the flush.
-            stream.flush().await
-        };
-        let (listener, late) = (&self.session.listener, io::Error::from(io::ErrorKind::TimedOut));
-        if listener.count() == 0 {
-            return timeout(REPLIES_TIMEOUT, write).await.unwrap_or(Err(late));
+        while let Some(piece) = self.replies.take_piece() {
+            let write = async {
+                stream.write_all(&piece).await?;
+                // TLS buffers a part of the data until the flush.
+                stream.flush().await
+            };
+            let (listener, late) = (&self.session.listener, io::Error::from(io::ErrorKind::TimedOut));
+            if listener.count() == 0 {
+                timeout(REPLIES_TIMEOUT, write).await.unwrap_or(Err(late))?;
+            } else {
+                tokio::select! {
+                    written = write => written?,
+                    () = listener.overflowed() => return Err(late),
+                }
+            }
         }
-        tokio::select! {
-            written = write => written,
-            () = listener.overflowed() => Err(late),
-        }
+        Ok(())
     }
 
     /// Adds published messages, up to about this size.
     fn tell(&mut self, bytes_max: usize) {
         match self.session.listener.take(bytes_max) {
-            Some(messages) => messages.iter().for_each(|message| self.reply(message)),
+            Some(messages) => messages.into_iter().for_each(|message| self.reply(message)),
             None => self.session.ends = true,
         }
     }
@@ -188,7 +195,7 @@ impl Connection {
             return;
         }
         if let Err(problem) = self.door.state().check_memory() {
-            self.reply(&Reply::from(Failure::from(&problem)));
+            self.reply(Reply::from(Failure::from(&problem)));
             self.session.ends = true;
             return;
         }
@@ -200,7 +207,7 @@ impl Connection {
                 None => self.room = Some(room),
             },
             Err(_) => {
-                self.reply(&Reply::from(Failure::known(
+                self.reply(Reply::from(Failure::known(
                     "OVERLOADED not carried out: the requests in progress on this node reached the limit for the \
                      bytes of their values; wait a moment, then send it again",
                 )));
@@ -234,9 +241,9 @@ impl Connection {
                 "psubscribe" | "punsubscribe" | "quit" | "reset" | "subscribe" | "unsubscribe" => {}
                 "ping" => {
                     let said = arguments.get(1).cloned().unwrap_or_default();
-                    return self.reply(&Reply::Array(vec![Reply::text("pong"), Reply::Bulk(said)]));
+                    return self.reply(Reply::Array(vec![Reply::text("pong"), Reply::Bulk(said)]));
                 }
-                name => return self.reply(&Reply::from(Failure::new(format!(
+                name => return self.reply(Reply::from(Failure::new(format!(
                     "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
                 )))),
             }
@@ -249,7 +256,7 @@ impl Connection {
             Ok((_, Kind::Duty(duty))) => self.does(duty, &arguments).await,
             Err(failure) => {
                 self.run_together().await;
-                self.reply(&Reply::from(failure));
+                self.reply(Reply::from(failure));
             }
         }
     }
@@ -273,7 +280,7 @@ impl Connection {
             Err(failure) => Err(failure),
         };
         let reply = self.session.transaction.push(asked);
-        self.reply(&reply);
+        self.reply(reply);
     }
 
     async fn does(&mut self, duty: Duty, arguments: &[Bytes]) {
@@ -284,7 +291,7 @@ impl Connection {
             // subscription.
             self.tell(usize::MAX);
         }
-        self.reply(&answer.unwrap_or_else(Reply::from));
+        self.reply(answer.unwrap_or_else(Reply::from));
     }
 
     /// Collects a command until no other follows, or until no more can run together.
@@ -314,13 +321,13 @@ impl Connection {
             self.door.run(keyspace, &asked, seen).await
         };
         self.session.keep(done.receipt);
-        for reply in &done.replies {
+        for reply in done.replies {
             self.reply(reply);
         }
     }
 
-    fn reply(&mut self, reply: &Reply) {
-        reply.encode(self.session.protocol, &mut self.replies);
+    fn reply(&mut self, reply: Reply) {
+        self.replies.push(reply, self.session.protocol);
     }
 }
 

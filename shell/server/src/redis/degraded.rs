@@ -16,7 +16,7 @@ use super::{
     Door,
     door::{TIME_LIMIT, unexpected},
     info::now_ms,
-    run::{Asked, Done, check_bytes, failed},
+    run::{Asked, Done, check_bytes, failed, run_on},
 };
 
 impl Door {
@@ -106,9 +106,8 @@ impl Door {
             seen.join(&receipt.session);
             weakest = weakest.filter(|earlier| earlier.delivered > receipt.delivered).or(Some(receipt));
         }
-        let reply = (asked.run)(&mut view, &asked.arguments).unwrap_or_else(Reply::from);
         Ok(Some(Done {
-            replies: vec![reply],
+            replies: run_on(&mut view, slice::from_ref(asked))?,
             receipt: weakest.map(|receipt| Receipt { session: seen, ..receipt }),
         }))
     }

@@ -14,7 +14,7 @@ use node::{Op, Options, Reply, Request};
 use tokio::time::Instant;
 use types::{ErrorCode, Problem, SessionToken, versions};
 
-use super::{channels::Channels, cursors::Cursors, expiry::Expiries, turns::Places};
+use super::{channels::Channels, cursors::Cursors, expiry::Expiries, read_ahead, turns::Places};
 use crate::{credentials::Secrets, http::AppState, log_limit::LogLimit};
 
 /// Time limit of a command. Commands that cannot run are rejected earlier.
@@ -34,6 +34,7 @@ struct Inner {
     counts: Counts,
     http_logged: LogLimit,
     places: Places,
+    read_ahead: read_ahead::Room,
     cursors: Cursors,
     expiries: Expiries,
     channels: Arc<Channels>,
@@ -79,6 +80,7 @@ impl Door {
             counts: Counts::default(),
             http_logged: LogLimit::default(),
             places: Places::default(),
+            read_ahead: read_ahead::Room::new(),
             cursors,
             expiries: Expiries::new(),
             channels,
@@ -92,6 +94,10 @@ impl Door {
     /// Keyspaces by the numbers of their databases.
     pub(super) fn databases(&self) -> &BTreeMap<u32, String> {
         &self.0.databases
+    }
+
+    pub(super) fn read_ahead(&self) -> &read_ahead::Room {
+        &self.0.read_ahead
     }
 
     pub(super) fn places(&self) -> &Places {

@@ -1,7 +1,7 @@
 //! Commands in leaderless keyspaces. Pipelined commands are sent to the node as one request, so that they share the
 //! syncs of the logs. Each is still a separate operation.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, slice};
 
 use bytes::Bytes;
 use doors::redis::{
@@ -20,7 +20,7 @@ use super::{
     Door,
     door::{TIME_LIMIT, unexpected},
     info::now_ms,
-    run::{Asked, Done},
+    run::{Asked, Done, check_bytes, run_on},
 };
 
 /// Commands whose operations are sent to the node in one request.
@@ -138,7 +138,7 @@ impl Door {
         seen: &SessionToken,
     ) -> Result<(Vec<Result<ReplyBody, Problem>>, Receipt), Problem> {
         let (deadline, mut parts) = (Instant::now() + TIME_LIMIT, parts.into_iter());
-        let (mut all, mut last) = (Vec::new(), None::<Receipt>);
+        let (mut all, mut last, mut read_bytes) = (Vec::new(), None::<Receipt>, 0);
         loop {
             // A command can name more keys than a request may have operations.
             let some: Vec<Op> = parts.by_ref().take(TXN_OPS_MAX).collect();
@@ -150,6 +150,11 @@ impl Door {
             match self.ask(keyspace, Op::Each(some), &seen, deadline).await {
                 Ok(reply) => {
                     let ReplyBody::Each(answers) = reply.body else { return Err(unexpected()) };
+                    // Only a single command needs several requests, so no write gets this error.
+                    read_bytes += answers.iter().flatten().map(value_bytes).sum::<usize>();
+                    if last.is_some() {
+                        check_bytes(read_bytes)?;
+                    }
                     all.extend(answers);
                     last = Some(reply.receipt);
                 }
@@ -158,6 +163,14 @@ impl Door {
                 Err(problem) => return Err(problem),
             }
         }
+    }
+}
+
+/// Size of the value that a query has returned whole.
+fn value_bytes(answer: &ReplyBody) -> usize {
+    match answer {
+        ReplyBody::Answer(QueryAnswer::Get { row: Some(row), .. }) => row.value.len(),
+        _ => 0,
     }
 }
 
@@ -218,5 +231,6 @@ fn read(contract: &Contract, asked: &Asked, answers: Vec<Result<ReplyBody, Probl
             _ => return Err(Failure::from(&unexpected())),
         }
     }
-    (asked.run)(&mut view, &asked.arguments)
+    let mut replies = run_on(&mut view, slice::from_ref(asked)).map_err(|problem| Failure::from(&problem))?;
+    Ok(replies.remove(0))
 }

@@ -11,6 +11,8 @@ mod door;
 mod expiry;
 mod info;
 mod leaderless;
+mod read_ahead;
+mod replies;
 mod run;
 mod server;
 mod session;

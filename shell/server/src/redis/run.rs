@@ -26,12 +26,16 @@ use super::{
 
 /// Attempts to run commands whose keys keep changing, mostly on other nodes. In each attempt another client's
 /// commands succeeded.
-const TRIES_MAX: usize = 64;
+pub(super) const TRIES_MAX: usize = 64;
+/// Attempts to run a pipeline as one transaction. Its commands then run one by one, since each may succeed alone.
+const PIPELINE_TRIES_MAX: usize = 3;
 
 /// Maximum number of keys in one query, since the node handles nothing else meanwhile.
 const QUESTION_KEYS_MAX: usize = 10_000;
 /// Maximum number of value bytes that commands read together.
 const READ_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Maximum size of the replies to commands that run together. A reply can repeat a value many times.
+const REPLIES_BYTES_MAX: usize = 2 * READ_BYTES_MAX;
 
 /// A command on keys, with its arguments.
 #[derive(Clone, Debug)]
@@ -121,13 +125,22 @@ impl Door {
         seen: &SessionToken,
         turns: Turns,
     ) -> Done {
-        match self.run_alone(keyspace, asked, seen, turns).await {
+        // The commands of a turn all change one key, so they would conflict even more often one by one.
+        let (is_pipeline, begun) = (asked.len() > 1 && turns == Turns::Wanted, Instant::now());
+        let tries = if is_pipeline { PIPELINE_TRIES_MAX } else { TRIES_MAX };
+        let is_out_of_tries = |problem: &Problem| {
+            is_pipeline
+                && problem.code == ErrorCode::Conflict
+                && problem.retry_safe()
+                && begun.elapsed() < TIME_LIMIT
+        };
+        match self.run_alone(keyspace, asked, seen, turns, tries).await {
             Ok(done) => done,
-            Err(problem) if asked.len() > 1 && concerns_one(&problem) => {
+            Err(problem) if asked.len() > 1 && concerns_one(&problem) || is_out_of_tries(&problem) => {
                 let mut all = Done::default();
                 for one in asked.chunks(1) {
                     let seen = all.receipt.as_ref().map_or(seen, |receipt| &receipt.session).clone();
-                    let done = self.run_alone(keyspace, one, &seen, turns).await;
+                    let done = self.run_alone(keyspace, one, &seen, turns, TRIES_MAX).await;
                     let done = done.unwrap_or_else(|problem| failed(one, &problem));
                     all.replies.extend(done.replies);
                     all.receipt = done.receipt.or(all.receipt);
@@ -144,8 +157,9 @@ impl Door {
         asked: &[Asked],
         seen: &SessionToken,
         turns: Turns,
+        tries: usize,
     ) -> Result<Done, Problem> {
-        let done = self.run_together(keyspace, asked, &Watched::new(), seen, turns).await?;
+        let done = self.run_together(keyspace, asked, &Watched::new(), seen, turns, tries).await?;
         Ok(done.expect("nothing is watched that could have changed"))
     }
 
@@ -157,6 +171,7 @@ impl Door {
         watched: &Watched,
         seen: &SessionToken,
         turns: Turns,
+        tries: usize,
     ) -> Result<Option<Done>, Problem> {
         let deadline = Instant::now() + TIME_LIMIT;
         let mut keys: BTreeMap<&Bytes, bool> = watched.keys().map(|key| (key, false)).collect();
@@ -176,13 +191,12 @@ impl Door {
         let keys: Vec<Wanted> =
             keys.into_iter().map(|(key, value)| Wanted { key: key.clone(), value }).collect();
         let asks_times = asked.iter().any(|asked| asked.command.asks_times);
-        for _ in 0..TRIES_MAX {
+        for _ in 0..tries {
             let (mut view, read) = self.view(keyspace, &keys, asks_times, seen, deadline).await?;
             if watched.iter().any(|(key, revision)| view.revision(key) != *revision) {
                 return Ok(None);
             }
-            let run = |asked: &Asked| (asked.run)(&mut view, &asked.arguments).unwrap_or_else(Reply::from);
-            let replies = asked.iter().map(run).collect();
+            let replies = run_on(&mut view, asked)?;
             let changes = view.into_changes();
             if changes.is_empty() {
                 match read {
@@ -325,6 +339,24 @@ impl Door {
             _ => Err(unexpected()),
         }
     }
+}
+
+/// Runs commands on the keys that were read, and returns their replies. Nothing is committed yet.
+pub(super) fn run_on(view: &mut View, asked: &[Asked]) -> Result<Vec<Reply>, Problem> {
+    let (mut replies, mut bytes) = (Vec::with_capacity(asked.len()), 0);
+    for asked in asked {
+        let reply = (asked.run)(view, &asked.arguments).unwrap_or_else(Reply::from);
+        bytes += reply.bytes();
+        if bytes > REPLIES_BYTES_MAX {
+            return Err(Problem::not_applied(
+                ErrorCode::InvalidArgument,
+                format!("the reply would have more than {REPLIES_BYTES_MAX} bytes"),
+                "request fewer values in one command or transaction",
+            ));
+        }
+        replies.push(reply);
+    }
+    Ok(replies)
 }
 
 /// Checks the size of the values that a command has read.

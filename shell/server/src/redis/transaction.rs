@@ -11,7 +11,7 @@ use types::{Receipt, SessionToken, limits::TXN_BYTES_MAX};
 use super::{
     Door,
     door::TIME_LIMIT,
-    run::{Asked, Turns},
+    run::{Asked, TRIES_MAX, Turns},
 };
 
 /// Maximum number and size of queued commands: the limits of one transaction of the keyspace.
@@ -158,7 +158,7 @@ impl Transaction {
         {
             return (Err(Failure::from(&problem)), None);
         }
-        match door.run_together(keyspace, &queue.asked, &watched, seen, Turns::Wanted).await {
+        match door.run_together(keyspace, &queue.asked, &watched, seen, Turns::Wanted, TRIES_MAX).await {
             Ok(Some(mut done)) => {
                 for (asked, reply) in
                     queue.asked.iter().zip(&mut done.replies).filter(|(asked, _)| publishes(asked))

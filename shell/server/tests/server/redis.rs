@@ -1,11 +1,13 @@
 //! The Redis API, tested byte by byte: order of replies, invalid requests, authentication.
 
-use std::net::SocketAddr;
+use std::{net::SocketAddr, time::Duration};
 
+use futures_util::future::join_all;
 use server::config::RedisDoor;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
+    time::timeout,
 };
 
 use crate::support::{Running, config, start};
@@ -196,6 +198,57 @@ async fn leases_end_with_their_keys_whatever_deletes_them() {
         }
         door.said(&[end.as_bytes(), b"\r\nQUIT\r\n"]).await;
         assert_eq!(leases().await, if end.is_empty() { 2 } else { 0 }, "after {end}");
+    }
+    door.node.stop().await;
+}
+
+/// `SET` of a value that is too long for an inline command.
+fn set(key: &str, value: &str) -> String {
+    format!("*3\r\n$3\r\nSET\r\n${}\r\n{key}\r\n${}\r\n{value}\r\n", key.len(), value.len())
+}
+
+#[tokio::test]
+async fn a_client_may_send_a_long_pipeline_before_it_reads() {
+    let (door, value) = (Door::open(None).await, "x".repeat(50_000));
+    // Requests and replies have 40 MB each, which exceeds the buffers of the sockets.
+    let pipeline = format!("ECHO {value}\r\n").repeat(800) + "INCR n\r\nQUIT\r\n";
+    let said =
+        timeout(Duration::from_secs(120), door.said(&[pipeline.as_bytes()])).await.expect("no deadlock");
+    assert!(said == format!("$50000|{value}|").repeat(800) + ":1|+OK|");
+    door.node.stop().await;
+}
+
+#[tokio::test]
+async fn a_reply_that_repeats_a_value_too_often_is_refused_and_changes_nothing() {
+    let (door, value) = (Door::open(None).await, "x".repeat(1_000_000));
+    let mget = format!("MGET{}\r\n", " a".repeat(20_000));
+    let multi = format!("MULTI\r\nINCR n\r\n{}EXEC\r\n", "GET a\r\n".repeat(200));
+    let said = door.said(&[(set("a", &value) + &mget + &multi + "GET n\r\nQUIT\r\n").as_bytes()]).await;
+    let replies: Vec<&str> = said.split('|').filter(|reply| *reply != "+QUEUED").collect();
+    let ["+OK", of_mget, "+OK", of_exec, "$-1", "+OK", ""] = replies[..] else { panic!("{said:.500}") };
+    assert!(of_mget.contains("not carried out: the reply would have more than 134217728 bytes"), "{of_mget}");
+    assert_eq!(of_exec, of_mget);
+    door.node.stop().await;
+}
+
+#[tokio::test]
+async fn a_pipeline_that_reads_a_busy_key_has_no_conflict() {
+    let door = Door::open(None).await;
+    // `SELECT` ends a batch of commands, so each `SET` has its own commit.
+    let overwrite = || async {
+        loop {
+            door.said(&["SET hot 1\r\nSELECT 0\r\n".repeat(50).as_bytes(), b"QUIT\r\n"]).await;
+        }
+    };
+    let pipelines = async {
+        for count in 1..=20 {
+            let said = door.said(&[b"INCR mine\r\nEXISTS hot\r\nQUIT\r\n"]).await;
+            assert!(said.starts_with(&format!(":{count}|:")), "{said}");
+        }
+    };
+    tokio::select! {
+        () = pipelines => {}
+        _ = join_all((0..16).map(|_| overwrite())) => {}
     }
     door.node.stop().await;
 }

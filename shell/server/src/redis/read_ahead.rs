@@ -1,0 +1,170 @@
+//! A stream that keeps reading while its writes are blocked.
+//!
+//! Many clients send a whole pipeline before they read the first reply. Once the replies have filled the socket's
+//! buffers, such a client and the node would wait for each other. The node therefore stores the rest of the pipeline.
+
+use std::{
+    collections::VecDeque,
+    io,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+};
+
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    sync::{OwnedSemaphorePermit, Semaphore},
+};
+
+const CHUNK_BYTES: usize = 64 * 1024;
+/// Most bytes that one connection stores. At either limit, reading pauses until the client accepts replies.
+const CONNECTION_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Most bytes that all connections store together.
+const ALL_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+/// The memory that all connections share for reading ahead.
+#[derive(Clone, Debug)]
+pub(super) struct Room(Arc<Semaphore>);
+
+impl Room {
+    pub(super) fn new() -> Room {
+        Room(Arc::new(Semaphore::new(ALL_BYTES_MAX / CHUNK_BYTES)))
+    }
+}
+
+/// A stream, with the bytes that were read ahead.
+pub(super) struct ReadAhead<S> {
+    stream: S,
+    room: Room,
+    chunks: VecDeque<Chunk>,
+    /// The end of the stream, or its error. It follows the last chunk.
+    end: Option<io::Result<()>>,
+}
+
+struct Chunk {
+    bytes: Box<[u8]>,
+    filled: usize,
+    taken: usize,
+    _room: OwnedSemaphorePermit,
+}
+
+impl<S: AsyncRead + Unpin> ReadAhead<S> {
+    pub(super) fn new(stream: S, room: Room) -> ReadAhead<S> {
+        ReadAhead { stream, room, chunks: VecDeque::new(), end: None }
+    }
+
+    /// Returns the result of a write. If the write is blocked, all available input is stored first.
+    fn after<T>(&mut self, written: Poll<T>, context: &mut Context<'_>) -> Poll<T> {
+        while written.is_pending() && self.end.is_none() && self.make_room() {
+            let chunk = self.chunks.back_mut().expect("there is room");
+            let mut buffer = ReadBuf::new(&mut chunk.bytes[chunk.filled..]);
+            match Pin::new(&mut self.stream).poll_read(context, &mut buffer) {
+                Poll::Pending => break,
+                Poll::Ready(Ok(())) if !buffer.filled().is_empty() => chunk.filled += buffer.filled().len(),
+                Poll::Ready(end) => self.end = Some(end),
+            }
+        }
+        written
+    }
+
+    /// Ensures that the last chunk is not full. Returns false at a limit.
+    fn make_room(&mut self) -> bool {
+        if self.chunks.back().is_some_and(|chunk| chunk.filled < CHUNK_BYTES) {
+            return true;
+        }
+        if self.chunks.len() == CONNECTION_BYTES_MAX / CHUNK_BYTES {
+            return false;
+        }
+        let Ok(room) = self.room.0.clone().try_acquire_owned() else { return false };
+        self.chunks.push_back(Chunk { bytes: vec![0; CHUNK_BYTES].into(), filled: 0, taken: 0, _room: room });
+        true
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        while let Some(chunk) = self.chunks.front_mut() {
+            let stored = &chunk.bytes[chunk.taken..chunk.filled];
+            if stored.is_empty() {
+                self.chunks.pop_front();
+                continue;
+            }
+            let count = stored.len().min(buffer.remaining());
+            buffer.put_slice(&stored[..count]);
+            chunk.taken += count;
+            return Poll::Ready(Ok(()));
+        }
+        match self.end.take() {
+            Some(end) => Poll::Ready(end),
+            None => Pin::new(&mut self.stream).poll_read(context, buffer),
+        }
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ReadAhead<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write(context, bytes);
+        self.after(written, context)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let flushed = Pin::new(&mut self.stream).poll_flush(context);
+        self.after(flushed, context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+
+    use super::*;
+
+    const PIPE_BYTES: usize = 50_000;
+
+    /// Sends as much of `input` as a connection accepts whose client does not read. Returns the accepted length.
+    fn send_unread(room: &Room, input: &[u8]) -> (usize, DuplexStream, ReadAhead<DuplexStream>) {
+        let (mut client, server) = duplex(PIPE_BYTES);
+        let (mut server, mut sent) = (ReadAhead::new(server, room.clone()), 0);
+        while let Some(Ok(count @ 1..)) = client.write(&input[sent..]).now_or_never() {
+            sent += count;
+            assert!(server.write_all(&[0; PIPE_BYTES + 1]).now_or_never().is_none());
+        }
+        (sent, client, server)
+    }
+
+    #[test]
+    fn stored_input_keeps_its_order_and_its_end() {
+        let input: Vec<u8> = (0..5 * CHUNK_BYTES + 7).map(|at| (at % 251) as u8).collect();
+        let (sent, mut client, mut server) = send_unread(&Room::new(), &input);
+        assert_eq!(sent, input.len());
+        client.shutdown().now_or_never().unwrap().unwrap();
+        assert!(server.write(&[0]).now_or_never().is_none());
+        let mut read = Vec::new();
+        server.read_to_end(&mut read).now_or_never().unwrap().unwrap();
+        assert_eq!(read, input);
+    }
+
+    #[test]
+    fn reading_pauses_at_the_limits() {
+        let (room, input) = (Room::new(), vec![0; 2 * CONNECTION_BYTES_MAX]);
+        let mut full: Vec<_> =
+            (0..ALL_BYTES_MAX / CONNECTION_BYTES_MAX).map(|_| send_unread(&room, &input)).collect();
+        assert!(full.iter().all(|(sent, ..)| *sent == CONNECTION_BYTES_MAX + PIPE_BYTES));
+        assert_eq!(send_unread(&room, &input).0, PIPE_BYTES);
+        full.pop();
+        assert_eq!(send_unread(&room, &input).0, CONNECTION_BYTES_MAX + PIPE_BYTES);
+    }
+}
