@@ -564,7 +564,6 @@ impl Replica {
         self.waiting.tick(now.mono_ms);
         if self.have_ms.is_none_or(|have_ms| now.mono_ms - have_ms >= HAVE_EVERY_MS) {
             self.have_ms = Some(now.mono_ms);
-            self.owed.clear();
             self.ask_all(now, false);
         }
         if let Some(exchange) = &mut self.exchange {

@@ -2,6 +2,7 @@
 
 mod ages;
 mod anti_entropy;
+mod copies;
 mod expiry;
 mod lists;
 mod properties;
