@@ -102,11 +102,20 @@ impl LeaderlessGroups {
         Ok(())
     }
 
-    /// The holders that seem reachable and whose boot number is known.
+    /// The holders that seem reachable and whose boot number is known. Stopping holders count only if there is no
+    /// other.
     fn askable(&self, host: &Host<'_>, holders: &[NodeId]) -> Vec<NodeId> {
         let is_there =
             |node: &NodeId| self.remote.boots.contains_key(node) && host.peers.seems_there(host.now, *node);
-        holders.iter().copied().filter(is_there).collect()
+        let (running, stopping): (Vec<_>, _) =
+            holders.iter().copied().filter(is_there).partition(|node| !host.peers.is_stopping(*node));
+        if running.is_empty() { stopping } else { running }
+    }
+
+    /// Whether a peer owes the response to a change.
+    pub fn awaits_outcome_from(&self, peer: NodeId) -> bool {
+        let mut changes = self.remote.forwarded.values().filter(|forwarded| !forwarded.is_read());
+        changes.any(|forwarded| forwarded.sent.is_some_and(|(to, _)| to == peer))
     }
 
     /// Sends a request to a reachable replica. Retries rotate through the replicas.

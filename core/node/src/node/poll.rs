@@ -61,8 +61,12 @@ impl Node {
         let replicas = Replicas { config, directory: &self.directory, store, raft };
         self.watches.serve(now, replicas, &mut self.clock, &mut self.outbox)?;
         self.poll_disk(now)?;
-        let (raft, router) = (&self.engines.raft, &self.router);
-        self.peers.release_stopping(|peer| raft.is_any_led_by(peer) || router.awaits_outcome_from(peer));
+        let (raft, leaderless, router) = (&self.engines.raft, &self.engines.leaderless, &self.router);
+        self.peers.release_stopping(|peer| {
+            raft.is_any_led_by(peer)
+                || router.awaits_outcome_from(peer)
+                || leaderless.awaits_outcome_from(peer)
+        });
         let heartbeat = || {
             with_release(
                 &self.config,

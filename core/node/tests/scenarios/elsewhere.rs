@@ -1,7 +1,7 @@
 //! Leaderless keyspaces that only some nodes have copies of: all nodes serve them.
 
 use keyspace::{Command, Expect, Query, QueryAnswer};
-use node::{CatalogOp, Op, ReplyBody};
+use node::{CatalogOp, Op, ReplyBody, Request};
 use types::{Applied, Contract, ErrorCode, Limits, NodeId, contract::Values, placement::holders};
 use values::{Body, Operation, Part, Shown};
 use wire::PeerBody;
@@ -9,6 +9,7 @@ use wire::PeerBody;
 use super::{
     keyspaces::{call, created},
     leaderless::accepting,
+    without_leader::prepare_stop,
 };
 use crate::cluster::Cluster;
 
@@ -82,6 +83,24 @@ fn reads_find_another_copy_and_nobody_waits_for_the_only_one() {
     cluster.kill(have[1]);
     let refused = call(&mut cluster, without, "counts", add_one()).expect_err("nobody is left");
     assert_eq!((refused.code, refused.applied), (ErrorCode::Unavailable, Applied::NotApplied), "{refused:?}");
+}
+
+#[test]
+fn a_stopping_copy_gets_no_new_change_and_waits_for_the_outcomes_of_earlier_ones() {
+    let mut cluster = Cluster::new(3, Limits::default());
+    let (_, without) = counters(&mut cluster, 2);
+    let served_by =
+        |cluster: &mut Cluster| call(cluster, without, "counts", add_one()).unwrap().receipt.served_by;
+    let stopping = served_by(&mut cluster);
+    cluster.cut.insert((without, stopping));
+    let lost = cluster.ask_request(without, Request::new("counts", add_one()), 1_000);
+    cluster.cut.clear();
+    prepare_stop(&mut cluster, stopping);
+    assert_ne!(served_by(&mut cluster), stopping);
+    assert!(!cluster.machines[&stopping].node.may_stop(cluster.now));
+    cluster.run_ms(1_100);
+    assert!(cluster.answer(without, lost).is_some());
+    assert!(cluster.machines[&stopping].node.may_stop(cluster.now));
 }
 
 /// The count after one addition whose request arrived several times, the last time after its receiver had restarted.

@@ -64,7 +64,7 @@ fn restarts_alone(cluster: &mut Cluster, at: NodeId) {
     cluster.boot(at, disk);
 }
 
-fn prepare_stop(cluster: &mut Cluster, at: NodeId) {
+pub fn prepare_stop(cluster: &mut Cluster, at: NodeId) {
     let now = cluster.now;
     cluster.machines.get_mut(&at).expect("it runs").node.prepare_stop(now);
     // No time passes: the next leader is elected by messages alone.
