@@ -102,14 +102,11 @@ impl LeaderlessGroups {
         Ok(())
     }
 
-    /// The holders that seem reachable and whose boot number is known. Stopping holders count only if there is no
-    /// other.
+    /// The holders that seem reachable and whose boot number is known, except those that are stopping.
     fn askable(&self, host: &Host<'_>, holders: &[NodeId]) -> Vec<NodeId> {
         let is_there =
-            |node: &NodeId| self.remote.boots.contains_key(node) && host.peers.seems_there(host.now, *node);
-        let (running, stopping): (Vec<_>, _) =
-            holders.iter().copied().filter(is_there).partition(|node| !host.peers.is_stopping(*node));
-        if running.is_empty() { stopping } else { running }
+            |node: &NodeId| self.remote.boots.contains_key(node) && host.peers.keeps_running(host.now, *node);
+        holders.iter().copied().filter(is_there).collect()
     }
 
     /// Whether a peer owes the response to a change.

@@ -81,11 +81,6 @@ impl Peers {
         config.peers().all(|peer| !self.keeps_running(now, peer) || self.stops.is_released_by(peer))
     }
 
-    /// Whether a peer has announced its stop.
-    pub fn is_stopping(&self, peer: NodeId) -> bool {
-        self.stops.is_stopping(peer)
-    }
-
     /// Whether a peer seems reachable, and is not about to stop.
     pub fn keeps_running(&self, now: Now, peer: NodeId) -> bool {
         self.has_heard(peer) && self.seems_there(now, peer) && !self.stops.is_stopping(peer)

@@ -103,6 +103,15 @@ fn a_stopping_copy_gets_no_new_change_and_waits_for_the_outcomes_of_earlier_ones
     assert!(cluster.machines[&stopping].node.may_stop(cluster.now));
 }
 
+#[test]
+fn the_only_copy_gets_no_change_while_it_stops() {
+    let mut cluster = Cluster::new(3, Limits::default());
+    let (have, without) = counters(&mut cluster, 1);
+    prepare_stop(&mut cluster, have[0]);
+    let refused = call(&mut cluster, without, "counts", add_one()).expect_err("its connection may end");
+    assert_eq!((refused.code, refused.applied), (ErrorCode::Unavailable, Applied::NotApplied), "{refused:?}");
+}
+
 /// The count after one addition whose request arrived several times, the last time after its receiver had restarted.
 fn counted_of_one(cluster: &mut Cluster) -> i128 {
     let (have, without) = counters(cluster, 1);

@@ -123,7 +123,7 @@ impl Connection {
                 Ok(Some(arguments)) => {
                     self.begun = None;
                     self.take(arguments).await;
-                    if self.replies.is_piece_full() {
+                    if self.replies.is_due() {
                         return true;
                     }
                 }

@@ -8,9 +8,10 @@ use std::{
     io,
     pin::Pin,
     sync::Arc,
-    task::{Context, Poll},
+    task::{Context, Poll, ready},
 };
 
+use futures_util::{FutureExt, future::BoxFuture};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     sync::{OwnedSemaphorePermit, Semaphore},
@@ -30,12 +31,19 @@ impl Room {
     pub(super) fn new() -> Room {
         Room(Arc::new(Semaphore::new(ALL_BYTES_MAX / CHUNK_BYTES)))
     }
+
+    /// Waits for the room of one chunk.
+    async fn enter(self) -> OwnedSemaphorePermit {
+        self.0.acquire_owned().await.expect("the semaphore is never closed")
+    }
 }
 
 /// A stream, with the bytes that were read ahead.
 pub(super) struct ReadAhead<S> {
     stream: S,
     room: Room,
+    /// Waits for room while all of it is in use.
+    entering: Option<BoxFuture<'static, OwnedSemaphorePermit>>,
     chunks: VecDeque<Chunk>,
     /// The end of the stream, or its error. It follows the last chunk.
     end: Option<io::Result<()>>,
@@ -50,12 +58,16 @@ struct Chunk {
 
 impl<S: AsyncRead + Unpin> ReadAhead<S> {
     pub(super) fn new(stream: S, room: Room) -> ReadAhead<S> {
-        ReadAhead { stream, room, chunks: VecDeque::new(), end: None }
+        ReadAhead { stream, room, entering: None, chunks: VecDeque::new(), end: None }
     }
 
     /// Returns the result of a write. If the write is blocked, all available input is stored first.
     fn after<T>(&mut self, written: Poll<T>, context: &mut Context<'_>) -> Poll<T> {
-        while written.is_pending() && self.end.is_none() && self.make_room() {
+        if written.is_ready() {
+            self.entering = None;
+            return written;
+        }
+        while self.end.is_none() && self.poll_room(context).is_ready() {
             let chunk = self.chunks.back_mut().expect("there is room");
             let mut buffer = ReadBuf::new(&mut chunk.bytes[chunk.filled..]);
             match Pin::new(&mut self.stream).poll_read(context, &mut buffer) {
@@ -64,20 +76,23 @@ impl<S: AsyncRead + Unpin> ReadAhead<S> {
                 Poll::Ready(end) => self.end = Some(end),
             }
         }
-        written
+        self.chunks.pop_back_if(|chunk| chunk.filled == 0);
+        Poll::Pending
     }
 
-    /// Ensures that the last chunk is not full. Returns false at a limit.
-    fn make_room(&mut self) -> bool {
+    /// Completes when the last chunk is not full. At the connection's limit, only the blocked write wakes the task.
+    fn poll_room(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.chunks.back().is_some_and(|chunk| chunk.filled < CHUNK_BYTES) {
-            return true;
+            return Poll::Ready(());
         }
         if self.chunks.len() == CONNECTION_BYTES_MAX / CHUNK_BYTES {
-            return false;
+            return Poll::Pending;
         }
-        let Ok(room) = self.room.0.clone().try_acquire_owned() else { return false };
+        let entering = self.entering.get_or_insert_with(|| self.room.clone().enter().boxed());
+        let room = ready!(entering.poll_unpin(context));
+        self.entering = None;
         self.chunks.push_back(Chunk { bytes: vec![0; CHUNK_BYTES].into(), filled: 0, taken: 0, _room: room });
-        true
+        Poll::Ready(())
     }
 }
 
@@ -127,7 +142,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ReadAhead<S> {
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt;
+    use std::{
+        sync::atomic::{AtomicBool, Ordering},
+        task::{Wake, Waker},
+    };
+
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 
     use super::*;
@@ -157,14 +176,29 @@ mod tests {
         assert_eq!(read, input);
     }
 
+    struct Woken(AtomicBool);
+
+    impl Wake for Woken {
+        fn wake(self: Arc<Woken>) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+
     #[test]
-    fn reading_pauses_at_the_limits() {
+    fn reading_pauses_at_the_limits_and_resumes_when_there_is_room() {
         let (room, input) = (Room::new(), vec![0; 2 * CONNECTION_BYTES_MAX]);
         let mut full: Vec<_> =
             (0..ALL_BYTES_MAX / CONNECTION_BYTES_MAX).map(|_| send_unread(&room, &input)).collect();
         assert!(full.iter().all(|(sent, ..)| *sent == CONNECTION_BYTES_MAX + PIPE_BYTES));
-        assert_eq!(send_unread(&room, &input).0, PIPE_BYTES);
+        let (sent, mut client, mut server) = send_unread(&room, &input);
+        assert_eq!(sent, PIPE_BYTES);
+        let woken = Arc::new(Woken(AtomicBool::new(false)));
+        let waker = Waker::from(woken.clone());
+        let mut is_blocked =
+            || Pin::new(&mut server).poll_write(&mut Context::from_waker(&waker), &[0]).is_pending();
+        assert!(is_blocked() && client.write(&[0]).now_or_never().is_none());
         full.pop();
-        assert_eq!(send_unread(&room, &input).0, CONNECTION_BYTES_MAX + PIPE_BYTES);
+        assert!(woken.0.load(Ordering::Relaxed));
+        assert!(is_blocked() && client.write(&[0]).now_or_never().is_some());
     }
 }

@@ -1,7 +1,7 @@
 //! Replies that a connection has not sent yet.
 //!
-//! A reply only refers to the stored values, but its encoding copies them. The replies to a pipeline are therefore
-//! encoded piece by piece, as the client accepts them.
+//! Replies can share one long value, but their encodings each copy it. The replies to a pipeline are therefore encoded
+//! piece by piece, as the client accepts them.
 
 use std::{collections::VecDeque, mem};
 
@@ -14,13 +14,13 @@ pub(super) const PIECE_BYTES: usize = 256 * 1024;
 #[derive(Debug, Default)]
 pub(super) struct Replies {
     piece: Vec<u8>,
-    /// Replies that follow the piece. There are none unless the piece is full.
+    /// Replies that follow the piece.
     later: VecDeque<(Reply, Protocol)>,
 }
 
 impl Replies {
     pub(super) fn push(&mut self, reply: Reply, protocol: Protocol) {
-        if self.is_piece_full() {
+        if self.is_due() {
             self.later.push_back((reply, protocol));
         } else {
             reply.encode(protocol, &mut self.piece);
@@ -28,19 +28,18 @@ impl Replies {
     }
 
     /// Whether replies should be sent before more commands run.
-    pub(super) fn is_piece_full(&self) -> bool {
-        self.piece.len() >= PIECE_BYTES
+    pub(super) fn is_due(&self) -> bool {
+        self.piece.len() >= PIECE_BYTES || !self.later.is_empty()
     }
 
     /// The next bytes to send; `None` if all replies were taken.
     pub(super) fn take_piece(&mut self) -> Option<Vec<u8>> {
-        let taken = mem::take(&mut self.piece);
-        while !self.is_piece_full()
+        while self.piece.len() < PIECE_BYTES
             && let Some((reply, protocol)) = self.later.pop_front()
         {
             reply.encode(protocol, &mut self.piece);
         }
-        (!taken.is_empty()).then_some(taken)
+        Some(mem::take(&mut self.piece)).filter(|piece| !piece.is_empty())
     }
 }
 

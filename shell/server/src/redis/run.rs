@@ -27,8 +27,8 @@ use super::{
 /// Attempts to run commands whose keys keep changing, mostly on other nodes. In each attempt another client's
 /// commands succeeded.
 pub(super) const TRIES_MAX: usize = 64;
-/// Attempts to run a pipeline as one transaction. Its commands then run one by one, since each may succeed alone.
-const PIPELINE_TRIES_MAX: usize = 3;
+/// Attempts to run commands together that [conflict less often alone](has_needless_condition).
+const TRIES_BEFORE_SPLIT: usize = 3;
 
 /// Maximum number of keys in one query, since the node handles nothing else meanwhile.
 const QUESTION_KEYS_MAX: usize = 10_000;
@@ -125,11 +125,10 @@ impl Door {
         seen: &SessionToken,
         turns: Turns,
     ) -> Done {
-        // The commands of a turn all change one key, so they would conflict even more often one by one.
-        let (is_pipeline, begun) = (asked.len() > 1 && turns == Turns::Wanted, Instant::now());
-        let tries = if is_pipeline { PIPELINE_TRIES_MAX } else { TRIES_MAX };
+        let (splits_early, begun) = (has_needless_condition(asked), Instant::now());
+        let tries = if splits_early { TRIES_BEFORE_SPLIT } else { TRIES_MAX };
         let is_out_of_tries = |problem: &Problem| {
-            is_pipeline
+            splits_early
                 && problem.code == ErrorCode::Conflict
                 && problem.retry_safe()
                 && begun.elapsed() < TIME_LIMIT
@@ -339,6 +338,19 @@ impl Door {
             _ => Err(unexpected()),
         }
     }
+}
+
+/// Whether one transaction of these commands depends on a key that none of their changes depends on. Run one by one,
+/// they have no conflict on that key.
+fn has_needless_condition(asked: &[Asked]) -> bool {
+    let keys = |wanted: fn(&Asked) -> bool| {
+        asked
+            .iter()
+            .filter(move |asked| wanted(asked))
+            .flat_map(|asked| asked.command.keys_of(&asked.arguments))
+    };
+    asked.len() > 1
+        && keys(|asked| !asked.command.writes).any(|key| keys(Asked::decides).all(|other| other != key))
 }
 
 /// Runs commands on the keys that were read, and returns their replies. Nothing is committed yet.

@@ -1,4 +1,4 @@
-//! Responses whose events are encoded only once, however many watches receive them.
+//! Responses that share the encoding of their events with other watches.
 //!
 //! Concatenated protobuf messages decode as one message with the events of all. A response is therefore the encoding of
 //! its own fields, followed by the shared encoding of each revision.
