@@ -5,6 +5,7 @@ mod fresh;
 mod meeting;
 mod parting;
 pub(crate) mod reading;
+mod reports;
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -20,7 +21,7 @@ use crate::{
     exchange::{self, Exchange, Next},
     expiry::Over,
     lag::Lag,
-    message::{Have, Message},
+    message::Message,
     outbox::Outbox,
     record::{Change, Record, Write},
     requests::{Copying, Counting, Pending, Refused, Reply, Request, Requests},
@@ -228,22 +229,6 @@ impl Replica {
         self.outputs.push(Output::Send { to, bytes: message.encode() });
     }
 
-    fn tell(&mut self, to: NodeId, is_urgent: bool) {
-        let Some(actor) = self.state.actor else { return };
-        let (seen, hash) = (self.state.seen.clone(), self.state.hash());
-        let have = Have {
-            actor,
-            seen,
-            first: self.outbox.first(),
-            hash,
-            listed: self.state.list.digest,
-            question: self.fresh.question(),
-            answers: self.fresh.question_of(to),
-            is_urgent,
-        };
-        self.send(to, &Message::Have(have));
-    }
-
     fn reply(&mut self, id: u64, reply: Result<Reply, Refused>) {
         self.outputs.push(Output::Reply { id, reply });
     }
@@ -314,7 +299,7 @@ impl Replica {
     }
 
     fn written<R: Rows>(&mut self, now: Now, records: usize, rows: &mut R) -> Result<(), Failed<R::Error>> {
-        let before = self.state.seen.clone();
+        let (before, mut writers) = (self.state.seen.clone(), BTreeSet::new());
         for _ in 0..records {
             let (record, pending) = self.unwritten.pop_front().expect("no more is written than was given");
             let effect = self.state.apply(rows, &record)?;
@@ -322,8 +307,10 @@ impl Replica {
                 Effect::Ahead(after) => self.put_off(pending, &record, after),
                 effect => self.done(pending, effect),
             }
-            if matches!(record, Record::Merged { .. }) {
-                self.proceed(now, rows)?;
+            match &record {
+                Record::Merged { .. } => self.proceed(now, rows)?,
+                Record::Others { write, .. } => writers.extend(self.outbox.node_of(write.dot.actor)),
+                _ => {}
             }
             let is_over =
                 |exchange: &mut Exchange| exchange.claims() && matches!(record, Record::Claimed { .. });
@@ -339,6 +326,7 @@ impl Replica {
             self.take_waiting(now);
             self.causes_came(now, rows)?;
         }
+        self.acknowledge(writers);
         self.ask_first(now, rows)
     }
 

@@ -102,6 +102,8 @@ pub struct World {
     pub machines: Vec<Machine>,
     pub random: Random,
     pub faults: Faults,
+    /// Whether a sync omits the newest record, as if that had arrived during the sync.
+    pub syncs_overlap: bool,
     pub now_ms: u64,
     /// Side of the partition that each machine is on.
     pub sides: Vec<usize>,
@@ -122,6 +124,7 @@ impl World {
             machines: Vec::new(),
             random: Random(seed),
             faults: Faults::default(),
+            syncs_overlap: false,
             now_ms: 1_000,
             sides: vec![0; machines],
             network: BTreeMap::new(),
@@ -294,7 +297,8 @@ impl World {
     fn sync(&mut self, at: usize) {
         let machine = &mut self.machines[at];
         if machine.replica.is_some() {
-            machine.synced = machine.log.len();
+            let omitted = self.syncs_overlap && machine.log.len() > machine.synced + 1;
+            machine.synced = machine.log.len() - usize::from(omitted);
             let records = machine.synced - std::mem::replace(&mut machine.reported, machine.synced);
             if records > 0 {
                 self.handle(at, Input::Written { records });

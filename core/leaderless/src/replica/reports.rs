@@ -1,0 +1,36 @@
+//! Progress reports, which tell a peer the changes that this replica has on disk.
+
+use std::collections::BTreeSet;
+
+use types::NodeId;
+
+use super::Replica;
+use crate::message::{Have, Message};
+
+impl Replica {
+    /// Sends a report. An urgent one requests a report in return.
+    pub(super) fn tell(&mut self, to: NodeId, is_urgent: bool) {
+        let Some(actor) = self.state.actor else { return };
+        let (seen, hash) = (self.state.seen.clone(), self.state.hash());
+        let have = Have {
+            actor,
+            seen,
+            first: self.outbox.first(),
+            hash,
+            listed: self.state.list.digest,
+            question: self.fresh.question(),
+            answers: self.fresh.question_of(to),
+            is_urgent,
+        };
+        self.send(to, &Message::Have(have));
+    }
+
+    /// Reports to the peers whose changes were just written, since their clients may wait for these copies. The report
+    /// cannot wait for an idle log: a busy replica always has unwritten records.
+    pub(super) fn acknowledge(&mut self, writers: BTreeSet<NodeId>) {
+        for writer in writers {
+            self.owed.remove(&writer);
+            self.tell(writer, false);
+        }
+    }
+}
