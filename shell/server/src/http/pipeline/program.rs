@@ -97,14 +97,14 @@ impl Program {
         if follow.times > 1 {
             self.seen.extend(read);
         }
-        for name in values.flat_map(|value| follow.names(value)) {
-            if self.seen.insert(name.clone()) {
-                self.keys.push(name);
+        // Each key is built only when it is needed, since a long prefix multiplies the size of the names.
+        for key in values.flat_map(|value| follow.names(value)).filter_map(|name| follow.key(&name)) {
+            if self.seen.insert(key.clone()) {
+                self.keys.push(key);
             }
-        }
-        if self.keys.len() > KEYS_MAX {
-            let reason = format!("{} keys are named, more than {KEYS_MAX}", self.keys.len());
-            return Err(refused("follow", &reason));
+            if self.keys.len() > KEYS_MAX {
+                return Err(refused("follow", &format!("more than {KEYS_MAX} keys are named")));
+            }
         }
         follow.times -= 1;
         if follow.times == 0 {
@@ -131,11 +131,10 @@ impl Program {
 }
 
 impl Follow {
-    /// The keys that a value names. There are none if the value is not JSON, has nothing at the pointer, or is too
-    /// long for a key.
+    /// The distinct names in a value. There are none if the value is not JSON, or has nothing at the pointer.
     fn names(&self, value: &[u8]) -> Vec<Vec<u8>> {
         if self.pointer.is_empty() {
-            return self.named(value).into_iter().collect();
+            return vec![value.to_vec()];
         }
         let Ok(document) = serde_json::from_slice::<Value>(value) else { return Vec::new() };
         let mut found = vec![&document];
@@ -143,14 +142,16 @@ impl Follow {
             found = found.into_iter().flat_map(|value| inside(value, segment)).collect();
         }
         let text = |value: &Value| match value {
-            Value::String(text) => self.named(text.as_bytes()),
-            Value::Number(number) => self.named(number.to_string().as_bytes()),
+            Value::String(text) => Some(text.clone().into_bytes()),
+            Value::Number(number) => Some(number.to_string().into_bytes()),
             _ => None,
         };
-        found.into_iter().filter_map(text).collect()
+        let mut seen = BTreeSet::new();
+        found.into_iter().filter_map(text).filter(|name| seen.insert(name.clone())).collect()
     }
 
-    fn named(&self, name: &[u8]) -> Option<Vec<u8>> {
+    /// The key for a name; `None` if the name is empty, or too long for a key.
+    fn key(&self, name: &[u8]) -> Option<Vec<u8>> {
         let length = self.prefix.len() + name.len() + self.suffix.len();
         let fits = !name.is_empty() && length <= KEY_BYTES_MAX;
         fits.then(|| [self.prefix.as_bytes(), name, self.suffix.as_bytes()].concat())
@@ -226,6 +227,18 @@ mod tests {
     fn a_value_may_name_its_own_key() {
         let document = json!({"get": ["a"], "follow": [{"pointer": "/boss"}, {"pointer": "/name"}]});
         assert_eq!(next(&document, &[r#"{"boss": "a"}"#]).keys, [b"a"]);
+    }
+
+    #[test]
+    fn too_many_keys_are_refused_before_further_values_are_examined() {
+        let document = json!({"get": ["a"], "follow": [{"pointer": "/*"}]});
+        let names = |count: usize| json!(Vec::from_iter((0..count).chain(0..count))).to_string();
+        assert_eq!(next(&document, &[&names(KEYS_MAX)]).keys.len(), KEYS_MAX);
+        let (mut program, too_many) =
+            (Program::parse(document.to_string().as_bytes()).unwrap(), names(KEYS_MAX + 1));
+        let mut values = [too_many.as_bytes(), b"[]"].into_iter();
+        assert!(program.advance(&mut values).is_err());
+        assert_eq!(values.len(), 1);
     }
 
     #[test]
