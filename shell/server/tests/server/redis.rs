@@ -28,6 +28,7 @@ impl Door {
             std::fs::write(&path, format!("{password}\n")).unwrap();
             redis.password_file = Some(path);
         }
+        redis.databases = [("0".into(), "default".into()), ("1".into(), "loose".into())].into();
         config.redis = Some(redis);
         let node = start(config).await.unwrap();
         let address = node.ready.redis.expect("the door is open");
@@ -228,6 +229,18 @@ async fn a_reply_that_repeats_a_value_too_often_is_refused_and_changes_nothing()
     let ["+OK", of_mget, "+OK", of_exec, "$-1", "+OK", ""] = replies[..] else { panic!("{said:.500}") };
     assert!(of_mget.contains("not carried out: the reply would have more than 134217728 bytes"), "{of_mget}");
     assert_eq!(of_exec, of_mget);
+    door.node.stop().await;
+}
+
+#[tokio::test]
+async fn a_command_reads_at_most_64_mib_from_a_leaderless_keyspace() {
+    let door = Door::open(None).await;
+    let create = reqwest::Client::new().put(door.node.url("/v1/keyspaces/loose"));
+    let create = create.json(&serde_json::json!({"replication": "leaderless", "read": "causal"}));
+    create.send().await.unwrap().error_for_status().unwrap();
+    let (set, mget) = (set("a", &"x".repeat(20_000)), format!("MGET{}\r\n", " a".repeat(4_000)));
+    let said = door.said(&[b"SELECT 1\r\n", set.as_bytes(), mget.as_bytes(), b"QUIT\r\n"]).await;
+    assert!(said.starts_with("+OK|+OK|-INVALID_ARGUMENT") && said.contains("67108864 bytes"), "{said:.500}");
     door.node.stop().await;
 }
 
