@@ -33,8 +33,8 @@ impl Node {
         self.with_engines(now, |engines, host| engines.raft.transfer_to_stop(host));
     }
 
-    /// Whether this node can stop without causing an election or an unknown outcome. Other nodes then lead every group
-    /// that they can, and have the responses to all writes that they forwarded to this node.
+    /// Whether this node is ready to stop. Other nodes then lead every group that they can. Reachable peers that keep
+    /// running also have the responses to the writes that they forwarded to this node.
     pub fn may_stop(&self, now: Now) -> bool {
         self.engines.raft.may_stop(now, &self.config, &self.peers)
             && self.peers.have_released(now, &self.config)
