@@ -137,6 +137,16 @@ def test_typed_values(client: Client) -> None:
     assert scores.remove("ann").value == 1
 
 
+def test_reading_a_value_as_another_type_names_both_types(client: Client) -> None:
+    create_everywhere(client.endpoints, "only_sets", {"values": "set"})
+    sets = client.keyspace("only_sets")
+    sets.set("ann").add("staff")
+    with pytest.raises(InvalidArgumentError, match="values = set, not counter"):
+        sets.counter("ann").get()
+    with pytest.raises(InvalidArgumentError, match="values = set, not map"):
+        sets.map("ann").get()
+
+
 def test_a_session_carries_what_was_seen_to_another_client(
     client: Client, keyspace: Keyspace, endpoints: list[str]
 ) -> None:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar
 
 from .. import ops
 from .._bytes import Bytes, member_text
+from .._errors import invalid
 from .._provisional import Reconcile, final_json
 from .._request import Answer, Request, as_json, segment
 from .._results import Result
@@ -22,6 +23,9 @@ class AsyncValue:
     """The base of all kinds of value. Every change has an idempotency key, so that it is applied once. In keyspaces
     that store no keys, the keyspace's `resend` decides whether a change is repeated.
     """
+
+    _kind: str
+    """The contract's `values` that this class reads."""
 
     def __init__(self, keyspace: AsyncKeyspace, key: Bytes) -> None:
         self.keyspace, self.key = keyspace, key
@@ -60,6 +64,9 @@ class AsyncValue:
             said = answer.json
             if answer.status == 404:
                 return Result(absent, 0, answer.receipt)
+            if said.get("kind", self._kind) != self._kind:
+                detail = f"the keyspace {self.keyspace.name!r} has values = {said['kind']}, not {self._kind}"
+                raise invalid(detail, f"use a keyspace with values = {self._kind}")
             return Result(parse(said), said["mod_revision"], answer.receipt)
 
         request = Request("GET", self._path, result, params={"read": read, **params}, absent_is_answer=True)
@@ -68,6 +75,8 @@ class AsyncValue:
 
 class AsyncCounter(AsyncValue):
     """A counter of 64 bits."""
+
+    _kind = "counter"
 
     async def increment(self, by: int = 1, *, idempotency_key: str | None = None) -> Result[int]:
         """Adds to the counter and returns its new value."""
@@ -89,6 +98,8 @@ class AsyncCounter(AsyncValue):
 class AsyncSet(AsyncValue):
     """A set of members."""
 
+    _kind = "set"
+
     async def add(self, *members: Bytes, idempotency_key: str | None = None) -> Result[int]:
         """Adds members and returns the number of new ones."""
         return await self._one(ops.add(*members), "added", idempotency_key)
@@ -108,6 +119,8 @@ class AsyncSet(AsyncValue):
 
 class AsyncMap(AsyncValue):
     """A map of fields, each with a text, a counter or a set."""
+
+    _kind = "map"
 
     async def put(self, field: Bytes, value: Bytes, *, idempotency_key: str | None = None) -> Result[bool]:
         """Sets a field to a text and returns whether the field existed."""
@@ -132,6 +145,8 @@ class AsyncMap(AsyncValue):
 
 class AsyncSortedSet(AsyncValue):
     """A set of members with scores, in the order of the scores."""
+
+    _kind = "sorted_set"
 
     async def score(self, member: Bytes, score: float, *, idempotency_key: str | None = None) -> Result[float]:
         """Sets the score of a member."""
