@@ -5,6 +5,7 @@ import itertools
 import threading
 import time
 
+import httpx
 import pytest
 
 from quorate import AsyncClient, DeadlineExceededError, FencedError, Keyspace, LeaseLostError
@@ -59,7 +60,7 @@ def test_a_lost_lock_refuses_late_writes_and_says_so(keyspace: Keyspace) -> None
         with keyspace.lock("job", ttl_s=5) as lock:
             lock.keyspace.put("guarded", "mine")
             path = f"{keyspace.path}/leases/{lock.lease.id}"
-            keyspace.client._http.delete(keyspace.client.endpoints[0] + path).raise_for_status()
+            httpx.delete(keyspace.client.endpoints[0] + path, trust_env=False).raise_for_status()
             with keyspace.lock("job", ttl_s=5) as newer:
                 newer.keyspace.put("guarded", "theirs")
                 with pytest.raises(FencedError) as fenced:

@@ -141,14 +141,14 @@ class Call:
         self._learn(problem)
         if problem.code not in TEMPORARY:
             self.nodes.on_answer(self.node)
-            raise self._final(problem)
+            raise self.final(problem)
         overloaded = problem.code == "OVERLOADED"
         pushback_s = problem.retry_after_s or 0.0
         # A node that reports a passed deadline works.
         if not overloaded and (problem.code != "DEADLINE_EXCEEDED" or problem.status is None):
             self.nodes.rest(self.node, now + max(REST_S, pushback_s))
         if not (self.repeatable or problem.applied == "not_applied"):
-            raise self._final(problem)
+            raise self.final(problem)
         # A request that found a node gone was not applied, so sending it to another node is no repetition.
         turns = not problem.reached and len(self.tried) < self.nodes.count
         pause = 0.0 if turns else self.policy.pause_s(self.attempts, self.dice)
@@ -157,16 +157,17 @@ class Call:
         if overloaded or len(self.tried) >= self.nodes.count:
             pause += pushback_s
         if now + pause + ATTEMPT_S_MIN > self.deadline:
-            raise self._final(problem)
+            raise self.final(problem)
         if not turns and not self.budget.take():
-            raise self._final(problem)
+            raise self.final(problem)
         return pause
 
     def _learn(self, problem: Problem) -> None:
         if self.changes:
             self.outcome = outcome_after(self.outcome, problem, self.idempotency_key)
 
-    def _final(self, problem: Problem) -> QuorateError:
+    def final(self, problem: Problem) -> QuorateError:
+        """Returns the error that ends the call, with the outcome of all its attempts."""
         told = replace(problem, applied=self.outcome, attempts=self.attempts, idempotency_key=self.idempotency_key)
         if self.outcome == "unknown" and self.idempotency_key:
             again = f"repeat the call with idempotency_key={self.idempotency_key!r}: it is applied only once"

@@ -1,4 +1,4 @@
-"""The difference between the synchronous and the asynchronous client: pauses and background work."""
+"""The difference between the synchronous and the asynchronous client: pauses, waits and background work."""
 
 from __future__ import annotations
 
@@ -16,6 +16,46 @@ def pause(seconds: float) -> None:
 async def async_pause(seconds: float) -> None:
     """Pauses the task."""
     await asyncio.sleep(seconds)
+
+
+class Slots:
+    """A semaphore for threads."""
+
+    def __init__(self, count: int) -> None:
+        self._free = threading.Semaphore(count)
+
+    def acquire(self, timeout_s: float) -> bool:
+        """Takes a slot. Returns False if none became free in time."""
+        return self._free.acquire(timeout=min(max(0.0, timeout_s), threading.TIMEOUT_MAX))
+
+    def release(self) -> None:
+        """Frees a slot."""
+        self._free.release()
+
+
+class AsyncSlots:
+    """Like `Slots`, but for tasks."""
+
+    def __init__(self, count: int) -> None:
+        self._free = asyncio.Semaphore(count)
+
+    async def acquire(self, timeout_s: float) -> bool:
+        """Takes a slot. Returns False if none became free in time."""
+        if not self._free.locked():
+            return await self._free.acquire()
+        # Before Python 3.12, `wait_for` ignores a cancellation that arrives together with the slot.
+        waiting = asyncio.create_task(self._free.acquire())
+        try:
+            await asyncio.wait([waiting], timeout=timeout_s)
+        except BaseException:
+            if not waiting.cancel() and not waiting.cancelled():
+                self.release()
+            raise
+        return not waiting.cancel() and waiting.result()
+
+    def release(self) -> None:
+        """Frees a slot."""
+        self._free.release()
 
 
 class Repeater:

@@ -42,3 +42,8 @@ def lost(failure: httpx.TransportError, endpoint: str, changes: bool) -> Problem
         retry_safe=not unknown,
         reached=reached,
     )
+
+
+def unsent(code: str, detail: str, next_step: str) -> Problem:
+    """Returns the problem for an attempt that the client could not start."""
+    return Problem(code, "not_applied", detail, next_step, retry_safe=True, reached=False)

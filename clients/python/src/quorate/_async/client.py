@@ -6,8 +6,7 @@ import random
 import threading
 import time
 import uuid
-from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from types import TracebackType
 from typing import Any, TypeVar
@@ -20,16 +19,11 @@ from .._request import Answer, Request, Resend, as_json, quoted_key, segment, un
 from .._results import KeyspaceInfo
 from .._runtime import async_pause
 from .._session import Session
-from .._transport import Deadline, lost
+from .._transport import Deadline, lost, unsent
+from .connections import AsyncConnections, AsyncLoan, AsyncOpenResponse
 from .keyspace import AsyncKeyspace
 
 T = TypeVar("T")
-CONNECTIONS_MAX = 256
-"""Largest number of connections of one client to all nodes. Each active call and each watch uses one; further calls
-wait.
-"""
-IDLE_S = 5.0
-"""Idle time after which the client closes a connection. It is shorter than the time after which a node does."""
 
 
 class AsyncClient:
@@ -58,8 +52,7 @@ class AsyncClient:
         self._budget = RetryBudget()
         self._nodes = Nodes(len(self.endpoints), self._dice.randrange(len(self.endpoints)))
         self._lock = threading.Lock()
-        limits = httpx.Limits(max_connections=CONNECTIONS_MAX, keepalive_expiry=IDLE_S)
-        self._http = httpx.AsyncClient(limits=limits, trust_env=False)
+        self._connections = AsyncConnections()
 
     def keyspace(self, name: str = "default", *, resend: Resend = "keyed") -> AsyncKeyspace:
         """Returns a handle for a keyspace. This sends no request. `resend` is for leaderless keyspaces: see there."""
@@ -104,9 +97,21 @@ class AsyncClient:
                 dice=self._dice,
             )
         while True:
-            with self._lock:
-                attempt = call.attempt(time.monotonic())
-            answer = await self._send(request, headers, attempt)
+            try:
+                # The wait for a connection counts toward the call's deadline, but not toward a node's attempt.
+                async with await self._connections.borrow(call.deadline - time.monotonic()) as loan:
+                    with self._lock:
+                        attempt = call.attempt(time.monotonic())
+                    answer = await self._send(request, headers, attempt, loan)
+            except httpx.PoolTimeout as busy:
+                raise call.final(
+                    unsent("DEADLINE_EXCEEDED", str(busy), "run fewer calls and watches at once")
+                ) from None
+            except RuntimeError:
+                # After an earlier attempt, the caller needs its outcome and the idempotency key.
+                if not self._connections.closed or call.outcome == "not_applied":
+                    raise
+                raise call.final(unsent("UNAVAILABLE", "the client was closed", "create a new client")) from None
             if isinstance(answer, Answer):
                 with self._lock:
                     call.on_answer()
@@ -115,11 +120,14 @@ class AsyncClient:
                 pause_s = call.on_failure(answer, time.monotonic())
             await async_pause(pause_s)
 
-    async def _send(self, request: Request[T], headers: Mapping[str, str], attempt: Attempt) -> Answer | Problem:
+    async def _send(
+        self, request: Request[T], headers: Mapping[str, str], attempt: Attempt, loan: AsyncLoan
+    ) -> Answer | Problem:
         """Sends one attempt."""
         endpoint = request.endpoint or self.endpoints[attempt.node]
         deadline = Deadline(attempt.timeout_s)
-        sent = self._http.build_request(
+        http = loan.connect(endpoint)
+        sent = http.build_request(
             request.method,
             endpoint + request.url(),
             content=request.body,
@@ -127,7 +135,7 @@ class AsyncClient:
             extensions={"timeout": deadline},
         )
         try:
-            answered = await self._http.send(sent, stream=True)
+            answered = await http.send(sent, stream=True)
             try:
                 body = bytearray()
                 async for piece in answered.aiter_bytes():
@@ -144,18 +152,9 @@ class AsyncClient:
         problem = answer.problem()
         return answer if request.absent_is_answer and problem.code == "KEY_NOT_FOUND" else problem
 
-    @asynccontextmanager
-    async def stream(self, node: int, url: str, timeouts: dict[str, float]) -> AsyncIterator[httpx.Response]:
+    def stream(self, node: int, url: str, timeouts: dict[str, float]) -> AsyncOpenResponse:
         """Returns a response that arrives in pieces, for watches."""
-        sent = self._http.build_request(
-            "GET", self.endpoints[node] + url, headers=self.session.header(), extensions={"timeout": timeouts}
-        )
-        answered = await self._http.send(sent, stream=True)
-        try:
-            self.session.join(answered.headers.get("quorate-session", ""))
-            yield answered
-        finally:
-            await answered.aclose()
+        return AsyncOpenResponse(self._connections, self.session, self.endpoints[node], url, timeouts)
 
     def pick_node(self) -> int:
         """Returns the node for the next request."""
@@ -172,8 +171,10 @@ class AsyncClient:
         return self._retry.pause_s(failures, self._dice)
 
     async def aclose(self) -> None:
-        """Closes all connections."""
-        await self._http.aclose()
+        """Closes all connections. A running write that a node may have received raises a `QuorateError` with its
+        outcome. Other interrupted calls and watches, and all later calls, raise `RuntimeError`.
+        """
+        await self._connections.aclose()
 
     async def __aenter__(self) -> AsyncClient:
         return self
