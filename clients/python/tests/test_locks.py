@@ -107,3 +107,28 @@ def test_async_locks(keyspace: Keyspace, endpoints: list[str]) -> None:
             assert tokens == sorted(tokens)
 
     asyncio.run(work())
+
+
+def test_tasks_that_share_a_lock_object_hold_it_in_turn(keyspace: Keyspace, endpoints: list[str]) -> None:
+    async def work() -> None:
+        async with AsyncClient(endpoints) as client:
+            shared = client.keyspace(keyspace.name).lock("job")
+
+            async def hold() -> int:
+                async with shared as lock:
+                    await lock.keyspace.counter("turns").increment()
+                    return lock.token
+
+            assert len(set(await asyncio.gather(*(hold() for _ in range(3))))) == 3
+
+    asyncio.run(work())
+    assert [(item.key, item.text) for item in keyspace.scan()] == [("turns", "3")], "no place in the queue is left"
+
+
+def test_entering_a_held_lock_again_leaves_the_holder_intact(keyspace: Keyspace) -> None:
+    with keyspace.lock("job") as lock:
+        lock.wait_s = 0
+        with pytest.raises(DeadlineExceededError), lock:
+            pytest.fail("the lock is not reentrant")
+        lock.keyspace.put("a", "b")
+    assert not keyspace.list("job/").items

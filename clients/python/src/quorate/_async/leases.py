@@ -11,7 +11,7 @@ from .._errors import LeaseLostError, Problem, QuorateError, error
 from .._policy import TEMPORARY, LeaseClock
 from .._receipt import Receipt
 from .._request import Request, as_json, segment
-from .._runtime import AsyncRepeater, async_pause
+from .._runtime import AsyncRepeater, AsyncSlots, async_pause
 
 if TYPE_CHECKING:
     from .keyspace import AsyncKeyspace
@@ -131,6 +131,8 @@ class AsyncLock:
     A client cannot know that it still holds a lock: it may be paused between a check and the write. So every write
     carries `fence`, and the keyspace compares it. A `LeaseLostError` at the end of the block says that the lock was
     lost meanwhile.
+
+    Several tasks may share this object: they hold the lock in turn.
     """
 
     def __init__(self, keyspace: AsyncKeyspace, name: str, ttl_s: float, wait_s: float) -> None:
@@ -145,11 +147,32 @@ class AsyncLock:
         """Receipt of the request that acquired the lock."""
         self.keyspace = keyspace
         """Writes through it are fenced."""
+        self._turn = AsyncSlots(1)
+        """Admits one `with` block at a time, since this object stores only one lease and one token."""
 
     async def __aenter__(self) -> AsyncLock:
+        began = time.monotonic()
+        if not await self._turn.acquire(self.wait_s):
+            raise self._not_acquired(left=True)
+        try:
+            await self._enter(self.wait_s - (time.monotonic() - began))
+        except BaseException:
+            self._turn.release()
+            raise
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, raised: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        try:
+            await self.lease.__aexit__(kind, raised, trace)
+        finally:
+            self._turn.release()
+
+    async def _enter(self, wait_s: float) -> None:
         await self.lease.grant()
         try:
-            self.token, self.fence, self.receipt = await self._acquire()
+            self.token, self.fence, self.receipt = await self._acquire(wait_s)
         except QuorateError as failure:
             left = await self.lease.revoke(quietly=True)
             if failure.code not in TEMPORARY:
@@ -159,12 +182,6 @@ class AsyncLock:
             await self.lease.revoke(quietly=True)
             raise
         self.keyspace = self._plain.fenced(self.fence)
-        return self
-
-    async def __aexit__(
-        self, kind: type[BaseException] | None, raised: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        await self.lease.__aexit__(kind, raised, trace)
 
     def _not_acquired(self, left: bool) -> QuorateError:
         detail = f"the lock {self.name!r} was not acquired within {self.wait_s} s"
@@ -172,8 +189,8 @@ class AsyncLock:
             detail += f"; its place in the queue may be kept for {self.lease.ttl_s} s more"
         return error(Problem("DEADLINE_EXCEEDED", "not_applied" if left else "unknown", detail, "ask again", True))
 
-    async def _acquire(self) -> tuple[int, str, Receipt]:
-        until = time.monotonic() + self.wait_s
+    async def _acquire(self, wait_s: float) -> tuple[int, str, Receipt]:
+        until = time.monotonic() + wait_s
         request = Request(
             "POST",
             f"{self._plain.path}/locks/{segment(self.name)}",

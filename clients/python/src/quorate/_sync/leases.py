@@ -11,7 +11,7 @@ from .._errors import LeaseLostError, Problem, QuorateError, error
 from .._policy import TEMPORARY, LeaseClock
 from .._receipt import Receipt
 from .._request import Request, as_json, segment
-from .._runtime import Repeater, pause
+from .._runtime import Repeater, Slots, pause
 
 if TYPE_CHECKING:
     from .keyspace import Keyspace
@@ -129,6 +129,8 @@ class Lock:
     A client cannot know that it still holds a lock: it may be paused between a check and the write. So every write
     carries `fence`, and the keyspace compares it. A `LeaseLostError` at the end of the block says that the lock was
     lost meanwhile.
+
+    Several threads may share this object: they hold the lock in turn.
     """
 
     def __init__(self, keyspace: Keyspace, name: str, ttl_s: float, wait_s: float) -> None:
@@ -143,11 +145,32 @@ class Lock:
         """Receipt of the request that acquired the lock."""
         self.keyspace = keyspace
         """Writes through it are fenced."""
+        self._turn = Slots(1)
+        """Admits one `with` block at a time, since this object stores only one lease and one token."""
 
     def __enter__(self) -> Lock:
+        began = time.monotonic()
+        if not self._turn.acquire(self.wait_s):
+            raise self._not_acquired(left=True)
+        try:
+            self._enter(self.wait_s - (time.monotonic() - began))
+        except BaseException:
+            self._turn.release()
+            raise
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, raised: BaseException | None, trace: TracebackType | None
+    ) -> None:
+        try:
+            self.lease.__exit__(kind, raised, trace)
+        finally:
+            self._turn.release()
+
+    def _enter(self, wait_s: float) -> None:
         self.lease.grant()
         try:
-            self.token, self.fence, self.receipt = self._acquire()
+            self.token, self.fence, self.receipt = self._acquire(wait_s)
         except QuorateError as failure:
             left = self.lease.revoke(quietly=True)
             if failure.code not in TEMPORARY:
@@ -157,12 +180,6 @@ class Lock:
             self.lease.revoke(quietly=True)
             raise
         self.keyspace = self._plain.fenced(self.fence)
-        return self
-
-    def __exit__(
-        self, kind: type[BaseException] | None, raised: BaseException | None, trace: TracebackType | None
-    ) -> None:
-        self.lease.__exit__(kind, raised, trace)
 
     def _not_acquired(self, left: bool) -> QuorateError:
         detail = f"the lock {self.name!r} was not acquired within {self.wait_s} s"
@@ -170,8 +187,8 @@ class Lock:
             detail += f"; its place in the queue may be kept for {self.lease.ttl_s} s more"
         return error(Problem("DEADLINE_EXCEEDED", "not_applied" if left else "unknown", detail, "ask again", True))
 
-    def _acquire(self) -> tuple[int, str, Receipt]:
-        until = time.monotonic() + self.wait_s
+    def _acquire(self, wait_s: float) -> tuple[int, str, Receipt]:
+        until = time.monotonic() + wait_s
         request = Request(
             "POST",
             f"{self._plain.path}/locks/{segment(self.name)}",
