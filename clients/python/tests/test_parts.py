@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from quorate import InvalidArgumentError, Session
+from quorate import InvalidArgumentError, Session, ops
 from quorate._bytes import to_bytes, to_text
 from quorate._events import EventStream
 from quorate._request import quoted_key
@@ -61,6 +61,13 @@ def test_an_idempotency_key_is_quoted_or_refused() -> None:
     for wrong in ("", "x" * 256, "ü", "a\nb"):
         with pytest.raises(InvalidArgumentError):
             quoted_key(wrong)
+
+
+@pytest.mark.parametrize("score", ["inf", "-inf", "nan"])
+def test_a_score_must_be_finite(score: str) -> None:
+    for operation in (ops.score, ops.increment_score):
+        with pytest.raises(InvalidArgumentError, match=f"must be finite, but is {score}"):
+            operation("ann", float(score))
 
 
 def test_both_clients_are_one() -> None:

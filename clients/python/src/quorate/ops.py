@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import math
 from typing import Any, NewType
 
 from ._bytes import Bytes, member
+from ._errors import invalid
 
 ValueOperation = NewType("ValueOperation", dict[str, Any])
 
@@ -46,9 +48,16 @@ def within(field: Bytes, operation: ValueOperation) -> ValueOperation:
 
 def score(name: Bytes, value: float) -> ValueOperation:
     """Sets the score of a member in a sorted set."""
-    return ValueOperation({"score": {"member": member(name), "score": value}})
+    return ValueOperation({"score": {"member": member(name), "score": _finite(value)}})
 
 
 def increment_score(name: Bytes, by: float) -> ValueOperation:
     """Adds to the score of a member in a sorted set."""
-    return ValueOperation({"increment_score": {"member": member(name), "by": by}})
+    return ValueOperation({"increment_score": {"member": member(name), "by": _finite(by)}})
+
+
+def _finite(number: float) -> float:
+    """Rejects the numbers that JSON cannot represent."""
+    if isinstance(number, float) and not math.isfinite(number):
+        raise invalid(f"a score or its increment must be finite, but is {number}", "pass a finite number")
+    return number
