@@ -4,11 +4,13 @@ import asyncio
 import itertools
 import threading
 import time
+from typing import Any
 
 import httpx
 import pytest
 
 from quorate import AsyncClient, DeadlineExceededError, FencedError, Keyspace, LeaseLostError
+from quorate._request import Request
 
 
 def test_a_lease_lives_as_long_as_its_with(keyspace: Keyspace) -> None:
@@ -132,3 +134,35 @@ def test_entering_a_held_lock_again_leaves_the_holder_intact(keyspace: Keyspace)
             pytest.fail("the lock is not reentrant")
         lock.keyspace.put("a", "b")
     assert not keyspace.list("job/").items
+
+
+def test_a_late_renewal_does_not_affect_the_next_holder(keyspace: Keyspace, monkeypatch: pytest.MonkeyPatch) -> None:
+    call, renewing, entered = keyspace.client.call, threading.Event(), threading.Event()
+    delayed: list[threading.Thread] = []
+
+    def delay_renewals(request: Request[Any], *, deadline_s: float | None = None) -> Any:
+        if request.path.endswith("/keepalive") and not delayed:
+            delayed.append(threading.current_thread())
+            renewing.set()
+            entered.wait(30)
+        return call(request, deadline_s=deadline_s)
+
+    monkeypatch.setattr(keyspace.client, "call", delay_renewals)
+    lock = keyspace.lock("job", ttl_s=3)
+    with lock:
+        assert renewing.wait(30)
+        lock.lease.ttl_s = 60
+    with lock:
+        entered.set()
+        delayed[0].join(30)
+        assert lock.lease.left_s > 0
+
+
+def test_closing_the_client_ends_renewals_without_an_error(keyspace: Keyspace, endpoints: list[str]) -> None:
+    async def work() -> None:
+        async with AsyncClient(endpoints) as client:
+            await client.keyspace(keyspace.name).lease(ttl_s=2).grant()
+        [renewals] = asyncio.all_tasks() - {asyncio.current_task()}
+        await asyncio.wait_for(renewals, 30)
+
+    asyncio.run(work())

@@ -78,12 +78,7 @@ class Repeater:
     def _run(self) -> None:
         after_s: float | None = self._after_s
         while after_s is not None and not self._stopped.wait(after_s):
-            try:
-                after_s = self._step()
-            except RuntimeError:
-                # The client was closed during this step.
-                if not self._stopped.is_set():
-                    raise
+            after_s = self._step()
 
 
 class AsyncRepeater:

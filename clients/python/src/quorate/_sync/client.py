@@ -54,6 +54,11 @@ class Client:
         self._lock = threading.Lock()
         self._connections = Connections()
 
+    @property
+    def closed(self) -> bool:
+        """Whether the client was closed."""
+        return self._connections.closed
+
     def keyspace(self, name: str = "default", *, resend: Resend = "keyed") -> Keyspace:
         """Returns a handle for a keyspace. This sends no request. `resend` is for leaderless keyspaces: see there."""
         return Keyspace(self, name, resend=resend)
@@ -109,7 +114,7 @@ class Client:
                 ) from None
             except RuntimeError:
                 # After an earlier attempt, the caller needs its outcome and the idempotency key.
-                if not self._connections.closed or call.outcome == "not_applied":
+                if not self.closed or call.outcome == "not_applied":
                     raise
                 raise call.final(unsent("UNAVAILABLE", "the client was closed", "create a new client")) from None
             if isinstance(answer, Answer):
@@ -170,7 +175,8 @@ class Client:
 
     def close(self) -> None:
         """Closes all connections. A running write that a node may have received raises a `QuorateError` with its
-        outcome. Other interrupted calls and watches, and all later calls, raise `RuntimeError`.
+        outcome. Other interrupted calls and watches, and all later calls, raise `RuntimeError`. Granted leases are no
+        longer renewed, and expire.
         """
         self._connections.close()
 

@@ -100,7 +100,8 @@ class Lease:
         """Keeps the lease alive. This is tried even if the lease may have expired: if the node still has it, it never
         did.
         """
-        sent_at = time.monotonic()
+        # This lease may be revoked and granted again before the response arrives. Each grant has its own clock.
+        clock, sent_at = self._clock, time.monotonic()
         patience_s = max(self.left_s, self.ttl_s / 3)
         request = Request(
             "POST",
@@ -113,12 +114,16 @@ class Lease:
         try:
             remaining_s = self.keyspace.client.call(request, deadline_s=patience_s)
         except LeaseLostError:
-            self._clock.on_lost()
+            clock.on_lost()
             return None
         except QuorateError as failure:
             log.warning("lease %s was not renewed, %.1f s are left: %s", self.id, self.left_s, failure)
             return self.ttl_s / 20
-        self._clock.on_renewed(sent_at, remaining_s)
+        except RuntimeError:
+            if not self.keyspace.client.closed:
+                raise
+            return None
+        clock.on_renewed(sent_at, remaining_s)
         return self.ttl_s / 3
 
 
