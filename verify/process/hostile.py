@@ -20,7 +20,7 @@ import harness
 from bulk import memory_mib
 from cluster import Cluster
 
-# Longest time that the server waits for anything: a ping's interval and its response (50 s), or a message (30 s),
+# Longest time that the server waits for anything: a ping's interval and its response (55 s), or a message (30 s),
 # with a margin for a busy machine.
 CLOSED_SECONDS_MAX = 80
 # Largest memory for one connection: the largest message of the JSON gateway if the connection sends a body, otherwise

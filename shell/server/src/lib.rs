@@ -19,6 +19,7 @@ mod ledger;
 mod log_limit;
 mod members;
 mod metrics;
+mod own_wakes;
 pub mod peer;
 mod receipt_json;
 mod redis;

@@ -1,10 +1,10 @@
 //! Writes a receipt as JSON, with the same bytes as serde. Every response has one, so it is written into one buffer of
 //! the right size, and its session token only once.
 
-use std::{fmt::Write, ops::Range, str};
+use std::{io::Write, ops::Range};
 
 use bytes::Bytes;
-use types::Receipt;
+use types::{Hlc, Receipt, SessionToken};
 
 /// Capacity for most receipts. Longer ones let the text grow.
 const BYTES: usize = 768;
@@ -32,24 +32,26 @@ pub(crate) fn of(receipt: &Receipt) -> (Bytes, Range<usize>) {
         pending,
         hint,
     } = receipt;
-    let mut text = Text(String::with_capacity(BYTES));
-    text.0.push_str("{\"keyspace\":");
+    let mut text = Text(Vec::with_capacity(BYTES));
+    text.push("{\"keyspace\":");
     text.string(keyspace);
-    text.0.push_str(",\"requested\":\"");
-    text.0.push_str(requested.name());
-    text.0.push_str("\",\"delivered\":\"");
-    text.0.push_str(delivered.name());
-    text.0.push_str("\",\"session\":\"");
+    text.push(",\"requested\":\"");
+    text.push(requested.name());
+    text.push("\",\"delivered\":\"");
+    text.push(delivered.name());
+    text.push("\",\"session\":\"");
     let begin = text.0.len();
-    text.display(format_args!("{session}"));
+    text.session(session);
     let place = begin..text.0.len();
-    text.display(format_args!("\",\"hlc\":\"{hlc}\",\"degraded\":"));
+    text.hlc("\",\"hlc\":\"", *hlc);
+    text.push("\",\"degraded\":");
     match degraded {
-        None => text.0.push_str("null"),
+        None => text.push("null"),
         Some(degraded) => {
-            text.display(format_args!("{{\"since_ms\":{},\"reason\":", degraded.since_ms));
+            text.number("{\"since_ms\":", Some(degraded.since_ms));
+            text.push(",\"reason\":");
             text.string(&degraded.reason);
-            text.0.push('}');
+            text.push("}");
         }
     }
     text.number(",\"revision\":", *revision);
@@ -59,11 +61,11 @@ pub(crate) fn of(receipt: &Receipt) -> (Bytes, Range<usize>) {
     text.number(",\"of\":", Some(acks.of.into()));
     text.number(",\"durable\":", Some(acks.durable.into()));
     text.number("},\"served_by\":", Some(served_by.0));
-    text.0.push_str(",\"role\":\"");
-    text.0.push_str(role.name());
+    text.push(",\"role\":\"");
+    text.push(role.name());
     text.number("\",\"term\":", Some(*term));
     text.number(",\"attempts\":", Some((*attempts).into()));
-    text.0.push_str(if *deduplicated { ",\"deduplicated\":true" } else { ",\"deduplicated\":false" });
+    text.push(if *deduplicated { ",\"deduplicated\":true" } else { ",\"deduplicated\":false" });
     if let Some(shards) = shards {
         text.number(",\"shards\":", Some((*shards).into()));
     }
@@ -73,58 +75,73 @@ pub(crate) fn of(receipt: &Receipt) -> (Bytes, Range<usize>) {
     if let Some(lease) = read_lease {
         text.number(",\"read_lease\":{\"left_ms\":", Some(lease.left_ms));
         text.number(",\"clock_drift_percent_max\":", Some(lease.clock_drift_percent_max.into()));
-        text.0.push('}');
+        text.push("}");
     }
     if pending.is_some() {
         text.number(",\"pending\":", *pending);
     }
     if let Some(hint) = hint {
-        text.0.push_str(",\"hint\":");
+        text.push(",\"hint\":");
         text.string(hint);
     }
-    text.0.push('}');
+    text.push("}");
     (text.0.into(), place)
 }
 
-struct Text(String);
+struct Text(Vec<u8>);
 
 impl Text {
-    fn display(&mut self, text: std::fmt::Arguments<'_>) {
-        self.0.write_fmt(text).expect("a string takes every text");
+    fn push(&mut self, text: &str) {
+        self.0.extend_from_slice(text.as_bytes());
     }
 
     /// A number after the text before it; `null` without one.
     fn number(&mut self, before: &str, number: Option<u64>) {
-        self.0.push_str(before);
-        let Some(mut number) = number else { return self.0.push_str("null") };
-        let (mut digits, mut first) = ([0; 20], 20);
-        loop {
-            first -= 1;
-            digits[first] = b'0' + (number % 10) as u8;
-            number /= 10;
-            if number == 0 {
-                break;
-            }
+        self.push(before);
+        match number {
+            Some(number) => self.digits(number, 1),
+            None => self.push("null"),
         }
-        self.0.push_str(str::from_utf8(&digits[first..]).expect("digits are ASCII"));
+    }
+
+    /// A number with leading zeros up to `width` digits.
+    fn digits(&mut self, mut number: u64, width: usize) {
+        let begin = self.0.len();
+        while number > 0 || self.0.len() < begin + width {
+            self.0.push(b'0' + (number % 10) as u8);
+            number /= 10;
+        }
+        self.0[begin..].reverse();
+    }
+
+    fn hlc(&mut self, before: &str, hlc: Hlc) {
+        self.number(before, Some(hlc.wall_ms()));
+        self.push(".");
+        self.digits(hlc.counter().into(), 5);
+    }
+
+    /// A session token. The usual token is written directly, which is faster than the formatter.
+    fn session(&mut self, session: &SessionToken) {
+        match session.iter().next() {
+            Some((group, index)) if session.groups() == 1 && session.hlc() != Hlc::ZERO => {
+                self.number("", Some(group.0));
+                self.number(":", Some(index));
+                self.hlc("@", session.hlc());
+            }
+            _ => write!(self.0, "{session}").expect("a vector grows"),
+        }
     }
 
     /// A string with its quotes.
     fn string(&mut self, string: &str) {
-        if string.bytes().any(|byte| byte < b' ' || byte == b'"' || byte == b'\\') {
-            let escaped = serde_json::to_string(string).expect("a string is plain data");
-            return self.0.push_str(&escaped);
-        }
-        self.0.push('"');
-        self.0.push_str(string);
-        self.0.push('"');
+        serde_json::to_writer(&mut self.0, string).expect("a vector grows");
     }
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
     use proptest::{option, prelude::*};
-    use types::{Acks, Degraded, GroupId, Guarantee, Hlc, NodeId, ReadLease, Role, SessionToken};
+    use types::{Acks, Degraded, GroupId, Guarantee, NodeId, ReadLease, Role};
 
     use super::*;
 

@@ -11,6 +11,8 @@ use types::contract::Read;
 
 use super::door::{TIME_LIMIT_DEFAULT, status};
 
+/// Prefix of Quorate's own metadata.
+pub(super) const OWN_PREFIX: &str = "quorate-";
 /// Acknowledgement that a write requires.
 const ACK: &str = "quorate-ack";
 /// Consistency level of a read.
@@ -36,6 +38,11 @@ impl Call {
     /// Reads the options from the metadata.
     pub fn of(metadata: &MetadataMap) -> Result<Call, Status> {
         let metadata: &HeaderMap = metadata.as_ref();
+        let asked_time_limit = asked_time_limit(metadata)?;
+        let time_limit = asked_time_limit.map_or(TIME_LIMIT_DEFAULT, |asked| asked.min(TIME_LIMIT_MAX));
+        if !metadata.keys().any(|name| name.as_str().starts_with(OWN_PREFIX)) {
+            return Ok(Call { options: Options::default(), time_limit, asked_time_limit, once: None });
+        }
         let options = Options {
             ack: word(metadata, ACK)?,
             read: word(metadata, READ)?,
@@ -45,8 +52,6 @@ impl Call {
         options.validate().map_err(|problem| status(&problem))?;
         let once = text(metadata, IDEMPOTENCY_KEY)?.map(|key| IdempotencyKey::new(key.as_bytes().to_vec()));
         let once = once.transpose().map_err(|problem| status(&problem))?;
-        let asked_time_limit = asked_time_limit(metadata)?;
-        let time_limit = asked_time_limit.map_or(TIME_LIMIT_DEFAULT, |asked| asked.min(TIME_LIMIT_MAX));
         Ok(Call { options, time_limit, asked_time_limit, once })
     }
 

@@ -15,6 +15,7 @@ use axum::{
     http::{Request, Response},
 };
 use futures_util::future::BoxFuture;
+use http_body_util::Either;
 use tonic::Status;
 use tower::Service;
 
@@ -28,6 +29,9 @@ use super::{
     sending::{Content, Sending},
 };
 use crate::metrics::GrpcMetrics;
+
+/// The body of the response to a call, which is not boxed, or any other body.
+pub(super) type AnyBody = Either<Sending, Body>;
 
 /// All gRPC services. Clones share them.
 #[derive(Clone, Debug)]
@@ -48,17 +52,16 @@ impl Services {
     }
 
     /// Responds to a call.
-    pub fn serve(&self, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, Infallible>> {
-        let inner = self.0.clone();
-        Box::pin(async move {
-            let metrics = &inner.door.metrics().grpc;
-            let Some(call) = metrics.begin(request.uri().path()) else {
-                return Ok(unknown(metrics, request.uri().path()).into_http());
-            };
-            let mut sending = Sending::new(call, Wanted::of(request.headers()));
-            let response = inner.respond(request, &mut sending).await;
-            Ok(sending.begin(response.unwrap_or_else(|status| status.into_http().map(Content::Frames))))
-        })
+    pub async fn answer(&self, request: Request<Body>) -> Response<AnyBody> {
+        let metrics = &self.0.door.metrics().grpc;
+        let Some(call) = metrics.begin(request.uri().path()) else {
+            return unknown(metrics, request.uri().path()).into_http().map(Either::Right);
+        };
+        let mut sending = Sending::new(call, Wanted::of(request.headers()));
+        let response = self.0.respond(request, &mut sending).await;
+        sending
+            .begin(response.unwrap_or_else(|status| status.into_http().map(Content::Frames)))
+            .map(Either::Left)
     }
 }
 
@@ -110,7 +113,8 @@ impl Service<Request<Body>> for Services {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        self.serve(request)
+        let services = self.clone();
+        Box::pin(async move { Ok(services.answer(request).await.map(Body::new)) })
     }
 }
 

@@ -33,6 +33,10 @@ impl<S: AsyncRead + Unpin> Opened<S> {
         }
         Ok(Some(Opened { first, read_again: 0, length, stream }))
     }
+
+    pub(super) fn is_http2(&self) -> bool {
+        self.first == *PREFACE
+    }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Opened<S> {

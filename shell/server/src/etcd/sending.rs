@@ -64,10 +64,10 @@ impl Sending {
     }
 
     /// The response with this body.
-    pub fn begin(mut self, response: Response<Content>) -> Response<Body> {
+    pub fn begin(mut self, response: Response<Content>) -> Response<Sending> {
         // A call that fails immediately has its status in the headers.
         self.call.ended(code(response.headers()));
-        response.map(|content| Body::new(Sending { content, ..self }))
+        response.map(|content| Sending { content, ..self })
     }
 
     fn poll_content(&mut self, context: &mut Context<'_>) -> Polled {

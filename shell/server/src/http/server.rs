@@ -10,6 +10,7 @@ use super::{AppState, options::Origin, router};
 use crate::{
     connections::{Client, Protocol, Server, Socket, Stopped},
     idle::{self, IDLE_TIMEOUT},
+    own_wakes,
     tls::DoorTls,
 };
 
@@ -49,7 +50,7 @@ impl Protocol for Http {
         let mut connection = std::pin::pin!(connection);
         self.state.metrics().http.connections.inc();
         let ended = tokio::select! {
-            ended = connection.as_mut() => ended,
+            ended = own_wakes::absorbed(connection.as_mut()) => ended,
             () = stopped.wait() => {
                 connection.as_mut().graceful_shutdown();
                 connection.await

@@ -16,6 +16,7 @@ use storage::Shrunk;
 use tokio::{
     runtime::Handle,
     sync::{oneshot, watch},
+    task::yield_now,
     time::{Instant, sleep, timeout, timeout_at},
 };
 use types::{Contract, ErrorCode, NodeId, Problem, SessionToken};
@@ -25,7 +26,6 @@ use super::{
     degradation::Degradation,
     inbox::{ClientRequest, Inbox, NodeMessage, Refused, Scrub},
     leadership::Leadership,
-    node_thread::after_ready_tasks,
     rounds::{Contracts, Facts, Leaderless},
     shared::Shared,
     sharing::{Carrier, Carriers, Role, Share},
@@ -351,7 +351,7 @@ impl NodeHandle {
                 self.metrics.reads_with_shared_proof.inc_by(reply.is_some().into());
                 return reply;
             }
-            after_ready_tasks().await;
+            yield_now().await;
         }
         None
     }

@@ -68,7 +68,7 @@ fn run_round(mut locked: Locked<'_>) -> Option<Instant> {
 
 /// Lets the other ready tasks run, so that connections add their requests to the round. tokio's `yield_now` would also
 /// poll the sockets.
-pub(super) async fn after_ready_tasks() {
+async fn after_ready_tasks() {
     let mut has_waited = false;
     let wait = poll_fn(|context| {
         if std::mem::replace(&mut has_waited, true) {

@@ -21,11 +21,10 @@ use tonic::{
 use tonic_prost::ProstCodec;
 
 use super::{Gateway, body::Messages, failure};
+use crate::etcd::call::OWN_PREFIX;
 
 /// Headers with this prefix become metadata, under the rest of their name (grpc-gateway's `MetadataHeaderPrefix`).
 const METADATA_PREFIX: &str = "grpc-metadata-";
-/// Prefix of Quorate's own metadata, see `docs/concepts/etcd.md`.
-const OWN_PREFIX: &str = "quorate-";
 /// Longest response that becomes one JSON object. The object is completely in memory while it is sent, and several
 /// times as long. gRPC responses have no such limit.
 const ANSWER_BYTES_MAX: usize = 32 * 1024 * 1024;

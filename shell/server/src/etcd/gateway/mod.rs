@@ -15,11 +15,8 @@ mod probes;
 #[cfg(test)]
 mod tests;
 
-use std::convert::Infallible;
-
 use axum::{
     Json, Router,
-    body::Body,
     extract::{Request, State},
     http::{StatusCode, header},
     middleware::{self, Next},
@@ -27,14 +24,13 @@ use axum::{
     routing::{MethodRouter, get, post},
 };
 use doors::etcd::pb::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
-use futures_util::{FutureExt, future::BoxFuture};
-use hyper::body::Incoming;
+use http_body_util::Either;
 use prost::Message;
 use serde::{Serialize, de::DeserializeOwned};
 use tonic::Status;
 use tower::Service;
 
-use super::{Door, Services};
+use super::{Door, Services, calls::AnyBody};
 use crate::{http, tls::CommonName};
 
 /// The API's services over HTTP. gRPC calls pass unchanged; other requests go through the gateway.
@@ -69,23 +65,19 @@ impl App {
     pub(super) fn of_client(self, client: Option<CommonName>) -> App {
         App { client, ..self }
     }
-}
 
-impl hyper::service::Service<Request<Incoming>> for App {
-    type Response = Response;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Response, Infallible>>;
-
-    fn call(&self, mut request: Request<Incoming>) -> Self::Future {
+    /// Responds to a request.
+    pub(super) async fn answer(&self, mut request: Request) -> Response<AnyBody> {
         let kind = request.headers().get(header::CONTENT_TYPE);
-        let is_grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
-        if !is_grpc {
-            return self.web.clone().call(request).boxed();
+        if !kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
+            // Boxed, so that the future of a gRPC call stays small.
+            let Ok(response) = Box::pin(self.web.clone().call(request)).await;
+            return response.map(Either::Right);
         }
         if let Some(client) = &self.client {
             request.extensions_mut().insert(client.clone());
         }
-        self.grpc.serve(request.map(Body::new))
+        self.grpc.answer(request).await
     }
 }
 

@@ -24,7 +24,7 @@ pub(super) struct Corked<S>(Shared<S>);
 /// Sends the data that a [`Corked`] stream holds.
 pub(super) struct Cork<S>(Shared<S>);
 
-/// hyper owns the stream for reading and writing, and the connection's task sends the data at the end. Both happen in
+/// h2 owns the stream for reading and writing, and the connection's task sends the data at the end. Both happen in
 /// this task, so neither ever waits for the lock.
 type Shared<S> = Arc<Mutex<BufferedStream<S>>>;
 
@@ -35,13 +35,22 @@ struct BufferedStream<S> {
     sent: usize,
     /// Whether the stream may hold data itself, as TLS does.
     is_unflushed: bool,
+    /// Whether bytes have arrived since the last [`Cork::take_has_read`].
+    has_read: bool,
     /// Error of a release, for the connection's next write or flush.
     failed: Option<io::Error>,
 }
 
 /// Splits a stream into the part for the connection and the part that sends the connection's data.
 pub(super) fn corked<S>(stream: S) -> (Corked<S>, Cork<S>) {
-    let held = BufferedStream { stream, buffer: Vec::new(), sent: 0, is_unflushed: false, failed: None };
+    let held = BufferedStream {
+        stream,
+        buffer: Vec::new(),
+        sent: 0,
+        is_unflushed: false,
+        has_read: false,
+        failed: None,
+    };
     let shared = Arc::new(Mutex::new(held));
     (Corked(shared.clone()), Cork(shared))
 }
@@ -50,7 +59,18 @@ fn lock<S>(shared: &Shared<S>) -> MutexGuard<'_, BufferedStream<S>> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+impl<S> Clone for Cork<S> {
+    fn clone(&self) -> Cork<S> {
+        Cork(self.0.clone())
+    }
+}
+
 impl<S: AsyncWrite + Unpin> Cork<S> {
+    /// Whether the client has sent anything since the last call.
+    pub(super) fn take_has_read(&self) -> bool {
+        std::mem::take(&mut lock(&self.0).has_read)
+    }
+
     /// Sends the held data as far as the client takes it. The task is woken when the client takes more.
     pub(super) fn release(&self, context: &mut Context<'_>) {
         let mut held = lock(&self.0);
@@ -97,7 +117,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for Corked<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut lock(&self.0).stream).poll_read(context, buffer)
+        let mut held = lock(&self.0);
+        let read = Pin::new(&mut held.stream).poll_read(context, buffer);
+        held.has_read |= read.is_ready();
+        read
     }
 }
 
