@@ -1,15 +1,16 @@
 //! The service `Lease`: guarantee G-LEASE, in seconds.
 
-use std::{pin::Pin, sync::Arc};
+use std::{pin::Pin, sync::Arc, task::Poll};
 
 use doors::etcd::{
+    error,
     item::{lease, lease_shown},
     kv::outcome,
     lease::{self, TTL_OF_NONE},
     pb::etcdserverpb as pb,
 };
 use etcd_rpc::etcdserverpb::lease_server;
-use futures_util::{Stream, StreamExt};
+use futures_util::{Stream, StreamExt, stream};
 use keyspace::{Command, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, Outcome, Query, QueryAnswer};
 use node::{CatalogAnswer, CatalogOp, Op, ReplyBody};
 use tonic::{Request, Response, Status, Streaming};
@@ -19,7 +20,9 @@ use super::{
     call::Call,
     door::{Door, refused, unexpected},
     receipt::answer,
+    seldom::Seldom,
 };
+use crate::connections::Stopped;
 
 /// Concurrent keep-alives of one stream. More are read once these have their responses.
 const KEEP_ALIVES_MAX: usize = 32;
@@ -83,7 +86,14 @@ impl lease_server::Lease for Lease {
     ) -> Result<Response<KeepAlives>, Status> {
         let call = Arc::new(Call::of(request.metadata())?);
         let door = self.door.clone();
-        let answers = request.into_inner().map(move |asked| {
+        let mut stopped = Stopped::of(request.extensions());
+        let mut stop = Seldom::new(stream::once(async move { stopped.wait().await }));
+        let mut requests = request.into_inner();
+        let requests = stream::poll_fn(move |context| match stop.poll_next_unpin(context) {
+            Poll::Ready(Some(())) => Poll::Ready(Some(Err(refused(error::STOPPED)))),
+            _ => requests.poll_next_unpin(context),
+        });
+        let answers = requests.map(move |asked| {
             let (door, call) = (door.clone(), call.clone());
             async move { keep_alive(&door, &call, asked?.id).await }
         });

@@ -133,6 +133,20 @@ async fn keep_alives_are_answered_in_order_and_unknown_leases_have_no_time() {
 }
 
 #[tokio::test]
+async fn a_stream_of_keep_alives_ends_with_a_status_when_the_node_stops() {
+    let mut door = Door::open().await;
+    let id = door.grant(60, 0).await.unwrap().id;
+    let requests = tokio_stream::once(pb::LeaseKeepAliveRequest { id }).chain(tokio_stream::pending());
+    let mut answers = door.lease.lease_keep_alive(requests).await.unwrap().into_inner();
+    assert_eq!(answers.message().await.unwrap().unwrap().ttl, 60);
+    door.stop().await;
+    assert_eq!(
+        refusal(answers.message().await),
+        (Code::Unavailable, "etcdserver: server stopped".to_owned())
+    );
+}
+
+#[tokio::test]
 async fn a_lease_that_nobody_keeps_ends() {
     let mut door = Door::open().await;
     let id = door.grant(2, 0).await.unwrap().id;
