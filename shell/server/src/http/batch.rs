@@ -6,7 +6,7 @@ use axum::{
     Extension, Json, Router,
     body::Body,
     extract::State,
-    http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header},
+    http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header},
     response::{IntoResponse, Response},
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -24,6 +24,7 @@ use super::{
     params, path, receipt,
     txn::{Object, given},
 };
+use crate::connections::Stopped;
 
 /// Maximum number of requests in one batch.
 pub(super) const REQUESTS_MAX: usize = 128;
@@ -102,6 +103,7 @@ pub(super) async fn post(
     State(state): State<AppState>,
     Extension(Parts(parts)): Extension<Parts>,
     Extension(origin): Extension<Origin>,
+    extensions: Extensions,
     uri: Uri,
     headers: HeaderMap,
     body: Body,
@@ -113,6 +115,7 @@ pub(super) async fn post(
     let document = body::read(&state, &headers, body, deadline, DOCUMENT_BYTES_MAX).await?;
     let requests = parse(&document.bytes)?;
     drop(document);
+    let stopped = Stopped::of(&extensions);
     let calls_saved = requests.len() as u64 - 1;
     let (mut answers, mut bytes) = (Vec::with_capacity(requests.len()), 0);
     let mut requests = requests.into_iter();
@@ -123,7 +126,7 @@ pub(super) async fn post(
             && let Some(Object(part)) = requests.next()
         {
             let parts = (bytes < ANSWERS_BYTES_MAX).then(|| parts.clone());
-            under_way.push_back(answer(parts, part, (&headers, &origin), deadline));
+            under_way.push_back(answer(parts, part, (&headers, &origin, &stopped), deadline));
         }
         let Some((answer, length)) = under_way.next().await else { break };
         bytes += length;
@@ -160,7 +163,7 @@ fn parse(document: &[u8]) -> Result<Vec<Object<Part>>, HttpProblem> {
 async fn answer(
     parts: Option<Router>,
     part: Part,
-    (headers, origin): (&HeaderMap, &Origin),
+    (headers, origin, stopped): (&HeaderMap, &Origin, &Stopped),
     deadline: Instant,
 ) -> (Answer, usize) {
     let asked = match (parts, request(part, headers, deadline)) {
@@ -168,6 +171,7 @@ async fn answer(
         (None, Ok(_)) => full().into_response(),
         (Some(mut parts), Ok(mut request)) => {
             request.extensions_mut().insert(origin.clone());
+            request.extensions_mut().insert(stopped.clone());
             let answered: Result<Response, Infallible> = parts.call(request).await;
             answered.unwrap_or_else(|never| match never {})
         }

@@ -1,17 +1,19 @@
 //! Locks (acquire, show, release), and elections, which are locks whose keys have values (campaign, proclaim,
 //! observe, resign).
 
+use std::time::Duration;
+
 use axum::{
     body::Body,
     extract::State,
-    http::{HeaderMap, StatusCode, Uri},
+    http::{Extensions, HeaderMap, StatusCode, Uri},
     response::Response,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use keyspace::{LeaseAnswer, LeaseQuery, LockHolder, LockWait, Outcome, Query, QueryAnswer, Txn, TxnOutcome};
 use node::{Acquire, Acquired, Op, Options, Reply, ReplyBody, Request, Under, leave, proclaim};
 use serde::{Deserialize, Deserializer, Serialize};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 use types::{ErrorCode, LeaseId, Problem, Receipt, limits::VALUE_BYTES_MAX};
 
 use super::{
@@ -20,9 +22,13 @@ use super::{
     options, params, path, receipt,
     txn::{given, whole},
 };
+use crate::connections::Stopped;
 
 /// Largest document, in bytes: the largest value in base64, with space for the JSON around it.
 const DOCUMENT_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
+/// Time that a request may still take after the server began to stop. Only a request that waits for other clients
+/// needs more.
+const STOP_GRACE: Duration = Duration::from_millis(500);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -98,6 +104,7 @@ struct Written {
 /// `POST /v1/keyspaces/{keyspace}/locks/{name}` and `.../elections/{name}`: waits until the lock is acquired.
 pub(super) async fn acquire(
     State(state): State<AppState>,
+    extensions: Extensions,
     uri: Uri,
     headers: HeaderMap,
     body: Body,
@@ -126,7 +133,14 @@ pub(super) async fn acquire(
     let acquire = Acquire { name: name.clone(), under, value, keep_place };
     let left = deadline.saturating_duration_since(Instant::now());
     let request = Request { keyspace, op: Op::Acquire(acquire), options };
-    let Reply { body, receipt } = state.node()?.request(request, left).await?;
+    let reply = until_stopped(&extensions, state.node()?.request(request, left)).await.ok_or_else(|| {
+        Problem::unknown(
+            ErrorCode::Unavailable,
+            "the node stopped while the request waited for the lock",
+            "send the request to another node; its place in the queue stays until its lease ends",
+        )
+    });
+    let Reply { body, receipt } = reply??;
     let ReplyBody::Acquired(Acquired { lease, token }) = body else {
         return Err(keys::refused(body, receipt));
     };
@@ -151,6 +165,7 @@ pub(super) async fn show(
 /// one.
 pub(super) async fn observe(
     State(state): State<AppState>,
+    extensions: Extensions,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, HttpProblem> {
@@ -169,7 +184,19 @@ pub(super) async fn observe(
     };
     let options = options::of_read(&mut query, &headers)?;
     query.end("known_token, known_mod_revision, read")?;
-    look(&state, &uri, &headers, options, wait).await
+    until_stopped(&extensions, look(&state, &uri, &headers, options, wait)).await.ok_or_else(|| {
+        let message = "the node stopped while the request waited for another leader";
+        Problem::not_applied(ErrorCode::Unavailable, message, "send the request to another node")
+    })?
+}
+
+/// The result of a request that can wait for a long time, or `None` if the server stops first.
+async fn until_stopped<T>(extensions: &Extensions, request: impl Future<Output = T>) -> Option<T> {
+    let mut stopped = Stopped::of(extensions);
+    tokio::select! {
+        result = request => Some(result),
+        () = async { stopped.wait().await; sleep(STOP_GRACE).await } => None,
+    }
 }
 
 async fn look(

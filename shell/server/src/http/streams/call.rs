@@ -17,7 +17,7 @@ use types::{ErrorCode, Problem, Receipt, contract::Read};
 use crate::{
     connections::Stopped,
     http::{
-        AppState, HttpProblem, body,
+        AppState, HttpProblem, batch, body,
         events::EventStream,
         idempotency, keys, options,
         params::{self, Query},
@@ -37,8 +37,8 @@ pub(super) struct Call {
     headers: HeaderMap,
     options: Options,
     deadline: Instant,
-    /// `None` inside a batch of requests.
-    stopped: Option<Stopped>,
+    stopped: Stopped,
+    is_in_batch: bool,
 }
 
 /// A call with further parameters.
@@ -59,7 +59,8 @@ impl FromRequestParts<AppState> for WithQuery {
             keyspace: path::keyspace(&parts.uri)?,
             name: text(path::decode(name)?)?,
             deadline: Instant::now() + params::time_limit(&headers)?,
-            stopped: parts.extensions.get().cloned(),
+            stopped: Stopped::of(&parts.extensions),
+            is_in_batch: parts.extensions.get::<batch::Deadline>().is_some(),
             headers,
             options,
         };
@@ -146,10 +147,7 @@ impl Call {
 
     /// Completes when the server stops, which ends all waits for records.
     pub(super) async fn stopped(&self) -> Problem {
-        match self.stopped.clone() {
-            Some(mut stopped) => stopped.wait().await,
-            None => std::future::pending().await,
-        }
+        self.stopped.clone().wait().await;
         Problem::not_applied(
             ErrorCode::Unavailable,
             "the node is stopping",
@@ -158,10 +156,13 @@ impl Call {
     }
 
     pub(super) fn events(&self, duration: Option<Duration>) -> Result<EventStream, HttpProblem> {
-        let stopped = self.stopped.clone().ok_or_else(|| {
-            HttpProblem::invalid("a batch cannot contain server-sent events", "omit the header Accept")
-        })?;
-        Ok(EventStream::open(self.state.node()?, &self.keyspace, stopped, duration)?)
+        if self.is_in_batch {
+            return Err(HttpProblem::invalid(
+                "a batch cannot contain server-sent events",
+                "omit the header Accept",
+            ));
+        }
+        Ok(EventStream::open(self.state.node()?, &self.keyspace, self.stopped.clone(), duration)?)
     }
 }
 

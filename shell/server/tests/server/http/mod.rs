@@ -2,6 +2,7 @@
 
 mod backups;
 mod keyspaces;
+mod locks;
 
 use reqwest::{Client, Method, Response, StatusCode};
 use serde_json::Value;
