@@ -66,7 +66,7 @@ pub struct Alter {
     /// Only if its contract has this version (`keyspace show` prints it)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub if_version: Option<u64>,
-    /// Unset a field, such as quota-bytes; may be repeated
+    /// Unset a field, such as quota-bytes, even if another option sets it; may be repeated
     #[arg(long, value_name = "FIELD")]
     pub unset: Vec<String>,
     /// The changed fields.

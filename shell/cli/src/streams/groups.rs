@@ -1,6 +1,6 @@
 //! Commands that manage consumer groups: `groups`, `lag`, `reset` and `delete-group`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate::{
     Keyspace, Read,
@@ -14,7 +14,7 @@ use crate::{
         Connection,
         stream::{DeleteGroup, NamedGroup, Reset},
     },
-    failure::{Failure, note},
+    failure::{Exit, Failure, note},
     keyspaces::confirm,
     output::readable_seconds,
     provisional::words,
@@ -66,7 +66,11 @@ pub async fn reset(args: &Reset, json: bool) -> Result<(), Failure> {
     let (remote, stream) = Remote::with_stream(&args.named)?;
     let offsets = resolve(&remote, &stream, args).await?;
     let (group, name) = (remote.keyspace.group(&args.group), &args.named.stream);
-    let is_new = remote.group_state(&group).await?.is_none();
+    let state = remote.group_state(&group).await?;
+    if args.dry_run {
+        check(&remote, &stream, args, state.as_ref(), &offsets).await?;
+    }
+    let is_new = state.is_none();
     let receipt = match (args.dry_run, args.backwards) {
         (true, _) => None,
         (false, true) => Some(remote.change(group.rewind(name, offsets.clone())).await?.receipt),
@@ -121,6 +125,45 @@ async fn resolve(remote: &Remote, stream: &Stream, args: &Reset) -> Result<Vec<(
         offsets.push((partition, page.records.first().map_or(page.next, |record| record.offset)));
     }
     Ok(offsets)
+}
+
+/// Fails a dry run if the node would reject the reset. An open Kafka transaction is not visible here.
+async fn check(
+    remote: &Remote,
+    stream: &Stream,
+    args: &Reset,
+    group: Option<&GroupState>,
+    offsets: &[(u32, u64)],
+) -> Result<(), Failure> {
+    if group.is_some_and(|group| group.group.members > 0) {
+        let busy = Failure::new(Exit::Conflict, "the group has members");
+        return Err(busy.next("stop the group's Kafka clients first, or use another group"));
+    }
+    let partitions = remote.read(stream.describe().read(Read::Strong)).await?.partitions;
+    let progress =
+        group.iter().flat_map(|group| &group.partitions).filter(|at| at.stream == args.named.stream);
+    let committed: BTreeMap<u32, u64> =
+        progress.filter_map(|at| Some((at.partition, at.committed?))).collect();
+    for &(partition, next) in offsets {
+        let show = "`quorate stream show` lists the partitions and their offsets";
+        let Some(end) = partitions.get(partition as usize).map(|bounds| bounds.high_watermark) else {
+            return Err(Failure::error(format!("the stream has no partition {partition}")).next(show));
+        };
+        if next > end {
+            let message = format!("offset {next} is beyond the end of partition {partition}, which is {end}");
+            return Err(Failure::error(message).next(show));
+        }
+        if let Some(committed) =
+            committed.get(&partition).filter(|committed| next < **committed && !args.backwards)
+        {
+            let message =
+                format!("offset {next} is before the group's offset {committed} in partition {partition}");
+            return Err(
+                Failure::new(Exit::Conflict, message).next("add --backwards to process the records again")
+            );
+        }
+    }
+    Ok(())
 }
 
 fn with_lag(mut document: Value, state: &GroupState) -> Value {

@@ -72,7 +72,12 @@ async fn groups(cluster: &Cluster) {
     assert_eq!(cluster.run(0, &format!("{read} --follow --limit 60")).await.lines().count(), 60);
     assert_eq!(cluster.json(0, "stream groups").await["groups"][0]["lag"], 1);
     assert_eq!(cluster.run(0, read).await, "0\t60\tlast\tunended\n");
-    assert!(cluster.run(4, "stream reset billing orders --to 59").await.contains("--backwards"));
+    for dry_run in ["", " --dry-run"] {
+        let reset = "stream reset billing orders --to";
+        assert!(cluster.run(4, &format!("{reset} 59{dry_run}")).await.contains("--backwards"));
+        cluster.run(1, &format!("{reset} 62{dry_run}")).await;
+        cluster.run(1, &format!("{reset} 0 --partition 1{dry_run}")).await;
+    }
     cluster.run(0, "stream reset billing orders --to earliest --backwards").await;
     cluster.run(0, "stream reset billing orders --to latest --dry-run").await;
     assert_eq!(cluster.json(0, "stream lag billing").await["lag"], 61);
