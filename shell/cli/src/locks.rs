@@ -173,7 +173,10 @@ async fn acquire(
             Ok(acquired) => return Ok(acquired),
             Err(error) if error.code() == Some("LEASE_NOT_FOUND") => return Err(lost_while_waiting()),
             Err(error) if error.is_temporary() => {
-                if deadline.is_some_and(|deadline| Instant::now() >= deadline) {
+                // A node that hangs says nothing about the lock, so the next node is tried even after the deadline.
+                let tries_next = matches!(error.error, AttemptError::TimedOut)
+                    && first_endpoint + 1 < client.endpoints().len();
+                if !tries_next && deadline.is_some_and(|deadline| Instant::now() >= deadline) {
                     let mut failure = Failure::from(error);
                     failure.message = format!("the lock was not acquired in time: {}", failure.message);
                     return Err(failure);

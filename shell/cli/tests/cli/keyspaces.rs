@@ -162,12 +162,10 @@ async fn commands_pass_a_node_that_hangs(cluster: &Cluster) {
     let hanging = TcpListener::bind("127.0.0.1:0").unwrap();
     let endpoints =
         format!("--endpoints http://{},{}", hanging.local_addr().unwrap(), cluster.endpoints.join(","));
-    assert!(
-        cluster
-            .run(0, &format!("lock job {endpoints} --ttl-ms 60000 --timeout-ms 30000 -- echo held"))
-            .await
-            .contains("held")
-    );
+    for wait in ["", " --wait-ms 0"] {
+        let lock = format!("lock job {endpoints} --ttl-ms 60000 --timeout-ms 30000{wait} -- echo held");
+        assert!(cluster.run(0, &lock).await.contains("held"));
+    }
     let ledger = cluster.json(0, &format!("ledger {endpoints} --timeout-ms 2000")).await;
     assert!(ledger["unanswered"][0].as_str().unwrap().contains(&hanging.local_addr().unwrap().to_string()));
 }
