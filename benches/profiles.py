@@ -67,6 +67,8 @@ def profiled(workload: str, options: argparse.Namespace, cluster: Any, data: str
     samples: collections.Counter[str] = collections.Counter()
     for _, count, symbol, *_ in (line.split("\t") for line in report.splitlines() if line.count("\t") >= 2):
         samples[part_of(symbol.strip())] += int(count)
+    if not samples:
+        sys.exit(f"perf reported no samples of {workload}; repeat it with --workloads {workload}")
     return {part: samples[part] / samples.total() for part in PARTS}
 
 
