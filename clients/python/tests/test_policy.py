@@ -5,7 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from quorate import ConflictError, DeadlineExceededError, NoQuorumError, OverloadedError, UnavailableError
+from quorate import ConflictError, DeadlineExceededError, OverloadedError, QuorateError, UnavailableError
+from quorate._async.connections import CONNECTIONS_MAX
 from quorate._errors import Applied, Problem
 from quorate._policy import Call, LeaseClock, Nodes, RetryBudget, RetryPolicy
 from quorate._receipt import Acks, Receipt
@@ -39,16 +40,33 @@ def test_pauses_are_drawn_from_their_whole_growing_range() -> None:
         assert 0.95 * longest < max(pauses) <= longest
 
 
-def test_retries_stay_within_the_budget_when_everything_is_down() -> None:
+@pytest.mark.parametrize(
+    ("code", "burst"), [("NO_QUORUM", 20), ("OVERLOADED", 20), ("DEADLINE_EXCEEDED", 20), ("UNAVAILABLE", 20 + 256)]
+)
+def test_retries_stay_within_the_budget_when_everything_is_down(code: str, burst: int) -> None:
     budget, nodes, sent = RetryBudget(), Nodes(3), 0
     for _ in range(10_000):
         one, now = call(budget=budget, nodes=nodes), 0.0
-        with pytest.raises(NoQuorumError):  # noqa: PT012
+        with pytest.raises(QuorateError, match=code):  # noqa: PT012
             while True:
                 one.attempt(now)
                 sent += 1
-                now += one.on_failure(problem("NO_QUORUM"), now)
-    assert 10_000 * 1.15 < sent <= 10_000 * 1.2 + budget.capacity
+                now += one.on_failure(problem(code), now)
+    assert 10_000 * 1.15 < sent <= 10_000 * 1.2 + burst
+
+
+@pytest.mark.parametrize("code", ["UNAVAILABLE", "NOT_LEADER"])
+def test_every_running_write_is_retried_when_a_node_stops(code: str) -> None:
+    budget = RetryBudget()
+    for _ in range(3):
+        nodes = Nodes(3)
+        running = [call(budget=budget, nodes=nodes) for _ in range(CONNECTIONS_MAX)]
+        assert {one.attempt(0.0).node for one in running} == {0}
+        for one in running:
+            one.on_failure(problem(code, "unknown"), 0.1)
+        assert {one.attempt(0.2).node for one in running} == {1}
+        for _ in range(5 * CONNECTIONS_MAX):
+            budget.on_call()
 
 
 def test_no_attempt_goes_beyond_the_deadline() -> None:

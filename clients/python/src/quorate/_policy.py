@@ -21,6 +21,8 @@ REST_S = 1.0
 """Time for which the client avoids a failed node while other nodes are available."""
 
 TEMPORARY = frozenset({"NO_QUORUM", "NOT_LEADER", "UNAVAILABLE", "OVERLOADED", "DEADLINE_EXCEEDED", "TOO_STALE"})
+FAILOVER = frozenset({"UNAVAILABLE", "NOT_LEADER"})
+"""Errors of a broken connection, a stopping node or a leader change. One such event fails all running calls at once."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,19 +45,27 @@ class RetryPolicy:
 class RetryBudget:
     """A token bucket: a retry takes a token, and a call adds a fraction of one.
 
-    During a complete outage, N calls send at most `N * (1 + per_call) + capacity` requests.
+    A reserve pays for failovers. It has one token for each connection of a client, so every running call can be retried
+    when a node stops. Retries after an overload or a timeout cannot use the reserve.
+
+    During a complete outage, N calls send at most `N * (1 + per_call) + capacity + reserve_capacity` requests.
     """
 
-    def __init__(self, capacity: float = 20.0, per_call: float = 0.2) -> None:
-        self.capacity, self.per_call = capacity, per_call
-        self.tokens = capacity
+    def __init__(self, capacity: float = 20.0, per_call: float = 0.2, reserve_capacity: float = 256.0) -> None:
+        self.capacity, self.per_call, self.reserve_capacity = capacity, per_call, reserve_capacity
+        self.tokens, self.reserve = capacity, reserve_capacity
 
     def on_call(self) -> None:
-        """Records the start of a call."""
+        """Records the start of a call. The overflow of the bucket refills the reserve."""
+        overflow = max(0.0, self.tokens + self.per_call - self.capacity)
         self.tokens = min(self.capacity, self.tokens + self.per_call)
+        self.reserve = min(self.reserve_capacity, self.reserve + overflow)
 
-    def take(self) -> bool:
+    def take(self, *, failover: bool = False) -> bool:
         """Takes a token for a retry. Returns False if none is left."""
+        if failover and self.reserve >= 1:
+            self.reserve -= 1
+            return True
         if self.tokens < 1:
             return False
         self.tokens -= 1
@@ -158,7 +168,7 @@ class Call:
             pause += pushback_s
         if now + pause + ATTEMPT_S_MIN > self.deadline:
             raise self.final(problem)
-        if not turns and not self.budget.take():
+        if not turns and not self.budget.take(failover=problem.code in FAILOVER):
             raise self.final(problem)
         return pause
 
