@@ -24,6 +24,17 @@ def test_a_lease_lives_as_long_as_its_with(keyspace: Keyspace) -> None:
     assert lease.left_s == 0
 
 
+def test_a_lease_can_be_revoked_inside_its_with(keyspace: Keyspace) -> None:
+    with keyspace.lease() as lease:
+        keyspace.put("services/a", "10.0.0.1", lease=lease)
+        assert lease.revoke()
+        assert not keyspace.get("services/a").exists
+    with keyspace.lock("job") as lock:
+        assert lock.lease.revoke()
+    with pytest.raises(LeaseLostError), lease:  # The loss of a later grant is still reported.
+        httpx.delete(f"{keyspace.client.endpoints[0]}{keyspace.path}/leases/{lease.id}", trust_env=False)
+
+
 def test_a_key_can_expire(keyspace: Keyspace) -> None:
     lease = keyspace.lease(ttl_s=2, keep_alive=False)
     lease.grant()

@@ -26,7 +26,7 @@ class Lease:
     dies.
 
     At the end of the block the lease is revoked, which removes its keys. If the lease had expired before, the block
-    raises `LeaseLostError`.
+    raises `LeaseLostError`, unless it has called `revoke()` itself.
 
     Without `keep_alive`, the lease is for keys that must expire: call `grant()` and let the lease expire.
     """
@@ -37,6 +37,8 @@ class Lease:
         self.receipt: Receipt | None = None
         """Receipt of the request that granted the lease."""
         self._beside, self._keep = beside, keep_alive
+        self._given_up = False
+        """Whether `revoke` was called for the present grant. A missing lease is then no loss."""
         self._clock = LeaseClock(float("-inf"), ttl_s)
         self._keeper = Repeater(self._keep_alive)
 
@@ -52,7 +54,7 @@ class Lease:
     def __exit__(
         self, kind: type[BaseException] | None, raised: BaseException | None, trace: TracebackType | None
     ) -> None:
-        self.revoke(quietly=raised is not None)
+        self.revoke(quietly=raised is not None or self._given_up)
 
     def grant(self, *, idempotency_key: str | None = None) -> None:
         """Grants the lease. A `with` block does this itself."""
@@ -70,6 +72,7 @@ class Lease:
         sent_at = time.monotonic()
         granted = self.keyspace.client.call(request)
         self.id, self.receipt = granted
+        self._given_up = False
         self._clock = LeaseClock(sent_at, self.ttl_s)
         self._keeper = Repeater(self._keep_alive)
         if self._keep:
@@ -79,6 +82,7 @@ class Lease:
         """Revokes the lease and removes its keys. A `with` block does this itself. Returns whether the lease has
         certainly ended; otherwise it expires by itself.
         """
+        self._given_up = True
         self._keeper.stop()
         request = Request(
             "DELETE", f"{self.keyspace.path}/leases/{self.id}", lambda answer: None, changes=True, keyed=True
