@@ -4,13 +4,15 @@ import contextlib
 import socket
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from functools import partial
 
 import pytest
 from cluster import Cluster
 from conftest import create_everywhere
 
-from quorate import Client, ConflictError, DeadlineExceededError, Keyspace, QuorateError, UnavailableError, txn
+from quorate import Client, ConflictError, DeadlineExceededError, Keyspace, QuorateError, UnavailableError, ops, txn
+from quorate._request import Request
 
 PAYERS, CHARGES = 4, 60
 
@@ -169,6 +171,31 @@ def test_the_deadline_is_that_of_the_whole_call(paused_node: str) -> None:
                 call()
             assert 0.9 < time.monotonic() - began < 3
         assert late.value.applied == "not_applied", "a read changes nothing"
+
+
+def test_each_call_for_a_typed_value_has_its_own_deadline(paused_node: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    with Client(paused_node, deadline_s=3600) as client:
+        keys, send = client.keyspace(), client.call
+        counter, members, fields, scores = keys.counter("k"), keys.set("k"), keys.map("k"), keys.sorted_set("k")
+        share = counter.reservation(paused_node)
+        calls: list[Callable[..., object]] = [
+            *(counter.increment, counter.reset, counter.get, partial(counter.apply, ops.reset())),
+            *(partial(method, "a") for method in (members.add, members.remove, members.has)),
+            *(partial(method, "a") for method in (fields.increment, fields.remove, scores.remove, scores.rank)),
+            *(partial(method, "a", "b") for method in (fields.put, fields.add)),
+            *(partial(method, "a", 1) for method in (scores.score, scores.increment)),
+            *(members.get, fields.get, scores.get),
+            *(partial(share.reserve, 1), partial(share.spend, 1), share.release, share.get),
+        ]
+
+        def checked(request: Request[object], *, deadline_s: float | None = None) -> object:
+            assert deadline_s == 0.01
+            return send(request, deadline_s=deadline_s)
+
+        monkeypatch.setattr(client, "call", checked)
+        for call in calls:
+            with pytest.raises(DeadlineExceededError):
+                call(deadline_s=0.01)
 
 
 def test_where_nobody_listens_nothing_was_applied() -> None:

@@ -145,27 +145,37 @@ class AsyncReservation:
             raise invalid(f"{endpoint!r} is not an endpoint of this client", "name one of client.endpoints")
         self._path = f"{keyspace.path}/reservations/{segment(key)}"
 
-    async def reserve(self, amount: int, *, idempotency_key: str | None = None) -> Result[int]:
+    async def reserve(
+        self, amount: int, *, idempotency_key: str | None = None, deadline_s: float | None = None
+    ) -> Result[int]:
         """Moves an amount from the counter to the reservation, and returns the reservation. This needs a majority."""
         return await self._change(
             {"reserve": amount},
             lambda answer: Result(answer.json["remaining"], answer.json["revision"], answer.receipt),
             idempotency_key,
+            deadline_s,
         )
 
-    async def spend(self, amount: int, *, idempotency_key: str | None = None) -> Drawn:
+    async def spend(self, amount: int, *, idempotency_key: str | None = None, deadline_s: float | None = None) -> Drawn:
         """Spends an amount, with or without a majority. Raises `ConflictError` if less is reserved."""
-        return await self._change({"spend": amount}, Drawn.parse, idempotency_key)
+        return await self._change({"spend": amount}, Drawn.parse, idempotency_key, deadline_s)
 
-    async def release(self, *, idempotency_key: str | None = None) -> Drawn:
+    async def release(self, *, idempotency_key: str | None = None, deadline_s: float | None = None) -> Drawn:
         """Returns the remaining amount to the counter. Raises `ConflictError` if nothing is reserved."""
-        return await self._change({"release": True}, Drawn.parse, idempotency_key)
+        return await self._change({"release": True}, Drawn.parse, idempotency_key, deadline_s)
 
-    async def get(self) -> Reserved:
+    async def get(self, *, deadline_s: float | None = None) -> Reserved:
         """Returns the amount that the node can spend, and the reservations of all nodes."""
-        return await self.keyspace.client.call(Request("GET", self._path, Reserved.parse, endpoint=self.endpoint))
+        request = Request("GET", self._path, Reserved.parse, endpoint=self.endpoint)
+        return await self.keyspace.client.call(request, deadline_s=deadline_s)
 
-    async def _change(self, body: Mapping[str, Any], parse: Callable[[Answer], T], idempotency_key: str | None) -> T:
+    async def _change(
+        self,
+        body: Mapping[str, Any],
+        parse: Callable[[Answer], T],
+        idempotency_key: str | None,
+        deadline_s: float | None,
+    ) -> T:
         request = Request(
             "POST",
             self._path,
@@ -177,7 +187,7 @@ class AsyncReservation:
             idempotency_key=idempotency_key,
             endpoint=self.endpoint,
         )
-        return await self.keyspace.client.call(request)
+        return await self.keyspace.client.call(request, deadline_s=deadline_s)
 
 
 def _outcome(answer: Answer) -> Outcome:

@@ -37,6 +37,7 @@ class AsyncValue:
         ack: Literal["quorum", "all"] | None = None,
         reconcile: Reconcile | None = None,
         idempotency_key: str | None = None,
+        deadline_s: float | None = None,
     ) -> Result[tuple[dict[str, Any], ...]]:
         """Applies all of these operations or none, at one revision. Returns the result of each. See `quorate.ops`."""
         request = Request(
@@ -51,14 +52,21 @@ class AsyncValue:
             repeatable=self.keyspace.resend == "always",
             idempotency_key=idempotency_key,
         )
-        return await self.keyspace.client.call(request)
+        return await self.keyspace.client.call(request, deadline_s=deadline_s)
 
-    async def _one(self, operation: ops.ValueOperation, field: str, idempotency_key: str | None) -> Result[Any]:
-        done = await self.apply(operation, idempotency_key=idempotency_key)
+    async def _one(
+        self, operation: ops.ValueOperation, field: str, idempotency_key: str | None, deadline_s: float | None
+    ) -> Result[Any]:
+        done = await self.apply(operation, idempotency_key=idempotency_key, deadline_s=deadline_s)
         return Result(done.value[0][field], done.revision, done.receipt)
 
     async def _read(
-        self, read: str | None, parse: Callable[[Any], T], absent: T, **params: Bytes | int | None
+        self,
+        read: str | None,
+        deadline_s: float | None,
+        parse: Callable[[Any], T],
+        absent: T,
+        **params: Bytes | int | None,
     ) -> Result[T]:
         def result(answer: Answer) -> Result[T]:
             said = answer.json
@@ -70,7 +78,7 @@ class AsyncValue:
             return Result(parse(said), said["mod_revision"], answer.receipt)
 
         request = Request("GET", self._path, result, params={"read": read, **params}, absent_is_answer=True)
-        return await self.keyspace.client.call(request)
+        return await self.keyspace.client.call(request, deadline_s=deadline_s)
 
 
 class AsyncCounter(AsyncValue):
@@ -78,17 +86,19 @@ class AsyncCounter(AsyncValue):
 
     _kind = "counter"
 
-    async def increment(self, by: int = 1, *, idempotency_key: str | None = None) -> Result[int]:
+    async def increment(
+        self, by: int = 1, *, idempotency_key: str | None = None, deadline_s: float | None = None
+    ) -> Result[int]:
         """Adds to the counter and returns its new value."""
-        return await self._one(ops.increment(by), "value", idempotency_key)
+        return await self._one(ops.increment(by), "value", idempotency_key, deadline_s)
 
-    async def reset(self, *, idempotency_key: str | None = None) -> Result[int]:
+    async def reset(self, *, idempotency_key: str | None = None, deadline_s: float | None = None) -> Result[int]:
         """Sets the counter to 0."""
-        return await self._one(ops.reset(), "value", idempotency_key)
+        return await self._one(ops.reset(), "value", idempotency_key, deadline_s)
 
-    async def get(self, *, read: str | None = None) -> Result[int]:
+    async def get(self, *, read: str | None = None, deadline_s: float | None = None) -> Result[int]:
         """Returns the counter's value; 0 if the key does not exist."""
-        return await self._read(read, lambda said: int(said["value"]), 0)
+        return await self._read(read, deadline_s, lambda said: int(said["value"]), 0)
 
     def reservation(self, endpoint: str) -> AsyncReservation:
         """Returns the part of the counter that the node at this endpoint can spend without a majority."""
@@ -100,21 +110,27 @@ class AsyncSet(AsyncValue):
 
     _kind = "set"
 
-    async def add(self, *members: Bytes, idempotency_key: str | None = None) -> Result[int]:
+    async def add(
+        self, *members: Bytes, idempotency_key: str | None = None, deadline_s: float | None = None
+    ) -> Result[int]:
         """Adds members and returns the number of new ones."""
-        return await self._one(ops.add(*members), "added", idempotency_key)
+        return await self._one(ops.add(*members), "added", idempotency_key, deadline_s)
 
-    async def remove(self, *members: Bytes, idempotency_key: str | None = None) -> Result[int]:
+    async def remove(
+        self, *members: Bytes, idempotency_key: str | None = None, deadline_s: float | None = None
+    ) -> Result[int]:
         """Removes members and returns the number of those that existed."""
-        return await self._one(ops.remove(*members), "removed", idempotency_key)
+        return await self._one(ops.remove(*members), "removed", idempotency_key, deadline_s)
 
-    async def has(self, member: Bytes, *, read: str | None = None) -> Result[bool]:
+    async def has(self, member: Bytes, *, read: str | None = None, deadline_s: float | None = None) -> Result[bool]:
         """Returns whether the set contains a member."""
-        return await self._read(read, lambda said: bool(said["present"]), False, part="member", member=member)
+        return await self._read(
+            read, deadline_s, lambda said: bool(said["present"]), False, part="member", member=member
+        )
 
-    async def get(self, *, read: str | None = None) -> Result[frozenset[str]]:
+    async def get(self, *, read: str | None = None, deadline_s: float | None = None) -> Result[frozenset[str]]:
         """Returns all members."""
-        return await self._read(read, lambda said: frozenset(map(member_text, said["value"])), frozenset())
+        return await self._read(read, deadline_s, lambda said: frozenset(map(member_text, said["value"])), frozenset())
 
 
 class AsyncMap(AsyncValue):
@@ -122,25 +138,35 @@ class AsyncMap(AsyncValue):
 
     _kind = "map"
 
-    async def put(self, field: Bytes, value: Bytes, *, idempotency_key: str | None = None) -> Result[bool]:
+    async def put(
+        self, field: Bytes, value: Bytes, *, idempotency_key: str | None = None, deadline_s: float | None = None
+    ) -> Result[bool]:
         """Sets a field to a text and returns whether the field existed."""
-        return await self._one(ops.put(field, value), "existed", idempotency_key)
+        return await self._one(ops.put(field, value), "existed", idempotency_key, deadline_s)
 
-    async def increment(self, field: Bytes, by: int = 1, *, idempotency_key: str | None = None) -> Result[int]:
+    async def increment(
+        self, field: Bytes, by: int = 1, *, idempotency_key: str | None = None, deadline_s: float | None = None
+    ) -> Result[int]:
         """Adds to a counter field, which may be missing, and returns the new value."""
-        return await self._one(ops.within(field, ops.increment(by)), "value", idempotency_key)
+        return await self._one(ops.within(field, ops.increment(by)), "value", idempotency_key, deadline_s)
 
-    async def add(self, field: Bytes, *members: Bytes, idempotency_key: str | None = None) -> Result[int]:
+    async def add(
+        self, field: Bytes, *members: Bytes, idempotency_key: str | None = None, deadline_s: float | None = None
+    ) -> Result[int]:
         """Adds members to a set field, which may be missing, and returns the number of new members."""
-        return await self._one(ops.within(field, ops.add(*members)), "added", idempotency_key)
+        return await self._one(ops.within(field, ops.add(*members)), "added", idempotency_key, deadline_s)
 
-    async def remove(self, field: Bytes, *, idempotency_key: str | None = None) -> Result[int]:
+    async def remove(
+        self, field: Bytes, *, idempotency_key: str | None = None, deadline_s: float | None = None
+    ) -> Result[int]:
         """Removes a field and returns the number of removed fields: 0 or 1."""
-        return await self._one(ops.remove_field(field), "removed", idempotency_key)
+        return await self._one(ops.remove_field(field), "removed", idempotency_key, deadline_s)
 
-    async def get(self, *, read: str | None = None) -> Result[dict[str, str | int | frozenset[str]]]:
+    async def get(
+        self, *, read: str | None = None, deadline_s: float | None = None
+    ) -> Result[dict[str, str | int | frozenset[str]]]:
         """Returns all fields."""
-        return await self._read(read, _fields, {})
+        return await self._read(read, deadline_s, _fields, {})
 
 
 class AsyncSortedSet(AsyncValue):
@@ -148,28 +174,42 @@ class AsyncSortedSet(AsyncValue):
 
     _kind = "sorted_set"
 
-    async def score(self, member: Bytes, score: float, *, idempotency_key: str | None = None) -> Result[float]:
+    async def score(
+        self, member: Bytes, score: float, *, idempotency_key: str | None = None, deadline_s: float | None = None
+    ) -> Result[float]:
         """Sets the score of a member."""
-        return await self._one(ops.score(member, score), "score", idempotency_key)
+        return await self._one(ops.score(member, score), "score", idempotency_key, deadline_s)
 
-    async def increment(self, member: Bytes, by: float, *, idempotency_key: str | None = None) -> Result[float]:
+    async def increment(
+        self, member: Bytes, by: float, *, idempotency_key: str | None = None, deadline_s: float | None = None
+    ) -> Result[float]:
         """Adds to a member's score and returns the new score."""
-        return await self._one(ops.increment_score(member, by), "score", idempotency_key)
+        return await self._one(ops.increment_score(member, by), "score", idempotency_key, deadline_s)
 
-    async def remove(self, *members: Bytes, idempotency_key: str | None = None) -> Result[int]:
+    async def remove(
+        self, *members: Bytes, idempotency_key: str | None = None, deadline_s: float | None = None
+    ) -> Result[int]:
         """Removes members and returns the number of those that existed."""
-        return await self._one(ops.remove(*members), "removed", idempotency_key)
+        return await self._one(ops.remove(*members), "removed", idempotency_key, deadline_s)
 
-    async def rank(self, member: Bytes, *, read: str | None = None) -> Result[int | None]:
+    async def rank(
+        self, member: Bytes, *, read: str | None = None, deadline_s: float | None = None
+    ) -> Result[int | None]:
         """Returns the number of members before this one; None if it is no member."""
-        return await self._read(read, lambda said: said["rank"], None, part="member", member=member)
+        return await self._read(read, deadline_s, lambda said: said["rank"], None, part="member", member=member)
 
     async def get(
-        self, *, skip: int = 0, limit: int = 1000, descending: bool = False, read: str | None = None
+        self,
+        *,
+        skip: int = 0,
+        limit: int = 1000,
+        descending: bool = False,
+        read: str | None = None,
+        deadline_s: float | None = None,
     ) -> Result[tuple[tuple[str, float], ...]]:
         """Returns members with their scores, in ascending or descending order."""
         order = "true" if descending else None
-        return await self._read(read, _scores, (), part="scores", skip=skip, limit=limit, descending=order)
+        return await self._read(read, deadline_s, _scores, (), part="scores", skip=skip, limit=limit, descending=order)
 
 
 def _operated(answer: Answer) -> Result[tuple[dict[str, Any], ...]]:

@@ -145,27 +145,37 @@ class Reservation:
             raise invalid(f"{endpoint!r} is not an endpoint of this client", "name one of client.endpoints")
         self._path = f"{keyspace.path}/reservations/{segment(key)}"
 
-    def reserve(self, amount: int, *, idempotency_key: str | None = None) -> Result[int]:
+    def reserve(
+        self, amount: int, *, idempotency_key: str | None = None, deadline_s: float | None = None
+    ) -> Result[int]:
         """Moves an amount from the counter to the reservation, and returns the reservation. This needs a majority."""
         return self._change(
             {"reserve": amount},
             lambda answer: Result(answer.json["remaining"], answer.json["revision"], answer.receipt),
             idempotency_key,
+            deadline_s,
         )
 
-    def spend(self, amount: int, *, idempotency_key: str | None = None) -> Drawn:
+    def spend(self, amount: int, *, idempotency_key: str | None = None, deadline_s: float | None = None) -> Drawn:
         """Spends an amount, with or without a majority. Raises `ConflictError` if less is reserved."""
-        return self._change({"spend": amount}, Drawn.parse, idempotency_key)
+        return self._change({"spend": amount}, Drawn.parse, idempotency_key, deadline_s)
 
-    def release(self, *, idempotency_key: str | None = None) -> Drawn:
+    def release(self, *, idempotency_key: str | None = None, deadline_s: float | None = None) -> Drawn:
         """Returns the remaining amount to the counter. Raises `ConflictError` if nothing is reserved."""
-        return self._change({"release": True}, Drawn.parse, idempotency_key)
+        return self._change({"release": True}, Drawn.parse, idempotency_key, deadline_s)
 
-    def get(self) -> Reserved:
+    def get(self, *, deadline_s: float | None = None) -> Reserved:
         """Returns the amount that the node can spend, and the reservations of all nodes."""
-        return self.keyspace.client.call(Request("GET", self._path, Reserved.parse, endpoint=self.endpoint))
+        request = Request("GET", self._path, Reserved.parse, endpoint=self.endpoint)
+        return self.keyspace.client.call(request, deadline_s=deadline_s)
 
-    def _change(self, body: Mapping[str, Any], parse: Callable[[Answer], T], idempotency_key: str | None) -> T:
+    def _change(
+        self,
+        body: Mapping[str, Any],
+        parse: Callable[[Answer], T],
+        idempotency_key: str | None,
+        deadline_s: float | None,
+    ) -> T:
         request = Request(
             "POST",
             self._path,
@@ -177,7 +187,7 @@ class Reservation:
             idempotency_key=idempotency_key,
             endpoint=self.endpoint,
         )
-        return self.keyspace.client.call(request)
+        return self.keyspace.client.call(request, deadline_s=deadline_s)
 
 
 def _outcome(answer: Answer) -> Outcome:

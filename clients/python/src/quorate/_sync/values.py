@@ -37,6 +37,7 @@ class Value:
         ack: Literal["quorum", "all"] | None = None,
         reconcile: Reconcile | None = None,
         idempotency_key: str | None = None,
+        deadline_s: float | None = None,
     ) -> Result[tuple[dict[str, Any], ...]]:
         """Applies all of these operations or none, at one revision. Returns the result of each. See `quorate.ops`."""
         request = Request(
@@ -51,13 +52,22 @@ class Value:
             repeatable=self.keyspace.resend == "always",
             idempotency_key=idempotency_key,
         )
-        return self.keyspace.client.call(request)
+        return self.keyspace.client.call(request, deadline_s=deadline_s)
 
-    def _one(self, operation: ops.ValueOperation, field: str, idempotency_key: str | None) -> Result[Any]:
-        done = self.apply(operation, idempotency_key=idempotency_key)
+    def _one(
+        self, operation: ops.ValueOperation, field: str, idempotency_key: str | None, deadline_s: float | None
+    ) -> Result[Any]:
+        done = self.apply(operation, idempotency_key=idempotency_key, deadline_s=deadline_s)
         return Result(done.value[0][field], done.revision, done.receipt)
 
-    def _read(self, read: str | None, parse: Callable[[Any], T], absent: T, **params: Bytes | int | None) -> Result[T]:
+    def _read(
+        self,
+        read: str | None,
+        deadline_s: float | None,
+        parse: Callable[[Any], T],
+        absent: T,
+        **params: Bytes | int | None,
+    ) -> Result[T]:
         def result(answer: Answer) -> Result[T]:
             said = answer.json
             if answer.status == 404:
@@ -68,7 +78,7 @@ class Value:
             return Result(parse(said), said["mod_revision"], answer.receipt)
 
         request = Request("GET", self._path, result, params={"read": read, **params}, absent_is_answer=True)
-        return self.keyspace.client.call(request)
+        return self.keyspace.client.call(request, deadline_s=deadline_s)
 
 
 class Counter(Value):
@@ -76,17 +86,19 @@ class Counter(Value):
 
     _kind = "counter"
 
-    def increment(self, by: int = 1, *, idempotency_key: str | None = None) -> Result[int]:
+    def increment(
+        self, by: int = 1, *, idempotency_key: str | None = None, deadline_s: float | None = None
+    ) -> Result[int]:
         """Adds to the counter and returns its new value."""
-        return self._one(ops.increment(by), "value", idempotency_key)
+        return self._one(ops.increment(by), "value", idempotency_key, deadline_s)
 
-    def reset(self, *, idempotency_key: str | None = None) -> Result[int]:
+    def reset(self, *, idempotency_key: str | None = None, deadline_s: float | None = None) -> Result[int]:
         """Sets the counter to 0."""
-        return self._one(ops.reset(), "value", idempotency_key)
+        return self._one(ops.reset(), "value", idempotency_key, deadline_s)
 
-    def get(self, *, read: str | None = None) -> Result[int]:
+    def get(self, *, read: str | None = None, deadline_s: float | None = None) -> Result[int]:
         """Returns the counter's value; 0 if the key does not exist."""
-        return self._read(read, lambda said: int(said["value"]), 0)
+        return self._read(read, deadline_s, lambda said: int(said["value"]), 0)
 
     def reservation(self, endpoint: str) -> Reservation:
         """Returns the part of the counter that the node at this endpoint can spend without a majority."""
@@ -98,21 +110,23 @@ class Set(Value):
 
     _kind = "set"
 
-    def add(self, *members: Bytes, idempotency_key: str | None = None) -> Result[int]:
+    def add(self, *members: Bytes, idempotency_key: str | None = None, deadline_s: float | None = None) -> Result[int]:
         """Adds members and returns the number of new ones."""
-        return self._one(ops.add(*members), "added", idempotency_key)
+        return self._one(ops.add(*members), "added", idempotency_key, deadline_s)
 
-    def remove(self, *members: Bytes, idempotency_key: str | None = None) -> Result[int]:
+    def remove(
+        self, *members: Bytes, idempotency_key: str | None = None, deadline_s: float | None = None
+    ) -> Result[int]:
         """Removes members and returns the number of those that existed."""
-        return self._one(ops.remove(*members), "removed", idempotency_key)
+        return self._one(ops.remove(*members), "removed", idempotency_key, deadline_s)
 
-    def has(self, member: Bytes, *, read: str | None = None) -> Result[bool]:
+    def has(self, member: Bytes, *, read: str | None = None, deadline_s: float | None = None) -> Result[bool]:
         """Returns whether the set contains a member."""
-        return self._read(read, lambda said: bool(said["present"]), False, part="member", member=member)
+        return self._read(read, deadline_s, lambda said: bool(said["present"]), False, part="member", member=member)
 
-    def get(self, *, read: str | None = None) -> Result[frozenset[str]]:
+    def get(self, *, read: str | None = None, deadline_s: float | None = None) -> Result[frozenset[str]]:
         """Returns all members."""
-        return self._read(read, lambda said: frozenset(map(member_text, said["value"])), frozenset())
+        return self._read(read, deadline_s, lambda said: frozenset(map(member_text, said["value"])), frozenset())
 
 
 class Map(Value):
@@ -120,25 +134,35 @@ class Map(Value):
 
     _kind = "map"
 
-    def put(self, field: Bytes, value: Bytes, *, idempotency_key: str | None = None) -> Result[bool]:
+    def put(
+        self, field: Bytes, value: Bytes, *, idempotency_key: str | None = None, deadline_s: float | None = None
+    ) -> Result[bool]:
         """Sets a field to a text and returns whether the field existed."""
-        return self._one(ops.put(field, value), "existed", idempotency_key)
+        return self._one(ops.put(field, value), "existed", idempotency_key, deadline_s)
 
-    def increment(self, field: Bytes, by: int = 1, *, idempotency_key: str | None = None) -> Result[int]:
+    def increment(
+        self, field: Bytes, by: int = 1, *, idempotency_key: str | None = None, deadline_s: float | None = None
+    ) -> Result[int]:
         """Adds to a counter field, which may be missing, and returns the new value."""
-        return self._one(ops.within(field, ops.increment(by)), "value", idempotency_key)
+        return self._one(ops.within(field, ops.increment(by)), "value", idempotency_key, deadline_s)
 
-    def add(self, field: Bytes, *members: Bytes, idempotency_key: str | None = None) -> Result[int]:
+    def add(
+        self, field: Bytes, *members: Bytes, idempotency_key: str | None = None, deadline_s: float | None = None
+    ) -> Result[int]:
         """Adds members to a set field, which may be missing, and returns the number of new members."""
-        return self._one(ops.within(field, ops.add(*members)), "added", idempotency_key)
+        return self._one(ops.within(field, ops.add(*members)), "added", idempotency_key, deadline_s)
 
-    def remove(self, field: Bytes, *, idempotency_key: str | None = None) -> Result[int]:
+    def remove(
+        self, field: Bytes, *, idempotency_key: str | None = None, deadline_s: float | None = None
+    ) -> Result[int]:
         """Removes a field and returns the number of removed fields: 0 or 1."""
-        return self._one(ops.remove_field(field), "removed", idempotency_key)
+        return self._one(ops.remove_field(field), "removed", idempotency_key, deadline_s)
 
-    def get(self, *, read: str | None = None) -> Result[dict[str, str | int | frozenset[str]]]:
+    def get(
+        self, *, read: str | None = None, deadline_s: float | None = None
+    ) -> Result[dict[str, str | int | frozenset[str]]]:
         """Returns all fields."""
-        return self._read(read, _fields, {})
+        return self._read(read, deadline_s, _fields, {})
 
 
 class SortedSet(Value):
@@ -146,28 +170,40 @@ class SortedSet(Value):
 
     _kind = "sorted_set"
 
-    def score(self, member: Bytes, score: float, *, idempotency_key: str | None = None) -> Result[float]:
+    def score(
+        self, member: Bytes, score: float, *, idempotency_key: str | None = None, deadline_s: float | None = None
+    ) -> Result[float]:
         """Sets the score of a member."""
-        return self._one(ops.score(member, score), "score", idempotency_key)
+        return self._one(ops.score(member, score), "score", idempotency_key, deadline_s)
 
-    def increment(self, member: Bytes, by: float, *, idempotency_key: str | None = None) -> Result[float]:
+    def increment(
+        self, member: Bytes, by: float, *, idempotency_key: str | None = None, deadline_s: float | None = None
+    ) -> Result[float]:
         """Adds to a member's score and returns the new score."""
-        return self._one(ops.increment_score(member, by), "score", idempotency_key)
+        return self._one(ops.increment_score(member, by), "score", idempotency_key, deadline_s)
 
-    def remove(self, *members: Bytes, idempotency_key: str | None = None) -> Result[int]:
+    def remove(
+        self, *members: Bytes, idempotency_key: str | None = None, deadline_s: float | None = None
+    ) -> Result[int]:
         """Removes members and returns the number of those that existed."""
-        return self._one(ops.remove(*members), "removed", idempotency_key)
+        return self._one(ops.remove(*members), "removed", idempotency_key, deadline_s)
 
-    def rank(self, member: Bytes, *, read: str | None = None) -> Result[int | None]:
+    def rank(self, member: Bytes, *, read: str | None = None, deadline_s: float | None = None) -> Result[int | None]:
         """Returns the number of members before this one; None if it is no member."""
-        return self._read(read, lambda said: said["rank"], None, part="member", member=member)
+        return self._read(read, deadline_s, lambda said: said["rank"], None, part="member", member=member)
 
     def get(
-        self, *, skip: int = 0, limit: int = 1000, descending: bool = False, read: str | None = None
+        self,
+        *,
+        skip: int = 0,
+        limit: int = 1000,
+        descending: bool = False,
+        read: str | None = None,
+        deadline_s: float | None = None,
     ) -> Result[tuple[tuple[str, float], ...]]:
         """Returns members with their scores, in ascending or descending order."""
         order = "true" if descending else None
-        return self._read(read, _scores, (), part="scores", skip=skip, limit=limit, descending=order)
+        return self._read(read, deadline_s, _scores, (), part="scores", skip=skip, limit=limit, descending=order)
 
 
 def _operated(answer: Answer) -> Result[tuple[dict[str, Any], ...]]:
