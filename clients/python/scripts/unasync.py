@@ -23,6 +23,7 @@ NAMES = {
     "tasks": "threads",
 }
 RULES = [
+    (re.compile(r"\bAsyncGenerator\[(\w+), None\]"), r"Generator[\1, None, None]"),
     (re.compile(r"\basync (def|with|for)\b"), r"\1"),
     (re.compile(r"\bawait "), ""),
     *[(re.compile(rf"\b{name}\b"), plain) for name, plain in NAMES.items()],

@@ -5,7 +5,11 @@ from __future__ import annotations
 import asyncio
 import threading
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
+from typing import Generic, TypeVar
+
+E = TypeVar("E")
+T = TypeVar("T")
 
 
 def pause(seconds: float) -> None:
@@ -103,3 +107,65 @@ class AsyncRepeater:
         while after_s is not None:
             await asyncio.sleep(after_s)
             after_s = await self._step()
+
+
+class Reader(Generic[E, T]):
+    """An iterator over the results of `accept` for each event. It skips the events for which `accept` returns None."""
+
+    def __init__(self, events: Generator[E, None, None], accept: Callable[[E], T | None]) -> None:
+        self._events, self._accept = events, accept
+
+    def __iter__(self) -> Reader[E, T]:
+        return self
+
+    def __next__(self) -> T:
+        while True:
+            if (item := self._accept(next(self._events))) is not None:
+                return item
+
+    def close(self) -> None:
+        """Ends the iteration."""
+        self._events.close()
+
+
+class AsyncReader(Generic[E, T]):
+    """Like `Reader`, but usable after a cancelled wait, such as a timeout.
+
+    A cancellation would end the generator, so a separate task waits for each event. `accept` runs only in the caller's
+    task: an event that nobody receives has no effect.
+    """
+
+    def __init__(self, events: AsyncGenerator[E, None], accept: Callable[[E], T | None]) -> None:
+        self._events, self._accept = events, accept
+        self._next: asyncio.Future[E] | None = None
+
+    def __aiter__(self) -> AsyncReader[E, T]:
+        return self
+
+    async def __anext__(self) -> T:
+        try:
+            while True:
+                if self._next is None:
+                    self._next = asyncio.ensure_future(anext(self._events))
+                    # The failure of an abandoned read is not worth a log entry.
+                    self._next.add_done_callback(lambda read: read.cancelled() or read.exception())
+                if not self._next.done():
+                    await asyncio.wait([self._next])
+                    continue
+                done, self._next = self._next, None
+                if (item := self._accept(done.result())) is not None:
+                    return item
+        finally:
+            # A cancelled task keeps its traceback, which must not keep this reader and its connection alive.
+            del self
+
+    async def aclose(self) -> None:
+        """Ends the iteration."""
+        running, self._next = self._next, None
+        if running is not None and running.cancel():
+            await asyncio.wait([running])
+        await self._events.aclose()
+
+    def __del__(self) -> None:
+        if self._next is not None and not self._next.get_loop().is_closed():
+            self._next.get_loop().call_soon_threadsafe(self._next.cancel)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
 import httpx
@@ -16,7 +16,7 @@ from .._provisional import Outcome
 from .._receipt import Receipt
 from .._request import Answer, problem, query
 from .._results import Change
-from .._runtime import pause
+from .._runtime import Reader, pause
 from .._transport import lost
 
 if TYPE_CHECKING:
@@ -52,21 +52,19 @@ class Watch:
         self._keys, self._patience_s = keys, patience_s
 
     def __iter__(self) -> Iterator[Change]:
-        return self._changes()
+        return Reader(_events(self.keyspace.client, self._url, self._patience_s), self._accept)
 
-    def _changes(self) -> Iterator[Change]:
-        for event in _events(self.keyspace.client, self._url, self._patience_s):
-            if event.id:
-                self.next_revision = int(event.id) + 1
-            if event.kind == "started":
-                self.receipt = Receipt.parse(event.data["receipt"])
-                self.degraded = self.receipt.degraded
-            elif event.kind == "degraded":
-                self.degraded = event.data
-            elif event.kind == "restored":
-                self.degraded = None
-            elif event.kind == "changes":
-                yield Change.parse(event.data)
+    def _accept(self, event: ServerEvent) -> Change | None:
+        if event.id:
+            self.next_revision = int(event.id) + 1
+        if event.kind == "started":
+            self.receipt = Receipt.parse(event.data["receipt"])
+            self.degraded = self.receipt.degraded
+        elif event.kind == "degraded":
+            self.degraded = event.data
+        elif event.kind == "restored":
+            self.degraded = None
+        return Change.parse(event.data) if event.kind == "changes" else None
 
     def _url(self) -> str:
         return f"{self.keyspace.path}/watch{query({**self._keys, 'from_revision': self.next_revision})}"
@@ -84,16 +82,17 @@ class OutcomeWatch:
         """Position after the last outcome. Pass it as `after` to continue in another process."""
 
     def __iter__(self) -> Iterator[Outcome]:
-        for event in _events(self.keyspace.client, self._url, self._patience_s):
-            self.cursor = event.id or self.cursor
-            if event.kind == "outcome":
-                yield Outcome.parse(event.data)
+        return Reader(_events(self.keyspace.client, self._url, self._patience_s), self._accept)
+
+    def _accept(self, event: ServerEvent) -> Outcome | None:
+        self.cursor = event.id or self.cursor
+        return Outcome.parse(event.data) if event.kind == "outcome" else None
 
     def _url(self) -> str:
         return f"{self.keyspace.path}/outcomes{query({'after': self.cursor})}"
 
 
-def _events(client: Client, url: Callable[[], str], patience_s: float) -> Iterator[ServerEvent]:
+def _events(client: Client, url: Callable[[], str], patience_s: float) -> Generator[ServerEvent, None, None]:
     """Yields the events of one node after another. `url` returns the address that continues the stream.
 
     The stream leaves each degraded node once, since another node may have a majority. It stays on the second visit.
