@@ -275,9 +275,11 @@ impl RaftGroup {
         self.withdraw_request(message.term);
         let mut message = to_engine(from, kind, message);
         self.keep_next_above_matched(&mut message);
+        let notice = self.commit_notice(&message);
         if let Err(error) = self.engine.step(message) {
             panic!("the engine refused a checked message: {error}");
         }
+        self.drop_response_to(notice);
         types::planted!(self.planted_commit());
         self.settle();
         Ok(())

@@ -21,6 +21,7 @@ compile_error!("feature `planted` contains deliberate bugs: it needs debug asser
 mod aside;
 mod cache;
 mod check;
+mod commit_notice;
 mod config;
 mod convert;
 mod group;
