@@ -1,29 +1,23 @@
 //! Outgoing connection to one peer: connects, reconnects, and sends all queued messages in frames.
 
-use std::{io, mem, sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use tokio::{
-    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite},
     net::{TcpStream, lookup_host},
-    sync::watch,
+    sync::{Mutex, watch},
     time::{Instant, sleep, timeout},
 };
 use types::NodeId;
-use wire::{EncodedFrame, Features, FrameBuilder, PeerBody, PeerMessage, Push};
 
 use super::{
     LinkMetrics, PeerEvent, Refusal, Shared,
     backoff::Backoff,
     handshake::{self, Connection},
-    queue::SendQueue,
+    sender::Sender,
     until_stopped,
 };
 
-/// Bytes that each write timeout covers, so that a slow link does not count as dead.
-///
-/// It is not a multiple of the page size. rustls copies each part to the fifth byte of an aligned buffer, and AMD's Zen
-/// 3 copies many times slower if the target is a few bytes behind the source within its page.
-const WRITE_BYTES: usize = 64 * 1024 - 192;
 /// Time limit for closing a connection cleanly.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -90,7 +84,7 @@ impl Dialer<'_> {
         }
     }
 
-    async fn dial(&self) -> Result<Connection<impl AsyncRead + AsyncWrite + Unpin + use<>>, DialError> {
+    async fn dial(&self) -> Result<Connection<impl AsyncRead + AsyncWrite + Send + use<>>, DialError> {
         let timeouts = &self.shared.options.timeouts;
         let stream = loop {
             tokio::select! {
@@ -126,32 +120,26 @@ impl Dialer<'_> {
     /// Sends messages over the connection until it ends.
     async fn hold<S>(&mut self, connection: Connection<S>, stopped: &mut watch::Receiver<bool>)
     where
-        S: AsyncRead + AsyncWrite + Unpin,
+        S: AsyncRead + AsyncWrite + Send + 'static,
     {
         let (peer, address) = (self.peer, self.address);
         let Connection { stream, session, hello, received, .. } = connection;
         tracing::info!(%peer, %address, build = ?hello.build, protocol = session.protocol, "connected to a peer");
         self.logged.clear();
         let queue = &self.shared.queues[&peer];
-        queue.open();
+        let (mut read, write) = tokio::io::split(stream);
+        let sender = Arc::new(Mutex::new(Sender::new(write, session.features, self.link.clone())));
+        queue.open(Arc::downgrade(&sender));
         self.link.connects.add(1);
         (self.shared.events)(vec![PeerEvent::Up(peer)]).await;
 
-        let (mut read, mut write) = tokio::io::split(stream);
-        let mut sender = Sender {
-            queue,
-            link: &self.link,
-            features: session.features,
-            timeout: self.shared.options.timeouts.write,
-            write: &mut write,
-        };
         let error = tokio::select! {
-            error = sender.run() => error,
+            error = queue.keep_sending(&sender, self.shared.options.timeouts.write) => error,
             error = until_closed(&mut read, received) => error,
             () = until_stopped(stopped) => io::Error::other("this node is stopping"),
         };
         // A clean close fails if the connection is dead, which does not matter.
-        let _ = timeout(SHUTDOWN_TIMEOUT, write.shutdown()).await;
+        let _ = timeout(SHUTDOWN_TIMEOUT, sender.lock().await.shutdown()).await;
         queue.close();
         tracing::info!(%peer, %address, reason = %error, "the connection to a peer ended");
         (self.shared.events)(vec![PeerEvent::Down(peer)]).await;
@@ -165,58 +153,5 @@ async fn until_closed(read: &mut (impl AsyncRead + Unpin), received: Vec<u8>) ->
         Ok(0) => io::Error::other("the peer closed it"),
         Ok(_) => io::Error::other("the peer sent data on a connection that is only for receiving"),
         Err(error) => error,
-    }
-}
-
-struct Sender<'a, W> {
-    queue: &'a SendQueue,
-    link: &'a LinkMetrics,
-    features: Features,
-    timeout: Duration,
-    write: &'a mut W,
-}
-
-impl<W: AsyncWrite + Unpin> Sender<'_, W> {
-    /// Sends queued messages until a write fails.
-    async fn run(&mut self) -> io::Error {
-        loop {
-            let mut batch = self.queue.take().await;
-            for message in &mut batch {
-                if let Some(PeerBody::NodeHeartbeat(heartbeat)) = &mut message.body {
-                    self.link.round_trip.on_send(heartbeat);
-                }
-            }
-            if let Err(error) = self.send(&batch).await {
-                return error;
-            }
-        }
-    }
-
-    /// Sends a batch as one frame, or as several if it exceeds the limits of a frame.
-    async fn send(&mut self, batch: &[PeerMessage]) -> io::Result<()> {
-        const CHECKED: &str = "its size was checked when it was queued";
-        let mut frame = FrameBuilder::new(self.features);
-        for message in batch {
-            if frame.push(message).expect(CHECKED) == Push::Full {
-                let full = mem::replace(&mut frame, FrameBuilder::new(self.features));
-                self.write(full.finish()).await?;
-                assert_eq!(frame.push(message).expect(CHECKED), Push::Added, "an empty frame has room");
-            }
-        }
-        self.write(frame.finish()).await
-    }
-
-    async fn write(&mut self, frame: Option<EncodedFrame>) -> io::Result<()> {
-        let Some(frame) = frame else { return Ok(()) };
-        let too_slow = |_| io::Error::new(io::ErrorKind::TimedOut, "the peer does not accept data");
-        for part in frame.bytes.chunks(WRITE_BYTES) {
-            timeout(self.timeout, self.write.write_all(part)).await.map_err(too_slow)??;
-        }
-        timeout(self.timeout, self.write.flush()).await.map_err(too_slow)??;
-        self.link.frames_sent.add(1);
-        self.link.messages_sent.add(frame.messages as u64);
-        self.link.payload_bytes_sent.add(frame.payload_bytes as u64);
-        self.link.bytes_sent.add(frame.bytes.len() as u64);
-        Ok(())
     }
 }

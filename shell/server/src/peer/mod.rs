@@ -19,6 +19,7 @@ mod inbound;
 mod metrics;
 mod queue;
 mod round_trip;
+mod sender;
 
 use std::{collections::BTreeMap, future::Future, io, net::SocketAddr, pin::Pin, sync::Arc, time::Duration};
 
@@ -270,10 +271,28 @@ impl PeerHandle {
     /// Queues messages for a peer, which are sent in this order. It never blocks. A message is dropped and counted
     /// if the queue is full, if it is too large for a frame, or if the receiver is not connected or not a member.
     pub fn send(&self, to: NodeId, messages: Vec<PeerMessage>) {
+        self.queue(to, messages);
+        self.shared.queues.get(&to).into_iter().for_each(SendQueue::wake);
+    }
+
+    /// Like [`PeerHandle::send`], but the messages may stay in the queue until [`PeerHandle::send_queued`] or
+    /// [`PeerHandle::send_queued_here`].
+    pub fn queue(&self, to: NodeId, messages: Vec<PeerMessage>) {
         match self.shared.queues.get(&to) {
             Some(queue) => queue.push(messages),
             None => self.shared.metrics.misaddressed.add(messages.len() as u64),
         }
+    }
+
+    /// Lets the connections' tasks send the queued messages.
+    pub fn send_queued(&self) {
+        self.shared.queues.values().for_each(SendQueue::wake);
+    }
+
+    /// Like [`PeerHandle::send_queued`], but the calling thread writes short messages itself. It never waits for the
+    /// network.
+    pub fn send_queued_here(&self) {
+        self.shared.queues.values().for_each(SendQueue::send_here);
     }
 
     /// Like [`PeerHandle::send`], for a message of low importance. It is sent when no other message waits, and may

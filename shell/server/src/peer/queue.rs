@@ -2,14 +2,15 @@
 
 use std::{
     collections::VecDeque,
-    mem,
-    sync::{Arc, Mutex, MutexGuard, atomic::Ordering},
+    io, mem,
+    sync::{Arc, Mutex, MutexGuard, Weak, atomic::Ordering},
+    time::Duration,
 };
 
-use tokio::sync::Notify;
+use tokio::sync::{self, Notify};
 use wire::{PeerBody, PeerMessage, frame::message_bytes, message::MERGE_BYTES_MAX};
 
-use super::LinkMetrics;
+use super::{LinkMetrics, sender::Sender};
 
 /// Limit of the messages that wait for one peer, in bytes: a few full frames. With a longer queue, messages would
 /// only be older when they arrive.
@@ -26,10 +27,14 @@ const SPARE_BYTES: usize = 128;
 /// Size of one batch of low-priority messages, which bounds how long other messages wait for it.
 const SPARE_BATCH_BYTES: usize = 64 * 1024;
 
+/// Limit of the queued messages that [`SendQueue::send_here`] writes itself, in bytes. More would take longer than to
+/// wake the connection's task.
+const HERE_BYTES_MAX: usize = 16 * 1024;
+
 /// A bounded queue, closed while there is no connection. When it is full, new messages are dropped.
 ///
 /// Invariant: `bytes` is the sum of the queued messages' sizes, and `spare_bytes` that of the low-priority ones.
-/// The queue is empty while closed.
+/// The queue is empty while closed. Only the holder of the sender's lock takes messages, which keeps them in order.
 pub struct SendQueue {
     state: Mutex<State>,
     wake: Notify,
@@ -38,7 +43,8 @@ pub struct SendQueue {
 
 #[derive(Default)]
 struct State {
-    open: bool,
+    /// `None` while the queue is closed. The connection's task owns the sender, so the connection ends with the task.
+    sender: Option<Weak<sync::Mutex<Sender>>>,
     messages: VecDeque<(usize, PeerMessage)>,
     bytes: usize,
     /// Low-priority messages, sent when there are no others.
@@ -52,8 +58,10 @@ impl SendQueue {
         SendQueue { state: Mutex::default(), wake: Notify::new(), metrics }
     }
 
-    /// Queues messages, or drops and counts them. The parts of a long message are queued all or not at all: on a slow
-    /// link, incomplete repetitions would otherwise keep the queue full.
+    /// Queues messages, or drops and counts them. They leave after [`SendQueue::wake`] or [`SendQueue::send_here`].
+    ///
+    /// The parts of a long message are queued all or not at all: on a slow link, incomplete repetitions would otherwise
+    /// keep the queue full.
     pub fn push(&self, messages: Vec<PeerMessage>) {
         let mut dropped = 0;
         {
@@ -71,7 +79,27 @@ impl SendQueue {
             }
         }
         self.metrics.messages_dropped.add(dropped);
-        self.wake.notify_one();
+    }
+
+    /// Lets the connection's task send the queued messages.
+    pub fn wake(&self) {
+        if !self.state().messages.is_empty() {
+            self.wake.notify_one();
+        }
+    }
+
+    /// Sends the queued messages on the calling thread, if they are short and the connection accepts them at once.
+    /// Otherwise the connection's task sends them.
+    pub fn send_here(&self) {
+        let sender = match &*self.state() {
+            State { messages, .. } if messages.is_empty() => return,
+            State { bytes: ..=HERE_BYTES_MAX, sender: Some(sender), .. } => sender.upgrade(),
+            _ => None,
+        };
+        let locked = sender.as_ref().and_then(|sender| sender.try_lock().ok());
+        if !locked.is_some_and(|mut sender| sender.send_now(|| self.state().take())) {
+            self.wake.notify_one();
+        }
     }
 
     /// Queues a low-priority message.
@@ -84,8 +112,8 @@ impl SendQueue {
     }
 
     /// Opens the queue for a new connection.
-    pub fn open(&self) {
-        self.state().open = true;
+    pub fn open(&self, sender: Weak<sync::Mutex<Sender>>) {
+        self.state().sender = Some(sender);
         self.metrics.connected.store(true, Ordering::Relaxed);
     }
 
@@ -97,14 +125,19 @@ impl SendQueue {
         self.metrics.connected.store(false, Ordering::Relaxed);
     }
 
-    /// Waits for messages, and takes the oldest ones, about enough for a frame. Only one caller at a time.
-    pub async fn take(&self) -> Vec<PeerMessage> {
+    /// Sends messages until a write fails. `within` limits each part of a frame.
+    pub async fn keep_sending(&self, sender: &sync::Mutex<Sender>, within: Duration) -> io::Error {
         loop {
+            let mut locked = sender.lock().await;
             let batch = self.state().take();
-            if !batch.is_empty() {
-                return batch;
+            let is_drained = batch.is_empty();
+            if let Err(error) = locked.send(batch, within).await {
+                return error;
             }
-            self.wake.notified().await;
+            drop(locked);
+            if is_drained {
+                self.wake.notified().await;
+            }
         }
     }
 
@@ -123,7 +156,7 @@ impl State {
             }
         };
         let fits = self.messages.len() < QUEUE_MESSAGES_MAX && self.bytes + bytes <= QUEUE_BYTES_MAX;
-        if !self.open || !fits {
+        if self.sender.is_none() || !fits {
             return false;
         }
         self.bytes += bytes;
@@ -134,7 +167,7 @@ impl State {
     fn push_spare(&mut self, message: PeerMessage) -> bool {
         let Ok(bytes) = message_bytes(&message) else { return false };
         let bytes = bytes + SPARE_BYTES;
-        if !self.open || self.spare_bytes + bytes > SPARE_BYTES_MAX {
+        if self.sender.is_none() || self.spare_bytes + bytes > SPARE_BYTES_MAX {
             return false;
         }
         self.spare_bytes += bytes;
@@ -142,6 +175,7 @@ impl State {
         true
     }
 
+    /// Takes the oldest messages, about enough for a frame.
     fn take(&mut self) -> Vec<PeerMessage> {
         let mut batch = Vec::new();
         let mut batch_bytes = 0;
@@ -168,12 +202,55 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
+    use tokio::io::AsyncReadExt;
+    use wire::{Decoder, Features, message::ForwardReply};
+
     use super::*;
+
+    #[tokio::test]
+    async fn the_task_sends_what_a_socket_did_not_accept_from_another_thread() {
+        let (near, mut far) = tokio::io::duplex(500);
+        let sender = Arc::new(sync::Mutex::new(Sender::new(near, Features::NONE, Arc::default())));
+        let queue = SendQueue::new(Arc::default());
+        queue.open(Arc::downgrade(&sender));
+        let messages = [10, 2_000, 10, HERE_BYTES_MAX, 10].map(|bytes| {
+            let reply = ForwardReply { id: bytes as u64, reply: vec![7; bytes].into(), ..Default::default() };
+            PeerMessage { group: 1, body: Some(PeerBody::ForwardReply(reply)), ..Default::default() }
+        });
+        let mut sending = Box::pin(queue.keep_sending(&sender, Duration::from_secs(60)));
+        assert!((&mut sending).now_or_never().is_none());
+        for message in &messages {
+            queue.push(vec![message.clone()]);
+            queue.send_here();
+        }
+        assert_eq!(queue.state().messages.len(), 3, "the second message blocks the socket");
+
+        let (mut decoder, mut buffer) = (Decoder::new(Features::NONE), [0; 500]);
+        let mut decode = |mut input: &[u8]| -> Vec<_> {
+            std::iter::from_fn(|| decoder.decode(&mut input).unwrap()).flatten().collect()
+        };
+        let filled = far.read(&mut buffer).now_or_never().unwrap().unwrap();
+        let mut received = decode(&buffer[..filled]);
+        assert_eq!(received, messages[..1], "the first message needs no task");
+        while received.len() < messages.len() {
+            tokio::select! {
+                error = &mut sending => panic!("{error}"),
+                filled = far.read(&mut buffer) => received.extend(decode(&buffer[..filled.unwrap()])),
+            }
+        }
+        assert_eq!(received, messages);
+
+        drop(far);
+        queue.push(received[..1].to_vec());
+        queue.send_here();
+        assert_eq!(sending.await.kind(), io::ErrorKind::BrokenPipe, "the task learns of the failed write");
+    }
 
     #[test]
     fn the_parts_of_a_long_message_are_queued_all_or_not_at_all() {
         let queue = SendQueue::new(Arc::default());
-        queue.open();
+        queue.open(Weak::new());
         let part = |number: u64| {
             let (position, data) = (number << 22, vec![0; 1 << 22].into());
             let part = wire::message::LeaderlessPart { id: 1, position, is_last: number == 4, data };

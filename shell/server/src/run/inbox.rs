@@ -6,7 +6,10 @@
 
 use std::{
     collections::VecDeque,
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Condvar, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
     time::{Duration, Instant},
 };
 
@@ -31,6 +34,8 @@ pub const BATCH_MAX: usize = 4_096;
 const REQUESTS_MAX: usize = 256;
 /// Backlog after a round of the task, in messages, at which the node's thread takes over.
 const BACKLOG_MIN: usize = 64;
+/// Time for which the node counts as busy after concurrent requests, in µs.
+const BUSY_US: u64 = 10_000;
 
 /// A watch's token, and the events of one step of the node. They stay together, so that the grouping of events in
 /// responses does not depend on thread timing.
@@ -102,6 +107,8 @@ pub(crate) struct Inbox {
     started: Instant,
     metrics: Arc<Metrics>,
     peer_room: Semaphore,
+    /// End of the time in which the node is [busy](Inbox::is_busy), in µs since `started`.
+    busy_until_us: AtomicU64,
     queue: Mutex<Queue>,
     wake_thread: Condvar,
     wake_task: Notify,
@@ -150,6 +157,7 @@ impl Inbox {
             started: Instant::now(),
             metrics,
             peer_room: Semaphore::new(PEER_BYTES_MAX as usize),
+            busy_until_us: AtomicU64::new(0),
             queue: Mutex::new(queue),
             wake_thread: Condvar::new(),
             wake_task: Notify::new(),
@@ -159,6 +167,26 @@ impl Inbox {
     /// Queues a report of the node's own threads. It is ignored after the node has stopped.
     pub(crate) fn push_input(&self, input: Input) {
         self.push(self.lock(), NodeMessage::Input(Box::new(input)));
+    }
+
+    /// Like [`Inbox::push_input`]. If no runner is awake, it wakes none and returns true. The caller then takes the
+    /// task's turn, and ends it with [`Inbox::task_done`].
+    pub(crate) fn push_input_and_claim(&self, input: Input) -> bool {
+        let mut queue = self.lock();
+        let claims = queue.taker.is_none() && !queue.closed;
+        queue.taker.get_or_insert(Taker::Task);
+        self.push(queue, NodeMessage::Input(Box::new(input)));
+        claims
+    }
+
+    /// Records that several client requests are in progress.
+    pub(crate) fn note_concurrent_requests(&self) {
+        self.busy_until_us.store(self.now_us() + BUSY_US, Ordering::Relaxed);
+    }
+
+    /// Whether several client requests were in progress lately.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.now_us() < self.busy_until_us.load(Ordering::Relaxed)
     }
 
     /// Queues a peer's message, and waits for space. The message is dropped if the node has stopped, as on a
@@ -232,16 +260,18 @@ impl Inbox {
     }
 
     /// Ends the turn of the node's task. If readers kept the task from running a round, the thread takes over. The
-    /// thread waits for these readers, and no further reads start meanwhile.
-    pub(crate) fn task_done(&self, ran: bool) {
+    /// thread waits for these readers, and no further reads start meanwhile. Returns whether messages are left.
+    pub(crate) fn task_done(&self, ran: bool) -> bool {
         let mut queue = self.lock();
+        let has_messages = !queue.is_empty();
         if queue.taker == Some(Taker::Task) {
             queue.taker = None;
-            if !queue.is_empty() {
+            if has_messages {
                 let few = queue.messages.len() + queue.requests.len() < BACKLOG_MIN;
                 self.wake(queue, if ran && few { Taker::Task } else { Taker::Thread });
             }
         }
+        has_messages
     }
 
     /// Takes up to [`BATCH_MAX`] messages and [`REQUESTS_MAX`] requests.
@@ -430,6 +460,19 @@ mod tests {
         inbox.task_done(false);
         assert!(inbox.task_wanted().now_or_never().is_none());
         assert_eq!(inbox.lock().taker, Some(Taker::Thread));
+    }
+
+    #[test]
+    fn a_thread_claims_the_turn_only_while_no_runner_is_awake() {
+        use futures_util::FutureExt;
+        let inbox = inbox(1);
+        inbox.task_started();
+        assert!(inbox.push_input_and_claim(Input::Tick));
+        inbox.take(&mut Vec::new());
+        assert!(!inbox.push_input_and_claim(Input::Tick));
+        assert!(inbox.task_wanted().now_or_never().is_none());
+        assert!(inbox.task_done(true));
+        assert!(inbox.task_wanted().now_or_never().is_some(), "the task takes the second input");
     }
 
     #[test]

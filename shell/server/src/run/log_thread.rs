@@ -1,5 +1,5 @@
 //! The thread that owns the write-ahead log: combines all waiting batches into one append and one sync, then
-//! reports them durable.
+//! reports them durable. With nothing else to write, it may also run the node's next round.
 //!
 //! Guarantee G-LOG-DURABLE, towards the node: `Input::Written` is sent for a batch only after the sync that covers it.
 //! While the disk is full batches are kept, in order; a failing disk stops the process.
@@ -22,7 +22,7 @@ use storage::{
 use types::{GroupId, WriteBatch};
 
 use super::{
-    inbox::Inbox,
+    node_thread::Runner,
     stop::{EXIT_BROKEN_INVARIANT, EXIT_DISK, guard, stop_process},
 };
 use crate::metrics::Metrics;
@@ -44,12 +44,15 @@ pub(crate) enum LogJob {
 pub(crate) struct LogThread {
     pub(crate) wal: Wal,
     pub(crate) files: Arc<dyn Files>,
-    pub(crate) inbox: Arc<Inbox>,
+    pub(crate) node: Runner,
     pub(crate) metrics: Arc<Metrics>,
 }
 
 struct Work {
     parts: LogThread,
+    jobs: mpsc::Receiver<LogJob>,
+    /// A job that was taken from the channel only to see whether the thread is idle.
+    next_job: Option<LogJob>,
     pending: VecDeque<WriteBatch>,
     /// First needed index of each group. No segment is freed before the earlier batches are written.
     retain: Option<BTreeMap<GroupId, u64>>,
@@ -63,15 +66,17 @@ struct Work {
 /// Starts the thread. It ends when the sender is dropped and everything is written.
 pub(crate) fn start(parts: LogThread) -> (mpsc::Sender<LogJob>, thread::JoinHandle<()>) {
     let (sender, jobs) = mpsc::channel();
-    let body = move || guard("log", || Work::new(parts).run(&jobs));
+    let body = move || guard("log", || Work::new(parts, jobs).run());
     let thread = thread::Builder::new().name("quorate-log".to_owned()).spawn(body);
     (sender, thread.expect("the operating system gives the node its threads"))
 }
 
 impl Work {
-    fn new(parts: LogThread) -> Work {
+    fn new(parts: LogThread, jobs: mpsc::Receiver<LogJob>) -> Work {
         Work {
             parts,
+            jobs,
+            next_job: None,
             pending: VecDeque::new(),
             retain: None,
             free_bytes: u64::MAX,
@@ -81,16 +86,16 @@ impl Work {
         }
     }
 
-    fn run(&mut self, jobs: &mpsc::Receiver<LogJob>) {
+    fn run(&mut self) {
         self.check_space();
         loop {
-            match jobs.recv_timeout(SPACE_CHECK) {
+            match self.next_job.take().map_or_else(|| self.jobs.recv_timeout(SPACE_CHECK), Ok) {
                 Ok(job) => self.take(job),
                 Err(mpsc::RecvTimeoutError::Timeout) => {}
                 // Batches that found no space were never reported durable, so they may be dropped.
                 Err(mpsc::RecvTimeoutError::Disconnected) => return,
             }
-            while let Ok(job) = jobs.try_recv() {
+            while let Ok(job) = self.jobs.try_recv() {
                 self.take(job);
             }
             self.free_segments();
@@ -151,7 +156,13 @@ impl Work {
         metrics.log_bytes.inc_by(bytes);
         let took = begun.elapsed();
         metrics.log_append_seconds.observe(took.as_secs_f64());
-        self.parts.inbox.push_input(Input::Written { seq: last, took_us: took.as_micros() as u64 });
+        let written = Input::Written { seq: last, took_us: took.as_micros() as u64 };
+        self.next_job = self.next_job.take().or_else(|| self.jobs.try_recv().ok());
+        if self.next_job.is_none() && count == self.pending.len() {
+            self.parts.node.report_and_run(written);
+        } else {
+            self.parts.node.report(written);
+        }
         self.pending.drain(..count);
         self.bytes_since_check += bytes;
         self.log_is_full = false;
@@ -212,7 +223,7 @@ impl Work {
     /// Reports free space to the node, which decides what it rejects.
     fn report(&self, log_is_full: bool) {
         let free_bytes = self.free_bytes;
-        self.parts.inbox.push_input(Input::Space { free_bytes, log_is_full });
+        self.parts.node.report(Input::Space { free_bytes, log_is_full });
     }
 }
 

@@ -200,12 +200,6 @@ pub async fn run(
         metrics.add_peers(transport.handle().metrics());
         channels.connect(transport.handle(), others(&config).map(|member| NodeId(member.node)).collect());
     }
-    let (log, log_thread) = log_thread::start(log_thread::LogThread {
-        wal: recovered.wal,
-        files,
-        inbox: inbox.clone(),
-        metrics: metrics.clone(),
-    });
     let (store, store_thread) = store_thread::start(inbox.clone(), metrics.clone());
     let (facts, known_facts) = watch::channel(recovered.node.facts().map(Arc::new).unwrap_or_default());
     let contracts = rounds::contracts_of(&recovered.node).unwrap_or_default();
@@ -222,26 +216,31 @@ pub async fn run(
         memory,
     );
     background.spawn(streams::compact_forever(node.clone(), state.fetch_budget().clone(), metrics.clone()));
-    let node_thread = node_thread::start(
-        rounds::Parts {
-            node: recovered.node,
-            lanes: lanes::LaneThreads::start(config.limits.lanes(), &metrics.lanes),
-            clock,
-            tick: Duration::from_millis(config.timing.timing().tick_ms),
-            inbox: inbox.clone(),
-            log,
-            store,
-            peers: transport.as_ref().map(PeerTransport::handle),
-            facts,
-            contracts,
-            metrics,
-            leaderless,
-            degradation: node.degradation().clone(),
-            leadership: node.leadership().clone(),
-        },
-        node.shared().clone(),
-    );
-    members.connect(node.clone(), transport.as_ref().map(PeerTransport::handle));
+    let peers = transport.as_ref().map(PeerTransport::handle);
+    let runner = node_thread::Runner::new(node.shared().clone(), inbox.clone(), peers.clone());
+    let (log, log_thread) = log_thread::start(log_thread::LogThread {
+        wal: recovered.wal,
+        files,
+        node: runner.clone(),
+        metrics: metrics.clone(),
+    });
+    let node_thread = runner.start(rounds::Parts {
+        node: recovered.node,
+        lanes: lanes::LaneThreads::start(config.limits.lanes(), &metrics.lanes),
+        clock,
+        tick: Duration::from_millis(config.timing.timing().tick_ms),
+        inbox: inbox.clone(),
+        log,
+        store,
+        peers: peers.clone(),
+        facts,
+        contracts,
+        metrics,
+        leaderless,
+        degradation: node.degradation().clone(),
+        leadership: node.leadership().clone(),
+    });
+    members.connect(node.clone(), peers);
     state.set_node(node.clone());
     let kafka_address = kafka.as_ref().map(kafka::Listener::address);
     let kafka = kafka.map(|kafka| kafka.serve(state.clone(), node.clone(), connections_max));

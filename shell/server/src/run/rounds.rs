@@ -123,12 +123,15 @@ impl Rounds {
         }
     }
 
-    /// Runs one round, and returns the time of the next tick.
+    /// Runs one round, and returns the time of the next tick. Messages to peers are only queued: the caller sends them.
     pub(super) fn run(&mut self) -> Result<Instant, Fatal> {
         let (begun, mut inputs) = (Instant::now(), std::mem::take(&mut self.inputs));
         self.parts.inbox.take(&mut inputs);
         inputs.drain(..).try_for_each(|message| self.take(message))?;
         self.inputs = inputs;
+        if self.waiting.len() > 1 {
+            self.parts.inbox.note_concurrent_requests();
+        }
         self.tick()?;
         let now = self.parts.clock.now();
         self.poll(now)?;
@@ -335,7 +338,7 @@ impl Rounds {
         }
         for (to, messages) in std::mem::take(&mut self.to_peers) {
             if let Some(peers) = &self.parts.peers {
-                peers.send(to, messages);
+                peers.queue(to, messages);
             }
         }
     }

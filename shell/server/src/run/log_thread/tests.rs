@@ -11,7 +11,10 @@ use storage::{Files, Identity, MemFiles, wal::WalOptions};
 use types::{ClusterId, Entry, GroupId, GroupWrite, HardState, NodeId, WriteBatch, WriteSeq};
 
 use super::*;
-use crate::run::inbox::NodeMessage;
+use crate::run::{
+    inbox::{Inbox, NodeMessage},
+    shared::Shared,
+};
 
 const SEGMENT_BYTES: u64 = 64 * 1024;
 /// Time limit of a test that would otherwise wait forever.
@@ -37,7 +40,7 @@ fn fixture(files: MemFiles) -> Fixture {
     let (jobs, thread) = start(LogThread {
         wal: open(&files).0,
         files: Arc::new(files.clone()),
-        inbox: inbox.clone(),
+        node: Runner::new(Arc::new(Shared::new(1)), inbox.clone(), None),
         metrics: Arc::new(Metrics::new()),
     });
     Fixture { files, inbox, taken: RefCell::default(), jobs, thread }

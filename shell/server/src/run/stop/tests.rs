@@ -19,6 +19,8 @@ use crate::{
     run::{
         inbox::Inbox,
         log_thread::{self, LogJob, LogThread},
+        node_thread::Runner,
+        shared::Shared,
     },
 };
 
@@ -51,8 +53,9 @@ fn a_failed_sync_of_the_log_ends_the_process_before_it_is_reported() {
         let shared: Arc<dyn Files> = Arc::new(files.clone());
         let (wal, _) = Wal::open(shared.clone(), &identity, options).expect("an empty log opens");
         let inbox = Arc::new(Inbox::new(1, Arc::new(Metrics::new())));
+        let node = Runner::new(Arc::new(Shared::new(1)), inbox, None);
         let (jobs, thread) =
-            log_thread::start(LogThread { wal, files: shared, inbox, metrics: Arc::new(Metrics::new()) });
+            log_thread::start(LogThread { wal, files: shared, node, metrics: Arc::new(Metrics::new()) });
         files.fail_sync(1);
         let entries = vec![Entry { index: 1, term: 1, data: b"x".to_vec().into() }];
         let write = GroupWrite { group: GroupId(2), reset: None, entries, hard_state: None };
