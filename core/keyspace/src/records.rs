@@ -7,7 +7,12 @@ use crate::apply::{add, subtract};
 
 /// The key of a record of this kind.
 pub(crate) fn record_key(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
-    [&RESERVED_KEY_PREFIX, &[kind][..], &parts.concat()].concat()
+    let parts_bytes: usize = parts.iter().map(|part| part.len()).sum();
+    let mut key = Vec::with_capacity(RESERVED_KEY_PREFIX.len() + 1 + parts_bytes);
+    key.extend_from_slice(&RESERVED_KEY_PREFIX);
+    key.push(kind);
+    parts.iter().for_each(|part| key.extend_from_slice(part));
+    key
 }
 
 /// Writes a record. It gets the revision of the entry that writes it.

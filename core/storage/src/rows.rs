@@ -70,15 +70,22 @@ impl RowMeta {
 /// Returns the share of one live row in [`GroupState::state_hash`]: `xxh3_128` of a canonical encoding of the row.
 /// `docs/internals/state-hash.md` fixes the encoding; replicas of different versions would disagree if it changed.
 pub fn row_hash(key: &[u8], meta: &RowMeta) -> u128 {
-    let mut bytes = Vec::with_capacity(56 + key.len());
-    bytes.extend_from_slice(&(key.len() as u64).to_le_bytes());
-    bytes.extend_from_slice(key);
+    /// Longest encoding that is built on the stack, in bytes.
+    const SHORT_BYTES: usize = 128;
+    let (mut short, mut long) = ([0; SHORT_BYTES], Vec::new());
+    let length = 56 + key.len();
+    let bytes = short.get_mut(..length).unwrap_or_else(|| {
+        long.resize(length, 0);
+        &mut long
+    });
+    let (head, fields) = bytes.split_at_mut(8 + key.len());
+    head[..8].copy_from_slice(&(key.len() as u64).to_le_bytes());
+    head[8..].copy_from_slice(key);
     let lease = lease_number(meta.lease);
     let RowMeta { create_revision, mod_revision, version, value_bytes, value_hash, .. } = *meta;
-    for field in [create_revision, mod_revision, version, lease, value_bytes, value_hash] {
-        bytes.extend_from_slice(&field.to_le_bytes());
-    }
-    xxh3_128(&bytes)
+    let numbers = [create_revision, mod_revision, version, lease, value_bytes, value_hash];
+    fields.copy_from_slice(numbers.map(u64::to_le_bytes).as_flattened());
+    xxh3_128(bytes)
 }
 
 /// The number that stands for a row's lease in stored data: 0 for no lease, since no lease has that number.

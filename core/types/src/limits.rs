@@ -122,8 +122,13 @@ pub fn is_reserved_key(key: &[u8]) -> bool {
 /// client's.
 #[inline]
 pub fn is_history_key(key: &[u8]) -> bool {
-    key.strip_prefix(&RESERVED_KEY_PREFIX).is_some_and(|rest| matches!(rest, [b'h' | b'v', ..]))
+    key.strip_prefix(&RESERVED_KEY_PREFIX)
+        .and_then(<[u8]>::first)
+        .is_some_and(|kind| HISTORY_KINDS.contains(kind))
 }
+
+/// The bytes after the reserved prefix that mark records of the history, in ascending order: events and versions.
+pub const HISTORY_KINDS: [u8; 2] = *b"hv";
 
 /// Longest key of a row, in bytes: that of a version in the history. It has a prefix of 9 bytes, the escaped key
 /// (at most twice as long, plus 2 bytes at its end), and a revision of 8 bytes.

@@ -313,7 +313,10 @@ impl From<&TxnOp> for OpBody {
 }
 
 /// The operation in a body; `None` if the body is invalid. A nested transaction is still empty.
-fn op(body: OpBody) -> Option<TxnOp> {
+fn op(mut body: OpBody) -> Option<TxnOp> {
+    let has_value = body.kind == OpKind::Put as i32 && !body.keep_value;
+    // Any key and value of a put are valid, so the check below need not copy them.
+    let moved = has_value.then(|| (std::mem::take(&mut body.key), std::mem::take(&mut body.value)));
     let written = body.clone();
     let OpBody { key, end, range, value, by, limit, keys_only, prev, count, at, .. } = body;
     let op = match OpKind::try_from(body.kind).ok()? {
@@ -329,7 +332,12 @@ fn op(body: OpBody) -> Option<TxnOp> {
         OpKind::Delete => TxnOp::Delete { keys: keys_from_wire(key, end, range), prev },
         OpKind::Txn => TxnOp::Txn(Txn::default()),
     };
-    (OpBody::from(&op) == written).then_some(op)
+    (OpBody::from(&op) == written).then_some(match (op, moved) {
+        (TxnOp::Put { lease, prev, .. }, Some((key, value))) => {
+            TxnOp::Put { key, value: PutValue::Given(value), lease, prev }
+        }
+        (op, _) => op,
+    })
 }
 
 impl From<&TxnResult> for ResultBody {

@@ -1,27 +1,30 @@
 //! Writes an immutable memtable into the database, in one transaction, outside the node's loop.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
     fmt,
-    ops::Bound,
+    ops::{Bound, Range},
     sync::Arc,
 };
 
 use redb::{CursorError, Key, ReadableTable, Table};
-use types::{GroupId, limits::is_history_key};
+use types::{
+    GroupId,
+    limits::{HISTORY_KINDS, RESERVED_KEY_PREFIX},
+};
 
 use crate::{
-    DiskError, RowMeta, StoreError,
+    DiskError, StoreError,
     segments::SegmentFiles,
     store::{
         engine::{Engine, GROUPS, ROWS, Rows, VALUES, Values, engine_error, guarded, open_history},
         format::{
-            Format, Head, Place, corrupt_row, decode_row, decode_stored_state, encode_row,
-            encode_stored_state, is_inline, is_inline_in_block, row_key,
+            Format, Place, decode_row, decode_stored_state, encode_row, encode_stored_state, is_inline,
+            is_inline_in_block, row_key,
         },
         history::Packer,
-        memtable::{Change, GroupMemtable, Memtable, StoredRow, Value},
+        memtable::{Change, GroupMemtable, Memtable},
         shrink::Slot,
+        values::ValueChanges,
         view::View,
     },
 };
@@ -131,9 +134,11 @@ impl Tables<'_> {
     ) -> Result<(), StoreError> {
         let mut values = ValueChanges::new(group, before, memtable);
         let packs = self.history.is_some();
-        let (packed, plain): (Vec<_>, Vec<_>) =
-            (0..).zip(memtable.changes.sorted()).partition(|(_, (key, _))| packs && is_history_key(key));
-        let changes = plain.into_iter().map(|(number, (key, change))| {
+        let sorted = memtable.changes.sorted();
+        let packed = HISTORY_KINDS.map(|kind| if packs { records_of(kind, &sorted) } else { 0..0 });
+        let numbered = |at: usize| (at as u64, sorted[at]);
+        let plain = (0..sorted.len()).filter(|at| !packed.iter().any(|range| range.contains(at)));
+        let changes = plain.map(numbered).map(|(number, (key, change))| {
             let table_key = row_key(group, key);
             let Change::Put(row) = change else { return (table_key, None, key) };
             let (head, inline) = values.place(row, number, is_inline(&table_key, row.meta.value_bytes));
@@ -148,9 +153,9 @@ impl Tables<'_> {
         let mut freed: Vec<_> = replaced.iter().filter_map(|(head, key)| Some((head.place?, *key))).collect();
         if let Some(history) = &mut self.history {
             values.offer(replaced.iter().map(|(head, _)| head));
-            let mut inserted = Vec::new();
+            let mut inserted = Vec::with_capacity(packed.iter().map(Range::len).sum());
             let mut deleted: Vec<_> = memtable.rewritten.iter().map(Vec::as_slice).collect();
-            for (number, (key, change)) in packed {
+            for (number, (key, change)) in packed.into_iter().flatten().map(numbered) {
                 let Change::Put(row) = change else {
                     deleted.push(key);
                     continue;
@@ -171,80 +176,11 @@ impl Tables<'_> {
     }
 }
 
-/// The changes of one group in the table `values`.
-struct ValueChanges<'a> {
-    group: GroupId,
-    /// The group's revision in the last checkpoint.
-    before: u64,
-    added: Vec<(Place, &'a [u8])>,
-    /// Places whose rows moved to the history. Their values stay where they are.
-    kept: BTreeSet<Place>,
-    /// Places of replaced rows that no moved row refers to, by [`version_of`].
-    offered: BTreeMap<[u64; 3], Place>,
-}
-
-impl<'a> ValueChanges<'a> {
-    fn new(group: GroupId, before: u64, memtable: &GroupMemtable) -> ValueChanges<'a> {
-        let kept = memtable.changes.entries().filter_map(|(_, change)| place_of_moved(change)).collect();
-        ValueChanges { group, before, added: Vec::new(), kept, offered: BTreeMap::new() }
-    }
-
-    /// Returns a row's head and inline value. A value that does not fit into its row gets a new place. This holds for a
-    /// restored row too, since the places of its old revision may be in use.
-    fn place(&mut self, row: &'a StoredRow, number: u64, fits: bool) -> (Head, &'a [u8]) {
-        let (place, inline) = match &row.value {
-            Value::Placed(place) => (Some(*place), &[][..]),
-            Value::Held(value) if fits => (None, &value[..]),
-            Value::Held(value) => {
-                let place = Place { revision: row.meta.mod_revision.max(self.before + 1), number };
-                self.added.push((place, &value[..]));
-                (Some(place), &[][..])
-            }
-        };
-        (Head { meta: row.meta, place }, inline)
-    }
-
-    /// Offers the values of replaced rows to [`ValueChanges::take_offered`].
-    fn offer<'h>(&mut self, replaced: impl Iterator<Item = &'h Head>) {
-        let places = replaced.filter_map(|head| Some((version_of(&head.meta), head.place?)));
-        self.offered = places.filter(|(_, place)| !self.kept.contains(place)).collect();
-    }
-
-    /// Returns a head that refers to an offered value, if that value equals the row's.
-    ///
-    /// A row that moved to the history while the last checkpoint ran still holds its value, because that checkpoint had
-    /// not yet placed it. To write the value again and to remove its first copy would rewrite a page for each such row.
-    fn take_offered(&mut self, table: &Values<'_>, row: &StoredRow) -> Result<Option<Head>, StoreError> {
-        let Value::Held(value) = &row.value else { return Ok(None) };
-        let Some(place) = self.offered.remove(&version_of(&row.meta)) else { return Ok(None) };
-        let stored = table.get(&place.key(self.group)).map_err(engine_error)?;
-        if stored.is_none_or(|stored| stored.value() != &value[..]) {
-            return Ok(None);
-        }
-        types::mark!("version_takes_over_stored_value");
-        self.kept.insert(place);
-        Ok(Some(Head { meta: row.meta, place: Some(place) }))
-    }
-
-    /// Removes the values at the `freed` places unless they are kept, and then writes the new values in revision order.
-    fn write(mut self, table: &mut Values<'_>, mut freed: Vec<(Place, &[u8])>) -> Result<(), StoreError> {
-        let group = self.group;
-        freed.retain(|(place, _)| !self.kept.contains(place));
-        freed.sort_unstable_by_key(|(place, _)| *place);
-        for (place, key) in freed {
-            if table.remove(&place.key(group)).map_err(engine_error)?.is_none() {
-                return Err(corrupt_row(&row_key(group, key), "its value is missing"));
-            }
-        }
-        self.added.sort_unstable_by_key(|(place, _)| *place);
-        let added = self.added.into_iter().map(|(place, value)| (place.key(group), Some(value), ()));
-        write_sorted(table, added, |(), _, _| panic!("two values of group {group} in one place"))
-    }
-}
-
-/// The fields that a row keeps when it moves to the history. Different rows can have the same fields.
-fn version_of(meta: &RowMeta) -> [u64; 3] {
-    [meta.create_revision, meta.version, meta.value_hash]
+/// Positions of the records of one kind among changes in key order.
+fn records_of(kind: u8, sorted: &[(&[u8], &Change)]) -> Range<usize> {
+    let prefix = [&RESERVED_KEY_PREFIX[..], &[kind]].concat();
+    let start = sorted.partition_point(|(key, _)| *key < &prefix[..]);
+    start..start + sorted[start..].partition_point(|(key, _)| key.starts_with(&prefix))
 }
 
 /// Removes rows of the history that format 1 wrote. Returns the keys that the table does not have.
@@ -254,13 +190,23 @@ fn remove_rows<'a>(
     keys: Vec<&'a [u8]>,
     freed: &mut Vec<(Place, &'a [u8])>,
 ) -> Result<Vec<&'a [u8]>, StoreError> {
-    let mut absent = Vec::new();
+    let mut absent = Vec::with_capacity(keys.len());
+    // The table's first key that is not below the last key sought. Usually the table has none of the keys.
+    let mut next = Some(Vec::new());
     for key in keys {
+        if next.as_deref().is_none_or(|next| next > key) {
+            absent.push(key);
+            continue;
+        }
         let row_key = row_key(group, key);
         match rows.remove(row_key.as_slice()).map_err(engine_error)? {
             Some(old) => freed.extend(decode_row(&row_key, old.value())?.0.place.map(|place| (place, key))),
             None => absent.push(key),
         }
+        let mut after = rows.lower_bound(Bound::Excluded(row_key.as_slice())).map_err(engine_error)?;
+        let after = after.peek_next().map_err(engine_error)?;
+        next = after
+            .and_then(|(after, _)| after.value().strip_prefix(&group.0.to_be_bytes()).map(<[u8]>::to_vec));
     }
     Ok(absent)
 }
@@ -270,7 +216,7 @@ fn remove_rows<'a>(
 ///
 /// Many new keys fall between the same two old ones: values and imported keys. A cursor builds
 /// their pages once, where single inserts would each search the tree and rewrite a page.
-fn write_sorted<K: Key + 'static, Tag>(
+pub(super) fn write_sorted<K: Key + 'static, Tag>(
     table: &mut Table<'_, K, &'static [u8]>,
     changes: impl Iterator<Item = (impl AsRef<[u8]>, Option<impl AsRef<[u8]>>, Tag)>,
     mut replaced: impl FnMut(Tag, &[u8], &[u8]) -> Result<(), StoreError>,
@@ -302,14 +248,6 @@ fn write_sorted<K: Key + 'static, Tag>(
         }
     }
     Ok(())
-}
-
-/// Returns the place of a value whose row was moved to another key.
-fn place_of_moved(change: &Change) -> Option<Place> {
-    match change {
-        Change::Put(StoredRow { value: Value::Placed(place), .. }) => Some(*place),
-        _ => None,
-    }
 }
 
 impl fmt::Debug for CheckpointJob {

@@ -12,6 +12,14 @@ pub(super) enum Key {
     Long(Arc<[u8]>),
 }
 
+/// Length of the prefix that two keys share.
+#[inline]
+pub(super) fn shared_bytes(one: &[u8], other: &[u8]) -> usize {
+    let words = one.as_chunks::<8>().0.iter().zip(other.as_chunks::<8>().0);
+    let whole = 8 * words.take_while(|(one, other)| one == other).count();
+    whole + one[whole..].iter().zip(&other[whole..]).take_while(|(one, other)| one == other).count()
+}
+
 impl From<&[u8]> for Key {
     fn from(key: &[u8]) -> Key {
         let mut bytes = [0; SHORT_BYTES_MAX];

@@ -8,7 +8,11 @@ use types::{GroupId, limits::is_history_key};
 use crate::{
     GroupState, Row, RowMeta,
     segments::Tails,
-    store::{format::Place, table::Table},
+    store::{
+        format::Place,
+        slabs::{self, Slabs},
+        table::Table,
+    },
 };
 
 /// Memory overhead of each change besides its key and value: nodes of the table, and their unused space.
@@ -47,6 +51,7 @@ pub(super) struct GroupMemtable {
     /// Keys of the history that were deleted and then written again. The checkpoint may have their old rows.
     pub rewritten: BTreeSet<Vec<u8>>,
     pub tails: Tails,
+    slabs: Slabs,
     bytes: u64,
 }
 
@@ -115,7 +120,9 @@ impl Memtable {
 
     pub fn put(&mut self, group: GroupId, key: &[u8], row: Row) {
         let meta = RowMeta::of(&row);
-        self.put_stored(group, key, StoredRow { meta, value: Value::Held(Bytes::from(row.value)) });
+        let own = self.groups.entry(group).or_default();
+        let value = Value::Held(own.slabs.keep(row.value, own.bytes));
+        self.put_stored(group, key, StoredRow { meta, value });
     }
 
     pub fn put_stored(&mut self, group: GroupId, key: &[u8], row: StoredRow) {
@@ -159,7 +166,12 @@ impl Memtable {
             group.tails.merge(newer.tails);
             group.rewritten.extend(newer.rewritten);
             for (key, change) in newer.changes.entries() {
-                self.set(id, key, change.clone());
+                let mut change = change.clone();
+                // The slabs of `newer` do not count towards this memtable's limit of slabs, so no value may keep them.
+                if let Change::Put(StoredRow { value: Value::Held(value), .. }) = &mut change {
+                    *value = slabs::apart(value);
+                }
+                self.set(id, key, change);
             }
         }
     }

@@ -27,7 +27,9 @@ mod reclaim;
 mod scrub;
 mod segments;
 mod shrink;
+mod slabs;
 mod table;
+mod values;
 pub(crate) mod view;
 
 use std::{

@@ -14,7 +14,7 @@ use std::{
 use types::limits::RESERVED_KEY_PREFIX;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::key::Key;
+use super::key::{Key, shared_bytes};
 
 /// Entries of one allocation. A table that grows copies no more than these.
 const CHUNK_ENTRIES: usize = 256;
@@ -55,6 +55,14 @@ struct Order {
 /// The part of the key order that a key is in: clients' keys, or one kind of reserved key.
 fn section(key: &[u8]) -> u16 {
     key.strip_prefix(&RESERVED_KEY_PREFIX).and_then(<[u8]>::first).map_or(0, |kind| 1 + u16::from(*kind))
+}
+
+/// The first 16 bytes as numbers, padded with zeros. Abbreviations that differ are in the order of their keys.
+fn abbreviation(key: &[u8]) -> [u64; 2] {
+    let mut bytes = [[0; 8]; 2];
+    let length = key.len().min(16);
+    bytes.as_flattened_mut()[..length].copy_from_slice(&key[..length]);
+    bytes.map(u64::from_be_bytes)
 }
 
 fn hash(key: &[u8]) -> u32 {
@@ -144,11 +152,33 @@ impl<V> Table<V> {
 
     /// All entries in key order. It takes no lock, so it delays no scan of another thread.
     pub fn sorted(&self) -> Vec<(&[u8], &V)> {
+        // The prefix that all keys of a section share.
+        let mut prefixes: BTreeMap<u16, &[u8]> = BTreeMap::new();
+        for (key, _) in self.entries() {
+            let prefix = prefixes.entry(section(key)).or_insert(key);
+            *prefix = &prefix[..shared_bytes(prefix, key)];
+        }
         let mut sections: BTreeMap<u16, Vec<_>> = BTreeMap::new();
-        self.entries().for_each(|entry| sections.entry(section(entry.0)).or_default().push(entry));
-        // Some sections are in order already, which the sort notices at once.
-        sections.values_mut().for_each(|entries| entries.sort_unstable_by_key(|(key, _)| *key));
-        sections.into_values().flatten().collect()
+        for (number, (key, _)) in (0..).zip(self.entries()) {
+            let section = section(key);
+            sections
+                .entry(section)
+                .or_default()
+                .push((abbreviation(&key[prefixes[&section].len()..]), number));
+        }
+        let mut sorted = Vec::with_capacity(self.len);
+        for mut numbers in sections.into_values() {
+            // Most comparisons read no key, which would be a cache miss. Some sections are in order already, which the
+            // sort notices at once.
+            let key = |number: &u32| &self.entry(*number).0;
+            numbers.sort_unstable_by(|one, other| {
+                one.0.cmp(&other.0).then_with(|| key(&one.1).cmp(key(&other.1)))
+            });
+            sorted.extend(
+                numbers.iter().map(|(_, number)| self.entry(*number)).map(|(key, value)| (&**key, value)),
+            );
+        }
+        sorted
     }
 
     fn find(&self, hash: u32, key: &[u8]) -> Option<u32> {
