@@ -4,7 +4,7 @@
 train.py QUORATE [--seconds 2]
 
 The compiler optimizes code that no load reaches for size. The loads therefore cover all four APIs, all kinds of
-keyspace, few and many clients, and a restart.
+keyspace, few and many clients, a compaction, and a restart.
 
 Needs `wrk`, `redis-benchmark` and `kcat`. Ends only processes that it started, by pid.
 """
@@ -45,6 +45,12 @@ def restart(cluster: Quorate) -> None:
     cluster.wait_ready(range(cluster.nodes))
 
 
+def compact(cluster: Quorate) -> None:
+    """Compacts the whole history. The nodes remove it during the next loads."""
+    written = json.loads(cluster.cli("put", "compacted", "", "--json").stdout)
+    cluster.cli("compact", "--revision", str(written["revision"]))
+
+
 def keyspace(cluster: Quorate, name: str, seconds: int) -> None:
     for node in range(cluster.nodes):
         status, _, body = cluster.http(node, "PUT", f"/v1/keyspaces/{name}", json.dumps(CONTRACTS[name]))
@@ -72,6 +78,7 @@ def loads(cluster: Quorate, seconds: int) -> Iterator[tuple[str, Callable[[], ob
         for clients in CLIENTS[:1] if name.startswith("redis") else CLIENTS:
             options = types.SimpleNamespace(before=cluster.binary, clients=clients, seconds=seconds)
             yield name, partial(load, options, cluster)
+    yield "compaction", partial(compact, cluster)
     for name in CONTRACTS:
         yield f"{name} keyspace", partial(keyspace, cluster, name, max(seconds // 2, 1))
     for shape in STREAM_LOADS:

@@ -1,13 +1,14 @@
 //! Compaction of the history: raises the lowest readable revision at once, and reclaims the space below it in small
 //! steps.
 
-use storage::{GroupState, ReadRows, StoreError, WriteRows};
+use storage::{GroupState, ReadRows, RowMeta, StoreError, WriteRows};
 use types::GroupId;
 
 use super::{
     EVENT, EVENT_HEAD_BYTES, FLOOR, RECLAIM_EVENTS_MAX, VERSION, corrupt, events_after, split_event,
     version_key,
 };
+use crate::apply::subtract;
 use crate::command::Outcome;
 use crate::records::{self, record_key};
 
@@ -121,9 +122,12 @@ pub(crate) fn reclaim(
     for (key, event) in &events {
         let (before, of) = split_event(&event.value).ok_or_else(|| corrupt(group, "an event has no key"))?;
         if before > 0 {
-            delete(rows, group, state, &version_key(of, before))?;
+            let key = version_key(of, before);
+            let version = rows.meta_written(group, &key, event.mod_revision)?;
+            let version = version.ok_or_else(|| corrupt(group, "a version that was replaced is missing"))?;
+            delete(rows, group, state, &key, version);
         }
-        delete(rows, group, state, key)?;
+        delete(rows, group, state, key, RowMeta::of(event));
     }
     let reclaimed = match next {
         None => found.revision,
@@ -155,14 +159,7 @@ fn set_floor(
     records::put(rows, group, state, &floor_key(), value)
 }
 
-fn delete(
-    rows: &mut dyn WriteRows,
-    group: GroupId,
-    state: &mut GroupState,
-    key: &[u8],
-) -> Result<(), StoreError> {
-    match records::delete(rows, group, state, key)? {
-        true => Ok(()),
-        false => Err(corrupt(group, "a version that was replaced is missing")),
-    }
+fn delete(rows: &mut dyn WriteRows, group: GroupId, state: &mut GroupState, key: &[u8], record: RowMeta) {
+    subtract(state, key, Some(record));
+    rows.delete(group, key);
 }

@@ -14,6 +14,7 @@ use crate::{
     store::{
         engine::corrupt,
         format::{Head, Place, checksum},
+        key::shared_bytes,
     },
 };
 
@@ -80,7 +81,7 @@ impl Builder {
 }
 
 fn encode_key(bytes: &mut Vec<u8>, previous: &[u8], key: &[u8]) {
-    let shared = previous.iter().zip(key).take_while(|(one, other)| one == other).count();
+    let shared = shared_bytes(previous, key);
     encode_varint(shared as u64, bytes);
     encode_varint((key.len() - shared) as u64, bytes);
     bytes.extend_from_slice(&key[shared..]);
@@ -158,10 +159,51 @@ impl Reader {
         self.decode().map(|()| true).ok_or_else(|| damaged(&self.key, "a row is malformed"))
     }
 
+    /// Moves on to the first row whose key is not below `start`. Returns false if the block has no such row.
+    pub fn seek(&mut self, start: &[u8]) -> Result<bool, StoreError> {
+        if !self.advance()? {
+            return Ok(false);
+        }
+        if self.key() >= start {
+            return Ok(true);
+        }
+        self.skip_below(start).ok_or_else(|| damaged(start, "a row is malformed"))?;
+        self.advance()
+    }
+
+    /// Skips the rows below `start`, without building their keys. The current row is such a row. Afterwards, the reader
+    /// holds only what [`Reader::decode`] needs for the next row.
+    fn skip_below(&mut self, start: &[u8]) -> Option<()> {
+        // The number of bytes that the last skipped key shares with `start`.
+        let mut matched = shared_bytes(&self.key, start);
+        let mut rest = &self.bytes[self.at..];
+        while !rest.is_empty() {
+            let shared = length(&mut rest)?;
+            let own = length(&mut rest).and_then(|own| rest.split_off(..own))?;
+            // A key that shares more with the last key has the same lower byte at `matched`.
+            if shared <= matched {
+                let same = shared_bytes(own, &start[shared..]);
+                if own.get(same) >= start.get(shared + same) {
+                    break;
+                }
+                matched = shared + same;
+            }
+            self.head.meta.mod_revision = add_difference(self.head.meta.mod_revision, number(&mut rest)?);
+            skip_numbers(&mut rest, 3)?;
+            let value = length(&mut rest)?;
+            if value & 1 == 1 {
+                skip_numbers(&mut rest, 2)?;
+            }
+            rest.split_off(..if value & 1 == 1 { 8 } else { value >> 1 })?;
+            self.at = self.bytes.len() - rest.len();
+        }
+        start[..matched].clone_into(&mut self.key);
+        Some(())
+    }
+
     fn decode(&mut self) -> Option<()> {
         let rest = &mut &self.bytes[self.at..];
-        let number = |rest: &mut &[u8]| decode_varint(rest).ok();
-        let (shared, own) = (usize::try_from(number(rest)?).ok()?, usize::try_from(number(rest)?).ok()?);
+        let (shared, own) = (length(rest)?, length(rest)?);
         self.key.get(..shared)?;
         self.key.truncate(shared);
         self.key.extend_from_slice(rest.split_off(..own)?);
@@ -199,6 +241,38 @@ impl Reader {
         }
         (head, inline)
     }
+}
+
+/// Takes a varint. Most have at most three bytes.
+#[inline(always)]
+fn number(rest: &mut &[u8]) -> Option<u64> {
+    let bits = |byte: &u8, place: u32| u64::from(byte & 0x7f) << (7 * place);
+    let (number, after) = match *rest {
+        [low @ ..0x80, after @ ..] => (bits(low, 0), after),
+        [low, high @ ..0x80, after @ ..] => (bits(low, 0) | bits(high, 1), after),
+        [low, middle, high @ ..0x80, after @ ..] => (bits(low, 0) | bits(middle, 1) | bits(high, 2), after),
+        mut long => (decode_varint(&mut long).ok()?, long),
+    };
+    *rest = after;
+    Some(number)
+}
+
+#[inline(always)]
+fn length(rest: &mut &[u8]) -> Option<usize> {
+    usize::try_from(number(rest)?).ok()
+}
+
+/// Skips `count` varints.
+#[inline(always)]
+fn skip_numbers(rest: &mut &[u8], count: usize) -> Option<()> {
+    // One bit for each of the next eight bytes that ends a varint.
+    let ends = rest.first_chunk().map_or(0, |bytes| !u64::from_le_bytes(*bytes) & 0x8080_8080_8080_8080);
+    let ends = (1..count).fold(ends, |ends, _| ends & ends.wrapping_sub(1));
+    if ends == 0 {
+        let mut ends = rest.iter().enumerate().filter(|(_, byte)| **byte < 0x80);
+        return rest.split_off(..=ends.nth(count - 1)?.0).map(drop);
+    }
+    rest.split_off(..=ends.trailing_zeros() as usize / 8).map(drop)
 }
 
 fn damaged(key: &[u8], reason: &str) -> StoreError {
@@ -267,6 +341,33 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn a_seek_finds_the_rows_from_its_key_on(
+            rows in proptest::collection::btree_map(vec(0..3_u8, 0..12), row(), 1..100),
+            starts in vec(vec(0..3_u8, 0..12), 20),
+        ) {
+            let mut builder = Builder::new(RUN);
+            let mut blocks: Vec<_> =
+                rows.iter().filter_map(|(key, (head, inline))| builder.push(key, head, inline)).collect();
+            blocks.extend(builder.finish());
+            for start in starts.iter().chain(rows.keys()) {
+                let mut found = Vec::new();
+                for (key, block) in &blocks {
+                    let mut reader = Reader::new(key, block).unwrap();
+                    let mut has_row = reader.seek(start).unwrap();
+                    while has_row {
+                        found.push((reader.key().to_vec(), (reader.row().0, reader.row().1.to_vec())));
+                        has_row = reader.advance().unwrap();
+                    }
+                }
+                prop_assert!(found.iter().map(|(key, row)| (key, row)).eq(rows.range(start.clone()..)));
+            }
+        }
+    }
+
+    proptest! {
         #[test]
         fn any_bytes_with_a_valid_checksum_are_rows_or_an_error(
             mut block in vec(prop_oneof![3 => 0..4_u8, 1 => any::<u8>()], 0..80),
@@ -276,6 +377,8 @@ mod tests {
             let mut rows = Rows::new();
             let result = read(&key, &block, &mut rows);
             prop_assert!(matches!(result, Ok(()) | Err(StoreError::Corrupt { .. })), "{:?}", result);
+            let sought = Reader::new(&key, &block).and_then(|mut reader| reader.seek(b"kez"));
+            prop_assert!(matches!(sought, Ok(_) | Err(StoreError::Corrupt { .. })), "{:?}", sought);
             prop_assert!(rows.len() * 7 <= length, "a row has at least 7 bytes");
         }
     }

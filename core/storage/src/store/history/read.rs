@@ -1,11 +1,11 @@
 //! Reads of the packed history in a checkpoint: single rows, and cursors on runs.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Bound};
 
 use redb::{Range, ReadOnlyTable, ReadTransaction, ReadableTable};
 use types::{GroupId, limits::RESERVED_KEY_PREFIX};
 
-use super::{BLOCKS, EVENT, Listed, RUNS, Run, VERSION, block::Reader, decode_runs, is_event_key};
+use super::{BLOCKS, EVENT, Listed, RUN_BYTES, RUNS, Run, VERSION, block::Reader, decode_runs, is_event_key};
 use crate::{
     StoreError,
     store::{engine::engine_error, format::Head},
@@ -53,8 +53,16 @@ impl Packed {
     }
 
     fn get_in(&self, run: Run, key: &[u8]) -> Result<Option<(Head, Vec<u8>)>, StoreError> {
-        let cursor = self.seek(run, key)?.filter(|cursor| cursor.key() == key);
-        Ok(cursor.as_ref().map(Cursor::row).map(|(head, inline)| (head, inline.to_vec())))
+        let sought = run.key(key);
+        let mut blocks = self.blocks.lower_bound(Bound::Included(sought.as_slice())).map_err(engine_error)?;
+        let block = blocks.peek_next().map_err(engine_error)?;
+        let Some((last, block)) = block.filter(|(last, _)| last.value().starts_with(&sought[..RUN_BYTES]))
+        else {
+            return Ok(None);
+        };
+        let mut block = Reader::new(last.value(), block.value())?;
+        let is_found = block.seek(key)? && block.key() == key;
+        Ok(is_found.then(|| block.row()).map(|(head, inline)| (head, inline.to_vec())))
     }
 
     /// Returns a cursor at the first row from `start` on, for each run that may have rows before `end`.
@@ -91,11 +99,9 @@ impl Packed {
         let (first, end) = (run.key(start), run.end());
         let mut blocks =
             self.blocks.range::<&[u8]>(first.as_slice()..end.as_slice()).map_err(engine_error)?;
-        let Some(block) = next_block(&mut blocks)? else { return Ok(None) };
-        let mut cursor = Cursor { blocks, block };
-        while cursor.advance()? {
-            if cursor.key() >= start {
-                return Ok(Some(cursor));
+        while let Some(mut block) = next_block(&mut blocks)? {
+            if block.seek(start)? {
+                return Ok(Some(Cursor { blocks, block }));
             }
         }
         Ok(None)
