@@ -5,7 +5,7 @@
 //! clock, from when it saw the revision while it led; after a change of leaders history lives longer, never
 //! shorter.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, iter};
 
 use keyspace::{Command, codec::encode_command, history};
 use storage::ReadRows;
@@ -23,6 +23,8 @@ const MOMENTS_MAX: u64 = 32;
 /// History may exceed its maximum by the maximum divided by this number before it is compacted, so that compaction
 /// takes few entries.
 const SLACK_PART: u64 = 16;
+/// Most entries of one step that reclaims. The step delays other requests while it is applied.
+const RECLAIM_ENTRIES_MAX: usize = 16;
 
 /// A leader's knowledge of the age of its group's revisions.
 #[derive(Debug, Default)]
@@ -35,6 +37,17 @@ pub(crate) struct HistoryRetention {
     proposed: Option<u64>,
     /// Time of the last check of the group.
     looked_ms: u64,
+    /// The last step that reclaimed, while compacted revisions are left.
+    reclaiming: Option<ReclaimStep>,
+}
+
+/// A proposed step that reclaims.
+#[derive(Clone, Copy, Debug)]
+struct ReclaimStep {
+    entries: usize,
+    /// The group's revision and its reclaimed revision before the step.
+    revision: u64,
+    reclaimed: u64,
 }
 
 impl RaftGroups {
@@ -69,21 +82,40 @@ impl RaftGroups {
         let over = state.revision.saturating_sub(most);
         let over = if over > floor.revision + most / SLACK_PART { over } else { 0 };
         let target = old.max(over);
-        let command = if target > floor.revision {
-            Command::Compact { revision: target, shard: None }
-        } else if floor.has_garbage() {
-            Command::Reclaim { events_max: history::RECLAIM_EVENTS_MAX }
-        } else {
-            return Ok(());
-        };
-        if let Ok(proposed) = group.raft.propose(vec![encode_command(&command).into()]) {
-            group.retention.proposed = Some(proposed.first_index);
+        let compact = (target > floor.revision).then_some(Command::Compact { revision: target, shard: None });
+        let reclaim = Command::Reclaim { events_max: history::RECLAIM_EVENTS_MAX };
+        let reclaims = iter::repeat_n(reclaim, group.retention.reclaim_entries(state.revision, floor));
+        let entries: Vec<_> =
+            compact.into_iter().chain(reclaims).map(|command| encode_command(&command).into()).collect();
+        let Some(after_first) = (entries.len() as u64).checked_sub(1) else { return Ok(()) };
+        match group.raft.propose(entries) {
+            Ok(proposed) => group.retention.proposed = Some(proposed.first_index + after_first),
+            Err(_) => group.retention.reclaiming = None,
         }
         Ok(())
     }
 }
 
 impl HistoryRetention {
+    /// Returns the number of entries that reclaim in the next step.
+    ///
+    /// A step takes one round trip, in which each client can write. With one entry per step, many clients would add
+    /// history faster than it is removed. Steps therefore grow until they remove half as much again as clients add.
+    fn reclaim_entries(&mut self, revision: u64, floor: history::Floor) -> usize {
+        let (last, reclaimed) = (self.reclaiming.take(), floor.reclaimed);
+        if !floor.has_garbage() {
+            return 0;
+        }
+        let entries = last.map_or(1, |last| {
+            let (added, removed) =
+                (revision.saturating_sub(last.revision), reclaimed.saturating_sub(last.reclaimed));
+            if removed < added + added / 2 { last.entries + 1 } else { last.entries - 1 }
+        });
+        let entries = entries.clamp(1, RECLAIM_ENTRIES_MAX);
+        self.reclaiming = Some(ReclaimStep { entries, revision, reclaimed });
+        entries
+    }
+
     /// The newest revision that is surely older than `ttl_ms`; 0 for none.
     fn old(&mut self, now_ms: u64, revision: u64, ttl_ms: u64) -> u64 {
         let part_ms = (ttl_ms / MOMENTS_MAX).max(1);

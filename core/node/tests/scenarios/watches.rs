@@ -358,6 +358,32 @@ fn history_is_bounded_in_revisions_too() {
 }
 
 #[test]
+fn old_history_is_removed_as_fast_as_many_clients_write() {
+    let mut cluster = Cluster::new(3, Limits { history_revisions_max: 16, ..Limits::default() });
+    let leader = cluster.elect();
+    let put = |key: u8| TxnOp::Put {
+        key: vec![key],
+        value: PutValue::Given(Vec::new()),
+        lease: PutLease::Given(None),
+        prev: false,
+    };
+    let txn = Command::Txn(Txn { then: (1..=100).map(put).collect(), ..Txn::default() });
+    // Each round trip commits 400 events, which is more than one entry reclaims.
+    for _ in 0..40 {
+        cluster.delayed = cluster.machines.keys().copied().filter(|node| *node != leader).collect();
+        cluster.run_ms(20);
+        for _ in 0..4 {
+            cluster.ask(leader, Op::Command(txn.clone()), 60_000);
+        }
+        cluster.delayed = [leader].into();
+        cluster.settle();
+    }
+    assert!(cluster.machines[&leader].node.group_state(cluster.group()).revision > 150);
+    let (events, _) = rows_of_history(&cluster, leader);
+    assert!(events <= 2 * 16 * 100, "{events} events");
+}
+
+#[test]
 fn invalid_watches_are_refused() {
     let mut cluster = Cluster::new(1, Limits { watchers_max: 1, ..Limits::default() });
     let leader = cluster.elect();
