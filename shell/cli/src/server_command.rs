@@ -11,7 +11,7 @@ use tokio::{
     signal::unix::{SignalKind, signal},
     sync::oneshot,
 };
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::{EnvFilter, filter::LevelFilter};
 use types::ClusterId;
 
 use crate::{args::Server, failure::Failure, output::say};
@@ -24,8 +24,7 @@ pub async fn run(args: Server, json: bool) -> Result<(), Failure> {
     if args.check {
         return check(&configuration(&args)?, json).await;
     }
-    let filter = EnvFilter::try_new(&args.log)
-        .map_err(|error| Failure::usage(format!("--log: {error}")).next("for example --log info"))?;
+    let filter = log_filter(&args.log)?;
     let colour = io::stderr().is_terminal();
     tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr).with_ansi(colour).init();
     let config = configuration(&args)?;
@@ -56,6 +55,17 @@ pub async fn run(args: Server, json: bool) -> Result<(), Failure> {
         }
     };
     server::run(config, shutdown, ready).await.map_err(|error| Failure::error(error.to_string()))
+}
+
+/// Parses `--log`. A single word that is no level names a module, which hides the rest of the log.
+fn log_filter(text: &str) -> Result<EnvFilter, Failure> {
+    let text = if text.eq_ignore_ascii_case("warning") { "warn" } else { text };
+    if text.bytes().all(|byte| byte.is_ascii_alphabetic()) && text.parse::<LevelFilter>().is_err() {
+        let levels = "the levels are off, error, warn, info, debug and trace";
+        let _ = writeln!(io::stderr(), "quorate: --log {text} shows only the module `{text}`; {levels}");
+    }
+    EnvFilter::try_new(text)
+        .map_err(|error| Failure::usage(format!("--log: {error}")).next("for example --log info"))
 }
 
 /// Runs `quorate server --check`.

@@ -103,11 +103,10 @@ pub struct TlsFiles {
 }
 
 /// Whether clients must present a certificate.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ClientCertificates {
     /// A client without a certificate is rejected.
-    #[default]
     Required,
     /// A client without a certificate is accepted. It has no user, or the user of its password or token.
     Optional,
@@ -124,9 +123,15 @@ pub struct DoorCertificates {
     /// Certificates of the CAs that sign client certificates. Without this setting, the server does not ask clients
     /// for a certificate.
     pub client_authority: Option<PathBuf>,
-    /// Whether clients must present a certificate: `required` or `optional`.
-    #[serde(default)]
-    pub client_certificates: ClientCertificates,
+    /// Whether clients must present a certificate: `required` or `optional`. Both need `client_authority`.
+    pub client_certificates: Option<ClientCertificates>,
+}
+
+impl DoorCertificates {
+    /// Whether a client without a certificate is rejected.
+    pub fn requires_certificates(&self) -> bool {
+        self.client_authority.is_some() && self.client_certificates != Some(ClientCertificates::Optional)
+    }
 }
 
 /// Configuration of a server.
@@ -279,10 +284,26 @@ impl ServerConfig {
 
     /// Whether the HTTP API accepts every client.
     pub fn http_is_open(&self) -> bool {
-        let asks = |tls: &DoorCertificates| {
-            tls.client_authority.is_some() && tls.client_certificates == ClientCertificates::Required
-        };
-        self.http_tokens_file.is_none() && !self.http_tls.as_ref().is_some_and(asks)
+        self.http_tokens_file.is_none()
+            && !self.http_tls.as_ref().is_some_and(DoorCertificates::requires_certificates)
+    }
+
+    /// Checks that each API whose `client_certificates` has this value can verify certificates.
+    pub(crate) fn check_client_authorities(&self, asked: ClientCertificates) -> Result<(), ConfigError> {
+        let doors = [
+            ("http_tls.client_certificates", self.http_tls.as_ref()),
+            ("etcd_tls.client_certificates", self.etcd_tls.as_ref()),
+            ("redis.tls.client_certificates", self.redis.as_ref().and_then(|redis| redis.tls.as_ref())),
+            ("kafka.tls.client_certificates", self.kafka.as_ref().and_then(|kafka| kafka.tls.as_ref())),
+        ];
+        for (key, tls) in doors.into_iter().filter_map(|(key, tls)| Some((key, tls?))) {
+            if tls.client_authority.is_none() && tls.client_certificates == Some(asked) {
+                let reason = "without an authority, no client is asked for a certificate; set `client_authority`, or \
+                              remove this key";
+                return Err(value(key, reason.to_owned()));
+            }
+        }
+        Ok(())
     }
 
     /// Whether the cluster has other members.
@@ -351,18 +372,8 @@ impl ServerConfig {
                 "the etcd API is not enabled; set `etcd` to its address".to_owned(),
             ));
         }
-        let doors = [
-            ("http_tls.client_certificates", self.http_tls.as_ref()),
-            ("etcd_tls.client_certificates", self.etcd_tls.as_ref()),
-            ("redis.tls.client_certificates", self.redis.as_ref().and_then(|redis| redis.tls.as_ref())),
-            ("kafka.tls.client_certificates", self.kafka.as_ref().and_then(|kafka| kafka.tls.as_ref())),
-        ];
-        for (key, tls) in doors.into_iter().filter_map(|(key, tls)| Some((key, tls?))) {
-            if tls.client_authority.is_none() && tls.client_certificates == ClientCertificates::Optional {
-                let reason = "without an authority no certificate can be checked; set `client_authority`";
-                return Err(value(key, reason.to_owned()));
-            }
-        }
+        // `required` without an authority only causes a warning, because release 0.1.0 started with it.
+        self.check_client_authorities(ClientCertificates::Optional)?;
         if let Some(redis) = &self.redis {
             redis.keyspaces()?;
         }

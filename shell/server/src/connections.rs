@@ -3,6 +3,7 @@
 
 use std::{
     future::{Future, pending},
+    io::ErrorKind,
     net::SocketAddr,
     sync::Arc,
     time::{Duration, Instant},
@@ -163,13 +164,14 @@ async fn admit<P: Protocol>(
     if let Err(error) = prepare(&stream, P::WRITE_TIMEOUT_MS) {
         tracing::debug!(%error, "could not prepare a connection to the {} API", P::DOOR);
     }
-    let Some((stream, certificate)) = handshake(stream, tls, P::DOOR).await else { return };
+    let Some((stream, certificate)) = handshake(stream, address, tls, P::DOOR).await else { return };
     speaker.speak(stream, Client { address, certificate }, stopped).await;
 }
 
 /// Returns the socket and the client's certificate, or `None` if the TLS handshake fails.
 async fn handshake(
     stream: TcpStream,
+    address: SocketAddr,
     tls: Option<DoorTls>,
     door: &str,
 ) -> Option<(Box<dyn Socket>, Option<CertificateDer<'static>>)> {
@@ -180,6 +182,12 @@ async fn handshake(
             let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
             let certificate = shown.map(|shown| shown.clone().into_owned());
             return Some((Box::new(stream), certificate));
+        }
+        // Other errors come from the network, and from health checks that only open a connection.
+        Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => {
+            if let Some(left_out) = tls.rejections_logged().admit(Instant::now()) {
+                tracing::warn!(%address, %error, left_out, "a client's TLS handshake with the {door} API failed");
+            }
         }
         Ok(Err(error)) => tracing::debug!(%error, "a client's TLS handshake with the {door} API failed"),
         Err(_) => tracing::debug!("a client's TLS handshake with the {door} API timed out"),

@@ -90,7 +90,7 @@ impl ServerError {
     pub(crate) fn bind(address: SocketAddr, source: io::Error) -> ServerError {
         let next_step = match source.kind() {
             io::ErrorKind::AddrInUse => {
-                "another process listens there (ss -ltnp shows which): stop it, or choose another port"
+                "another process listens there (ss -ltnp shows which), or another API of this node: choose another port"
             }
             io::ErrorKind::PermissionDenied => "ports below 1024 need a privilege: choose a higher one",
             io::ErrorKind::AddrNotAvailable => {

@@ -3,7 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
-use quorate::wire::Transport;
+use quorate::{AccessError, wire::Transport};
 use server::config::KEYSPACE_DEFAULT;
 
 use crate::{
@@ -93,7 +93,16 @@ impl Connection {
     pub fn client_within(&self, timeout: Duration) -> Result<Client, Failure> {
         let shown = self.tls_cert.as_deref().zip(self.tls_key.as_deref());
         let transport = Transport::from_files(self.tls_ca.as_deref(), shown, self.token_file.as_deref());
-        let transport = transport.map_err(|error| Failure::usage(error.to_string()))?;
+        let transport = transport.map_err(|error| {
+            let failure = Failure::usage(error.to_string());
+            match error {
+                AccessError::NotPem(_) | AccessError::Unusable(_) => failure.next(
+                    "give --tls-ca and --tls-cert X.509 version 3 certificates, and --tls-key the unencrypted key of \
+                     --tls-cert",
+                ),
+                _ => failure,
+            }
+        })?;
         Ok(Client::new(transport, self.endpoints()?, timeout))
     }
 

@@ -80,6 +80,25 @@ pub fn is_temporary(error: &AttemptError) -> bool {
     error.failure().may_repeat(Repeat::Read)
 }
 
+/// The next step after a connection failed because of TLS. The transport reports such a cause only as text.
+fn tls_advice(reason: &str) -> Option<&'static str> {
+    const ADVICE: [(&str, &str); 6] = [
+        ("no authority is configured", "pass the certificate of the nodes' authority with --tls-ca"),
+        ("CertificateRequired", "the node requires a client certificate: pass --tls-cert and --tls-key"),
+        (
+            "received fatal alert",
+            "the node rejected the connection: check --tls-cert, and see the node's log",
+        ),
+        (
+            "invalid peer certificate",
+            "check --tls-ca, and that the node's certificate is valid for this address",
+        ),
+        ("received corrupt message", "if the node does not use TLS, write the endpoint with http://"),
+        ("invalid HTTP version", "if the node uses TLS, write the endpoint with https:// and pass --tls-ca"),
+    ];
+    ADVICE.into_iter().find(|(cause, _)| reason.contains(cause)).map(|(_, advice)| advice)
+}
+
 impl From<CallError> for Failure {
     fn from(call: CallError) -> Failure {
         let exit = match call.code() {
@@ -96,6 +115,13 @@ impl From<CallError> for Failure {
                 let notice = problem.receipt.as_ref().and_then(notices::of_read);
                 let notice = notice.map(|notice| format!("\n  note: {notice}")).unwrap_or_default();
                 (format!("{}: {}{notice}", problem.code, problem.detail), step)
+            }
+            AttemptError::Unreachable { reason }
+            | AttemptError::Lost { reason }
+            | AttemptError::Unsendable { reason }
+                if tls_advice(reason).is_some() =>
+            {
+                (call.to_string(), tls_advice(reason).map(str::to_owned))
             }
             AttemptError::Unreachable { .. } => (
                 format!("no endpoint answers ({call})"),

@@ -146,6 +146,29 @@ fn a_disk_that_fails_under_a_write_ends_the_process_with_74_and_nothing_is_lost(
 }
 
 #[test]
+fn tls_to_a_node_without_tls_names_the_scheme_to_use() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let node = Node::start(dir.path(), ":");
+    let authority = server::tls::CertificateAuthority::open_or_create(dir.path()).expect("an authority");
+    let files = authority.issue(types::ClusterId([1; 16]), types::NodeId(0)).expect("a certificate");
+    let output = Command::new(env!("CARGO_BIN_EXE_quorate"))
+        .args([
+            "get",
+            "a",
+            "--timeout-ms",
+            "2000",
+            "--endpoints",
+            &format!("https://{}", node.http),
+            "--tls-ca",
+        ])
+        .arg(files.authority)
+        .output()
+        .expect("it runs");
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(said.contains("write the endpoint with http://"), "{said}");
+}
+
+#[test]
 fn mistakes_are_reported_as_json_to_a_program() {
     for arguments in
         [&["get", "--json"][..], &["--json", "get", "x", "--bogus"], &["dev", "--nodes", "0", "--json"]]

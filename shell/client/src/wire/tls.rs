@@ -97,7 +97,9 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, AccessError> {
         path: path.display().to_string(),
         reason: error.to_string(),
     };
-    fs::read(path).map_err(file)
+    let bytes = fs::read(path).map_err(file)?;
+    // Some editors on Windows start a file with a byte order mark.
+    Ok(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).to_vec())
 }
 
 fn builder(

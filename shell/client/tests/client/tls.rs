@@ -67,7 +67,7 @@ async fn nodes_and_clients_know_each_other_by_their_certificates() {
 async fn nodes_that_have_tokens_want_one() {
     let directory = tempfile::tempdir().unwrap();
     let tokens = directory.path().join("tokens");
-    std::fs::write(&tokens, "the-old-one\n\nthe-new-one\n").unwrap();
+    std::fs::write(&tokens, "\u{feff}the-old-one\r\n\n# ops team\n#\nthe-new-one\n#1\n").unwrap();
     let mut config = config(&directory.path().join("node"));
     config.http_tokens_file = Some(tokens.clone());
     // Starting waits until the node is ready, a check that needs no token.
@@ -75,18 +75,24 @@ async fn nodes_that_have_tokens_want_one() {
     let showing = |transport: Transport| {
         Client::over(transport, [node.url("")], Settings::default()).unwrap().keyspace("default")
     };
-    for token in ["the-old-one", "the-new-one"] {
+    for token in ["#1", "the-old-one", "the-new-one"] {
         showing(Transport::new().bearing(token).unwrap()).put("a", token).await.unwrap();
     }
     // The first line of a file, as the command line reads it.
     let shop = showing(Transport::from_files(None, None, Some(&tokens)).unwrap());
     assert_eq!(shop.get("a").await.unwrap().text(), Some("the-new-one"));
     assert!(shop.watch("a").await.is_ok());
-    for transport in [Transport::new(), Transport::new().bearing("another").unwrap()] {
+    for transport in [
+        Transport::new(),
+        Transport::new().bearing("another").unwrap(),
+        Transport::new().bearing("#").unwrap(),
+    ] {
         let refused = showing(transport).put("a", "none").await.unwrap_err();
         let said = (refused.code(), refused.applied(), refused.attempts());
         assert_eq!(said, (Code::Unauthenticated, Applied::NotApplied, 1), "{refused}");
     }
+    let comment = reqwest::Client::new().get(node.url("/v1/status")).bearer_auth("# ops team").send();
+    assert_eq!(comment.await.unwrap().status(), 401);
     assert_eq!(Transport::new().bearing("no token").unwrap_err(), AccessError::NoToken);
     drop(shop);
     node.stop().await;

@@ -1,6 +1,6 @@
 //! The table `[redis]`: the address of the Redis API, and the keyspaces that are its databases.
 
-use std::{collections::BTreeMap, fs, path::PathBuf};
+use std::{collections::BTreeMap, path::PathBuf};
 
 use serde::{Deserialize, Serialize};
 
@@ -76,7 +76,7 @@ impl RedisDoor {
     pub fn password(&self) -> Result<Option<Vec<u8>>, ConfigError> {
         let Some(path) = &self.password_file else { return Ok(None) };
         let wrong = |reason: &str| value("redis.password_file", format!("{}: {reason}", path.display()));
-        let text = fs::read(path).map_err(|error| wrong(&error.to_string()))?;
+        let text = crate::credentials::text_file::read(path).map_err(|error| wrong(&error.to_string()))?;
         let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default().trim_ascii_end();
         if line.is_empty() {
             return Err(wrong("its first line is empty; write the password there"));

@@ -15,7 +15,8 @@ const BEGINNING: &str = "# Configuration file
 `quorate server --config FILE` reads a TOML file. Any key that is not listed on this page causes an error.
 The error message suggests the most similar known key. `quorate server --config FILE --check` reports
 whether a node could start with the file. The page [Deploy three nodes](../operating/deploy.md) shows a complete file.
-Command-line flags of `quorate server` override the settings in the file.
+Command-line flags of `quorate server` override the settings in the file. Relative paths start at the server's
+working directory.
 
 This page is generated from the code.
 ";

@@ -8,6 +8,7 @@ mod metrics;
 mod secrets;
 #[cfg(test)]
 mod tests;
+pub(crate) mod text_file;
 
 use std::{
     collections::BTreeMap,
@@ -56,11 +57,10 @@ pub(crate) struct Credentials {
 }
 
 /// Results of the last check.
-#[derive(Default)]
 struct Known {
     /// State of each source's files when they were last read.
     stamps: Vec<Vec<Stamp>>,
-    /// Earliest expiry in each certificate file, in seconds since 1970.
+    /// Earliest expiry in each certificate file when it was last taken into use, in seconds since 1970.
     expiries: BTreeMap<PathBuf, u64>,
     warnings: Vec<String>,
 }
@@ -78,14 +78,16 @@ impl Credentials {
     /// Credentials of these sources, which were just read. Logs problems with their files.
     pub(crate) fn new(sources: Vec<Box<dyn FromFiles>>) -> Arc<Credentials> {
         let stamps = sources.iter().map(|source| stamps(&**source)).collect();
-        let credentials = Credentials { sources, known: Mutex::new(Known { stamps, ..Known::default() }) };
+        let expiries = sources.iter().flat_map(|source| expiries(&**source)).collect();
+        let credentials =
+            Credentials { sources, known: Mutex::new(Known { stamps, expiries, warnings: Vec::new() }) };
         credentials.look();
         Arc::new(credentials)
     }
 
     /// Reads changed files again. Warns of certificates that expire soon, and of secrets that other users can read.
     fn look(&self) {
-        let mut known = self.known();
+        let known = &mut *self.known();
         for (source, seen) in self.sources.iter().zip(&mut known.stamps) {
             let now = stamps(&**source);
             if *seen == now {
@@ -94,10 +96,13 @@ impl Credentials {
             let files = [source.certificates(), source.secrets()].concat();
             let files: Vec<String> = files.iter().map(|path| path.display().to_string()).collect();
             match source.reload() {
-                Ok(()) => tracing::info!(
-                    ?files,
-                    "changed certificates and secrets were read; new connections use them"
-                ),
+                Ok(()) => {
+                    known.expiries.extend(expiries(&**source));
+                    tracing::info!(
+                        ?files,
+                        "changed certificates and secrets were read; new connections use them"
+                    );
+                }
                 Err(reason) => tracing::error!(
                     ?files,
                     reason,
@@ -106,8 +111,6 @@ impl Credentials {
             }
             *seen = now;
         }
-        let certificates = self.sources.iter().flat_map(|source| source.certificates());
-        known.expiries = certificates.filter_map(|path| Some((path.clone(), tls::expiry(&path)?))).collect();
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
         let expiring = known.expiries.iter().filter_map(|(path, expiry)| expiry_warning(path, *expiry, now));
         let secrets = self.sources.iter().flat_map(|source| source.secrets());
@@ -156,6 +159,10 @@ fn stamps(source: &dyn FromFiles) -> Vec<Stamp> {
         Some((metadata.modified().ok()?, metadata.ino(), metadata.len()))
     };
     source.certificates().into_iter().chain(source.secrets()).map(stamp).collect()
+}
+
+fn expiries(source: &dyn FromFiles) -> impl Iterator<Item = (PathBuf, u64)> {
+    source.certificates().into_iter().filter_map(|path| tls::expiry(&path).map(|expiry| (path, expiry)))
 }
 
 fn expiry_warning(path: &Path, expiry: u64, now: u64) -> Option<String> {

@@ -7,7 +7,7 @@ use types::{ClusterId, NodeId};
 
 use super::*;
 use crate::{
-    config::{ClientCertificates, DoorCertificates},
+    config::DoorCertificates,
     tls::{CertificateAuthority, DoorTls, HTTP_1, PeerTls},
 };
 
@@ -31,7 +31,7 @@ fn door(directory: &Path) -> DoorCertificates {
         certificate: directory.join("door.pem"),
         key: directory.join("door.key"),
         client_authority: None,
-        client_certificates: ClientCertificates::Required,
+        client_certificates: None,
     };
     certify(&files, (2020, 4000));
     files
@@ -58,6 +58,15 @@ fn replaced_certificates_are_used_once_they_fit_their_key() {
     assert!(!Arc::ptr_eq(&first, &tls.config()));
     let years = |expiry: u64| expiry / (SECONDS_PER_DAY * 365);
     assert_eq!(credentials.expiries().into_values().map(years).collect::<Vec<_>>(), [2032]);
+
+    let in_use = credentials.expiries();
+    certify(&files, (2001, 2002));
+    credentials.look();
+    assert_eq!(
+        (credentials.expiries(), credentials.warnings()),
+        (in_use, Vec::new()),
+        "the old pair stays in use"
+    );
 }
 
 #[test]

@@ -1,14 +1,14 @@
 //! Authentication of the HTTP API. If tokens are configured, each request must carry one of them, except liveness
 //! checks.
 
-use std::{fs, path::Path};
+use std::path::Path;
 
 use axum::{extract::Request, http::header};
 use types::{ErrorCode, Problem};
 
 use crate::{
     config::{ConfigError, ServerConfig},
-    credentials::Secrets,
+    credentials::{Secrets, text_file},
 };
 
 /// Paths without authentication, for load balancers and supervisors without secrets.
@@ -19,7 +19,7 @@ const OPEN: [&str; 2] = ["/healthz", "/readyz"];
 pub(crate) struct Tokens(Option<Secrets>);
 
 impl Tokens {
-    /// The configured tokens: every non-empty line of their file.
+    /// The configured tokens: every line of their file that is neither empty nor a comment.
     pub(crate) fn of(config: &ServerConfig) -> Result<Tokens, ConfigError> {
         let Some(path) = config.http_tokens_file.clone() else { return Ok(Tokens(None)) };
         let read = {
@@ -62,11 +62,38 @@ fn read(path: &Path) -> Result<Vec<Vec<u8>>, ConfigError> {
         key: "http_tokens_file",
         reason: format!("{}: {reason}", path.display()),
     };
-    let text = fs::read(path).map_err(|error| wrong(error.to_string()))?;
-    let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
-    let tokens: Vec<_> = lines.filter(|line| !line.is_empty()).map(<[u8]>::to_vec).collect();
-    if tokens.is_empty() {
+    let text = text_file::read(path).map_err(|error| wrong(error.to_string()))?;
+    if text.trim_ascii().is_empty() {
         return Err(wrong("it is empty; write a token on each line".to_owned()));
     }
+    let lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    // Release 0.1.0 accepted tokens that start with `#`, so only a line that is not one word is a comment.
+    let is_comment = |line: &[u8]| {
+        line.starts_with(b"#")
+            && (line.iter().any(u8::is_ascii_whitespace) || line.iter().all(|byte| *byte == b'#'))
+    };
+    let tokens: Vec<_> =
+        lines.filter(|line| !line.is_empty() && !is_comment(line)).map(<[u8]>::to_vec).collect();
+    if tokens.iter().any(|token| token.starts_with(b"#")) {
+        tracing::warn!(
+            file = %path.display(),
+            "a line that starts with `#` and has no space is a valid token; to revoke a token, remove its line"
+        );
+    }
+    if tokens.is_empty() {
+        tracing::warn!(file = %path.display(), "the tokens file has only comments, so every request is rejected");
+    }
     Ok(tokens)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_token_can_be_revoked_by_a_comment() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "# abc\n").unwrap();
+        assert!(read(file.path()).unwrap().is_empty());
+    }
 }

@@ -42,7 +42,7 @@ use wire::{PeerBody, PeerMessage};
 
 use crate::{
     admission::Memory,
-    config::{Member, RedisDoor, ServerConfig},
+    config::{ClientCertificates, ConfigError, Member, RedisDoor, ServerConfig},
     credentials::{self, Credentials, Secrets},
     disk::DataDir,
     error::ServerError,
@@ -100,6 +100,9 @@ pub async fn run(
     ready: impl FnOnce(Ready),
 ) -> Result<(), ServerError> {
     config.check()?;
+    if let Err(error) = config.check_client_authorities(ClientCertificates::Required) {
+        tracing::warn!("{error}");
+    }
     allocator::avoid_huge_pages();
     descriptors::raise_limit();
     let clock = Clock::start();
@@ -283,6 +286,12 @@ pub async fn run(
 /// The first mistake, with its key, file or address.
 pub async fn check(config: &ServerConfig) -> Result<(), ServerError> {
     config.check()?;
+    config.check_client_authorities(ClientCertificates::Required)?;
+    if config.data_dir.exists() && !config.data_dir.is_dir() {
+        let reason =
+            format!("{} is not a directory; name a directory, or a new path", config.data_dir.display());
+        return Err(ConfigError::Value { key: "data_dir", reason }.into());
+    }
     load_tls(config)?;
     let redis = config.redis.as_ref();
     redis.map(RedisDoor::password).transpose()?;
@@ -292,11 +301,20 @@ pub async fn check(config: &ServerConfig) -> Result<(), ServerError> {
         DoorTls::load(files, NO_PROTOCOLS)?;
     }
     let peer = config.peer_listen_address().filter(|_| config.has_peers());
-    let listens =
-        [Some(config.http.as_str()), config.etcd.as_deref(), redis.map(|redis| redis.listen.as_str()), peer];
-    for address in listens.into_iter().flatten().chain(config.kafka.iter().map(|kafka| kafka.listen.as_str()))
-    {
-        resolve(address).await?;
+    let listens = [
+        ("http", Some(config.http.as_str())),
+        ("etcd", config.etcd.as_deref()),
+        ("redis.listen", redis.map(|redis| redis.listen.as_str())),
+        ("kafka.listen", config.kafka.as_ref().map(|kafka| kafka.listen.as_str())),
+        ("peer_listen", peer),
+    ];
+    let mut taken = BTreeMap::new();
+    for (key, address) in listens.into_iter().filter_map(|(key, address)| Some((key, address?))) {
+        let address = resolve(address).await?;
+        if let Some(other) = taken.insert(address, key).filter(|_| address.port() != 0) {
+            let reason = format!("`{other}` already uses {address}; choose another port");
+            return Err(ConfigError::Value { key, reason }.into());
+        }
     }
     Ok(())
 }

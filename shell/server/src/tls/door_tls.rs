@@ -16,11 +16,12 @@ use tokio_rustls::TlsAcceptor;
 
 use super::{
     TlsError,
-    peer_tls::{check_pair, check_validity, read_certificates, read_key, root_store},
+    pem::{check_pair, check_validity, read_authorities, read_certificates, read_key},
 };
 use crate::{
-    config::{ClientCertificates, DoorCertificates},
+    config::DoorCertificates,
     credentials::{Current, FromFiles},
+    log_limit::LogLimit,
 };
 
 /// Protocols of the etcd API within TLS, in order of preference.
@@ -37,6 +38,7 @@ pub(crate) struct DoorTls {
     files: DoorCertificates,
     protocols: &'static [&'static [u8]],
     current: Current<ServerConfig>,
+    rejections_logged: Arc<LogLimit>,
 }
 
 impl fmt::Debug for DoorTls {
@@ -55,7 +57,7 @@ impl DoorTls {
         protocols: &'static [&'static [u8]],
     ) -> Result<DoorTls, TlsError> {
         let current = Current::new(DoorTls::read(files, protocols)?);
-        Ok(DoorTls { files: files.clone(), protocols, current })
+        Ok(DoorTls { files: files.clone(), protocols, current, rejections_logged: Arc::default() })
     }
 
     fn read(files: &DoorCertificates, protocols: &[&[u8]]) -> Result<ServerConfig, TlsError> {
@@ -71,16 +73,9 @@ impl DoorTls {
         let builder = match &files.client_authority {
             None => builder.with_no_client_auth(),
             Some(path) => {
-                let authorities = read_certificates(path)?;
-                for authority in &authorities {
-                    check_validity(path, authority)?;
-                }
-                let roots = root_store(authorities, path)?;
-                let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider);
-                let verifier = match files.client_certificates {
-                    ClientCertificates::Required => verifier,
-                    ClientCertificates::Optional => verifier.allow_unauthenticated(),
-                };
+                let verifier = WebPkiClientVerifier::builder_with_provider(read_authorities(path)?, provider);
+                let verifier =
+                    if files.requires_certificates() { verifier } else { verifier.allow_unauthenticated() };
                 builder.with_client_cert_verifier(verifier.build().map_err(TlsError::library)?)
             }
         };
@@ -94,6 +89,11 @@ impl DoorTls {
     /// Acceptor for connections of clients.
     pub(crate) fn acceptor(&self) -> TlsAcceptor {
         TlsAcceptor::from(self.config())
+    }
+
+    /// Limit of the log lines about failed handshakes.
+    pub(crate) fn rejections_logged(&self) -> &LogLimit {
+        &self.rejections_logged
     }
 
     pub(crate) fn config(&self) -> Arc<ServerConfig> {

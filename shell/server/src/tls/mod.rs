@@ -9,6 +9,7 @@ mod authority;
 mod door_tls;
 mod identity;
 mod peer_tls;
+mod pem;
 #[cfg(test)]
 mod tests;
 
@@ -21,7 +22,7 @@ pub use authority::{CertificateAuthority, NodeFiles};
 pub(crate) use door_tls::{CommonName, DoorTls, HTTP_1, HTTP_2_AND_1, NO_PROTOCOLS};
 pub use identity::{IdentityError, NodeIdentity};
 pub use peer_tls::PeerTls;
-pub(crate) use peer_tls::expiry;
+pub(crate) use pem::expiry;
 
 /// Errors when certificates are created or used. Each names its file and the next step. Nothing was changed unless
 /// the error says so.
@@ -58,6 +59,12 @@ pub enum TlsError {
         path: PathBuf,
         /// The expected content.
         expected: &'static str,
+    },
+    /// The key is protected by a password.
+    #[error("the key {file} is encrypted; write a decrypted copy: openssl pkey -in {file} -out NEW_FILE", file = path.display())]
+    Encrypted {
+        /// The key.
+        path: PathBuf,
     },
     /// The certificate has expired.
     #[error("the certificate {} expired on {not_after}; issue a new one, or check this machine's clock", path.display())]

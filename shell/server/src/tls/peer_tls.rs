@@ -1,25 +1,24 @@
 //! TLS settings of one node for its peer connections: its certificate, its key, and the trusted authority.
 
 use std::{
-    fmt, fs,
+    fmt,
     path::{Path, PathBuf},
     sync::Arc,
-    time::{Duration, SystemTime},
+    time::SystemTime,
 };
 
 use rustls::{
-    ClientConfig, RootCertStore, ServerConfig,
-    client::Resumption,
-    crypto::{CryptoProvider, ring},
-    server::WebPkiClientVerifier,
-    sign::CertifiedKey,
+    ClientConfig, ServerConfig, client::Resumption, crypto::ring, server::WebPkiClientVerifier,
     version::TLS13,
 };
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject};
+use rustls_pki_types::{CertificateDer, UnixTime};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use types::{ClusterId, NodeId};
 
-use super::{NodeIdentity, TlsError};
+use super::{
+    NodeIdentity, TlsError,
+    pem::{check_pair, check_validity, read_authorities, read_certificates, read_key},
+};
 use crate::credentials::{Current, FromFiles};
 
 /// The checked TLS settings for peer connections, read again when the files change. Both directions require TLS 1.3
@@ -72,18 +71,14 @@ impl PeerTls {
         key: &Path,
         expected: NodeIdentity,
     ) -> Result<Configs, TlsError> {
-        let authorities = read_certificates(authority)?;
+        let roots = read_authorities(authority)?;
         let chain = read_certificates(certificate)?;
         let private = read_key(key)?;
-        for root in &authorities {
-            check_validity(authority, root)?;
-        }
         let expires = check_validity(certificate, &chain[0])?;
         check_identity(certificate, &chain[0], expected)?;
 
         let provider = Arc::new(ring::default_provider());
         check_pair(&provider, &chain, &private, certificate, key)?;
-        let roots = root_store(authorities, authority)?;
         let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
             .build()
             .map_err(TlsError::library)?;
@@ -149,49 +144,6 @@ impl FromFiles for PeerTls {
     }
 }
 
-/// Earliest expiry of a certificate in a file, in seconds since 1970; `None` if the file has none.
-pub(crate) fn expiry(path: &Path) -> Option<u64> {
-    let certificates = read_certificates(path).ok()?;
-    let expiries = certificates.iter().filter_map(|certificate| {
-        let (_, parsed) = x509_parser::parse_x509_certificate(certificate).ok()?;
-        Some(u64::try_from(parsed.validity().not_after.timestamp()).unwrap_or(0))
-    });
-    expiries.min()
-}
-
-pub(super) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let pem = fs::read(path).map_err(TlsError::file(path))?;
-    let not_pem = || TlsError::NotPem { path: path.to_owned(), expected: "a certificate" };
-    let chain: Vec<_> =
-        CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>().map_err(|_| not_pem())?;
-    if chain.is_empty() { Err(not_pem()) } else { Ok(chain) }
-}
-
-pub(super) fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let pem = fs::read(path).map_err(TlsError::file(path))?;
-    PrivateKeyDer::from_pem_slice(&pem)
-        .map_err(|_| TlsError::NotPem { path: path.to_owned(), expected: "a private key" })
-}
-
-/// Checks that a certificate is valid now, and returns its expiry time.
-pub(super) fn check_validity(path: &Path, certificate: &CertificateDer<'_>) -> Result<SystemTime, TlsError> {
-    let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
-        .map_err(|_| TlsError::NotPem { path: path.to_owned(), expected: "a certificate" })?;
-    let now = i64::try_from(UnixTime::now().as_secs()).expect("the clock is before the year 292 billion");
-    let validity = parsed.validity();
-    if now < validity.not_before.timestamp() {
-        return Err(TlsError::NotYetValid {
-            path: path.to_owned(),
-            not_before: validity.not_before.to_string(),
-        });
-    }
-    if now > validity.not_after.timestamp() {
-        return Err(TlsError::Expired { path: path.to_owned(), not_after: validity.not_after.to_string() });
-    }
-    let expires = u64::try_from(validity.not_after.timestamp()).unwrap_or(0);
-    Ok(SystemTime::UNIX_EPOCH + Duration::from_secs(expires))
-}
-
 fn check_identity(
     path: &Path,
     certificate: &CertificateDer<'_>,
@@ -203,34 +155,4 @@ fn check_identity(
         Err(error) => error.to_string(),
     };
     Err(TlsError::WrongIdentity { path: path.to_owned(), expected, found })
-}
-
-pub(super) fn check_pair(
-    provider: &CryptoProvider,
-    chain: &[CertificateDer<'static>],
-    private: &PrivateKeyDer<'static>,
-    certificate: &Path,
-    key: &Path,
-) -> Result<(), TlsError> {
-    let private = provider
-        .key_provider
-        .load_private_key(private.clone_key())
-        .map_err(|_| TlsError::NotPem { path: key.to_owned(), expected: "a usable private key" })?;
-    CertifiedKey::new(chain.to_vec(), private)
-        .keys_match()
-        .map_err(|_| TlsError::KeyMismatch { certificate: certificate.to_owned(), key: key.to_owned() })
-}
-
-pub(super) fn root_store(
-    authorities: Vec<CertificateDer<'static>>,
-    path: &Path,
-) -> Result<Arc<RootCertStore>, TlsError> {
-    let mut roots = RootCertStore::empty();
-    for root in authorities {
-        roots.add(root).map_err(|_| TlsError::NotPem {
-            path: path.to_owned(),
-            expected: "an authority's certificate",
-        })?;
-    }
-    Ok(Arc::new(roots))
 }

@@ -155,7 +155,15 @@ async fn a_configuration_is_checked_with_its_files_and_addresses_while_the_serve
     nowhere.etcd = Some("not an address".to_owned());
     let mut unknown = config(directory.path());
     unknown.http_tokens_file = Some(directory.path().join("tokens"));
-    for (wrong, names) in [(nowhere, "not an address"), (unknown, "http_tokens_file")] {
+    let mut twice = config(directory.path());
+    (twice.http, twice.etcd) = ("127.0.0.1:7400".to_owned(), Some("127.0.0.1:7400".to_owned()));
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (wrong, names) in [
+        (nowhere, "not an address"),
+        (unknown, "http_tokens_file"),
+        (twice, "`http` already uses"),
+        (config(file.path()), "is not a directory"),
+    ] {
         let error = server::check(&wrong).await.expect_err("it is not valid").to_string();
         assert!(error.contains(names), "{error}");
     }

@@ -143,6 +143,28 @@ async fn files_that_cannot_be_used_are_named_before_anything_starts() {
     assert!(matches!(&error, ServerError::Tls(TlsError::KeyMismatch { .. })), "{error}");
     let error = refused(&|tls| tls.client_authority = Some(other.clone())).await;
     assert!(matches!(&error, ServerError::Tls(TlsError::NotPem { path, .. }) if *path == other), "{error}");
-    let error = refused(&|tls| tls.client_certificates = ClientCertificates::Optional).await;
+    let error = refused(&|tls| tls.client_certificates = Some(ClientCertificates::Optional)).await;
     assert!(error.to_string().contains("etcd_tls.client_certificates"), "{error}");
+    let mut open = config.clone();
+    open.etcd_tls.as_mut().unwrap().client_certificates = Some(ClientCertificates::Required);
+    assert!(server::check(&open).await.unwrap_err().to_string().contains("set `client_authority`"));
+    fs::write(&other, fs::read_to_string(&other).unwrap().replace("PRIVATE", "ENCRYPTED PRIVATE")).unwrap();
+    let error = refused(&|tls| tls.key.clone_from(&other)).await;
+    assert!(matches!(&error, ServerError::Tls(TlsError::Encrypted { .. })), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_expired_authority_beside_a_valid_one_is_ignored() {
+    let directory = tempfile::tempdir().unwrap();
+    let (authority, old, new) = (Authority::new(), Authority::valid_until(2002), Authority::new());
+    let config = with_tls(directory.path(), &authority, Some((&old, ClientCertificates::Required)));
+    assert!(matches!(start(config.clone()).await.err(), Some(ServerError::Tls(TlsError::Expired { .. }))));
+    let bundle = format!("\u{feff}{}{}", new.certificate.pem(), old.certificate.pem());
+    fs::write(directory.path().join("clients.pem"), bundle).unwrap();
+    let node = start(config).await.unwrap();
+    assert!(version(etcd(&node), &authority, Some(&new.issue("alice", NOW))).await.is_ok());
+    assert!(version(etcd(&node), &authority, Some(&old.issue("alice", NOW))).await.is_err());
+    let readiness = reqwest::get(node.url("/readyz")).await.unwrap().text().await.unwrap();
+    assert!(!readiness.contains("expired"), "{readiness}");
+    node.stop().await;
 }

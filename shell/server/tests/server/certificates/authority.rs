@@ -18,7 +18,12 @@ pub struct Issued {
 
 impl Authority {
     pub fn new() -> Authority {
+        Authority::valid_until(NOW.1)
+    }
+
+    pub fn valid_until(year: i32) -> Authority {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
+        params.not_after = date_time_ymd(year, 1, 1);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().unwrap();
         let certificate = params.self_signed(&key).unwrap();
@@ -54,6 +59,6 @@ pub fn door(
         certificate: file("door.pem", door.certificate.pem()),
         key: file("door.key", door.key.serialize_pem()),
         client_authority: clients.map(|(clients, _)| file("clients.pem", clients.certificate.pem())),
-        client_certificates: clients.map(|(_, asked)| asked).unwrap_or_default(),
+        client_certificates: clients.map(|(_, asked)| asked),
     }
 }
