@@ -36,22 +36,22 @@ impl Acceptor {
     }
 
     /// Phase 2: accepts the ballot's register, and promises `next`, the same proposer's next ballot. The response
-    /// may be sent once both are durable. Returns whether the register is new: a repeated request gets the same
-    /// response, and changes nothing.
+    /// may be sent once both are durable. Returns whether the register is new.
+    ///
+    /// `next` is promised even if the register is not new: a request to settle a deletion can bring the register
+    /// first, without that promise. The proposer skips phase 1 of `next` on the strength of this response.
     ///
     /// # Errors
     /// [`Refused`] if a higher ballot was promised.
     pub fn accept(&mut self, ballot: Ballot, next: Ballot) -> Result<bool, Refused> {
-        if ballot == self.accepted {
-            return Ok(false);
-        }
-        if ballot < self.promised {
+        let is_new = ballot != self.accepted;
+        if is_new && ballot < self.promised {
             return Err(Refused { promised: self.promised });
         }
         self.accepted = ballot;
-        self.promised = ballot.max(next);
+        self.promised = self.promised.max(ballot).max(next);
         self.check_invariants();
-        Ok(true)
+        Ok(is_new)
     }
 
     /// Length of [`Acceptor::to_bytes`].

@@ -4,7 +4,7 @@
 //! `ann at 0 put a` sends a request to node 0. Nothing moves by itself: `run` delivers all messages, syncs disks,
 //! and lets time pass while a client waits, for up to five seconds. It prints the responses to clients. `cut 0`
 //! drops all messages from and to node 0. `hold 0 1 accept` holds the accept requests from node 0 to node 1 until
-//! `release`.
+//! `release`. `deliver` only delivers the messages that are under way: no disk is synced, and no time passes.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ struct Script {
     waiting: BTreeMap<u64, (String, u64)>,
     last_id: u64,
     cut: Vec<u64>,
-    holding: Option<(u64, u64)>,
+    holding: Vec<(u64, u64)>,
     held: Vec<Envelope>,
 }
 
@@ -41,7 +41,7 @@ impl Script {
             waiting: BTreeMap::new(),
             last_id: 0,
             cut: Vec::new(),
-            holding: None,
+            holding: Vec::new(),
             held: Vec::new(),
         }
     }
@@ -52,14 +52,15 @@ impl Script {
             ["nodes", size] => *self = Script::new(node(size)),
             ["cut", nodes @ ..] => self.cut = nodes.iter().map(|word| node(word)).collect(),
             ["heal"] => self.cut.clear(),
-            ["hold", from, to, "accept"] => self.holding = Some((node(from), node(to))),
+            ["hold", from, to, "accept"] => self.holding.push((node(from), node(to))),
             ["release"] => {
-                self.holding = None;
+                self.holding.clear();
                 self.cluster.network.append(&mut self.held);
             }
             ["crash", number] => self.cluster.crash(node(number)),
             ["start", number] => self.cluster.start(node(number)),
             ["forget", number] => self.cluster.settle(node(number)),
+            ["deliver"] => self.deliver(),
             ["run"] => return Some(self.run()),
             ["state", number] => return Some(self.state(node(number))),
             [client, "at", number, command @ ..] => self.ask(client, node(number), command),
@@ -89,10 +90,7 @@ impl Script {
     fn run(&mut self) -> String {
         let (begun_ms, mut outcomes) = (self.cluster.now_ms, Vec::new());
         loop {
-            while !self.cluster.network.is_empty() {
-                let envelope = self.cluster.network.remove(0);
-                self.pass(envelope);
-            }
+            self.deliver();
             let nodes = self.cluster.members.len() as u64;
             (0..nodes).for_each(|node| self.cluster.sync(node));
             for (id, answer) in std::mem::take(&mut self.cluster.answers) {
@@ -119,10 +117,17 @@ impl Script {
         if outcomes.is_empty() { "nothing".to_owned() } else { outcomes.join(", ") }
     }
 
+    fn deliver(&mut self) {
+        while !self.cluster.network.is_empty() {
+            let envelope = self.cluster.network.remove(0);
+            self.pass(envelope);
+        }
+    }
+
     fn pass(&mut self, envelope: Envelope) {
         let Envelope { from, to, body, .. } = &envelope;
         let is_accept = matches!(body, Body::Question(Question::Accept { .. }));
-        if self.holding == Some((*from, *to)) && is_accept {
+        if self.holding.contains(&(*from, *to)) && is_accept {
             self.held.push(envelope);
         } else if from == to || !(self.cut.contains(from) || self.cut.contains(to)) {
             self.cluster.deliver(envelope);
