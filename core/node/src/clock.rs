@@ -61,6 +61,30 @@ impl NodeClock {
         self.lock().last()
     }
 
+    /// A copy for a lane.
+    pub(crate) fn fork(&self) -> NodeClock {
+        NodeClock { clock: Mutex::new(*self.lock()), wall_ms: self.wall_ms, refused: 0 }
+    }
+
+    /// The timestamp of a lane's answer. Each lane uses its own remainder, so a node issues no timestamp twice.
+    pub(crate) fn lane_answer_hlc(&mut self, config: &NodeConfig, lane: usize) -> Hlc {
+        let mut hlc = self.answer_hlc(config);
+        for _ in 0..config.lanes {
+            if hlc.0 % config.lanes as u64 != lane as u64 {
+                hlc = self.answer_hlc(config);
+            }
+        }
+        hlc
+    }
+
+    /// Continues after the timestamps of a lane's copy.
+    pub(crate) fn join(&mut self, mut lane: NodeClock) {
+        self.refused = self.refused.saturating_add(lane.refused);
+        if lane.last() > self.last() {
+            std::mem::swap(own(&mut self.clock), own(&mut lane.clock));
+        }
+    }
+
     /// Number of timestamps that were too far ahead to be followed.
     pub(crate) fn refused(&self) -> u64 {
         self.refused

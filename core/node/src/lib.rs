@@ -14,7 +14,7 @@
 //!      on a write that is not on disk yet.
 //! 4. Stop the process when a call returns [`Fatal`], and keep its files.
 //!
-//! A driver with several threads can use them in two ways. [`Node::poll_on`] applies the entries of several groups at
+//! A driver with several threads can use them in two ways. [`Node::poll_on`] runs several [`lanes`] at
 //! once. After a poll, any number of threads may call [`Node::read`], which answers some reads without an input.
 //!
 //! Rules for the driver: time is an argument, and its monotonic part never goes back. Writes reach the log in the order
@@ -39,7 +39,7 @@
 //! | `raft`, [`paxos`], [`leaderless`] | an engine for each kind of replication; its head describes a write's path |
 //! | [`degrade`] | the fallback of a Raft shard without a majority: old reads and provisional writes |
 //! | `engine` | the interface of an engine: `take`, `step`, `written`, `poll` |
-//! | `lanes` | jobs that apply committed entries on the driver's other threads |
+//! | [`lanes`] | the work of Raft shards on several threads of the driver |
 //! | `disk` | batches for the log, checkpoints, space, and removal of deleted keyspaces |
 //! | `members` | disks of the other members, and whether they can be reached |
 //! | `directory`, `clock`, `outbox` | known keyspaces, the hybrid logical clock, and outputs that wait for the poll |
@@ -57,7 +57,7 @@ mod directory;
 mod disk;
 mod engine;
 mod engines;
-mod lanes;
+pub mod lanes;
 pub mod leaderless;
 mod members;
 mod node;
@@ -84,7 +84,7 @@ pub use catalog::{
 };
 pub use directory::META_NAME;
 pub use disk::{own_log, space::DiskStatus};
-pub use lanes::{ApplyJob, Lanes};
+pub use lanes::{Lane, Lanes};
 pub use members::{
     roster::{self, Mismatch, Roster, Standing},
     suspicion,

@@ -40,6 +40,11 @@ impl Outbox {
         self.push(Output::Disconnect { peer, reason: reason.into() });
     }
 
+    /// Adds the outputs of a lane.
+    pub fn append(&mut self, mut other: Outbox) {
+        self.outputs.append(&mut other.outputs);
+    }
+
     /// The receiver of each waiting message.
     pub fn receivers(&self) -> impl Iterator<Item = NodeId> {
         self.outputs.iter().filter_map(|output| match output {

@@ -3,7 +3,7 @@
 use raft_group::Planted;
 use types::GroupId;
 
-use crate::{api::NodeConfig, directory::Directory};
+use crate::{api::NodeConfig, directory::Directory, request::RequestIds, router::Router};
 
 /// The first revision of a watch at a node with a bug, which neither waits for a revision nor refuses a compacted one.
 pub(crate) fn watch_from(config: &NodeConfig, from: u64, revision: u64, floor: u64) -> u64 {
@@ -32,4 +32,12 @@ pub(crate) fn group(config: &NodeConfig, directory: &Directory, id: GroupId) -> 
 pub(crate) fn of_replica(planted: Option<Planted>) -> Option<leaderless::Planted> {
     let name = format!("{:?}", planted?);
     leaderless::Planted::ALL.iter().copied().find(|bug| format!("{bug:?}") == name)
+}
+
+/// A lane's router. With the bug, every lane counts from the same number.
+pub(crate) fn share_numbers(config: &NodeConfig, mut router: Router, first: &RequestIds) -> Router {
+    if config.has_bug(Planted::LanesShareNumbers) {
+        *router.lend_ids() = first.clone();
+    }
+    router
 }

@@ -113,8 +113,8 @@ catalogue! {
     FollowerIsMajority,
     /// A strong read that shares another read's proof is answered below the proven index. A bug in the node.
     ReadSkipsIndex,
-    /// A lane applies entries beyond the index at which replicas compare their states. A bug in the node.
-    LanePassesComparison,
+    /// Lanes give the same numbers to different requests. A bug in the node.
+    LanesShareNumbers,
     /// A strong read at a follower joins a request to the leader that was sent before the read arrived. A bug in
     /// the node.
     QuestionJoined,

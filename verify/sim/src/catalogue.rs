@@ -94,7 +94,7 @@ pub fn search(bug: Planted) -> Search {
         Planted::FirstOperationOverwritten => Outcomes("quiet"),
         Planted::ReadUnconfirmed | Planted::QuestionJoined => Outcomes("one_key"),
         Planted::ReadSkipsIndex => Outcomes("threads_lagging_reads"),
-        Planted::LanePassesComparison => Directed("core/node/tests/scenarios/lanes.rs"),
+        Planted::LanesShareNumbers => Directed("core/node/tests/scenarios/lanes.rs"),
         Planted::EntryLostInCrash => Outcomes("kills"),
         Planted::DifferenceIgnored => Outcomes("foreign_rows"),
         Planted::DamageTruncated | Planted::RefusalLeavesNote => Outcomes("rotten_logs"),

@@ -52,6 +52,8 @@ pub struct NodeConfig {
     pub timing: Timing,
     /// Limits on sizes and counts.
     pub limits: Limits,
+    /// Number of [lanes](crate::lanes), at least 1.
+    pub lanes: usize,
     /// The newest cluster version that this node knows, of [`types::versions`].
     pub newest_version: u32,
     /// Seconds for which all members have to run a newer version until the upgrade finalizes by itself.
@@ -74,6 +76,7 @@ impl NodeConfig {
             keyspaces: Vec::new(),
             timing: Timing::default(),
             limits: Limits::default(),
+            lanes: 1,
             newest_version: types::versions::NEWEST,
             finalize_after_s: types::versions::FINALIZE_AFTER_S,
             seed,

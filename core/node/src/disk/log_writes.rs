@@ -42,6 +42,16 @@ impl LogWrites {
         self.collected.push(ready);
     }
 
+    /// An empty collection for the writes of a lane, which makes no batches.
+    pub(crate) fn for_lane(&self) -> LogWrites {
+        LogWrites::new(self.batch_bytes_max)
+    }
+
+    /// Adds the writes of a lane.
+    pub(crate) fn append(&mut self, mut lane: LogWrites) {
+        self.collected.append(&mut lane.collected);
+    }
+
     /// Whether a write of this group is not durable yet.
     pub(crate) fn concern(&self, group: GroupId) -> bool {
         let in_flight = self.in_flight.iter().flat_map(|(_, readies)| readies);

@@ -80,7 +80,7 @@ impl Refused {
 }
 
 /// Free space of this node's disk, and room on the disks of its peers.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Space {
     free_bytes: Option<u64>,
     log_is_full: bool,
@@ -113,6 +113,13 @@ fn following_bytes(store: &Store, limits: &Limits) -> u64 {
 }
 
 impl Space {
+    /// A copy for a lane. `None` while a peer lacks room, since a group's turn then records the entries that it sent.
+    pub fn for_lane(&self) -> Option<Space> {
+        let Space { free_bytes, room, ref peers, .. } = *self;
+        let has_room = peers.values().all(|peer| peer.room >= Room::Following);
+        has_room.then(|| Space { free_bytes, room, peers: peers.clone(), ..Space::default() })
+    }
+
     fn room_of(&self, free_bytes: u64, store: &Store, limits: &Limits) -> Room {
         if self.log_is_full || free_bytes < store.next_checkpoint_bytes_required() {
             Room::Nothing

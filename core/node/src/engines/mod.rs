@@ -20,6 +20,7 @@ use crate::{
     outbox::Outbox,
     paxos::{self, PaxosGroups},
     raft::{self, RaftGroups},
+    router::waiting::Place,
 };
 
 /// One engine for each kind of replication. Each keeps its own state private.
@@ -151,6 +152,17 @@ impl Engines {
             self.paxos.written(group, ready);
         }
         Ok(())
+    }
+
+    /// Removes an answered request from the engine that has it.
+    pub fn forget(&mut self, place: Place, id: u64) {
+        match place {
+            Place::Raft(_) => self.raft.forget(id),
+            Place::Proposing(group) => self.paxos.forget(group, id),
+            Place::Leaderless(_) => self.leaderless.forget(id),
+            Place::Provisional(group) => self.forget_provisional(group, id),
+            Place::Unrouted | Place::Forwarded(..) => {}
+        }
     }
 
     pub fn on_peer_down(&mut self, host: &mut Host<'_>, peer: NodeId) {

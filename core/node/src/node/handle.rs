@@ -6,6 +6,7 @@ use wire::{PeerBody, PeerMessage};
 use super::Node;
 use crate::{
     api::{Fatal, Input, standing::Standing},
+    lanes::LaneInput,
     problems,
     router::forwarding,
 };
@@ -17,6 +18,12 @@ impl Node {
     /// [`Fatal`]: stop the process and keep the files.
     pub fn handle(&mut self, now: Now, input: Input) -> Result<(), Fatal> {
         self.clock.set_wall(now);
+        if !matches!(
+            input,
+            Input::Client { .. } | Input::Peer { .. } | Input::Written { .. } | Input::WatchCredit { .. }
+        ) {
+            self.handle_queued(now)?;
+        }
         match input {
             Input::Tick => self.on_tick(now)?,
             Input::Standing(standing) => self.standing = standing,
@@ -31,9 +38,13 @@ impl Node {
                 self.engines.raft.forget_acknowledged(peer);
             }
             Input::DecideAnew { run } => self.engines.paxos.decide_anew(run),
-            Input::Client { token, request, deadline_ms } => {
-                self.receive_request(now, token, request, deadline_ms);
-            }
+            Input::Client { token, request, deadline_ms } => match self.lane_group_of_request(&request) {
+                Some(group) => self.queue(group, LaneInput::Client { token, request, deadline_ms }),
+                None => {
+                    self.handle_queued(now)?;
+                    self.receive_request(now, token, request, deadline_ms);
+                }
+            },
             Input::Watch { token, request } => self.receive_watch(now, token, request),
             Input::WatchCredit { token, bytes } => self.watches.credit(token, bytes),
             Input::WatchAsk { token } => {
@@ -100,6 +111,24 @@ impl Node {
         }
         let group = GroupId(message.group);
         let Some(body) = message.body else { return Ok(()) };
+        if let Some(group) = self.lane_group_of_message(group, &body) {
+            self.queue(group, LaneInput::Peer { from, body });
+            return Ok(());
+        }
+        // These messages are frequent, and independent of the queued inputs.
+        if !matches!(body, PeerBody::Raft(_) | PeerBody::Forward(_) | PeerBody::ForwardReply(_)) {
+            self.handle_queued(now)?;
+        }
+        self.on_peer_body(now, from, group, body)
+    }
+
+    pub(super) fn on_peer_body(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        group: GroupId,
+        body: PeerBody,
+    ) -> Result<(), Fatal> {
         let Node { config, directory, engines, disk, outbox, .. } = self;
         let (store, raft) = (disk.store(), &mut engines.raft);
         match body {

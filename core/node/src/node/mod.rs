@@ -6,6 +6,7 @@
 //! | `read` | reads between those calls, on any thread |
 //! | `arrivals` | clients' requests and watches, until their keyspace is known |
 //! | `requests` | the path of a request: submit, route, answer |
+//! | `lanes` | the queues of lanes, and the state that lanes borrow during a poll |
 //! | `keyspaces` | start and stop of groups |
 //! | `inspect`, `operations` | read-only access, and operators' commands |
 
@@ -13,6 +14,7 @@ mod arrivals;
 mod handle;
 mod inspect;
 mod keyspaces;
+mod lanes;
 mod operations;
 mod poll;
 mod read;
@@ -33,6 +35,7 @@ use crate::{
     disk::Disk,
     engine::{Effect, Host, SPARE_ITEMS_MAX},
     engines::Engines,
+    lanes::Queue,
     members::Peers,
     outbox::Outbox,
     request::Submission,
@@ -50,6 +53,8 @@ pub struct Node {
     clock: NodeClock,
     directory: Directory,
     unknown: UnknownKeyspaces,
+    /// Inputs that wait for the next poll, by lane. A node with one lane queues nothing.
+    queues: Vec<Queue>,
     router: Router,
     engines: Engines,
     disk: Disk,
@@ -75,6 +80,7 @@ impl Node {
             clock: NodeClock::default(),
             directory: Directory::default(),
             unknown: UnknownKeyspaces::default(),
+            queues: (0..config.lanes).map(|_| Queue::new()).collect(),
             router: Router::new(boot),
             engines: Engines::new(now, config.node, boot, &store)?,
             disk: Disk::new(store, log.groups, &config.limits),

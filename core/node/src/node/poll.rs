@@ -1,8 +1,6 @@
 //! The order in which the parts work in one poll.
 
-use std::collections::BTreeMap;
-
-use types::{GroupId, Now};
+use types::Now;
 use wire::message::NodeHeartbeat;
 
 use super::Node;
@@ -24,29 +22,29 @@ impl Node {
         self.poll_on(now, None, out)
     }
 
-    /// Like [`Node::poll`]. With `lanes`, the committed entries of Raft groups are applied there.
+    /// Like [`Node::poll`]. With `lanes`, the driver's threads work on several Raft groups at once.
     ///
     /// # Errors
     /// [`Fatal`]: stop the process and keep the files.
     pub fn poll_on(
         &mut self,
         now: Now,
-        mut lanes: Option<&mut (dyn Lanes + 'static)>,
+        lanes: Option<&mut dyn Lanes>,
         out: &mut Vec<Output>,
     ) -> Result<(), Fatal> {
         self.clock.set_wall(now);
         self.follow_space(now);
-        // Roles come first, so that requests released by a change of leaders find the new leader in this poll.
-        self.with_engines(now, |engines, host| engines.raft.follow_roles(host));
-        self.admit_known(now);
-        self.route(now)?;
+        self.follow_and_route(now)?;
+        if self.poll_lanes(now, lanes)? {
+            self.follow_and_route(now)?;
+        }
         // Only steps that begin from here on cause a second round.
         self.router.take_more_to_do();
-        self.poll_raft(now, lanes.as_deref_mut())?;
+        self.poll_raft(now)?;
         let reconciles = self.poll_fallbacks(now)?;
         if self.router.take_more_to_do() || reconciles {
             self.route(now)?;
-            self.poll_raft(now, lanes)?;
+            self.poll_raft(now)?;
         }
         self.with_engines(now, |engines, host| engines.paxos.poll(host))?;
         if self.catalog.take_changed() {
@@ -79,26 +77,21 @@ impl Node {
         Ok(())
     }
 
-    /// Gives each group its turn. With lanes, turns that have entries to apply pause until the lanes have done so.
-    fn poll_raft(&mut self, now: Now, lanes: Option<&mut (dyn Lanes + 'static)>) -> Result<(), Fatal> {
+    /// Follows roles before it routes, so that requests released by a change of leaders find the new leader at once.
+    fn follow_and_route(&mut self, now: Now) -> Result<(), Fatal> {
+        self.with_engines(now, |engines, host| engines.raft.follow_roles(host));
+        self.admit_known(now);
+        self.route(now)
+    }
+
+    /// Gives each group its turn.
+    fn poll_raft(&mut self, now: Now) -> Result<(), Fatal> {
         if self.engines.raft.meta().has_commands_waiting() {
             // A client's request may have waited for the first election. It must not precede the cluster's version.
             self.catalog.record_first_version(&self.config, self.disk.store(), &mut self.engines.raft);
         }
-        let mut paused = BTreeMap::new();
         for group in self.engines.raft.ids() {
-            // Other groups read the meta group's state in their turns.
-            let may_pause = lanes.is_some() && group != GroupId::META;
-            let turn = self.with_engines(now, |engines, host| engines.raft.poll(host, group, may_pause))?;
-            if let Some(turn) = turn {
-                paused.insert(group, turn);
-            }
-        }
-        if let Some(lanes) = lanes.filter(|_| paused.len() > 1) {
-            self.with_engines(now, |engines, host| engines.raft.apply_on(host, lanes, &mut paused));
-        }
-        for (group, turn) in paused {
-            self.with_engines(now, |engines, host| engines.raft.resume(host, group, turn))?;
+            self.with_engines(now, |engines, host| engines.raft.poll(host, group))?;
         }
         Ok(())
     }

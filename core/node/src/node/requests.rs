@@ -59,7 +59,9 @@ impl Node {
         if self.router.gather(&self.directory, &submission) {
             return;
         }
-        if let Some(facts) = ack_none::early_facts(&self.config, &self.directory, &self.engines, &submission)
+        let (raft, is_degraded) = (&self.engines.raft, |group| self.engines.degraded(group).is_some());
+        if let Some(facts) =
+            ack_none::early_facts(&self.config, &self.directory, raft, is_degraded, &submission)
         {
             let hlc = self.clock.answer_hlc(&self.config);
             let receipt = self.receipt(hlc, request, attempts, facts);
@@ -202,7 +204,8 @@ impl Node {
 
     /// Ends a request, if it still waits.
     pub(super) fn answer(&mut self, id: u64, result: Result<Reply, Problem>) {
-        if let Some((origin, result)) = self.router.finish(&mut self.engines, id, result) {
+        if let Some((origin, result)) = self.router.finish(id, result, |place| self.engines.forget(place, id))
+        {
             self.reply(origin, result);
         }
     }

@@ -7,7 +7,6 @@ use super::{RaftGroups, group::Group, leases::time_restored, pending_acks::Pendi
 use crate::{
     api::{Fatal, NodeEvent, ReplyBody},
     engine::{Host, ReceiptFacts},
-    lanes::Applied,
     problems,
 };
 
@@ -19,21 +18,19 @@ pub(crate) struct AckSummary {
 }
 
 impl RaftGroups {
-    /// Applies committed entries, in order. A lane has applied the first ones already, with the results `applied`.
+    /// Applies committed entries, in order.
     pub(super) fn apply(
         &mut self,
         host: &mut Host<'_>,
         group: &mut Group,
         entries: &[Entry],
-        applied: Vec<Applied>,
     ) -> Result<(), Fatal> {
-        let (role, mut applied) = (group.raft.role(), applied.into_iter());
+        let role = group.raft.role();
         for entry in entries {
             let position = LogPosition { index: entry.index, term: entry.term };
             types::planted!(let entry = &super::planted::damage(host.config.planted, group, entry));
             types::planted!(let entry = &crate::degrade::planted::entry(host, group.id, entry)?);
-            let effect = (applied.next())
-                .unwrap_or_else(|| keyspace::apply(host.store, group.id, position, &entry.data))
+            let effect = keyspace::apply(host.store, group.id, position, &entry.data)
                 .map_err(|error| fatal(group.id, entry.index, error))?;
             group.applied_bytes += entry.data.len() as u64;
             if group.comparing.wanted_index() == Some(entry.index) {

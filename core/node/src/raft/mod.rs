@@ -14,6 +14,7 @@ mod groups;
 mod history_retention;
 mod lag;
 mod leases;
+mod lend;
 pub mod lost_writes;
 mod no_leader;
 mod pending_acks;
@@ -37,7 +38,7 @@ mod turn;
 use std::{collections::BTreeMap, sync::Arc};
 
 use keyspace::{Command, codec::encode_command};
-use raft_group::{GroupConfig, RaftGroup, RecoveredLog};
+use raft_group::{GroupConfig, GroupOutput, RaftGroup, RecoveredLog};
 use storage::{ReadRows, Store, wal::RecoveredGroup};
 use types::{Applied, GroupId, HardState, LogPosition, NodeId, Now, Problem, Role, limits::VOTE_REFUSAL_MS};
 use wire::message::{Forward, RaftKind, RaftMessage, SegmentBlock, SnapshotAck, SnapshotChunk};
@@ -67,8 +68,10 @@ pub(crate) struct RaftGroups {
     read_index_answers: Vec<ReadIndexAnswer>,
     /// Replicas that were found to differ before the last stop, with the index, until their groups start.
     differing: BTreeMap<GroupId, u64>,
-    /// A finished turn. It is empty, and the next turn reuses its buffers.
-    spare_turn: Option<Box<turn::Turn>>,
+    /// The output of a finished turn. It is empty, and the next turn reuses its buffers.
+    spare_output: Option<Box<GroupOutput>>,
+    /// `Some` on a lane, which sends no snapshots: the snapshots that its groups' followers need.
+    postponed_snapshots: Option<Vec<(GroupId, NodeId, RaftMessage)>>,
     slow_log: LeadershipTransfers,
     key_use: streams::pace::KeyUse,
     /// While the disk is full: when this node next tries to transfer the leadership of its groups.
@@ -117,7 +120,8 @@ impl RaftGroups {
             sending: Sending::new(now.wall_ms << 16),
             read_index_answers: Vec::new(),
             differing,
-            spare_turn: None,
+            spare_output: None,
+            postponed_snapshots: None,
             slow_log: LeadershipTransfers::default(),
             key_use: streams::pace::KeyUse::default(),
             transfer_not_before_ms: 0,
@@ -242,7 +246,7 @@ impl RaftGroups {
             _ => return Ok(Next::NoLeader),
         };
         let (request, deadline_ms) = (asked.request.clone(), asked.deadline_ms);
-        self.requests.insert(id, Taken { request, deadline_ms, stage });
+        self.requests.insert(host.config.lane_of(group_id), id, Taken { request, deadline_ms, stage });
         Ok(Next::Kept)
     }
 

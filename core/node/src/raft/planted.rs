@@ -127,7 +127,11 @@ pub(super) fn keep_alive(
     if tell_time(&mut group.leases, host.now, host.now.mono_ms, query, &mut answer).is_none() {
         let term = group.raft.term();
         let (taken, deadline_ms) = (asked.request.clone(), asked.deadline_ms);
-        engine.requests.insert(request, Taken { request: taken, deadline_ms, stage: Stage::Reading });
+        engine.requests.insert(
+            host.config.lane_of(id),
+            request,
+            Taken { request: taken, deadline_ms, stage: Stage::Reading },
+        );
         engine.answer_confirmed(host, request, &group, ReplyBody::Answer(answer), (Role::Leader, term));
     }
     engine.groups.insert(group);
@@ -314,9 +318,4 @@ fn apply_in_part(txn: &mut Txn) {
         _ => None,
     });
     additions.skip(1).for_each(|by| *by = 0);
-}
-
-/// The last entry that a lane may apply before the node sees the state.
-pub(super) fn last_on_lane(host: &Host<'_>, index: u64) -> u64 {
-    if host.has_bug(Planted::LanePassesComparison) { u64::MAX } else { index }
 }

@@ -42,31 +42,44 @@ impl Taken {
     }
 }
 
-/// All requests that are with the engine, by number.
+/// All requests that are with the engine: by the lane of their group, and by number.
 #[derive(Debug, Default)]
-pub(super) struct Requests(BTreeMap<u64, Taken>);
+pub(super) struct Requests(Vec<BTreeMap<u64, Taken>>);
 
 impl Requests {
-    pub fn insert(&mut self, id: u64, taken: Taken) {
-        self.0.insert(id, taken);
+    pub fn insert(&mut self, lane: usize, id: u64, taken: Taken) {
+        self.of_lane(lane).insert(id, taken);
     }
 
     pub fn get(&self, id: u64) -> Option<&Taken> {
-        self.0.get(&id)
+        self.0.iter().find_map(|requests| requests.get(&id))
     }
 
     pub fn remove(&mut self, id: u64) -> Option<Taken> {
-        self.0.remove(&id)
+        self.0.iter_mut().find_map(|requests| requests.remove(&id))
     }
 
     pub fn place(&mut self, id: u64, stage: Stage) {
-        if let Some(taken) = self.0.get_mut(&id) {
+        if let Some(taken) = self.0.iter_mut().find_map(|requests| requests.get_mut(&id)) {
             taken.stage = stage;
         }
     }
 
     /// Whether a write may have had its effect, and is not answered.
     pub fn has_open_writes(&self) -> bool {
-        self.0.values().any(|taken| matches!(taken.stage, Stage::Proposed(_) | Stage::PendingAck(_)))
+        let mut all = self.0.iter().flat_map(BTreeMap::values);
+        all.any(|taken| matches!(taken.stage, Stage::Proposed(_) | Stage::PendingAck(_)))
+    }
+
+    /// Exchanges the requests of one lane with those in `other`.
+    pub fn swap_lane(&mut self, lane: usize, other: &mut Requests) {
+        std::mem::swap(self.of_lane(lane), other.of_lane(lane));
+    }
+
+    fn of_lane(&mut self, lane: usize) -> &mut BTreeMap<u64, Taken> {
+        if self.0.len() <= lane {
+            self.0.resize_with(lane + 1, BTreeMap::new);
+        }
+        &mut self.0[lane]
     }
 }

@@ -1,6 +1,6 @@
 //! Changes of roles and leaders.
 
-use types::Role;
+use types::{NodeId, Role};
 
 use super::{RaftGroups, group::Group, slow_log::SETTLED_MS};
 use crate::{
@@ -19,9 +19,15 @@ impl RaftGroups {
         }
     }
 
+    /// Whether [`RaftGroups::follow_roles`] has a change to handle.
+    pub fn has_new_role(&self) -> bool {
+        let is_new = |group: &Group| group.reported_role != Some(role_of(group));
+        self.groups.values().any(is_new)
+    }
+
     /// Handles a change of role or leader: emits an event, and routes the requests that left no trace again.
     fn follow_role(&mut self, host: &mut Host<'_>, group: &mut Group) {
-        let seen = (group.raft.role(), group.raft.term(), group.raft.leader());
+        let seen = role_of(group);
         let (role, term, leader) = seen;
         match (leader, group.no_leader_since_ms) {
             (None, None) => group.no_leader_since_ms = Some(host.now.mono_ms),
@@ -58,4 +64,9 @@ impl RaftGroups {
         }
         host.event(NodeEvent::Role { group: group.id, role, term, leader });
     }
+}
+
+/// A group's role, term and leader.
+fn role_of(group: &Group) -> (Role, u64, Option<NodeId>) {
+    (group.raft.role(), group.raft.term(), group.raft.leader())
 }

@@ -116,9 +116,11 @@ pub(crate) enum Origin {
 }
 
 /// Numbers of requests, of their parts and of tries: each is unique in this boot.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct RequestIds {
     last: u64,
+    /// Highest number of a lane.
+    max: Option<u64>,
 }
 
 impl RequestIds {
@@ -126,6 +128,12 @@ impl RequestIds {
     pub fn take(&mut self, count: u64) -> u64 {
         let first = self.last + 1;
         self.last += count;
+        assert!(self.max.is_none_or(|max| self.last <= max), "a lane has enough numbers");
         first
+    }
+
+    /// Takes `count` numbers, as a source for a lane.
+    pub fn split_off(&mut self, count: u64) -> RequestIds {
+        RequestIds { last: self.take(count) - 1, max: Some(self.last) }
     }
 }

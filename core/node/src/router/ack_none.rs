@@ -1,14 +1,16 @@
 //! Writes that their clients do not wait for: `ack = none`.
 
-use types::{Acks, Role, contract::Ack};
+use types::{Acks, GroupId, Role, contract::Ack};
 
 use crate::{
     api::{NodeConfig, Op},
     degrade::may_degrade,
     directory::Directory,
     engine::ReceiptFacts,
-    engines::Engines,
-    raft::early_acks::{ack_of, receipt_facts},
+    raft::{
+        RaftGroups,
+        early_acks::{ack_of, receipt_facts},
+    },
     request::{Origin, Submission, value_kinds},
 };
 
@@ -16,7 +18,8 @@ use crate::{
 pub(crate) fn early_facts(
     config: &NodeConfig,
     directory: &Directory,
-    engines: &Engines,
+    raft: &RaftGroups,
+    is_degraded: impl FnOnce(GroupId) -> bool,
     submission: &Submission,
 ) -> Option<ReceiptFacts> {
     let Submission { origin, request, .. } = submission;
@@ -29,13 +32,11 @@ pub(crate) fn early_facts(
         return None;
     }
     let group = keyspace.group.shard(command.shard(keyspace.contract.shards).ok()?);
-    if may_degrade(request) && engines.degraded(group).is_some() {
+    if may_degrade(request) && is_degraded(group) {
         return None;
     }
-    let (role, term) = engines
-        .raft
-        .get(group)
-        .map_or((Role::Follower, 0), |group| (group.raft().role(), group.raft().term()));
+    let (role, term) =
+        raft.get(group).map_or((Role::Follower, 0), |group| (group.raft().role(), group.raft().term()));
     let acks = Acks { required: 0, got: 0, of: config.nodes(), durable: 0 };
     Some(receipt_facts(acks, role, term))
 }

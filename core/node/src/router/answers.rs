@@ -3,24 +3,19 @@
 use types::{Applied, Problem};
 
 use super::{Router, waiting::Place};
-use crate::{api::Reply, directory::Keyspace, engines::Engines, problems, raft::RaftGroups, request::Origin};
+use crate::{api::Reply, directory::Keyspace, problems, raft::RaftGroups, request::Origin};
 
 impl Router {
-    /// Ends a request, here and in its engine. Returns its origin and final result, unless it had ended before.
+    /// Ends a request. Returns its origin and final result, unless it had ended before. `forget` must remove the
+    /// request from the engine at its place.
     pub fn finish(
         &mut self,
-        engines: &mut Engines,
         id: u64,
         result: Result<Reply, Problem>,
+        forget: impl FnOnce(Place),
     ) -> Option<(Origin, Result<Reply, Problem>)> {
         let waiting = self.remove(id)?;
-        match waiting.place {
-            Place::Raft(_) => engines.raft.forget(id),
-            Place::Proposing(group) => engines.paxos.forget(group, id),
-            Place::Leaderless(_) => engines.leaderless.forget(id),
-            Place::Provisional(group) => engines.forget_provisional(group, id),
-            Place::Unrouted | Place::Forwarded(..) => {}
-        }
+        forget(waiting.place);
         let under_key = waiting.is_once();
         let result = result.map_err(|problem| match waiting.maybe_applied {
             true => problems::after_a_try(problem),

@@ -103,6 +103,12 @@ impl Router {
         }
     }
 
+    /// The group of a forwarded request that a lane admitted.
+    pub fn forwarded_by_lane(&self, id: u64) -> Option<GroupId> {
+        let Place::Forwarded(group, _) = self.waiting.get_of_lane(id)?.place else { return None };
+        Some(group)
+    }
+
     /// Requests that were forwarded to a peer and wait for its answer.
     pub fn forwarded_to(&self, peer: NodeId) -> Vec<u64> {
         self.at(|place| matches!(place, Place::Forwarded(_, leader) if leader == peer))

@@ -16,12 +16,13 @@ pub mod forwarding;
 mod gather;
 pub mod receipts;
 pub mod routing;
+mod table;
 pub mod unknown_keyspaces;
 pub mod waiting;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use self::waiting::Waiting;
+use self::table::Tables;
 use crate::request::RequestIds;
 
 /// The requests that wait on this node.
@@ -30,10 +31,7 @@ pub(crate) struct Router {
     /// Random number of this start of the node. Answers to forwarded requests must repeat it.
     boot: u64,
     ids: RequestIds,
-    /// All waiting requests, by number.
-    waiting: BTreeMap<u64, Waiting>,
-    /// Deadline and number of each waiting request.
-    deadlines: BTreeSet<(u64, u64)>,
+    waiting: Tables,
     /// Requests that are neither with an engine nor forwarded.
     unrouted: BTreeSet<u64>,
     /// Forwarded requests that may be repeated, by the time to do so.
@@ -54,6 +52,18 @@ impl Router {
     /// Lends the source of request numbers to an engine for one call.
     pub fn lend_ids(&mut self) -> &mut RequestIds {
         &mut self.ids
+    }
+
+    /// Takes out the requests that a lane has admitted, as a router that may admit `count` more.
+    pub fn lend(&mut self, lane: usize, count: u64) -> Router {
+        Router { ids: self.ids.split_off(count), waiting: self.waiting.lend(lane), ..Router::new(self.boot) }
+    }
+
+    /// Ends a loan.
+    pub fn take_back(&mut self, lane: usize, lent: Router) {
+        self.waiting.take_back(lane, lent.waiting);
+        self.unrouted.extend(lent.unrouted);
+        self.forwarded.extend(lent.forwarded);
     }
 
     /// Whether a request for a lock began a further step since the last call.

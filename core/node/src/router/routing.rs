@@ -115,6 +115,21 @@ pub(crate) fn group_of(
     Some(shard.and_then(fenced).map(|shard| keyspace.group.shard(shard)))
 }
 
+/// The group of a command or query that concerns one shard. The request need not be valid.
+pub(crate) fn only_group_of(directory: &Directory, request: &Request) -> Option<GroupId> {
+    let keyspace = directory.get(&request.keyspace)?;
+    let shards = keyspace.contract.shards;
+    let shard = match &request.op {
+        Op::Command(command) | Op::Once(_, command) => command.shard(shards).ok()?,
+        Op::Query(query) => match query.placement(shards).ok()? {
+            Placement::One(shard) => shard,
+            Placement::Any | Placement::All => return None,
+        },
+        _ => return None,
+    };
+    Some(keyspace.group.shard(shard))
+}
+
 /// Whether a request that a peer forwarded belongs to this group. True if this node does not know the keyspace.
 pub(super) fn may_come_by(directory: &Directory, request: &Request, group: GroupId) -> bool {
     let Some(keyspace) = directory.get(&request.keyspace) else { return true };

@@ -77,7 +77,6 @@ impl Router {
     pub fn insert(&mut self, submission: Submission) -> u64 {
         let Submission { origin, request, group, deadline_ms, attempts } = submission;
         let id = self.ids.take(1);
-        self.deadlines.insert((deadline_ms, id));
         self.unrouted.insert(id);
         let place = Place::Unrouted;
         let waiting = Waiting {
@@ -96,18 +95,17 @@ impl Router {
     }
 
     pub(crate) fn get(&self, id: u64) -> Option<&Waiting> {
-        self.waiting.get(&id)
+        self.waiting.get(id)
     }
 
     pub(crate) fn remove(&mut self, id: u64) -> Option<Waiting> {
-        let waiting = self.waiting.remove(&id)?;
-        self.deadlines.remove(&(waiting.deadline_ms, id));
+        let waiting = self.waiting.remove(id)?;
         self.unrouted.remove(&id);
         Some(waiting)
     }
 
     pub(crate) fn place(&mut self, id: u64, place: Place) {
-        if let Some(waiting) = self.waiting.get_mut(&id) {
+        if let Some(waiting) = self.waiting.get_mut(id) {
             waiting.place = place;
             self.unrouted.remove(&id);
         }
@@ -115,21 +113,21 @@ impl Router {
 
     /// Replaces a request by its completed form.
     pub(crate) fn replace(&mut self, id: u64, request: Request) {
-        if let Some(waiting) = self.waiting.get_mut(&id) {
+        if let Some(waiting) = self.waiting.get_mut(id) {
             waiting.request = Arc::new(request);
         }
     }
 
     /// Notes that a request is forwarded to the leader now.
     pub(super) fn sent(&mut self, id: u64, now_ms: u64) {
-        if let Some(waiting) = self.waiting.get_mut(&id) {
+        if let Some(waiting) = self.waiting.get_mut(id) {
             waiting.sent_ms = now_ms;
         }
     }
 
     /// Routes a request again that had no effect. Does nothing for an answered request.
     pub(crate) fn retry(&mut self, id: u64, not_before_ms: u64) {
-        if let Some(waiting) = self.waiting.get_mut(&id) {
+        if let Some(waiting) = self.waiting.get_mut(id) {
             waiting.place = Place::Unrouted;
             waiting.attempts = waiting.attempts.saturating_add(1);
             waiting.not_before_ms = not_before_ms;
@@ -140,7 +138,7 @@ impl Router {
     /// Routes a request again that may have had its effect, if it is a read or has an idempotency key. Returns whether
     /// the request may be repeated.
     pub(crate) fn retry_repeatable(&mut self, id: u64, not_before_ms: u64) -> bool {
-        let Some(waiting) = self.waiting.get_mut(&id) else { return true };
+        let Some(waiting) = self.waiting.get_mut(id) else { return true };
         if !waiting.is_repeatable() {
             return false;
         }
@@ -153,7 +151,6 @@ impl Router {
     pub(super) fn renumber(&mut self, id: u64) -> Option<u64> {
         let waiting = self.remove(id)?;
         let id = self.ids.take(1);
-        self.deadlines.insert((waiting.deadline_ms, id));
         if waiting.place == Place::Unrouted {
             self.unrouted.insert(id);
         }
@@ -164,26 +161,23 @@ impl Router {
     /// Requests to route now: not those whose deadline is at or before `late_ms`, which are refused instead.
     pub(crate) fn routable(&self, now_ms: u64, late_ms: u64) -> Vec<u64> {
         let wanted = |waiting: &Waiting| waiting.not_before_ms <= now_ms && waiting.deadline_ms > late_ms;
-        self.unrouted.iter().filter(|id| self.waiting.get(id).is_some_and(wanted)).copied().collect()
+        self.unrouted.iter().filter(|id| self.get(**id).is_some_and(wanted)).copied().collect()
     }
 
     /// Requests whose deadline is at or before `by_ms`.
     pub(crate) fn due(&self, by_ms: u64) -> Vec<u64> {
-        self.deadlines.range(..=(by_ms, u64::MAX)).map(|(_, id)| *id).collect()
+        self.waiting.due(by_ms)
     }
 
     /// Writes that were forwarded to a leader of the group, and may not be repeated.
     pub(super) fn forwarded_for_good(&self, group: GroupId) -> Vec<u64> {
         let sent = |waiting: &Waiting| matches!(waiting.place, Place::Forwarded(of, _) if of == group);
-        let again = |waiting: &Waiting| waiting.is_query() || waiting.is_once();
-        let found = self.waiting.iter().filter(|(_, waiting)| sent(waiting) && !again(waiting));
-        found.map(|(id, _)| *id).collect()
+        self.which(|waiting| sent(waiting) && !waiting.is_repeatable())
     }
 
     /// The parts of a read of all shards.
     pub(super) fn of_gather(&self, id: u64) -> Vec<u64> {
-        let part = |waiting: &Waiting| matches!(waiting.origin, Origin::Gather { id: of, .. } if of == id);
-        self.waiting.iter().filter(|(_, waiting)| part(waiting)).map(|(id, _)| *id).collect()
+        self.which(|waiting| matches!(waiting.origin, Origin::Gather { id: of, .. } if of == id))
     }
 
     /// Routes the repeatable requests again that were forwarded to a node other than the group's `leader`. They need
@@ -196,11 +190,11 @@ impl Router {
 
     /// Requests that `wanted` picks.
     pub(super) fn which(&self, wanted: impl Fn(&Waiting) -> bool) -> Vec<u64> {
-        self.waiting.iter().filter(|(_, waiting)| wanted(waiting)).map(|(id, _)| *id).collect()
+        self.waiting.which(wanted)
     }
 
     /// Requests at a place that `wanted` picks.
     pub(super) fn at(&self, wanted: impl Fn(Place) -> bool) -> Vec<u64> {
-        self.waiting.iter().filter(|(_, waiting)| wanted(waiting.place)).map(|(id, _)| *id).collect()
+        self.which(|waiting| wanted(waiting.place))
     }
 }

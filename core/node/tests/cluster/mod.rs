@@ -8,8 +8,7 @@ use std::{
 
 use keyspace::{Command, Expect, Query};
 use node::{
-    ApplyJob, Fatal, Input, Lanes, Node, NodeConfig, NodeEvent, Op, Output, Reply, Request, Timing,
-    WatchEvent,
+    Fatal, Input, Lane, Lanes, Node, NodeConfig, NodeEvent, Op, Output, Reply, Request, Timing, WatchEvent,
 };
 use storage::{Files, Identity, MemFiles, Shrunk, Store, StoreOptions, Wal, WalOptions};
 use types::{ClusterId, GroupId, Limits, NodeId, Now, Problem, Role, WriteBatch, versions};
@@ -34,21 +33,28 @@ pub struct Machine {
     unwritten: Vec<WriteBatch>,
 }
 
-/// Lanes that run one job after the other.
+/// Number of lanes in a cluster with [`InTurn`].
+const LANES: usize = 3;
+
+/// Runs one lane after the other.
 pub struct InTurn {
-    /// Whether the last job runs first.
+    /// Whether the last lane runs first.
     pub backwards: bool,
-    /// Number of entries that they have applied.
-    pub entries: usize,
+    /// Number of entries that the lanes have applied.
+    pub entries: u64,
 }
 
 impl Lanes for InTurn {
-    fn run(&mut self, mut jobs: Vec<ApplyJob>) -> Vec<ApplyJob> {
+    fn is_worth(&mut self, work: &[usize]) -> bool {
+        work.iter().any(|work| *work > 0)
+    }
+
+    fn run(&mut self, mut lanes: Vec<Lane>) -> Vec<Lane> {
         if self.backwards {
-            jobs.reverse();
+            lanes.reverse();
         }
-        self.entries += jobs.iter_mut().map(ApplyJob::run).sum::<usize>();
-        jobs
+        self.entries += lanes.iter_mut().map(Lane::run).sum::<u64>();
+        lanes
     }
 }
 
@@ -125,6 +131,16 @@ impl Cluster {
         cluster
     }
 
+    /// Restarts all nodes with several lanes.
+    pub fn with_lanes(mut self, backwards: bool) -> Cluster {
+        self.lanes = Some(InTurn { backwards, entries: 0 });
+        for node in self.members.clone() {
+            let files = self.kill(node);
+            self.boot(node, files);
+        }
+        self
+    }
+
     fn begin(&mut self) {
         for node in self.members.clone() {
             self.boot(node, MemFiles::new());
@@ -188,6 +204,7 @@ impl Cluster {
             keyspaces: vec!["default".into()],
             timing: Timing::default(),
             limits: self.limits,
+            lanes: if self.lanes.is_some() { LANES } else { 1 },
             newest_version: self.knows.get(&id).copied().unwrap_or(versions::NEWEST),
             finalize_after_s: self.finalize_after_s,
             seed: 1_000 * self.boots + id.0,

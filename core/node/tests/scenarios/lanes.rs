@@ -1,19 +1,83 @@
-//! Lanes: a node that applies the backlogs of several shards at once reaches the same states as the others.
+//! Lanes: a node that works on several shards at once gives the same answers as a node with one lane.
 
-use node::{CatalogOp, Op};
-use types::{Contract, Limits, NodeId};
+use std::collections::BTreeSet;
+
+use node::{CatalogOp, Input, Op, Request};
+use types::{Contract, ErrorCode, Limits, NodeId};
 
 use super::keyspaces::call;
-use crate::cluster::{Cluster, InTurn, put};
+use crate::cluster::{Cluster, get, put};
 
-/// Pauses one node's log while the replicas are compared between two series of writes. The node then applies both
-/// series in one poll.
-fn catch_up_across_a_comparison(mut cluster: Cluster, backwards: bool) -> Cluster {
+/// Starts the cluster with lanes and the keyspace `wide`. Returns the leader of the default keyspace too.
+fn wide(cluster: Cluster, backwards: bool) -> (Cluster, NodeId) {
+    let mut cluster = cluster.with_lanes(backwards);
     let leader = cluster.elect();
     let contract = Contract { shards: 4, ..Contract::default() };
     call(&mut cluster, leader, "wide", Op::Catalog(CatalogOp::Create(contract))).expect("it can be kept");
     cluster.run_ms(3_000);
-    cluster.lanes = Some(InTurn { backwards, entries: 0 });
+    (cluster, leader)
+}
+
+/// Gives all operations to one node before its next poll, and returns their tokens.
+fn ask_together(cluster: &mut Cluster, at: NodeId, first: u64, ops: impl Iterator<Item = Op>) -> Vec<u64> {
+    let (now, machine) = (cluster.now, cluster.machines.get_mut(&at).expect("it runs"));
+    let ask = |(token, op)| {
+        let input =
+            Input::Client { token, request: Request::new("wide", op), deadline_ms: now.mono_ms + 1_000 };
+        machine.node.handle(now, input).expect("no node fails");
+        token
+    };
+    let tokens = (first..).zip(ops).map(ask).collect();
+    // A tick before the poll would make the node handle the requests itself.
+    cluster.settle();
+    cluster.run_ms(1_100);
+    tokens
+}
+
+/// Writes 40 keys twice in one poll, and reads them in another. Returns the number of right responses, of 120.
+fn right_responses(cluster: &mut Cluster, at: NodeId) -> usize {
+    let write = |key| ["first", "second"].map(|value| put(&format!("key{key}"), &format!("{value}{key}")));
+    let writes = ask_together(cluster, at, 1_000_000, (0..40).flat_map(write));
+    let reads = ask_together(cluster, at, 2_000_000, (0..40).map(|key| get(&format!("key{key}"))));
+    let is_second = |(key, token): &(usize, u64)| {
+        let Some(Ok(reply)) = cluster.answer(at, *token) else { return false };
+        let node::ReplyBody::Answer(keyspace::QueryAnswer::Get { row: Some(row), .. }) = &reply.body else {
+            return false;
+        };
+        row.value == format!("second{key}").as_bytes()
+    };
+    let is_done = |token: &u64| matches!(cluster.answer(at, *token), Some(Ok(_)));
+    writes.into_iter().filter(is_done).count() + reads.into_iter().enumerate().filter(is_second).count()
+}
+
+#[test]
+fn requests_of_one_poll_keep_their_order_and_get_distinct_timestamps() {
+    [0, 1, 2].map(NodeId).into_iter().for_each(check_order_and_timestamps);
+}
+
+fn check_order_and_timestamps(at: NodeId) {
+    let (mut cluster, _) = wide(Cluster::new(3, Limits::default()), true);
+    assert_eq!(right_responses(&mut cluster, at), 120);
+    let receipts =
+        (1_000_000..1_000_080).map(|token| &cluster.answer(at, token).unwrap().as_ref().unwrap().receipt);
+    let stamps: BTreeSet<_> = receipts.map(|receipt| (receipt.served_by, receipt.hlc)).collect();
+    assert_eq!(stamps.len(), 80);
+    assert!(cluster.lanes.is_some_and(|lanes| lanes.entries >= 3 * 80));
+}
+
+#[test]
+fn the_limit_of_waiting_requests_holds_for_all_lanes_together() {
+    let limits = Limits { pending_requests_max: 30, ..Limits::default() };
+    let (mut cluster, at) = wide(Cluster::new(3, limits), false);
+    let tokens = ask_together(&mut cluster, at, 1_000_000, (0..40).map(|key| put(&format!("key{key}"), "v")));
+    let is_refused = |token: &&u64| matches!(cluster.answer(at, **token), Some(Err(problem)) if problem.code == ErrorCode::Overloaded);
+    assert_eq!(tokens.iter().filter(is_refused).count(), 10);
+}
+
+/// Pauses one node's log while the replicas are compared between two series of writes. The node then applies both
+/// series in one poll.
+fn catch_up_across_a_comparison(cluster: Cluster, backwards: bool) -> Cluster {
+    let (mut cluster, leader) = wide(cluster, backwards);
     cluster.slow.insert(NodeId((leader.0 + 1) % 3));
     for (value, pause_ms) in [("first", 5_100), ("second", 100)] {
         for key in 0..40 {
@@ -42,9 +106,10 @@ fn backlogs_on_lanes_lead_to_equal_states() {
 }
 
 #[test]
-fn the_order_of_the_jobs_changes_no_output() {
+fn the_order_of_the_lanes_changes_no_output() {
     let [forwards, backwards] = [false, true].map(|backwards| {
-        let cluster = catch_up_across_a_comparison(Cluster::new(3, Limits::default()), backwards);
+        let mut cluster = catch_up_across_a_comparison(Cluster::new(3, Limits::default()), backwards);
+        right_responses(&mut cluster, NodeId(0));
         let answers: Vec<_> = cluster.machines.values().map(|machine| &machine.answers).collect();
         format!("{answers:?} {:?}", cluster.sent)
     });
@@ -53,7 +118,10 @@ fn the_order_of_the_jobs_changes_no_output() {
 
 #[cfg(feature = "planted")]
 #[test]
-fn a_lane_that_passes_a_comparison_is_noticed() {
-    let cluster = Cluster::planted(3, Limits::default(), raft_group::Planted::LanePassesComparison);
-    assert!(catch_up_across_a_comparison(cluster, true).differences > 0, "the bug was not noticed");
+fn lanes_that_share_numbers_are_noticed() {
+    let cluster = Cluster::planted(3, Limits::default(), raft_group::Planted::LanesShareNumbers);
+    let (mut cluster, leader) = wide(cluster, true);
+    // A follower finds the request for a leader's response by its number.
+    let follower = NodeId((leader.0 + 1) % 3);
+    assert!(right_responses(&mut cluster, follower) < 120, "the bug was not noticed");
 }

@@ -19,6 +19,7 @@ use crate::{
 impl Store {
     /// Returns the newest change of a key in the memtables.
     fn change(&self, group: GroupId, key: &[u8]) -> Option<&Change> {
+        debug_assert!(self.has_rows_of(group), "group {group} was not lent");
         let frozen = || self.frozen(group)?.change(group, key);
         self.active.change(group, key).or_else(frozen)
     }
@@ -31,6 +32,7 @@ impl Store {
         end: Option<&[u8]>,
         visit: &mut Visit<'_>,
     ) -> Result<(), StoreError> {
+        debug_assert!(self.has_rows_of(group), "group {group} was not lent");
         if end.is_some_and(|end| end <= start) {
             return Ok(());
         }
@@ -86,6 +88,7 @@ type Visit<'a> = dyn FnMut(&[u8], Found<'_>) -> Result<bool, StoreError> + 'a;
 
 impl ReadRows for Store {
     fn state(&self, group: GroupId) -> GroupState {
+        debug_assert!(self.has_rows_of(group), "group {group} was not lent");
         let frozen = || self.frozen(group)?.state(group);
         self.active.state(group).or_else(frozen).unwrap_or_else(|| self.checkpointed(group))
     }

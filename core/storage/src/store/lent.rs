@@ -1,52 +1,76 @@
-//! The rows of one group, apart from the store, so that several threads can apply entries at once.
+//! The rows of some groups, apart from the store, so that several threads can apply entries at once.
 
 use std::collections::BTreeSet;
 
 use types::GroupId;
 
-use super::{Store, view::LastFound};
-use crate::WriteRows;
+use super::{Store, memtable::Memtable, view::LastFound};
 
-/// One group's memtable, with shared access to the two layers below it.
+/// The memtables of some groups, with shared access to the two layers below them.
 #[derive(Debug)]
 pub struct LentRows(Store);
 
+/// Size of the active memtable's changes that a lent store does not hold. Limits on memory and disk space count them.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Elsewhere {
+    pub changes: u64,
+    pub bytes: u64,
+    pub tail_bytes: u64,
+}
+
 impl LentRows {
-    /// The rows. They are valid only for the group that was lent.
-    pub fn rows(&mut self) -> &mut dyn WriteRows {
+    /// A store that is valid only for the lent groups. It must not begin or end a job.
+    pub fn store(&mut self) -> &mut Store {
         &mut self.0
     }
 }
 
 impl Store {
-    /// Takes a group's rows out of the store. Until [`Store::take_back`], the caller may only lend other groups.
+    /// Takes each set of groups out of the store. Their rows must not be used until [`Store::take_back`].
     ///
     /// # Panics
     /// In the middle of an entry.
-    pub fn lend(&mut self, group: GroupId) -> LentRows {
+    pub fn lend(&mut self, sets: &[Vec<GroupId>]) -> Vec<LentRows> {
         assert_eq!(self.applying, None, "rows are lent between entries");
-        LentRows(Store {
-            slot: self.slot.clone(),
-            segments: self.segments.clone(),
-            touched: BTreeSet::new(),
-            view: self.view.clone(),
-            last_found: LastFound::default(),
-            active: self.active.remove_group(group),
-            frozen: self.frozen.clone(),
-            installing: self.installing.clone(),
-            ..*self
-        })
+        let (changes, bytes, tail_bytes) = (self.active.changes(), self.memtable_bytes(), self.tail_bytes());
+        let lend = |groups: &Vec<GroupId>| {
+            let mut active = Memtable::default();
+            groups.iter().for_each(|group| active.add_groups(self.active.remove_group(*group)));
+            LentRows(Store {
+                slot: self.slot.clone(),
+                segments: self.segments.clone(),
+                touched: BTreeSet::new(),
+                view: self.view.clone(),
+                last_found: LastFound::default(),
+                elsewhere: Elsewhere {
+                    changes: changes - active.changes(),
+                    bytes: bytes - active.bytes(),
+                    tail_bytes: tail_bytes - active.tail_bytes(),
+                },
+                lent: Some(groups.clone()),
+                active,
+                frozen: self.frozen.clone(),
+                installing: self.installing.clone(),
+                ..*self
+            })
+        };
+        sets.iter().map(lend).collect()
     }
 
-    /// Ends a loan. Returns the partitions that the applied entries touched, as [`Store::take_touched`] does.
+    /// Ends a loan.
     ///
     /// # Panics
     /// In the middle of an entry, or if a job of the store began or ended during the loan.
-    pub fn take_back(&mut self, LentRows(lent): LentRows) -> BTreeSet<(u64, u32)> {
+    pub fn take_back(&mut self, LentRows(mut lent): LentRows) {
         assert_eq!(lent.applying, None, "rows are returned between entries");
         let jobs = |store: &Store| (store.jobs_begun, store.job_finished);
         assert_eq!(jobs(&lent), jobs(self), "the layers below a lent memtable do not change");
         self.active.add_groups(lent.active);
-        lent.touched
+        self.touched.append(&mut lent.touched);
+    }
+
+    /// Whether this store has a group's newest rows. A lent store would return old rows for other groups.
+    pub(super) fn has_rows_of(&self, group: GroupId) -> bool {
+        self.lent.as_ref().is_none_or(|lent| lent.contains(&group))
     }
 }

@@ -51,6 +51,7 @@ pub use shrink::{LacksRoom, ShrinkDone, ShrinkJob, Shrunk};
 
 use crate::{Files, GroupState, SnapshotReader, StoreError, segments::SegmentFiles};
 use engine::{Engine, required_bytes};
+use lent::Elsewhere;
 use memtable::Memtable;
 use shrink::Slot;
 use view::{LastFound, View};
@@ -74,6 +75,10 @@ pub struct Store {
     /// Replaced together with `view`.
     last_found: LastFound,
     active: Memtable,
+    /// The only groups of a [lent](Store::lend) store.
+    lent: Option<Vec<GroupId>>,
+    /// Zero unless this store is lent.
+    elsewhere: Elsewhere,
     frozen: Option<Frozen>,
     /// Groups with an unfinished installation, each with the job's number.
     installing: BTreeMap<GroupId, u64>,
@@ -116,6 +121,8 @@ impl Store {
             view: Some(Arc::new(View::open(engine)?)),
             last_found: LastFound::default(),
             active: Memtable::default(),
+            lent: None,
+            elsewhere: Elsewhere::default(),
             frozen: None,
             installing: BTreeMap::new(),
             reclaiming: None,
@@ -164,7 +171,7 @@ impl Store {
 
     /// Returns the approximate memory of the active memtable, in bytes.
     pub fn memtable_bytes(&self) -> u64 {
-        self.active.bytes()
+        self.active.bytes() + self.elsewhere.bytes
     }
 
     /// Returns the length of the state file at the last checkpoint, in bytes.
@@ -174,16 +181,19 @@ impl Store {
 
     /// Returns the free space that the disk must have for a checkpoint of all changes in memory, in bytes.
     pub fn checkpoint_bytes_required(&self) -> u64 {
-        let frozen = self.frozen.as_ref().map(|frozen| &*frozen.memtable);
-        let memtables = || frozen.into_iter().chain([&self.active]);
-        let (rows, bytes) =
-            (memtables().map(Memtable::changes).sum(), memtables().map(Memtable::bytes).sum());
-        required_bytes(rows, bytes, self.file_bytes()) + memtables().map(Memtable::tail_bytes).sum::<u64>()
+        let frozen = |size: fn(&Memtable) -> u64| self.frozen.as_ref().map_or(0, |at| size(&at.memtable));
+        let rows = self.active_changes() + frozen(Memtable::changes);
+        let bytes = self.memtable_bytes() + frozen(Memtable::bytes);
+        required_bytes(rows, bytes, self.file_bytes()) + self.tail_bytes() + frozen(Memtable::tail_bytes)
     }
 
     /// Like [`Store::checkpoint_bytes_required`], but without the changes that a running checkpoint is writing now.
     pub fn next_checkpoint_bytes_required(&self) -> u64 {
-        required_bytes(self.active.changes(), self.active.bytes(), self.file_bytes()) + self.tail_bytes()
+        required_bytes(self.active_changes(), self.memtable_bytes(), self.file_bytes()) + self.tail_bytes()
+    }
+
+    fn active_changes(&self) -> u64 {
+        self.active.changes() + self.elsewhere.changes
     }
 
     /// Like [`Store::checkpoint_bytes_required`], for a checkpoint with almost no changes.

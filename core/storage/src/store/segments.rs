@@ -26,7 +26,7 @@ impl Store {
 
     /// Approximate memory of the batches that wait for the next checkpoint, in bytes.
     pub fn tail_bytes(&self) -> u64 {
-        self.active.tail_bytes()
+        self.active.tail_bytes() + self.elsewhere.tail_bytes
     }
 
     /// Whether a group has batches that wait for the next checkpoint.

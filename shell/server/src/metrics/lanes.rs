@@ -1,4 +1,4 @@
-//! Metrics of the threads that apply committed entries.
+//! Metrics of the threads that run lanes.
 
 use std::sync::atomic::AtomicU64;
 
@@ -26,9 +26,9 @@ pub(crate) struct LaneCounters {
 impl LaneMetrics {
     pub(crate) fn register(registry: &mut Registry) -> LaneMetrics {
         let metrics = LaneMetrics::default();
-        let help = "Entries that each lane applied while several shards had entries to apply";
+        let help = "Entries that each lane applied while several lanes had work";
         registry.register("lane_entries", help, metrics.entries.clone());
-        let help = "Time that each lane took for these entries";
+        let help = "Time that each lane took for these entries, and for requests and messages";
         registry.register_with_unit("lane_busy", help, Unit::Seconds, metrics.busy.clone());
         metrics
     }

@@ -1,7 +1,7 @@
-//! Threads that apply the committed entries of several groups at once: see [`node::Lanes`].
+//! Threads that run the lanes of a node: see [`node::Lanes`].
 //!
-//! The thread that runs the round is lane 0. All lanes take jobs from one queue, so a lane that wakes late delays
-//! nothing: lane 0 has done its work by then.
+//! The thread that runs the round is thread 0. All threads take lanes from one queue, so a thread that wakes late
+//! delays nothing: thread 0 has done its work by then.
 
 use std::{
     sync::{Arc, Condvar, Mutex, MutexGuard},
@@ -9,13 +9,13 @@ use std::{
     time::Instant,
 };
 
-use node::{ApplyJob, Lanes};
+use node::{Lane, Lanes};
 
 use super::stop::guard;
 use crate::metrics::{LaneCounters, LaneMetrics};
 
-/// Minimum number of entries for which another lane is woken. A wake-up costs as much as applying a few entries.
-const ENTRIES_PER_LANE_MIN: usize = 8;
+/// Minimum number of requests and entries for which another thread is woken. A wake-up costs as much as a few entries.
+const WORK_PER_THREAD_MIN: usize = 8;
 const NOT_POISONED: &str = "a panic on a lane ends the process";
 
 /// The lanes of a node. Their threads end when this is dropped.
@@ -34,15 +34,15 @@ struct Queue {
 
 #[derive(Default)]
 struct Jobs {
-    /// Jobs that no lane has taken, the longest last.
-    waiting: Vec<ApplyJob>,
+    /// Lanes that no thread has taken, the longest last.
+    waiting: Vec<Lane>,
     running: usize,
-    done: Vec<ApplyJob>,
+    done: Vec<Lane>,
     closed: bool,
 }
 
 impl LaneThreads {
-    /// Starts the threads of `count` lanes. `None` for a single lane, which needs no jobs.
+    /// Starts the threads of `count` lanes. `None` for a single lane, which is the node itself.
     pub(crate) fn start(count: usize, metrics: &LaneMetrics) -> Option<LaneThreads> {
         let queue = Arc::new(Queue::default());
         for lane in 1..count {
@@ -53,14 +53,23 @@ impl LaneThreads {
         }
         (count > 1).then(|| LaneThreads { queue, count, own: metrics.of(0) })
     }
+
+    /// Number of further threads for lanes with these amounts of work. Thread 0 takes the lane with the most work.
+    fn helpers(&self, work: impl Iterator<Item = usize> + Clone) -> usize {
+        let others = work.clone().sum::<usize>() - work.clone().max().unwrap_or(0);
+        let busy = work.filter(|work| *work > 0).count();
+        (others / WORK_PER_THREAD_MIN).min(busy.min(self.count).saturating_sub(1))
+    }
 }
 
 impl Lanes for LaneThreads {
-    fn run(&mut self, mut jobs: Vec<ApplyJob>) -> Vec<ApplyJob> {
-        jobs.sort_by_key(ApplyJob::entry_count);
-        let others = &jobs[..jobs.len().saturating_sub(1)];
-        let entries: usize = others.iter().map(ApplyJob::entry_count).sum();
-        let helpers = (entries / ENTRIES_PER_LANE_MIN).min(others.len()).min(self.count - 1);
+    fn is_worth(&mut self, work: &[usize]) -> bool {
+        self.helpers(work.iter().copied()) > 0
+    }
+
+    fn run(&mut self, mut jobs: Vec<Lane>) -> Vec<Lane> {
+        jobs.sort_by_key(Lane::work);
+        let helpers = self.helpers(jobs.iter().map(Lane::work));
         self.queue.lock().waiting = jobs;
         (0..helpers).for_each(|_| self.queue.has_waiting.notify_one());
         let jobs = self.queue.drain(self.queue.lock(), &self.own);
@@ -96,7 +105,7 @@ impl Queue {
             jobs.running += 1;
             drop(jobs);
             let begun = Instant::now();
-            counters.entries.inc_by(job.run() as u64);
+            counters.entries.inc_by(job.run());
             counters.busy_seconds.inc_by(begun.elapsed().as_secs_f64());
             jobs = self.lock();
             jobs.running -= 1;

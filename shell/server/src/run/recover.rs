@@ -69,6 +69,7 @@ pub(crate) fn recover(
     node_config.keyspaces.clone_from(&config.keyspaces);
     node_config.timing = config.timing.timing();
     node_config.limits = limits;
+    node_config.lanes = config.limits.lanes();
     let node = Node::recover(clock.now(), node_config, recovered, store)
         .map_err(|source| ServerError::Recover { data_dir: data_dir(), source })?;
     Ok(Recovered { node, wal, roster })

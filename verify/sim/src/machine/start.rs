@@ -33,6 +33,7 @@ impl World {
             keyspaces: KEYSPACES[..self.plan.configured()].iter().map(|name| name.to_string()).collect(),
             timing: self.plan.timing,
             limits: self.plan.limits,
+            lanes: if self.plan.threads { self.dice.between(2, 4) as usize } else { 1 },
             newest_version: self.hosts[number].release.newest,
             finalize_after_s: releases::FINALIZE_AFTER_S,
             seed: self.dice.next(),

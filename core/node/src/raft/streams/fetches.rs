@@ -93,7 +93,11 @@ impl RaftGroups {
         fetches
             .insert(id, Waiting { until_ms: host.now.mono_ms + wait_ms.min(left_ms), ..Waiting::default() });
         let (request, deadline_ms) = (asked.request.clone(), asked.deadline_ms);
-        self.requests.insert(id, Taken { request, deadline_ms, stage: Stage::Fetching });
+        self.requests.insert(
+            host.config.lane_of(group),
+            id,
+            Taken { request, deadline_ms, stage: Stage::Fetching },
+        );
         Next::Kept
     }
 

@@ -19,3 +19,10 @@ pub(crate) struct Streams {
     fetches: fetches::Fetches,
     repairs: copies::Wanted,
 }
+
+impl Streams {
+    /// Whether damaged blocks wait for a peer's copy.
+    pub fn is_repairing(&self) -> bool {
+        !self.repairs.is_empty()
+    }
+}

@@ -19,7 +19,7 @@ const SHARED_FOR_MS: u64 = 100;
 const BYTES_PER_US_MIN: u64 = 16;
 
 /// The time of the last request for keys on this node.
-#[derive(Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct KeyUse {
     until_ms: u64,
 }

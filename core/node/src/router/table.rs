@@ -1,0 +1,88 @@
+//! Waiting requests by number and by deadline, in one table for each lane that admitted them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    iter,
+};
+
+use super::waiting::Waiting;
+
+#[derive(Debug, Default)]
+struct Table {
+    waiting: BTreeMap<u64, Waiting>,
+    /// Deadline and number of each request.
+    deadlines: BTreeSet<(u64, u64)>,
+}
+
+/// All waiting requests. A request stays in its table, so a lane gets its requests by a move of that table.
+#[derive(Debug, Default)]
+pub(super) struct Tables {
+    own: Table,
+    lanes: Vec<Table>,
+}
+
+impl Tables {
+    fn all(&self) -> impl Iterator<Item = &Table> {
+        iter::once(&self.own).chain(&self.lanes)
+    }
+
+    fn all_mut(&mut self) -> impl Iterator<Item = &mut Table> {
+        iter::once(&mut self.own).chain(&mut self.lanes)
+    }
+
+    pub fn len(&self) -> usize {
+        self.all().map(|table| table.waiting.len()).sum()
+    }
+
+    pub fn insert(&mut self, id: u64, waiting: Waiting) {
+        self.own.deadlines.insert((waiting.deadline_ms, id));
+        self.own.waiting.insert(id, waiting);
+    }
+
+    pub fn get(&self, id: u64) -> Option<&Waiting> {
+        self.all().find_map(|table| table.waiting.get(&id))
+    }
+
+    /// The caller must not change the deadline.
+    pub fn get_mut(&mut self, id: u64) -> Option<&mut Waiting> {
+        self.all_mut().find_map(|table| table.waiting.get_mut(&id))
+    }
+
+    pub fn remove(&mut self, id: u64) -> Option<Waiting> {
+        self.all_mut().find_map(|table| {
+            let waiting = table.waiting.remove(&id)?;
+            table.deadlines.remove(&(waiting.deadline_ms, id));
+            Some(waiting)
+        })
+    }
+
+    /// Requests that `wanted` picks, in the order of their numbers.
+    pub fn which(&self, wanted: impl Fn(&Waiting) -> bool) -> Vec<u64> {
+        let found = self.all().flat_map(|table| &table.waiting).filter(|(_, waiting)| wanted(waiting));
+        let mut ids: Vec<u64> = found.map(|(id, _)| *id).collect();
+        ids.sort_unstable();
+        ids
+    }
+
+    /// Requests whose deadline is at or before `by_ms`.
+    pub fn due(&self, by_ms: u64) -> Vec<u64> {
+        self.all().flat_map(|table| table.deadlines.range(..=(by_ms, u64::MAX))).map(|(_, id)| *id).collect()
+    }
+
+    /// Returns a request if a lane admitted it.
+    pub fn get_of_lane(&self, id: u64) -> Option<&Waiting> {
+        self.lanes.iter().find_map(|table| table.waiting.get(&id))
+    }
+
+    /// Takes a lane's table out until [`Tables::take_back`].
+    pub fn lend(&mut self, lane: usize) -> Tables {
+        if self.lanes.len() <= lane {
+            self.lanes.resize_with(lane + 1, Table::default);
+        }
+        Tables { own: std::mem::take(&mut self.lanes[lane]), lanes: Vec::new() }
+    }
+
+    pub fn take_back(&mut self, lane: usize, lent: Tables) {
+        self.lanes[lane] = lent.own;
+    }
+}
