@@ -29,6 +29,11 @@ impl Node {
         if self.config.lanes == 1 || self.standing != Standing::Member {
             return None;
         }
+        // A receipt counts the session's pending writes in the state that was read. Only the node builds such a
+        // receipt, and a lane could apply further entries before the node does.
+        if request.options.session.vectors().next().is_some() {
+            return None;
+        }
         only_group_of(&self.directory, request).filter(|group| {
             self.engines.raft.get(*group).is_some() && !is_for_fallback(&self.engines, request, *group)
         })

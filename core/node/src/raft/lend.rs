@@ -2,19 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use types::{GroupId, Now};
+use types::{GroupId, Now, Role};
 
 use super::{RaftGroups, group::Group, lost_writes::Lost};
 use crate::{api::Fatal, engine::Host};
 
 impl Group {
     /// Whether a lane can run the group. Other parts of the node read the meta group, and a snapshot or a repair of
-    /// blocks needs the whole store.
+    /// blocks needs the whole store. While the leader is down, requests wait in the node, and a lane's newer requests
+    /// must not overtake them when the leader returns.
     pub(crate) fn may_be_lent(&self) -> bool {
         self.id != GroupId::META
             && self.receiving.is_none()
             && self.installing.is_none()
             && !self.streams.is_repairing()
+            && (!self.leader_down || self.raft.role() == Role::Leader)
     }
 
     /// Estimates the commands and entries that the next turn handles. Messages may commit the whole log.

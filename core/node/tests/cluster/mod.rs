@@ -260,21 +260,29 @@ impl Cluster {
             for id in ids {
                 worked |= self.poll(id);
             }
-            for (from, to, message) in std::mem::take(&mut self.network) {
-                if self.delayed.contains(&to) {
-                    self.network.push_back((from, to, message));
-                } else if let Some(machine) = self.machines.get_mut(&to) {
-                    machine.node.handle(self.now, Input::Peer { from, message }).expect("no node fails");
-                    worked = true;
-                }
-            }
+            worked |= self.deliver();
             if !worked {
                 return;
             }
         }
     }
 
-    fn poll(&mut self, id: NodeId) -> bool {
+    /// Hands the messages in the network to their nodes, and does not poll yet. Returns whether there were any.
+    pub fn deliver(&mut self) -> bool {
+        let mut worked = false;
+        for (from, to, message) in std::mem::take(&mut self.network) {
+            if self.delayed.contains(&to) {
+                self.network.push_back((from, to, message));
+            } else if let Some(machine) = self.machines.get_mut(&to) {
+                machine.node.handle(self.now, Input::Peer { from, message }).expect("no node fails");
+                worked = true;
+            }
+        }
+        worked
+    }
+
+    /// Polls one node once, and carries out its outputs. Returns whether there were any.
+    pub fn poll(&mut self, id: NodeId) -> bool {
         let machine = self.machines.get_mut(&id).expect("its id was listed");
         let mut outputs = Vec::new();
         let mut unwritten = std::mem::take(&mut machine.unwritten);

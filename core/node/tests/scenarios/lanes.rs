@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use node::{CatalogOp, Input, Op, Request};
-use types::{Contract, ErrorCode, Limits, NodeId};
+use keyspace::QueryAnswer;
+use node::{CatalogOp, Input, Op, Options, Reply, ReplyBody, Request};
+use types::{Contract, ErrorCode, Limits, NodeId, contract::OnPartition};
 
-use super::keyspaces::call;
+use super::keyspaces::{call, call_with};
 use crate::cluster::{Cluster, get, put};
 
 /// Starts the cluster with lanes and the keyspace `wide`. Returns the leader of the default keyspace too.
@@ -34,6 +35,11 @@ fn ask_together(cluster: &mut Cluster, at: NodeId, first: u64, ops: impl Iterato
     tokens
 }
 
+fn value_in(reply: &Reply) -> Option<&[u8]> {
+    let ReplyBody::Answer(QueryAnswer::Get { row, .. }) = &reply.body else { return None };
+    row.as_ref().map(|row| &row.value[..])
+}
+
 /// Writes 40 keys twice in one poll, and reads them in another. Returns the number of right responses, of 120.
 fn right_responses(cluster: &mut Cluster, at: NodeId) -> usize {
     let write = |key| ["first", "second"].map(|value| put(&format!("key{key}"), &format!("{value}{key}")));
@@ -41,10 +47,7 @@ fn right_responses(cluster: &mut Cluster, at: NodeId) -> usize {
     let reads = ask_together(cluster, at, 2_000_000, (0..40).map(|key| get(&format!("key{key}"))));
     let is_second = |(key, token): &(usize, u64)| {
         let Some(Ok(reply)) = cluster.answer(at, *token) else { return false };
-        let node::ReplyBody::Answer(keyspace::QueryAnswer::Get { row: Some(row), .. }) = &reply.body else {
-            return false;
-        };
-        row.value == format!("second{key}").as_bytes()
+        value_in(reply) == Some(format!("second{key}").as_bytes())
     };
     let is_done = |token: &u64| matches!(cluster.answer(at, *token), Some(Ok(_)));
     writes.into_iter().filter(is_done).count() + reads.into_iter().enumerate().filter(is_second).count()
@@ -72,6 +75,51 @@ fn the_limit_of_waiting_requests_holds_for_all_lanes_together() {
     let tokens = ask_together(&mut cluster, at, 1_000_000, (0..40).map(|key| put(&format!("key{key}"), "v")));
     let is_refused = |token: &&u64| matches!(cluster.answer(at, **token), Some(Err(problem)) if problem.code == ErrorCode::Overloaded);
     assert_eq!(tokens.iter().filter(is_refused).count(), 10);
+}
+
+#[test]
+fn a_new_write_does_not_overtake_a_write_that_waits_for_the_leader() {
+    let mut cluster = Cluster::new(3, Limits::default()).with_lanes(false);
+    let leader = cluster.elect();
+    let at = NodeId((leader.0 + 1) % 3);
+    cluster.delayed.insert(at);
+    cluster.call(leader, put("b", "1")).expect("a majority is there");
+    let machine = cluster.machines.get_mut(&at).expect("it runs");
+    machine.node.handle(cluster.now, Input::PeerDown(leader)).expect("no node fails");
+    let first = cluster.ask(at, put("a", "first"), 1_000);
+    assert!(cluster.answer(at, first).is_none());
+    // The leader's append and the second write arrive before the same poll.
+    cluster.delayed.clear();
+    cluster.deliver();
+    let second = cluster.ask(at, put("a", "second"), 1_000);
+    let revision = |token| cluster.answer(at, token).unwrap().as_ref().unwrap().receipt.revision;
+    assert_eq!([first, second].map(revision), [Some(2), Some(3)]);
+}
+
+#[test]
+fn a_read_that_lacks_a_provisional_write_reports_it_as_pending() {
+    let mut cluster = Cluster::new(3, Limits::default()).with_lanes(false);
+    let at = cluster.elect();
+    let contract =
+        Contract { on_partition: OnPartition::Degrade, degrade_after_ms: Some(3_000), ..Contract::default() };
+    call(&mut cluster, at, "shop", Op::Catalog(CatalogOp::Create(contract))).expect("it can be kept");
+    call(&mut cluster, at, "shop", put("a", "old")).expect("a majority is there");
+    cluster.isolate(at);
+    cluster.run_ms(5_000);
+    let options = Options { may_degrade: true, ..Options::default() };
+    let written = call_with(&mut cluster, at, "shop", put("a", "new"), options).expect("it is provisional");
+    // The node learns that the write is reconciled, but its paused log keeps it from applying the entry.
+    cluster.slow.insert(at);
+    cluster.cut.clear();
+    cluster.run_ms(3_000);
+    cluster.slow.clear();
+    cluster.poll(at);
+    let options =
+        Options { read: "eventual".parse().ok(), session: written.receipt.session, ..Options::default() };
+    let [before, after] =
+        [(), ()].map(|()| call_with(&mut cluster, at, "shop", get("a"), options.clone()).unwrap());
+    assert_eq!((value_in(&before), before.receipt.pending), (Some(&b"old"[..]), Some(1)));
+    assert_eq!((value_in(&after), after.receipt.pending), (Some(&b"new"[..]), None));
 }
 
 /// Pauses one node's log while the replicas are compared between two series of writes. The node then applies both

@@ -49,8 +49,8 @@ pub struct LimitsConfig {
     /// checks both the machine's free memory and the memory that remains under the process's cgroup limit. A value
     /// of 0 disables the check.
     pub memory_reserve_bytes: Option<u64>,
-    /// Number of threads that apply the committed writes of different shards at the same time, from 1 to 64. By
-    /// default, a node has one lane for every two processors, and at most 8.
+    /// Number of threads that handle the requests and replication of different shards at the same time, from 1 to 64.
+    /// By default, a node has one lane for every two processors, and at most 8.
     pub lanes: Option<usize>,
 }
 
