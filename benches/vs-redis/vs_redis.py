@@ -44,19 +44,22 @@ RUN_SECONDS_MAX = 300
 
 
 class Redis:
-    """One server, or two of which one replicates the other."""
+    """One server and its replicas. With `waits`, the clients wait until one replica has each write in memory."""
 
-    def __init__(self, fsync, replica=False):
-        self.fsync, self.replica, self.processes = fsync, replica, []
+    def __init__(self, fsync, replicas=0, waits=False):
+        self.fsync, self.replicas, self.waits, self.processes = fsync, replicas, waits, []
 
     def start(self, folder):
         self.port = self._start(folder, "first")
-        if self.replica:
-            other = Connection(self._start(folder, "second"))
-            other.one("REPLICAOF", "127.0.0.1", self.port)
-            wait_until("the replica follows", lambda: b"master_link_status:up" in other.one("INFO", "replication"))
-            other.close()
+        for number in range(self.replicas):
+            self._add_replica(folder, f"replica-{number}")
         return self
+
+    def _add_replica(self, folder, name):
+        replica = Connection(self._start(folder, name))
+        replica.one("REPLICAOF", "127.0.0.1", self.port)
+        wait_until("the replica follows", lambda: b"master_link_status:up" in replica.one("INFO", "replication"))
+        replica.close()
 
     def _start(self, folder, name):
         os.makedirs(os.path.join(folder, name))
@@ -75,6 +78,7 @@ class Redis:
             "",
         ]
         command += ["--appendonly", "yes", "--appendfsync", self.fsync, "--daemonize", "no"]
+        command += ["--repl-diskless-sync-delay", "0"]
         self.processes.append(subprocess.Popen(command, stdout=subprocess.DEVNULL))
         wait_until("redis-server answers", lambda: answers(port))
         return port
@@ -83,7 +87,7 @@ class Redis:
         return [process.pid for process in self.processes]
 
     def run(self, pipeline, clients, requests):
-        drive = set_and_wait if self.replica else benchmark
+        drive = set_and_wait if self.waits else benchmark
         return drive(self.port, pipeline, clients, requests)
 
     def stop(self):
@@ -147,7 +151,8 @@ def systems(binary):
     return {
         "Redis, `always`": lambda: Redis("always"),
         "Redis, `everysec`": lambda: Redis("everysec"),
-        "Redis, `always`, one replica, `WAIT 1`": lambda: Redis("always", replica=True),
+        "Redis, `always`, one replica, `WAIT 1`": lambda: Redis("always", replicas=1, waits=True),
+        "Redis, `always`, two replicas": lambda: Redis("always", replicas=2),
         "Quorate, one durable": lambda: Quorate(binary, waits=False),
         "Quorate, two of three durable by `WAIT 1`": lambda: Quorate(binary, waits=True),
         "Quorate, Raft": lambda: Raft(binary, "SET"),
