@@ -17,6 +17,7 @@ mod disks;
 mod handshake;
 mod inbound;
 mod metrics;
+mod notices;
 mod queue;
 mod round_trip;
 mod sender;
@@ -284,7 +285,7 @@ impl PeerHandle {
         }
     }
 
-    /// Lets the connections' tasks send the queued messages.
+    /// Lets the connections' tasks send the queued messages. Commit notices may wait for up to 2 ms.
     pub fn send_queued(&self) {
         self.shared.queues.values().for_each(SendQueue::wake);
     }

@@ -4,13 +4,20 @@ use std::{
     collections::VecDeque,
     io, mem,
     sync::{Arc, Mutex, MutexGuard, Weak, atomic::Ordering},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use tokio::sync::{self, Notify};
+use tokio::{
+    sync::{self, Notify},
+    time::timeout,
+};
 use wire::{PeerBody, PeerMessage, frame::message_bytes, message::MERGE_BYTES_MAX};
 
-use super::{LinkMetrics, sender::Sender};
+use super::{
+    LinkMetrics,
+    notices::{self, Notices},
+    sender::Sender,
+};
 
 /// Limit of the messages that wait for one peer, in bytes: a few full frames. With a longer queue, messages would
 /// only be older when they arrive.
@@ -50,6 +57,7 @@ struct State {
     /// Low-priority messages, sent when there are no others.
     spare: VecDeque<(usize, PeerMessage)>,
     spare_bytes: usize,
+    notices: Notices,
 }
 
 impl SendQueue {
@@ -66,6 +74,7 @@ impl SendQueue {
         let mut dropped = 0;
         {
             let mut state = self.state();
+            state.notices.on_queued(Instant::now(), &messages);
             let mut takes_parts = false;
             for message in messages {
                 let part =
@@ -83,7 +92,7 @@ impl SendQueue {
 
     /// Lets the connection's task send the queued messages.
     pub fn wake(&self) {
-        if !self.state().messages.is_empty() {
+        if self.state().is_due() {
             self.wake.notify_one();
         }
     }
@@ -92,7 +101,8 @@ impl SendQueue {
     /// Otherwise the connection's task sends them.
     pub fn send_here(&self) {
         let sender = match &*self.state() {
-            State { messages, .. } if messages.is_empty() => return,
+            state if !state.is_due() => return,
+            state if state.notices.needs_timer() => None,
             State { bytes: ..=HERE_BYTES_MAX, sender: Some(sender), .. } => sender.upgrade(),
             _ => None,
         };
@@ -136,8 +146,22 @@ impl SendQueue {
             }
             drop(locked);
             if is_drained {
-                self.wake.notified().await;
+                self.until_due().await;
             }
+        }
+    }
+
+    /// Waits until the task is woken, or until waiting commit notices have to leave.
+    async fn until_due(&self) {
+        let (has_timer, is_due) = {
+            let mut state = self.state();
+            // A notice may have been queued since the last batch, and may rely on a timer that stops now.
+            (state.notices.start_timer(Instant::now()), state.is_due())
+        };
+        match (is_due, has_timer) {
+            (true, _) => {}
+            (false, true) => drop(timeout(notices::WAIT, self.wake.notified()).await),
+            (false, false) => self.wake.notified().await,
         }
     }
 
@@ -147,6 +171,11 @@ impl SendQueue {
 }
 
 impl State {
+    /// Whether there are messages that must leave now.
+    fn is_due(&self) -> bool {
+        !self.messages.is_empty() && !self.notices.may_wait()
+    }
+
     fn push(&mut self, message: PeerMessage) -> bool {
         let bytes = match message_bytes(&message) {
             Ok(bytes) => bytes,
@@ -196,6 +225,9 @@ impl State {
             batch.push(message);
         }
         self.bytes -= batch_bytes;
+        if self.messages.is_empty() {
+            self.notices.on_drained();
+        }
         batch
     }
 }
@@ -203,10 +235,10 @@ impl State {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
-    use tokio::io::AsyncReadExt;
+    use tokio::{io::AsyncReadExt, task::coop::unconstrained};
     use wire::{Decoder, Features, message::ForwardReply};
 
-    use super::*;
+    use super::{notices::tests::append, *};
 
     #[tokio::test]
     async fn the_task_sends_what_a_socket_did_not_accept_from_another_thread() {
@@ -245,6 +277,41 @@ mod tests {
         queue.push(received[..1].to_vec());
         queue.send_here();
         assert_eq!(sending.await.kind(), io::ErrorKind::BrokenPipe, "the task learns of the failed write");
+    }
+
+    #[tokio::test]
+    async fn a_waiting_commit_notice_leaves_with_the_next_message_or_with_the_timer() {
+        let (near, mut far) = tokio::io::duplex(500);
+        let sender = Arc::new(sync::Mutex::new(Sender::new(near, Features::NONE, Arc::default())));
+        let queue = SendQueue::new(Arc::default());
+        queue.open(Arc::downgrade(&sender));
+        // Without tokio's budget, the task and the socket make progress in every poll.
+        let mut sending = Box::pin(unconstrained(queue.keep_sending(&sender, Duration::from_secs(60))));
+        let mut decoder = Decoder::new(Features::NONE);
+        let mut receive = async || {
+            let mut buffer = [0; 500];
+            let filled = unconstrained(far.read(&mut buffer)).await.unwrap();
+            let mut input = &buffer[..filled];
+            std::iter::from_fn(|| decoder.decode(&mut input).unwrap()).flatten().collect::<Vec<_>>()
+        };
+        let mut send = |message| {
+            queue.push(vec![message]);
+            queue.send_here();
+            assert!((&mut sending).now_or_never().is_none());
+            receive().now_or_never()
+        };
+        let mut stream = |first: &[PeerMessage]| {
+            assert_eq!(send(append(1)).unwrap(), first);
+            let waits = (0..100_000).any(|_| send(append(0)).is_none() || send(append(1)).is_none());
+            assert!(waits && queue.state().messages.iter().map(|(_, queued)| queued).eq([&append(0)]));
+        };
+        stream(&[append(1)]);
+        stream(&[append(0), append(1)]);
+
+        tokio::select! {
+            error = &mut sending => panic!("{error}"),
+            last = timeout(Duration::from_secs(60), receive()) => assert_eq!(last.unwrap(), [append(0)]),
+        }
     }
 
     #[test]
