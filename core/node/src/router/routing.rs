@@ -89,8 +89,7 @@ pub(crate) fn group_of(
     }
     let shards = keyspace.contract.shards;
     let shard = match &request.op {
-        Op::Command(command) | Op::Once(_, command) => command.shard(shards),
-        Op::Query(query) => query.placement(shards).map(|placement| match placement {
+        op @ (Op::Command(_) | Op::Once(..) | Op::Query(_)) => placement(op, shards)?.map(|at| match at {
             Placement::One(shard) => shard,
             Placement::Any => 0,
             Placement::All => unreachable!("it was taken apart when it came"),
@@ -118,32 +117,27 @@ pub(crate) fn group_of(
 /// The group of a command or query that concerns one shard. The request need not be valid.
 pub(crate) fn only_group_of(directory: &Directory, request: &Request) -> Option<GroupId> {
     let keyspace = directory.get(&request.keyspace)?;
-    let shards = keyspace.contract.shards;
-    let shard = match &request.op {
-        Op::Command(command) | Op::Once(_, command) => command.shard(shards).ok()?,
-        Op::Query(query) => match query.placement(shards).ok()? {
-            Placement::One(shard) => shard,
-            Placement::Any | Placement::All => return None,
-        },
-        _ => return None,
-    };
-    Some(keyspace.group.shard(shard))
+    match placement(&request.op, keyspace.contract.shards)? {
+        Ok(Placement::One(shard)) => Some(keyspace.group.shard(shard)),
+        Ok(Placement::Any | Placement::All) | Err(_) => None,
+    }
 }
 
 /// Whether a request that a peer forwarded belongs to this group. True if this node does not know the keyspace.
 pub(super) fn may_come_by(directory: &Directory, request: &Request, group: GroupId) -> bool {
     let Some(keyspace) = directory.get(&request.keyspace) else { return true };
-    let shards = keyspace.contract.shards;
-    let shard = match &request.op {
-        Op::Command(command) | Op::Once(_, command) => command.shard(shards).ok(),
-        Op::Query(query) => match query.placement(shards) {
-            Ok(Placement::One(shard)) => Some(shard),
-            Ok(Placement::All | Placement::Any) => {
-                return keyspace.groups().any(|of_shard| of_shard == group);
-            }
-            Err(_) => None,
-        },
+    match placement(&request.op, keyspace.contract.shards) {
+        Some(Ok(Placement::One(shard))) => keyspace.group.shard(shard) == group,
+        Some(Ok(Placement::Any | Placement::All)) => keyspace.groups().any(|of_shard| of_shard == group),
+        Some(Err(_)) | None => false,
+    }
+}
+
+/// The shards that a command or a query concerns; `None` for other operations.
+fn placement(op: &Op, shards: u32) -> Option<Result<Placement, Problem>> {
+    match op {
+        Op::Command(command) | Op::Once(_, command) => Some(command.shard(shards).map(Placement::One)),
+        Op::Query(query) => Some(query.placement(shards)),
         _ => None,
-    };
-    shard.is_some_and(|shard| keyspace.group.shard(shard) == group)
+    }
 }
