@@ -153,6 +153,7 @@ def systems(binary):
         "Redis, `everysec`": lambda: Redis("everysec"),
         "Redis, `always`, one replica, `WAIT 1`": lambda: Redis("always", replicas=1, waits=True),
         "Redis, `always`, two replicas": lambda: Redis("always", replicas=2),
+        "Redis, `always`, two replicas, `WAIT 1`": lambda: Redis("always", replicas=2, waits=True),
         "Quorate, one durable": lambda: Quorate(binary, waits=False),
         "Quorate, two of three durable by `WAIT 1`": lambda: Quorate(binary, waits=True),
         "Quorate, Raft": lambda: Raft(binary, "SET"),
