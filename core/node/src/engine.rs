@@ -93,6 +93,8 @@ pub(crate) struct ReceiptFacts {
     pub siblings: Option<u32>,
     pub read_lease: Option<ReadLease>,
     pub degraded: Option<Degraded>,
+    /// Raft shard whose state is behind the answer. `seen` does not name a shard that has applied nothing yet.
+    pub shard: Option<GroupId>,
     /// State that the client has seen with this answer.
     pub seen: SessionToken,
 }
@@ -114,6 +116,7 @@ impl ReceiptFacts {
             siblings: None,
             read_lease: None,
             degraded: None,
+            shard: None,
             seen: SessionToken::default(),
         }
     }

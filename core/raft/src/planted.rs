@@ -240,6 +240,8 @@ catalogue! {
     DegradesBesideAMajority,
     /// A node with more than a few provisional writes cannot rejoin.
     TooMuchToReturn,
+    /// A receipt does not count the last pending write of each writer.
+    LastPendingUncounted,
     /// A provisional write is applied although the record of its idempotency key may be forgotten.
     ForgottenKeyApplied,
     /// A node does not subtract its pending spends from its reservation.

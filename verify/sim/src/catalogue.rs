@@ -121,6 +121,7 @@ pub fn search(bug: Planted) -> Search {
         }
         Planted::ProvisionalLogDropped
         | Planted::StrongShowsProvisional
+        | Planted::LastPendingUncounted
         | Planted::LockOnBothSides
         | Planted::LaterClockWins
         | Planted::OverwrittenInSilence

@@ -127,8 +127,10 @@ impl RaftGroups {
             term,
             deduplicated,
             read_lease,
-            seen: group.seen_at(index),
-            ..ReceiptFacts::new(host.directory.requested(&taken.request), Guarantee::Linearizable, acks)
+            ..group.facts_at(
+                index,
+                ReceiptFacts::new(host.directory.requested(&taken.request), Guarantee::Linearizable, acks),
+            )
         };
         host.answer(id, body, facts);
     }

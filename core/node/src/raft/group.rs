@@ -8,6 +8,7 @@ use types::{GroupId, LogPosition, NodeId, Now, ReadLease, Role, SessionToken};
 
 use crate::{
     directory::Directory,
+    engine::ReceiptFacts,
     raft::{
         blocked_reads::BlockedReads, compare::Comparing, early_acks::EarlyWrites,
         history_retention::HistoryRetention, lag::Appended, leases::Leases, lost_writes::LostOfGroup,
@@ -216,15 +217,15 @@ impl Group {
         self.is_frontier_partial |= directory.shorten(&mut self.frontier);
     }
 
-    /// Session of a client that was answered from this replica's state at an index. Facts of the cluster are always
-    /// read strongly, so the meta group adds nothing.
-    pub(crate) fn seen_at(&self, index: u64) -> SessionToken {
+    /// Adds to the facts of an answer that it comes from this replica's state at an index. Facts of the cluster are
+    /// always read strongly, so the meta group adds nothing.
+    pub(super) fn facts_at(&self, index: u64, facts: ReceiptFacts) -> ReceiptFacts {
         if self.id == GroupId::META {
-            return SessionToken::default();
+            return facts;
         }
         let mut seen = self.frontier.clone();
         seen.see(self.id, index);
-        seen
+        ReceiptFacts { shard: Some(self.id), seen, ..facts }
     }
 
     /// The engine's view of the group, for status and checks.

@@ -473,9 +473,9 @@ impl RaftGroups {
         let staleness_ms = group.staleness.staleness_ms(state.applied_index, now.mono_ms);
         types::planted!(let staleness_ms = planted::staleness(config, staleness_ms));
         let acks = types::Acks { required: 0, got: 0, of: config.nodes(), durable: 0 };
-        let (role, term, seen) = (group.raft.role(), group.raft.term(), group.seen_at(state.applied_index));
-        let facts = early_acks::receipt_facts(acks, role, term);
-        ReceiptFacts { revision: Some(state.revision), staleness_ms, seen, ..facts }
+        let facts = early_acks::receipt_facts(acks, group.raft.role(), group.raft.term());
+        let facts = group.facts_at(state.applied_index, facts);
+        ReceiptFacts { revision: Some(state.revision), staleness_ms, ..facts }
     }
 
     /// Refuses a request that is with the engine, if it still waits.

@@ -70,8 +70,7 @@ impl Replicas<'_> {
             staleness_ms,
             role: group.raft.role(),
             term: group.raft.term(),
-            seen: group.seen_at(applied),
-            ..ReceiptFacts::new(self.directory.requested(request), delivered, acks)
+            ..group.facts_at(applied, ReceiptFacts::new(self.directory.requested(request), delivered, acks))
         };
         Ok(Some((ReplyBody::Answer(answer), facts)))
     }
@@ -114,8 +113,10 @@ impl Replicas<'_> {
             staleness_ms: Some(0),
             role: if proof.leader == Some(self.config.node) { Role::Leader } else { Role::Follower },
             term: proof.term,
-            seen: group.seen_at(applied),
-            ..ReceiptFacts::new(self.directory.requested(request), Guarantee::Linearizable, proof.acks)
+            ..group.facts_at(
+                applied,
+                ReceiptFacts::new(self.directory.requested(request), Guarantee::Linearizable, proof.acks),
+            )
         };
         Ok(Some((ReplyBody::Answer(answer), facts)))
     }

@@ -26,7 +26,8 @@ impl Replicas<'_> {
         facts: ReceiptFacts,
     ) -> Receipt {
         // A degraded replica shows the session's provisional writes.
-        let pending = self.pending_of(keyspace, session, &facts.seen).filter(|_| facts.degraded.is_none());
+        let shard = facts.shard.filter(|_| facts.degraded.is_none());
+        let pending = shard.and_then(|shard| self.pending_of(session, shard));
         let mut session = session.clone();
         session.join(&facts.seen);
         session.see_hlc(hlc);
@@ -54,19 +55,18 @@ impl Replicas<'_> {
         }
     }
 
-    /// Number of a session's provisional writes that have no outcome in the state behind a response, if there are any.
-    /// `seen` names that state. A record that cannot be read counts as pending.
-    fn pending_of(&self, keyspace: &str, session: &SessionToken, seen: &SessionToken) -> Option<u64> {
+    /// Number of a session's provisional writes that have no outcome in a shard's state, if there are any. A record that
+    /// cannot be read counts as pending.
+    fn pending_of(&self, session: &SessionToken, shard: GroupId) -> Option<u64> {
+        let (_, writes) = session.vectors().find(|(log, _)| log.provisional_log_of() == Some(shard))?;
         let mut pending = 0_u64;
-        for (log, writes) in session.vectors() {
-            let is_read = |group: &GroupId| {
-                seen.seen(*group) > 0 && self.raft.get(*group).is_some_and(|own| own.name() == keyspace)
-            };
-            let Some(group) = log.provisional_log_of().filter(is_read) else { continue };
-            for last in writes.dots() {
-                let reconciled = Records::of(self.store, group).reconciled(last.actor).unwrap_or(0);
-                pending = pending.saturating_add(last.counter.saturating_sub(reconciled));
-            }
+        for last in writes.dots() {
+            let reconciled = Records::of(self.store, shard).reconciled(last.actor).unwrap_or(0);
+            types::planted!(
+                let reconciled =
+                    reconciled + u64::from(self.config.has_bug(raft_group::Planted::LastPendingUncounted))
+            );
+            pending = pending.saturating_add(last.counter.saturating_sub(reconciled));
         }
         (pending > 0).then_some(pending)
     }

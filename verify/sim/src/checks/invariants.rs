@@ -70,6 +70,7 @@ pub const FAMILIES: &[Family] = &[
             "degraded_only_without_a_leader",
             "provisional_stays_apart",
             "provisional_reads_see_their_side",
+            "pending_writes_are_counted",
             "nothing_granted",
         ],
     ),

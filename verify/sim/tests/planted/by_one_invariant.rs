@@ -25,6 +25,7 @@ fn bugs_of_degradation_and_reconciliation_are_caught() {
         (Planted::ProvisionalLogInMemory, "one_outcome"),
         (Planted::TooMuchToReturn, "healed_cluster_comes_together"),
         (Planted::StrongShowsProvisional, "provisional_stays_apart"),
+        (Planted::LastPendingUncounted, "pending_writes_are_counted"),
         (Planted::LockOnBothSides, "nothing_granted"),
         (Planted::DegradesBesideAMajority, "degraded_only_without_a_leader"),
         (Planted::ReconciledTwice, "outcomes_follow_the_rule"),

@@ -153,8 +153,8 @@ impl RaftGroups {
             staleness_ms: group.staleness_ms(state.applied_index, host.now),
             role: group.raft.role(),
             term: group.raft.term(),
-            seen: group.seen_at(state.applied_index),
-            ..ReceiptFacts::new(Guarantee::Causal, Guarantee::Causal, acks)
+            ..group
+                .facts_at(state.applied_index, ReceiptFacts::new(Guarantee::Causal, Guarantee::Causal, acks))
         };
         self.requests.remove(id);
         host.answer(id, ReplyBody::Records(located), facts);

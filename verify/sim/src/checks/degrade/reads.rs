@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::{Query, QueryAnswer, provisional::Write};
 use storage::Row;
-use types::{Guarantee, contract::Read, shard_of};
+use types::{Guarantee, clock::Dot, contract::Read, shard_of};
 use values::Shown;
 
 use super::{
@@ -37,6 +37,9 @@ impl Response<'_> {
         if is_degraded {
             self.check_session()?;
         }
+        if self.receipt.degraded.is_none() {
+            self.check_pending_count()?;
+        }
         let is_marked = self.receipt.delivered == Guarantee::Provisional;
         let pendings = self.pendings().filter(|_| self.receipt.degraded.is_some());
         let views: Vec<_> =
@@ -61,6 +64,23 @@ impl Response<'_> {
                 .mismatch(steps.partition_point(|step| step.state.revision < revision) as u64, message),
         })?;
         Ok(is_marked)
+    }
+
+    /// Checks the receipt's count of pending writes. It includes the session's own undecided writes, and may include the
+    /// undecided writes of others, which the session may have read.
+    fn check_pending_count(&self) -> Result<(), Broken> {
+        let is_undecided = |dot: &Dot| self.shard.replay.decided_by(*dot, self.index).is_none();
+        let own = self.sent.own_writes.iter().filter(|id| id.shard as usize == self.number);
+        // A repeated request returns the same ID again.
+        let least = own.map(|id| id.dot).filter(is_undecided).collect::<BTreeSet<_>>().len();
+        let count = self.receipt.pending.unwrap_or(0) as usize;
+        // The count of a range over several shards is the sum of its parts.
+        let is_at_most_all = count <= least
+            || self.receipt.shards.is_some()
+            || count <= self.shard.writes.keys().filter(|dot| is_undecided(dot)).count();
+        require(least <= count && is_at_most_all, || {
+            Broken::safety("pending_writes_are_counted", self.against(least))
+        })
     }
 
     /// Returns this shard's rows in an answer; `None` if the requested revision cannot be read.
