@@ -10,11 +10,10 @@ use std::time::{Duration, Instant};
 
 use wire::{PeerBody, PeerMessage, message::RaftKind};
 
-/// Time in which a message must follow a notice, and the period of the timer. tokio may add a millisecond to a timer.
-pub const WAIT: Duration = Duration::from_millis(1);
-/// Credit that notices need to wait. A notice earns 1 if a message follows in time, and otherwise costs this amount.
-/// In the long run, fewer than 1 % of the notices thus wait in vain, even if a client writes only after it has seen its
-/// last write on a follower.
+/// Time in which an append must follow a notice, and the longest wait of a notice. tokio's timer may add a millisecond.
+const WAIT: Duration = Duration::from_millis(1);
+/// Credit that notices need to wait. A notice earns 1 if an append follows in time, and otherwise costs this amount. In
+/// the long run, fewer than 1 % of the notices thus wait in vain, even if a client reads each write on a follower.
 const CREDIT_MIN: u32 = 128;
 /// Limit of the credit, so that a stream survives a few pauses of its client.
 const CREDIT_MAX: u32 = 8 * CREDIT_MIN;
@@ -29,7 +28,7 @@ pub struct Notices {
     /// Whether only notices were queued since then.
     is_last: bool,
     credit: u32,
-    /// Whether the connection's task will empty the queue within [`WAIT`].
+    /// Whether the connection's task will look at the queue within [`WAIT`].
     has_timer: bool,
     /// Whether the queue has a message that must not wait.
     has_urgent: bool,
@@ -38,11 +37,15 @@ pub struct Notices {
 impl Notices {
     /// Records the messages of one round, which are added to the queue.
     pub fn on_queued(&mut self, now: Instant, messages: &[PeerMessage]) {
-        let are_notices = messages.iter().all(is_notice);
+        let are_notices = messages.iter().all(|message| entries_of(message) == Some(0));
+        let has_entries = messages.iter().any(|message| entries_of(message) > Some(0));
         self.has_urgent |= !are_notices;
         match (std::mem::replace(&mut self.is_last, are_notices), are_notices) {
             (false, true) => self.last_at = Some(now),
-            (true, false) if self.is_within(now, WAIT) => self.credit = CREDIT_MAX.min(self.credit + 1),
+            (true, false) if has_entries && self.is_within(now, WAIT) => {
+                self.credit = CREDIT_MAX.min(self.credit + 1);
+            }
+            // Another kind of message may answer a read that the follower forwarded because it lacked the notice.
             (true, false) => self.credit = self.credit.saturating_sub(CREDIT_MIN),
             (true, true) | (false, false) => {}
         }
@@ -54,8 +57,8 @@ impl Notices {
     }
 
     /// Whether the queued messages may wait for the next message or the timer.
-    pub fn may_wait(&self) -> bool {
-        self.has_timer && !self.has_urgent && self.credit >= CREDIT_MIN
+    pub fn may_wait(&self, now: Instant) -> bool {
+        self.has_timer && !self.has_urgent && self.credit >= CREDIT_MIN && self.is_within(now, WAIT)
     }
 
     /// Whether the connection's task has to wake up and start its timer.
@@ -63,13 +66,14 @@ impl Notices {
         !self.has_timer && self.credit >= CREDIT_MIN
     }
 
-    /// Decides whether the connection's task now waits with a timer.
-    pub fn start_timer(&mut self, now: Instant) -> bool {
+    /// Returns the time at which the connection's task has to look at the queue again; `None` if it needs no timer.
+    pub fn start_timer(&mut self, now: Instant) -> Option<Instant> {
         if !self.is_within(now, STREAM_END) {
             self.credit = 0;
         }
         self.has_timer = self.credit >= CREDIT_MIN;
-        self.has_timer
+        let waits_since = self.last_at.filter(|_| self.is_last && self.is_within(now, WAIT));
+        self.has_timer.then(|| waits_since.unwrap_or(now) + WAIT)
     }
 
     fn is_within(&self, now: Instant, time: Duration) -> bool {
@@ -77,9 +81,10 @@ impl Notices {
     }
 }
 
-fn is_notice(message: &PeerMessage) -> bool {
-    let Some(PeerBody::Raft(raft)) = &message.body else { return false };
-    raft.kind() == RaftKind::Append && raft.entries.is_empty()
+/// Number of entries in an append; `None` for any other message.
+fn entries_of(message: &PeerMessage) -> Option<usize> {
+    let Some(PeerBody::Raft(raft)) = &message.body else { return None };
+    (raft.kind() == RaftKind::Append).then_some(raft.entries.len())
 }
 
 #[cfg(test)]
@@ -96,17 +101,23 @@ pub(super) mod tests {
 
     const QUICK: Duration = Duration::from_micros(100);
 
-    /// Counts the notices that wait among 10,000 writes. `pause` gives the time from a notice to the next append.
-    fn waiting(notices: &mut Notices, now: &mut Instant, mut pause: impl FnMut(bool) -> Duration) -> usize {
+    /// Counts the notices that wait among 10,000 writes. `then` runs between a notice and the next append.
+    fn waiting(
+        notices: &mut Notices,
+        now: &mut Instant,
+        then: impl Fn(&mut Notices, &mut Instant, bool),
+    ) -> usize {
         let write = |_: &u32| {
             notices.on_queued(*now, &[append(0), append(1)]);
-            assert!(!notices.may_wait(), "entries never wait");
+            assert!(!notices.may_wait(*now), "entries never wait");
             notices.on_drained();
             notices.start_timer(*now);
             *now += QUICK;
             notices.on_queued(*now, &[append(0)]);
-            *now += pause(notices.may_wait());
-            notices.may_wait()
+            let waits = notices.may_wait(*now);
+            then(notices, now, waits);
+            *now += QUICK;
+            waits
         };
         (0..10_000).filter(write).count()
     }
@@ -114,15 +125,30 @@ pub(super) mod tests {
     #[test]
     fn notices_wait_only_in_a_steady_stream() {
         let (mut notices, mut now) = (Notices::default(), Instant::now());
-        assert_eq!(waiting(&mut notices, &mut now, |_| 2 * WAIT), 0);
-        assert!(waiting(&mut notices, &mut now, |_| QUICK) > 9_800);
-        assert!(!notices.start_timer(now + STREAM_END), "an idle connection has no timer");
-        assert!(!notices.may_wait() && !notices.needs_timer());
+        assert_eq!(waiting(&mut notices, &mut now, |_, now, _| *now += WAIT), 0);
+        assert!(waiting(&mut notices, &mut now, |_, _, _| {}) > 9_800);
+        assert_eq!(notices.start_timer(now + STREAM_END), None, "an idle connection has no timer");
+        assert!(!notices.needs_timer());
     }
 
     #[test]
-    fn a_client_that_waits_for_each_write_on_a_follower_is_seldom_delayed() {
-        let pause = |waits| if waits { WAIT + QUICK } else { QUICK };
-        assert!(waiting(&mut Notices::default(), &mut Instant::now(), pause) < 100);
+    fn a_client_that_watches_each_write_on_a_follower_is_seldom_delayed() {
+        let until_sent = |notices: &mut Notices, now: &mut Instant, _| {
+            while notices.may_wait(*now) {
+                *now = notices.start_timer(*now).unwrap();
+            }
+        };
+        assert!(waiting(&mut Notices::default(), &mut Instant::now(), until_sent) < 100);
+    }
+
+    #[test]
+    fn a_client_that_reads_each_write_on_a_follower_is_seldom_forwarded() {
+        let read = |notices: &mut Notices, now: &mut Instant, waits| {
+            if waits {
+                let response = Some(PeerBody::ForwardReply(Default::default()));
+                notices.on_queued(*now, &[PeerMessage { body: response, ..Default::default() }]);
+            }
+        };
+        assert!(waiting(&mut Notices::default(), &mut Instant::now(), read) < 100);
     }
 }

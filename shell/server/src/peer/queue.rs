@@ -9,15 +9,11 @@ use std::{
 
 use tokio::{
     sync::{self, Notify},
-    time::timeout,
+    time::timeout_at,
 };
 use wire::{PeerBody, PeerMessage, frame::message_bytes, message::MERGE_BYTES_MAX};
 
-use super::{
-    LinkMetrics,
-    notices::{self, Notices},
-    sender::Sender,
-};
+use super::{LinkMetrics, notices::Notices, sender::Sender};
 
 /// Limit of the messages that wait for one peer, in bytes: a few full frames. With a longer queue, messages would
 /// only be older when they arrive.
@@ -153,15 +149,19 @@ impl SendQueue {
 
     /// Waits until the task is woken, or until waiting commit notices have to leave.
     async fn until_due(&self) {
-        let (has_timer, is_due) = {
-            let mut state = self.state();
-            // A notice may have been queued since the last batch, and may rely on a timer that stops now.
-            (state.notices.start_timer(Instant::now()), state.is_due())
-        };
-        match (is_due, has_timer) {
-            (true, _) => {}
-            (false, true) => drop(timeout(notices::WAIT, self.wake.notified()).await),
-            (false, false) => self.wake.notified().await,
+        loop {
+            let timer = {
+                let mut state = self.state();
+                let timer = state.notices.start_timer(Instant::now());
+                if state.is_due() {
+                    return;
+                }
+                timer
+            };
+            let Some(at) = timer else { return self.wake.notified().await };
+            if timeout_at(at.into(), self.wake.notified()).await.is_ok() {
+                return;
+            }
         }
     }
 
@@ -173,7 +173,7 @@ impl SendQueue {
 impl State {
     /// Whether there are messages that must leave now.
     fn is_due(&self) -> bool {
-        !self.messages.is_empty() && !self.notices.may_wait()
+        !self.messages.is_empty() && !self.notices.may_wait(Instant::now())
     }
 
     fn push(&mut self, message: PeerMessage) -> bool {
@@ -235,10 +235,11 @@ impl State {
 #[cfg(test)]
 mod tests {
     use futures_util::FutureExt;
-    use tokio::{io::AsyncReadExt, task::coop::unconstrained};
+    use tokio::{io::AsyncReadExt, task::coop::unconstrained, time::timeout};
     use wire::{Decoder, Features, message::ForwardReply};
 
-    use super::{notices::tests::append, *};
+    use super::*;
+    use crate::peer::notices::tests::append;
 
     #[tokio::test]
     async fn the_task_sends_what_a_socket_did_not_accept_from_another_thread() {
