@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Paths without authentication, for load balancers and supervisors without secrets.
-const OPEN: [&str; 2] = ["/healthz", "/readyz"];
+pub(super) const OPEN_PATHS: [&str; 2] = ["/healthz", "/readyz"];
 
 /// Tokens of which each request needs one; `None`: no token is required.
 #[derive(Clone, Debug)]
@@ -53,7 +53,7 @@ impl Tokens {
         let token =
             shown.filter(|(scheme, _)| scheme.eq_ignore_ascii_case(b"Bearer ")).map(|(_, token)| token);
         let is_known = |token: &[u8]| tokens.contain(token.trim_ascii());
-        OPEN.contains(&request.uri().path()) || token.is_some_and(is_known)
+        OPEN_PATHS.contains(&request.uri().path()) || token.is_some_and(is_known)
     }
 }
 

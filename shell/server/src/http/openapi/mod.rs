@@ -31,6 +31,8 @@ use parameters::{
 };
 use responses::{answer, json_object, problems, text};
 
+use super::admission::OPEN_PATHS;
+
 /// The whole document.
 pub(super) fn document() -> Value {
     let mut document = most();
@@ -67,7 +69,28 @@ pub(super) fn document() -> Value {
             none => *none = json!([TRACE_PARENT.get()]),
         }
     }
+    add_tokens(&mut document);
     document
+}
+
+/// Describes the token, which is optional because only a node with `http_tokens_file` requires one.
+fn add_tokens(document: &mut Value) {
+    document["components"]["securitySchemes"]["token"] = json!({
+        "type": "http",
+        "scheme": "bearer",
+        "description": "A token from the node's `http_tokens_file`. A node without that file requires no token.",
+    });
+    document["security"] = json!([{"token": []}, {}]);
+    for (path, item) in document["paths"].as_object_mut().into_iter().flatten() {
+        let fields = item.as_object_mut().into_iter().flat_map(serde_json::Map::values_mut);
+        for operation in fields.filter(|field| field.get("responses").is_some()) {
+            if OPEN_PATHS.contains(&path.as_str()) {
+                operation["security"] = json!([]);
+            } else {
+                operation["responses"] = with(operation["responses"].take(), &["401"]);
+            }
+        }
+    }
 }
 
 fn most() -> Value {

@@ -70,6 +70,11 @@ pub(super) fn problems(statuses: &[&str]) -> Map<String, Value> {
 fn problem(status: &str) -> Value {
     let (codes, description) = match status {
         "400" => ("INVALID_ARGUMENT, UNSUPPORTED_VERSION", "The request is invalid, or exceeds a limit."),
+        "401" => (
+            "UNAUTHENTICATED",
+            "The node requires the header `Authorization: Bearer TOKEN`, and the token is missing or unknown. \
+             Nothing was applied.",
+        ),
         "404" => (
             "KEY_NOT_FOUND, KEYSPACE_NOT_FOUND, LEASE_NOT_FOUND, STREAM_NOT_FOUND, GROUP_NOT_FOUND, INVALID_ARGUMENT",
             "The requested key, keyspace, lease, stream, consumer group, entry in the list of differences, \
