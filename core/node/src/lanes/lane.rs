@@ -196,7 +196,7 @@ impl Lane {
             Effect::Answer { id, .. } => self.own.router.get(id),
             _ => None,
         };
-        // The receipt for a session with provisional writes depends on other shards.
+        // The node builds all receipts that count pending writes.
         let waiting = waiting.filter(|waiting| waiting.request.options.session.vectors().next().is_none());
         match (effect, waiting) {
             (Effect::Output(output), _) => self.own.outbox.push(output),
