@@ -135,7 +135,7 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
         match (what >> 1) % 6 {
             0 => {
                 at_ms += u64::from(*one) * 20;
-                sides.iter_mut().for_each(|side| side.take(at_ms, Input::Tick));
+                sides.iter_mut().for_each(|side| side.take(at_ms, Input::Tick { away: &[] }));
             }
             1 => {
                 let key = vec![b'k', other % 8];

@@ -56,8 +56,11 @@ pub struct Config {
 /// An event for a replica.
 #[derive(Debug)]
 pub enum Input<'a> {
-    /// A timer tick, about ten times a second.
-    Tick,
+    /// A timer tick, at least ten times a second.
+    Tick {
+        /// Nodes that the failure detector reports as unreachable. They only affect how soon changes are recovered.
+        away: &'a [NodeId],
+    },
     /// A message from a peer.
     Message {
         /// Sender.

@@ -20,6 +20,9 @@ use crate::{
 /// Time after which values are compared if a peer has more changes of an actor and none of them arrives, in
 /// milliseconds.
 const PATIENCE_MS: u64 = 2_000;
+/// The same time if the actor is unreachable. Until the comparison, this replica cannot accept the changes that depend
+/// on the missing ones, so writes that need its copy wait.
+const AWAY_PATIENCE_MS: u64 = 100;
 /// Time after which changes that no replica has are given up, in milliseconds.
 const GIVE_UP_MS: u64 = 30_000;
 
@@ -43,7 +46,7 @@ impl Lag {
         let seen = &state.seen;
         let mut behind = BTreeMap::new();
         let mut choices = Vec::new();
-        let there = outbox.peers.iter().filter(|(_, peer)| peer.is_there(now_ms));
+        let there = outbox.peers.iter().filter(|(_, peer)| peer.is_there(now_ms) && !peer.is_away());
         for (node, have) in there.filter_map(|(node, peer)| Some((*node, peer.have.as_ref()?))) {
             let differs = have.hash.is_some() && state.hash().is_some() && have.hash != state.hash();
             if differs && have.seen == *seen && self.compared_ms.is_none_or(|ms| now_ms - ms >= PATIENCE_MS) {
@@ -56,7 +59,8 @@ impl Lag {
                 behind.insert(actor, (here, since_ms));
                 // The writer no longer buffers the next change that this replica needs.
                 let never_comes = actor == have.actor && here.saturating_add(1) < have.first;
-                if never_comes || now_ms - since_ms >= PATIENCE_MS {
+                let patience_ms = if is_away(outbox, actor) { AWAY_PATIENCE_MS } else { PATIENCE_MS };
+                if never_comes || now_ms - since_ms >= patience_ms {
                     choices.push(node);
                 }
             }
@@ -109,5 +113,13 @@ impl Lag {
                 None
             }
         }
+    }
+}
+
+/// Whether an actor's node is unreachable. An unknown actor may belong to any peer that has never reported.
+fn is_away(outbox: &Outbox, actor: u64) -> bool {
+    match outbox.node_of(actor) {
+        Some(writer) => outbox.peers[&writer].is_away(),
+        None => outbox.peers.values().any(|peer| peer.have.is_none() && peer.is_away()),
     }
 }

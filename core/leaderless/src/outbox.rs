@@ -15,6 +15,16 @@ const SILENT_MS: u64 = 3_000;
 /// Memory that a buffered change takes beyond its encoding, in bytes.
 const OVERHEAD_BYTES: usize = 64;
 
+/// State of the link to a peer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Link {
+    Up,
+    /// The failure detector reports the peer as unreachable, so changes in both directions may be lost.
+    Away,
+    /// The peer is reachable again, but has not reported its progress yet.
+    Returning,
+}
+
 /// State of a peer, as far as it is known.
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
@@ -27,6 +37,7 @@ pub(crate) struct Peer {
     /// Start of the resend timeout: when the peer last reported progress, had no changes in flight, or was sent changes
     /// again.
     moved_ms: u64,
+    link: Link,
 }
 
 /// This replica's own changes, until all peers have them.
@@ -49,6 +60,20 @@ impl Peer {
         self.heard_ms.is_some_and(|heard_ms| now_ms - heard_ms < SILENT_MS)
     }
 
+    /// Whether the failure detector reports the peer as unreachable.
+    pub fn is_away(&self) -> bool {
+        self.link == Link::Away
+    }
+
+    /// Records the failure detector's verdict. Returns whether the verdict has changed.
+    pub fn follow_link(&mut self, is_away: bool) -> bool {
+        let has_changed = is_away != self.is_away();
+        if has_changed {
+            self.link = if is_away { Link::Away } else { Link::Returning };
+        }
+        has_changed
+    }
+
     /// Number of an actor's changes that are on the peer's disk.
     pub fn holds(&self, actor: u64) -> u64 {
         self.have.as_ref().map_or(0, |have| have.seen.get(actor))
@@ -57,7 +82,7 @@ impl Peer {
 
 impl Outbox {
     pub fn new(peers: impl Iterator<Item = NodeId>, bytes_max: usize, window_bytes: usize) -> Outbox {
-        let peer = Peer { have: None, heard_ms: None, sent: 0, moved_ms: 0 };
+        let peer = Peer { have: None, heard_ms: None, sent: 0, moved_ms: 0, link: Link::Up };
         Outbox {
             peers: peers.map(|node| (node, peer.clone())).collect(),
             writes: VecDeque::new(),
@@ -112,10 +137,18 @@ impl Outbox {
         1 + self.peers.values().filter(|peer| peer.have.as_ref().is_some_and(has_all)).count() as u32
     }
 
-    /// Records a peer's progress report.
+    /// Whether a peer was unreachable since its last report.
+    pub fn was_away(&self, node: NodeId) -> bool {
+        self.peers.get(&node).is_some_and(|peer| peer.link != Link::Up)
+    }
+
+    /// Records a peer's progress report. A peer that was unreachable is sent its missing changes again at once.
     pub fn heard(&mut self, now_ms: u64, from: NodeId, have: Have) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         peer.heard_ms = Some(now_ms);
+        if std::mem::replace(&mut peer.link, Link::Up) != Link::Up {
+            peer.sent = 0;
+        }
         let before = peer.holds(self.actor);
         match &mut peer.have {
             // Reports may arrive out of order. Ignore an older report: changes that are on a disk stay there.

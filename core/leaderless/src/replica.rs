@@ -186,7 +186,10 @@ impl Replica {
         rows: &mut R,
     ) -> Result<(), Failed<R::Error>> {
         match input {
-            Input::Tick => self.tick(now, rows)?,
+            Input::Tick { away } => {
+                self.follow_links(now, away);
+                self.tick(now, rows)?
+            }
             Input::Message { from, bytes } => match self.message(now, from, bytes, rows)? {
                 Ok(()) => {}
                 Err(error) => self.outputs.push(Output::BadMessage { from, error }),
@@ -310,6 +313,8 @@ impl Replica {
             match &record {
                 Record::Merged { .. } => self.proceed(now, rows)?,
                 Record::Others { write, .. } => writers.extend(self.outbox.node_of(write.dot.actor)),
+                // A claim can include changes of any peer.
+                Record::Claimed { .. } => writers.extend(self.outbox.peers.keys()),
                 _ => {}
             }
             let is_over =
@@ -396,7 +401,7 @@ impl Replica {
             }
             Message::Have(have) => {
                 let lists_differ = have.listed != self.state.list.digest;
-                if have.is_urgent {
+                if have.is_urgent || self.outbox.was_away(from) {
                     self.owed.insert(from);
                 }
                 types::planted!(if self.state.planted == Some(crate::Planted::AgeByArrival) {

@@ -154,7 +154,7 @@ impl Cluster {
         for _ in 0..ticks {
             (self.now.mono_ms, self.now.wall_ms) = (self.now.mono_ms + 100, self.now.wall_ms + 100);
             for at in 0..self.machines.len() {
-                self.handle(at, Input::Tick);
+                self.handle(at, Input::Tick { away: &[] });
             }
             while let Some((from, to, bytes)) = self.network.pop_front() {
                 self.handle(to, Input::Message { from: NodeId(from as u64), bytes: &bytes });

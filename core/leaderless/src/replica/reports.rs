@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use types::NodeId;
+use types::{NodeId, Now};
 
 use super::Replica;
 use crate::message::{Have, Message};
@@ -23,6 +23,18 @@ impl Replica {
             is_urgent,
         };
         self.send(to, &Message::Have(have));
+    }
+
+    /// Exchanges reports at once when a peer leaves or returns. The reports show which changes of a lost peer must be
+    /// recovered from the others, and which changes a returning peer lacks.
+    pub(super) fn follow_links(&mut self, now: Now, away: &[NodeId]) {
+        let mut has_changed = false;
+        for (node, peer) in &mut self.outbox.peers {
+            has_changed |= peer.follow_link(away.contains(node));
+        }
+        if has_changed {
+            self.ask_all(now, true);
+        }
     }
 
     /// Reports to the peers whose changes were just written, since their clients may wait for these copies. The report

@@ -333,3 +333,49 @@ fn a_merged_value_longer_than_a_segment_of_the_log_stops_no_node() {
 fn a_merged_value_that_nearly_fills_a_segment_of_the_log_is_replicated() {
     assert_eq!(agreement_on_growing_value(7 << 20), [true; 3]);
 }
+
+/// Time that a quorum write at node 0 takes.
+fn quorum_write_ms(cluster: &mut Cluster) -> u64 {
+    let (start_ms, options) = (cluster.now.mono_ms, Options { ack: Some(Ack::Quorum), ..Options::default() });
+    let reply = call_with(cluster, NodeId(0), "l", put("last", "a"), options).expect("it is written");
+    assert_eq!(reply.receipt.acks.durable, 2);
+    cluster.now.mono_ms - start_ms
+}
+
+#[test]
+fn quorum_writes_continue_soon_after_a_writer_crashed_with_a_change_half_sent() {
+    let mut cluster = cluster(Limits::default());
+    cluster.cut.insert((NodeId(1), NodeId(2)));
+    assert!(call(&mut cluster, NodeId(1), "l", put("half sent", "a")).is_ok());
+    cluster.kill(NodeId(1));
+    assert_eq!(read(&mut cluster, NodeId(2), "half sent"), None);
+    let took_ms = quorum_write_ms(&mut cluster);
+    assert!(took_ms <= 200, "{took_ms} ms");
+    assert_eq!(read(&mut cluster, NodeId(2), "half sent").as_deref(), Some("a"));
+}
+
+#[test]
+fn quorum_writes_continue_soon_if_one_node_stops_as_another_returns() {
+    let mut cluster = cluster(Limits::default());
+    let files = cluster.kill(NodeId(2));
+    for at in [NodeId(0), NodeId(1)] {
+        assert!(call(&mut cluster, at, "l", put(&format!("of {at}"), "a")).is_ok());
+    }
+    cluster.run_ms(100);
+    cluster.kill(NodeId(1));
+    cluster.boot(NodeId(2), files);
+    let took_ms = quorum_write_ms(&mut cluster);
+    assert!(took_ms <= 300, "{took_ms} ms");
+}
+
+#[test]
+fn a_node_that_returns_gets_the_changes_that_it_missed_at_once() {
+    let mut cluster = cluster(Limits::default());
+    cluster.kill(NodeId(1));
+    let files = cluster.kill(NodeId(2));
+    assert!(call(&mut cluster, NodeId(0), "l", put("missed", "a")).is_ok());
+    cluster.run_ms(100);
+    cluster.boot(NodeId(2), files);
+    let took_ms = quorum_write_ms(&mut cluster);
+    assert!(took_ms <= 100, "{took_ms} ms");
+}

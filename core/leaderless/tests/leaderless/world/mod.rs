@@ -288,10 +288,20 @@ impl World {
                 self.sync(at);
             }
             if end_ms.is_multiple_of(100) {
-                self.handle(at, Input::Tick);
+                self.handle(at, Input::Tick { away: &self.away_from(at) });
             }
         }
         self.check_equals();
+    }
+
+    /// The nodes that a machine's failure detector reports. Every third machine has no detector.
+    fn away_from(&self, at: usize) -> Vec<NodeId> {
+        let is_away =
+            |other: &usize| self.machines[*other].replica.is_none() || self.sides[*other] != self.sides[at];
+        (0..self.machines.len())
+            .filter(|other| at % 3 != 2 && is_away(other))
+            .map(|other| NodeId(other as u64))
+            .collect()
     }
 
     fn sync(&mut self, at: usize) {
