@@ -204,8 +204,7 @@ impl LeaderlessGroups {
         if host.cluster_version >= versions::SECOND {
             self.replicas.keep_parts();
         }
-        let is_away =
-            |peer: &NodeId| !host.peers.has_heard(*peer) || !host.peers.seems_there(host.now, *peer);
+        let is_away = |peer: &NodeId| !host.peers.is_in_touch(host.now, *peer);
         let away: Vec<NodeId> = host.config.peers().filter(is_away).collect();
         for group in self.replicas.groups() {
             self.give(host, group, Input::Tick { away: &away })?;

@@ -81,9 +81,14 @@ impl Peers {
         config.peers().all(|peer| !self.keeps_running(now, peer) || self.stops.is_released_by(peer))
     }
 
+    /// Whether a peer has sent a message since this node started, and still seems reachable.
+    pub fn is_in_touch(&self, now: Now, peer: NodeId) -> bool {
+        self.has_heard(peer) && self.seems_there(now, peer)
+    }
+
     /// Whether a peer seems reachable, and is not about to stop.
     pub fn keeps_running(&self, now: Now, peer: NodeId) -> bool {
-        self.has_heard(peer) && self.seems_there(now, peer) && !self.stops.is_stopping(peer)
+        self.is_in_touch(now, peer) && !self.stops.is_stopping(peer)
     }
 
     /// Makes a heartbeat to every peer due, because its content changed.
