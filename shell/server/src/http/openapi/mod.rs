@@ -411,6 +411,18 @@ mod tests {
     }
 
     #[test]
+    fn only_the_health_checks_need_no_token() {
+        let document = document();
+        assert_eq!(document["components"]["securitySchemes"]["token"]["scheme"], "bearer");
+        assert_eq!(document["security"][0], json!({"token": []}));
+        for (path, is_open) in [("/healthz", true), ("/readyz", true), ("/v1/status", false)] {
+            let get = &document["paths"][path]["get"];
+            assert_eq!(get["security"] == json!([]), is_open, "{path}");
+            assert_eq!(get["responses"].get("401").is_none(), is_open, "{path}");
+        }
+    }
+
+    #[test]
     fn operations_have_names_of_their_own_and_say_how_they_fail() {
         let document = document();
         let mut ids = std::collections::BTreeSet::new();
