@@ -33,6 +33,7 @@
 //! |---|---|
 //! | `node` | the coordinator: the driver's calls, and the path of a request through the parts |
 //! | [`watch`], [`backup`], [`status`] | watches, views for backups, and the types of the status |
+//! | `request_path` | the steps of a request that the node and its lanes have in common |
 //! | `router` | requests that wait: admission, forwarding, deadlines and receipts |
 //! | [`catalog`] | the meta group: keyspaces and their contracts, the cluster's version |
 //! | `engines` | all engines of a node, and the choice among them |
@@ -68,6 +69,7 @@ mod planted;
 mod problems;
 mod raft;
 mod request;
+mod request_path;
 mod router;
 pub mod status;
 pub mod watch;

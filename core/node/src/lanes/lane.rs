@@ -1,23 +1,24 @@
-//! One lane during a poll. Requests take the same steps as in the [node](crate::node), but only to Raft groups.
+//! One lane during a poll. Requests take the [common steps](crate::request_path), but only to Raft groups.
 
 use std::sync::Arc;
 
 use storage::LentRows;
-use types::{GroupId, NodeId, Now, Problem, Receipt};
+use types::{GroupId, Hlc, NodeId, Now, Problem};
 use wire::PeerBody;
 
-use super::{LaneInput, Queue};
+use super::{LaneInput, Queue, counts_pending};
 use crate::{
-    api::{Fatal, NodeConfig, Reply, ReplyBody, Request},
+    api::{Fatal, NodeConfig, Reply},
     clock::NodeClock,
     directory::Directory,
     disk::{log_writes::LogWrites, space::Space},
-    engine::{Effect, Host, ReceiptFacts},
+    engine::{Effect, Host},
     members::Peers,
     outbox::Outbox,
-    raft::{Message, Next, RaftGroups},
+    raft::{Message, RaftGroups},
     request::{Origin, Submission},
-    router::{Router, ack_none, forwarding, receipts::Replicas, waiting::Place},
+    request_path::{Borrowed, RequestPath},
+    router::{Router, receipts::Replicas, waiting::Place},
 };
 
 /// State of the node that all lanes read. The fields are as in [`Host`].
@@ -95,22 +96,15 @@ impl Lane {
     }
 
     fn on_peer(&mut self, from: NodeId, group: GroupId, body: PeerBody) -> Result<(), Fatal> {
-        let Shared { now, ref config, ref directory, .. } = *self.shared;
-        let Parts { router, raft, rows, outbox, .. } = &mut self.own;
+        let now = self.shared.now;
         match body {
             PeerBody::Raft(message) => {
-                self.with_engine(|raft, host| raft.step(host, from, group, Message::Raft(message)))?;
+                self.with_raft(now, |raft, host| raft.step(host, from, group, Message::Raft(message)))?;
             }
-            PeerBody::Forward(forward) => {
-                let admitted =
-                    forwarding::admit(now, config, directory, raft, (from, group), &forward, outbox);
-                admitted.into_iter().for_each(|submission| self.admit(submission));
-            }
+            PeerBody::Forward(forward) => self.on_forward(now, from, group, &forward),
             PeerBody::ForwardReply(reply) => {
-                let result = router.on_forward_reply(now, config, rows.store(), raft, (from, &reply), outbox);
-                if let Some(result) = result {
+                if self.on_forward_reply(now, from, &reply) {
                     types::mark!("response_relayed_on_lane");
-                    self.answer(reply.id, result);
                 }
             }
             _ => unreachable!("the node queues no other message"),
@@ -129,26 +123,9 @@ impl Lane {
             self.route(id)?;
         }
         for group in self.own.raft.ids() {
-            self.with_engine(|raft, host| raft.poll(host, group))?;
+            self.with_raft(now, |raft, host| raft.poll(host, group))?;
         }
         Ok(())
-    }
-
-    fn admit(&mut self, mut submission: Submission) {
-        let Submission { origin, ref request, attempts, .. } = submission;
-        let Shared { ref config, ref directory, cluster_version, .. } = *self.shared;
-        self.own.clock.observe(request.options.session.hlc());
-        if let Err(problem) = self.own.router.check(config, directory, cluster_version, request) {
-            return self.reply(origin, Err(problem));
-        }
-        // The node handles the requests that a degraded replica could serve.
-        if let Some(facts) = ack_none::early_facts(config, directory, &self.own.raft, |_| false, &submission)
-        {
-            let receipt = self.receipt(request, attempts, facts);
-            self.reply(origin, Ok(Reply { body: ReplyBody::Accepted, receipt }));
-            submission.origin = Origin::Nobody;
-        }
-        self.own.router.insert(submission);
     }
 
     /// Gives a request to its group, or to the group's leader. Otherwise the node routes the request after the lanes.
@@ -156,23 +133,51 @@ impl Lane {
         let Shared { now, ref config, ref directory, cluster_version, .. } = *self.shared;
         let Some(waiting) = self.own.router.get(id) else { return Ok(()) };
         let Ok(Some(group)) = waiting.destination(config, directory, cluster_version) else { return Ok(()) };
-        let asked = waiting.for_raft();
-        let next = self.with_engine(|raft, host| raft.take(host, group, id, &asked))?;
-        let Parts { router, raft, outbox, .. } = &mut self.own;
-        match next {
-            Next::Kept => router.place(id, Place::Raft(group)),
-            Next::Forward(leader) => router.forward(now, raft, id, group, leader, outbox),
-            Next::Done | Next::NoLeader => {}
-        }
-        Ok(())
+        self.give_to_raft(now, id, group).map(drop)
     }
 
-    /// Calls the engine, and then carries out its effects or passes them on.
-    fn with_engine<T>(&mut self, call: impl FnOnce(&mut RaftGroups, &mut Host<'_>) -> T) -> T {
+    /// Carries out an effect of the engine, or passes it on to the node.
+    fn carry_out(&mut self, effect: Effect) {
+        match effect {
+            Effect::Output(output) => self.own.outbox.push(output),
+            Effect::Answer { id, body, facts } if self.may_answer(id) => {
+                types::mark!("answered_on_lane");
+                self.answer_with(id, body, *facts);
+            }
+            effect => {
+                types::mark!("effect_passed_on_by_lane");
+                self.own.passed_on.push(effect);
+            }
+        }
+    }
+
+    /// Whether a request waits on this lane, and its receipt counts no pending writes.
+    fn may_answer(&self, id: u64) -> bool {
+        self.own.router.get(id).is_some_and(|waiting| !counts_pending(&waiting.request))
+    }
+}
+
+impl RequestPath for Lane {
+    fn borrowed(&mut self) -> Borrowed<'_> {
+        let Shared { ref config, ref directory, cluster_version, .. } = *self.shared;
+        let Parts { rows, raft, router, clock, outbox, .. } = &mut self.own;
+        Borrowed { config, directory, cluster_version, store: rows.store(), raft, router, clock, outbox }
+    }
+
+    fn replicas(&self) -> Replicas<'_> {
+        let Shared { config, directory, .. } = &*self.shared;
+        Replicas { config, directory, store: self.own.rows.store(), raft: &self.own.raft }
+    }
+
+    fn router(&self) -> &Router {
+        &self.own.router
+    }
+
+    fn with_raft<T>(&mut self, now: Now, call: impl FnOnce(&mut RaftGroups, &mut Host<'_>) -> T) -> T {
         let (shared, own) = (&*self.shared, &mut self.own);
         let mut effects = std::mem::take(&mut self.spare_effects);
         let mut host = Host {
-            now: shared.now,
+            now,
             boot: shared.boot,
             cluster_version: shared.cluster_version,
             config: &shared.config,
@@ -180,7 +185,7 @@ impl Lane {
             peers: &shared.peers,
             pending_requests: shared.pending_requests,
             ids: own.router.lend_ids(),
-            store: own.rows.store(),
+            store: own.rows.store_mut(),
             log: &mut own.log,
             space: &mut own.space,
             effects: &mut effects,
@@ -191,51 +196,20 @@ impl Lane {
         result
     }
 
-    fn carry_out(&mut self, effect: Effect) {
-        let waiting = match effect {
-            Effect::Answer { id, .. } => self.own.router.get(id),
-            _ => None,
-        };
-        // The node builds all receipts that count pending writes.
-        let waiting = waiting.filter(|waiting| waiting.request.options.session.vectors().next().is_none());
-        match (effect, waiting) {
-            (Effect::Output(output), _) => self.own.outbox.push(output),
-            (Effect::Answer { id, body, facts }, Some(waiting)) => {
-                types::mark!("answered_on_lane");
-                let (request, attempts) = (waiting.request.clone(), waiting.attempts);
-                let receipt = self.receipt(&request, attempts, *facts);
-                self.answer(id, Ok(Reply { body, receipt }));
-            }
-            (effect, _) => {
-                types::mark!("effect_passed_on_by_lane");
-                self.own.passed_on.push(effect);
-            }
-        }
+    fn answer_hlc(&mut self) -> Hlc {
+        self.own.clock.lane_answer_hlc(&self.shared.config, self.own.number)
     }
 
-    fn receipt(&mut self, request: &Request, attempts: u32, facts: ReceiptFacts) -> Receipt {
-        let (Shared { config, directory, .. }, own) = (&*self.shared, &mut self.own);
-        let hlc = own.clock.lane_answer_hlc(config, own.number);
-        let replicas = Replicas { config, directory, store: own.rows.store(), raft: &own.raft };
-        replicas.receipt(hlc, &request.keyspace, &request.options.session, attempts, facts)
+    /// The node keeps the requests that a degraded replica could serve.
+    fn is_degraded(&self, _: GroupId) -> bool {
+        false
     }
 
-    fn answer(&mut self, id: u64, result: Result<Reply, Problem>) {
-        if let Some((origin, result)) = self.own.router.finish(id, result, |_| self.own.raft.forget(id)) {
-            self.reply(origin, result);
-        }
+    fn forget(&mut self, _: Place, id: u64) {
+        self.own.raft.forget(id);
     }
 
-    fn reply(&mut self, origin: Origin, mut result: Result<Reply, Problem>) {
-        if let Ok(reply) = &mut result {
-            self.shared.directory.shorten(&mut reply.receipt.session);
-        }
-        let out = &mut self.own.outbox;
-        match origin {
-            Origin::Client { token } => out.reply(token, result),
-            Origin::Peer { from, boot, id } => forwarding::reply(from, boot, id, &result, out),
-            Origin::Nobody => {}
-            _ => unreachable!("a lane admits only the requests of clients and peers"),
-        }
+    fn reply_to_part(&mut self, _: Origin, _: Result<Reply, Problem>) {
+        unreachable!("a lane admits only the requests of clients and peers")
     }
 }

@@ -48,6 +48,12 @@ impl LaneInput {
     }
 }
 
+/// Whether the receipt of a request may count the session's pending writes. Only the node builds such a receipt. The
+/// node therefore also admits a client's request of this kind: a lane could apply further entries after the read.
+pub(crate) fn counts_pending(request: &Request) -> bool {
+    request.options.session.vectors().next().is_some()
+}
+
 /// Inputs that wait for one lane, with their groups, in the order of arrival.
 pub(crate) type Queue = Vec<(GroupId, LaneInput)>;
 

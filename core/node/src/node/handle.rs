@@ -8,6 +8,7 @@ use crate::{
     api::{Fatal, Input, standing::Standing},
     lanes::LaneInput,
     problems,
+    request_path::RequestPath,
     router::forwarding,
 };
 
@@ -129,23 +130,16 @@ impl Node {
         group: GroupId,
         body: PeerBody,
     ) -> Result<(), Fatal> {
-        let Node { config, directory, engines, disk, outbox, .. } = self;
-        let (store, raft) = (disk.store(), &mut engines.raft);
         match body {
             PeerBody::Forward(forward) => {
-                if raft.get(group).is_some() {
-                    let admitted =
-                        forwarding::admit(now, config, directory, raft, (from, group), &forward, outbox);
-                    self.submit_all(admitted);
-                } else if directory.is_deleted(store, group) {
-                    forwarding::refuse_deleted(from, group, &forward, outbox);
+                if self.engines.raft.get(group).is_some() {
+                    self.on_forward(now, from, group, &forward);
+                } else if self.directory.is_deleted(self.disk.store(), group) {
+                    forwarding::refuse_deleted(from, group, &forward, &mut self.outbox);
                 }
             }
             PeerBody::ForwardReply(reply) => {
-                let result = self.router.on_forward_reply(now, config, store, raft, (from, &reply), outbox);
-                if let Some(result) = result {
-                    self.answer(reply.id, result);
-                }
+                self.on_forward_reply(now, from, &reply);
             }
             PeerBody::NodeHeartbeat(heartbeat) => {
                 self.peers.on_heartbeat(from, &heartbeat);

@@ -9,6 +9,7 @@ use crate::{
     catalog,
     directory::Keyspace,
     problems,
+    request_path::RequestPath,
 };
 
 impl Node {

@@ -10,7 +10,7 @@ use crate::{
     api::{Fatal, Request, standing::Standing},
     disk::space::Space,
     engine::SPARE_ITEMS_MAX,
-    lanes::{Lane, LaneInput, Lanes, Parts, Shared},
+    lanes::{Lane, LaneInput, Lanes, Parts, Shared, counts_pending},
     members::Peers,
     outbox::Outbox,
     raft::group::Group,
@@ -26,12 +26,7 @@ struct Plan {
 impl Node {
     /// The group of a client's request, if a lane can handle the request.
     pub(super) fn lane_group_of_request(&self, request: &Request) -> Option<GroupId> {
-        if self.config.lanes == 1 || self.standing != Standing::Member {
-            return None;
-        }
-        // A receipt counts the session's pending writes in the state that was read. Only the node builds such a
-        // receipt, and a lane could apply further entries before the node does.
-        if request.options.session.vectors().next().is_some() {
+        if self.config.lanes == 1 || self.standing != Standing::Member || counts_pending(request) {
             return None;
         }
         only_group_of(&self.directory, request).filter(|group| {

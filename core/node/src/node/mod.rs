@@ -5,7 +5,7 @@
 //! | `handle`, `poll` | the driver's two calls |
 //! | `read` | reads between those calls, on any thread |
 //! | `arrivals` | clients' requests and watches, until their keyspace is known |
-//! | `requests` | the path of a request: submit, route, answer |
+//! | `requests` | the node's part of a request's path: submit, route, expire |
 //! | `lanes` | the queues of lanes, and the state that lanes borrow during a poll |
 //! | `keyspaces` | start and stop of groups |
 //! | `inspect`, `operations` | read-only access, and operators' commands |
@@ -39,6 +39,7 @@ use crate::{
     members::Peers,
     outbox::Outbox,
     request::Submission,
+    request_path::RequestPath,
     router::{Router, unknown_keyspaces::UnknownKeyspaces},
     watch::Watches,
 };

@@ -1,25 +1,22 @@
-//! The path of a request through the parts, in the order of this file.
+//! The node's part of the [path of a request](crate::request_path), in the order of this file.
 //!
-//! 1. `submit` checks the request, which then waits in the router.
-//! 2. `route` gives it to an engine, or forwards it to its group's leader.
-//! 3. `answer` ends it with the result, or with the refusal from `expire`.
-//! 4. `reply` passes the result to the request's origin, which may submit a further request.
+//! 1. `submit` replaces an operation of several steps by its first step, and admits the request.
+//! 2. `route` chooses the request's engine.
+//! 3. `expire` refuses the request at its deadline.
+//! 4. `reply_to_part` passes the result of an internal request to its origin, which may submit a further request.
 
-use types::{Acks, GroupId, Guarantee, Hlc, Now, Problem, Receipt};
+use types::{Acks, GroupId, Guarantee, Hlc, Now, Problem};
 
 use super::Node;
 use crate::{
     api::{Fatal, Op, Reply, ReplyBody, Request, standing::Standing},
     degrade::Step,
-    engine::ReceiptFacts,
+    engine::{Host, ReceiptFacts},
     problems,
-    raft::{Next, lost_writes},
+    raft::{RaftGroups, lost_writes},
     request::{Origin, Submission},
-    router::{
-        ack_none, forwarding,
-        receipts::Replicas,
-        waiting::{Place, Waiting},
-    },
+    request_path::{Borrowed, RequestPath},
+    router::{Router, receipts::Replicas, waiting::Place},
 };
 
 impl Node {
@@ -46,29 +43,6 @@ impl Node {
 
     pub(super) fn submit_all(&mut self, submissions: impl IntoIterator<Item = Submission>) {
         submissions.into_iter().for_each(|submission| self.submit(submission));
-    }
-
-    fn admit(&mut self, mut submission: Submission) {
-        let Submission { origin, ref request, attempts, .. } = submission;
-        self.clock.observe(request.options.session.hlc());
-        if let Err(problem) =
-            self.router.check(&self.config, &self.directory, self.cluster_version(), request)
-        {
-            return self.reply(origin, Err(problem));
-        }
-        if self.router.gather(&self.directory, &submission) {
-            return;
-        }
-        let (raft, is_degraded) = (&self.engines.raft, |group| self.engines.degraded(group).is_some());
-        if let Some(facts) =
-            ack_none::early_facts(&self.config, &self.directory, raft, is_degraded, &submission)
-        {
-            let hlc = self.clock.answer_hlc(&self.config);
-            let receipt = self.receipt(hlc, request, attempts, facts);
-            self.reply(origin, Ok(Reply { body: ReplyBody::Accepted, receipt }));
-            submission.origin = Origin::Nobody;
-        }
-        self.router.insert(submission);
     }
 
     /// Gives each request that is due to its engine or to the leader of its group.
@@ -140,14 +114,8 @@ impl Node {
     }
 
     fn route_to_raft(&mut self, now: Now, id: u64, group: GroupId) -> Result<(), Fatal> {
-        let Some(asked) = self.router.get(id).map(Waiting::for_raft) else { return Ok(()) };
-        match self.with_engines(now, |engines, host| engines.raft.take(host, group, id, &asked))? {
-            Next::Kept => self.router.place(id, Place::Raft(group)),
-            Next::Done => {}
-            Next::Forward(leader) => {
-                self.router.forward(now, &self.engines.raft, id, group, leader, &mut self.outbox)
-            }
-            Next::NoLeader => self.refuse_if_no_leader(now, id, group),
+        if !self.give_to_raft(now, id, group)? {
+            self.refuse_if_no_leader(now, id, group);
         }
         Ok(())
     }
@@ -187,39 +155,50 @@ impl Node {
         }
         Ok(())
     }
+}
 
-    /// Answers a request with its receipt, if it still waits.
-    pub(super) fn answer_with(&mut self, id: u64, body: ReplyBody, facts: ReceiptFacts) {
-        let Some(waiting) = self.router.get(id) else { return };
-        let hlc = self.clock.answer_hlc(&self.config);
-        let receipt = self.receipt(hlc, &waiting.request, waiting.attempts, facts);
-        self.answer(id, Ok(Reply { body, receipt }));
+impl RequestPath for Node {
+    fn borrowed(&mut self) -> Borrowed<'_> {
+        Borrowed {
+            config: &self.config,
+            directory: &self.directory,
+            cluster_version: self.catalog.cluster_version(),
+            store: self.disk.store(),
+            raft: &mut self.engines.raft,
+            router: &mut self.router,
+            clock: &mut self.clock,
+            outbox: &mut self.outbox,
+        }
     }
 
-    fn receipt(&self, hlc: Hlc, request: &Request, attempts: u32, facts: ReceiptFacts) -> Receipt {
+    fn replicas(&self) -> Replicas<'_> {
         let (config, directory) = (&self.config, &self.directory);
-        let replicas = Replicas { config, directory, store: self.disk.store(), raft: &self.engines.raft };
-        replicas.receipt(hlc, &request.keyspace, &request.options.session, attempts, facts)
+        Replicas { config, directory, store: self.disk.store(), raft: &self.engines.raft }
     }
 
-    /// Ends a request, if it still waits.
-    pub(super) fn answer(&mut self, id: u64, result: Result<Reply, Problem>) {
-        if let Some((origin, result)) = self.router.finish(id, result, |place| self.engines.forget(place, id))
-        {
-            self.reply(origin, result);
-        }
+    fn router(&self) -> &Router {
+        &self.router
     }
 
-    /// Gives a result to the client, the peer or the part of this node that made the request.
-    fn reply(&mut self, origin: Origin, mut result: Result<Reply, Problem>) {
-        // Forwarding and gathering join tokens after their receipts were built.
-        if let Ok(reply) = &mut result {
-            self.directory.shorten(&mut reply.receipt.session);
-        }
+    fn with_raft<T>(&mut self, now: Now, call: impl FnOnce(&mut RaftGroups, &mut Host<'_>) -> T) -> T {
+        self.with_engines(now, |engines, host| call(&mut engines.raft, host))
+    }
+
+    fn answer_hlc(&mut self) -> Hlc {
+        self.clock.answer_hlc(&self.config)
+    }
+
+    fn is_degraded(&self, group: GroupId) -> bool {
+        self.engines.degraded(group).is_some()
+    }
+
+    fn forget(&mut self, place: Place, id: u64) {
+        self.engines.forget(place, id);
+    }
+
+    fn reply_to_part(&mut self, origin: Origin, result: Result<Reply, Problem>) {
         let (raft, out) = (&mut self.engines.raft, &mut self.outbox);
         match origin {
-            Origin::Client { token } => out.reply(token, result),
-            Origin::Peer { from, boot, id } => forwarding::reply(from, boot, id, &result, out),
             Origin::Gather { id, shard } => {
                 if let Some((origin, whole)) = self.router.on_gather_answer(raft, id, shard, result) {
                     self.reply(origin, whole);
@@ -241,7 +220,10 @@ impl Node {
             Origin::LostReport { group } => raft.on_lost_report(group, result.is_ok()),
             Origin::LostBound { group } => raft.on_lost_bound(group, result.is_ok()),
             // The Raft engine learned a probe's result when the leader's answer arrived.
-            Origin::Probe { .. } | Origin::Nobody => {}
+            Origin::Probe { .. } => {}
+            Origin::Client { .. } | Origin::Peer { .. } | Origin::Nobody => {
+                unreachable!("`reply` handles these origins")
+            }
         }
     }
 }

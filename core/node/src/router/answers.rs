@@ -6,23 +6,21 @@ use super::{Router, waiting::Place};
 use crate::{api::Reply, directory::Keyspace, problems, raft::RaftGroups, request::Origin};
 
 impl Router {
-    /// Ends a request. Returns its origin and final result, unless it had ended before. `forget` must remove the
-    /// request from the engine at its place.
+    /// Ends a request. Returns its last place, its origin and its final result, unless it had ended before. The caller
+    /// must remove the request from the engine at that place.
     pub fn finish(
         &mut self,
         id: u64,
         result: Result<Reply, Problem>,
-        forget: impl FnOnce(Place),
-    ) -> Option<(Origin, Result<Reply, Problem>)> {
+    ) -> Option<(Place, Origin, Result<Reply, Problem>)> {
         let waiting = self.remove(id)?;
-        forget(waiting.place);
         let under_key = waiting.is_once();
         let result = result.map_err(|problem| match waiting.maybe_applied {
             true => problems::after_a_try(problem),
             false if under_key && problem.applied == Applied::Unknown => problems::under_key(problem),
             false => problem,
         });
-        Some((waiting.origin, result))
+        Some((waiting.place, waiting.origin, result))
     }
 
     /// Requests that name a keyspace or one of its groups.

@@ -19,8 +19,13 @@ pub(super) struct Elsewhere {
 }
 
 impl LentRows {
-    /// A store that is valid only for the lent groups. It must not begin or end a job.
-    pub fn store(&mut self) -> &mut Store {
+    /// A store that is valid only for the lent groups.
+    pub fn store(&self) -> &Store {
+        &self.0
+    }
+
+    /// The same store, for changes. It must not begin or end a job.
+    pub fn store_mut(&mut self) -> &mut Store {
         &mut self.0
     }
 }

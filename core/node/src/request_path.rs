@@ -1,0 +1,150 @@
+//! The steps of a request that the [node](crate::node) and its [lanes](crate::lanes) have in common.
+//!
+//! 1. `admit` checks the request, which then waits in the router.
+//! 2. `give_to_raft` gives it to its Raft group, or forwards it to the group's leader.
+//! 3. `answer` ends it with a result.
+//! 4. `reply` passes the result to the request's origin.
+//!
+//! A request therefore has the same checks and the same receipt on every thread. The node adds the steps for other
+//! engines and for operations of several requests.
+
+use storage::Store;
+use types::{GroupId, Hlc, NodeId, Now, Problem, Receipt};
+use wire::message::{Forward, ForwardReply};
+
+use crate::{
+    api::{Fatal, NodeConfig, Reply, ReplyBody, Request},
+    clock::NodeClock,
+    directory::Directory,
+    engine::{Host, ReceiptFacts},
+    outbox::Outbox,
+    raft::{Next, RaftGroups},
+    request::{Origin, Submission},
+    router::{Router, ack_none, forwarding, receipts::Replicas, waiting::Place},
+};
+
+/// State that a step borrows from the owner of its request.
+pub(crate) struct Borrowed<'a> {
+    pub config: &'a NodeConfig,
+    pub directory: &'a Directory,
+    pub cluster_version: u32,
+    pub store: &'a Store,
+    pub raft: &'a mut RaftGroups,
+    pub router: &'a mut Router,
+    pub clock: &'a mut NodeClock,
+    pub outbox: &'a mut Outbox,
+}
+
+/// An owner of requests: the node, or a lane. An owner implements only the methods without a body.
+pub(crate) trait RequestPath {
+    fn borrowed(&mut self) -> Borrowed<'_>;
+
+    fn replicas(&self) -> Replicas<'_>;
+
+    fn router(&self) -> &Router;
+
+    /// Calls the Raft engine, and then carries out its effects.
+    fn with_raft<T>(&mut self, now: Now, call: impl FnOnce(&mut RaftGroups, &mut Host<'_>) -> T) -> T;
+
+    /// A timestamp for a receipt, which no other owner issues.
+    fn answer_hlc(&mut self) -> Hlc;
+
+    /// Whether the fallback of a shard serves the requests that allow it.
+    fn is_degraded(&self, group: GroupId) -> bool;
+
+    /// Removes a request that has ended from the engine at its place.
+    fn forget(&mut self, place: Place, id: u64);
+
+    /// Gives a result to the part of this node that made the request.
+    fn reply_to_part(&mut self, origin: Origin, result: Result<Reply, Problem>);
+
+    /// Accepts a request, or refuses it at once.
+    fn admit(&mut self, mut submission: Submission) {
+        let Submission { origin, ref request, attempts, .. } = submission;
+        let Borrowed { config, directory, cluster_version, router, clock, .. } = self.borrowed();
+        clock.observe(request.options.session.hlc());
+        if let Err(problem) = router.check(config, directory, cluster_version, request) {
+            return self.reply(origin, Err(problem));
+        }
+        if router.gather(directory, &submission) {
+            return;
+        }
+        let Replicas { config, directory, raft, .. } = self.replicas();
+        let is_degraded = |group| self.is_degraded(group);
+        if let Some(facts) = ack_none::early_facts(config, directory, raft, is_degraded, &submission) {
+            let hlc = self.answer_hlc();
+            let receipt = self.receipt(hlc, request, attempts, facts);
+            self.reply(origin, Ok(Reply { body: ReplyBody::Accepted, receipt }));
+            submission.origin = Origin::Nobody;
+        }
+        self.borrowed().router.insert(submission);
+    }
+
+    /// Admits a request that a peer forwarded to a group of this owner.
+    fn on_forward(&mut self, now: Now, from: NodeId, group: GroupId, forward: &Forward) {
+        let Borrowed { config, directory, raft, outbox, .. } = self.borrowed();
+        if let Some(submission) =
+            forwarding::admit(now, config, directory, raft, (from, group), forward, outbox)
+        {
+            self.admit(submission);
+        }
+    }
+
+    /// Gives a request to its Raft group, or forwards it to the group's leader. Returns false if no leader is known.
+    fn give_to_raft(&mut self, now: Now, id: u64, group: GroupId) -> Result<bool, Fatal> {
+        let Some(waiting) = self.router().get(id) else { return Ok(true) };
+        let asked = waiting.for_raft();
+        let next = self.with_raft(now, |raft, host| raft.take(host, group, id, &asked))?;
+        let Borrowed { raft, router, outbox, .. } = self.borrowed();
+        match next {
+            Next::Kept => router.place(id, Place::Raft(group)),
+            Next::Forward(leader) => router.forward(now, raft, id, group, leader, outbox),
+            Next::Done => {}
+            Next::NoLeader => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Takes the leader's response to a forwarded request. Returns whether it ends the request.
+    fn on_forward_reply(&mut self, now: Now, from: NodeId, reply: &ForwardReply) -> bool {
+        let Borrowed { config, store, raft, router, outbox, .. } = self.borrowed();
+        let result = router.on_forward_reply(now, config, store, raft, (from, reply), outbox);
+        result.map(|result| self.answer(reply.id, result)).is_some()
+    }
+
+    /// Answers a request with its receipt, if it still waits.
+    fn answer_with(&mut self, id: u64, body: ReplyBody, facts: ReceiptFacts) {
+        let Some(waiting) = self.router().get(id) else { return };
+        let (request, attempts) = (waiting.request.clone(), waiting.attempts);
+        let hlc = self.answer_hlc();
+        let receipt = self.receipt(hlc, &request, attempts, facts);
+        self.answer(id, Ok(Reply { body, receipt }));
+    }
+
+    fn receipt(&self, hlc: Hlc, request: &Request, attempts: u32, facts: ReceiptFacts) -> Receipt {
+        self.replicas().receipt(hlc, &request.keyspace, &request.options.session, attempts, facts)
+    }
+
+    /// Ends a request, if it still waits.
+    fn answer(&mut self, id: u64, result: Result<Reply, Problem>) {
+        if let Some((place, origin, result)) = self.borrowed().router.finish(id, result) {
+            self.forget(place, id);
+            self.reply(origin, result);
+        }
+    }
+
+    /// Gives a result to the client, the peer or the part of this node that made the request.
+    fn reply(&mut self, origin: Origin, mut result: Result<Reply, Problem>) {
+        let Borrowed { directory, outbox, .. } = self.borrowed();
+        // Forwarding and gathering join tokens after their receipts were built.
+        if let Ok(reply) = &mut result {
+            directory.shorten(&mut reply.receipt.session);
+        }
+        match origin {
+            Origin::Client { token } => outbox.reply(token, result),
+            Origin::Peer { from, boot, id } => forwarding::reply(from, boot, id, &result, outbox),
+            Origin::Nobody => {}
+            _ => self.reply_to_part(origin, result),
+        }
+    }
+}
