@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use types::{
     ErrorCode, LeaseId, Problem,
     contract::{Ack, Read, Replication},
+    lease::LEASE_ID_MAX,
     shard_of,
 };
 use values::{Refusal, Value, codec::decode_value};
@@ -24,6 +25,9 @@ use crate::run::NodeHandle;
 /// Distance between a backup's revisions and the first one after a restore. Clients may have seen later revisions
 /// than the backup's, of changes that are lost now. etcd recommends the same number for the same purpose.
 pub(crate) const REVISIONS_SKIPPED: u64 = 1_000_000_000;
+
+/// Highest revision or version in a backup. Later writes count on from it, and must not overflow.
+const COUNT_MAX: u64 = u64::MAX / 2;
 
 /// Keys of one section that are written concurrently in a Paxos or leaderless keyspace, where each is a request.
 const KEYS_AT_ONCE: usize = 32;
@@ -85,9 +89,11 @@ pub(crate) async fn take(
             {
                 return Err(invalid(format!("the key {} is in another shard", row.key.escape_ascii())));
             }
+            rows.iter().try_for_each(|row| check_count(row.mod_revision.max(row.version)))?;
             let count = rows.len() as u64;
             match replication {
                 Replication::Raft => {
+                    target.check_revisions(&rows).await?;
                     let rows = rows.into_iter().map(restored).collect();
                     target.restore(Restore::Rows(rows)).await?;
                 }
@@ -98,6 +104,7 @@ pub(crate) async fn take(
         }
         Kind::ShardEnd if replication == Replication::Paxos => {
             let end: ShardEnd = section.record().map_err(damaged)?;
+            check_count(end.revision)?;
             return target.raise_floor(&info, end.revision).await.map(|()| 1);
         }
         Kind::ShardEnd => return Ok(1),
@@ -109,6 +116,11 @@ pub(crate) async fn take(
     let (count, restore) = match section.kind() {
         Kind::Leases => {
             let leases: Vec<Lease> = all(section)?;
+            if let Some(Lease { id, .. }) = leases.iter().find(|lease| lease.id > LEASE_ID_MAX) {
+                return Err(inconsistent(format!(
+                    "a lease has the ID {id}, above the limit of {LEASE_ID_MAX}"
+                )));
+            }
             let lease = |lease: &Lease| restore::RestoredLease {
                 id: LeaseId(lease.id),
                 ttl_ms: lease.ttl_ms,
@@ -156,6 +168,18 @@ fn invalid(message: String) -> Problem {
     Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)
 }
 
+fn inconsistent(message: String) -> Problem {
+    let next_step = "the backup is inconsistent; restore another backup with --replace";
+    Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)
+}
+
+fn check_count(count: u64) -> Result<(), Problem> {
+    if count <= COUNT_MAX {
+        return Ok(());
+    }
+    Err(inconsistent(format!("a key has the revision or version {count}, above the limit of {COUNT_MAX}")))
+}
+
 fn unexpected() -> Problem {
     let message = "the node's response does not match the restore: the nodes may run incompatible releases";
     let next_step = "compare the nodes' releases with GET /v1/status";
@@ -186,8 +210,13 @@ impl Target<'_> {
     }
 
     async fn restore(&self, restore: Restore) -> Result<(), Problem> {
+        self.restore_step(restore).await.map(drop)
+    }
+
+    /// Returns the shard's revision after the step.
+    async fn restore_step(&self, restore: Restore) -> Result<u64, Problem> {
         match self.command(Command::Restore { shard: self.shard, restore }).await? {
-            Outcome::Restored { .. } => Ok(()),
+            Outcome::Restored { revision } => Ok(revision),
             Outcome::Lease(LeaseOutcome::Full { .. }) => {
                 Err(invalid("the keyspace has as many leases as it may have".to_owned()))
             }
@@ -243,6 +272,22 @@ impl Target<'_> {
             return Ok(());
         }
         Err(self.not_begun())
+    }
+
+    /// Refuses rows with a revision that the shard has not reached. A later write could get the same revision, and the
+    /// history cannot hold two such versions of a key.
+    async fn check_revisions(&self, rows: &[Row]) -> Result<(), Problem> {
+        // Every restore begins at `REVISIONS_SKIPPED` or above.
+        let high = rows.iter().filter(|row| row.mod_revision > REVISIONS_SKIPPED);
+        let Some(newest) = high.max_by_key(|row| row.mod_revision) else { return Ok(()) };
+        let reached = self.restore_step(Restore::Times(Vec::new())).await?;
+        if newest.mod_revision <= reached {
+            return Ok(());
+        }
+        let (key, revision) = (newest.key.escape_ascii(), newest.mod_revision);
+        Err(inconsistent(format!(
+            "the key {key} has revision {revision}, but its shard has only reached revision {reached}"
+        )))
     }
 
     fn not_begun(&self) -> Problem {

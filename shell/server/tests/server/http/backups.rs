@@ -1,6 +1,6 @@
 //! Exports shards as sections of a backup file over HTTP, and restores them.
 
-use backup::{Contents, Kind, Sections};
+use backup::{Contents, Kind, Lease, Row, Section, Sections, Shard, ShardEnd};
 use reqwest::{Method, StatusCode};
 use serde_json::Value;
 
@@ -61,6 +61,50 @@ async fn an_invalid_backup_or_restore_request_is_refused() {
     problem(restore(&node, "", b"").await, 400, "INVALID_ARGUMENT").await;
     for body in [&b""[..], b"not a section of anything at all"] {
         problem(restore(&node, "backup=ab", body).await, 422, "INVALID_ARGUMENT").await;
+    }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_with_numbers_that_no_shard_can_continue_are_refused() {
+    let (_directory, node) = node().await;
+    let send_section = async |section: Section| restore(&node, "backup=ab", &section.encode()).await;
+    let rows = |mod_revision, version| {
+        let row = Row { key: b"a".to_vec(), create_revision: 1, mod_revision, version, ..Row::default() };
+        Section::of(Kind::Rows, &row)
+    };
+    let head = Section::of(Kind::Shard, &Shard { revision: 5_000_000_000, ..Shard::default() });
+    assert_eq!(send_section(head).await.status(), StatusCode::OK);
+
+    for (revision, version) in [(6_000_000_003, 1), (1, u64::MAX)] {
+        let refused = problem(send_section(rows(revision, version)).await, 400, "INVALID_ARGUMENT").await;
+        let number = revision.max(version).to_string();
+        assert!(refused["detail"].as_str().unwrap().contains(&number), "{refused}");
+        assert_eq!(get(&node, "/v1/keyspaces/default/keys/a", &[]).await.status(), StatusCode::NOT_FOUND);
+    }
+    let lease = Section::of(Kind::Leases, &Lease { id: u64::MAX, ttl_ms: 60_000, until_ms: None });
+    problem(send_section(lease).await, 400, "INVALID_ARGUMENT").await;
+
+    assert_eq!(send_section(rows(5_000_000_000, 1)).await.status(), StatusCode::OK);
+    assert_eq!(put(&node, "a", "next".to_owned(), &[]).await.status(), StatusCode::OK);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_paxos_keyspace_refuses_revisions_that_would_overflow() {
+    let (_directory, node) = node().await;
+    let (headers, contract) = ([("content-type", "application/json")], br#"{"replication": "paxos"}"#);
+    let created = send(&node, Method::PUT, "/v1/keyspaces/p", &headers, contract.to_vec()).await;
+    assert_eq!(created.status(), StatusCode::CREATED);
+    let send_section = async |section: Section| {
+        send(&node, Method::POST, "/v1/keyspaces/p/restore?backup=ab", &[], section.encode()).await
+    };
+    assert_eq!(send_section(Section::of(Kind::Shard, &Shard::default())).await.status(), StatusCode::OK);
+
+    let row = Row { key: b"a".to_vec(), mod_revision: u64::MAX, version: 1, ..Row::default() };
+    let end = ShardEnd { revision: u64::MAX, ..ShardEnd::default() };
+    for section in [Section::of(Kind::Rows, &row), Section::of(Kind::ShardEnd, &end)] {
+        problem(send_section(section).await, 400, "INVALID_ARGUMENT").await;
     }
     node.stop().await;
 }
