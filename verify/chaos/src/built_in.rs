@@ -2,12 +2,13 @@
 
 use scenario::{Problem, Scenario};
 
-const TEXTS: [(&str, &str); 6] = [
+const TEXTS: [(&str, &str); 7] = [
     ("quiet", include_str!("../scenarios/quiet.toml")),
     ("processes", include_str!("../scenarios/processes.toml")),
     ("partitions", include_str!("../scenarios/partitions.toml")),
     ("links", include_str!("../scenarios/links.toml")),
     ("machines", include_str!("../scenarios/machines.toml")),
+    ("threads", include_str!("../scenarios/threads.toml")),
     ("all", include_str!("../scenarios/all.toml")),
 ];
 

@@ -18,16 +18,19 @@ use tokio::{sync::watch, task::JoinSet, time::timeout};
 use crate::{
     ChaosError,
     clock::Clock,
-    door::Door,
+    door::{Door, Quorate},
     finale,
     measure::Measure,
     record::{Counts, Recorder},
     verdict::{self, Case},
+    wish::KINDS,
     work::{
         self, Client, EPOCH, Effects, Locks, Manner, Registers, Sessions, Streams, Transactions, Watches,
     },
 };
 
+/// The keyspace of the registers. The other histories share it, unless the run has `threads`.
+pub const KEYSPACE: &str = "default";
 /// Longest time that clients may take to end. It is longer than any request, and than the pause of a lock holder.
 const END_WITHIN: Duration = Duration::from_secs(20);
 /// Longest time for the last reads.
@@ -50,6 +53,8 @@ pub struct Kit {
     pub measure: Arc<Measure>,
     /// Whether histories contain the hybrid timestamps of receipts.
     pub keeps_hlc: bool,
+    /// Whether each history has its own keyspace.
+    pub threads: bool,
 }
 
 /// The clients of a run, and their histories.
@@ -83,6 +88,16 @@ fn name_of(kind: Kind) -> &'static str {
     }
 }
 
+/// Returns the keyspace of a kind of operation in a run with `threads`.
+fn own_keyspace(kind: Kind) -> &'static str {
+    if kind == Kind::Registers { KEYSPACE } else { name_of(kind) }
+}
+
+/// Returns all keyspaces of a run.
+pub fn keyspaces(threads: bool) -> Vec<&'static str> {
+    if threads { KINDS.map(own_keyspace).to_vec() } else { vec![KEYSPACE] }
+}
+
 impl Crew {
     /// Creates a crew without clients.
     pub fn new(kit: Kit, seed: u64) -> Crew {
@@ -110,7 +125,7 @@ impl Crew {
                 _ => {}
             }
             for process in 0..count as u64 {
-                let client = self.client(&recorder, process);
+                let client = self.client(*kind, &recorder, process);
                 match kind {
                     Kind::Transactions => {
                         let generation = Arc::clone(&self.generation);
@@ -157,10 +172,14 @@ impl Crew {
         Ok(recorder)
     }
 
-    fn client(&mut self, recorder: &Arc<Recorder>, process: u64) -> Client {
+    fn client(&mut self, kind: Kind, recorder: &Arc<Recorder>, process: u64) -> Client {
+        let door = match self.kit.threads {
+            true => Door::Quorate(Quorate::new(own_keyspace(kind))),
+            false => self.kit.door.apart(),
+        };
         Client {
             process,
-            door: self.kit.door.apart(),
+            door,
             nodes: self.kit.doors.clone(),
             manner: self.kit.manner.clone(),
             recorder: Arc::clone(recorder),
@@ -174,11 +193,11 @@ impl Crew {
     /// Returns another client of a kind's history, if the run has that history.
     fn client_of(&mut self, kind: Kind, process: u64) -> Option<Client> {
         let recorder = Arc::clone(&self.histories.get(name_of(kind))?.recorder);
-        Some(self.client(&recorder, process))
+        Some(self.client(kind, &recorder, process))
     }
 
-    /// Checks that a write and a read succeed through every node within the time limit. Returns a text for each
-    /// node where they do not.
+    /// Checks that a write and a read succeed in every keyspace, through every node, within the time limit. Returns a
+    /// text for each failure.
     ///
     /// # Errors
     /// If a history cannot be created.
@@ -190,7 +209,10 @@ impl Crew {
             if let Some(client) = self.client_of(Kind::Streams, process).and_then(Streams::new) {
                 asked.spawn(async move { (number, client.progress(node, within).await) });
             }
-            let client = self.client(&registers, process);
+            for keyspace in keyspaces(self.kit.threads).into_iter().filter(|keyspace| *keyspace != KEYSPACE) {
+                asked.spawn(async move { (number, finale::progress_in(keyspace, node, within).await) });
+            }
+            let client = self.client(Kind::Registers, &registers, process);
             asked.spawn(async move { (number, finale::progress(client, node, within).await) });
         }
         let mut findings = Vec::new();
@@ -222,7 +244,7 @@ impl Crew {
         let mut reads = JoinSet::new();
         for (number, node) in self.kit.doors.clone().into_iter().enumerate() {
             let process = finale::LAST_PROCESSES + number as u64;
-            let client = self.client(&registers, process);
+            let client = self.client(Kind::Registers, &registers, process);
             reads.spawn(finale::read_keys(client, node, self.register_keys()));
             if let Some(client) = self.client_of(Kind::Streams, process).and_then(Streams::new) {
                 reads.spawn(client.read_all(node));

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    door::{Etcd, Http, OpOutcome, Seen},
+    door::{Door, Etcd, Http, OpOutcome, Quorate, Seen},
     record::Kind,
     work::{self, Client},
 };
@@ -52,6 +52,29 @@ pub async fn progress(mut client: Client, node: SocketAddr, within: Duration) ->
     }
 }
 
+/// Like [`progress`], in a further keyspace of Quorate. The key belongs to no history.
+///
+/// # Errors
+/// The last error, if the time limit is over.
+pub async fn progress_in(keyspace: &str, node: SocketAddr, within: Duration) -> Result<Duration, String> {
+    let (began, door, key) = (Instant::now(), Door::Quorate(Quorate::new(keyspace)), "progress");
+    loop {
+        let outcome = match door.write(node, key, "", None).await {
+            OpOutcome::Written { .. } => door.read(node, key).await,
+            outcome => outcome,
+        };
+        match outcome.trouble() {
+            None => return Ok(began.elapsed()),
+            Some(code) if began.elapsed() > within => {
+                return Err(format!(
+                    "no request to {keyspace} succeeded within {within:?}; the last response: {code}"
+                ));
+            }
+            Some(_) => sleep(Duration::from_millis(50)).await,
+        }
+    }
+}
+
 /// Reads keys through a node, as operations of the history.
 pub async fn read_keys(client: Client, node: SocketAddr, keys: Vec<String>) {
     for key in keys {
@@ -75,9 +98,22 @@ pub async fn read_lists(client: Client, node: SocketAddr, keys: Vec<String>) {
     }
 }
 
-/// Checks that all replicas of a Quorate keyspace reach the same state within the time limit. Each replica verifies
+/// Checks that all replicas of each Quorate keyspace reach the same state within the time limit. Each replica verifies
 /// its state against its files.
 pub async fn converge(
+    http: &Http,
+    nodes: &[SocketAddr],
+    keyspaces: &[&str],
+    within: Duration,
+) -> Result<Duration, String> {
+    let mut took = Duration::ZERO;
+    for keyspace in keyspaces {
+        took += converge_keyspace(http, nodes, keyspace, within).await?;
+    }
+    Ok(took)
+}
+
+async fn converge_keyspace(
     http: &Http,
     nodes: &[SocketAddr],
     keyspace: &str,

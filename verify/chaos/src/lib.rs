@@ -18,6 +18,7 @@ mod network;
 mod record;
 mod report;
 mod run;
+mod threads;
 mod verdict;
 mod watching;
 mod wish;

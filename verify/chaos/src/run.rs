@@ -20,13 +20,14 @@ use crate::{
     checkers::{CONVERGENCE, PROCESSES, PROGRESS},
     clock::Clock,
     cluster::{self, Cluster, Wanted},
-    crew::{Crew, Kit},
+    crew::{self, Crew, KEYSPACE, Kit},
     door::{Door, Etcd, Http, Quorate},
     faults::{self, Fault, Hand, Happened, Planned},
     finale,
     measure::{Measure, Second},
     network::{Effect, Place},
     record::Counts,
+    threads,
     verdict::{self, Verdict, Word},
     watching::{LinkMark, Looking, Sample, Watching, is_ready},
     wish::{self, Drawn, Entrance, Links, Skipped, Target, Wish},
@@ -35,8 +36,6 @@ use crate::{
 
 /// Longest time in which a cluster must start, before the first fault.
 const READY_WITHIN: Duration = Duration::from_secs(60);
-/// The keyspace that all clients use.
-const KEYSPACE: &str = "default";
 
 /// The results of a run.
 #[derive(Debug)]
@@ -141,6 +140,7 @@ async fn supervised(
         disks: wants(|fault| fault == Fault::DiskFull),
         links: wish.links,
         entrance: Entrance::Http,
+        threads: drawn.threads,
     };
     let dir = scratch.to_owned();
     // The prefix is unique to this run, so its keys do not affect others.
@@ -196,6 +196,10 @@ async fn supervised(
     let mut beside = JoinSet::new();
     beside.spawn(Arc::clone(&watching).run(all_is_done.clone()));
     beside.spawn(hand.clone().watch_over_processes(all_is_done.clone()));
+    let mut counting = JoinSet::new();
+    if drawn.threads {
+        counting.spawn(threads::count_entries(cluster.direct.clone(), all_is_done.clone()));
+    }
     let line = say.clone();
     beside.spawn(async move {
         while let Some(words) = fault_says.recv().await {
@@ -214,6 +218,7 @@ async fn supervised(
         clock,
         measure: Arc::clone(&measure),
         keeps_hlc: !drawn.palette.faults.iter().any(|fault| fault.sets_clocks_far()),
+        threads: drawn.threads,
     };
     let mut crew = Crew::new(kit, wish.seed);
     crew.begin(&drawn.kinds, drawn.clients)?;
@@ -252,7 +257,9 @@ async fn supervised(
     crew.read_all().await?;
     let converged = match is_quorate {
         _ if !checkers.has(CONVERGENCE) => Ok(Duration::ZERO),
-        true => finale::converge(&Http::default(), &cluster.direct, KEYSPACE, within).await,
+        true => {
+            finale::converge(&Http::default(), &cluster.direct, &crew::keyspaces(drawn.threads), within).await
+        }
         false => {
             let keys = crew.register_keys();
             finale::converge_etcd(&etcd, &cluster.direct, &keys, within).await
@@ -273,6 +280,11 @@ async fn supervised(
 
     // The nodes stop before the checkers run, since those need the processors.
     let _ = all_done.send(true);
+    let on_helpers = counting.join_all().await.pop();
+    if let Some(entries) = on_helpers {
+        let _ = say
+            .send(format!("{:7.1} s  helper threads applied at least {entries} entries", secs(clock.ms())));
+    }
     let mut starts = Vec::new();
     for node in &cluster.nodes {
         starts.push(node.starts().await);
@@ -302,6 +314,7 @@ async fn supervised(
     if verdicts.is_empty() {
         verdicts.push(Verdict::of_nobody());
     }
+    verdicts.extend(on_helpers.map(threads::verdict));
     let word = verdict::overall(&verdicts);
     let happened = hand.happened();
     let kept = match (&wish.history, word) {

@@ -107,6 +107,8 @@ pub struct Drawn {
     pub palette: Palette,
     /// Kinds of operation, as far as this program has clients for them.
     pub kinds: Vec<Kind>,
+    /// Whether the nodes have several lanes, and each history has its own keyspace.
+    pub threads: bool,
     /// Number of clients with registers.
     pub clients: usize,
     /// Behaviour of the clients.
@@ -199,6 +201,12 @@ pub fn draw(wish: &Wish) -> Result<Drawn, ChaosError> {
     }
     // Without a kind of operation there would be nothing to check.
     let kinds = if kinds.is_empty() { vec![Kind::Registers] } else { kinds };
+    let has_keyspaces =
+        matches!(wish.target, Target::Quorate { entrance: Entrance::Http, .. }) && kinds.len() > 1;
+    if scenario.cluster.threads && !has_keyspaces {
+        let why = "lanes need several keyspaces, so several kinds of clients of the HTTP API".to_owned();
+        skipped.push(Skipped { what: "cluster: threads".to_owned(), why, instead: None });
+    }
     skipped.extend(not_of_links(scenario, wish.links));
     let ms = |us: u64| Duration::from_micros(us);
     let delay = ms(one_of(&mut dice, &scenario.network.latency_us, 0));
@@ -221,6 +229,7 @@ pub fn draw(wish: &Wish) -> Result<Drawn, ChaosError> {
         nodes,
         palette,
         kinds,
+        threads: scenario.cluster.threads && has_keyspaces,
         clients,
         manner: Manner {
             keys,
@@ -397,6 +406,22 @@ mod tests {
         assert_eq!(etcd.kinds, [Kind::Registers, Kind::Transactions, Kind::Locks, Kind::Watches]);
         let named = |what: &str| etcd.skipped.iter().any(|skipped| skipped.what == what);
         assert!(named("workload: sessions") && named("workload: counters"), "{:?}", etcd.skipped);
+    }
+
+    #[test]
+    fn threads_are_skipped_if_all_clients_share_one_keyspace() {
+        for (kinds, entrance, has_threads) in [
+            (r#""registers", "locks""#, Entrance::Http, true),
+            (r#""registers", "locks""#, Entrance::Etcd, false),
+            (r#""registers""#, Entrance::Http, false),
+        ] {
+            let text = format!("about = 'a test'\ncluster.threads = true\nworkload.kinds = [{kinds}]\n");
+            let target = Target::Quorate { binary: PathBuf::new(), entrance };
+            let wish = Wish { target, ..wish(scenario::parse("test", &text).expect("a scenario"), None) };
+            let drawn = draw(&wish).expect("drawn");
+            assert_eq!(drawn.threads, has_threads);
+            assert_eq!(drawn.skipped.iter().any(|skipped| skipped.what == "cluster: threads"), !has_threads);
+        }
     }
 
     #[test]

@@ -53,7 +53,7 @@ pub struct Cluster {
     pub nodes: Option<Vec<u64>>,
     /// Possible largest errors of a node's monotonic clock, in parts per million, of which one is drawn.
     pub clock_drift_ppm: Option<Vec<u64>>,
-    /// Whether simulated nodes work as on several threads: lanes run the shards, and strong reads share proofs.
+    /// Whether nodes use several lanes. In the simulator, strong reads then also share proofs, as on real nodes.
     pub threads: bool,
 }
 

@@ -40,6 +40,8 @@ pub struct Wanted {
     pub links: Links,
     /// The API that clients use.
     pub entrance: Entrance,
+    /// Whether the nodes have several lanes, and a keyspace for each history.
+    pub threads: bool,
 }
 
 /// Addresses of each node.

@@ -14,7 +14,7 @@ use server::{
 use types::{ClusterId, NodeId};
 
 use super::{Addresses, Cluster, FakeClocks, Node, Recipe, SmallDisks, Wanted, at_home, network_of};
-use crate::{ChaosError, network::Place, wish::Entrance};
+use crate::{ChaosError, crew, network::Place, threads, wish::Entrance};
 
 /// Files and caches are small, so that log rotation, checkpoints and snapshots occur within minutes.
 const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
@@ -67,6 +67,10 @@ pub async fn start(
         config.limits.log_bytes_per_checkpoint = Some(CHECKPOINT_BYTES);
         config.limits.overlay_bytes = Some(MEMTABLE_BYTES);
         config.limits.disk_free_bytes_min = Some(DISK_FREE_BYTES_MIN);
+        if wanted.threads {
+            config.limits.lanes = Some(threads::LANES);
+            config.keyspaces = crew::keyspaces(true).into_iter().map(str::to_owned).collect();
+        }
         for member in 0..nodes {
             let peer = if member == node || nodes == 1 {
                 peers[member]
