@@ -7,7 +7,8 @@ use super::Node;
 use crate::{
     api::{Fatal, Op, Reply, Request, standing::Standing},
     raft::read_proof::ReadProof,
-    router::{receipts::Replicas, routing},
+    request_path::RequestPath,
+    router::routing,
 };
 
 impl Node {
@@ -32,7 +33,7 @@ impl Node {
             return Ok(None);
         }
         let Some(group) = self.group_of_read(request) else { return Ok(None) };
-        let replicas = Replicas { config, directory, store: self.disk.store(), raft: &self.engines.raft };
+        let replicas = self.replicas();
         let answered = match proof {
             Some(proof) => replicas.read_proven(group, request, proof)?,
             None => replicas.read_shared(now, group, request)?,
