@@ -3,6 +3,7 @@
 
 use types::{
     Contract,
+    contract::Replication,
     limits::{KEY_BYTES_MAX, is_reserved_key},
 };
 
@@ -19,6 +20,8 @@ pub struct Contents {
     pub keyspaces: Vec<KeyspaceContent>,
     /// The shard that is being read, with its totals so far.
     open: Option<ShardEnd>,
+    /// The revision from which that shard continues after a restore; `None` unless it is a Raft shard.
+    restored_revision: Option<u64>,
 }
 
 /// Content of a keyspace.
@@ -119,8 +122,9 @@ impl Contents {
             }
             Kind::Leases => {
                 for lease in section.records::<Lease>() {
-                    let Lease { id, ttl_ms, .. } = lease.map_err(said)?;
-                    if id == 0 || ttl_ms == 0 {
+                    let lease = lease.map_err(said)?;
+                    lease.check_id()?;
+                    if lease.id == 0 || lease.ttl_ms == 0 {
                         return Err("a lease without a number or a time to live".to_owned());
                     }
                     shard.leases += 1;
@@ -132,6 +136,8 @@ impl Contents {
                     if !(1..=KEY_BYTES_MAX).contains(&row.key.len()) || is_reserved_key(&row.key) {
                         return Err("a key that no keyspace has".to_owned());
                     }
+                    row.check_numbers()?;
+                    self.restored_revision.map_or(Ok(()), |reached| row.check_reached(reached))?;
                     sum.count(&row);
                 }
             }
@@ -169,6 +175,8 @@ impl Contents {
         if head.shard >= contract.shards {
             return Err(format!("keyspace {:?} has no shard {}", head.keyspace, head.shard));
         }
+        let is_raft = contract.replication == Replication::Raft;
+        self.restored_revision = is_raft.then(|| head.restored_revision()).transpose()?;
         let is_new = self.keyspaces.last().is_none_or(|last| last.name != head.keyspace);
         if is_new && self.keyspaces.iter().any(|keyspace| keyspace.name == head.keyspace) {
             return Err(format!("keyspace {:?} occurs twice", head.keyspace));

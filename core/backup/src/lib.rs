@@ -8,6 +8,7 @@
 //! section, whatever length fields claim.
 
 mod contents;
+mod numbers;
 mod records;
 mod section;
 mod sections;
@@ -15,6 +16,7 @@ mod sections;
 mod tests;
 
 pub use contents::{Contents, KeyspaceContent, ShardContent};
+pub use numbers::REVISIONS_SKIPPED;
 pub use records::{End, Lease, LeaseTime, Once, Row, Shard, ShardEnd, Start, Users};
 pub use section::{CONTENT_BYTES_MAX, Filling, Kind, RECORDS_MAX, Section, SectionError};
 pub use sections::{FORMAT, Found, PREAMBLE_BYTES, Sections, preamble};

@@ -3,8 +3,8 @@
 use proptest::prelude::*;
 
 use crate::{
-    Contents, Damage, End, Kind, Lease, Row, Section, SectionError, Sections, Shard, ShardEnd, Start,
-    preamble,
+    Contents, Damage, End, Kind, Lease, REVISIONS_SKIPPED, Row, Section, SectionError, Sections, Shard,
+    ShardEnd, Start, preamble,
 };
 
 /// A file of the first release that has backups. It is never regenerated, since later releases must read it.
@@ -78,11 +78,15 @@ fn shard(keyspace: &str) -> Section {
     Section::of(Kind::Shard, &Shard { keyspace: keyspace.to_owned(), contract, ..Shard::default() })
 }
 
+fn rows(mod_revision: u64, version: u64) -> Section {
+    let (key, value) = (b"k".to_vec(), b"value".to_vec());
+    Section::of(Kind::Rows, &Row { key, value, create_revision: 1, mod_revision, version, ..Row::default() })
+}
+
 #[test]
 fn sections_follow_each_other_as_they_should() {
-    let row = Row { key: b"k".to_vec(), value: b"value".to_vec(), ..Row::default() };
-    let rows = || Section::of(Kind::Rows, &row);
-    let end = |keys| Section::of(Kind::ShardEnd, &ShardEnd { keys, bytes: 6 * keys, revision: 0 });
+    let rows = || rows(1, 1);
+    let end = |keys| Section::of(Kind::ShardEnd, &ShardEnd { keys, bytes: 6 * keys, revision: keys.min(1) });
     let cases: [(Vec<Section>, &str); 7] = [
         (vec![shard("a"), rows(), end(1), shard("b"), end(0)], ""),
         (vec![rows()], "belongs to no shard"),
@@ -95,6 +99,32 @@ fn sections_follow_each_other_as_they_should() {
         ),
         (vec![shard("a"), end(0), Section::of(Kind::Start, &Start::default())], "a second header"),
     ];
+    assert_damage(cases);
+}
+
+#[test]
+fn numbers_that_a_restore_rejects_are_found_in_the_file() {
+    let head = |replication: &str, revision| {
+        let contract = format!(r#"{{"replication": "{replication}"}}"#);
+        Section::of(Kind::Shard, &Shard { keyspace: "a".to_owned(), contract, revision, ..Shard::default() })
+    };
+    let lease = Section::of(Kind::Leases, &Lease { id: u64::MAX, ttl_ms: 5, until_ms: None });
+    assert_damage([
+        (vec![head("raft", 5), rows(5 + REVISIONS_SKIPPED, 1)], ""),
+        (vec![head("raft", 5), rows(6 + REVISIONS_SKIPPED, 1)], "the key k has revision 1000000006"),
+        (vec![head("raft", 5), rows(5, u64::MAX)], "revision or version"),
+        (vec![head("raft", 5), rows(5, 0)], "has version 0"),
+        (vec![head("raft", 5), rows(0, 1)], "created at revision 1 and changed at 0"),
+        (vec![head("leaderless", 0), rows(0, 0)], ""),
+        (vec![head("raft", u64::MAX / 2)], "a shard has the revision"),
+        (vec![head("raft", 5), lease], "a lease has the ID"),
+        (vec![head("paxos", 0), rows(u64::MAX / 2, 1)], ""),
+        (vec![head("paxos", 0), rows(u64::MAX / 2 + 1, 1)], "revision or version"),
+    ]);
+}
+
+/// Checks that the error for each list of sections has the expected words. Empty words expect no error.
+fn assert_damage(cases: impl IntoIterator<Item = (Vec<Section>, &'static str)>) {
     for (sections, expected) in cases {
         let (mut reader, mut contents) = (Sections::of_part(), Contents::default());
         sections.iter().for_each(|section| reader.push(&section.encode()));

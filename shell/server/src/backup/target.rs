@@ -6,7 +6,9 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use backup::{Kind, Lease, LeaseTime, Once, Row, Section, SectionError, Shard, ShardEnd, Users};
+use backup::{
+    Kind, Lease, LeaseTime, Once, REVISIONS_SKIPPED, Row, Section, SectionError, Shard, ShardEnd, Users,
+};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use keyspace::{Command, Expect, LeaseOutcome, Outcome, Query, QueryAnswer, Restore, restore};
 use node::{CatalogAnswer, CatalogOp, Fact, FactOp, KeyspaceInfo, Op, Options, ReplyBody, Request};
@@ -14,20 +16,12 @@ use tokio::time::{Instant, sleep};
 use types::{
     ErrorCode, LeaseId, Problem,
     contract::{Ack, Read, Replication},
-    lease::LEASE_ID_MAX,
     shard_of,
 };
 use values::{Refusal, Value, codec::decode_value};
 
 use super::rebuilt;
 use crate::run::NodeHandle;
-
-/// Distance between a backup's revisions and the first one after a restore. Clients may have seen later revisions
-/// than the backup's, of changes that are lost now. etcd recommends the same number for the same purpose.
-pub(crate) const REVISIONS_SKIPPED: u64 = 1_000_000_000;
-
-/// Highest revision or version in a backup. Later writes count on from it, and must not overflow.
-const COUNT_MAX: u64 = u64::MAX / 2;
 
 /// Keys of one section that are written concurrently in a Paxos or leaderless keyspace, where each is a request.
 const KEYS_AT_ONCE: usize = 32;
@@ -70,7 +64,7 @@ pub(crate) async fn take(
             let head: Shard = section.record().map_err(damaged)?;
             target.begin(&info).await?;
             if replication == Replication::Raft {
-                target.begin_shard(head.revision.saturating_add(REVISIONS_SKIPPED)).await?;
+                target.begin_shard(head.restored_revision().map_err(inconsistent)?).await?;
             }
             return Ok(1);
         }
@@ -89,7 +83,7 @@ pub(crate) async fn take(
             {
                 return Err(invalid(format!("the key {} is in another shard", row.key.escape_ascii())));
             }
-            rows.iter().try_for_each(|row| check_count(row.mod_revision.max(row.version)))?;
+            rows.iter().try_for_each(Row::check_numbers).map_err(inconsistent)?;
             let count = rows.len() as u64;
             match replication {
                 Replication::Raft => {
@@ -104,7 +98,7 @@ pub(crate) async fn take(
         }
         Kind::ShardEnd if replication == Replication::Paxos => {
             let end: ShardEnd = section.record().map_err(damaged)?;
-            check_count(end.revision)?;
+            end.check_revision().map_err(inconsistent)?;
             return target.raise_floor(&info, end.revision).await.map(|()| 1);
         }
         Kind::ShardEnd => return Ok(1),
@@ -116,11 +110,7 @@ pub(crate) async fn take(
     let (count, restore) = match section.kind() {
         Kind::Leases => {
             let leases: Vec<Lease> = all(section)?;
-            if let Some(Lease { id, .. }) = leases.iter().find(|lease| lease.id > LEASE_ID_MAX) {
-                return Err(inconsistent(format!(
-                    "a lease has the ID {id}, above the limit of {LEASE_ID_MAX}"
-                )));
-            }
+            leases.iter().try_for_each(Lease::check_id).map_err(inconsistent)?;
             let lease = |lease: &Lease| restore::RestoredLease {
                 id: LeaseId(lease.id),
                 ttl_ms: lease.ttl_ms,
@@ -171,13 +161,6 @@ fn invalid(message: String) -> Problem {
 fn inconsistent(message: String) -> Problem {
     let next_step = "the backup is inconsistent; restore another backup with --replace";
     Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)
-}
-
-fn check_count(count: u64) -> Result<(), Problem> {
-    if count <= COUNT_MAX {
-        return Ok(());
-    }
-    Err(inconsistent(format!("a key has the revision or version {count}, above the limit of {COUNT_MAX}")))
 }
 
 fn unexpected() -> Problem {
@@ -274,20 +257,13 @@ impl Target<'_> {
         Err(self.not_begun())
     }
 
-    /// Refuses rows with a revision that the shard has not reached. A later write could get the same revision, and the
-    /// history cannot hold two such versions of a key.
+    /// Rejects rows with a revision that the shard has not reached.
     async fn check_revisions(&self, rows: &[Row]) -> Result<(), Problem> {
         // Every restore begins at `REVISIONS_SKIPPED` or above.
         let high = rows.iter().filter(|row| row.mod_revision > REVISIONS_SKIPPED);
         let Some(newest) = high.max_by_key(|row| row.mod_revision) else { return Ok(()) };
         let reached = self.restore_step(Restore::Times(Vec::new())).await?;
-        if newest.mod_revision <= reached {
-            return Ok(());
-        }
-        let (key, revision) = (newest.key.escape_ascii(), newest.mod_revision);
-        Err(inconsistent(format!(
-            "the key {key} has revision {revision}, but its shard has only reached revision {reached}"
-        )))
+        newest.check_reached(reached).map_err(inconsistent)
     }
 
     fn not_begun(&self) -> Problem {
