@@ -109,16 +109,19 @@ async fn refusals_are_written_as_grpc_gateway_writes_them() {
         let (status, text) = status_and_text(post(&Client::new(), etcd, "/v3/kv/put", body).await).await;
         assert!(status == expected && text.contains(words), "{bytes}: {status} {text}");
     }
-    // The server rejects a longer body at its first byte above the limit, and closes the connection. The client stops
-    // at that byte, since further writes would race with the close.
-    let mut stream = TcpStream::connect(etcd).await.unwrap();
-    let head = format!("POST /v3/kv/put HTTP/1.1\r\nhost: {etcd}\r\ncontent-length: 6000000\r\n\r\n");
+    // A client gets the error even if it first sends a body that is larger than the sockets' buffers.
     let mut body = br#"{"value":""#.to_vec();
-    body.resize(2_861_737, b'A');
-    stream.write_all(&[head.as_bytes(), &body].concat()).await.unwrap();
-    let mut text = String::new();
-    stream.read_to_string(&mut text).await.unwrap();
-    assert!(text.starts_with("HTTP/1.1 429") && text.contains("(2861737 vs. 2861736)"), "{text}");
+    body.resize(20_000_000, b'A');
+    for path in ["/v3/kv/put", "/v3/watch"] {
+        let (mut stream, length) = (TcpStream::connect(etcd).await.unwrap(), body.len());
+        let head = format!(
+            "POST {path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n"
+        );
+        stream.write_all(&[head.as_bytes(), &body].concat()).await.unwrap();
+        let mut text = String::new();
+        stream.read_to_string(&mut text).await.unwrap();
+        assert!(text.starts_with("HTTP/1.1 429") && text.contains(" vs. 2861736)"), "{text}");
+    }
 
     let unknown = status_and_text(post(&client, etcd, "/v3/nothing", "{}").await).await;
     assert_eq!(unknown, (404, "Not Found\n".to_owned()));

@@ -12,7 +12,7 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::timeout,
 };
-use tonic::Status;
+use tonic::{Code, Status};
 use types::limits::ETCD_REQUEST_BYTES_MAX;
 
 use crate::etcd::door::refused;
@@ -21,6 +21,9 @@ use crate::etcd::door::refused;
 const MESSAGE_BYTES_MAX: usize = ETCD_REQUEST_BYTES_MAX / 3 * 4 + 64 * 1024;
 /// Time limit from a message's first byte to its last.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Most bytes of a rejected body that are still read.
+const DISCARDED_BYTES_MAX: usize = 8 * MESSAGE_BYTES_MAX;
 
 /// The messages of one body.
 #[derive(Debug)]
@@ -38,8 +41,18 @@ impl Messages {
     }
 
     /// The single message of a call, which must arrive at once; `None` for an empty body.
-    pub(super) async fn only<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Status> {
-        timeout(MESSAGE_TIMEOUT, self.next()).await.unwrap_or_else(|_| Err(too_slow()))
+    pub(super) async fn only<T: DeserializeOwned>(mut self) -> Result<Option<T>, Status> {
+        timeout(MESSAGE_TIMEOUT, self.first()).await.unwrap_or_else(|_| Err(too_slow()))
+    }
+
+    /// Like [`Messages::next`], for a message whose error becomes the response. Many clients read a response only after
+    /// they have sent the whole body, so the rest of a rejected body is read and discarded.
+    pub(super) async fn first<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Status> {
+        let message = self.next().await;
+        if message.as_ref().is_err_and(|status| status.code() != Code::DeadlineExceeded) {
+            tokio::spawn(timeout(MESSAGE_TIMEOUT, discard(std::mem::take(&mut self.body))));
+        }
+        message
     }
 
     /// The next message, which may begin at any time; `None` at the end of the body.
@@ -100,6 +113,15 @@ impl Messages {
     fn skip_blanks(&mut self) {
         let blanks = self.buffer.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
         drop(self.buffer.split_to(blanks));
+    }
+}
+
+async fn discard(mut body: Body) {
+    let mut bytes = 0;
+    while bytes < DISCARDED_BYTES_MAX
+        && let Some(Ok(frame)) = body.frame().await
+    {
+        bytes += frame.data_ref().map_or(0, Bytes::len);
     }
 }
 

@@ -80,7 +80,7 @@ where
     let answered = async {
         let metadata = metadata(request.headers());
         let mut messages = Messages::new(request.into_body(), gateway.door.state().body_room().clone());
-        let first = messages.next::<Q>().await?;
+        let first = messages.first::<Q>().await?;
         let mut grpc = ready(gateway).await;
         let request = with(metadata, asked(first, messages));
         let path = PathAndQuery::from_static(method);
@@ -134,7 +134,7 @@ where
     Q: Default + DeserializeOwned,
 {
     let metadata = metadata(request.headers());
-    let mut messages = Messages::new(request.into_body(), gateway.door.state().body_room().clone());
+    let messages = Messages::new(request.into_body(), gateway.door.state().body_room().clone());
     let message = messages.only().await?.unwrap_or_default();
     Ok(with(metadata, message))
 }
