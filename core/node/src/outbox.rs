@@ -61,6 +61,11 @@ impl Outbox {
                 message.hlc = hlc.get_or_insert_with(|| clock.tick()).0;
             }
         }
-        out.append(&mut self.outputs);
+        // Outputs are large, so they are not copied if the buffers can be swapped.
+        if out.is_empty() {
+            std::mem::swap(out, &mut self.outputs);
+        } else {
+            out.append(&mut self.outputs);
+        }
     }
 }

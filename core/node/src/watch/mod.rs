@@ -29,7 +29,7 @@ use crate::{
     raft::RaftGroups,
     router::receipts::Replicas,
 };
-use registry::{Served, Watcher};
+use registry::{Served, Sources, Watcher};
 use selections::Selections;
 
 pub use crate::api::watch::{WatchEvent, WatchRequest};
@@ -116,16 +116,18 @@ impl Watches {
         // A watch that begins now waits for the writes that this node has answered, so that it does not report them.
         let known = raft.get(id).map_or(0, |group| group.known_index());
         watched.recent.fill(store, id, state.revision)?;
-        let mut selections = Selections::default();
-        for token in watched.in_turn(now.mono_ms, floor) {
+        let mut sources = Sources { rows: store, group: id, floor, selections: Selections::default(), pages };
+        let (tokens, idle_from) = watched.in_turn(now.mono_ms, floor);
+        for token in tokens {
             let Some(watcher) = watched.watchers.get_mut(&token) else { continue };
+            watcher.wake(idle_from);
             if watcher.position.is_none() {
                 let waits_for_session = watcher.request.session.seen(id) > state.applied_index;
                 if waits_for_session {
                     types::mark!("watch_waits_for_session");
                 }
                 if waits_for_session || watcher.request.from.is_none() && known > state.applied_index {
-                    watched.visited(token, now.mono_ms);
+                    watcher.schedule(token, now.mono_ms, &watched.recent, &mut watched.due);
                     continue;
                 }
                 let from = watcher.request.from.unwrap_or(state.revision + 1);
@@ -147,14 +149,9 @@ impl Watches {
             types::planted!(if let Some(position) = &mut watcher.position {
                 *position = crate::planted::watch_position(config, *position, watched.recent.from(), floor);
             });
-            let served = watcher.serve(store, id, &watched.recent, &mut selections, floor, pages)?;
-            let Served { events, behind } = served;
-            watched.unfinished |= behind;
-            let ended = matches!(events.last(), Some(WatchEvent::Ended(_)));
-            for event in events {
-                out.notify(token, event);
-            }
-            if ended {
+            let served = watcher.serve(&watched.recent, &mut sources, |event| out.notify(token, event))?;
+            watched.unfinished |= served == Served::Behind;
+            if served == Served::Ended {
                 watched.remove(token);
                 self.forget(token);
                 continue;
@@ -165,7 +162,7 @@ impl Watches {
             if let Some(progress) = watcher.progress(now.mono_ms) {
                 out.notify(token, progress);
             }
-            watched.visited(token, now.mono_ms);
+            watcher.schedule(token, now.mono_ms, &watched.recent, &mut watched.due);
         }
         Ok(())
     }

@@ -27,7 +27,7 @@ pub(crate) struct Watches {
 pub(super) struct Watched {
     pub(super) watchers: BTreeMap<u64, Watcher>,
     pub(super) recent: Recent,
-    due: Due,
+    pub(super) due: Due,
     /// Every idle watch has received all its changes before this revision.
     idle_from: u64,
     /// The group's revision when they were last served.
@@ -60,11 +60,26 @@ pub(super) struct Watcher {
 // The limit on watches assumes this size. Names, keys and the map's nodes add to it.
 const _: () = assert!(size_of::<Watcher>() <= 320);
 
-/// Result of serving a watch.
-pub(super) struct Served {
-    pub(super) events: Vec<WatchEvent>,
-    /// Whether the watch has further events, and credit for them.
-    pub(super) behind: bool,
+/// State of a watch after it was served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Served {
+    /// The watch has received all events that its credit allows.
+    Done,
+    /// The watch has further events, and credit for them.
+    Behind,
+    /// The watch has received its last event.
+    Ended,
+}
+
+/// The sources of a group's events during one poll.
+pub(super) struct Sources<'a> {
+    pub(super) rows: &'a dyn ReadRows,
+    pub(super) group: GroupId,
+    /// Revisions up to the floor are compacted, even if their rows are not removed yet.
+    pub(super) floor: u64,
+    pub(super) selections: Selections,
+    /// Pages that the poll may still read from the store.
+    pub(super) pages: &'a mut usize,
 }
 
 impl Watches {
@@ -154,9 +169,10 @@ impl Watches {
 }
 
 impl Watched {
-    /// Returns the watches to visit after [`Recent::fill`], beginning with another one each time. Each must be passed
-    /// to [`Watched::visited`] or [`Watched::remove`].
-    pub(super) fn in_turn(&mut self, now_ms: u64, floor: u64) -> Vec<u64> {
+    /// Returns the tokens to visit after [`Recent::fill`], beginning with another token each time. Each watch that
+    /// still exists needs [`Watcher::wake`] with the returned revision, and then [`Watcher::schedule`] or
+    /// [`Watched::remove`].
+    pub(super) fn in_turn(&mut self, now_ms: u64, floor: u64) -> (Vec<u64>, u64) {
         let idle_from = std::mem::replace(&mut self.idle_from, self.recent.next());
         if idle_from < self.recent.from() || idle_from <= floor {
             // The changed keys are unknown, or compaction has overtaken the idle watches.
@@ -166,24 +182,11 @@ impl Watched {
             self.due.on_revisions(events.map(|event| &event.key[..]));
         }
         let mut tokens = self.due.take(now_ms);
-        tokens.retain(|token| self.watchers.get_mut(token).map(|watcher| watcher.wake(idle_from)).is_some());
         let earlier = tokens.partition_point(|token| *token < self.first);
         tokens.rotate_left(earlier);
         let mut all = self.watchers.range(self.first..).chain(self.watchers.range(..self.first));
         self.first = all.nth(1).map_or(0, |(token, _)| *token);
-        tokens
-    }
-
-    /// Schedules the next visit of a watch.
-    pub(super) fn visited(&mut self, token: u64, now_ms: u64) {
-        let watcher = self.watchers.get_mut(&token).expect("a watch that continues is registered");
-        let is_current = watcher.position.is_some_and(|position| position >= self.recent.next());
-        watcher.is_idle = is_current && watcher.credit > 0 && watcher.asked == 0;
-        match watcher.last_event_ms + PROGRESS_MS {
-            _ if !watcher.is_idle => self.due.at_next_poll(token),
-            progress_ms if progress_ms > now_ms => self.due.at_time(token, progress_ms),
-            _ => self.due.at_next_revision(token),
-        }
+        (tokens, idle_from)
     }
 
     pub(super) fn remove(&mut self, token: u64) {
@@ -213,37 +216,45 @@ impl Watcher {
     }
 
     /// Brings the position of an idle watch up to date: no revision before `idle_from` has new changes for it.
-    fn wake(&mut self, idle_from: u64) {
+    pub(super) fn wake(&mut self, idle_from: u64) {
         if std::mem::take(&mut self.is_idle) {
             self.position = self.position.max(Some(idle_from));
         }
     }
 
-    /// The next events, within the watch's credit; a page of the store is taken from `pages`.
+    /// Schedules the next visit of the watch, which has this token.
+    pub(super) fn schedule(&mut self, token: u64, now_ms: u64, recent: &Recent, due: &mut Due) {
+        let is_current = self.position.is_some_and(|position| position >= recent.next());
+        self.is_idle = is_current && self.credit > 0 && self.asked == 0;
+        match self.last_event_ms + PROGRESS_MS {
+            _ if !self.is_idle => due.at_next_poll(token),
+            progress_ms if progress_ms > now_ms => due.at_time(token, progress_ms),
+            _ => due.at_next_revision(token),
+        }
+    }
+
+    /// Passes the next events to `notify`, within the watch's credit.
     pub(super) fn serve(
         &mut self,
-        rows: &dyn ReadRows,
-        group: GroupId,
         recent: &Recent,
-        selections: &mut Selections,
-        floor: u64,
-        pages: &mut usize,
+        sources: &mut Sources<'_>,
+        mut notify: impl FnMut(WatchEvent),
     ) -> Result<Served, StoreError> {
-        let mut served = Served { events: Vec::new(), behind: false };
+        let Sources { rows, group, floor, ref mut selections, ref mut pages } = *sources;
+        let mut served = Served::Done;
         let Some(mut position) = self.position else { return Ok(served) };
-        // Revisions up to the floor are compacted, even if their rows are not removed yet.
         if position <= floor {
             types::mark!("watch_overtaken");
-            served.events.push(WatchEvent::Ended(problems::compacted(floor, position)));
-            return Ok(served);
+            notify(WatchEvent::Ended(problems::compacted(floor, position)));
+            return Ok(Served::Ended);
         }
         while self.credit > 0 && position < recent.from() {
-            if *pages == 0 {
-                served.behind = true;
+            if **pages == 0 {
+                served = Served::Behind;
                 break;
             }
             types::mark!("watch_fell_behind");
-            *pages -= 1;
+            **pages -= 1;
             let wanted = Wanted {
                 range: &self.range,
                 prev: self.request.prev,
@@ -259,7 +270,7 @@ impl Watcher {
                 break;
             }
             for revision in revisions {
-                self.change(&mut served, Arc::new(revision));
+                notify(self.change(Arc::new(revision)));
             }
             position = next;
         }
@@ -270,7 +281,7 @@ impl Watcher {
                 }
                 position = revision.revision + 1;
                 if let Some(revision) = selections.within(revision, &self.range, self.request.prev) {
-                    self.change(&mut served, revision);
+                    notify(self.change(revision));
                 }
             }
             if self.credit > 0 {
@@ -278,9 +289,6 @@ impl Watcher {
             }
         }
         self.position = Some(position);
-        if let Some(WatchEvent::Changed(last)) = served.events.last() {
-            self.known = last.revision;
-        }
         Ok(served)
     }
 
@@ -296,10 +304,11 @@ impl Watcher {
         Some(event)
     }
 
-    fn change(&mut self, served: &mut Served, revision: Arc<Revision>) {
+    fn change(&mut self, revision: Arc<Revision>) -> WatchEvent {
+        self.known = revision.revision;
         let event = WatchEvent::Changed(revision);
         self.credit = self.credit.saturating_sub_unsigned(event.bytes());
-        served.events.push(event);
+        event
     }
 
     /// The progress event for a watch that has received nothing for [`PROGRESS_MS`].

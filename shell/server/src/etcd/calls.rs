@@ -82,7 +82,7 @@ impl Inner {
             }
             let (content, trailing) = call.answer(&self.kv, parts.headers).await?;
             sending.end_with(Some(trailing));
-            return Ok(direct::response(content));
+            return Ok(messages::response(content, false));
         }
         // Boxed, so that the future of a direct call stays small.
         Box::pin(self.route(messages::plain(request, is_compressed, received.clone()), sending)).await

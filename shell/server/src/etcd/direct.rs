@@ -5,7 +5,7 @@
 
 use axum::{
     body::Body,
-    http::{HeaderMap, Request, Response, header::CONTENT_TYPE},
+    http::{HeaderMap, Request},
 };
 use bytes::{BufMut, Bytes};
 use doors::etcd::pb::etcdserverpb as pb;
@@ -13,10 +13,7 @@ use futures_util::{StreamExt, stream};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
 use hyper::body::Frame;
 use prost::Message;
-use tonic::{
-    Status,
-    metadata::{GRPC_CONTENT_TYPE, MetadataMap},
-};
+use tonic::{Status, metadata::MetadataMap};
 
 use super::{
     call::Call,
@@ -94,14 +91,6 @@ fn encode((message, mut trailing): (impl Message, Trailing)) -> (Content, Traili
     data.put_u32(length.try_into().expect("the memory of a response is limited"));
     message.encode(&mut data).expect("a vector grows");
     (Content::Message(data.into()), trailing)
-}
-
-/// The response to a direct call.
-pub(super) fn response(content: Content) -> Response<Content> {
-    let mut response = Response::new(content);
-    *response.headers_mut() = HeaderMap::with_capacity(1);
-    response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
-    response
 }
 
 #[cfg(test)]

@@ -11,13 +11,16 @@ use std::{
 
 use axum::{
     body::{Body, HttpBody},
-    http::{HeaderMap, HeaderValue, Request, header::HeaderName},
+    http::{
+        HeaderMap, HeaderValue, Request, Response,
+        header::{CONTENT_TYPE, HeaderName},
+    },
 };
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flate2::read::GzDecoder;
 use hyper::body::Frame;
 use prometheus_client::metrics::counter::Counter;
-use tonic::Status;
+use tonic::{Status, metadata::GRPC_CONTENT_TYPE};
 use types::limits::ETCD_REQUEST_BYTES_MAX;
 
 /// Length of the prefix of each message: a flag for compression, and the message's length.
@@ -45,6 +48,22 @@ pub(super) fn negotiate(headers: &mut HeaderMap) -> Result<bool, Status> {
             return Err(Status::unimplemented(message));
         }
     })
+}
+
+/// Whether the response to a request must be compressed, after [`negotiate`] has changed its headers.
+pub(super) fn wants_compression(headers: &HeaderMap) -> bool {
+    headers.contains_key(ACCEPT_ENCODING)
+}
+
+/// A response whose messages are encoded without tonic.
+pub(super) fn response<B>(body: B, is_compressed: bool) -> Response<B> {
+    let mut response = Response::new(body);
+    *response.headers_mut() = HeaderMap::with_capacity(1);
+    response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+    if is_compressed {
+        response.headers_mut().insert(ENCODING, HeaderValue::from_static("gzip"));
+    }
+    response
 }
 
 /// The request with decompressed messages. `received` counts the bytes of its body.

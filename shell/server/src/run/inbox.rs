@@ -13,14 +13,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use node::{Compared, Input, NodeStatus, Reply, Request, WatchEvent, WatchRequest, backup::Viewed};
+use node::{Compared, Input, NodeStatus, Reply, Request, WatchRequest, backup::Viewed};
 use prost::Message;
 use storage::{GroupState, ScrubJob, Shrunk};
-use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, Semaphore, oneshot};
 use types::{NodeId, Problem, SessionToken};
 use wire::PeerMessage;
 
-use super::sharing::Carrier;
+use super::{sharing::Carrier, watch_queue};
 use crate::{
     admission::{self, Asked, FairQueue, Outcome},
     metrics::Metrics,
@@ -37,10 +37,6 @@ const BACKLOG_MIN: usize = 64;
 /// Time for which the node counts as busy after concurrent requests, in µs.
 const BUSY_US: u64 = 10_000;
 
-/// A watch's token, and the events of one step of the node. They stay together, so that the grouping of events in
-/// responses does not depend on thread timing.
-pub(crate) type WatchBatch = (u64, Vec<WatchEvent>);
-
 /// A message for the node's thread.
 #[derive(Debug)]
 pub(crate) enum NodeMessage {
@@ -51,7 +47,7 @@ pub(crate) enum NodeMessage {
     /// A client's request.
     Client(ClientRequest),
     /// Starts a watch. Its events are sent to `events`, with the token.
-    Watch { token: u64, request: WatchRequest, events: mpsc::UnboundedSender<WatchBatch> },
+    Watch { token: u64, request: WatchRequest, events: watch_queue::Sender },
     /// Requests the node's status.
     Status(oneshot::Sender<NodeStatus>),
     /// Requests the data needed to verify a keyspace's checkpoint, with the expected state. With `verify` the

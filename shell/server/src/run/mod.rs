@@ -26,6 +26,7 @@ mod sharing;
 mod stop;
 mod store_thread;
 mod verifying;
+mod watch_queue;
 mod watching;
 
 use std::{collections::BTreeMap, future::Future, io, net::SocketAddr, sync::Arc, thread, time::Duration};

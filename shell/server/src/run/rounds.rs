@@ -7,11 +7,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use node::{
-    Fact, Fatal, Input, Lanes, Node, NodeEvent, NodeStatus, Output, ReadProof, Reply, Request, WatchEvent,
-};
+use node::{Fact, Fatal, Input, Lanes, Node, NodeEvent, NodeStatus, Output, ReadProof, Reply, Request};
 use storage::Shrunk;
-use tokio::sync::{mpsc::UnboundedSender, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use types::{Contract, GroupId, NodeId, Now, Problem};
 use wire::PeerMessage;
 
@@ -19,13 +17,14 @@ use super::{
     clock::Clock,
     degradation::Degradation,
     event_log::log_event,
-    inbox::{ClientRequest, Inbox, NodeMessage, WatchBatch},
+    inbox::{ClientRequest, Inbox, NodeMessage},
     lanes::LaneThreads,
     leadership::Leadership,
     log_thread::LogJob,
     sharing::Sharers,
     store_thread::StoreJob,
     verifying::Verifying,
+    watch_queue,
 };
 use crate::{metrics::Metrics, peer::PeerHandle};
 
@@ -84,8 +83,7 @@ pub(super) struct Rounds {
     sharers: BTreeMap<u64, (Option<GroupId>, Sharers)>,
     /// Proofs of this round, with the reads that wait for them.
     proven: Vec<(ReadProof, Sharers)>,
-    /// Channels for the events of watches, by token.
-    watches: BTreeMap<u64, UnboundedSender<WatchBatch>>,
+    watches: watch_queue::Senders,
     /// Requests to shorten the state file that wait for its end.
     shrinks: Vec<oneshot::Sender<Shrunk>>,
     /// Statuses that were taken before this round's poll. They are sent after the poll's events are published, so that
@@ -109,7 +107,7 @@ impl Rounds {
             waiting: BTreeMap::new(),
             sharers: BTreeMap::new(),
             proven: Vec::new(),
-            watches: BTreeMap::new(),
+            watches: watch_queue::Senders::default(),
             shrinks: Vec::new(),
             statuses: Vec::new(),
             last_token: 0,
@@ -210,7 +208,7 @@ impl Rounds {
         match message {
             NodeMessage::Input(input) => {
                 if let Input::Unwatch { token } = &*input {
-                    self.watches.remove(token);
+                    self.watches.remove(*token);
                 }
                 self.handle(*input)
             }
@@ -284,7 +282,6 @@ impl Rounds {
     }
 
     fn carry_out(&mut self) {
-        let mut to_watches: BTreeMap<u64, Vec<WatchEvent>> = BTreeMap::new();
         for output in self.outputs.drain(..) {
             match output {
                 Output::Send { to, message } => self.to_peers.entry(to).or_default().push(message),
@@ -307,7 +304,7 @@ impl Rounds {
                     }
                     let _ = reply.send(result);
                 }
-                Output::Watch { token, event } => to_watches.entry(token).or_default().push(event),
+                Output::Watch { token, event } => self.watches.send(token, event),
                 Output::Disconnect { peer, reason } => {
                     if let Some(peers) = &self.parts.peers {
                         peers.disconnect(peer, &reason);
@@ -328,14 +325,7 @@ impl Rounds {
                 }
             }
         }
-        for (token, events) in to_watches {
-            let ended = matches!(events.last(), Some(WatchEvent::Ended(_)));
-            // A client that no longer receives events ends its watch itself.
-            let _ = self.watches.get(&token).map(|client| client.send((token, events)));
-            if ended {
-                self.watches.remove(&token);
-            }
-        }
+        self.watches.flush();
         for (to, messages) in std::mem::take(&mut self.to_peers) {
             if let Some(peers) = &self.parts.peers {
                 peers.queue(to, messages);

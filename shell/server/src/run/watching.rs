@@ -1,15 +1,17 @@
-//! Running watches, as the APIs see them: events arrive in a channel, and credit goes back to the node.
+//! Running watches, as the APIs see them: events arrive in a queue, and credit goes back to the node.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::{
+    collections::BTreeMap,
+    future::poll_fn,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
 
+use keyspace::history::Revision;
 use node::{Input, WatchEvent, WatchRequest};
-use tokio::sync::mpsc;
 use types::Problem;
 
-use super::{
-    NodeHandle,
-    inbox::{NodeMessage, WatchBatch},
-};
+use super::{NodeHandle, inbox::NodeMessage, watch_queue};
 
 impl NodeHandle {
     /// Starts a watch.
@@ -21,9 +23,7 @@ impl NodeHandle {
 
     /// A set of watches whose events arrive in one sequence.
     pub(crate) fn watch_many(&self) -> ManyWatching {
-        let (sender, events) = mpsc::unbounded_channel();
-        let (sender, undelivered, tokens) = (sender.downgrade(), VecDeque::new(), BTreeMap::new());
-        ManyWatching { node: self.clone(), sender, events, undelivered, tokens }
+        ManyWatching { node: self.clone(), events: watch_queue::Receiver::default(), tokens: BTreeMap::new() }
     }
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct Watching {
 impl Watching {
     /// The next event; `None` when the node has stopped or the watch has ended.
     pub(crate) async fn next(&mut self) -> Option<WatchEvent> {
-        self.all.next().await.map(|(_, event)| event)
+        poll_fn(|context| self.all.poll_next(context)).await.map(|(_, event)| event)
     }
 
     /// Returns credit for `bytes` bytes of events.
@@ -62,11 +62,7 @@ impl Watching {
 #[derive(Debug)]
 pub(crate) struct ManyWatching {
     node: NodeHandle,
-    /// The node has the strong references, so the channel ends with the node's watches.
-    sender: mpsc::WeakUnboundedSender<WatchBatch>,
-    events: mpsc::UnboundedReceiver<WatchBatch>,
-    /// Events that were received and not taken yet.
-    undelivered: VecDeque<(u64, WatchEvent)>,
+    events: watch_queue::Receiver,
     tokens: BTreeMap<u64, Credit>,
 }
 
@@ -74,7 +70,7 @@ impl ManyWatching {
     /// Starts a watch, and returns its token.
     pub(crate) fn begin(&mut self, request: WatchRequest) -> Result<u64, Problem> {
         let token = self.node.watch_token();
-        let events = self.sender.upgrade().unwrap_or_else(|| self.renewed());
+        let events = self.events.sender();
         let credit = Credit { taken_bytes: 0, buffer_bytes: request.buffer_bytes };
         self.node.push(NodeMessage::Watch { token, request, events })?;
         self.tokens.insert(token, credit);
@@ -82,60 +78,30 @@ impl ManyWatching {
     }
 
     /// The next event of any watch; `None` when the node has stopped or the last watch has ended.
-    pub(crate) async fn next(&mut self) -> Option<(u64, WatchEvent)> {
-        loop {
-            if self.tokens.is_empty() {
-                return None;
-            }
-            match self.undelivered.pop_front() {
-                Some((token, event)) => {
-                    if let Some(delivery) = self.noted(token, event) {
-                        return Some(delivery);
-                    }
-                }
-                None => {
-                    let together = self.events.recv().await?;
-                    self.receive(together);
-                }
-            }
-        }
-    }
-
-    /// Like [`ManyWatching::next`], but only returns an event that is already available.
-    pub(crate) fn ready(&mut self) -> Option<(u64, WatchEvent)> {
-        loop {
-            let Some((token, event)) = self.undelivered.pop_front() else {
-                let together = self.events.try_recv().ok()?;
-                self.receive(together);
-                continue;
+    pub(crate) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<(u64, WatchEvent)>> {
+        while !self.tokens.is_empty()
+            && let Some((token, event)) = ready!(self.events.poll_next(context))
+        {
+            // Events of a watch that was ended here are dropped.
+            let is_watched = match event {
+                WatchEvent::Ended(_) => self.tokens.remove(&token).is_some(),
+                _ => self.tokens.contains_key(&token),
             };
-            if let Some(delivery) = self.noted(token, event) {
-                return Some(delivery);
+            if is_watched {
+                return Poll::Ready(Some((token, event)));
             }
         }
+        Poll::Ready(None)
     }
 
-    fn receive(&mut self, (token, events): WatchBatch) {
-        self.undelivered.extend(events.into_iter().map(|event| (token, event)));
-    }
-
-    /// A new channel. The old one ended with the last watch, so the node has none of these watches.
-    fn renewed(&mut self) -> mpsc::UnboundedSender<WatchBatch> {
-        while let Ok(together) = self.events.try_recv() {
-            self.receive(together);
-        }
-        let (sender, events) = mpsc::unbounded_channel();
-        (self.sender, self.events) = (sender.downgrade(), events);
-        sender
-    }
-
-    /// Passes on an event, or drops it if its watch was ended here.
-    fn noted(&mut self, token: u64, event: WatchEvent) -> Option<(u64, WatchEvent)> {
-        let is_watched = match event {
-            WatchEvent::Ended(_) => self.tokens.remove(&token).is_some(),
-            _ => self.tokens.contains_key(&token),
-        };
-        is_watched.then_some((token, event))
+    /// The next event, if it has arrived and has changes for this watch. Also returns its bytes of credit.
+    pub(crate) fn next_changes(&mut self, token: u64) -> Option<(Arc<Revision>, u64)> {
+        let (_, event) = self
+            .events
+            .next_if(|(other, event)| *other == token && matches!(event, WatchEvent::Changed(_)))?;
+        let bytes = event.bytes();
+        let WatchEvent::Changed(changes) = event else { unreachable!("the condition requires changes") };
+        Some((changes, bytes))
     }
 
     /// Returns credit for `bytes` bytes of a watch's events.

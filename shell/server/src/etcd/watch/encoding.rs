@@ -1,41 +1,23 @@
-//! Responses that share the encoding of their events with other watches.
+//! Encoded events, which the watches of all streams share.
 //!
 //! Concatenated protobuf messages decode as one message with the events of all. A response is therefore the encoding of
 //! its own fields, followed by the shared encoding of each revision.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 use doors::etcd::{
-    pb::etcdserverpb::{WatchRequest, WatchResponse},
+    pb::etcdserverpb::WatchResponse,
     watch::{self, Telling},
 };
 use keyspace::history::Revision;
 use prost::Message;
-use tonic::{
-    Status,
-    codec::{Codec, EncodeBuf, Encoder},
-};
-use tonic_prost::ProstDecoder;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Number of cached encodings.
 const SLOTS: usize = 64;
 /// Longest encoding that is cached, so the cache holds at most 4 MiB.
 const CACHED_BYTES_MAX: usize = 64 * 1024;
-
-/// A response of a watch stream.
-pub(super) struct Answer {
-    pub response: WatchResponse,
-    /// Further events, from [`Encodings::of`].
-    pub encoded_events: Vec<Bytes>,
-}
-
-impl From<WatchResponse> for Answer {
-    fn from(response: WatchResponse) -> Answer {
-        Answer { response, encoded_events: Vec::new() }
-    }
-}
 
 /// A cache of encoded events, which all streams share.
 #[derive(Debug)]
@@ -71,35 +53,6 @@ impl Encodings {
             *lock() = Slot { changes, telling, encoded: encoded.clone() };
         }
         encoded
-    }
-}
-
-/// The codec of a watch stream.
-pub(super) struct WatchCodec;
-
-impl Codec for WatchCodec {
-    type Encode = Answer;
-    type Decode = WatchRequest;
-    type Encoder = WatchCodec;
-    type Decoder = ProstDecoder<WatchRequest>;
-
-    fn encoder(&mut self) -> WatchCodec {
-        WatchCodec
-    }
-
-    fn decoder(&mut self) -> Self::Decoder {
-        ProstDecoder::default()
-    }
-}
-
-impl Encoder for WatchCodec {
-    type Item = Answer;
-    type Error = Status;
-
-    fn encode(&mut self, answer: Answer, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        answer.response.encode(buffer).expect("the buffer grows");
-        answer.encoded_events.iter().for_each(|events| buffer.put_slice(events));
-        Ok(())
     }
 }
 

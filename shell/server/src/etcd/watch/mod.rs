@@ -1,50 +1,78 @@
 //! The service `Watch`: many watches on one stream. Each receives every change of its keys (guarantee G-WATCH).
 //!
-//! A response is built when the stream has taken the previous one, and only then does the node get credit for more, a
+//! Responses are built when the stream has taken the previous responses. Only then does the node get credit for more, a
 //! quarter of a watch's buffer at a time. So a client that does not read costs no more than the bytes on their way to
-//! it (see [`limits`]), and its watches keep their positions in the history. All watches of a stream share
-//! this flow control; a client that needs independent watches opens a stream for each.
+//! it (see [`limits`]), and its watches keep their positions in the history. All watches of a stream share this flow
+//! control, so a client that needs independent watches opens a stream for each.
 
 mod encoding;
 mod limits;
 mod progress;
+mod responses;
 mod session;
 
-use std::{future::ready, sync::Arc};
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
 
 use axum::{
-    body::Body,
+    body::{Body, HttpBody},
     extract::Request,
+    http::{HeaderMap, Response},
     routing::{MethodRouter, any},
 };
-use futures_util::stream;
-use tonic::{Response, Streaming, codec::CompressionEncoding, server::Grpc};
-use tower::service_fn;
+use bytes::Bytes;
+use hyper::body::Frame;
+use tonic::{Status, Streaming, metadata::MetadataMap};
+use tonic_prost::ProstDecoder;
 use types::limits::ETCD_REQUEST_BYTES_MAX;
 
-use super::{call::Call, door::Door};
+use super::{call::Call, door::Door, messages};
 use crate::connections::Stopped;
-use encoding::{Encodings, WatchCodec};
+use encoding::Encodings;
+use responses::Responses;
 use session::Session;
 
 /// Path of the service's only method.
 pub(super) const PATH: &str = "/etcdserverpb.Watch/Watch";
 
-/// The route of the method. tonic's generated service is not used, because it cannot send encoded events.
+/// The route of the method. tonic only decodes the requests: it cannot send encoded events, and its encoder would keep
+/// a buffer for each stream.
 pub(super) fn route(door: Door) -> MethodRouter {
     let encodings = Arc::new(Encodings::new());
-    let watch = service_fn(move |request: tonic::Request<Streaming<_>>| {
-        ready(Call::of(request.metadata()).and_then(|call| {
-            let stopped = Stopped::of(request.extensions());
-            let session = Session::new(door.clone(), encodings.clone(), call, stopped, request.into_inner())?;
-            Ok(Response::new(stream::unfold(Box::new(session), Session::next)))
-        }))
-    });
-    any(move |request: Request| async move {
-        let mut grpc = Grpc::new(WatchCodec)
-            .max_decoding_message_size(ETCD_REQUEST_BYTES_MAX)
-            .max_encoding_message_size(usize::MAX)
-            .send_compressed(CompressionEncoding::Gzip);
-        grpc.streaming(watch, request).await.map(Body::new)
-    })
+    any(
+        move |request: Request| async move { respond(door, encodings, request).unwrap_or_else(Status::into_http) },
+    )
+}
+
+fn respond(door: Door, encodings: Arc<Encodings>, request: Request) -> Result<Response<Body>, Status> {
+    let (parts, body) = request.into_parts();
+    let is_compressed = messages::wants_compression(&parts.headers);
+    let call = Call::of(&MetadataMap::from_headers(parts.headers))?;
+    let requests = Streaming::new_request(ProstDecoder::default(), body, None, Some(ETCD_REQUEST_BYTES_MAX));
+    let (stopped, responses) = (Stopped::of(&parts.extensions), Responses::new(is_compressed));
+    let session = Session::new(door, encodings, call, stopped, requests, responses)?;
+    Ok(messages::response(Body::new(WatchBody(Some(session))), is_compressed))
+}
+
+/// The responses of a stream, and then the status that has ended it.
+struct WatchBody(Option<Session>);
+
+impl HttpBody for WatchBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let Some(session) = &mut self.0 else { return Poll::Ready(None) };
+        Poll::Ready(Some(ready!(session.poll_responses(context)).map(Frame::data).or_else(|status| {
+            self.0 = None;
+            let mut trailers = HeaderMap::new();
+            status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))
+        })))
+    }
 }

@@ -35,11 +35,6 @@ impl OfStream {
         true
     }
 
-    /// The watches that must still report.
-    pub fn open(&self) -> impl Iterator<Item = u64> {
-        self.open.iter().copied()
-    }
-
     /// A watch has delivered everything up to this revision.
     pub fn reached(&mut self, token: u64, revision: u64) {
         if self.open.remove(&token) {

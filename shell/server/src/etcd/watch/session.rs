@@ -1,10 +1,13 @@
-//! One stream of watches: a state machine that returns the next response on request.
+//! One stream of watches: a state machine that returns the next responses on request.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::BTreeMap,
     sync::Arc,
+    task::{Context, Poll, ready},
+    vec,
 };
 
+use bytes::Bytes;
 use doors::etcd::{
     error,
     pb::etcdserverpb::{
@@ -13,7 +16,7 @@ use doors::etcd::{
     revision::shown,
     watch::{self, DUPLICATE_ID, Ids, NO_WATCH, Telling},
 };
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream};
 use keyspace::{Query, history::Revision};
 use node::{Op, WatchEvent};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
@@ -26,9 +29,10 @@ use super::{
         door::{Door, refused, status},
         seldom::Seldom,
     },
-    encoding::{Answer, Encodings},
+    encoding::Encodings,
     limits::{Room, WATCHES_MAX},
     progress::{OfStream, OfWatch, Who},
+    responses::Responses,
 };
 use crate::{connections::Stopped, run::ManyWatching};
 
@@ -45,23 +49,29 @@ pub(super) struct Session {
     requests: Seldom<Result<WatchRequest, Status>>,
     watching: ManyWatching,
     ids: Ids,
-    watches: BTreeMap<i64, Watch>,
-    by_token: BTreeMap<u64, i64>,
+    /// Watches by their token.
+    watches: BTreeMap<u64, Watch>,
+    /// Tokens by the client's id of the watch.
+    tokens: BTreeMap<i64, u64>,
     /// The watch that was created last and has not begun. No request is read until it has begun, so that responses
     /// keep the order of the requests.
     beginning: Option<i64>,
     progress: OfStream,
     room: Room,
-    /// An event that did not fit into the previous response.
-    ahead: Option<(u64, WatchEvent)>,
-    /// Finished responses.
-    answers: VecDeque<Answer>,
-    /// Bytes of these responses by watch token. Credit is returned once the stream asks for the next response.
-    untaken: BTreeMap<u64, u64>,
+    responses: Responses,
+    /// The rest of a fragmented response. Each fragment is encoded only when the stream has room for it.
+    fragments: vec::IntoIter<WatchResponse>,
+    /// Whether the last input was a request. Requests and events take turns, so that neither starves.
+    had_request: bool,
+    /// Token and bytes of the last events. Their credit is returned once there is room for further responses.
+    untaken: Option<(u64, u64)>,
+    /// A read of the replica's revision, with the response that needs it. The stream does nothing else meanwhile.
+    reading: Option<(BoxFuture<'static, Option<Receipt>>, AfterRead)>,
     /// The newest known revision and term.
     revision: u64,
     term: u64,
-    over: bool,
+    /// The error that ends the stream after the finished responses.
+    failed: Option<Status>,
 }
 
 enum Signal {
@@ -69,8 +79,18 @@ enum Signal {
     Stopped,
 }
 
+/// A response whose header needs the current revision.
+enum AfterRead {
+    /// A requested watch is rejected for this reason.
+    Rejected(String),
+    /// A requested watch begins before the oldest revision.
+    Compacted { id: i64, oldest: u64 },
+    /// The client has requested the progress of a stream without watches.
+    Progress,
+}
+
 struct Watch {
-    token: u64,
+    id: i64,
     telling: Telling,
     buffer_bytes: u64,
     progress: OfWatch,
@@ -83,6 +103,7 @@ impl Session {
         call: Call,
         mut stopped: Stopped,
         requests: Streaming<WatchRequest>,
+        responses: Responses,
     ) -> Result<Session, Status> {
         let every = door.progress_every();
         let mut clock = interval_at(Instant::now() + every, every);
@@ -99,101 +120,111 @@ impl Session {
             requests: Seldom::new(requests),
             ids: Ids::default(),
             watches: BTreeMap::new(),
-            by_token: BTreeMap::new(),
+            tokens: BTreeMap::new(),
             beginning: None,
             progress: OfStream::default(),
             room: Room::default(),
-            ahead: None,
-            answers: VecDeque::new(),
-            untaken: BTreeMap::new(),
+            responses,
+            fragments: vec::IntoIter::default(),
+            had_request: false,
+            untaken: None,
+            reading: None,
             revision: 0,
             term: 0,
-            over: false,
+            failed: None,
         })
     }
 
-    /// The next response. It is called when the stream has taken the previous one.
-    pub async fn next(mut self: Box<Session>) -> Option<(Result<Answer, Status>, Box<Session>)> {
-        if self.over {
-            return None;
+    /// The next responses, as gRPC messages. Call it when the stream has taken the previous responses. An error ends
+    /// the stream.
+    pub fn poll_responses(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, Status>> {
+        while self.failed.is_none() && !self.responses.is_full() {
+            match self.poll_step(context) {
+                Poll::Ready(Ok(())) => {}
+                Poll::Ready(Err(status)) => self.failed = Some(status),
+                Poll::Pending => break,
+            }
         }
-        loop {
-            if let Some(answer) = self.answers.pop_front() {
-                return Some((Ok(answer), self));
-            }
-            self.return_credit();
-            if let Err(status) = self.step().await {
-                self.over = true;
-                return Some((Err(status), self));
-            }
-            self.ask_progress().await;
+        match self.responses.take() {
+            Some(responses) => Poll::Ready(Ok(responses)),
+            None => self.failed.take().map_or(Poll::Pending, |status| Poll::Ready(Err(status))),
         }
     }
 
-    /// The stream has taken all responses.
-    fn return_credit(&mut self) {
-        while let Some((token, bytes)) = self.untaken.pop_first() {
+    /// Handles the next input.
+    fn poll_step(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Status>> {
+        if let Some(fragment) = self.fragments.next() {
+            return Poll::Ready(self.send(&fragment));
+        }
+        if let Some((token, bytes)) = self.untaken.take() {
             self.watching.taken(token, bytes);
         }
-    }
-
-    /// Waits for the next event, and handles it.
-    async fn step(&mut self) -> Result<(), Status> {
-        if let Some((token, event)) = self.ahead.take() {
-            return self.tell(token, event).await;
-        }
-        let asks = self.beginning.is_none();
-        // The rare cases are boxed, since the future of `next` is moved for each response.
-        tokio::select! {
-            event = self.watching.next(), if !self.watches.is_empty() => match event {
-                Some((token, event)) => self.tell(token, event).await?,
-                None => return Err(refused(error::STOPPED)),
-            },
-            Some(request) = self.requests.next(), if asks => Box::pin(self.obey(request?)).await,
-            signal = self.signals.next() => match signal {
-                Some(Signal::ProgressDue) => {
-                    for watch in self.watches.values_mut() {
-                        if watch.progress.turn() {
-                            self.watching.ask(watch.token);
-                        }
-                    }
+        if let Some((reading, _)) = &mut self.reading {
+            if let Some(receipt) = ready!(reading.poll_unpin(context)) {
+                self.note(&receipt);
+            }
+            let (_, after) = self.reading.take().expect("the read was just polled");
+            self.after_read(after)?;
+        } else if let Poll::Ready(signal) = self.signals.poll_next_unpin(context) {
+            let Some(Signal::ProgressDue) = signal else { return Poll::Ready(Err(refused(error::STOPPED))) };
+            for (token, watch) in &mut self.watches {
+                if watch.progress.turn() {
+                    self.watching.ask(*token);
                 }
-                Some(Signal::Stopped) | None => return Err(refused(error::STOPPED)),
-            },
+            }
+        } else if std::mem::take(&mut self.had_request)
+            && let Poll::Ready(told) = self.poll_event(context)
+        {
+            told?;
+        } else if self.beginning.is_none()
+            && let Poll::Ready(Some(request)) = self.requests.poll_next_unpin(context)
+        {
+            self.had_request = true;
+            self.obey(request?)?;
+        } else {
+            ready!(self.poll_event(context))?;
         }
-        Ok(())
+        Poll::Ready(self.ask_progress())
     }
 
-    async fn obey(&mut self, request: WatchRequest) {
+    fn poll_event(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Status>> {
+        if self.watches.is_empty() {
+            return Poll::Pending;
+        }
+        let (token, event) =
+            ready!(self.watching.poll_next(context)).ok_or_else(|| refused(error::STOPPED))?;
+        Poll::Ready(self.tell(token, event))
+    }
+
+    fn obey(&mut self, request: WatchRequest) -> Result<(), Status> {
         match request.request_union {
-            Some(RequestUnion::CreateRequest(create)) => self.create(&create).await,
+            Some(RequestUnion::CreateRequest(create)) => {
+                if let Err(reason) = self.create(&create) {
+                    self.read_revision(AfterRead::Rejected(reason));
+                }
+            }
             Some(RequestUnion::CancelRequest(cancel)) => {
                 // Canceling an unknown watch has no response, as in etcd.
-                if let Some(watch) = self.forget(cancel.watch_id) {
-                    self.watching.end(watch.token);
-                    let canceled = WatchResponse { canceled: true, ..self.about(cancel.watch_id) };
-                    self.answers.push_back(canceled.into());
+                if let Some(token) = self.forget(cancel.watch_id) {
+                    self.watching.end(token);
+                    self.send(&WatchResponse { canceled: true, ..self.about(cancel.watch_id) })?;
                 }
             }
             Some(RequestUnion::ProgressRequest(_)) => self.progress.ask(),
             None => {}
         }
+        Ok(())
     }
 
-    async fn create(&mut self, create: &WatchCreateRequest) {
+    /// Begins a watch, or returns the reason for its rejection.
+    fn create(&mut self, create: &WatchCreateRequest) -> Result<(), String> {
         if self.watches.len() >= WATCHES_MAX {
-            let reason = format!(
+            return Err(format!(
                 "quorate: the limit of {WATCHES_MAX} watches per stream is reached; open another stream"
-            );
-            return self.refuse(reason).await;
+            ));
         }
-        let asked = match watch::asked(create) {
-            Ok(asked) => asked,
-            Err(reason) => return self.refuse(reason).await,
-        };
-        let Some(id) = self.ids.choose(create.watch_id, |id| self.watches.contains_key(&id)) else {
-            return self.refuse(DUPLICATE_ID).await;
-        };
+        let asked = watch::asked(create)?;
+        let id = self.ids.choose(create.watch_id, |id| self.tokens.contains_key(&id)).ok_or(DUPLICATE_ID)?;
         let buffer_bytes = self.room.take();
         let begun = self.watching.begin(node::WatchRequest {
             keyspace: self.door.keyspace().to_owned(),
@@ -204,36 +235,21 @@ impl Session {
             session: self.call.options.session.clone(),
             buffer_bytes,
         });
-        match begun {
-            Ok(token) => {
-                let progress = OfWatch::of(asked.progress);
-                let watch = Watch { token, telling: asked.telling, buffer_bytes, progress };
-                self.watches.insert(id, watch);
-                self.by_token.insert(token, id);
-                self.beginning = Some(id);
-            }
-            Err(problem) => {
-                self.room.give_back(buffer_bytes);
-                self.refuse(in_words(&problem)).await;
-            }
-        }
+        let token = begun.map_err(|problem| {
+            self.room.give_back(buffer_bytes);
+            in_words(&problem)
+        })?;
+        let progress = OfWatch::of(asked.progress);
+        self.watches.insert(token, Watch { id, telling: asked.telling, buffer_bytes, progress });
+        self.tokens.insert(id, token);
+        self.beginning = Some(id);
+        Ok(())
     }
 
-    /// Rejects a requested watch.
-    async fn refuse(&mut self, reason: impl Into<String>) {
-        self.look().await;
-        let refused = WatchResponse {
-            created: true,
-            canceled: true,
-            cancel_reason: reason.into(),
-            ..self.about(NO_WATCH)
-        };
-        self.answers.push_back(refused.into());
-    }
-
-    async fn tell(&mut self, token: u64, event: WatchEvent) -> Result<(), Status> {
-        let Some(id) = self.by_token.get(&token).copied() else { return Ok(()) };
-        *self.untaken.entry(token).or_default() += event.bytes();
+    fn tell(&mut self, token: u64, event: WatchEvent) -> Result<(), Status> {
+        let Some(watch) = self.watches.get_mut(&token) else { return Ok(()) };
+        let (id, bytes) = (watch.id, event.bytes());
+        self.untaken = Some((token, bytes));
         match event {
             WatchEvent::Started { receipt, .. } => {
                 self.note(&receipt);
@@ -241,140 +257,154 @@ impl Session {
                 // The revision of the watch's own shard. A client that resumed from another shard's revision would
                 // miss changes.
                 let revision = receipt.revision.unwrap_or(self.revision);
-                let created = WatchResponse { created: true, ..self.at(id, revision) };
-                self.answers.push_back(created.into());
+                self.send(&WatchResponse { created: true, ..self.at(id, revision) })?;
             }
-            WatchEvent::Changed(revision) => self.tell_changes(id, token, revision),
+            WatchEvent::Changed(changes) => self.tell_changes(token, changes, bytes)?,
             WatchEvent::Progress(revision) => self.revision = self.revision.max(revision),
             WatchEvent::Reached(revision) => {
                 self.revision = self.revision.max(revision);
-                match self.watches.get_mut(&id).and_then(|watch| watch.progress.answered()) {
+                match watch.progress.answered() {
                     Some(Who::Stream) => self.progress.reached(token, revision),
-                    Some(Who::Clock) => self.answers.push_back(self.at(id, revision).into()),
+                    Some(Who::Clock) => self.send(&self.at(id, revision))?,
                     None => {}
                 }
             }
             // Clients treat a cancellation as final, but restart their watches after an error of the stream.
             WatchEvent::Ended(problem) if is_passing(&problem) => return Err(status(&problem)),
-            WatchEvent::Ended(problem) => Box::pin(self.end(id, &problem)).await,
+            WatchEvent::Ended(problem) => self.end(id, &problem)?,
         }
         Ok(())
     }
 
-    /// Sends a revision, and the later ones that are already available.
-    fn tell_changes(&mut self, id: i64, token: u64, first: Arc<Revision>) {
-        let (mut last, mut revisions) = (first.revision, vec![first]);
-        while self.untaken.get(&token).is_none_or(|bytes| *bytes < ANSWER_BYTES) {
-            match self.watching.ready() {
-                Some((other, event)) if other == token && matches!(event, WatchEvent::Changed(_)) => {
-                    *self.untaken.entry(token).or_default() += event.bytes();
-                    let WatchEvent::Changed(next) = event else { unreachable!("it was looked at") };
-                    last = next.revision;
-                    revisions.push(next);
-                }
-                ahead => {
-                    self.ahead = ahead;
-                    break;
-                }
-            }
+    /// Sends a revision of `bytes` bytes, and the later ones that are already available.
+    fn tell_changes(&mut self, token: u64, first: Arc<Revision>, mut bytes: u64) -> Result<(), Status> {
+        let mut later = Vec::new();
+        while bytes < ANSWER_BYTES
+            && let Some((changes, more_bytes)) = self.watching.next_changes(token)
+        {
+            later.push(changes);
+            bytes += more_bytes;
         }
+        self.untaken = Some((token, bytes));
+        let last = later.last().unwrap_or(&first).revision;
         self.revision = self.revision.max(last);
-        let response = self.at(id, last);
-        let Some(watch) = self.watches.get_mut(&id) else { return };
-        let (telling, revisions) = (watch.telling, revisions.into_iter());
+        let header = Some(self.header(last));
+        let Some(watch) = self.watches.get_mut(&token) else { return Ok(()) };
+        let response = WatchResponse { header, watch_id: watch.id, ..WatchResponse::default() };
+        let telling = watch.telling;
         if telling.fragment {
             // A fragment can end within a revision, so these events are encoded for each watch.
+            let revisions = [first].into_iter().chain(later);
             let events = revisions.flat_map(|changes| watch::events(Arc::unwrap_or_clone(changes), telling));
             let response = WatchResponse { events: events.collect(), ..response };
             if !response.events.is_empty() {
                 watch.progress.had_event = true;
-                let fragments = watch::fragments(response, ETCD_REQUEST_BYTES_MAX);
-                self.answers.extend(fragments.into_iter().map(Answer::from));
+                self.fragments = watch::fragments(response, ETCD_REQUEST_BYTES_MAX).into_iter();
             }
-            return;
+            return Ok(());
         }
-        let encoded_events: Vec<_> = revisions.map(|changes| self.encodings.of(changes, telling)).collect();
-        if encoded_events.iter().any(|events| !events.is_empty()) {
-            watch.progress.had_event = true;
-            self.answers.push_back(Answer { response, encoded_events });
+        let first = self.encodings.of(first, telling);
+        let later: Vec<Bytes> =
+            later.into_iter().map(|changes| self.encodings.of(changes, telling)).collect();
+        let events = [&first].into_iter().chain(&later);
+        if events.clone().all(Bytes::is_empty) {
+            return Ok(());
         }
+        watch.progress.had_event = true;
+        self.responses.push(&response, events)
     }
 
     /// The node ended a watch.
-    async fn end(&mut self, id: i64, problem: &Problem) {
-        let fresh = self.beginning == Some(id);
-        if self.forget(id).is_none() {
-            return;
-        }
-        let Some(oldest) = problem.oldest_revision.filter(|_| problem.code == ErrorCode::Compacted) else {
-            if fresh {
-                return self.refuse(in_words(problem)).await;
+    fn end(&mut self, id: i64, problem: &Problem) -> Result<(), Status> {
+        let is_new = self.beginning == Some(id);
+        self.forget(id);
+        match (problem.oldest_revision.filter(|_| problem.code == ErrorCode::Compacted), is_new) {
+            (Some(oldest), true) => self.read_revision(AfterRead::Compacted { id, oldest }),
+            (Some(oldest), false) => self.send_compacted(id, oldest)?,
+            (None, true) => self.read_revision(AfterRead::Rejected(in_words(problem))),
+            (None, false) => {
+                self.send(&WatchResponse {
+                    canceled: true,
+                    cancel_reason: in_words(problem),
+                    ..self.about(id)
+                })?;
             }
-            let cancel_reason = in_words(problem);
-            let canceled = WatchResponse { canceled: true, cancel_reason, ..self.about(id) };
-            return self.answers.push_back(canceled.into());
-        };
-        if fresh {
-            self.look().await;
-            let created = WatchResponse { created: true, ..self.about(id) };
-            self.answers.push_back(created.into());
         }
-        let header = ResponseHeader { revision: 0, ..self.header(0) };
-        // The oldest revision that can be watched. Clients resume from it.
-        let compact_revision = shown(oldest);
-        let canceled = WatchResponse {
-            header: Some(header),
-            watch_id: id,
-            canceled: true,
-            compact_revision,
-            ..WatchResponse::default()
-        };
-        self.answers.push_back(canceled.into());
+        Ok(())
     }
 
-    fn forget(&mut self, id: i64) -> Option<Watch> {
-        let watch = self.watches.remove(&id)?;
-        self.by_token.remove(&watch.token);
-        self.untaken.remove(&watch.token);
-        self.progress.ended(watch.token);
+    /// Cancels a watch whose next revision is compacted. Clients resume from `oldest`.
+    fn send_compacted(&mut self, id: i64, oldest: u64) -> Result<(), Status> {
+        let header = Some(ResponseHeader { revision: 0, ..self.header(0) });
+        self.send(&WatchResponse {
+            header,
+            canceled: true,
+            compact_revision: shown(oldest),
+            ..self.about(id)
+        })
+    }
+
+    /// Removes a watch, and returns its token.
+    fn forget(&mut self, id: i64) -> Option<u64> {
+        let token = self.tokens.remove(&id)?;
+        let watch = self.watches.remove(&token)?;
+        self.progress.ended(token);
         self.room.give_back(watch.buffer_bytes);
         if self.beginning == Some(id) {
             self.beginning = None;
         }
-        Some(watch)
+        Some(token)
     }
 
     /// Continues the client's progress requests.
-    async fn ask_progress(&mut self) {
-        self.begin_progress();
-        while let Some(answer) = self.progress.answer() {
-            if answer.is_none() {
-                Box::pin(self.look()).await;
-            }
-            let revision = answer.unwrap_or(self.revision);
-            self.answers.push_back(self.at(NO_WATCH, revision).into());
+    fn ask_progress(&mut self) -> Result<(), Status> {
+        while self.reading.is_none() {
             self.begin_progress();
+            match self.progress.answer() {
+                Some(Some(revision)) => self.send(&self.at(NO_WATCH, revision))?,
+                Some(None) => self.read_revision(AfterRead::Progress),
+                None => break,
+            }
         }
+        Ok(())
     }
 
     fn begin_progress(&mut self) {
-        if self.progress.begin(self.by_token.keys().copied()) {
-            for token in self.progress.open() {
-                let id = self.by_token.get(&token);
-                let watch = id.and_then(|id| self.watches.get_mut(id));
-                if watch.is_some_and(|watch| watch.progress.ask(Who::Stream)) {
-                    self.watching.ask(token);
+        if self.progress.begin(self.watches.keys().copied()) {
+            for (token, watch) in &mut self.watches {
+                if watch.progress.ask(Who::Stream) {
+                    self.watching.ask(*token);
                 }
             }
         }
     }
 
-    /// Reads the revision of this node's replica. After an error the last known revision is used.
-    async fn look(&mut self) {
-        let call = self.call.clone().serializable();
-        if let Ok(reply) = self.door.ask(&call, Op::Query(Query::Get { key: vec![0] })).await {
-            self.note(&reply.receipt);
+    /// Begins to read the revision of this node's replica. After an error the last known revision is used.
+    fn read_revision(&mut self, after: AfterRead) {
+        let (door, call) = (self.door.clone(), self.call.clone().serializable());
+        let read =
+            async move { Some(door.ask(&call, Op::Query(Query::Get { key: vec![0] })).await.ok()?.receipt) };
+        self.reading = Some((read.boxed(), after));
+    }
+
+    fn after_read(&mut self, after: AfterRead) -> Result<(), Status> {
+        match after {
+            AfterRead::Rejected(cancel_reason) => self.send(&WatchResponse {
+                created: true,
+                canceled: true,
+                cancel_reason,
+                ..self.about(NO_WATCH)
+            }),
+            AfterRead::Compacted { id, oldest } => {
+                self.send(&WatchResponse { created: true, ..self.about(id) })?;
+                self.send_compacted(id, oldest)
+            }
+            AfterRead::Progress => self.send(&self.about(NO_WATCH)),
         }
+    }
+
+    fn send(&mut self, response: &WatchResponse) -> Result<(), Status> {
+        self.responses.push(response, [].iter())
     }
 
     fn note(&mut self, receipt: &Receipt) {
