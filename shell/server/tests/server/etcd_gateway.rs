@@ -109,8 +109,21 @@ async fn refusals_are_written_as_grpc_gateway_writes_them() {
         let (status, text) = status_and_text(post(&Client::new(), etcd, "/v3/kv/put", body).await).await;
         assert!(status == expected && text.contains(words), "{bytes}: {status} {text}");
     }
-    // A client gets the error even if it first sends a body that is larger than the sockets' buffers.
+    // The server rejects a longer body at its first byte above the limit, without waiting for the rest.
+    let mut stream = TcpStream::connect(etcd).await.unwrap();
+    let head = format!("POST /v3/kv/put HTTP/1.1\r\nhost: {etcd}\r\ncontent-length: 6000000\r\n\r\n");
     let mut body = br#"{"value":""#.to_vec();
+    body.resize(2_861_737, b'A');
+    stream.write_all(&[head.as_bytes(), &body].concat()).await.unwrap();
+    let mut response = Vec::new();
+    while !response.contains(&b'}') {
+        assert_ne!(stream.read_buf(&mut response).await.unwrap(), 0, "the response is incomplete");
+    }
+    let text = String::from_utf8(response).unwrap();
+    assert!(text.starts_with("HTTP/1.1 429") && text.contains("(2861737 vs. 2861736)"), "{text}");
+    drop(stream);
+
+    // A client gets the error even if it first sends a body that is larger than the sockets' buffers.
     body.resize(20_000_000, b'A');
     for path in ["/v3/kv/put", "/v3/watch"] {
         let (mut stream, length) = (TcpStream::connect(etcd).await.unwrap(), body.len());
