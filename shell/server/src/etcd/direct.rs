@@ -7,7 +7,7 @@ use axum::{
     body::Body,
     http::{HeaderMap, Request},
 };
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 use doors::etcd::pb::etcdserverpb as pb;
 use futures_util::{StreamExt, stream};
 use http_body_util::{BodyExt, BodyStream, StreamBody};
@@ -15,13 +15,7 @@ use hyper::body::Frame;
 use prost::Message;
 use tonic::{Status, metadata::MetadataMap};
 
-use super::{
-    call::Call,
-    kv::Kv,
-    messages::{self, PREFIX_BYTES},
-    receipt::Trailing,
-    sending::Content,
-};
+use super::{call::Call, kv::Kv, messages, receipt::Trailing, sending::Content};
 
 /// The message of a direct call.
 pub(super) enum Direct {
@@ -85,12 +79,7 @@ fn encode((message, mut trailing): (impl Message, Trailing)) -> (Content, Traili
     if let Some(body) = trailing.take_long_body() {
         return (Content::Frames(body), trailing);
     }
-    let length = message.encoded_len();
-    let mut data = Vec::with_capacity(PREFIX_BYTES + length);
-    data.put_u8(0);
-    data.put_u32(length.try_into().expect("the memory of a response is limited"));
-    message.encode(&mut data).expect("a vector grows");
-    (Content::Message(data.into()), trailing)
+    (Content::Message(messages::with_prefix(&message)), trailing)
 }
 
 #[cfg(test)]

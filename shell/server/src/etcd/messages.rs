@@ -20,6 +20,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use flate2::read::GzDecoder;
 use hyper::body::Frame;
 use prometheus_client::metrics::counter::Counter;
+use prost::Message;
 use tonic::{Status, metadata::GRPC_CONTENT_TYPE};
 use types::limits::ETCD_REQUEST_BYTES_MAX;
 
@@ -64,6 +65,21 @@ pub(super) fn response<B>(body: B, is_compressed: bool) -> Response<B> {
         response.headers_mut().insert(ENCODING, HeaderValue::from_static("gzip"));
     }
     response
+}
+
+/// Appends the prefix of a message with `length` bytes.
+pub(super) fn put_prefix(buffer: &mut impl BufMut, is_compressed: bool, length: u32) {
+    buffer.put_u8(is_compressed.into());
+    buffer.put_u32(length);
+}
+
+/// An uncompressed message with its prefix.
+pub(super) fn with_prefix(message: &impl Message) -> Bytes {
+    let length = message.encoded_len();
+    let mut bytes = Vec::with_capacity(PREFIX_BYTES + length);
+    put_prefix(&mut bytes, false, length.try_into().expect("the memory of a response is limited"));
+    message.encode(&mut bytes).expect("a vector grows");
+    bytes.into()
 }
 
 /// The request with decompressed messages. `received` counts the bytes of its body.
@@ -179,8 +195,7 @@ fn decompressed(buffer: &mut BytesMut, data: &[u8]) -> Result<Bytes, Status> {
             continue;
         }
         let message = unzipped(&message[PREFIX_BYTES..])?;
-        plain.put_u8(0);
-        plain.put_u32(message.len() as u32);
+        put_prefix(&mut plain, false, message.len() as u32);
         plain.extend_from_slice(&message);
     }
     Ok(plain.freeze())

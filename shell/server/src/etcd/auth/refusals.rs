@@ -7,7 +7,7 @@ use axum::{
     body::Body,
     http::{Extensions, HeaderMap, Request},
 };
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use doors::etcd::{
     auth::{Access, Needs},
     error::{AUTH_OLD_REVISION, INVALID_AUTH_TOKEN, PERMISSION_DENIED, Refused, USER_EMPTY},
@@ -21,7 +21,10 @@ use tonic::Status;
 use types::limits::ETCD_REQUEST_BYTES_MAX;
 
 use super::{
-    super::{messages::PREFIX_BYTES, seldom::Seldom},
+    super::{
+        messages::{self, PREFIX_BYTES},
+        seldom::Seldom,
+    },
     Keeper,
 };
 
@@ -123,11 +126,7 @@ fn denied(refused: &Status) -> Bytes {
         header: Some(pb::ResponseHeader::default()),
         ..pb::WatchResponse::default()
     };
-    let mut framed = BytesMut::new();
-    framed.put_u8(0);
-    framed.put_u32(response.encoded_len() as u32);
-    response.encode(&mut framed).expect("a buffer that grows has room");
-    framed.freeze()
+    messages::with_prefix(&response)
 }
 
 impl Refusals {

@@ -9,7 +9,7 @@ use axum::{
     body::Body,
     http::{HeaderMap, HeaderValue},
 };
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use doors::etcd::{
     kv::range::Filling,
     pb::{
@@ -23,7 +23,10 @@ use hyper::body::Frame;
 use prost::Message;
 use tonic::Status;
 
-use super::{Reading, Room};
+use super::{
+    super::messages::{PREFIX_BYTES, put_prefix},
+    Reading, Room,
+};
 
 /// Size of keys and values from which a response counts as long. This much of it is kept in memory between the two
 /// passes.
@@ -68,9 +71,8 @@ pub(super) async fn body(
              limit and read the range in parts, or use RangeStream"
         )));
     }
-    let mut ready = BytesMut::with_capacity(5 + bytes - rest);
-    ready.put_u8(0);
-    ready.put_u32(u32::try_from(bytes).expect("just compared"));
+    let mut ready = BytesMut::with_capacity(PREFIX_BYTES + bytes - rest);
+    put_prefix(&mut ready, false, u32::try_from(bytes).expect("just compared"));
     about.encode(&mut ready).expect("it has room");
     kept.encode(&mut ready).expect("it has room");
     let ready = Some(ready.freeze());

@@ -2,13 +2,13 @@
 
 use std::io::Write;
 
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 use doors::etcd::pb::etcdserverpb::WatchResponse;
 use flate2::{Compression, write::GzEncoder};
 use prost::Message;
 use tonic::Status;
 
-use super::super::messages::PREFIX_BYTES;
+use super::super::messages::{PREFIX_BYTES, put_prefix};
 
 /// Size at which the responses are sent, even if the stream has further events.
 const FULL_BYTES: usize = 32 * 1024;
@@ -65,8 +65,7 @@ impl Responses {
             ))
         })?;
         self.messages.reserve(PREFIX_BYTES + length);
-        self.messages.put_u8(self.is_compressed.into());
-        self.messages.put_u32(prefix);
+        put_prefix(&mut self.messages, self.is_compressed, prefix);
         Ok(())
     }
 
