@@ -397,11 +397,10 @@ def main():
     if options.json:
         with open(options.json, "w", encoding="utf-8") as out:
             json.dump({" ".join(map(str, key)): value for key, value in found.items()}, out, indent=1)
-    missing = [
-        name for name in (options.other, "quorate") if not any(key[0] == name and key[1] == "put" for key in found)
-    ]
-    if missing:
-        sys.exit(f"no puts were measured of {', '.join(missing)}")
+    measured = {key[:2] for key in found}
+    wanted = [(name, workload) for name in (options.other, "quorate") for workload in options.workloads]
+    if missing := [f"{workload} of {name}" for name, workload in wanted if (name, workload) not in measured]:
+        sys.exit(f"not measured: {', '.join(missing)}")
 
 
 if __name__ == "__main__":
