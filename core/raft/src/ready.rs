@@ -30,6 +30,13 @@ impl RaftGroup {
         out.wants_checkpoint |= self.engine.store().take_wants_checkpoint();
     }
 
+    /// Whether [`RaftGroup::poll`] may have messages, writes or entries.
+    pub fn has_output(&self) -> bool {
+        !self.released.is_empty()
+            || self.engine.has_ready()
+            || self.commit_unwritten_ticks >= COMMIT_WRITTEN_AFTER_TICKS
+    }
+
     /// Records that the write with this number, and every earlier one, is durable. If the number was in
     /// [`GroupOutput::install`], the snapshot must be installed too.
     ///

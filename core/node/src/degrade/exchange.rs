@@ -50,6 +50,11 @@ struct Peer {
 }
 
 impl Exchange {
+    /// Whether no peer waits for an acknowledgement.
+    pub fn is_idle(&self) -> bool {
+        self.peers.values().all(|peer| peer.unacknowledged.is_none())
+    }
+
     /// Whether a peer is known to have a write on disk.
     pub fn has(&self, peer: NodeId, write: Dot) -> bool {
         self.peers.get(&peer).is_some_and(|peer| peer.durable.contains(write))

@@ -185,6 +185,11 @@ impl PendingLog {
         self.writers.values().map(|writes| writes.len() as u64).sum()
     }
 
+    /// Whether no write is pending, and no row of a reconciled write remains.
+    pub fn is_idle(&self) -> bool {
+        self.writers.is_empty() && self.reconciled.is_empty()
+    }
+
     /// Size of the pending writes in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes

@@ -152,6 +152,15 @@ impl Fallback {
         Ok(replica.facts.role == Role::Leader && self.reconcile(host)?)
     }
 
+    /// Whether nothing waits for the clock or for a disk, so that only a call or the Raft replica can cause work.
+    pub fn is_idle(&self) -> bool {
+        self.waits.is_empty()
+            && self.unanswered.is_empty()
+            && self.log.is_idle()
+            && self.exchange.is_idle()
+            && self.reconciler.is_idle()
+    }
+
     /// A request was answered.
     pub fn forget(&mut self, id: u64) {
         self.unanswered.remove(&id);

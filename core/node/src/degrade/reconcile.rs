@@ -37,6 +37,13 @@ pub(super) struct Reconciler {
     retry_ms: u64,
 }
 
+impl Reconciler {
+    /// Whether no batch is in flight.
+    pub fn is_idle(&self) -> bool {
+        self.unanswered == 0
+    }
+}
+
 impl Fallback {
     /// Proposes the next batch if one is due. Returns whether it did.
     pub(super) fn reconcile(&mut self, host: &mut Host<'_>) -> Result<bool, StoreError> {

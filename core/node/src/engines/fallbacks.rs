@@ -1,7 +1,8 @@
 //! The [`Fallback`]s that run beside Raft shards.
 //!
 //! A shard has a fallback once its contract degrades, it has provisional writes or their records, or a request or a
-//! peer needs one. Other shards pay nothing for the feature.
+//! peer needs one. Other shards pay nothing for the feature. An idle fallback is polled only after a call, and after a
+//! turn of its Raft group.
 
 use storage::{ReadRows, wal::RecoveredGroup};
 use types::{Degraded, GroupId};
@@ -19,9 +20,31 @@ impl Engines {
         self.fallbacks.contains_key(&group)
     }
 
-    /// Shards that have a fallback.
-    pub fn fallback_groups(&self) -> Vec<GroupId> {
-        self.fallbacks.keys().copied().collect()
+    /// Shards whose fallback needs a poll.
+    pub fn due_fallbacks(&self) -> Vec<GroupId> {
+        self.due_fallbacks.iter().copied().collect()
+    }
+
+    /// Gives a Raft group its turn, which its fallback must then follow.
+    pub fn poll_raft(&mut self, host: &mut Host<'_>, group: GroupId) -> Result<(), Fatal> {
+        if self.has_fallback(group) {
+            self.due_fallbacks.insert(group);
+        }
+        self.raft.poll(host, group)
+    }
+
+    /// Polls a fallback. Returns whether it gave requests to the router.
+    pub fn poll_fallback(
+        &mut self,
+        host: &mut Host<'_>,
+        standing: Standing,
+        group: GroupId,
+    ) -> Result<bool, Fatal> {
+        let submitted = self.with_fallback(host, standing, group, Fallback::poll)?;
+        if self.fallbacks[&group].is_idle() {
+            self.due_fallbacks.remove(&group);
+        }
+        Ok(submitted)
     }
 
     /// Time and reason of a shard's degradation, while it lasts.
@@ -49,6 +72,7 @@ impl Engines {
     ) -> Result<(), Fatal> {
         let (.., group) = shard;
         self.fallbacks.insert(group, Fallback::start(host, shard, log)?);
+        self.due_fallbacks.insert(group);
         Ok(())
     }
 
@@ -68,6 +92,7 @@ impl Engines {
             facts: self.raft.watch_facts(host.store, host.config, host.now, group),
         };
         let fallback = self.fallbacks.get_mut(&group).expect("the caller started it");
+        self.due_fallbacks.insert(group);
         fallback.follow(host, &replica)?;
         call(fallback, host, &replica)
     }

@@ -4,7 +4,7 @@ mod checkpoints;
 mod fallbacks;
 mod status;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::history;
 use storage::{ReadRows, Store, StoreError, wal::RecoveredGroup};
@@ -31,6 +31,8 @@ pub(crate) struct Engines {
     pub leaderless: LeaderlessGroups,
     /// The fallbacks of Raft shards that have one.
     fallbacks: BTreeMap<GroupId, Fallback>,
+    /// Shards whose fallback needs a poll.
+    due_fallbacks: BTreeSet<GroupId>,
 }
 
 impl Engines {
@@ -41,6 +43,7 @@ impl Engines {
             paxos: PaxosGroups::new(node, boot),
             leaderless: LeaderlessGroups::default(),
             fallbacks: BTreeMap::new(),
+            due_fallbacks: BTreeSet::new(),
         })
     }
 
@@ -69,6 +72,7 @@ impl Engines {
 
     /// Stops a group of a deleted keyspace. Returns whether the group ran here.
     pub fn stop(&mut self, store: &Store, group: GroupId, out: &mut Outbox) -> Result<bool, Fatal> {
+        self.due_fallbacks.remove(&group);
         if let Some(dropped) = self.fallbacks.remove(&group).and_then(Fallback::stop) {
             out.event(dropped);
         }

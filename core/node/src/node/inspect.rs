@@ -149,6 +149,11 @@ impl Node {
         self.engines.raft.ids()
     }
 
+    /// Raft groups that the next poll visits. All other groups are idle until an input concerns them.
+    pub fn active_groups(&self) -> Vec<GroupId> {
+        self.engines.raft.active().map(|group| group.id()).collect()
+    }
+
     /// Groups of leaderless keyspaces with a replica on this node.
     pub fn leaderless_groups(&self) -> Vec<GroupId> {
         self.engines.leaderless.groups()

@@ -13,7 +13,6 @@ use crate::{
     lanes::{Lane, LaneInput, Lanes, Parts, Shared, counts_pending},
     members::Peers,
     outbox::Outbox,
-    raft::group::Group,
     router::routing::{is_for_fallback, only_group_of},
 };
 
@@ -46,6 +45,8 @@ impl Node {
     }
 
     pub(super) fn queue(&mut self, group: GroupId, input: LaneInput) {
+        // Only active groups are lent.
+        self.engines.raft.activate(group);
         self.queues[self.config.lane_of(group)].push((group, input));
     }
 
@@ -98,12 +99,10 @@ impl Node {
         let work_of = |queue: &Vec<(_, LaneInput)>| queue.iter().map(|(_, input)| input.work()).sum();
         let work = self.queues.iter().map(work_of).collect();
         let mut plan = Plan { groups: vec![Vec::new(); self.config.lanes], work };
-        for id in self.engines.raft.ids() {
-            let (lane, group) = (self.config.lane_of(id), self.engines.raft.get(id));
-            if let Some(group) = group.filter(|group| Group::may_be_lent(group)) {
-                plan.groups[lane].push(id);
-                plan.work[lane] += group.work(!self.queues[lane].is_empty());
-            }
+        for group in self.engines.raft.active().filter(|group| group.may_be_lent()) {
+            let lane = self.config.lane_of(group.id());
+            plan.groups[lane].push(group.id());
+            plan.work[lane] += group.work(!self.queues[lane].is_empty());
         }
         plan
     }

@@ -7,7 +7,6 @@ use super::Node;
 use crate::{
     api::{Fatal, NodeEvent, Output},
     catalog::cluster_version::with_release,
-    degrade::Fallback,
     lanes::Lanes,
     router::receipts::Replicas,
 };
@@ -84,23 +83,26 @@ impl Node {
         self.route(now)
     }
 
-    /// Gives each group its turn.
+    /// Gives each active group its turn. A turn may activate a later group.
     fn poll_raft(&mut self, now: Now) -> Result<(), Fatal> {
         if self.engines.raft.meta().has_commands_waiting() {
             // A client's request may have waited for the first election. It must not precede the cluster's version.
             self.catalog.record_first_version(&self.config, self.disk.store(), &mut self.engines.raft);
         }
-        for group in self.engines.raft.ids() {
-            self.with_engines(now, |engines, host| engines.raft.poll(host, group))?;
+        let mut last = None;
+        while let Some(group) = self.engines.raft.next_active(last) {
+            self.with_engines(now, |engines, host| engines.poll_raft(host, group))?;
+            last = Some(group);
         }
         Ok(())
     }
 
     /// Returns whether a fallback submitted requests.
     fn poll_fallbacks(&mut self, now: Now) -> Result<bool, Fatal> {
-        let mut submitted = false;
-        for group in self.engines.fallback_groups() {
-            submitted |= self.with_fallback(now, group, Fallback::poll)?;
+        let (standing, mut submitted) = (self.standing, false);
+        for group in self.engines.due_fallbacks() {
+            submitted |=
+                self.with_engines(now, |engines, host| engines.poll_fallback(host, standing, group))?;
         }
         Ok(submitted)
     }

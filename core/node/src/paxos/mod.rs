@@ -50,6 +50,8 @@ const PATIENCE_MS: u64 = 2 * REPEAT_MS + 100;
 pub(crate) struct PaxosGroups {
     logs: OwnLogs,
     keys: BTreeMap<GroupId, Keys>,
+    /// Groups that may have new operations or unsent replies. A poll without a tick visits only these groups.
+    due: BTreeSet<GroupId>,
     ballots: Ballots,
     /// Number of the last round.
     rounds: u64,
@@ -115,6 +117,7 @@ impl PaxosGroups {
         PaxosGroups {
             logs: OwnLogs::default(),
             keys: BTreeMap::new(),
+            due: BTreeSet::new(),
             ballots: Ballots::new(node, boot),
             rounds: 0,
             random: ChaCha8Rng::seed_from_u64(boot),
@@ -140,6 +143,7 @@ impl PaxosGroups {
         let ran = self.logs.stop(group);
         if ran {
             self.keys.remove(&group);
+            self.due.remove(&group);
             // The run that decides all registers anew may have lost this group's operations.
             self.anew.interrupt();
         }
@@ -220,8 +224,10 @@ impl PaxosGroups {
             }
         }
         self.continue_anew(host)?;
-        let groups: Vec<GroupId> = self.keys.keys().copied().collect();
-        for group in groups {
+        if ticked {
+            self.due.extend(self.keys.keys());
+        }
+        for group in self.due.iter().copied().collect::<Vec<_>>() {
             if ticked {
                 self.wake(host, group)?;
             }
@@ -234,6 +240,10 @@ impl PaxosGroups {
                 } else {
                     host.send(group, to, PeerBody::PaxosReply(reply));
                 }
+            }
+            let keys = &self.keys[&group];
+            if keys.asked.is_empty() && keys.unsent.is_empty() {
+                self.due.remove(&group);
             }
         }
         Ok(())
@@ -253,6 +263,7 @@ impl PaxosGroups {
     }
 
     fn keys(&mut self, group: GroupId) -> &mut Keys {
+        self.due.insert(group);
         self.keys.entry(group).or_default()
     }
 

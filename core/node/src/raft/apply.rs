@@ -32,7 +32,7 @@ impl RaftGroups {
             types::planted!(let entry = &crate::degrade::planted::entry(host, group.id, entry)?);
             let effect = keyspace::apply(host.store, group.id, position, &entry.data)
                 .map_err(|error| fatal(group.id, entry.index, error))?;
-            group.applied_bytes += entry.data.len() as u64;
+            self.applied_bytes += entry.data.len() as u64;
             if group.comparing.wanted_index() == Some(entry.index) {
                 self.tell_hash(host, group)?;
             }

@@ -36,6 +36,10 @@ impl EarlyWrites {
         self.waiting.push_back((index, term, id));
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty() && self.answered.is_empty()
+    }
+
     /// Forgets the writes up to this applied index.
     pub fn applied(&mut self, index: u64) {
         while self.waiting.front().is_some_and(|(waiting, ..)| *waiting <= index) {

@@ -60,7 +60,7 @@ impl RaftGroups {
             let leader = group.raft.leader().filter(|leader| host.peers.seems_there(host.now, *leader));
             asks.then_some((group.id, leader?))
         };
-        let ready: Vec<(GroupId, NodeId)> = self.groups.values().filter_map(ready).collect();
+        let ready: Vec<(GroupId, NodeId)> = self.groups.active().filter_map(ready).collect();
         for (id, leader) in ready {
             let group = self.groups.get_mut(id).expect("it was just listed");
             group.reads.last_read_index += 1;
@@ -79,7 +79,7 @@ impl RaftGroups {
 
     /// The outcome of a ReadIndex request: kept until its group's turn.
     pub fn on_read_index_answer(&mut self, group: GroupId, number: u64, result: Result<Reply, Problem>) {
-        if self.groups.get(group).is_none() {
+        if self.groups.get_mut(group).is_none() {
             return;
         }
         let confirmed = result.ok().filter(|reply| reply.receipt.delivered == Guarantee::Linearizable);

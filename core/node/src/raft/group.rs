@@ -8,7 +8,7 @@ use types::{GroupId, LogPosition, NodeId, Now, ReadLease, Role, SessionToken};
 
 use crate::{
     directory::Directory,
-    engine::ReceiptFacts,
+    engine::{Host, ReceiptFacts},
     raft::{
         blocked_reads::BlockedReads, compare::Comparing, early_acks::EarlyWrites,
         history_retention::HistoryRetention, lag::Appended, leases::Leases, lost_writes::LostOfGroup,
@@ -71,8 +71,6 @@ pub(crate) struct Group {
     pub(super) once_stamped: Option<(u64, u64)>,
     /// Time from which this node, as leader, may transfer leadership because its log is slow.
     pub(super) settled_at_ms: u64,
-    /// Entry bytes applied since the last checkpoint began.
-    pub(super) applied_bytes: u64,
     pub(super) wants_checkpoint: bool,
     /// Age of the group's history, while this node leads.
     pub(super) retention: HistoryRetention,
@@ -141,6 +139,15 @@ impl Reads {
         self.waiting.len() + asked + self.for_read_index.len() + questions + confirmed
     }
 
+    /// Whether no stage has a request or a round.
+    fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+            && self.asked.is_empty()
+            && self.for_read_index.is_empty()
+            && self.read_index.is_empty()
+            && self.confirmed.is_empty()
+    }
+
     /// Forgets the requests that no longer wait. The stages would otherwise grow for as long as
     /// nothing is confirmed or applied.
     pub(crate) fn keep(&mut self, waits: impl Fn(u64) -> bool) {
@@ -198,13 +205,43 @@ impl Group {
             recovered_next: (0 < applied && applied < last).then_some(applied + 1),
             once_stamped: None,
             settled_at_ms: 0,
-            applied_bytes: 0,
             wants_checkpoint: false,
             retention: HistoryRetention::default(),
             comparing: Comparing::default(),
             streams: Streams::default(),
             pace: Default::default(),
         }
+    }
+
+    /// Advances the group's timers, and requests a check of its history and its streams.
+    pub(super) fn tick(&mut self, host: &Host<'_>) -> Result<(), StoreError> {
+        self.raft.tick(host.now.mono_ms);
+        self.pace.tick(host);
+        self.retention.request_check();
+        self.streams.request_check();
+        let stale = self.receiving.as_ref().is_some_and(|receiving| receiving.is_stale(host.now.mono_ms));
+        // A snapshot that the engine accepted is installed in the next poll, however late that poll comes.
+        if stale && !self.raft.is_installing() {
+            self.abandon_snapshot()?;
+        }
+        Ok(())
+    }
+
+    /// Whether the group needs no turn until it gets a request, a message, a report of the disk or a tick. Timers, such
+    /// as those of leases, need only the ticks. Proposed commands and blocked reads wait for an entry, and so for a
+    /// message or the disk. Other requests may wait for the clock or for memory.
+    pub(super) fn is_idle(&self) -> bool {
+        let has_requests =
+            !(self.proposing.is_empty() && self.pending_acks.is_empty() && self.reads.is_empty());
+        let has_own_work = self.raft.has_output()
+            || self.wants_checkpoint
+            || self.receiving.is_some()
+            || self.installing.is_some()
+            || self.comparing.is_replaced()
+            || self.leases.has_work()
+            || self.retention.has_work()
+            || self.streams.has_work();
+        !has_requests && !has_own_work && self.no_leader_since_ms.is_none() && !self.has_new_role()
     }
 
     /// Whether commands wait to enter the log.
@@ -237,6 +274,10 @@ impl Group {
     /// it.
     pub(crate) fn differs(&self) -> Option<u64> {
         self.comparing.differs()
+    }
+
+    pub(crate) fn id(&self) -> GroupId {
+        self.id
     }
 
     /// Name of the group's keyspace.

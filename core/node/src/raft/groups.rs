@@ -1,16 +1,23 @@
 //! The Raft groups of a node, by their number.
+//!
+//! A poll visits only the *active* groups, so that a request costs the same beside any number of idle shards. Mutable
+//! access makes a group active, so no caller can forget to. The exception is [`Groups::tick_all`]. Only
+//! [`Groups::put_to_rest`] makes a group inactive.
 
 use std::ops::Index;
 
+use fixedbitset::FixedBitSet;
 use types::GroupId;
 
 use super::group::Group;
 
-/// Groups in the order of their numbers. Every poll takes each group out and puts it back, so a group that is taken
-/// out keeps its slot. All other methods ignore such a group.
+/// Groups in the order of their numbers. A turn takes its group out and puts it back, so a group that is taken out
+/// keeps its slot. All other methods ignore such a group.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
     slots: Vec<(GroupId, Option<Box<Group>>)>,
+    /// One bit for each slot.
+    active: FixedBitSet,
 }
 
 impl Groups {
@@ -18,24 +25,53 @@ impl Groups {
         self.slots.binary_search_by_key(&id, |(id, _)| *id)
     }
 
+    /// The slot of a group, which becomes active.
+    fn slot_mut(&mut self, id: GroupId) -> Option<&mut Option<Box<Group>>> {
+        let at = self.slot(id).ok()?;
+        self.active.insert(at);
+        Some(&mut self.slots[at].1)
+    }
+
+    /// Also adapts the bits to slots that have moved.
+    fn activate_all(&mut self) {
+        self.active.grow(self.slots.len());
+        self.active.clear();
+        self.active.insert_range(..self.slots.len());
+    }
+
     /// Adds a group, or puts it back.
     pub fn insert(&mut self, group: Box<Group>) {
         match self.slot(group.id) {
-            Ok(at) => self.slots[at].1 = Some(group),
-            Err(at) => self.slots.insert(at, (group.id, Some(group))),
+            Ok(at) => {
+                self.slots[at].1 = Some(group);
+                self.active.insert(at);
+            }
+            Err(at) => {
+                self.slots.insert(at, (group.id, Some(group)));
+                self.activate_all();
+            }
         }
     }
 
     /// Takes a group out until [`Groups::insert`] puts it back.
     pub fn take(&mut self, id: GroupId) -> Option<Box<Group>> {
-        let at = self.slot(id).ok()?;
-        self.slots[at].1.take()
+        self.slot_mut(id)?.take()
     }
 
     /// Removes a group with its slot.
     pub fn remove(&mut self, id: GroupId) -> Option<Box<Group>> {
-        let at = self.slot(id).ok()?;
-        self.slots.remove(at).1
+        let (_, group) = self.slots.remove(self.slot(id).ok()?);
+        self.activate_all();
+        group
+    }
+
+    /// Makes a group inactive if it [is idle](Group::is_idle). Call it directly after the group's turn.
+    pub fn put_to_rest(&mut self, id: GroupId) {
+        if let Ok(at) = self.slot(id)
+            && self.slots[at].1.as_deref().is_some_and(Group::is_idle)
+        {
+            self.active.remove(at);
+        }
     }
 
     pub fn get(&self, id: GroupId) -> Option<&Group> {
@@ -43,8 +79,7 @@ impl Groups {
     }
 
     pub fn get_mut(&mut self, id: GroupId) -> Option<&mut Group> {
-        let at = self.slot(id).ok()?;
-        self.slots[at].1.as_deref_mut()
+        self.slot_mut(id)?.as_deref_mut()
     }
 
     pub fn ids(&self) -> Vec<GroupId> {
@@ -58,7 +93,31 @@ impl Groups {
     }
 
     pub fn values_mut(&mut self) -> impl Iterator<Item = &mut Group> {
+        self.activate_all();
         self.slots.iter_mut().filter_map(|(_, group)| group.as_deref_mut())
+    }
+
+    /// Changes every group. `tick` returns whether the group needs a turn.
+    pub fn tick_all<E>(&mut self, mut tick: impl FnMut(&mut Group) -> Result<bool, E>) -> Result<(), E> {
+        for (at, (_, group)) in self.slots.iter_mut().enumerate() {
+            if let Some(group) = group
+                && tick(group)?
+            {
+                self.active.insert(at);
+            }
+        }
+        Ok(())
+    }
+
+    pub fn active(&self) -> impl Iterator<Item = &Group> {
+        self.active.ones().filter_map(|at| self.slots[at].1.as_deref())
+    }
+
+    /// The first active group whose number is above `after`.
+    pub fn next_active(&self, after: Option<GroupId>) -> Option<GroupId> {
+        let first = self.slots.partition_point(|(id, _)| Some(*id) <= after);
+        let mut later = (first..self.slots.len()).filter(|at| self.active[*at]);
+        later.find_map(|at| self.slots[at].1.is_some().then_some(self.slots[at].0))
     }
 }
 

@@ -35,8 +35,8 @@ pub(crate) struct HistoryRetention {
     moments: VecDeque<(u64, u64)>,
     /// Index of the last proposal, while it is not applied.
     proposed: Option<u64>,
-    /// Time of the last check of the group.
-    looked_ms: u64,
+    /// Whether the group was checked since the last tick.
+    is_checked: bool,
     /// The last step that reclaimed, while compacted revisions are left.
     reclaiming: Option<ReclaimStep>,
 }
@@ -55,23 +55,25 @@ impl RaftGroups {
     /// again as soon as a step is applied.
     pub(super) fn keep_history(&self, host: &Host<'_>, group: &mut Group) -> Result<(), Fatal> {
         if group.id == GroupId::META || group.raft.role() != Role::Leader {
+            group.retention.proposed = None;
             return Ok(());
         }
-        let (term, state) = (group.raft.term(), host.store.state(group.id));
+        let term = group.raft.term();
         if group.retention.term != term {
             group.retention = HistoryRetention { term, ..HistoryRetention::default() };
         }
         let retention = &mut group.retention;
         match retention.proposed {
-            Some(index) if index > state.applied_index => return Ok(()),
+            Some(index) if index > host.store.state(group.id).applied_index => return Ok(()),
             Some(_) => retention.proposed = None,
-            None if host.now.mono_ms < retention.looked_ms + host.config.timing.tick_ms => return Ok(()),
+            None if retention.is_checked => return Ok(()),
             None => {}
         }
-        retention.looked_ms = host.now.mono_ms;
+        retention.is_checked = true;
         let Some(keyspace) = host.directory.get(&group.name) else { return Ok(()) };
         let history_ms = keyspace.contract.history_ttl_s.saturating_mul(1_000);
         types::planted!(let history_ms = super::planted::history_ms(host, history_ms));
+        let state = host.store.state(group.id);
         let old = group.retention.old(host.now.mono_ms, state.revision, history_ms);
         let memtable_full = host.is_memory_full();
         if host.room() < Room::Freeing || memtable_full {
@@ -97,6 +99,15 @@ impl RaftGroups {
 }
 
 impl HistoryRetention {
+    pub(super) fn request_check(&mut self) {
+        self.is_checked = false;
+    }
+
+    /// Whether a step is proposed. The next step follows in the turn after it is applied.
+    pub(super) fn has_work(&self) -> bool {
+        self.proposed.is_some()
+    }
+
     /// Returns the number of entries that reclaim in the next step.
     ///
     /// A step takes one round trip, in which each client can write. With one entry per step, many clients would add

@@ -102,6 +102,11 @@ impl Leases {
         self.term == Some(term) && self.reading.is_none()
     }
 
+    /// Whether a new leader still reads its leases, or keep-alives are held.
+    pub(crate) fn has_work(&self) -> bool {
+        self.reading.is_some() || !self.held.is_empty()
+    }
+
     /// Whether a lease has a timer here.
     #[cfg(feature = "planted")]
     pub(crate) fn knows(&self, id: LeaseId) -> bool {

@@ -50,6 +50,7 @@ impl RaftGroups {
             .filter_map(|id| lent.groups.take(id))
             .for_each(|group| self.groups.insert(group));
         self.read_index_answers.append(&mut lent.read_index_answers);
+        self.applied_bytes += lent.applied_bytes;
         self.key_use = self.key_use.max(lent.key_use);
         for (id, to, announce) in lent.postponed_snapshots.into_iter().flatten() {
             types::mark!("snapshot_asked_on_lane");

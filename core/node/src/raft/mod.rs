@@ -68,6 +68,8 @@ pub(crate) struct RaftGroups {
     read_index_answers: Vec<ReadIndexAnswer>,
     /// Replicas that were found to differ before the last stop, with the index, until their groups start.
     differing: BTreeMap<GroupId, u64>,
+    /// Entry bytes applied since the last checkpoint began.
+    applied_bytes: u64,
     /// The output of a finished turn. It is empty, and the next turn reuses its buffers.
     spare_output: Option<Box<GroupOutput>>,
     /// `Some` on a lane, which sends no snapshots: the snapshots that its groups' followers need.
@@ -120,6 +122,7 @@ impl RaftGroups {
             sending: Sending::new(now.wall_ms << 16),
             read_index_answers: Vec::new(),
             differing,
+            applied_bytes: 0,
             spare_output: None,
             postponed_snapshots: None,
             slow_log: LeadershipTransfers::default(),
@@ -332,16 +335,16 @@ impl RaftGroups {
     pub fn tick(&mut self, host: &mut Host<'_>, takes_part: bool) -> Result<(), Fatal> {
         self.tick_comparisons(host)?;
         self.find_damage(host)?;
-        for group in self.groups.values_mut().filter(|_| takes_part) {
-            group.raft.tick(host.now.mono_ms);
-            group.pace.tick(host);
-            let stale =
-                group.receiving.as_ref().is_some_and(|receiving| receiving.is_stale(host.now.mono_ms));
-            // A snapshot that the engine accepted is installed in the next poll, however late that poll comes.
-            if stale && !group.raft.is_installing() {
-                group.abandon_snapshot()?;
+        self.groups.tick_all(|group| {
+            group.forget_applied(host.store);
+            if takes_part {
+                group.tick(host)?;
             }
-        }
+            // Only a leader has timers outside the consensus engine: for leases, history and streams.
+            Ok::<_, Fatal>(
+                group.raft.role() == Role::Leader || group.raft.has_output() || group.has_new_role(),
+            )
+        })?;
         self.tick_snapshots(host);
         Ok(())
     }
@@ -416,6 +419,21 @@ impl RaftGroups {
         self.groups.ids()
     }
 
+    /// The groups that [need a turn](groups), the meta group first.
+    pub fn active(&self) -> impl Iterator<Item = &Group> {
+        self.groups.active()
+    }
+
+    /// The first group above `after` that needs a turn.
+    pub fn next_active(&self, after: Option<GroupId>) -> Option<GroupId> {
+        self.groups.next_active(after)
+    }
+
+    /// Gives a group a turn in the next poll.
+    pub fn activate(&mut self, id: GroupId) {
+        self.groups.get_mut(id);
+    }
+
     pub fn get(&self, id: GroupId) -> Option<&Group> {
         self.groups.get(id)
     }
@@ -431,20 +449,18 @@ impl RaftGroups {
 
     /// Whether a checkpoint was asked for since the last one began.
     pub fn wants_checkpoint(&self) -> bool {
-        self.groups.values().any(|group| group.wants_checkpoint)
+        self.groups.active().any(|group| group.wants_checkpoint)
     }
 
     /// Entry bytes that were applied since the last checkpoint began.
     pub fn bytes(&self) -> u64 {
-        self.groups.values().map(|group| group.applied_bytes).sum()
+        self.applied_bytes
     }
 
     /// A checkpoint begins.
     pub fn checkpoint_begins(&mut self) {
-        for group in self.groups.values_mut() {
-            group.applied_bytes = 0;
-            group.wants_checkpoint = false;
-        }
+        self.applied_bytes = 0;
+        self.groups.values_mut().for_each(|group| group.wants_checkpoint = false);
     }
 
     /// A checkpoint found no space, so it is still needed.

@@ -29,18 +29,21 @@ impl RaftGroups {
 
     /// Names of keyspaces of which a shard has had no leader for `limit_ms`.
     pub fn without_leader(&self, now: Now, limit_ms: u64) -> BTreeSet<String> {
-        let is_lost = |group: &&Group| {
-            group.name != META_NAME && group.no_leader_ms(now).is_some_and(|silent_ms| silent_ms >= limit_ms)
-        };
-        self.groups.values().filter(is_lost).map(|group| group.name.clone()).collect()
+        let lost = self.groups_without_leader(now, limit_ms).filter(|group| group.name != META_NAME);
+        lost.map(|group| group.name.clone()).collect()
+    }
+
+    /// Groups that have had no leader for `limit_ms`. Such a group is never idle.
+    fn groups_without_leader(&self, now: Now, limit_ms: u64) -> impl Iterator<Item = &Group> {
+        self.groups.active().filter(move |group| group.no_leader_ms(now).is_some_and(|ms| ms >= limit_ms))
     }
 
     /// Commands that this node proposed in groups that have had no leader for `limit_ms`, with the groups' names. Their
     /// outcome is unknown.
     pub fn give_up_proposed(&mut self, now: Now, limit_ms: u64) -> Vec<(GroupId, String, Vec<u64>)> {
-        let is_lost = |group: &Group| group.no_leader_ms(now).is_some_and(|silent_ms| silent_ms >= limit_ms);
-        let lost = self.groups.values_mut().filter(|group| is_lost(group));
-        let given_up = lost.map(|group| {
+        let lost: Vec<GroupId> = self.groups_without_leader(now, limit_ms).map(Group::id).collect();
+        let given_up = lost.into_iter().map(|id| {
+            let group = self.groups.get_mut(id).expect("it was just listed");
             let proposed = std::mem::take(&mut group.proposed).into_values().collect();
             (group.id, group.name.clone(), proposed)
         });

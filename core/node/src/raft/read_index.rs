@@ -100,6 +100,9 @@ impl RaftGroups {
 
     /// Answers the reads whose index the state has reached.
     pub(super) fn answer_reads(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<(), Fatal> {
+        if group.reads.confirmed.is_empty() {
+            return Ok(());
+        }
         let applied = host.store.state(group.id).applied_index;
         while group.reads.confirmed.front().is_some_and(|confirmed| confirmed.index <= applied) {
             let confirmed = group.reads.confirmed.pop_front().expect("the front was just seen");

@@ -163,13 +163,13 @@ impl RaftGroups {
 
     /// Requests a proof of this replica's age from the leader, unless there is a recent proof.
     fn ask_for_proof(&mut self, host: &mut Host<'_>, id: GroupId, every_ms: u64) {
-        let Some(group) = self.groups.get_mut(id) else { return };
         // The read that was just answered still counts as pending.
-        if !group.is_proof_due(host.now, every_ms)
+        if !self.groups.get(id).is_some_and(|group| group.is_proof_due(host.now, every_ms))
             || host.pending_requests > host.config.limits.pending_requests_max
         {
             return;
         }
+        let group = self.groups.get_mut(id).expect("it was just there");
         group.staleness.asked(host.now.mono_ms);
         host.effects.push(Effect::ProbeLeader {
             origin: Origin::Probe { group: id },

@@ -8,21 +8,26 @@ use crate::{
     engine::{Effect, Host},
 };
 
+impl Group {
+    /// Whether the role, term or leader has changed since the last role event.
+    pub(super) fn has_new_role(&self) -> bool {
+        self.reported_role != Some(role_of(self))
+    }
+}
+
 impl RaftGroups {
     /// Follows all groups' roles. Call it before requests are routed, so that the requests which a change releases find
     /// the new leader.
     pub fn follow_roles(&mut self, host: &mut Host<'_>) {
-        for id in self.ids() {
-            let mut group = self.groups.take(id).expect("its id was just listed");
-            self.follow_role(host, &mut group);
-            self.groups.insert(group);
+        let changed = self.groups.active().filter(|group| group.has_new_role());
+        for id in changed.map(Group::id).collect::<Vec<_>>() {
+            self.with_group(id, |engine, group| engine.follow_role(host, group));
         }
     }
 
     /// Whether [`RaftGroups::follow_roles`] has a change to handle.
     pub fn has_new_role(&self) -> bool {
-        let is_new = |group: &Group| group.reported_role != Some(role_of(group));
-        self.groups.values().any(is_new)
+        self.groups.active().any(Group::has_new_role)
     }
 
     /// Handles a change of role or leader: emits an event, and routes the requests that left no trace again.
@@ -33,9 +38,6 @@ impl RaftGroups {
             (None, None) => group.no_leader_since_ms = Some(host.now.mono_ms),
             (Some(_), Some(_)) => group.no_leader_since_ms = None,
             _ => {}
-        }
-        if group.reported_role == Some(seen) {
-            return;
         }
         let leads_on = matches!(
             group.reported_role,

@@ -70,11 +70,11 @@ impl RaftGroups {
         types::planted!(let logs = logs.map(|(node, sync_us)| (node, super::planted::speed(host.config, sync_us))));
         let fast: BTreeMap<NodeId, u64> =
             logs.filter(|(_, sync_us)| sync_us.saturating_mul(TIMES) <= own_us).collect();
-        for group in self.groups.values_mut() {
-            let settled = group.raft.role() == Role::Leader && host.now.mono_ms >= group.settled_at_ms;
-            let Some(to) = settled.then(|| successor(group.id, &group.raft, &fast)).flatten() else {
-                continue;
-            };
+        let led = self.groups.values().filter(|group| group.raft.role() == Role::Leader);
+        let settled = led.filter(|group| host.now.mono_ms >= group.settled_at_ms);
+        let moves = settled.filter_map(|group| Some((group.id, successor(group.id, &group.raft, &fast)?)));
+        for (id, to) in moves.collect::<Vec<_>>() {
+            let group = self.groups.get_mut(id).expect("its id was just listed");
             group.settled_at_ms = host.now.mono_ms + SETTLED_MS;
             group.raft.transfer_leader(to);
             self.slow_log =

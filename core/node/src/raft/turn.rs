@@ -19,7 +19,9 @@ impl RaftGroups {
     /// Gives a group its turn: everything that has become possible is done.
     pub fn poll(&mut self, host: &mut Host<'_>, id: GroupId) -> Result<(), Fatal> {
         self.request_blocks(host, id)?;
-        self.with_group(id, |engine, group| engine.turn(host, group))
+        self.with_group(id, |engine, group| engine.turn(host, group))?;
+        self.groups.put_to_rest(id);
+        Ok(())
     }
 
     pub(super) fn with_group<T>(

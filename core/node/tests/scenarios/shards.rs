@@ -1,7 +1,9 @@
 //! Keyspaces of several shards: each key is in one shard, whichever node is asked, and listings cover all shards.
 
+use std::collections::BTreeSet;
+
 use keyspace::{Command, Expect, KeyRange, Outcome, Query, QueryAnswer, Txn, TxnOp, TxnOutcome};
-use node::{CatalogOp, Op, ReplyBody};
+use node::{CatalogOp, Input, Op, ReplyBody, Request};
 use types::{Contract, ErrorCode, Limits, NodeId, shard_of};
 
 use super::keyspaces::call;
@@ -105,4 +107,34 @@ fn a_restart_finds_all_shards_again() {
     let reply = call(&mut cluster, NodeId(1), "wide", Op::Query(query)).expect("there are leaders");
     let ReplyBody::Answer(QueryAnswer::Range { items, .. }) = reply.body else { panic!("{reply:?}") };
     assert_eq!(items.len(), 20);
+}
+
+#[test]
+fn a_request_wakes_only_its_shard_and_needs_no_tick() {
+    let strong_read = || Op::Query(Query::Get { key: b"key".to_vec() });
+    for mut cluster in [sharded(), sharded().with_lanes(false)] {
+        cluster.run_ms(3_000);
+        let groups = cluster.machines[&NodeId(0)].node.keyspace_groups("wide").expect("it exists");
+        let shard = groups[shard_of(b"key", SHARDS) as usize];
+        let active = |cluster: &Cluster| -> BTreeSet<_> {
+            cluster.machines.values().flat_map(|machine| machine.node.active_groups()).collect()
+        };
+        let requests = (0..3).map(NodeId).flat_map(|node| [(node, put("key")), (node, strong_read())]);
+        for (token, (node, op)) in (1_000..).zip(requests) {
+            assert_eq!(active(&cluster), BTreeSet::new());
+            let (now, request) = (cluster.now, Request::new("wide", op));
+            let input = Input::Client { token, request, deadline_ms: now.mono_ms + 1_000 };
+            cluster.machines.get_mut(&node).expect("it runs").node.handle(now, input).expect("no node fails");
+            let mut woken = BTreeSet::new();
+            while cluster.answer(node, token).is_none() {
+                let mut has_moved = cluster.deliver();
+                woken.extend(active(&cluster));
+                (0..3).for_each(|id| has_moved |= cluster.poll(NodeId(id)));
+                assert!(has_moved, "the request waits for a tick");
+            }
+            assert!(cluster.answer(node, token).is_some_and(Result::is_ok));
+            assert_eq!(woken, BTreeSet::from([shard]));
+            cluster.settle();
+        }
+    }
 }

@@ -67,6 +67,8 @@ fn counted_bytes(key_bytes: usize, change: &Change) -> u64 {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Memtable {
     pub groups: BTreeMap<GroupId, GroupMemtable>,
+    /// Sums over all groups, which every poll of the node reads.
+    changes: u64,
     bytes: u64,
     tail_bytes: u64,
     /// Whether rows of blocks were removed.
@@ -97,7 +99,7 @@ impl Memtable {
 
     /// Number of changed keys.
     pub fn changes(&self) -> u64 {
-        self.groups.values().map(|group| group.changes.len() as u64).sum()
+        self.changes
     }
 
     pub fn state(&self, group: GroupId) -> Option<GroupState> {
@@ -140,14 +142,18 @@ impl Memtable {
     /// Removes a group's changes, and returns them.
     pub fn remove_group(&mut self, group: GroupId) -> Memtable {
         let Some(removed) = self.groups.remove(&group) else { return Memtable::default() };
-        let (bytes, tail_bytes) = (removed.bytes, removed.tails.bytes());
+        let (changes, bytes, tail_bytes) =
+            (removed.changes.len() as u64, removed.bytes, removed.tails.bytes());
+        self.changes -= changes;
         self.bytes -= bytes;
         self.tail_bytes -= tail_bytes;
-        Memtable { groups: BTreeMap::from([(group, removed)]), bytes, tail_bytes, releases_segments: false }
+        let groups = BTreeMap::from([(group, removed)]);
+        Memtable { groups, changes, bytes, tail_bytes, releases_segments: false }
     }
 
     /// Adds the changes of groups that have none here.
     pub fn add_groups(&mut self, other: Memtable) {
+        self.changes += other.changes;
         self.bytes += other.bytes;
         self.tail_bytes += other.tail_bytes;
         self.releases_segments |= other.releases_segments;
@@ -185,6 +191,7 @@ impl Memtable {
         if is_put && matches!(old, Some(Change::Delete)) && is_history_key(key) {
             group.rewritten.insert(key.to_vec());
         }
+        self.changes += u64::from(old.is_none());
         let removed = old.map_or(0, |old| counted_bytes(key_bytes, &old));
         group.bytes = group.bytes + added - removed;
         self.bytes = self.bytes + added - removed;

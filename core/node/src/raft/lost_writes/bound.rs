@@ -61,15 +61,15 @@ impl RaftGroups {
     /// Lists the bounds of the groups that this node leads, and removes them when all nodes are back. Called on every
     /// tick.
     pub(crate) fn bound_lost(&mut self, host: &mut Host<'_>) {
-        let ids: Vec<GroupId> = self.groups.ids().into_iter().filter(|id| *id != GroupId::META).collect();
-        for id in ids {
-            let group = self.groups.get_mut(id).expect("its id was just listed");
+        let due = |group: &Group| {
             let leads = |led: &Led| group.raft.role() == Role::Leader && group.raft.term() == led.term;
-            let Some(led) = group.lost.bound.led.filter(leads) else { continue };
-            let early = host.now.mono_ms < led.since_ms + GRACE_MS;
-            if led.done || early || !group.early.open || group.lost.reporting.is_some() {
-                continue;
-            }
+            let led = group.lost.bound.led.filter(|led| !led.done && group.early.open).filter(leads)?;
+            let is_late = host.now.mono_ms >= led.since_ms + GRACE_MS;
+            (is_late && group.id != GroupId::META && group.lost.reporting.is_none())
+                .then_some((group.id, led))
+        };
+        for (id, led) in self.groups.values().filter_map(due).collect::<Vec<_>>() {
+            let group = self.groups.get_mut(id).expect("its id was just listed");
             let missing = missing(group, led.after_index + 1);
             let change = match (missing.is_empty(), led.listed) {
                 (true, _) => TxnOp::delete(Keys::Range(records::bounds_of(id))),

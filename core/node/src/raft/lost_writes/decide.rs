@@ -2,7 +2,7 @@
 //! applied its index.
 
 use keyspace::{Compare, Keys, Relation, Target, TermOf, Txn, TxnOp};
-use storage::ReadRows;
+use storage::{ReadRows, Store};
 use types::{GroupId, Role};
 
 use super::{change_list, records};
@@ -12,21 +12,28 @@ use crate::{
         lost_writes::{LostItem, LostWrite},
     },
     engine::Host,
-    raft::RaftGroups,
+    raft::{RaftGroups, group::Group},
     request::Origin,
 };
 
 /// Writes decided at once.
 const DECISIONS_MAX: usize = 32;
 
+impl Group {
+    /// Forgets the early-acknowledged writes and the listed writes whose index is applied. Called on every tick.
+    pub(in crate::raft) fn forget_applied(&mut self, store: &Store) {
+        if self.lost.listed.is_empty() && self.early.is_empty() {
+            return;
+        }
+        let applied = store.state(self.id).applied_index;
+        self.lost.listed.retain(|(_, index)| *index > applied);
+        self.early.applied(applied);
+    }
+}
+
 impl RaftGroups {
     /// Decides the items of the list that can be decided, if it changed. Called on every tick.
     pub(crate) fn decide_lost(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
-        for group in self.groups.values_mut() {
-            let applied = host.store.state(group.id).applied_index;
-            group.lost.listed.retain(|(_, index)| *index > applied);
-            group.early.applied(applied);
-        }
         if self.lost.dirty {
             self.look_at_list(host)?;
         }

@@ -16,7 +16,18 @@ use crate::{
 pub(super) struct Ticks {
     /// Term and index of the last tick, until it is applied.
     proposed: Option<(u64, u64)>,
-    looked_ms: u64,
+    /// Whether the streams were checked since the node's last tick.
+    is_checked: bool,
+}
+
+impl Ticks {
+    pub(super) fn request_check(&mut self) {
+        self.is_checked = false;
+    }
+
+    pub(super) fn is_proposed(&self) -> bool {
+        self.proposed.is_some()
+    }
 }
 
 /// The streams to which a command appends a client's records.
@@ -84,13 +95,14 @@ impl RaftGroups {
     /// is applied.
     pub(in crate::raft) fn keep_time(&self, host: &Host<'_>, group: &mut Group) -> Result<(), StoreError> {
         if group.id == GroupId::META || group.raft.role() != Role::Leader {
+            group.streams.ticks.proposed = None;
             return Ok(());
         }
         let (term, ticks) = (group.raft.term(), &mut group.streams.ticks);
         match ticks.proposed {
             Some(proposed) if proposed > (term, host.store.state(group.id).applied_index) => return Ok(()),
-            None if host.now.mono_ms < ticks.looked_ms + host.config.timing.tick_ms => return Ok(()),
-            _ => *ticks = Ticks { proposed: None, looked_ms: host.now.mono_ms },
+            None if ticks.is_checked => return Ok(()),
+            _ => *ticks = Ticks { proposed: None, is_checked: true },
         }
         let has_room =
             host.room() >= Room::Freeing && !host.is_memory_full() && !is_tail_full(host, group.id);

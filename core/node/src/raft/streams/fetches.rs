@@ -37,6 +37,10 @@ struct Waiting {
 }
 
 impl Fetches {
+    pub(super) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
     fn insert(&mut self, id: u64, waiting: Waiting) {
         self.by_time.insert((waiting.look_ms, id));
         self.by_partition.extend(waiting.partitions.iter().map(|partition| (*partition, id)));
@@ -108,7 +112,7 @@ impl RaftGroups {
         group: &mut Group,
         touched: BTreeSet<(u64, u32)>,
     ) -> Result<(), StoreError> {
-        if group.streams.fetches.waiting.is_empty() {
+        if group.streams.fetches.is_empty() {
             return Ok(());
         }
         let applied = host.store.state(group.id).applied_index;

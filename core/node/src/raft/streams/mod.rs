@@ -21,6 +21,16 @@ pub(crate) struct Streams {
 }
 
 impl Streams {
+    /// Makes the leader's next turn check whether a stream needs a tick.
+    pub fn request_check(&mut self) {
+        self.ticks.request_check();
+    }
+
+    /// Whether a tick, a fetch or a repair is unfinished.
+    pub fn has_work(&self) -> bool {
+        self.ticks.is_proposed() || !self.fetches.is_empty() || self.is_repairing()
+    }
+
     /// Whether damaged blocks wait for a peer's copy.
     pub fn is_repairing(&self) -> bool {
         !self.repairs.is_empty()
