@@ -52,6 +52,8 @@ def rate(options: argparse.Namespace, cluster: Quorate, workload: str, clients: 
     command = ["bench", "--json", "--target", "etcd", "--endpoints", cluster.endpoints()[node], "--workload", workload]
     load = ["--clients", clients, "--seconds", options.seconds, "--warm-up", 0, "--keys", 1_000]
     [result] = json.loads(in_turn.output(options.binary, *command, *load))["results"]
+    if result["errors"]:
+        print(f"  failed requests of {workload} at node {node}: {result['errors']}", file=sys.stderr)
     return float(result["per_second"])
 
 

@@ -152,7 +152,8 @@ impl Fallback {
         Ok(replica.facts.role == Role::Leader && self.reconcile(host)?)
     }
 
-    /// Whether nothing waits for the clock or for a disk, so that only a call or the Raft replica can cause work.
+    /// Whether the fallback needs a poll only after a call or a turn of its Raft group. Its remaining timers rely on
+    /// these turns: a group without a leader has a turn in every poll, and a leader has one after every tick.
     pub fn is_idle(&self) -> bool {
         self.waits.is_empty()
             && self.unanswered.is_empty()

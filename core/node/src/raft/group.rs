@@ -230,6 +230,8 @@ impl Group {
     /// Whether the group needs no turn until it gets a request, a message, a report of the disk or a tick. Timers, such
     /// as those of leases, need only the ticks. Proposed commands and blocked reads wait for an entry, and so for a
     /// message or the disk. Other requests may wait for the clock or for memory.
+    ///
+    /// A group without a leader is never idle, because the timers of guarantees G-PROMPT and G-DEGRADE run then.
     pub(super) fn is_idle(&self) -> bool {
         let has_requests =
             !(self.proposing.is_empty() && self.pending_acks.is_empty() && self.reads.is_empty());

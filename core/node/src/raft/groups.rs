@@ -1,6 +1,6 @@
 //! The Raft groups of a node, by their number.
 //!
-//! A poll visits only the *active* groups, so that a request costs the same beside any number of idle shards. Mutable
+//! A poll gives a turn only to the *active* groups, so that idle shards add little to the cost of a request. Mutable
 //! access makes a group active, so no caller can forget to. The exception is [`Groups::tick_all`]. Only
 //! [`Groups::put_to_rest`] makes a group inactive.
 

@@ -340,7 +340,7 @@ impl RaftGroups {
             if takes_part {
                 group.tick(host)?;
             }
-            // Only a leader has timers outside the consensus engine: for leases, history and streams.
+            // A leader's turn checks the timers of leases, history and streams.
             Ok::<_, Fatal>(
                 group.raft.role() == Role::Leader || group.raft.has_output() || group.has_new_role(),
             )
