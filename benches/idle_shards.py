@@ -41,6 +41,7 @@ def measure(options: argparse.Namespace, shards: int) -> list[float]:
             statistics.mean(rate(options, cluster, workload, clients, node) for node in range(cluster.nodes))
             for workload, clients in LOADS
         ]
+        # Two periods without requests: the first lets the load's checkpoints end, and the second is measured.
         time.sleep(options.seconds)
         before = cpu_seconds(cluster.pids.values())
         time.sleep(options.seconds)
