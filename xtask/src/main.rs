@@ -6,10 +6,11 @@ use std::{path::PathBuf, process::ExitCode};
 mod dist;
 mod tidy;
 
-const USAGE: &str = "usage: cargo xtask tidy | cargo xtask dist [BINARY | --guided]
+const USAGE: &str = "usage: cargo xtask tidy | cargo xtask dist [BINARY | --guided [--bolt]]
 
   dist   make a tarball and a Debian package in target/dist, from BINARY or an optimized build;
-         --guided builds twice, and optimizes the second build for the workloads in benches/train.py
+         --guided builds twice, and optimizes the second build for the workloads in benches/train.py;
+         --bolt then rearranges its code with llvm-bolt
   tidy   check the layout, the documentation and the rules that the compiler cannot check;
          print one line per finding, and exit with status 1 if there are any";
 
@@ -31,7 +32,10 @@ fn main() -> ExitCode {
             }
         },
         ["dist"] => package(dist::build::plain(&root())),
-        ["dist", "--guided"] => package(dist::build::guided(&root())),
+        ["dist", "--guided"] => package(dist::build::guided(&root(), false)),
+        ["dist", "--guided", "--bolt"] | ["dist", "--bolt", "--guided"] => {
+            package(dist::build::guided(&root(), true))
+        }
         ["dist", binary] if !binary.starts_with('-') => package(Ok(binary.into())),
         _ => {
             eprintln!("{USAGE}");

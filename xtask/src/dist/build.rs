@@ -1,14 +1,17 @@
 //! Builds the binary for the packages, with or without profile-guided optimization.
 
 use std::{
-    env, fs,
+    env,
+    ffi::OsStr,
+    fs,
     path::{Path, PathBuf},
     process::Command,
 };
 
-use super::{failed, output};
-
-const TRAINING: &str = "benches/train.py";
+use super::{
+    bolt::{self, Bolt},
+    failed, output,
+};
 
 /// Builds with the profile `dist`, and returns the binary's path.
 pub fn plain(root: &Path) -> Result<PathBuf, String> {
@@ -16,39 +19,59 @@ pub fn plain(root: &Path) -> Result<PathBuf, String> {
     Ok(target(root).join("dist/quorate"))
 }
 
-/// Builds a binary that counts its branches, runs it under load, and builds again with these counts. Returns the path
-/// of the second binary.
-pub fn guided(root: &Path) -> Result<PathBuf, String> {
+/// Builds a binary that counts its branches, runs it under load, and builds again with these counts. With `with_bolt`,
+/// BOLT then profiles and rearranges the second binary. Returns the path of the last binary.
+pub fn guided(root: &Path, with_bolt: bool) -> Result<PathBuf, String> {
+    let folder = target(root).join("guided");
+    let (counts, of_bolt) = (folder.join("counts"), folder.join("bolt"));
     // The tools are checked first, since a build takes minutes.
     let compiler = Compiler::of(root)?;
     let profdata = compiler.profdata()?;
-    run(Command::new("python3").args([TRAINING, "--check"]).current_dir(root))?;
+    let bolt = with_bolt.then(|| Bolt::find(&compiler.llvm, of_bolt.clone())).transpose()?;
+    run(&mut training(root, "--check"))?;
 
-    let folder = target(root).join("guided");
-    let counts = folder.join("counts");
-    if counts.exists() {
-        fs::remove_dir_all(&counts).map_err(|error| failed(&counts, &error))?;
+    for earlier in [&counts, &of_bolt].into_iter().filter(|earlier| earlier.exists()) {
+        fs::remove_dir_all(earlier).map_err(|error| failed(earlier, &error))?;
     }
     let build = |flag: &str| {
         // With `--target`, the flag does not apply to build scripts and macros.
         let mut cargo = cargo(root);
         cargo.args(["--target", &compiler.host, "--target-dir"]).arg(&folder);
         let given = env::var("RUSTFLAGS").unwrap_or_default();
-        let flags: Vec<&str> = given.split_whitespace().chain([flag]).collect();
+        let mut flags: Vec<&str> = given.split_whitespace().collect();
+        if with_bolt {
+            flags.push(bolt::RUSTFLAG);
+            // BOLT finds the functions by their symbols.
+            cargo.env("CARGO_PROFILE_DIST_STRIP", "false");
+        }
+        flags.push(flag);
         run(cargo.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")))
             .map(|()| folder.join(&compiler.host).join("dist/quorate"))
     };
-    eprintln!("step 1 of 3: a build that counts its branches");
+    let announce =
+        |step: u8, what: &str| eprintln!("step {step} of {}: {what}", if with_bolt { 6 } else { 3 });
+    announce(1, "a build that counts its branches");
     let counting = build("-Cprofile-generate")?;
-    eprintln!("step 2 of 3: loads on three local nodes");
-    let mut training = Command::new("python3");
-    training.arg(TRAINING).arg(counting).current_dir(root);
-    run(training.env("LLVM_PROFILE_FILE", counts.join("%m.profraw")))?;
+    announce(2, "loads on three local nodes");
+    run(training(root, counting).env("LLVM_PROFILE_FILE", counts.join("%m.profraw")))?;
     // Cargo rebuilds the dependencies only if the flag changes, so each profile has its own name.
     let profile = counts.join(format!("{}.profdata", std::process::id()));
     output(Command::new(profdata).arg("merge").arg(&counts).arg("--output").arg(&profile))?;
-    eprintln!("step 3 of 3: the optimized build");
-    build(&format!("-Cprofile-use={}", profile.display()))
+    announce(3, "the optimized build");
+    let optimized = build(&format!("-Cprofile-use={}", profile.display()))?;
+    let Some(bolt) = bolt else { return Ok(optimized) };
+    announce(4, "a copy that counts its branches for BOLT");
+    let counting = bolt.instrument(&optimized)?;
+    announce(5, "the same loads");
+    run(&mut training(root, counting))?;
+    announce(6, "BOLT arranges the code");
+    bolt.arrange(&optimized)
+}
+
+fn training(root: &Path, argument: impl AsRef<OsStr>) -> Command {
+    let mut training = Command::new("python3");
+    training.arg("benches/train.py").arg(argument).current_dir(root);
+    training
 }
 
 /// Facts about the Rust compiler.

@@ -1,5 +1,6 @@
 //! `cargo xtask dist`: a tarball for any Linux, and a Debian package with a systemd unit. Needs `tar` and `dpkg-deb`.
 
+mod bolt;
 pub mod build;
 
 use std::{
