@@ -18,6 +18,7 @@ import time
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "verify", "process"))
 
 import in_turn
+from rounds import alternate
 
 from cluster import cpu_seconds
 from etcd_servers import Quorate
@@ -29,6 +30,7 @@ LOADS = [("range", 1), ("put", 1), ("put", 256)]
 
 def measure(options: argparse.Namespace, shards: int) -> list[float]:
     """Returns the cluster's share of one processor at rest in percent, and the operations per second of each load."""
+    print(f"measuring with {shards} idle shards", file=sys.stderr)
     with (
         tempfile.TemporaryDirectory(prefix="quorate-idle-shards-") as folder,
         Quorate(options.binary, folder).start() as cluster,
@@ -67,11 +69,7 @@ def main() -> None:
     parser.add_argument("contract", nargs="*", help="for the idle keyspaces, such as: -- --replication paxos")
     options = parser.parse_intermixed_args()
     counts = [int(count) for count in options.shards.split(",")]
-    runs: dict[int, list[list[float]]] = {count: [] for count in counts}
-    for number in range(options.rounds):
-        for count in counts if number % 2 == 0 else reversed(counts):
-            print(f"round {number + 1} of {options.rounds}: {count} idle shards", file=sys.stderr)
-            runs[count].append(measure(options, count))
+    runs = alternate(counts, options.rounds, lambda count: measure(options, count))
     loads = [f"`{workload}`/s, {clients} client{'s' * (clients > 1)}" for workload, clients in LOADS]
     print(f"| idle shards | % of a processor at rest | {' | '.join(loads)} |")
     print("|" + "---:|" * (2 + len(LOADS)))

@@ -22,6 +22,8 @@ import time
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "verify", "process"))
 
+from rounds import alternate
+
 from cluster import cpu_seconds
 from etcd_servers import Quorate
 
@@ -170,10 +172,7 @@ WORKLOADS = {
 
 def compare(options, workload, clusters):
     """Returns a row of the table."""
-    runs = ([], [])
-    for number in range(options.rounds):
-        for side in (0, 1) if number % 2 == 0 else (1, 0):
-            runs[side].append(WORKLOADS[workload](options, clusters[side]))
+    runs = alternate(clusters, options.rounds, functools.partial(WORKLOADS[workload], options)).values()
     cells = [workload]
     for figure, digits in ((0, 0), (1, 1)):
         before, after = ([run[figure] for run in side] for side in runs)

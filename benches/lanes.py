@@ -21,6 +21,8 @@ from http.client import HTTPConnection
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "verify", "process"))
 
+from rounds import alternate
+
 from cluster import wait_until
 from etcd_servers import free_ports
 
@@ -107,10 +109,7 @@ def main() -> None:
     counts = [int(count) for count in options.lanes.split(",")]
     with contextlib.ExitStack() as stack:
         nodes = {count: stack.enter_context(started(options.binary, count)) for count in counts}
-        runs: dict[int, list[tuple[list[float | None], list[float]]]] = {count: [] for count in counts}
-        for number in range(options.rounds):
-            for count in counts if number % 2 == 0 else reversed(counts):
-                runs[count].append(nodes[count].measure(options.seconds))
+        runs = alternate(counts, options.rounds, lambda count: nodes[count].measure(options.seconds))
     print("| lanes | puts/s | CPU µs | µs in rounds | µs on a lane | µs in checkpoints | entries by lane |")
     print("|---:|---:|---:|---:|---:|---:|---|")
     for count, measured in runs.items():

@@ -10,6 +10,7 @@ their responses. A single client connects to the leader. Ends only processes tha
 
 import argparse
 import contextlib
+import functools
 import os
 import re
 import shutil
@@ -17,6 +18,10 @@ import statistics
 import subprocess
 import sys
 import tempfile
+
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), ".."))
+
+from rounds import alternate
 
 import vs_etcd
 from cluster import cpu_seconds
@@ -112,10 +117,8 @@ def main() -> None:
         systems = [stack.enter_context(vs_etcd.start(name, options, os.path.join(folder, name))) for name in names]
         print("| workload | clients | operations/s | ratio | CPU µs per operation | ratio |\n|---|" + "---:|" * 5)
         for workload, clients in LOADS:
-            runs: list[list[tuple[float, float]]] = [[], []]
-            for number in range(options.rounds):
-                for side in (0, 1) if number % 2 == 0 else (1, 0):
-                    runs[side].append(measure(systems[side], workload, clients, options.seconds))
+            load = functools.partial(measure, workload=workload, clients=clients, seconds=options.seconds)
+            runs = alternate(systems, options.rounds, load).values()
             cells = [f"`{workload}`", f"{clients:,}"]
             for figure in (0, 1):
                 ours, theirs = (statistics.median(run[figure] for run in side) for side in runs)

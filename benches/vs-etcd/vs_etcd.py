@@ -84,6 +84,7 @@ def arguments():
     parser.add_argument("--kills", type=int, default=3, help="leaders killed in each round")
     parser.add_argument("--fills", type=int, help="rounds in which memory is measured [default: all]")
     parser.add_argument("--aims", action="store_true", help="only what the table of aims needs; within 15 minutes")
+    parser.add_argument("--lease-reads", action="store_true", help="set lease_reads in Quorate's contract")
     parser.add_argument("--quick", action="store_true", help="one short round: whether it works, not how fast")
     parser.add_argument(
         "--folder", help="where the data lives: the file system that is measured [default: a temporary one]"
@@ -257,6 +258,8 @@ def memory(pids):
 def measure(name, options, scratch, number, found):
     folder = os.path.join(scratch, f"{name}-{number}")
     with start(name, options, folder) as system:
+        if options.lease_reads and name == "quorate":
+            system.cli("keyspace", "alter", "default", "--lease-reads", "true")
         for workload in options.workloads:
             aimed = sorted({load[1] for _, load, *_ in AIMS if load[0] == workload})
             clients = aimed if options.aims else options.clients
@@ -310,7 +313,8 @@ FIGURES = [
 def table(options, found, version):
     other = options.other
     lines = [
-        f"{version} and Quorate, {NODES} nodes each, {os.cpu_count()} processors, {platform.release()}, "
+        f"{version} and Quorate{' with lease_reads' * options.lease_reads}, {NODES} nodes each, "
+        f"{os.cpu_count()} processors, {platform.release()}, "
         f"{options.rounds} rounds of {options.seconds} s, {options.keys} keys of 256 bytes, 8 connections. "
         f"Medians: {other} / Quorate, then Quorate divided by {other}.",
         "",
