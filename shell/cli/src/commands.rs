@@ -227,7 +227,10 @@ pub fn version(json: bool) {
 
 /// `quorate completions`.
 pub fn completions(args: &Completions) {
-    clap_complete::generate(args.shell, &mut Cli::command(), "quorate", &mut io::stdout());
+    // The generator panics if its writer fails, so it writes to memory.
+    let mut script = Vec::new();
+    clap_complete::generate(args.shell, &mut Cli::command(), "quorate", &mut script);
+    say!("{}", String::from_utf8_lossy(&script).trim_end());
 }
 
 fn read_value(value: Option<&OsStr>, file: Option<&Path>) -> Result<Bytes, Failure> {

@@ -149,13 +149,14 @@ async fn a_failed_import_or_export_keeps_the_older_data(cluster: &Cluster) {
 }
 
 async fn a_lost_output_is_a_failure(cluster: &Cluster) {
-    let mut command = cluster
-        .binary(&format!("get kept --json --timeout-ms 30000 --endpoints {}", cluster.endpoints.join(",")));
-    let full = fs::File::options().write(true).open("/dev/full").unwrap();
-    let output =
-        command.stdout(full).stderr(Stdio::piped()).spawn().unwrap().wait_with_output().await.unwrap();
-    assert_eq!(output.status.code(), Some(1));
-    assert!(String::from_utf8(output.stderr).unwrap().contains("output is incomplete"));
+    let get = format!("get kept --json --timeout-ms 30000 --endpoints {}", cluster.endpoints.join(","));
+    for line in [&get, "completions bash"] {
+        let full = fs::File::options().write(true).open("/dev/full").unwrap();
+        let process = cluster.binary(line).stdout(full).stderr(Stdio::piped()).spawn().unwrap();
+        let output = process.wait_with_output().await.unwrap();
+        assert_eq!(output.status.code(), Some(1), "{line}");
+        assert!(String::from_utf8(output.stderr).unwrap().contains("output is incomplete"), "{line}");
+    }
 }
 
 async fn commands_pass_a_node_that_hangs(cluster: &Cluster) {
