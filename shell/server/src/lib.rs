@@ -23,6 +23,7 @@ mod own_wakes;
 pub mod peer;
 mod receipt_json;
 mod redis;
+mod rejected_body;
 mod replica;
 mod request_context;
 mod run;

@@ -8,20 +8,18 @@ use axum::{
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use tokio::{
-    sync::{Semaphore, SemaphorePermit},
+    sync::SemaphorePermit,
     time::{Instant, timeout_at},
 };
 use types::{ErrorCode, Problem};
 
 use super::{AppState, HttpProblem};
+use crate::rejected_body::discard;
 
 /// Memory for values, from their first byte until their response. Beyond it: `OVERLOADED`.
 pub(super) const BODIES_BYTES_MAX: u32 = 256 * 1024 * 1024;
 /// Largest body that is read while memory is short.
 const SMALL_BYTES: usize = 64 * 1024;
-/// A rejected body is read and discarded up to this many times its limit. A client that is still sending when the
-/// connection closes may never see the response.
-const DISCARDED_LIMITS: usize = 8;
 
 /// A value, with its reserved memory.
 #[derive(Debug)]
@@ -51,39 +49,44 @@ async fn collect(
     stated: usize,
     bytes_max: usize,
 ) -> Result<Value<'_>, HttpProblem> {
-    let full = || {
-        Problem::not_applied(
-            ErrorCode::Overloaded,
-            "the requests in progress on this node reached the limit for the bytes of their values",
-            "wait a moment, then send it again; send less at once if it persists",
-        )
-    };
-    let room: &Semaphore = state.body_room();
-    let mut value = Value { bytes: Vec::new(), room: room.try_acquire_many(0).map_err(|_| full())? };
+    let mut value = Value { bytes: Vec::new(), room: reserve(state, 0)? };
     while let Some(data) = next(&mut body).await? {
-        if value.bytes.len() + data.len() > bytes_max {
+        if let Err(problem) = check_length(state, value.bytes.len() + data.len(), bytes_max) {
             drop(value);
-            discard(body, data.len(), bytes_max).await;
-            let (message, next_step) = (
-                format!("the body exceeds the limit of {bytes_max} bytes"),
-                "split it over several requests",
-            );
-            return Err(HttpProblem::invalid(message, next_step).with_status(StatusCode::PAYLOAD_TOO_LARGE));
+            discard(body, bytes_max).await;
+            return Err(problem);
         }
-        if value.bytes.len() + data.len() > SMALL_BYTES
-            && let Err(problem) = state.check_memory()
-        {
-            drop(value);
-            discard(body, data.len(), bytes_max).await;
-            return Err(problem.into());
-        }
-        value.room.merge(room.try_acquire_many(data.len() as u32).map_err(|_| full())?);
+        value.room.merge(reserve(state, data.len())?);
         if value.bytes.is_empty() {
             value.bytes.reserve_exact(stated.clamp(data.len(), bytes_max));
         }
         value.bytes.extend_from_slice(&data);
     }
     Ok(value)
+}
+
+/// Checks the length that a body has reached.
+fn check_length(state: &AppState, length: usize, bytes_max: usize) -> Result<(), HttpProblem> {
+    if length > bytes_max {
+        let message = format!("the body exceeds the limit of {bytes_max} bytes");
+        let problem = HttpProblem::invalid(message, "split it over several requests");
+        return Err(problem.with_status(StatusCode::PAYLOAD_TOO_LARGE));
+    }
+    if length > SMALL_BYTES {
+        state.check_memory()?;
+    }
+    Ok(())
+}
+
+/// Takes bytes from the memory that all bodies share.
+fn reserve(state: &AppState, bytes: usize) -> Result<SemaphorePermit<'_>, HttpProblem> {
+    state.body_room().try_acquire_many(bytes as u32).map_err(|_| {
+        HttpProblem::from(Problem::not_applied(
+            ErrorCode::Overloaded,
+            "the requests in progress on this node reached the limit for the bytes of their values",
+            "wait a moment, then send it again; send less at once if it persists",
+        ))
+    })
 }
 
 async fn next(body: &mut Body) -> Result<Option<Bytes>, HttpProblem> {
@@ -97,14 +100,6 @@ async fn next(body: &mut Body) -> Result<Option<Bytes>, HttpProblem> {
         }
     }
     Ok(None)
-}
-
-async fn discard(mut body: Body, mut bytes: usize, bytes_max: usize) {
-    while bytes < DISCARDED_LIMITS * bytes_max
-        && let Ok(Some(data)) = next(&mut body).await
-    {
-        bytes += data.len();
-    }
 }
 
 fn too_slow() -> HttpProblem {

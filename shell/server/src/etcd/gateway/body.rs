@@ -15,15 +15,12 @@ use tokio::{
 use tonic::{Code, Status};
 use types::limits::ETCD_REQUEST_BYTES_MAX;
 
-use crate::etcd::door::refused;
+use crate::{etcd::door::refused, rejected_body::discard};
 
 /// Largest message as JSON: base64 turns three bytes into four, and field names need space too.
 const MESSAGE_BYTES_MAX: usize = ETCD_REQUEST_BYTES_MAX / 3 * 4 + 64 * 1024;
 /// Time limit from a message's first byte to its last.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Most bytes of a rejected body that are still read.
-const DISCARDED_BYTES_MAX: usize = 8 * MESSAGE_BYTES_MAX;
 
 /// The messages of one body.
 #[derive(Debug)]
@@ -45,12 +42,15 @@ impl Messages {
         timeout(MESSAGE_TIMEOUT, self.first()).await.unwrap_or_else(|_| Err(too_slow()))
     }
 
-    /// Like [`Messages::next`], for a message whose error becomes the response. Many clients read a response only after
-    /// they have sent the whole body, so the rest of a rejected body is read and discarded.
+    /// Like [`Messages::next`], for a message whose error becomes the response. The rest of a rejected body is
+    /// [discarded](crate::rejected_body).
     pub(super) async fn first<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Status> {
         let message = self.next().await;
         if message.as_ref().is_err_and(|status| status.code() != Code::DeadlineExceeded) {
-            tokio::spawn(timeout(MESSAGE_TIMEOUT, discard(std::mem::take(&mut self.body))));
+            tokio::spawn(timeout(
+                MESSAGE_TIMEOUT,
+                discard(std::mem::take(&mut self.body), MESSAGE_BYTES_MAX),
+            ));
         }
         message
     }
@@ -113,15 +113,6 @@ impl Messages {
     fn skip_blanks(&mut self) {
         let blanks = self.buffer.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
         drop(self.buffer.split_to(blanks));
-    }
-}
-
-async fn discard(mut body: Body) {
-    let mut bytes = 0;
-    while bytes < DISCARDED_BYTES_MAX
-        && let Some(Ok(frame)) = body.frame().await
-    {
-        bytes += frame.data_ref().map_or(0, Bytes::len);
     }
 }
 
