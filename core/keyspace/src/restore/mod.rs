@@ -15,6 +15,8 @@
 
 pub(crate) mod codec;
 
+use std::{fmt::Display, ops::RangeInclusive};
+
 use storage::{GroupState, ReadRows, Row, RowMeta, StoreError, WriteRows};
 use types::{
     GroupId, LeaseId, Problem,
@@ -116,46 +118,63 @@ impl Restore {
 
     /// Checks the limits of a step.
     pub(crate) fn validate(&self) -> Result<(), Problem> {
-        let refuse = |message: String| Err(invalid(message, "restore a backup as it was written"));
-        if self.records() > RECORDS_MAX {
-            return refuse(format!("{} records are more than the limit of {RECORDS_MAX}", self.records()));
-        }
+        check("the number of records in a step of a restore", self.records(), 0..=RECORDS_MAX)?;
         match self {
-            Restore::Begin { revision } if *revision == 0 || *revision > u64::MAX / 2 => {
-                refuse(format!("no revision can follow {revision}"))
-            }
-            Restore::Begin { .. } | Restore::Times(_) | Restore::End => Ok(()),
-            Restore::Leases(leases) => {
-                let lives = |lease: &RestoredLease| {
-                    (LEASE_TTL_MS_MIN..=lease::KEY_TTL_MS_MAX).contains(&lease.ttl_ms)
-                };
-                match leases.iter().find(|lease| lease.id.0 == 0 || !lives(lease)) {
-                    Some(lease) => refuse(format!("no lease {} lives for {} ms", lease.id, lease.ttl_ms)),
-                    None => Ok(()),
-                }
-            }
-            Restore::Rows(rows) => rows.iter().try_for_each(|RestoredRow { key, row, .. }| {
-                validate_key(key)?;
-                let in_order = 0 < row.create_revision && row.create_revision <= row.mod_revision;
-                let leased = row.lease.is_none() || key.len() <= LEASED_KEY_BYTES_MAX;
-                if in_order && row.version > 0 && leased && row.value.len() <= VALUE_BYTES_MAX {
-                    return Ok(());
-                }
-                refuse(format!("no keyspace has had the key {} so", key.escape_ascii()))
-            }),
-            Restore::Once(records) => {
-                let fits = |once: &RestoredOnce| {
-                    (1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&once.key.len())
-                        && once.outcome.len() <= OUTCOME_BYTES_MAX
-                        && decode_outcome(&once.outcome).is_ok()
-                };
-                if records.iter().all(fits) {
-                    return Ok(());
-                }
-                refuse("an idempotency record is none".to_owned())
-            }
+            Restore::Begin { revision } => check("a restored shard's revision", *revision, 1..=u64::MAX / 2),
+            Restore::Times(_) | Restore::End => Ok(()),
+            Restore::Leases(leases) => leases.iter().try_for_each(RestoredLease::validate),
+            Restore::Rows(rows) => rows.iter().try_for_each(RestoredRow::validate),
+            Restore::Once(records) => records.iter().try_for_each(RestoredOnce::validate),
         }
     }
+}
+
+impl RestoredLease {
+    fn validate(&self) -> Result<(), Problem> {
+        check("a lease's ID", self.id.0, 1..=u64::MAX)?;
+        let what = format_args!("the time to live of lease {} in milliseconds", self.id);
+        check(what, self.ttl_ms, LEASE_TTL_MS_MIN..=lease::KEY_TTL_MS_MAX)
+    }
+}
+
+impl RestoredRow {
+    fn validate(&self) -> Result<(), Problem> {
+        let RestoredRow { key, row, .. } = self;
+        validate_key(key)?;
+        let name = key.escape_ascii();
+        check(format_args!("the revision of key {name}"), row.mod_revision, 1..=u64::MAX)?;
+        check(format_args!("the create revision of key {name}"), row.create_revision, 1..=row.mod_revision)?;
+        check(format_args!("the version of key {name}"), row.version, 1..=u64::MAX)?;
+        if row.lease.is_some() {
+            check(format_args!("the length of the leased key {name}"), key.len(), 0..=LEASED_KEY_BYTES_MAX)?;
+        }
+        check(format_args!("the length of the value of key {name}"), row.value.len(), 0..=VALUE_BYTES_MAX)
+    }
+}
+
+impl RestoredOnce {
+    fn validate(&self) -> Result<(), Problem> {
+        check("the length of an idempotency key", self.key.len(), 1..=IDEMPOTENCY_KEY_BYTES_MAX)?;
+        let what = format_args!("the outcome of idempotency key {}", self.key.escape_ascii());
+        check(format_args!("the length of {what}"), self.outcome.len(), 0..=OUTCOME_BYTES_MAX)?;
+        decode_outcome(&self.outcome)
+            .map(drop)
+            .map_err(|error| rejected(format!("{what} is invalid: {error}")))
+    }
+}
+
+fn check<T>(what: impl Display, value: T, limits: RangeInclusive<T>) -> Result<(), Problem>
+where
+    T: Display + PartialOrd,
+{
+    if limits.contains(&value) {
+        return Ok(());
+    }
+    Err(rejected(format!("{what} is {value}, but must be from {} to {}", limits.start(), limits.end())))
+}
+
+fn rejected(message: String) -> Problem {
+    invalid(message, "the backup is inconsistent; restore another backup with --replace")
 }
 
 /// Applies a step of the entry at this index.

@@ -180,3 +180,30 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_rejected_record_is_named_with_its_value_and_limits() {
+    let lease = |id, ttl_ms| Restore::Leases(vec![RestoredLease { id: LeaseId(id), ttl_ms, until_ms: None }]);
+    let row = |create_revision, version| {
+        let row = storage::Row { create_revision, mod_revision: 5, version, lease: None, value: Vec::new() };
+        Restore::Rows(vec![RestoredRow { key: b"k\n".to_vec(), row, queued: false }])
+    };
+    let once = |key: &[u8]| {
+        let outcome = vec![0xff];
+        Restore::Once(vec![RestoredOnce { key: key.to_vec(), fingerprint: 0, outcome, age_ms: 0 }])
+    };
+    let validate = |restore| Command::Restore { shard: 0, restore }.validate();
+    assert!(validate(lease(1, 1_000)).is_ok() && validate(row(5, 1)).is_ok());
+    for (restore, expected) in [
+        (Restore::Begin { revision: 0 }, "revision is 0, but must be from 1 to"),
+        (lease(0, 1_000), "a lease's ID is 0"),
+        (lease(1, 0), "in milliseconds is 0"),
+        (row(6, 1), r"the create revision of key k\n is 6, but must be from 1 to 5"),
+        (row(5, 0), r"the version of key k\n is 0"),
+        (once(b""), "the length of an idempotency key is 0"),
+        (once(b"order"), "the outcome of idempotency key order is invalid"),
+    ] {
+        let message = validate(restore).unwrap_err().to_string();
+        assert!(message.contains(expected), "{message}");
+    }
+}
