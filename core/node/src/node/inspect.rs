@@ -149,9 +149,10 @@ impl Node {
         self.engines.raft.ids()
     }
 
-    /// Raft groups that the next poll visits. All other groups are idle until an input concerns them.
-    pub fn active_groups(&self) -> Vec<GroupId> {
-        self.engines.raft.active().map(|group| group.id()).collect()
+    /// Raft and Paxos shards that the next poll visits. The others are idle until an input concerns them.
+    pub fn active_groups(&self) -> BTreeSet<GroupId> {
+        let raft = self.engines.raft.active().map(|group| group.id());
+        raft.chain(self.engines.due_fallbacks()).chain(self.engines.paxos.due()).collect()
     }
 
     /// Groups of leaderless keyspaces with a replica on this node.

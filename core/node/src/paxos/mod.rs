@@ -210,6 +210,11 @@ impl PaxosGroups {
         self.logs.written(group, index);
     }
 
+    /// Groups that the next poll visits, even without a tick.
+    pub fn due(&self) -> impl Iterator<Item = GroupId> {
+        self.due.iter().copied()
+    }
+
     /// Notes a tick. [`PaxosGroups::poll`] checks the timers.
     pub fn tick(&mut self) {
         self.ticked = true;

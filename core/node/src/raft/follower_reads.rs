@@ -79,8 +79,7 @@ impl RaftGroups {
 
     /// The outcome of a ReadIndex request: kept until its group's turn.
     pub fn on_read_index_answer(&mut self, group: GroupId, number: u64, result: Result<Reply, Problem>) {
-        // The mutable access activates the group, whose turn takes the answer.
-        if self.groups.get_mut(group).is_none() {
+        if !self.groups.activate(group) {
             return;
         }
         let confirmed = result.ok().filter(|reply| reply.receipt.delivered == Guarantee::Linearizable);

@@ -65,6 +65,11 @@ impl Groups {
         group
     }
 
+    /// Gives a group a turn in the next poll. Returns whether the group runs here.
+    pub fn activate(&mut self, id: GroupId) -> bool {
+        self.slot_mut(id).is_some_and(|group| group.is_some())
+    }
+
     /// Makes a group inactive if it [is idle](Group::is_idle). Call it directly after the group's turn.
     pub fn put_to_rest(&mut self, id: GroupId) {
         if let Ok(at) = self.slot(id)

@@ -431,7 +431,7 @@ impl RaftGroups {
 
     /// Gives a group a turn in the next poll.
     pub fn activate(&mut self, id: GroupId) {
-        self.groups.get_mut(id);
+        self.groups.activate(id);
     }
 
     pub fn get(&self, id: GroupId) -> Option<&Group> {

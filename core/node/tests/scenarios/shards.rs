@@ -4,7 +4,11 @@ use std::collections::BTreeSet;
 
 use keyspace::{Command, Expect, KeyRange, Outcome, Query, QueryAnswer, Txn, TxnOp, TxnOutcome};
 use node::{CatalogOp, Input, Op, ReplyBody, Request};
-use types::{Contract, ErrorCode, Limits, NodeId, shard_of};
+use types::{
+    Contract, ErrorCode, Limits, NodeId,
+    contract::{OnPartition, Replication},
+    shard_of,
+};
 
 use super::keyspaces::call;
 use crate::cluster::Cluster;
@@ -22,9 +26,13 @@ fn txn(keys: &[&str]) -> Op {
 }
 
 fn sharded() -> Cluster {
+    sharded_with(Contract::default())
+}
+
+fn sharded_with(contract: Contract) -> Cluster {
     let mut cluster = Cluster::new(3, Limits::default());
     let at = cluster.elect();
-    let contract = Contract { shards: SHARDS, ..Contract::default() };
+    let contract = Contract { shards: SHARDS, ..contract };
     call(&mut cluster, at, "wide", Op::Catalog(CatalogOp::Create(contract))).expect("it can be kept");
     cluster
 }
@@ -112,7 +120,9 @@ fn a_restart_finds_all_shards_again() {
 #[test]
 fn a_request_wakes_only_its_shard_and_needs_no_tick() {
     let strong_read = || Op::Query(Query::Get { key: b"key".to_vec() });
-    for mut cluster in [sharded(), sharded().with_lanes(false)] {
+    let degrading = sharded_with(Contract { on_partition: OnPartition::Degrade, ..Contract::default() });
+    let paxos = sharded_with(Contract { replication: Replication::Paxos, ..Contract::default() });
+    for mut cluster in [sharded(), sharded().with_lanes(false), degrading, paxos] {
         cluster.run_ms(3_000);
         let groups = cluster.machines[&NodeId(0)].node.keyspace_groups("wide").expect("it exists");
         let shard = groups[shard_of(b"key", SHARDS) as usize];
