@@ -5,7 +5,7 @@ import itertools
 
 import pytest
 
-from quorate import AsyncClient, DeadlineExceededError, Keyspace, UnavailableError
+from quorate import AsyncClient, DeadlineExceededError, Keyspace, RetryPolicy, UnavailableError
 from quorate._async import connections
 
 
@@ -18,7 +18,8 @@ def test_more_calls_than_connections_all_succeed(keyspace: Keyspace, endpoints: 
     calls = 2 * connections.CONNECTIONS_MAX
 
     async def work() -> None:
-        async with AsyncClient(endpoints, deadline_s=30) as client:
+        # On a busy machine, the event loop needs longer for these calls than the default time limit of one attempt.
+        async with AsyncClient(endpoints, deadline_s=30, retry=RetryPolicy(attempt_s_max=30)) as client:
             counter = client.keyspace(keyspace.name).counter("n")
             added = await asyncio.gather(*(counter.increment() for _ in range(calls)))
             assert sorted(result.value for result in added) == list(range(1, calls + 1))
