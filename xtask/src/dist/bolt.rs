@@ -1,7 +1,7 @@
 //! Rearranges the code of a linked binary with LLVM's BOLT.
 //!
-//! A request runs through much code, and runs each part only once. With few clients, the processor therefore waits
-//! mostly for instructions. BOLT puts the hot blocks of all crates next to each other, which the compiler cannot do.
+//! A request runs through much code, and runs each part only once. BOLT puts the hot blocks of all crates next to each
+//! other, so that they need fewer cache lines and pages.
 
 use std::{
     ffi::OsString,
