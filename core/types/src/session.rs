@@ -12,18 +12,23 @@
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
+use smallvec::SmallVec;
 
 use crate::{ErrorCode, GroupId, Hlc, Problem, clock::VersionVector, limits::GROUPS_MAX};
 
 /// Most groups in one token: all that a cluster can have.
 pub const SESSION_GROUPS_MAX: usize = GROUPS_MAX as usize + 1;
 
+/// Log indexes in ascending order of their groups. A request copies its token several times, and most tokens name one
+/// group, which then needs no allocation.
+type Indexes = SmallVec<[(GroupId, u64); 1]>;
+
 /// A session token. Its text form has `group:index` pairs in ascending order of groups. Then follow `;group=vector`
 /// for each leaderless group, in ascending order, and the timestamp after an `@`, as in
 /// `64:1045,128:77;192=5:2,9:1@1763990000123.00007`. It is empty for a session that has seen nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SessionToken {
-    seen: BTreeMap<GroupId, u64>,
+    seen: Indexes,
     vectors: BTreeMap<GroupId, VersionVector>,
     hlc: Hlc,
 }
@@ -31,7 +36,12 @@ pub struct SessionToken {
 impl SessionToken {
     /// The seen index of a group; 0 if there is none.
     pub fn seen(&self, group: GroupId) -> u64 {
-        self.seen.get(&group).copied().unwrap_or(0)
+        self.position(group).map_or(0, |at| self.seen[at].1)
+    }
+
+    /// The position of a group's index, or the position at which it belongs.
+    fn position(&self, group: GroupId) -> Result<usize, usize> {
+        self.seen.binary_search_by_key(&group, |(group, _)| *group)
     }
 
     /// The seen changes of a leaderless group.
@@ -67,10 +77,11 @@ impl SessionToken {
 
     /// Adds a seen index. Returns whether the token changed.
     pub fn see(&mut self, group: GroupId, index: u64) -> bool {
-        if index <= self.seen(group) {
-            return false;
+        match self.position(group) {
+            Ok(at) if index > self.seen[at].1 => self.seen[at].1 = index,
+            Err(at) if index > 0 => self.seen.insert(at, (group, index)),
+            _ => return false,
         }
-        self.seen.insert(group, index);
         true
     }
 
@@ -87,14 +98,14 @@ impl SessionToken {
 
     /// The token without one group.
     pub fn without(mut self, group: GroupId) -> SessionToken {
-        self.seen.remove(&group);
+        self.seen.retain(|(own, _)| *own != group);
         self.vectors.remove(&group);
         self
     }
 
     /// Keeps only the groups for which `keep` holds, and their provisional logs.
     pub fn retain(&mut self, keep: impl Fn(GroupId) -> bool) {
-        self.seen.retain(|group, _| keep(*group));
+        self.seen.retain(|(group, _)| keep(*group));
         self.vectors.retain(|group, _| keep(group.provisional_log_of().unwrap_or(*group)));
     }
 
@@ -105,7 +116,7 @@ impl SessionToken {
 
     /// Groups with their seen indexes, in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = (GroupId, u64)> + '_ {
-        self.seen.iter().map(|(group, index)| (*group, *index))
+        self.seen.iter().copied()
     }
 
     /// Whether the session has seen nothing.
@@ -132,7 +143,9 @@ impl SessionToken {
 
 impl FromIterator<(GroupId, u64)> for SessionToken {
     fn from_iter<I: IntoIterator<Item = (GroupId, u64)>>(seen: I) -> SessionToken {
-        let mut token = SessionToken::default();
+        let (mut token, mut seen) = (SessionToken::default(), Indexes::from_iter(seen));
+        // In any other order, the insertions could take quadratic time.
+        seen.sort_unstable();
         for (group, index) in seen {
             token.see(group, index);
         }
@@ -165,7 +178,7 @@ impl FromStr for SessionToken {
     type Err = SessionTokenError;
 
     fn from_str(text: &str) -> Result<SessionToken, SessionTokenError> {
-        let mut seen = BTreeMap::new();
+        let mut seen = Indexes::new();
         let (pairs, hlc) = match text.split_once('@') {
             Some((pairs, hlc)) => (pairs, hlc.parse().map_err(|_| SessionTokenError)?),
             None => (text, Hlc::ZERO),
@@ -178,11 +191,11 @@ impl FromStr for SessionToken {
         for pair in pairs.split(',').filter(|_| !pairs.is_empty()) {
             let (group, index) = pair.split_once(':').ok_or(SessionTokenError)?;
             let (group, index) = (number(group)?, number(index)?);
-            let rises = seen.last_key_value().is_none_or(|(last, _): (&GroupId, _)| last.0 < group);
+            let rises = seen.last().is_none_or(|(last, _)| last.0 < group);
             if !rises || seen.len() == SESSION_GROUPS_MAX {
                 return Err(SessionTokenError);
             }
-            seen.insert(GroupId(group), index);
+            seen.push((GroupId(group), index));
         }
         let mut vectors = BTreeMap::new();
         for part in parts {
@@ -274,7 +287,7 @@ mod tests {
         let mut one: SessionToken = "1:5,3:7".parse().unwrap();
         one.join(&"1:4,2:9,3:8".parse().unwrap());
         assert_eq!(one.to_string(), "1:5,2:9,3:8");
-        assert!(!one.see(GroupId(2), 9));
+        assert!(!one.see(GroupId(2), 9) && !one.see(GroupId(4), 0));
         assert_eq!((one.seen(GroupId(2)), one.seen(GroupId(4))), (9, 0));
         one.join(&"@1000.00007".parse().unwrap());
         one.join(&"3:1@1000.00006".parse().unwrap());
