@@ -10,6 +10,7 @@ use std::{
 };
 
 use axum::http::Extensions;
+use futures_util::stream;
 use rustix::net::sockopt;
 use rustls_pki_types::CertificateDer;
 use tokio::{
@@ -20,7 +21,9 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-use crate::{admission::Priority, log_limit::LogLimit, request_context::RequestContext, tls::DoorTls};
+use crate::{
+    admission::Priority, log_limit::LogLimit, request_context::RequestContext, seldom::Seldom, tls::DoorTls,
+};
 
 /// Time limit of a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -108,6 +111,11 @@ impl Stopped {
             Some(stopped) => drop(stopped.wait_for(|stopped| *stopped).await),
             None => pending().await,
         }
+    }
+
+    /// Like [`Stopped::wait`], for a task that polls the signal for each of its messages.
+    pub(crate) fn into_signal(mut self) -> Seldom<()> {
+        Seldom::new(stream::once(async move { self.wait().await }))
     }
 }
 

@@ -27,6 +27,7 @@ mod rejected_body;
 mod replica;
 mod request_context;
 mod run;
+mod seldom;
 mod sites;
 mod streams;
 pub mod tls;

@@ -334,8 +334,8 @@ pub const COMMANDS: &[Command] = &[
 
 /// The command with this name, in upper or lower case.
 pub fn find(name: &[u8]) -> Option<&'static Command> {
-    let name = name.to_ascii_lowercase();
-    let found = COMMANDS.binary_search_by(|command| command.name.as_bytes().cmp(&name)).ok()?;
+    let lowercase = || name.iter().map(u8::to_ascii_lowercase);
+    let found = COMMANDS.binary_search_by(|command| command.name.bytes().cmp(lowercase())).ok()?;
     Some(&COMMANDS[found])
 }
 

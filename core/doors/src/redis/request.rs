@@ -186,7 +186,7 @@ impl Requests {
     }
 
     /// Reads a line, without its end.
-    fn line(&mut self) -> Result<Option<Bytes>, ProtocolError> {
+    fn line(&mut self) -> Result<Option<BytesMut>, ProtocolError> {
         let found = self.buffer[self.searched..].iter().position(|byte| *byte == b'\n');
         let Some(end) = found.map(|at| self.searched + at) else {
             self.searched = self.buffer.len();
@@ -197,7 +197,7 @@ impl Requests {
         if end > LINE_BYTES_MAX {
             return Err(ProtocolError::LongLine);
         }
-        let mut line = self.buffer.split_to(end + 1).freeze();
+        let mut line = self.buffer.split_to(end + 1);
         line.truncate(end);
         if line.last() == Some(&b'\r') {
             line.truncate(end - 1);

@@ -20,7 +20,6 @@ use super::{
     call::Call,
     door::{Door, refused, unexpected},
     receipt::answer,
-    seldom::Seldom,
 };
 use crate::connections::Stopped;
 
@@ -86,8 +85,7 @@ impl lease_server::Lease for Lease {
     ) -> Result<Response<KeepAlives>, Status> {
         let call = Arc::new(Call::of(request.metadata())?);
         let door = self.door.clone();
-        let mut stopped = Stopped::of(request.extensions());
-        let mut stop = Seldom::new(stream::once(async move { stopped.wait().await }));
+        let mut stop = Stopped::of(request.extensions()).into_signal();
         let mut requests = request.into_inner();
         let requests = stream::poll_fn(move |context| match stop.poll_next_unpin(context) {
             Poll::Ready(Some(())) => Poll::Ready(Some(Err(refused(error::STOPPED)))),

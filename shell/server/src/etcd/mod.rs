@@ -22,7 +22,6 @@ mod messages;
 mod opening;
 mod place;
 mod receipt;
-mod seldom;
 mod sending;
 mod server;
 mod watch;

@@ -3,16 +3,17 @@
 //! Pipelined commands on keys are collected and run together, and finished replies are written immediately. The
 //! memory that a client may use here at a time is limited, and so is the time for sending a request.
 
-use std::{io, mem, net::SocketAddr, sync::atomic::Ordering, time::Duration};
+use std::{future::pending, io, net::SocketAddr, sync::atomic::Ordering, time::Duration};
 
 use bytes::Bytes;
 use doors::redis::{
     Command, Duty, Failure, Kind, ProtocolError, REQUEST_BYTES_MAX, Reply, Requests, done, find, why_refused,
 };
+use futures_util::StreamExt;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink},
     sync::OwnedSemaphorePermit,
-    time::{Instant, timeout, timeout_at},
+    time::{Instant, sleep_until, timeout},
 };
 
 use super::{
@@ -44,7 +45,7 @@ pub(super) async fn serve(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     client: SocketAddr,
     door: Door,
-    mut stopped: Stopped,
+    stopped: Stopped,
 ) -> io::Result<()> {
     let _connected = door.connected();
     let mut stream = ReadAhead::new(stream, door.read_ahead().clone());
@@ -59,6 +60,7 @@ pub(super) async fn serve(
         room: None,
         begun: None,
     };
+    let mut stop = stopped.into_signal();
     loop {
         while connection.answer().await {
             connection.send(&mut stream).await?;
@@ -73,29 +75,26 @@ pub(super) async fn serve(
             }
             return Ok(());
         }
-        let until = connection.begun.map_or_else(far_away, |begun| begun + REQUEST_TIMEOUT);
-        let read = tokio::select! {
-            read = timeout_at(until, stream.read_buf(connection.requests.buffer())) => read,
-            () = connection.session.listener.arrived() => continue,
-            () = stopped.wait() => return Ok(()),
-        };
-        match read {
-            Ok(Ok(0)) => return Ok(()),
-            Ok(Ok(_)) => {}
-            Ok(Err(error)) => return Err(error),
-            Err(_) => {
-                return Err(io::Error::new(
-                    io::ErrorKind::TimedOut,
-                    "a request did not arrive completely in time",
-                ));
-            }
+        let listener = &connection.session.listener;
+        tokio::select! {
+            // Bytes that have arrived come before the time limit, which may have passed while replies were sent.
+            // Published messages come last, since they may arrive without a pause.
+            biased;
+            _ = stop.next() => return Ok(()),
+            read = stream.read_buf(connection.requests.buffer()) => if read? == 0 {
+                return Ok(());
+            },
+            late = overdue(connection.begun) => return Err(late),
+            () = listener.arrived(), if listener.count() > 0 => {}
         }
     }
 }
 
-/// Deadline for waiting without limit.
-fn far_away() -> Instant {
-    Instant::now() + Duration::from_secs(86_400 * 365)
+/// Completes when an incomplete request has exceeded its time limit. Between requests, no timer is needed.
+async fn overdue(begun: Option<Instant>) -> io::Error {
+    let Some(begun) = begun else { return pending().await };
+    sleep_until(begun + REQUEST_TIMEOUT).await;
+    io::Error::new(io::ErrorKind::TimedOut, "a request did not arrive completely in time")
 }
 
 #[derive(Debug)]
@@ -312,14 +311,14 @@ impl Connection {
         if self.together.is_empty() {
             return;
         }
-        let asked = mem::take(&mut self.together);
-        (self.together_keys, self.together_bytes) = (0, 0);
-        let (keyspace, seen) = (self.session.keyspace(), self.session.seen());
+        let (keyspace, asked, seen) = (self.session.keyspace(), &self.together, self.session.seen());
         let done = if self.door.is_degraded(keyspace, self.session.last_receipt()) {
-            Box::pin(self.door.run_degraded(keyspace, &asked, seen)).await
+            Box::pin(self.door.run_degraded(keyspace, asked, seen)).await
         } else {
-            self.door.run(keyspace, &asked, seen).await
+            self.door.run(keyspace, asked, seen).await
         };
+        self.together.clear();
+        (self.together_keys, self.together_bytes) = (0, 0);
         self.session.keep(done.receipt);
         for reply in done.replies {
             self.reply(reply);

@@ -1,6 +1,6 @@
 //! State of a connection, such as its name, protocol and database, and the commands that change or show it.
 
-use std::{net::SocketAddr, time::Instant};
+use std::{net::SocketAddr, sync::LazyLock, time::Instant};
 
 use bytes::Bytes;
 use doors::redis::{Answer, Duty, Failure, Protocol, Reply, VERSION, describe};
@@ -32,10 +32,15 @@ pub(super) struct Session {
     database: u32,
     /// Receipt of the last command on keys that was committed.
     receipt: Option<Receipt>,
-    seen: SessionToken,
     pub(super) transaction: Transaction,
     pub(super) listener: Listener,
     pub(super) ends: bool,
+}
+
+/// The session token of a client whose last receipt is this one.
+fn token_of(receipt: &Option<Receipt>) -> &SessionToken {
+    static NOTHING_SEEN: LazyLock<SessionToken> = LazyLock::new(SessionToken::default);
+    receipt.as_ref().map_or_else(|| &*NOTHING_SEEN, |receipt| &receipt.session)
 }
 
 impl Session {
@@ -51,7 +56,6 @@ impl Session {
             protocol: Protocol::Two,
             database: door.databases().keys().next().copied().unwrap_or(0),
             receipt: None,
-            seen: SessionToken::default(),
             transaction: Transaction::default(),
             listener: Listener::new(door.channels().clone(), id),
             ends: false,
@@ -71,7 +75,7 @@ impl Session {
 
     /// The client's session token.
     pub(super) fn seen(&self) -> &SessionToken {
-        &self.seen
+        token_of(&self.receipt)
     }
 
     /// Receipt of the last command on keys.
@@ -81,9 +85,8 @@ impl Session {
 
     /// Stores the receipt of committed commands.
     pub(super) fn keep(&mut self, receipt: Option<Receipt>) {
-        if let Some(receipt) = receipt {
-            self.seen = receipt.session.clone();
-            self.receipt = Some(receipt);
+        if receipt.is_some() {
+            self.receipt = receipt;
         }
     }
 
@@ -101,7 +104,7 @@ impl Session {
 
     /// Runs a command that names no keys.
     pub(super) async fn does(&mut self, duty: Duty, arguments: &[Bytes]) -> Answer {
-        let seen = Seen { keyspace: self.keyspace(), session: &self.seen };
+        let seen = Seen { keyspace: self.keyspace(), session: self.seen() };
         match duty {
             Duty::Auth => self.auth(&arguments[1..]),
             Duty::Client => self.client(arguments),
@@ -110,8 +113,8 @@ impl Session {
             Duty::DbSize => Ok(Reply::Int(self.door.count(seen).await? as i64)),
             Duty::Discard => self.transaction.discard(),
             Duty::Exec => {
-                let keyspace = self.keyspace().to_owned();
-                let (answer, receipt) = self.transaction.exec(&self.door, &keyspace, &self.seen).await;
+                let (keyspace, seen) = (self.keyspace().to_owned(), token_of(&self.receipt));
+                let (answer, receipt) = self.transaction.exec(&self.door, &keyspace, seen).await;
                 self.keep(receipt);
                 answer
             }
@@ -128,7 +131,7 @@ impl Session {
             Duty::FlushDb => self.door.flush(seen).await,
             Duty::Function => info::function(arguments),
             Duty::Hello => self.hello(&arguments[1..]),
-            Duty::Info => self.door.info(&self.seen, arguments).await,
+            Duty::Info => self.door.info(seen.session, arguments).await,
             Duty::Keys => self.door.keys(seen, &arguments[1]).await,
             Duty::Multi => self.transaction.open(),
             Duty::PSubscribe => self.listener.add(By::Pattern, &arguments[1..]),
@@ -160,8 +163,8 @@ impl Session {
             Duty::Unwatch => self.transaction.unwatch(),
             Duty::Wait => self.door.wait(seen.keyspace, seen.session, arguments).await,
             Duty::Watch => {
-                let keyspace = self.keyspace().to_owned();
-                self.transaction.watch(&self.door, &keyspace, &arguments[1..], &self.seen).await
+                let (keyspace, seen) = (self.keyspace().to_owned(), token_of(&self.receipt));
+                self.transaction.watch(&self.door, &keyspace, &arguments[1..], seen).await
             }
         }
     }

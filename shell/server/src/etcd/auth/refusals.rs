@@ -21,12 +21,10 @@ use tonic::Status;
 use types::limits::ETCD_REQUEST_BYTES_MAX;
 
 use super::{
-    super::{
-        messages::{self, PREFIX_BYTES},
-        seldom::Seldom,
-    },
+    super::messages::{self, PREFIX_BYTES},
     Keeper,
 };
+use crate::seldom::Seldom;
 
 /// Rejections of one stream that its client has not received yet. At the limit nothing more is read from the
 /// client.

@@ -29,10 +29,10 @@ use h2::{
 use tokio::time::sleep;
 
 use self::cork::{Cork, Corked, corked};
-use super::seldom::Seldom;
 use crate::{
     connections::{Socket, Stopped},
     own_wakes,
+    seldom::Seldom,
 };
 pub(super) use exchange::Responder;
 

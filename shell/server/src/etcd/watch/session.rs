@@ -27,14 +27,13 @@ use super::{
     super::{
         call::Call,
         door::{Door, refused, status},
-        seldom::Seldom,
     },
     encoding::Encodings,
     limits::{Room, WATCHES_MAX},
     progress::{OfStream, OfWatch, Who},
     responses::Responses,
 };
-use crate::{connections::Stopped, run::ManyWatching};
+use crate::{connections::Stopped, run::ManyWatching, seldom::Seldom};
 
 /// Approximate size of one response, which combines all available changes of a watch.
 const ANSWER_BYTES: u64 = 64 * 1024;

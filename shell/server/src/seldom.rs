@@ -1,7 +1,7 @@
 //! A stream that is polled only after it has woken its task.
 //!
-//! A watch is polled twice for each event. Its other sources, such as the client's requests, seldom have anything, but
-//! polling them reads memory that the cache has lost since the last event.
+//! A connection or a watch is polled twice for each message. Its other sources, such as the server's stop signal,
+//! seldom have anything, but polling them reads memory that the cache has lost since the last message.
 
 use std::{
     pin::Pin,
@@ -15,7 +15,7 @@ use std::{
 use futures_util::{Stream, StreamExt, stream::BoxStream};
 
 /// A stream whose idle polls read one flag. After its end, it keeps returning `None`.
-pub(super) struct Seldom<T> {
+pub(crate) struct Seldom<T> {
     stream: Option<BoxStream<'static, T>>,
     signal: Arc<Signal>,
     /// A copy of the signal's `task`, which can be compared without the lock.
