@@ -2,12 +2,12 @@
 """Compares the writes per second of Redis and Quorate on this machine and this file system, with `redis-benchmark` as
 the client.
 
-vs_redis.py target/release/quorate [--rounds 5] [--seconds 3] [--clients 50] [--quick] [--folder DIR] [--out FILE.md]
-[--json FILE.json]
+vs_redis.py target/release/quorate [--rounds 5] [--seconds 3] [--clients 50] [--raft] [--quick] [--folder DIR]
+[--out FILE.md] [--json FILE.json]
 
 Only one system runs at a time. The order changes from round to round, and each round begins with empty systems. The
-table has the medians of all rounds and their ratios. benches/vs-redis/README.md explains its rows. Ends only
-processes that it started, by pid.
+table has the medians of all rounds, and the range of the ratios. benches/vs-redis/README.md explains its rows. Ends
+only processes that it started, by pid.
 """
 
 import argparse
@@ -17,7 +17,6 @@ import platform
 import random
 import re
 import selectors
-import shutil
 import socket
 import statistics
 import subprocess
@@ -26,8 +25,11 @@ import tempfile
 import time
 
 HERE = os.path.dirname(os.path.abspath(__file__))
+sys.path.insert(0, os.path.join(HERE, ".."))
 sys.path.insert(0, os.path.join(HERE, "..", "..", "verify", "process"))
 sys.path.insert(0, os.path.join(HERE, "..", "..", "verify", "process", "redis_clients"))
+
+from rounds import alternate
 
 import harness
 from cluster import Cluster, cpu_seconds, wait_until
@@ -41,6 +43,8 @@ VALUE_BYTES = 64
 # Number of requests in the first run, which determines how many requests take the wanted time.
 PROBE_REQUESTS = 3_000
 RUN_SECONDS_MAX = 300
+# The row that all ratios refer to.
+BASE = "Redis, `always`"
 
 
 class Redis:
@@ -147,17 +151,22 @@ class Raft(Quorate):
         return benchmark(port, pipeline, clients, requests, test=self.command)
 
 
-def systems(binary):
-    return {
-        "Redis, `always`": lambda: Redis("always"),
+def systems(binary, only_raft):
+    """Returns the rows' names, each with a function that creates its system."""
+    others = {
         "Redis, `everysec`": lambda: Redis("everysec"),
         "Redis, `always`, one replica, `WAIT 1`": lambda: Redis("always", replicas=1, waits=True),
         "Redis, `always`, two replicas": lambda: Redis("always", replicas=2),
         "Redis, `always`, two replicas, `WAIT 1`": lambda: Redis("always", replicas=2, waits=True),
         "Quorate, one durable": lambda: Quorate(binary, waits=False),
         "Quorate, two of three durable by `WAIT 1`": lambda: Quorate(binary, waits=True),
+    }
+    # The Raft rows are next to their base, so that the machine changes little between them.
+    return {
+        BASE: lambda: Redis("always"),
         "Quorate, Raft": lambda: Raft(binary, "SET"),
         "Quorate, Raft, `INCR`": lambda: Raft(binary, "INCR"),
+        **({} if only_raft else others),
     }
 
 
@@ -241,6 +250,20 @@ def sync_ms(folder):
     return statistics.median(took)
 
 
+def measure_fresh(options, name, system):
+    """Starts a system with no data. Returns the time of a sync, and the figures of each pipeline length."""
+    with tempfile.TemporaryDirectory(prefix="quorate-vs-redis-", dir=options.folder) as folder:
+        sync, results = sync_ms(folder), {}
+        try:
+            system.start(folder)
+            for pipeline in PIPELINES:
+                results[pipeline] = measure(options, system, pipeline)
+                print(f"{name}, {pipeline} at a time: {results[pipeline]['per_second']:,.0f}/s", flush=True)
+        finally:
+            system.stop()
+    return sync, results
+
+
 def table(options, found, syncs):
     def median(name, pipeline, figure):
         return statistics.median(result[figure] for result in found[name, pipeline])
@@ -254,14 +277,15 @@ def table(options, found, syncs):
         "| | pipeline | writes/s | to Redis, `always` | p50 ms | p99 ms | servers' CPU s per million |",
         "|---|---:|---:|---:|---:|---:|---:|",
     ]
-    for pipeline in PIPELINES:
-        base = median("Redis, `always`", pipeline, "per_second")
-        for name in systems(None):
-            rate = median(name, pipeline, "per_second")
-            lines.append(
-                f"| {name} | {pipeline} | {rate:,.0f} | {rate / base:.2f} | {median(name, pipeline, 'p50_ms'):.2f} "
-                f"| {median(name, pipeline, 'p99_ms'):.2f} | {median(name, pipeline, 'cpu_seconds_per_million'):.1f} |"
-            )
+    for name, pipeline in found:
+        pairs = zip(found[name, pipeline], found[BASE, pipeline], strict=True)
+        ratios = [own["per_second"] / base["per_second"] for own, base in pairs]
+        spread = "" if name == BASE else f" ({min(ratios):.2f} to {max(ratios):.2f})"
+        lines.append(
+            f"| {name} | {pipeline} | {median(name, pipeline, 'per_second'):,.0f} "
+            f"| {statistics.median(ratios):.2f}{spread} | {median(name, pipeline, 'p50_ms'):.2f} "
+            f"| {median(name, pipeline, 'p99_ms'):.2f} | {median(name, pipeline, 'cpu_seconds_per_million'):.1f} |"
+        )
     return "\n".join(lines) + "\n"
 
 
@@ -276,6 +300,7 @@ def main():
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=3, help="of each measurement")
     parser.add_argument("--clients", type=int, default=50)
+    parser.add_argument("--raft", action="store_true", help="measure only Redis with `always` and the Raft keyspace")
     parser.add_argument("--quick", action="store_true", help="one short round: whether it works, not how fast")
     parser.add_argument(
         "--folder", help="where the data lives: the file system that is measured [default: a temporary one]"
@@ -285,32 +310,10 @@ def main():
     options = parser.parse_args()
     if options.quick:
         options.rounds, options.seconds = 1, 0.5
-    scratch = tempfile.mkdtemp(prefix="quorate-vs-redis-", dir=options.folder)
-    known, found, syncs = systems(os.path.abspath(options.binary)), {}, []
-    try:
-        for number in range(options.rounds):
-            names = list(known)
-            names = names[number % len(names) :] + names[: number % len(names)]
-            syncs.append(sync_ms(scratch))
-            for name in names:
-                system = known[name]()
-                folder = os.path.join(scratch, "data")
-                os.makedirs(folder)
-                try:
-                    system.start(folder)
-                    for pipeline in PIPELINES:
-                        result = measure(options, system, pipeline)
-                        found.setdefault((name, pipeline), []).append(result)
-                        print(
-                            f"round {number + 1}: {name}, {pipeline} at a time: {result['per_second']:,.0f}/s",
-                            flush=True,
-                        )
-                finally:
-                    system.stop()
-                shutil.rmtree(folder, ignore_errors=True)
-    finally:
-        shutil.rmtree(scratch, ignore_errors=True)
-    text = table(options, found, syncs)
+    known = systems(os.path.abspath(options.binary), options.raft)
+    runs = alternate(known, options.rounds, lambda name: measure_fresh(options, name, known[name]()))
+    found = {(name, length): [run[length] for _, run in runs[name]] for length in PIPELINES for name in known}
+    text = table(options, found, [sync for own in runs.values() for sync, _ in own])
     print(text)
     if options.out:
         with open(options.out, "w", encoding="utf-8") as out:
