@@ -1,0 +1,22 @@
+//! The bodies of Quorate's HTTP API: requests, responses and the data of server-sent events. The server, the Rust
+//! client and the command line share these types, and the server derives its OpenAPI document from them.
+//!
+//! - **Requests are strict.** They reject unknown fields, and use the parsers in [`strict`].
+//! - **Responses are lenient.** They ignore unknown fields, and accept unknown words: an enum has a variant with
+//!   `#[serde(other)]` and `#[schemars(skip)]`. A field that an earlier release lacks has `#[serde(default)]`.
+//!
+//! The OpenAPI document follows these rules:
+//!
+//! - A field's doc comment is its description, so it is written for users of any language, without links.
+//! - A type is a component under its own name, unless it has `#[schemars(rename = "...")]` or `#[schemars(inline)]`.
+//! - A field of a response is required unless it has `skip_serializing_if`. A field of a request is required unless it
+//!   is an `Option` or has a default.
+//! - A required `Option` may be null. An optional field is never null, unless it has
+//!   `#[schemars(extend("nullable" = true))]`.
+//! - An object has no other fields, unless it has `#[schemars(extend("additionalProperties" = true))]`.
+
+pub mod binary;
+pub mod limits;
+pub mod problem;
+pub mod receipt;
+pub mod strict;
