@@ -15,8 +15,16 @@
 //!   `#[schemars(extend("nullable" = true))]`.
 //! - An object has no other fields, unless it has `#[schemars(extend("additionalProperties" = true))]`.
 
+pub mod batch;
 pub mod binary;
+pub mod keys;
+pub mod keyspaces;
+pub mod leases;
 pub mod limits;
+pub mod locks;
+pub mod pipeline;
 pub mod problem;
 pub mod receipt;
 pub mod strict;
+pub mod values;
+pub mod watch;

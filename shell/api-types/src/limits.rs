@@ -14,3 +14,5 @@ pub const LEASE_TTL_MS_MIN: u64 = 200;
 pub const LEASE_TTL_MS_MAX: u64 = 9_000_000_000 * 1_000;
 /// Maximum number of clients in the queue of a lock.
 pub const LOCK_QUEUE_COUNT_MAX: u64 = 1_000;
+/// Maximum number of operations on a typed value in one request.
+pub const OPERATIONS_MAX: usize = 16_384;

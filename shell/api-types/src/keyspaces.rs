@@ -1,0 +1,168 @@
+//! Keyspaces and their contracts.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{limits::EXACT_MAX, receipt::Receipt, strict::given};
+
+// Responses have this type too, so it accepts unknown fields and words. The server checks a request's contract with the
+// parser that also reads contracts in TOML, and adds that parser's words to the OpenAPI document.
+/// The settings of a keyspace. A request omits the settings that keep their default or current value. A response omits
+/// the settings that are not set.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Contract {
+    /// The replication protocol.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replication: Option<String>,
+    /// Behaviour of a node that cannot reach a majority. With `reject`, the node rejects requests. With `accept`, the
+    /// node keeps accepting requests. With `degrade`, the node serves stale reads, and accepts provisional writes that
+    /// the leader may refuse later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_partition: Option<String>,
+    /// Number of nodes that hold a replica of the keyspace. Null means all nodes.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = u32::MAX), extend("nullable" = true))]
+    pub replicas: Option<Option<u32>>,
+    /// Default acknowledgement level: the replicas that must have a write before the client gets a response.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ack: Option<String>,
+    /// Default consistency of reads: `strong`, `causal`, `eventual`, or a staleness bound such as `bounded(5s)`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(pattern(r"^(strong|causal|eventual|bounded\([0-9]{1,9}m?s\))$"))]
+    pub read: Option<String>,
+    /// Whether a leader that holds a read lease serves strong reads and keep-alives without contacting a majority.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lease_reads: Option<bool>,
+    /// Type of the values.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub values: Option<String>,
+    /// Number of shards.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = u32::MAX))]
+    pub shards: Option<u32>,
+    /// Maximum total size of keys and values, in bytes; null if there is no limit.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = EXACT_MAX), extend("nullable" = true))]
+    pub quota_bytes: Option<Option<u64>>,
+    /// Maximum requests per second that each node accepts for the keyspace; null if there is no limit.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = u32::MAX), extend("nullable" = true))]
+    pub requests_per_s: Option<Option<u32>>,
+    /// Retention time of idempotency keys, in seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = EXACT_MAX))]
+    pub idempotency_ttl_s: Option<u64>,
+    /// Time for which old revisions can be watched and read, in seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = EXACT_MAX))]
+    pub history_ttl_s: Option<u64>,
+    /// Time for which a node must be cut off from a majority before it degrades, in milliseconds. A degraded node
+    /// serves stale reads and accepts provisional writes. This setting applies only with `on_partition = degrade`.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = EXACT_MAX), extend("nullable" = true))]
+    pub degrade_after_ms: Option<Option<u64>>,
+    /// Rule that resolves conflicts between provisional writes and the committed data. A provisional write is a write
+    /// that a node accepted without a majority.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reconcile: Option<String>,
+    /// Minimum value of every counter in the keyspace. An operation that would take a counter below this minimum is
+    /// rejected. Null means no minimum.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schemars(range(max = EXACT_MAX), extend("nullable" = true))]
+    pub at_least: Option<Option<u64>>,
+}
+
+/// A keyspace with its contract.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Keyspace {
+    /// Name of the keyspace.
+    pub name: String,
+    /// Number of the Raft group.
+    pub group: u64,
+    /// Version of the contract.
+    pub version: u64,
+    /// The keyspace's contract: its replication, consistency and durability settings.
+    pub contract: Contract,
+}
+
+/// The list of keyspaces.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Keyspaces {
+    /// All keyspaces.
+    pub keyspaces: Vec<Keyspace>,
+    /// The consistency and durability guarantees that apply to this response.
+    pub receipt: Receipt,
+}
+
+/// A keyspace with the explanation of its contract.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "KeyspaceShown")]
+pub struct KeyspaceDetails {
+    /// The keyspace.
+    #[serde(flatten)]
+    pub keyspace: Keyspace,
+    /// Describes how the keyspace behaves under failures, given its contract.
+    pub explanation: Explanation,
+    /// The consistency and durability guarantees that apply to this response.
+    pub receipt: Receipt,
+}
+
+/// Response to the creation of a keyspace, or to the replacement of its contract.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct KeyspaceCreated {
+    /// The keyspace.
+    #[serde(flatten)]
+    pub keyspace: Keyspace,
+    /// Whether the keyspace was created by this request.
+    #[serde(default)]
+    pub created: bool,
+    /// The consistency and durability guarantees that apply to this response.
+    pub receipt: Receipt,
+}
+
+/// Response to a change of a contract.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct KeyspaceAltered {
+    /// The keyspace after the change.
+    #[serde(flatten)]
+    pub keyspace: Keyspace,
+    /// The contract fields that changed, each in the format `field: old value -> new value`.
+    pub changes: Vec<String>,
+    /// The consistency and durability guarantees that apply to this response.
+    pub receipt: Receipt,
+}
+
+/// Response to the deletion of a keyspace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct KeyspaceDeleted {
+    /// The keyspace before its deletion.
+    #[serde(flatten)]
+    pub keyspace: Keyspace,
+    /// The consistency and durability guarantees that apply to this response.
+    pub receipt: Receipt,
+}
+
+/// Behaviour of a keyspace under failures.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Explanation {
+    /// Number of nodes that hold a replica of the keyspace.
+    pub replicas: u32,
+    /// Number of replicas that form a majority.
+    pub majority: u32,
+    /// Number of replicas that can fail without the keyspace losing its majority.
+    pub failures_survived: u32,
+    /// Number of replica failures that the keyspace tolerates if one replica is already slow. The remaining replicas
+    /// must form a majority without the slow replica.
+    pub failures_survived_with_one_slow: u32,
+    /// The keyspace's behaviour when one node fails.
+    pub one_failure: String,
+    /// The keyspace's behaviour when two nodes fail.
+    pub two_failures: String,
+    /// The keyspace's behaviour during a network partition.
+    pub partition: String,
+    /// The keyspace's behaviour when a node is slow.
+    pub slow_node: String,
+    /// Other consequences of the contract.
+    pub notes: Vec<String>,
+}
