@@ -15,16 +15,28 @@
 //!   `#[schemars(extend("nullable" = true))]`.
 //! - An object has no other fields, unless it has `#[schemars(extend("additionalProperties" = true))]`.
 
+pub mod backup;
 pub mod batch;
 pub mod binary;
+pub mod conflicts;
+pub mod kafka_users;
 pub mod keys;
 pub mod keyspaces;
 pub mod leases;
+pub mod ledger;
 pub mod limits;
 pub mod locks;
+pub mod lost_writes;
+pub mod nodes;
 pub mod pipeline;
 pub mod problem;
+pub mod provisional;
 pub mod receipt;
+pub mod replicas;
+mod shapes;
+pub mod status;
+pub mod streams;
 pub mod strict;
+pub mod upgrade;
 pub mod values;
 pub mod watch;

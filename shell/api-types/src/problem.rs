@@ -4,9 +4,12 @@ use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
-use crate::{receipt::Receipt, strict::given};
+use crate::{
+    provisional::{Difference, Found},
+    receipt::Receipt,
+    strict::given,
+};
 
 /// The body of an error.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -52,11 +55,11 @@ pub struct Problem {
     /// to undo a provisional write's reconciliation failed.
     #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     #[schemars(extend("nullable" = true))]
-    pub current: Option<Option<Value>>,
+    pub current: Option<Option<Found>>,
     /// The provisional write's entry in the list of differences, if the write is listed. That list contains the
     /// provisional writes that met a conflict or were refused.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub difference: Option<Value>,
+    pub difference: Option<Difference>,
 }
 
 /// Whether a change was applied. Check this first after a failed call.

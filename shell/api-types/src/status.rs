@@ -1,0 +1,203 @@
+//! Status of a node, and of the cluster as the node sees it.
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    receipt::ROLES,
+    replicas::{GroupStatus, LeaderlessStatus, PaxosStatus},
+};
+
+/// A node's view of itself and the cluster.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Status {
+    /// Number of the node.
+    pub node: u64,
+    /// Process ID.
+    pub pid: u32,
+    /// Release that the node runs.
+    pub version: String,
+    /// ID of the cluster.
+    pub cluster: String,
+    /// Time since the node started, in milliseconds.
+    pub uptime_ms: u64,
+    /// Address of the HTTP API.
+    pub http: String,
+    /// Whether the node serves every keyspace.
+    pub ready: bool,
+    /// Whether the node is ready, and has disk space for puts.
+    pub healthy: bool,
+    /// The node's Raft role in the keyspace named `default`.
+    #[schemars(extend("enum" = ROLES.map(Some).into_iter().chain([None]).collect::<Vec<_>>()))]
+    pub role: Option<String>,
+    /// Raft term.
+    pub term: Option<u64>,
+    /// Number of the leader's node; null if this node knows no leader.
+    pub leader: Option<u64>,
+    /// Highest log index known to be committed.
+    pub commit_index: Option<u64>,
+    /// Highest log index applied by this node.
+    pub applied_index: Option<u64>,
+    /// Number of client requests that are waiting for a response.
+    pub pending_requests: u64,
+    /// Whether the disk has enough free space to accept puts.
+    pub disk_has_space: bool,
+    /// Free and required disk space, and the size of the state file.
+    #[serde(default)]
+    pub disk: DiskStatus,
+    /// Problems that do not stop the node from serving requests, such as a nearly full disk.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+    /// Timestamp from the node's hybrid logical clock.
+    pub hlc: String,
+    /// Number of timestamps that this node ignored because they were too far ahead of its own clock. The count covers
+    /// timestamps from peers and from clients' session tokens.
+    pub hlc_refused: u64,
+    /// Timing settings.
+    pub timing: Timing,
+    /// All members of the cluster.
+    pub members: Vec<Member>,
+    /// The other nodes, as this node's failure detector sees them.
+    pub peers: Vec<PeerStatus>,
+    /// Time that this node takes to sync its log to disk. The field also counts the leadership transfers that the node
+    /// started because of slow syncs.
+    pub log: LogStatus,
+    /// This node's Raft groups, including groups that currently have no leader.
+    pub groups: Vec<GroupStatus>,
+    /// Replicas of leaderless keyspaces.
+    pub leaderless: Vec<LeaderlessStatus>,
+    /// Replicas of Paxos keyspaces.
+    pub paxos: Vec<PaxosStatus>,
+}
+
+/// Free space of a node's disk, and the writes that it suffices for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct DiskStatus {
+    /// Free space of the data directory's file system, in bytes; null until it is first measured.
+    pub free_bytes: Option<u64>,
+    /// Free space below which puts are rejected, in bytes.
+    pub required_bytes: u64,
+    /// The writes that the free space suffices for.
+    pub room: SpaceLevel,
+    /// Length of the state file, in bytes.
+    pub state_file_bytes: u64,
+    /// Free space that is needed to shorten the state file, in bytes; null unless the last attempt lacked it.
+    pub shrink_lacks_bytes: Option<u64>,
+}
+
+/// The writes that a disk's free space suffices for. Each level includes the levels before it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub enum SpaceLevel {
+    /// No writes: the disk is about to be full.
+    Nothing,
+    /// Writes that free space.
+    Freeing,
+    /// All log entries that a leader sends. Clients' puts are rejected.
+    Following,
+    /// All writes.
+    #[default]
+    Everything,
+    /// A level that this release does not know.
+    #[serde(other)]
+    #[schemars(skip)]
+    Other,
+}
+
+impl fmt::Display for SpaceLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+/// Timing settings of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct Timing {
+    /// Length of one tick, in milliseconds.
+    pub tick_ms: u64,
+    /// Ticks between a leader's heartbeats.
+    pub heartbeat_ticks: u64,
+    /// Minimum election timeout, in ticks.
+    pub election_ticks: u64,
+    /// Time without a leader after which the node rejects requests with `NO_QUORUM`, in milliseconds.
+    pub no_quorum_after_ms: u64,
+}
+
+/// A member of the cluster, with its addresses.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Member {
+    /// Number of the node.
+    pub node: u64,
+    /// Address at which other nodes reach this member; null if the address is not known.
+    pub peer: Option<String>,
+    /// Address of the HTTP API.
+    pub http: Option<String>,
+    /// Zone of the node; null if none is configured.
+    pub zone: Option<String>,
+}
+
+/// Another node, as the failure detector sees it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Peer")]
+pub struct PeerStatus {
+    /// Number of the node.
+    pub node: u64,
+    /// Time since the last message from the node, in milliseconds; null if no message has arrived yet.
+    pub silent_ms: Option<u64>,
+    /// Suspicion level from the phi accrual failure detector. The level rises while no message arrives from the node.
+    /// A level of 3 means that only one in a thousand gaps between messages is expected to last this long. The field is
+    /// null until enough messages have arrived.
+    pub phi: Option<f64>,
+    /// Whether the failure detector suspects that the node has failed.
+    pub suspected: bool,
+    /// Typical time that the peer takes to sync its log to disk, in microseconds. The field is null if the peer has
+    /// recently written too little to measure this time.
+    pub log_sync_us: Option<u64>,
+}
+
+/// Speed of a node's log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "Log")]
+pub struct LogStatus {
+    /// Typical time to sync the log to disk, in microseconds. The field is null if the node has recently written too
+    /// little to measure this time.
+    pub sync_us: Option<u64>,
+    /// Number of times that this node started a leadership transfer because its log was slow to sync.
+    pub hand_overs: u64,
+    /// Time since this node last started a leadership transfer because of a slow log, in milliseconds; null if there
+    /// was no such transfer.
+    pub last_hand_over_ms: Option<u64>,
+}
+
+/// The sign of life of a node's process.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Health {
+    /// Always true.
+    pub alive: bool,
+}
+
+/// Whether a node can serve requests.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Readiness {
+    /// Whether the node serves every keyspace.
+    pub ready: bool,
+    /// Reasons why the node is not ready; empty if it is ready.
+    pub reasons: Vec<String>,
+    /// Problems that do not stop the node from serving requests, such as a nearly full disk.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+}
+
+/// Result of defragmenting a node's state file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Defragmented {
+    /// Length of the state file before defragmentation, in bytes.
+    pub before_bytes: u64,
+    /// Length of the state file after defragmentation, in bytes.
+    pub after_bytes: u64,
+}

@@ -1,0 +1,33 @@
+//! Streams, their records, and the consumer groups that process them.
+
+mod contract;
+mod delivery;
+mod descriptions;
+mod groups;
+mod records;
+
+pub use contract::{Contract, Delivery};
+pub use delivery::{CommitRequest, PollAnswer, PollRequest};
+pub use descriptions::{
+    Bounds, Confirmed, StreamChanged, StreamPage, StreamState, StreamSummary, TrimRequest, Trimmed,
+};
+pub use groups::{GroupPage, GroupState, GroupSummary, NewOffset, Progress, ResetRequest};
+pub use records::{
+    AppendRequest, Appended, AppendedAll, Header, NewHeader, NewRecord, Position, ReadStarted, Record,
+    Records,
+};
+
+/// Maximum number of partitions of a stream.
+pub const STREAM_PARTITIONS_MAX: u32 = 1_024;
+/// Maximum number of records in one append.
+pub const APPEND_RECORDS_MAX: usize = 256;
+/// Default maximum number of records in a page.
+pub const RECORDS_DEFAULT: u64 = 100;
+/// Maximum number of records in a page.
+pub const RECORDS_MAX: u64 = 10_000;
+/// Longest wait for records, in milliseconds.
+pub const WAIT_MS_MAX: u64 = 60_000;
+/// Lease of a poll that states none, in milliseconds.
+pub const LEASE_MS_DEFAULT: u64 = 30_000;
+/// Longest lease of a poll, and longest pause before a redelivery, in milliseconds.
+pub const LEASE_MS_MAX: u64 = 30 * 60 * 1_000;
