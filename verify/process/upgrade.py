@@ -4,10 +4,12 @@ upgrade.
 
 usage: upgrade.py BINARY --old BINARY [--seed N]
 
-`--old` is the binary of an earlier release, such as the first (commit b7708da). Clients write all the time, and every
-acknowledged write must exist at the end. Before the upgrade is finalized, streams are refused and each node can return
-to the old release. The upgrade cannot be finalized while a node runs that release. Afterwards streams must work, and
-the old release must refuse to start and give the reason.
+`--old` is the binary of an earlier release. Clients write to a keyspace of each kind of replication all the time, and
+every acknowledged write must exist at the end. If the old release has streams, records are appended between restarts.
+Otherwise streams must be refused until the upgrade is finalized.
+
+If the new release has a newer cluster version, the upgrade cannot be finalized while a node runs the old release.
+Afterwards the old release must refuse to start and give the reason. With equal versions there is nothing to finalize.
 """
 
 import base64
@@ -27,11 +29,13 @@ import harness
 from servers import Client, Servers, key_path, wait_until
 
 NODES = 3
-NEWEST = 6
 KEYSPACE = "/v1/keyspaces/default"
-# Message of the old release when it stops. The first release takes the text from the row with the cluster's version,
-# unless a checkpoint has raised the format of the state file.
-REFUSAL = re.compile(f"cluster was upgraded.* cluster version {NEWEST}|state.redb has format 2")
+# The contracts of the keyspaces beside `default`.
+CONTRACTS = {"paxos": {"replication": "paxos"}, "leaderless": {"replication": "leaderless", "read": "eventual"}}
+# The first cluster version with streams.
+STREAMS_VERSION = 4
+# Number of writes that each keyspace must acknowledge after each restart.
+WRITES_PER_STEP = 10
 
 
 class Writer(threading.Thread):
@@ -41,25 +45,41 @@ class Writer(threading.Thread):
         super().__init__(daemon=True)
         self.clients = [Client(servers.http_address(node), timeout=6) for node in range(NODES)]
         self.dice, self.stopping = random.Random(seed), False
-        self.acknowledged: list[str] = []
+        self.acknowledged: list[tuple[str, str]] = []
         self.failures: collections.Counter[str] = collections.Counter()
 
     def run(self) -> None:
         for number in itertools.count():
             if self.stopping:
                 return
-            key = f"key-{number}"
+            keyspace, key = self.dice.choice(["default", *CONTRACTS]), f"key-{number}"
             try:
-                status, _, _ = self.dice.choice(self.clients).request("PUT", key_path(key), key.encode())
+                status, _, _ = self.dice.choice(self.clients).request("PUT", key_path(key, keyspace), key.encode())
             except OSError as error:
                 self.failures[type(error).__name__] += 1
                 time.sleep(0.05)
                 continue
-            if status == 201:
-                self.acknowledged.append(key)
+            if status in (200, 201):
+                self.acknowledged.append((keyspace, key))
             else:
                 self.failures[str(status)] += 1
             time.sleep(0.005)
+
+    def wait_for_writes(self) -> None:
+        """Waits until every keyspace has acknowledged further writes."""
+        first = len(self.acknowledged)
+
+        def written() -> bool:
+            counts = collections.Counter(keyspace for keyspace, _ in self.acknowledged[first:])
+            return all(counts[keyspace] >= WRITES_PER_STEP for keyspace in ("default", *CONTRACTS))
+
+        wait_until("writes to every keyspace", written, 60)
+
+
+def create_keyspaces(servers: Servers) -> None:
+    for name, contract in CONTRACTS.items():
+        status, _, said = servers.ask(0, "PUT", f"/v1/keyspaces/{name}", json.dumps(contract))
+        assert status == 201, said
 
 
 def restart(servers: Servers, node: int, binary: str) -> None:
@@ -73,6 +93,10 @@ def restart(servers: Servers, node: int, binary: str) -> None:
 def upgrade_of(servers: Servers, node: int) -> dict:
     """Returns the upgrade status of a node. The first release has none."""
     return servers.ask_json(node, "/v1/upgrade") or {}
+
+
+def cluster_versions(servers: Servers) -> set[int]:
+    return {upgrade_of(servers, node).get("cluster_version", 1) for node in range(NODES)}
 
 
 def all_know(servers: Servers, version: int) -> bool:
@@ -128,13 +152,19 @@ def restore_changes_nothing(servers: Servers, version: int) -> None:
     assert "nothing was changed" in ran.stderr and "quorate upgrade finalize" in ran.stderr, ran
 
 
-def start_stream(servers: Servers, node: int) -> None:
-    for method, path, body in [("PUT", "streams/events", None), ("POST", "streams/events/records", "first")]:
-        status, _, said = servers.ask(node, method, f"{KEYSPACE}/{path}", body)
-        assert status < 300, said
+def create_stream(servers: Servers, node: int) -> None:
+    status, _, said = servers.ask(node, "PUT", f"{KEYSPACE}/streams/events")
+    assert status < 300, said
 
 
-def refuses_to_start(servers: Servers, node: int, old: str) -> None:
+def append(servers: Servers, node: int, records: list[bytes]) -> None:
+    """Appends a new record to the stream and to `records`."""
+    records.append(b"record %d" % len(records))
+    status, _, said = servers.ask(node, "POST", f"{KEYSPACE}/streams/events/records", records[-1])
+    assert status < 300, said
+
+
+def refuses_to_start(servers: Servers, node: int, old: str, newest: int) -> None:
     """Checks that the old release stops by itself, whether it finds the version in the log or in a checkpoint."""
     servers.kill(node)
     servers.binary = old
@@ -143,74 +173,107 @@ def refuses_to_start(servers: Servers, node: int, old: str) -> None:
         code = servers.processes[node].wait(30)
     except subprocess.TimeoutExpired:
         raise AssertionError("the old release keeps running in a cluster that was finalized") from None
-    assert code != 0 and REFUSAL.search(servers.last_words(node)), (code, servers.last_words(node))
+    # The first release takes the text from the row with the cluster's version, unless it first reads a state file or
+    # a leaderless keyspace's log record in a newer format.
+    refusal = rf"cluster was upgraded.* cluster version {newest}|state.redb has format \d|kind of record is not one"
+    assert code != 0 and re.search(refusal, servers.last_words(node)), (code, servers.last_words(node))
+
+
+def finalize_waits_for(servers: Servers, old_node: int, node: int, before: int) -> None:
+    """Checks that `node` refuses to finalize the upgrade while `old_node` runs the old release."""
+    wait_until(
+        "the others know of the old release",
+        lambda: upgrade_of(servers, node)["members"][old_node]["newest_version"] == before,
+    )
+    status, said = finalize(servers, node)
+    assert status == 409 and f"node {old_node}" in said["detail"], said
+
+
+def finalize_excludes(servers: Servers, node: int, old: str, newest: int) -> None:
+    """Finalizes the upgrade, and checks that the old release then refuses to start on `node`."""
+    status, said = finalize(servers, node)
+    assert status == 200 and said["cluster_version"] == newest, said
+    wait_until("every node has the new version", lambda: cluster_versions(servers) == {newest})
+    new = servers.binary
+    refuses_to_start(servers, node, old, newest)
+    servers.binary = new
+    servers.start(node).wait_ready()
+    # A node can be ready before it has applied the entry with the version again.
+    wait_until("the node has caught up", lambda: upgrade_of(servers, node)["cluster_version"] == newest)
+
+
+def check_data(servers: Servers, writer: Writer, records: list[bytes]) -> None:
+    """Checks that every node returns all acknowledged keys and records, and that the replicas are equal."""
+    for node in range(NODES):
+        reader = Client(servers.http_address(node))
+        for keyspace, key in writer.acknowledged:
+            path = key_path(key, keyspace)
+            # A leaderless replica receives the writes that it missed in the background.
+            if keyspace == "leaderless":
+                wait_until(f"{key} reaches node {node}", lambda: reader.request("GET", path)[0] == 200)
+            status, _, value = reader.request("GET", path)
+            assert (status, value) == (200, key.encode()), (node, keyspace, key, status, value)
+        page = servers.ask_json(node, f"{KEYSPACE}/streams/events/records", timeout=10)
+        assert [base64.b64decode(record["value_base64"]) for record in page["records"]] == records, page
+    servers.wait_same_hash()
 
 
 def upgrade(options, scratch: str, dice: random.Random) -> str:
-    if not options.old:
-        raise harness.NotRun("--old names no binary of an earlier release")
     old, new = os.path.abspath(options.old), options.binary
     with Servers(old, scratch).start().wait_ready() as servers:
-        before = max(upgrade_of(servers, node).get("cluster_version", 1) for node in range(NODES))
+        before = max(cluster_versions(servers))
+        create_keyspaces(servers)
+        records: list[bytes] = []
+        if before >= STREAMS_VERSION:
+            create_stream(servers, 0)
         writer = Writer(servers, dice.randrange(1 << 32))
         writer.start()
+        writer.wait_for_writes()
+
+        def switch(node: int, binary: str) -> None:
+            restart(servers, node, binary)
+            writer.wait_for_writes()
+            if before >= STREAMS_VERSION:
+                append(servers, node, records)
+
         order = dice.sample(range(NODES), NODES)
         for node in order:
-            restart(servers, node, new)
-            refuses_streams(servers, node)
+            switch(node, new)
+            if before < STREAMS_VERSION:
+                refuses_streams(servers, node)
             renews_concurrent_leases(servers, node)
-        wait_until("all nodes know the new release of all", lambda: all_know(servers, NEWEST))
-        assert {upgrade_of(servers, node)["cluster_version"] for node in range(NODES)} == {before}
+        newest = upgrade_of(servers, 0)["members"][0]["newest_version"]
+        wait_until("all nodes know the new release of all", lambda: all_know(servers, newest))
+        assert cluster_versions(servers) == {before}
         restore_changes_nothing(servers, before)
 
-        back, asked = order[0], order[1]
-        restart(servers, back, old)
-        wait_until(
-            "the others know of the old release",
-            lambda: upgrade_of(servers, asked)["members"][back]["newest_version"] == before,
-        )
-        status, said = finalize(servers, asked)
-        assert status == 409 and f"node {back}" in said["detail"], said
+        switch(order[0], old)
+        if newest > before:
+            finalize_waits_for(servers, order[0], order[1], before)
         for node in order[1:]:
-            restart(servers, node, old)
+            switch(node, old)
         for node in order:
-            restart(servers, node, new)
-        wait_until("all nodes know the new release of all", lambda: all_know(servers, NEWEST))
-
-        status, said = finalize(servers, back)
-        assert status == 200 and said["cluster_version"] == NEWEST, said
-        wait_until(
-            "every node goes by it",
-            lambda: {upgrade_of(servers, node)["cluster_version"] for node in range(NODES)} == {NEWEST},
-        )
-        refuses_to_start(servers, back, old)
-        servers.binary = new
-        servers.start(back).wait_ready()
-        # A node can be ready before it has applied the entry with the version again.
-        wait_until("the node has caught up", lambda: upgrade_of(servers, back)["cluster_version"] == NEWEST)
+            switch(node, new)
+        wait_until("all nodes know the new release of all", lambda: all_know(servers, newest))
+        if newest > before:
+            finalize_excludes(servers, order[0], old, newest)
         # Not earlier: the old release may apply the entry of a stream before the version, and stop with another error.
-        start_stream(servers, back)
+        if before < STREAMS_VERSION:
+            create_stream(servers, order[0])
+        append(servers, order[0], records)
 
         writer.stopping = True
         writer.join(20)
-        reader = Client(servers.http_address(back))
-        for key in writer.acknowledged:
-            status, _, value = reader.request("GET", key_path(key))
-            assert (status, value) == (200, key.encode()), (key, status, value)
-        for node in range(NODES):
-            page = servers.ask_json(node, f"{KEYSPACE}/streams/events/records", timeout=10)
-            assert [base64.b64decode(record["value_base64"]) for record in page["records"]] == [b"first"], page
-        servers.wait_same_hash()
-        assert len(writer.acknowledged) > 20, (
-            f"hardly anything was written: {len(writer.acknowledged)}, {writer.failures}"
-        )
+        check_data(servers, writer, records)
         return (
-            f"{len(writer.acknowledged)} writes over 10 restarts are all there; "
-            f"version {before} refuses streams, and its release refuses to start at version {NEWEST}"
+            f"from cluster version {before} to {newest}: all nodes have the {len(writer.acknowledged)} acknowledged "
+            f"keys and {len(records)} records; failed writes: {dict(writer.failures)}"
         )
+
+
+def arguments(parser) -> None:
+    parser.add_argument("--old", required=True, help="the binary of an earlier release")
 
 
 if __name__ == "__main__":
-    harness.main(
-        "upgrade", __doc__, upgrade, lambda parser: parser.add_argument("--old", help="a binary of an earlier release")
-    )
+    harness.main("upgrade", __doc__, upgrade, arguments)
