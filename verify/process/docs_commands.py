@@ -18,18 +18,21 @@ from cluster import Cluster
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 DEFAULT_PORT = 7400
+# Distances of the ports for HTTP, etcd, Redis and Kafka from the base port.
+API_OFFSETS = (0, 200, 300, 400)
 COMMAND_SECONDS = 60
 PAGES = [
-    "reference/contracts.md",
-    "reference/history-format.md",
-    "reference/http-api.md",
-    "concepts/contracts.md",
-    "concepts/delivery.md",
-    "concepts/leaderless.md",
-    "concepts/paxos.md",
-    "concepts/streams.md",
-    "concepts/typed-values.md",
-    "operating/plan.md",
+    "README.md",
+    "docs/reference/contracts.md",
+    "docs/reference/history-format.md",
+    "docs/reference/http-api.md",
+    "docs/concepts/contracts.md",
+    "docs/concepts/delivery.md",
+    "docs/concepts/leaderless.md",
+    "docs/concepts/paxos.md",
+    "docs/concepts/streams.md",
+    "docs/concepts/typed-values.md",
+    "docs/operating/plan.md",
 ]
 
 
@@ -66,10 +69,16 @@ def pattern(lines):
     return re.compile("".join(parts))
 
 
+def move_ports(text: str, nodes: int, old_base: int, new_base: int) -> str:
+    """Replaces the ports of one cluster with those of another, in addresses and in redis-cli's option `-p`."""
+    offsets = [api + node for api in API_OFFSETS for node in range(nodes)]
+    ports = {str(old_base + offset): str(new_base + offset) for offset in offsets}
+    return re.sub(r"(127\.0\.0\.1:|-p )(\d+)", lambda found: found[1] + ports.get(found[2], found[2]), text)
+
+
 def run(command, cluster, folder):
     """Returns the output of a command, with the addresses replaced by those of the page."""
-    for node in range(cluster.nodes):
-        command = command.replace(f"127.0.0.1:{DEFAULT_PORT + node}", f"127.0.0.1:{cluster.base + node}")
+    command = move_ports(command, cluster.nodes, DEFAULT_PORT, cluster.base)
     endpoints = ",".join(f"http://127.0.0.1:{cluster.base + node}" for node in range(cluster.nodes))
     path = f"{os.path.dirname(cluster.binary)}:{os.environ['PATH']}"
     ran = subprocess.run(
@@ -82,15 +91,13 @@ def run(command, cluster, folder):
         text=True,
         env={**os.environ, "QUORATE_ENDPOINTS": endpoints, "PATH": path, "NO_COLOR": "1"},
     )
-    said = ran.stdout
-    for node in range(cluster.nodes):
-        said = said.replace(f"127.0.0.1:{cluster.base + node}", f"127.0.0.1:{DEFAULT_PORT + node}")
+    said = move_ports(ran.stdout, cluster.nodes, cluster.base, DEFAULT_PORT)
     return said if said.endswith("\n") or not said else said + "\n"
 
 
 def docs_commands(options, scratch, _dice):
     commands, wrong = 0, []
-    for page in options.pages or [os.path.join(ROOT, "docs", page) for page in PAGES]:
+    for page in options.pages or [os.path.join(ROOT, page) for page in PAGES]:
         name = os.path.relpath(page, ROOT)
         folder = os.path.join(scratch, name.replace("/", "-"))
         os.makedirs(folder)
