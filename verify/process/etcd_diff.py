@@ -6,7 +6,7 @@ There are four subjects, each on new clusters: keys, leases and watches; users a
 elections; members and maintenance. The test starts one node of etcd, and one or several of Quorate, which are asked
 in turn. For members, both systems have the same number of nodes. Then it runs `etcd-diff` (`cargo build --release -p
 etcd-diff`, beside the binary) on both. The stores are in memory if there is /dev/shm, since responses are compared,
-not speed. Users need etcd 3.5.16, which `.ci/etcd-3.5 DIRECTORY` downloads.
+not speed. Users need etcd 3.5.16, which `.ci/download etcd-3.5 DIRECTORY` downloads.
 """
 
 import os

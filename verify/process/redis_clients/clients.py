@@ -51,6 +51,13 @@ def javascript(folder):
     return programs.javascript(os.path.join(HERE, "javascript"), folder)
 
 
+LIBRARIES = {"python": python, "javascript": javascript}
+
+
+def arguments(parser):
+    parser.add_argument("--only", nargs="+", choices=LIBRARIES, default=LIBRARIES, help="languages of the libraries")
+
+
 def cli(port, script=CLI):
     ran = subprocess.run(
         [find("redis-cli"), "-p", str(port)], input=script, capture_output=True, text=True, timeout=RUN_SECONDS
@@ -67,9 +74,9 @@ def check_ttl(port):
     assert printed in allowed, f"redis-cli prints at port {port}, within {elapsed_s:.2f} s\n{printed}"
 
 
-def benchmark(port, *arguments):
+def benchmark(port, *flags):
     """Returns the number of requests per second for each test."""
-    command = [find("redis-benchmark"), "-p", str(port), "--csv", "-r", "1000", *arguments]
+    command = [find("redis-benchmark"), "-p", str(port), "--csv", "-r", "1000", *flags]
     ran = subprocess.run(command, capture_output=True, text=True, timeout=RUN_SECONDS)
     if ran.returncode != 0 or "rror" in ran.stdout + ran.stderr:
         raise AssertionError(f"redis-benchmark: {ran.stdout}\n{ran.stderr}")
@@ -77,9 +84,7 @@ def benchmark(port, *arguments):
 
 
 def run(options, scratch, _dice):
-    commands = {
-        language.__name__: language(os.path.join(scratch, language.__name__)) for language in (python, javascript)
-    }
+    commands = {language: LIBRARIES[language](os.path.join(scratch, language)) for language in options.only}
     with RedisServer(scratch) as redis, Cluster(options.binary, os.path.join(scratch, "quorate")).start() as cluster:
         ports = [cluster.base + REDIS_PORT_OFFSET + node for node in range(3)]
         wanted, printed = cli(redis), cli(ports[0])
@@ -101,4 +106,4 @@ def run(options, scratch, _dice):
 
 
 if __name__ == "__main__":
-    harness.main("redis_clients", __doc__, run)
+    harness.main("redis_clients", __doc__, run, arguments)

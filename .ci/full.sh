@@ -1,0 +1,225 @@
+# The steps that the full tier adds to the gate.
+
+# These steps measure latency or use all processors. The full tier runs them last, with nothing beside them.
+on_idle_machine=(bad_node isolation etcd_large redis_suite upgrade fuzz)
+
+# The commits of the releases 0.1.0 and 0.2.0.
+releases=(b7708da 66cad2e)
+
+# `each COMMAND WORD...` runs the command for each word, also after a failure, and fails if any of these runs failed.
+each() {
+    local word failed=()
+    for word in "${@:2}"; do "$1" "$word" || failed+=("$word"); done
+    [ "${#failed[@]}" -eq 0 ] || { echo "failed: ${failed[*]}" >&2 && return 1; }
+}
+
+# The crates with planted bugs. One build serves the seeds and the planted bugs: a run has a bug only on request.
+planted=(-p sim -p node -p raft-group -p leaderless --features "sim/planted,node/planted,leaderless/planted")
+sim_tests() {
+    ci_cargo test --profile sim "${planted[@]}" "$@"
+}
+
+step features "clippy with planted bugs and on the fuzz targets; the binary without the features of tests"
+step_features() {
+    ci_cargo clippy "${planted[@]}" --all-targets -- -D warnings
+    ci_cargo check -p quorate-cli
+    # The fuzz targets are a workspace of their own. The variable skips the build of libFuzzer: clippy links nothing.
+    CUSTOM_LIBFUZZER_PATH=/none/libfuzzer.a \
+        ci_cargo clippy --manifest-path fuzz/Cargo.toml --target-dir target -- -D warnings
+}
+
+step doc "documentation build"
+step_doc() {
+    RUSTDOCFLAGS="-D warnings" ci_cargo doc --workspace --no-deps --quiet
+}
+
+step sim "thousands of simulated seeds, on the simulator's optimized build"
+step_sim() {
+    sim_tests --test planted --no-run
+    target/sim/sim --scenario verify/sim/scenarios/fast/early_acks_in_short_lives.toml --seeds 0..120 \
+        --require-marks verify/sim/marks/short_lives.txt
+    target/sim/sim --scenario verify/sim/scenarios/fast/long_histories.toml --seeds 0..40 \
+        --require-marks verify/sim/marks/long_histories.txt
+    target/sim/sim --scenarios verify/sim/scenarios/slow --seeds 0..10
+    target/sim/sim --seeds 0..8 --meta
+    target/sim/sim --scenarios verify/sim/scenarios/fast --seeds 0..2000 --require-marks verify/sim/marks/fast.txt
+    target/sim/sim --scenarios verify/sim/scenarios/degrade --seeds 0..2000 --require-marks verify/sim/marks/degrade.txt
+    target/sim/sim --scenarios verify/sim/scenarios/streams --seeds 0..2000 --require-marks verify/sim/marks/streams.txt
+    target/sim/sim --scenarios verify/sim/scenarios/threads --seeds 0..200 --require-marks verify/sim/marks/threads.txt
+}
+
+step search "new simulated seeds; a failure is reported, but does not fail the run"
+step_search() {
+    sim_tests --test planted --no-run
+    # The same commit always gets the same seeds.
+    local first=$((2000 + 0x$(git rev-parse --short=7 HEAD)))
+    for scenarios in fast degrade streams threads; do
+        timeout 300 target/sim/sim --scenarios "verify/sim/scenarios/$scenarios" --seeds "$first..$((first + 30))" \
+            --known 0 || echo "the search in $scenarios from seed $first did not finish"
+    done
+}
+
+step planted "planted bugs are caught"
+step_planted() {
+    sim_tests --no-fail-fast --test planted --test catalogue --test shrink
+    sim_tests --no-fail-fast --test raft --test node --test leaderless -- planted noticed
+}
+
+step packages "the binary has no planted bugs, and runs from its Debian package" quorate
+step_packages() {
+    process no_planted
+    rm -rf target/dist
+    build --bin xtask
+    target/debug/xtask dist "$quorate"
+    dpkg-deb --extract target/dist/*.deb target/dist/unpacked
+    target/dist/unpacked/usr/bin/quorate version
+}
+
+step failover "imports while leaders are killed, and failover time" quorate mount
+step_failover() {
+    process under_fire
+    python3 benches/compare/pause.py "$quorate" --kills 1
+}
+
+step faults "partitions, lost writes, kills, clock jumps, lag, watches, hostile connections" quorate check ip faketime
+step_faults() {
+    each process partition leaderless lost_writes payments clock_jump lag watch fencing hostile
+}
+
+step besieged "hostile connections to the Redis API" quorate
+step_besieged() {
+    process redis_clients/besieged
+}
+
+step degrade "old reads and provisional writes on five nodes that are cut 3|2" quorate ip
+step_degrade() {
+    process degrade --short
+}
+
+step operations "emptied disks, old copies, restarts, full disks, backups" quorate mount redis-cli
+step_operations() {
+    each process disks restart disk_space
+    process backup --golden core/backup/testdata/golden.qbk
+}
+
+step examples "the examples, while nodes are killed" quorate python-client pytest
+step_examples() {
+    python_tests ../../examples
+}
+
+step etcd "etcdctl 3.5, etcd's client libraries, migration" \
+    quorate etcd etcdctl etcd-3.5 npm go /usr/share/gocode/src/go.etcd.io/etcd
+step_etcd() {
+    process etcd_clients/etcdctl --etcd target/etcd-3.5/etcd --etcdctl target/etcd-3.5/etcdctl
+    process etcd_clients/clients --need 3 --etcd target/etcd-3.5/etcd
+    process etcd_migrate --etcd target/etcd-3.5
+}
+
+step etcd_diff "random operations on etcd and on Quorate" quorate etcd-diff etcd-3.5
+step_etcd_diff() {
+    local common=(--etcd target/etcd-3.5/etcd --seeds 1 --operations 300)
+    process etcd_diff "${common[@]}" --seed 1 --about keys queues members
+    process etcd_diff "${common[@]}" --seed 11 --nodes 3 --about keys queues members
+    process etcd_diff "${common[@]}" --seed 1 --about users
+}
+
+step redis "random commands on Redis and on Quorate, tools, client libraries" quorate redis-server redis-cli npm
+step_redis() {
+    each process redis_clients/{differential,clients}
+}
+
+step streams "streams: catching up, repair, retention, compaction, power cuts" quorate python-client
+step_streams() {
+    process_in_venv streams
+}
+
+step kafka "Kafka's clients, bad input, a full disk, faults" \
+    quorate python-client kafka-libraries kcat mount npm go /usr/share/gocode/src/github.com/Shopify/sarama
+step_kafka() {
+    each process_in_venv kafka_clients/{clients,bad_input,full_disk,faults}
+}
+
+step agents "an agent calls every tool" quorate
+step_agents() {
+    process agents/agents
+}
+
+step more_chaos "fault injection on five nodes, and with several lanes" quorate faketime mount
+step_more_chaos() {
+    "$quorate" chaos run all --nodes 5 --minutes 0.4 --report target/chaos-5.html
+    "$quorate" chaos run threads --minutes 0.4 --report target/chaos-threads.html
+}
+
+step api "the HTTP API against its OpenAPI document" quorate schemathesis
+step_api() {
+    process api_contract "$venv/schemathesis" --seed 1
+}
+
+step bad_node "the Rust client while a follower is down or paused" quorate steady_load
+step_bad_node() {
+    process bad_node --load target/ci/steady_load
+}
+
+step isolation "the latency of a keyspace beside an overloaded keyspace" quorate
+step_isolation() {
+    process isolation
+}
+
+step etcd_large "a large range and a large snapshot in bounded memory" quorate etcdctl
+step_etcd_large() {
+    process etcd_large --keys 500000 --gib 0.5
+}
+
+step redis_suite "Redis' own test suite" quorate tclsh redis-source
+step_redis_suite() {
+    process redis_clients/suite --suite target/redis-source
+}
+
+# `provide_release COMMIT` puts the binary of a release at target/releases/quorate-COMMIT.
+provide_release() {
+    local binary=target/releases/quorate-$1 tree=target/releases/source-$1
+    [ ! -e "$binary" ] || return 0
+    mkdir -p target/releases
+    if [ -n "${QUORATE_RELEASES:-}" ]; then
+        zstd --decompress --stdout "$QUORATE_RELEASES/quorate-$1-$(uname -m).zst" >"$binary.partial"
+        chmod +x "$binary.partial"
+    else
+        mkdir -p "$tree"
+        git archive "$1" | tar --extract --touch --directory "$tree"
+        # The releases share the builds of their dependencies, and the test needs no optimized code.
+        CARGO_PROFILE_DEV_DEBUG=false CARGO_INCREMENTAL=0 \
+            cargo build --locked --manifest-path "$tree/Cargo.toml" --target-dir target/releases/build --bin quorate
+        cp target/releases/build/debug/quorate "$binary.partial"
+        rm -r "$tree"
+    fi
+    mv "$binary.partial" "$binary"
+}
+
+upgrade_from() {
+    process upgrade --old "target/releases/quorate-$1"
+}
+
+step upgrade "rolling upgrades from each release, and back" quorate zstd
+step_upgrade() {
+    for commit in "${releases[@]}"; do provide_release "$commit"; done
+    each upgrade_from "${releases[@]}"
+}
+
+# `fuzz_target FILE` runs the target with this source file. It prints libFuzzer's summary, or the report of a finding.
+fuzz_target() {
+    local name status=0
+    name=$(basename "$1" .rs)
+    mkdir -p "corpus/$name" artifacts
+    "target/$(rustc --print host-tuple)/release/$name" "corpus/$name" -artifact_prefix="artifacts/$name-" \
+        -max_total_time="${FUZZ_SECONDS:-60}" -timeout=60 >"$logs/fuzz" 2>&1 || status=$?
+    if [ "$status" -eq 0 ]; then echo "$name: $(grep DONE "$logs/fuzz")"; else tail -n 100 "$logs/fuzz"; fi
+    return "$status"
+}
+
+step fuzz "a bounded run of every fuzz target" c++
+step_fuzz() {
+    cd fuzz
+    # Runs this short do not repay the time of a full optimization.
+    CARGO_PROFILE_RELEASE_OPT_LEVEL=1 CARGO_PROFILE_RELEASE_DEBUG=false cargo build --locked --release
+    each fuzz_target fuzz_targets/*.rs
+}
