@@ -37,6 +37,7 @@ mod shapes;
 pub mod status;
 pub mod streams;
 pub mod strict;
+pub mod txn;
 pub mod upgrade;
 pub mod values;
 pub mod watch;

@@ -1,0 +1,392 @@
+//! Transactions: compares and operations over many keys and streams of a keyspace.
+//!
+//! A request gives bytes either as text, such as `key`, or in base64, such as `key_base64`.
+
+mod forms;
+
+use bytes::Bytes;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Number, Value};
+
+use crate::{
+    binary::{base64_schema, optional_base64},
+    keys::{Item, Version},
+    leases::LeaseId,
+    limits::{RANGE_ITEMS_MAX, TXN_OPS_MAX},
+    receipt::Receipt,
+    streams::{NewRecord, Position},
+    strict::{given, given_object, object, objects, whole},
+};
+
+/// If all compares hold, `then` is applied, otherwise `else`. All compares, also those of nested transactions, use the
+/// state before the transaction. Operations run in order. No key may be changed twice. Only the outermost transaction
+/// can use streams.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Txn {
+    /// Conditions that decide whether `then` or `else` is applied.
+    #[serde(default, deserialize_with = "objects")]
+    #[schemars(length(max = TXN_OPS_MAX))]
+    pub compares: Vec<TxnCompare>,
+    /// Operations to apply if all conditions in `compares` are true.
+    #[serde(default)]
+    #[schemars(length(max = TXN_OPS_MAX))]
+    pub then: Vec<TxnOp>,
+    /// Operations to apply if any condition in `compares` is false.
+    #[serde(default, rename = "else")]
+    #[schemars(length(max = TXN_OPS_MAX))]
+    pub otherwise: Vec<TxnOp>,
+}
+
+/// The compare of a range must hold for every key.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(transform = forms::compare)]
+pub struct TxnCompare {
+    /// The key.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// The key's bytes, in base64.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "base64_schema")]
+    pub key_base64: Option<String>,
+    /// Exclusive end of a range that starts at the key.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    pub range_end: Option<String>,
+    /// Exclusive end of a range that starts at the key, in base64.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "base64_schema")]
+    pub range_end_base64: Option<String>,
+    /// The prefix.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<String>,
+    /// The prefix's bytes, in base64.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "base64_schema")]
+    pub prefix_base64: Option<String>,
+    /// The property of the keys that is compared.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    pub target: Option<CompareTarget>,
+    /// Compares a consumer group's committed offset instead of keys.
+    #[serde(default, deserialize_with = "given_object", skip_serializing_if = "Option::is_none")]
+    pub committed_offset: Option<GroupPartition>,
+    /// The required relation between the target and the value.
+    pub result: Relation,
+    /// The value with which the target is compared.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    pub value: Option<NumberOrText>,
+    /// The value with which the target is compared, in base64.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "base64_schema")]
+    pub value_base64: Option<String>,
+}
+
+/// A property of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub enum CompareTarget {
+    /// Number of changes to the key; 0 if it does not exist.
+    Version,
+    /// Revision at which the key was created.
+    CreateRevision,
+    /// Revision of the key's last change.
+    ModRevision,
+    /// The key's value.
+    Value,
+}
+
+/// Relation between a compare's target and its value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[schemars(inline)]
+pub enum Relation {
+    /// The target equals the value.
+    #[default]
+    Equal,
+    /// The target differs from the value.
+    NotEqual,
+    /// The target is greater than the value.
+    Greater,
+    /// The target is less than the value.
+    Less,
+}
+
+/// The value of a compare.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged, expecting = "expected a whole number from 0, or text")]
+#[schemars(inline)]
+pub enum NumberOrText {
+    /// A version, a revision or an offset.
+    Number(Number),
+    /// A key's value.
+    Text(String),
+}
+
+/// A partition, as one consumer group reads it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(inline)]
+pub struct GroupPartition {
+    /// Name of the consumer group.
+    pub group: String,
+    /// Name of the stream.
+    #[schemars(extend("example" = "orders"))]
+    pub stream: String,
+    /// Number of the partition.
+    #[serde(deserialize_with = "whole")]
+    pub partition: u32,
+}
+
+/// An operation of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[allow(clippy::large_enum_variant, reason = "the lists of operations are short")]
+pub enum TxnOp {
+    /// Sets a key.
+    Put(#[serde(deserialize_with = "object")] TxnPut),
+    /// Adds to the decimal number in a key.
+    Increment(#[serde(deserialize_with = "object")] TxnIncrement),
+    /// Reads a key.
+    Get(#[serde(deserialize_with = "object")] TxnGet),
+    /// Reads a range of keys.
+    Range(#[serde(deserialize_with = "object")] TxnRange),
+    /// Removes a key, or a range of keys.
+    Delete(#[serde(deserialize_with = "object")] TxnDelete),
+    /// Runs a nested transaction.
+    Txn(#[serde(deserialize_with = "object")] Txn),
+    /// Appends a record to a stream.
+    Append(
+        #[serde(deserialize_with = "object")]
+        #[schemars(schema_with = "forms::append")]
+        NewRecord,
+    ),
+    /// Commits a consumer group's offset.
+    CommitOffset(#[serde(deserialize_with = "object")] TxnCommitOffset),
+}
+
+/// Arguments of `put`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(inline, transform = forms::any_of(&[&["key", "value"]]))]
+pub struct TxnPut {
+    /// The key.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// The key's bytes, in base64.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "base64_schema")]
+    pub key_base64: Option<String>,
+    /// The value.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+    /// The value's bytes, in base64.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "base64_schema")]
+    pub value_base64: Option<String>,
+    /// ID of a lease to bind the key to.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    pub lease: Option<LeaseId>,
+}
+
+/// Arguments of `increment`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(inline, transform = forms::any_of(&[forms::KEY]))]
+pub struct TxnIncrement {
+    /// The key.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// The key's bytes, in base64.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "base64_schema")]
+    pub key_base64: Option<String>,
+    /// The number to add.
+    #[serde(deserialize_with = "whole")]
+    #[schemars(range(min = i64::MIN, max = i64::MAX))]
+    pub by: i64,
+}
+
+/// Arguments of `get`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(inline, transform = forms::any_of(&[forms::KEY]))]
+pub struct TxnGet {
+    /// The key.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// The key's bytes, in base64.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "base64_schema")]
+    pub key_base64: Option<String>,
+}
+
+/// Arguments of `range`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(inline, transform = forms::any_of(&[forms::RANGE, forms::PREFIX]))]
+pub struct TxnRange {
+    /// The key.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// The key's bytes, in base64.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "base64_schema")]
+    pub key_base64: Option<String>,
+    /// Exclusive end of a range that starts at the key.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    pub range_end: Option<String>,
+    /// Exclusive end of a range that starts at the key, in base64.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "base64_schema")]
+    pub range_end_base64: Option<String>,
+    /// The prefix.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<String>,
+    /// The prefix's bytes, in base64.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "base64_schema")]
+    pub prefix_base64: Option<String>,
+    /// Maximum number of keys.
+    #[serde(default = "limit_default", deserialize_with = "whole")]
+    #[schemars(range(min = 1, max = RANGE_ITEMS_MAX))]
+    pub limit: u32,
+    /// Whether the values are omitted.
+    #[serde(default)]
+    pub keys_only: bool,
+}
+
+fn limit_default() -> u32 {
+    RANGE_ITEMS_MAX
+}
+
+impl Default for TxnRange {
+    fn default() -> TxnRange {
+        TxnRange {
+            key: None,
+            key_base64: None,
+            range_end: None,
+            range_end_base64: None,
+            prefix: None,
+            prefix_base64: None,
+            limit: limit_default(),
+            keys_only: false,
+        }
+    }
+}
+
+/// Arguments of `delete`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(inline, transform = forms::any_of(&[forms::KEY, forms::RANGE, forms::PREFIX]))]
+pub struct TxnDelete {
+    /// The key.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    pub key: Option<String>,
+    /// The key's bytes, in base64.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "base64_schema")]
+    pub key_base64: Option<String>,
+    /// Exclusive end of a range that starts at the key.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    pub range_end: Option<String>,
+    /// Exclusive end of a range that starts at the key, in base64.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "base64_schema")]
+    pub range_end_base64: Option<String>,
+    /// The prefix.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<String>,
+    /// The prefix's bytes, in base64.
+    #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
+    #[schemars(schema_with = "base64_schema")]
+    pub prefix_base64: Option<String>,
+}
+
+/// Arguments of `commit_offset`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(inline)]
+pub struct TxnCommitOffset {
+    /// Name of the consumer group.
+    pub group: String,
+    /// Name of the stream.
+    #[schemars(extend("example" = "orders"))]
+    pub stream: String,
+    /// Number of the partition.
+    #[serde(deserialize_with = "whole")]
+    pub partition: u32,
+    /// Offset of the next record that the group reads.
+    #[serde(deserialize_with = "whole")]
+    pub next: u64,
+}
+
+/// Response to a transaction.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TxnAnswer {
+    /// Whether all conditions in `compares` were true.
+    pub succeeded: bool,
+    /// Revision of the keyspace after the change.
+    pub revision: u64,
+    /// A response to each operation in the branch that was applied (`then` or `else`).
+    pub responses: Vec<TxnResponse>,
+    /// The consistency and durability guarantees that apply to this response.
+    pub receipt: Receipt,
+}
+
+/// Result of one operation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum TxnResponse {
+    /// Result of a put.
+    Put {
+        /// Revision at which the key was created.
+        create_revision: u64,
+        /// Number of changes to the key. The key's creation counts as the first change.
+        version: u64,
+    },
+    /// Result of an increment.
+    Increment {
+        /// The new number.
+        value: i64,
+        /// Revision at which the key was created.
+        create_revision: u64,
+        /// Number of changes to the key. The key's creation counts as the first change.
+        version: u64,
+    },
+    /// Result of a get.
+    Get {
+        /// The key's content; null if the key does not exist.
+        item: Option<Version>,
+    },
+    /// Result of reading a range.
+    Range {
+        /// The keys.
+        items: Vec<Item>,
+        /// The first key after the limit, in base64; null if there is none.
+        #[serde(rename = "next_base64", default, with = "optional_base64")]
+        #[schemars(with = "Option<String>")]
+        next: Option<Bytes>,
+    },
+    /// Result of a deletion.
+    Delete {
+        /// Number of removed keys.
+        deleted: u64,
+    },
+    /// Result of a nested transaction.
+    Txn {
+        /// Whether its conditions held.
+        succeeded: bool,
+        /// Results of the branch that ran.
+        responses: Vec<TxnResponse>,
+    },
+    /// Result of an append.
+    Append(Position),
+    /// Result of committing an offset.
+    CommitOffset {},
+    /// A result that this release does not know.
+    #[serde(untagged)]
+    #[schemars(skip)]
+    Other(Map<String, Value>),
+}
