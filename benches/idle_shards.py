@@ -4,7 +4,7 @@
 idle_shards.py QUORATE [--shards 0,100,1000] [--rounds 3] [--seconds 1] [-- OPTIONS OF keyspace create]
 
 Only one cluster runs at a time, because an idle cluster needs CPU time too. Each figure is the median of the rounds.
-Ends only processes that it started.
+Rates are relative to those with the first number of shards. Ends only processes that it started.
 """
 
 import argparse
@@ -70,12 +70,13 @@ def main() -> None:
     options = parser.parse_intermixed_args()
     counts = [int(count) for count in options.shards.split(",")]
     runs = alternate(counts, options.rounds, lambda count: measure(options, count))
-    loads = [f"`{workload}`/s, {clients} client{'s' * (clients > 1)}" for workload, clients in LOADS]
+    loads = [f"`{workload}`, {clients} client{'s' * (clients > 1)}" for workload, clients in LOADS]
     print(f"| idle shards | % of a processor at rest | {' | '.join(loads)} |")
     print("|" + "---:|" * (2 + len(LOADS)))
-    for count, rows in runs.items():
-        figures = [count, *map(statistics.median, zip(*rows, strict=True))]
-        print(f"| {' | '.join(f'{figure:,.0f}' for figure in figures)} |")
+    medians = {count: list(map(statistics.median, zip(*rows, strict=True))) for count, rows in runs.items()}
+    for count, (at_rest, *rates) in medians.items():
+        ratios = [f"{rate / base:.2f}" for rate, base in zip(rates, medians[counts[0]][1:], strict=True)]
+        print(f"| {count:,} | {at_rest:.0f} | {' | '.join(ratios)} |")
 
 
 if __name__ == "__main__":

@@ -1,39 +1,30 @@
 #!/usr/bin/env python3
-"""Shows where the CPU time of three nodes goes, beside the time that each workload's target allows.
+"""Shows where the CPU time of three nodes goes.
 
-profiles.py QUORATE --etcd PATH [--workloads watch,redis-set-16,...] [--rounds 3] [--seconds 3]
+profiles.py QUORATE [--workloads etcd-watch,redis-set-16,...] [--clients 256] [--rounds 3] [--seconds 3]
 
-`perf` samples the nodes under the loads of in_turn.py. Each sample counts for the function that was running. The
-allowed time comes from runs of etcd or Redis, in turn with Quorate.
+`perf` samples the nodes under the loads of in_turn.py. Each sample counts for the function that was running.
 
-Needs `perf`, `redis-server`, `redis-benchmark`, and a binary with symbols. Ends only processes that it started.
+Needs `perf`, `wrk`, `redis-benchmark`, and a binary with symbols. Ends only processes that it started.
 """
 
 import argparse
 import collections
-import contextlib
 import os
 import re
-import resource
 import signal
 import statistics
 import subprocess
 import sys
 import tempfile
-import types
 from typing import Any
 
-HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path[:0] = [os.path.join(HERE, folder) for folder in ("vs-etcd", "vs-redis", "../verify/process")]
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "verify", "process"))
 
 import in_turn
 
-import etcd_servers
-import vs_etcd
-import vs_redis
+from etcd_servers import Quorate
 
-# Targets for the throughput, relative to one Redis server that syncs every write, by the length of the pipeline.
-REDIS_AIMS = {1: 0.5, 16: 0.6}
 # The parts, each with the crates that belong to it.
 PARTS = {
     "kernel": "",
@@ -72,53 +63,26 @@ def profiled(workload: str, options: argparse.Namespace, cluster: Any, data: str
     return {part: samples[part] / samples.total() for part in PARTS}
 
 
-def allowed_by_etcd(workload: str, aim: float, options: argparse.Namespace, etcd: Any) -> float:
-    peer = types.SimpleNamespace(endpoints=etcd.endpoints, pids=dict(enumerate(etcd.pids())))
-    return float(aim * in_turn.etcd(workload, options, peer)[1])
-
-
-def allowed_by_redis(pipeline: int, redis: Any) -> float:
-    """The CPU µs that the processors have left for a write at the target's rate, after those of the client."""
-    requests = 100_000 if pipeline == 1 else 400_000
-    before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
-    rate = redis.run(pipeline, in_turn.REDIS_CLIENTS, requests)[0]
-    client = (sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before) / requests
-    return float((len(os.sched_getaffinity(0)) / (REDIS_AIMS[pipeline] * rate) - client) * 1e6)
-
-
 def main() -> None:
-    etcd_aims = {f"etcd-{name}": (name, clients, aim) for (name, clients), aim in vs_etcd.CPU_AIMS.items()}
-    redis_aims = {f"redis-set-{pipeline}": pipeline for pipeline in REDIS_AIMS}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("before", metavar="quorate", type=os.path.abspath)
-    parser.add_argument("--etcd", help="path of etcd's binary")
-    parser.add_argument("--workloads", default=",".join([*etcd_aims, *redis_aims]), help="[default: %(default)s]")
+    parser.add_argument("--workloads", default=",".join(in_turn.WORKLOADS), help="[default: %(default)s]")
+    parser.add_argument("--clients", type=int, default=256, help="of the HTTP API and the etcd API")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=3, help="of each measurement")
     options = parser.parse_args()
-    if unknown := set(options.workloads.split(",")) - {*etcd_aims, *redis_aims}:
+    if unknown := set(options.workloads.split(",")) - set(in_turn.WORKLOADS):
         parser.error(f"unknown workloads: {', '.join(sorted(unknown))}; --help lists them")
-    with contextlib.ExitStack() as stack:
-        folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="quorate-profiles-"))
-        etcd = etcd_servers.Etcd(etcd_servers.find("etcd", options.etcd), os.path.join(folder, "etcd"), 3)
-        stack.enter_context(etcd.start())
-        redis = vs_redis.Redis("always").start(os.path.join(folder, "redis"))
-        stack.callback(redis.stop)
-        cluster = stack.enter_context(etcd_servers.Quorate(options.before, os.path.join(folder, "quorate")).start())
-        print(f"| workload | allowed µs | µs | {' | '.join(PARTS)} |\n|---|" + "---:|" * (len(PARTS) + 2))
+    with (
+        tempfile.TemporaryDirectory(prefix="quorate-profiles-") as folder,
+        Quorate(options.before, os.path.join(folder, "quorate")).start() as cluster,
+    ):
+        print(f"| workload | µs | {' | '.join(PARTS)} |\n|---|" + "---:|" * (len(PARTS) + 1))
         for workload in options.workloads.split(","):
-            rounds = []
-            for _ in range(options.rounds):
-                if workload in etcd_aims:
-                    name, options.clients, aim = etcd_aims[workload]
-                    allowed = allowed_by_etcd(name, aim, options, etcd)
-                else:
-                    allowed = allowed_by_redis(redis_aims[workload], redis)
-                rounds.append((allowed, in_turn.WORKLOADS[workload](options, cluster)[1]))
-            allowed, micros = map(statistics.median, zip(*rounds, strict=True))
+            micros = statistics.median(in_turn.WORKLOADS[workload](options, cluster)[1] for _ in range(options.rounds))
             # Sampling takes CPU time itself, so the shares come from a separate run.
             shares = profiled(workload, options, cluster, os.path.join(folder, "perf.data"))
-            cells = [f"{time:.1f}" for time in (allowed, micros, *(micros * share for share in shares.values()))]
+            cells = [f"{time:.1f}" for time in (micros, *(micros * share for share in shares.values()))]
             print(f"| `{workload}` | {' | '.join(cells)} |", flush=True)
 
 

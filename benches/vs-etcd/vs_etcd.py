@@ -9,7 +9,7 @@ all endpoints. benches/vs-etcd/README.md explains the other figures.
 
 With --before, an older build of Quorate takes the place of etcd, which shows the effect of a change.
 
-vs_etcd.py target/release/quorate [--etcd PATH | --before OLD_QUORATE] [--rounds 3] [--seconds 5] [--aims] [--quick]
+vs_etcd.py target/release/quorate [--etcd PATH | --before OLD_QUORATE] [--rounds 3] [--seconds 5] [--short] [--quick]
 [--out FILE.md] [--json FILE.json]
 
 Ends only processes that it started, by pid.
@@ -44,29 +44,16 @@ OUTAGE_SECONDS = 10
 KILL_AFTER_SECONDS = 5
 # Number of puts per second that both systems can sustain.
 PACE = 2_000
-# The targets: ratios of Quorate's figure to etcd's.
-CPU = ("servers", "cpu_seconds_per_million")
-CPU_AIMS = {
-    ("put", 256): 1 / 2,
-    ("txn", 256): 1 / 2,
-    ("range", 256): 1 / 2,
-    ("serializable-range", 256): 1 / 3,
-    ("watch", 256): 1 / 2,
-    ("lease-keep-alive", 16): 1 / 2,
+# The workloads of `--short`, each with its numbers of clients.
+SHORT = {
+    "put": [1, 64, 256],
+    "txn": [256],
+    "range": [1, 256],
+    "serializable-range": [256],
+    "watch": [256],
+    "lease-keep-alive": [16],
 }
-FEW_AND_MANY = [("put", 1), ("put", 1000), ("range", 1), ("range", 1000)]
-AIMS = [
-    *(("CPU time of {}, {} clients".format(*load), load, CPU, "at most", aim) for load, aim in CPU_AIMS.items()),
-    *(
-        ("throughput of {}, {} clients".format(*load), load, ("per_second",), "at least", 2)
-        for load in [*CPU_AIMS, *FEW_AND_MANY]
-    ),
-    ("disk bytes per put, 256 clients", ("put", 256), ("servers", "written_bytes_per_operation"), "at most", 1),
-    ("p99 of puts, 64 clients that send 2,000 a second", ("paced",), ("p99_ms",), "at most", 0.5),
-    ("p99 of puts, 64 clients that send all they can", ("put", 64), ("p99_ms",), "at most", 0.5),
-    ("memory after filling", ("fill",), ("rss_bytes",), "at most", 2 / 3),
-    ("leader killed: time without a put answered", ("failover",), ("ms",), "at most", 0.5),
-]
+MIB = 1_048_576
 
 
 def arguments():
@@ -83,7 +70,7 @@ def arguments():
     parser.add_argument("--filled-keys", type=int, default=1_000_000, help="keys of 256 bytes for the memory; 0: none")
     parser.add_argument("--kills", type=int, default=3, help="leaders killed in each round")
     parser.add_argument("--fills", type=int, help="rounds in which memory is measured [default: all]")
-    parser.add_argument("--aims", action="store_true", help="only what the table of aims needs; within 15 minutes")
+    parser.add_argument("--short", action="store_true", help="a selection of workloads and clients, and one fill")
     parser.add_argument("--lease-reads", action="store_true", help="set lease_reads in Quorate's contract")
     parser.add_argument("--quick", action="store_true", help="one short round: whether it works, not how fast")
     parser.add_argument(
@@ -92,17 +79,16 @@ def arguments():
     parser.add_argument("--out", help="write the table there too")
     parser.add_argument("--json", help="write all measurements there")
     options = parser.parse_args()
-    if options.aims:
-        options.workloads, options.fills = ",".join(workload for workload, _ in CPU_AIMS), 1
     if options.quick:
         options.rounds, options.seconds, options.clients = 1, 1, "1,64"
         options.keys, options.filled_keys, options.kills = 1_000, 20_000, 1
-    options.fills = options.rounds if options.fills is None else options.fills
+    if options.fills is None:
+        options.fills = 1 if options.short else options.rounds
     options.binary = os.path.abspath(options.binary)
     options.driver = os.path.abspath(options.driver or options.binary)
     options.other = "before" if options.before else "etcd"
-    options.clients = [int(count) for count in options.clients.split(",")]
-    options.workloads = options.workloads.split(",")
+    clients = [int(count) for count in options.clients.split(",")]
+    options.loads = SHORT if options.short else dict.fromkeys(options.workloads.split(","), clients)
     return options
 
 
@@ -260,9 +246,7 @@ def measure(name, options, scratch, number, found):
     with start(name, options, folder) as system:
         if options.lease_reads and name == "quorate":
             system.cli("keyspace", "alter", "default", "--lease-reads", "true")
-        for workload in options.workloads:
-            aimed = sorted({load[1] for _, load, *_ in AIMS if load[0] == workload})
-            clients = aimed if options.aims else options.clients
+        for workload, clients in options.loads.items():
             for result in bench(options, system, [workload], clients, options.seconds, "--keys", str(options.keys)):
                 found.setdefault((name, workload, result["clients"]), []).append(result)
         for result in bench(
@@ -301,80 +285,49 @@ def ratio(ours, theirs):
     return "-" if not ours or not theirs else f"{ours / theirs:.2f}"
 
 
-FIGURES = [
-    ("operations/s", ("per_second",), 0),
-    ("p50 ms", ("p50_ms",), 2),
-    ("p99 ms", ("p99_ms",), 2),
-    ("CPU s per million", ("servers", "cpu_seconds_per_million"), 1),
-    ("disk bytes per operation", ("servers", "written_bytes_per_operation"), 0),
-]
-
-
 def table(options, found, version):
-    other = options.other
+    """Returns the tables in the form of docs/internals/performance.md."""
+    sides = ("quorate", options.other)
+
+    def medians(measurement, *path):
+        return [median(found.get((name, *measurement), []), *path) for name in sides]
+
+    def pair(figures, digits=0):
+        return " / ".join(cell(figure, digits) for figure in figures)
+
+    def results(name):
+        """Returns the results of all workloads and rounds."""
+        return [result for key, rounds in found.items() if key[0] == name and len(key) == 3 for result in rounds]
+
     lines = [
-        f"{version} and Quorate{' with lease_reads' * options.lease_reads}, {NODES} nodes each, "
+        f"Quorate{' with lease_reads' * options.lease_reads} / {version}, {NODES} nodes each, "
         f"{os.cpu_count()} processors, {platform.release()}, "
-        f"{options.rounds} rounds of {options.seconds} s, {options.keys} keys of 256 bytes, 8 connections. "
-        f"Medians: {other} / Quorate, then Quorate divided by {other}.",
+        f"medians of {options.rounds} rounds of {options.seconds} s, {options.keys:,} keys of 256 bytes.",
         "",
-        "| workload | clients | " + " | ".join(f"{name} | ratio" for name, _, _ in FIGURES) + " | errors |",
-        "|---|---:|" + "---:|---:|" * len(FIGURES) + "---:|",
+        "| workload | clients | operations/s | ratio | p99 ms | CPU µs per operation | ratio |",
+        "|---|" + "---:|" * 6,
     ]
-    for workload in options.workloads:
-        for clients in options.clients:
-            theirs, ours = (found.get((name, workload, clients), []) for name in (other, "quorate"))
-            if options.aims and not (theirs or ours):
-                continue
-            row = f"| {workload} | {clients} |"
-            for _, path, digits in FIGURES:
-                one, two = median(theirs, *path), median(ours, *path)
-                row += f" {cell(one, digits)} / {cell(two, digits)} | {ratio(two, one)} |"
-            errors = [sum(result["errors"] for result in rows) for rows in (theirs, ours)]
-            lines.append(f"{row} {errors[0]} / {errors[1]} |")
-    lines += ["", f"| | {other} | Quorate | ratio |", "|---|---:|---:|---:|"]
+    for workload, counts in options.loads.items():
+        for clients in counts:
+            load = (workload, clients)
+            rates, cpu = medians(load, "per_second"), medians(load, "servers", "cpu_seconds_per_million")
+            cells = [pair(rates), ratio(*rates), pair(medians(load, "p99_ms"), 1), pair(cpu), ratio(*cpu)]
+            lines.append(f"| `{workload}` | {clients:,} | {' | '.join(cells)} |")
+    lines += ["", f"| | Quorate | {options.other} |", "|---|---:|---:|"]
 
-    def more(what, one, two, digits=0):
-        lines.append(f"| {what} | {cell(one, digits)} | {cell(two, digits)} | {ratio(two, one)} |")
+    def row(what, figures, digits=0, scale=1):
+        if any(figure is not None for figure in figures):
+            lines.append(f"| {what} | {' | '.join(cell(figure and figure / scale, digits) for figure in figures)} |")
 
-    mib = 1_048_576
-
-    def of(name, *path, scale=1.0):
-        value = median(found.get((name, "fill"), []), *path)
-        return None if value is None else value / scale
-
-    if options.filled_keys:
-        keys = f"{options.filled_keys:,} keys of 256 bytes"
-        more(
-            f"memory of all nodes after {keys}, MiB",
-            of(other, "rss_bytes", scale=mib),
-            of("quorate", "rss_bytes", scale=mib),
-        )
-        more("peak of them, MiB", *(of(name, "servers", "rss_peak_bytes", scale=mib) for name in (other, "quorate")))
-        more("puts/s meanwhile, 64 clients", of(other, "per_second"), of("quorate", "per_second"))
-    peaks = []
-    for name in (other, "quorate"):
-        rows = [result for key, results in found.items() if key[0] == name and len(key) == 3 for result in results]
-        seen = [row["servers"]["rss_peak_bytes"] for row in rows if row.get("servers")]
-        peaks.append(max(seen) / mib if seen else None)
-    more("peak memory of all nodes in any workload, MiB", *peaks)
-    kills = [found.get((name, "failover"), []) for name in (other, "quorate")]
-    more("leader killed: ms without a put answered", *(median(times, "ms") for times in kills))
-    lines += ["", f"Kills measured: {len(kills[0])} of {other}, {len(kills[1])} of Quorate."]
-    return "\n".join([*lines, "", *aims(other, found)]) + "\n"
-
-
-def aims(other, found):
-    """Returns the targets and the measured ratios."""
-    lines = [f"| Quorate's divided by that of {other} | aim | measured | |", "|---|---|---:|---|"]
-    for what, measurement, path, bound, aim in AIMS:
-        theirs, ours = (found.get((name, *measurement), []) for name in (other, "quorate"))
-        before, now = (median(rows, *path) for rows in (theirs, ours))
-        if not before or not now:
-            continue
-        met = now / before >= aim if bound == "at least" else now / before <= aim
-        lines.append(f"| {what} | {bound} {aim:.2f} | {now / before:.2f} | {'met' if met else 'missed'} |")
-    return lines
+    peaks = [[each["servers"]["rss_peak_bytes"] for each in results(name) if each.get("servers")] for name in sides]
+    row(f"p99 of puts at {PACE:,} a second, ms", medians(("paced",), "p99_ms"), digits=1)
+    row("bytes written per put, 256 clients", medians(("put", 256), "servers", "written_bytes_per_operation"))
+    row(f"memory of all nodes after {options.filled_keys:,} keys, MiB", medians(("fill",), "rss_bytes"), scale=MIB)
+    row("peak memory of all nodes in any workload, MiB", [max(each, default=None) for each in peaks], scale=MIB)
+    row("time without writes after the leader is killed, ms", medians(("failover",), "ms"))
+    errors = [sum(result["errors"] for result in results(name)) for name in sides]
+    kills = [len(found.get((name, "failover"), [])) for name in sides]
+    return "\n".join([*lines, "", f"Failed operations: {pair(errors)}. Leaders killed: {pair(kills)}."]) + "\n"
 
 
 def main():
@@ -402,7 +355,7 @@ def main():
         with open(options.json, "w", encoding="utf-8") as out:
             json.dump({" ".join(map(str, key)): value for key, value in found.items()}, out, indent=1)
     measured = {key[:2] for key in found}
-    wanted = [(name, workload) for name in (options.other, "quorate") for workload in options.workloads]
+    wanted = [(name, workload) for name in (options.other, "quorate") for workload in options.loads]
     if missing := [f"{workload} of {name}" for name, workload in wanted if (name, workload) not in measured]:
         sys.exit(f"not measured: {', '.join(missing)}")
 

@@ -271,10 +271,10 @@ def table(options, found, syncs):
     lines = [
         f"{redis_version()}, {os.cpu_count()} processors, {platform.release()}, "
         f"{options.rounds} rounds of {options.seconds} s, {options.clients} clients, "
-        f"values of {VALUE_BYTES} bytes, {KEYS} keys; "
+        f"values of {VALUE_BYTES} bytes, {KEYS:,} keys; "
         f"a sync of a page took {statistics.median(syncs):.2f} ms ({min(syncs):.2f} to {max(syncs):.2f}).",
         "",
-        "| | pipeline | writes/s | to Redis, `always` | p50 ms | p99 ms | servers' CPU s per million |",
+        "| | pipeline | writes/s | relative to Redis, `always` | p50 ms | p99 ms | servers' CPU s per million writes |",
         "|---|---:|---:|---:|---:|---:|---:|",
     ]
     for name, pipeline in found:
