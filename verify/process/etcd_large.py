@@ -16,13 +16,14 @@ import subprocess
 
 import harness
 from bulk import MIB, memory_mib
-from cluster import Cluster
+from cluster import Cluster, wait_until
 
 # Largest memory that a range or a snapshot may add to a node: the store's page cache, which reading fills
 # (`store_cache_bytes`, 64 MiB by default), and the memory for the response itself.
 ADDED_MIB_MAX = 64 + 64
 VALUE_BYTES = 256
 LARGE_VALUE_BYTES = 64 * 1024
+FILL_SECONDS_MAX = 1800
 
 
 def arguments(parser):
@@ -32,7 +33,9 @@ def arguments(parser):
 
 
 def fill(options, door, keys, value_bytes):
-    """Puts this number of keys through the etcd API. The keys stay."""
+    """Puts this number of keys through the etcd API. The keys stay. Returns their prefix, or None if the node rejected
+    all puts because its disk is behind.
+    """
     command = [
         options.binary,
         "bench",
@@ -47,6 +50,8 @@ def fill(options, door, keys, value_bytes):
     ]
     command += ["--keys", str(keys), "--value-bytes", str(value_bytes), "--keep", "--json"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
+    if done.returncode != 0 and "too many requests" in done.stderr:
+        return None
     assert done.returncode == 0, done.stdout + done.stderr
     return json.loads(done.stdout.splitlines()[-1])["prefix"]
 
@@ -92,15 +97,22 @@ def large(options, scratch, _):
         pid, port = cluster.pids[0], cluster.base + 200
         door = f"http://127.0.0.1:{port}"
         prefix = fill(options, door, options.keys, VALUE_BYTES)
+        assert prefix, "the empty node rejected all puts"
         filled = memory_mib(pid, "VmRSS")
         environment = {**os.environ, "ETCDCTL_API": "3"}
         etcdctl = [options.etcdctl, "--endpoints", f"127.0.0.1:{port}", "--command-timeout", "30m"]
         with Watched(pid) as ranged:
             keys = read_all(etcdctl, environment, prefix)
         assert keys == options.keys, f"{keys} keys of {options.keys}"
-        while (held := bytes_held(etcdctl, environment)) < options.gib * 1024 * MIB:
-            # The node rejects some puts when the disk is too slow. They are repeated.
-            fill(options, door, int(options.gib * 1024 * MIB - held) // LARGE_VALUE_BYTES + 1, LARGE_VALUE_BYTES)
+
+        def top_up() -> bool:
+            """Puts the missing bytes, of which a node with a slow disk rejects some. True if none were missing."""
+            missing = int(options.gib * 1024 * MIB) - bytes_held(etcdctl, environment)
+            if missing > 0:
+                fill(options, door, missing // LARGE_VALUE_BYTES + 1, LARGE_VALUE_BYTES)
+            return missing <= 0
+
+        wait_until(f"the node holds {options.gib} GiB", top_up, FILL_SECONDS_MAX)
         file = os.path.join(scratch, "snapshot.db")
         with Watched(pid) as saved:
             subprocess.run([*etcdctl, "snapshot", "save", file], check=True, capture_output=True, env=environment)

@@ -139,7 +139,7 @@ class Guest(threading.Thread):
             connection.close()
 
 
-def besiege(pid, port, guest, sent_by_kind, each, may_stay=()):
+def besiege(pid, port, guest, sent_by_kind, each, may_stay=(), body_kib_max=BODY_KIB_MAX):
     """Opens this number of connections of each kind, while a normal client uses the server. All must end, except for
     kinds that may stay.
     """
@@ -166,10 +166,10 @@ def besiege(pid, port, guest, sent_by_kind, each, may_stay=()):
     for kind, seconds in longest.items():
         print(f"      {kind}: ended after at most {seconds:.0f} s", flush=True)
     left = sorted({one.kind for one in open_}.difference(may_stay))
-    assert guest.failed is None and not guest.is_alive(), f"who is not hostile was not served: {guest.failed!r}"
-    assert guest.slowest <= ANSWER_SECONDS_MAX, f"who is not hostile waited {guest.slowest:.1f} s"
+    assert guest.failed is None and not guest.is_alive(), f"the normal client was not served: {guest.failed!r}"
+    assert guest.slowest <= ANSWER_SECONDS_MAX, f"the normal client waited {guest.slowest:.1f} s"
     assert not left, f"still open after {CLOSED_SECONDS_MAX} s: {left}"
-    most = (each * BODY_KIB_MAX + many * OTHER_KIB_MAX) // 1024
+    most = (each * body_kib_max + many * OTHER_KIB_MAX) // 1024
     assert peak - before <= most, f"{many} connections took {peak - before} MiB, beyond {most}"
     return (
         f"{many} hostile connections ended within {max(longest.values()):.0f} s and took +{peak - before} MiB "

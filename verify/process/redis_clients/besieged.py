@@ -21,6 +21,9 @@ from resp import Connection
 REDIS_PORT_OFFSET = 300
 SILENT = "says nothing"
 LARGEST = 1_572_864
+# Largest memory for a connection that sends values. A request has up to 4 MiB of arguments, in buffers that grow by
+# doubling, and the allocator returns freed memory with a delay.
+REQUEST_KIB_MAX = 2 * 4 * 1024
 
 
 def kinds(dice):
@@ -57,7 +60,9 @@ class Guest(hostile.Guest):
 def run(options, scratch, dice):
     with Cluster(options.binary, os.path.join(scratch, "data"), nodes=1, restart=False).start() as cluster:
         port = cluster.base + REDIS_PORT_OFFSET
-        return hostile.besiege(cluster.pids[0], port, Guest(port), kinds(dice), options.each, may_stay=(SILENT,))
+        return hostile.besiege(
+            cluster.pids[0], port, Guest(port), kinds(dice), options.each, (SILENT,), body_kib_max=REQUEST_KIB_MAX
+        )
 
 
 if __name__ == "__main__":
