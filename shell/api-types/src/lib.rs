@@ -37,6 +37,8 @@ mod shapes;
 pub mod status;
 pub mod streams;
 pub mod strict;
+#[cfg(test)]
+mod tests;
 pub mod txn;
 pub mod upgrade;
 pub mod values;
