@@ -2,7 +2,7 @@
 //! and each is a valid message or an error.
 #![no_main]
 
-use doors::etcd::json::EndOfObject;
+use etcd::json::EndOfObject;
 use fuzz::Method;
 
 // The first byte chooses the method. The second byte is the length of the pieces in which the body arrives.

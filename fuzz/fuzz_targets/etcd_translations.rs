@@ -3,7 +3,7 @@
 #![no_main]
 
 use bytes::Bytes;
-use doors::etcd::{
+use etcd::{
     auth::Store,
     election, json,
     kv::{
@@ -110,7 +110,7 @@ fn item(number: u8) -> Item {
 
 /// Creates a store with users whose roles allow some keys.
 fn checking() -> Store {
-    use doors::etcd::pb::authpb::{Permission, permission::Type};
+    use etcd::pb::authpb::{Permission, permission::Type};
     let mut store = Store::default();
     let mut made = || {
         for (user, role) in [("root", "root"), ("user", "reader")] {

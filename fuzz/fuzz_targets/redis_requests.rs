@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use doors::redis::{Kind, Protocol, Reply, Requests, View, find, leaderless};
 use keyspace::codec::{decode_command, encode_command};
+use redis::{Kind, Protocol, Reply, Requests, View, find, leaderless};
 use storage::Row;
 use types::contract::Values;
 

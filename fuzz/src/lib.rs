@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 
-use doors::etcd::{
+use etcd::{
     auth::Needs,
     json,
     pb::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock},

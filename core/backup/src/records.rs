@@ -42,7 +42,7 @@ pub struct Shard {
 /// Users and roles of the etcd API, which belong to a keyspace.
 #[derive(Clone, PartialEq, Message)]
 pub struct Users {
-    /// Users and roles in the cluster's own format (`core/doors/src/etcd/auth/record.rs`).
+    /// Users and roles in the cluster's own format (`core/etcd/src/auth/record.rs`).
     #[prost(bytes = "vec", tag = "1")]
     pub value: Vec<u8>,
 }

@@ -64,7 +64,7 @@ fn log_filter(text: &str) -> Result<EnvFilter, Failure> {
         let levels = "the levels are off, error, warn, info, debug and trace";
         let _ = writeln!(io::stderr(), "quorate: --log {text} shows only the module `{text}`; {levels}");
     }
-    EnvFilter::try_new(text)
+    EnvFilter::try_new(server::log_directives(text))
         .map_err(|error| Failure::usage(format!("--log: {error}")).next("for example --log info"))
 }
 

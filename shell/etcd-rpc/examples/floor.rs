@@ -5,7 +5,7 @@
 
 use std::net::SocketAddr;
 
-use doors::etcd::pb::etcdserverpb as pb;
+use etcd::pb::etcdserverpb as pb;
 use etcd_rpc::etcdserverpb::kv_server::{Kv, KvServer};
 use tonic::{Request, Response, Status, transport::Server};
 

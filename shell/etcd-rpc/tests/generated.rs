@@ -1,4 +1,4 @@
-//! The committed code for etcd's API equals the code generated from its definitions in `core/doors/proto`. So a build
+//! The committed code for etcd's API equals the code generated from its definitions in `core/etcd/proto`. So a build
 //! needs neither protoc nor a generator. `UPDATE=1 cargo test -p etcd-rpc --test generated` writes the code anew.
 
 use std::{fmt::Write, fs, path::Path};
@@ -7,7 +7,7 @@ use prost_build::Config;
 use protox::prost_reflect::prost_types::FileDescriptorSet;
 
 const PACKAGES: [&str; 5] = ["authpb", "etcdserverpb", "mvccpb", "v3electionpb", "v3lockpb"];
-const DEFINITIONS: &str = "../../core/doors/proto";
+const DEFINITIONS: &str = "../../core/etcd/proto";
 
 /// All files of the API, in order.
 fn definitions() -> FileDescriptorSet {
@@ -49,7 +49,7 @@ fn generate_services(definitions: FileDescriptorSet, into: &Path) {
     fs::write(into.join("methods.rs"), methods + "]\n").unwrap();
     let mut builder = tonic_prost_build::configure().out_dir(into);
     for package in PACKAGES {
-        builder = builder.extern_path(format!(".{package}"), format!("::doors::etcd::pb::{package}"));
+        builder = builder.extern_path(format!(".{package}"), format!("::etcd::pb::{package}"));
     }
     builder.compile_fds(definitions).unwrap();
     // Packages without services.
@@ -79,7 +79,7 @@ fn accept(written: &Path, committed: &str) {
 fn the_committed_code_is_that_of_the_definitions() {
     let (messages, services) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     generate_messages(definitions(), messages.path());
-    accept(messages.path(), "../../core/doors/src/etcd/generated");
+    accept(messages.path(), "../../core/etcd/src/generated");
     generate_services(definitions(), services.path());
     accept(services.path(), "src/generated");
 }

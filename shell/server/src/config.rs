@@ -10,6 +10,7 @@ mod redis;
 mod reference;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod unknown;
 
 use std::{
@@ -20,8 +21,12 @@ use std::{
 use serde::{Deserialize, Serialize};
 use types::{ClusterId, NodeId};
 
-pub(crate) use announced::reachable;
-pub use kafka::KafkaDoor;
+pub use api_kafka::KafkaDoor;
+pub use gateway::{
+    KEYSPACE_DEFAULT,
+    member::Member,
+    tls::{ClientCertificates, DoorCertificates},
+};
 pub use overrides::{LimitsConfig, TimingConfig};
 pub use redis::RedisDoor;
 
@@ -35,8 +40,6 @@ pub const ETCD_PROGRESS_MS_DEFAULT: u64 = 10 * 60 * 1_000;
 const ETCD_PROGRESS_MS_MIN: u64 = 100;
 /// Longest name of a zone.
 const ZONE_BYTES_MAX: usize = 64;
-/// The keyspace of a new cluster.
-pub const KEYSPACE_DEFAULT: &str = "default";
 
 /// Errors in a configuration. The server has not started anything.
 #[derive(Debug, thiserror::Error)]
@@ -70,26 +73,6 @@ pub enum ConfigError {
     },
 }
 
-/// A member of the cluster, as other members reach it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct Member {
-    /// The member's node number.
-    pub node: u64,
-    /// `host:port` at which other members reach this member. Required if there are several members.
-    pub peer: Option<String>,
-    /// `host:port` of the member's HTTP API, as shown in the node status.
-    pub http: Option<String>,
-    /// `host:port` of the member's etcd API. etcd clients receive this address when they list the members.
-    pub etcd: Option<String>,
-    /// `host:port` at which Kafka clients reach the member. By default, the host is taken from the member's `peer`
-    /// address, and the port is taken from `kafka.listen`.
-    pub kafka: Option<String>,
-    /// Name of the member's zone. A zone is a set of nodes that are close to each other. Clients can prefer to read
-    /// from nodes in their own zone.
-    pub zone: Option<String>,
-}
-
 /// Files of this node's identity among its peers, PEM.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -100,38 +83,6 @@ pub struct TlsFiles {
     pub certificate: PathBuf,
     /// Private key of the certificate.
     pub key: PathBuf,
-}
-
-/// Whether clients must present a certificate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum ClientCertificates {
-    /// A client without a certificate is rejected.
-    Required,
-    /// A client without a certificate is accepted. It has no user, or the user of its password or token.
-    Optional,
-}
-
-/// TLS of an API for clients, with files in PEM.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct DoorCertificates {
-    /// The server's certificate, followed by any intermediate certificates.
-    pub certificate: PathBuf,
-    /// Private key of the certificate.
-    pub key: PathBuf,
-    /// Certificates of the CAs that sign client certificates. Without this setting, the server does not ask clients
-    /// for a certificate.
-    pub client_authority: Option<PathBuf>,
-    /// Whether clients must present a certificate: `required` or `optional`. Both need `client_authority`.
-    pub client_certificates: Option<ClientCertificates>,
-}
-
-impl DoorCertificates {
-    /// Whether a client without a certificate is rejected.
-    pub fn requires_certificates(&self) -> bool {
-        self.client_authority.is_some() && self.client_certificates != Some(ClientCertificates::Optional)
-    }
 }
 
 /// Configuration of a server.
@@ -378,7 +329,7 @@ impl ServerConfig {
             redis.keyspaces()?;
         }
         if let Some(kafka) = &self.kafka {
-            kafka.check(self)?;
+            self.check_kafka(kafka)?;
         }
         if self.keyspaces.is_empty() {
             return Err(value("keyspaces", "name at least one".to_owned()));

@@ -2,9 +2,10 @@
 
 use std::{io, net::SocketAddr};
 
+use host::{disk::DataDirError, peer::PeerError, tls::TlsError};
 use storage::{IdentityError, OwnDiskError, StoreError, identity::REPLACE_THE_DISK, wal::OpenError};
 
-use crate::{config::ConfigError, disk::DataDirError, peer::PeerError, tls::TlsError};
+use crate::config::ConfigError;
 
 /// Reasons why a server did not start, or stopped. Each names the affected part and the next step. None loses
 /// acknowledged data.

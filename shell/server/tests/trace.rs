@@ -30,7 +30,7 @@ async fn a_request_takes_its_trace_into_the_log_and_brings_it_back() {
     let written = log.clone();
     let subscriber = tracing_subscriber::fmt()
         .with_ansi(false)
-        .with_env_filter("server=debug")
+        .with_env_filter(server::log_directives("server=debug"))
         .with_writer(move || written.clone());
     subscriber.init();
     let directory = tempfile::tempdir().unwrap();

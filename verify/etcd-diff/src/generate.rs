@@ -2,7 +2,7 @@
 //! options occur, and some are invalid.
 
 use bytes::Bytes;
-use doors::etcd::pb::etcdserverpb as pb;
+use etcd::pb::etcdserverpb as pb;
 use fastrand::Rng;
 use pb::{compare::TargetUnion, request_op::Request};
 

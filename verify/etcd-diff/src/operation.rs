@@ -6,7 +6,7 @@
 
 use std::fmt::Debug;
 
-use doors::etcd::pb::{etcdserverpb as pb, mvccpb};
+use etcd::pb::{etcdserverpb as pb, mvccpb};
 
 use crate::{
     members, queues,

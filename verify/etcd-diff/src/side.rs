@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use doors::etcd::{
+use etcd::{
     kv::txn::is_serializable,
     pb::{etcdserverpb as pb, mvccpb},
 };

@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use doors::etcd::pb::{etcdserverpb as pb, mvccpb};
+use etcd::pb::{etcdserverpb as pb, mvccpb};
 use etcd_rpc::etcdserverpb::{kv_client::KvClient, watch_client::WatchClient};
 use pb::watch_request::RequestUnion;
 use tokio::{

@@ -5,9 +5,6 @@ use std::collections::BTreeSet;
 use super::SourceFile;
 
 const PAGE: &str = "docs/operating/metrics.md";
-/// Path prefixes of the sources that register metrics.
-const SOURCES: [&str; 3] =
-    ["shell/server/src/metrics.rs", "shell/server/src/metrics/", "shell/server/src/credentials/metrics.rs"];
 /// Prefixes of names that are registered in full. All others get the prefix `quorate_`.
 const FULL_NAMES: [&str; 3] = ["etcd_", "grpc_", "process_"];
 
@@ -16,19 +13,24 @@ pub fn check(files: &[SourceFile]) -> Vec<String> {
     let Some(page) = files.iter().find(|file| file.path == PAGE) else {
         return vec![format!("{PAGE} is missing")];
     };
-    let sources = files.iter().filter(|file| SOURCES.iter().any(|source| file.path.starts_with(source)));
+    let sources = files.iter().filter(|file| registers_metrics(&file.path));
     let registered: BTreeSet<String> = sources.flat_map(|file| registered(&file.text)).collect();
     let listed: BTreeSet<&str> = page.text.lines().filter_map(listed).collect();
     let missing = registered.iter().filter(|name| !listed.iter().any(|row| is_of(row, name)));
     let mut findings: Vec<String> =
         missing.map(|name| format!("{PAGE}: no row for the metric {name}")).collect();
     let unknown = listed.iter().filter(|row| !registered.iter().any(|name| is_of(row, name)));
-    findings.extend(unknown.map(|row| format!("{PAGE}: {row} is not registered in {}", SOURCES[1])));
+    findings.extend(unknown.map(|row| format!("{PAGE}: {row} is not registered in a module `metrics`")));
     for file in files.iter().filter(|file| file.path.starts_with("docs/")) {
         let unknown = mentioned(&file.text).filter(|name| !listed.contains(name));
         findings.extend(unknown.map(|name| format!("{}: {PAGE} has no metric {name}", file.path)));
     }
     findings
+}
+
+/// Whether a file is in a module `metrics` of the shell. The peer transport's module has only plain counters.
+fn registers_metrics(path: &str) -> bool {
+    path.starts_with("shell/") && path.contains("/metrics") && !path.contains("/peer/")
 }
 
 /// Returns the metric in a row of the table.

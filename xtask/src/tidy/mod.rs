@@ -3,6 +3,7 @@
 use std::{path::Path, process::Command};
 
 mod defaults;
+mod directions;
 mod docs;
 mod guarantees;
 mod layout;
@@ -44,6 +45,8 @@ pub fn run(root: &Path) -> Result<Vec<String>, String> {
     let mut findings = layout::check(&files);
     findings.extend(rules::check_sources(&files));
     findings.extend(rules::check_dependencies(&metadata));
+    findings.extend(directions::check_crates(&metadata));
+    findings.extend(directions::check_modules(&files));
     findings.extend(docs::check(&files));
     findings.extend(marks::check(&files));
     findings.extend(metrics::check(&files));

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use doors::etcd::pb::etcdserverpb::{AuthenticateRequest, StatusRequest};
+use etcd::pb::etcdserverpb::{AuthenticateRequest, StatusRequest};
 use etcd_rpc::etcdserverpb::{
     auth_client::AuthClient, kv_client::KvClient, lease_client::LeaseClient,
     maintenance_client::MaintenanceClient, watch_client::WatchClient,

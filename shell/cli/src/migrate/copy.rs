@@ -1,6 +1,6 @@
 //! Makes the keyspace equal to the source at one revision: reads both in key order, and writes the differences.
 
-use doors::etcd::pb::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
+use etcd::pb::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
 use tonic::Status;
 use xxhash_rust::xxh3::Xxh3;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use doors::etcd::pb::{
+use etcd::pb::{
     etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion},
     mvccpb::event::EventType,
 };

@@ -16,7 +16,7 @@ mod target;
 
 use std::time::Duration;
 
-use doors::etcd::pb::etcdserverpb::RangeRequest;
+use etcd::pb::etcdserverpb::RangeRequest;
 use serde_json::json;
 use tokio::time::sleep;
 

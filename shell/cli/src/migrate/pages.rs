@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use doors::etcd::pb::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
+use etcd::pb::{etcdserverpb::RangeRequest, mvccpb::KeyValue};
 use etcd_rpc::etcdserverpb::kv_client::KvClient;
 use tonic::Status;
 

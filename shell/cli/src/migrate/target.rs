@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use bytes::Bytes;
-use doors::etcd::pb::{
+use etcd::pb::{
     etcdserverpb::{
         DeleteRangeRequest, LeaseGrantRequest, LeaseKeepAliveRequest, LeaseLeasesRequest,
         LeaseTimeToLiveRequest, PutRequest, RequestOp, TxnRequest, request_op::Request,

@@ -6,7 +6,7 @@ use std::{
     time::Instant,
 };
 
-use doors::etcd::pb::etcdserverpb::SnapshotRequest;
+use etcd::pb::etcdserverpb::SnapshotRequest;
 use ring::digest;
 use serde_json::json;
 

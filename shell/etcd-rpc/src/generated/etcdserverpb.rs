@@ -82,10 +82,10 @@ pub mod auth_client {
         pub async fn auth_enable(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::AuthEnableRequest,
+                ::etcd::pb::etcdserverpb::AuthEnableRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthEnableResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthEnableResponse>,
             tonic::Status,
         > {
             self.inner
@@ -108,10 +108,10 @@ pub mod auth_client {
         pub async fn auth_disable(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::AuthDisableRequest,
+                ::etcd::pb::etcdserverpb::AuthDisableRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthDisableResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthDisableResponse>,
             tonic::Status,
         > {
             self.inner
@@ -134,10 +134,10 @@ pub mod auth_client {
         pub async fn auth_status(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::AuthStatusRequest,
+                ::etcd::pb::etcdserverpb::AuthStatusRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthStatusResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthStatusResponse>,
             tonic::Status,
         > {
             self.inner
@@ -160,10 +160,10 @@ pub mod auth_client {
         pub async fn authenticate(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::AuthenticateRequest,
+                ::etcd::pb::etcdserverpb::AuthenticateRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthenticateResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthenticateResponse>,
             tonic::Status,
         > {
             self.inner
@@ -186,10 +186,10 @@ pub mod auth_client {
         pub async fn user_add(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::AuthUserAddRequest,
+                ::etcd::pb::etcdserverpb::AuthUserAddRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthUserAddResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthUserAddResponse>,
             tonic::Status,
         > {
             self.inner
@@ -211,10 +211,10 @@ pub mod auth_client {
         pub async fn user_get(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::AuthUserGetRequest,
+                ::etcd::pb::etcdserverpb::AuthUserGetRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthUserGetResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthUserGetResponse>,
             tonic::Status,
         > {
             self.inner
@@ -236,10 +236,10 @@ pub mod auth_client {
         pub async fn user_list(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::AuthUserListRequest,
+                ::etcd::pb::etcdserverpb::AuthUserListRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthUserListResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthUserListResponse>,
             tonic::Status,
         > {
             self.inner
@@ -262,10 +262,10 @@ pub mod auth_client {
         pub async fn user_delete(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::AuthUserDeleteRequest,
+                ::etcd::pb::etcdserverpb::AuthUserDeleteRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthUserDeleteResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthUserDeleteResponse>,
             tonic::Status,
         > {
             self.inner
@@ -288,11 +288,11 @@ pub mod auth_client {
         pub async fn user_change_password(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::AuthUserChangePasswordRequest,
+                ::etcd::pb::etcdserverpb::AuthUserChangePasswordRequest,
             >,
         ) -> std::result::Result<
             tonic::Response<
-                ::doors::etcd::pb::etcdserverpb::AuthUserChangePasswordResponse,
+                ::etcd::pb::etcdserverpb::AuthUserChangePasswordResponse,
             >,
             tonic::Status,
         > {
@@ -316,10 +316,10 @@ pub mod auth_client {
         pub async fn user_grant_role(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::AuthUserGrantRoleRequest,
+                ::etcd::pb::etcdserverpb::AuthUserGrantRoleRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthUserGrantRoleResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthUserGrantRoleResponse>,
             tonic::Status,
         > {
             self.inner
@@ -342,10 +342,10 @@ pub mod auth_client {
         pub async fn user_revoke_role(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::AuthUserRevokeRoleRequest,
+                ::etcd::pb::etcdserverpb::AuthUserRevokeRoleRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthUserRevokeRoleResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthUserRevokeRoleResponse>,
             tonic::Status,
         > {
             self.inner
@@ -368,10 +368,10 @@ pub mod auth_client {
         pub async fn role_add(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::AuthRoleAddRequest,
+                ::etcd::pb::etcdserverpb::AuthRoleAddRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthRoleAddResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthRoleAddResponse>,
             tonic::Status,
         > {
             self.inner
@@ -393,10 +393,10 @@ pub mod auth_client {
         pub async fn role_get(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::AuthRoleGetRequest,
+                ::etcd::pb::etcdserverpb::AuthRoleGetRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthRoleGetResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthRoleGetResponse>,
             tonic::Status,
         > {
             self.inner
@@ -418,10 +418,10 @@ pub mod auth_client {
         pub async fn role_list(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::AuthRoleListRequest,
+                ::etcd::pb::etcdserverpb::AuthRoleListRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthRoleListResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthRoleListResponse>,
             tonic::Status,
         > {
             self.inner
@@ -444,10 +444,10 @@ pub mod auth_client {
         pub async fn role_delete(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::AuthRoleDeleteRequest,
+                ::etcd::pb::etcdserverpb::AuthRoleDeleteRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthRoleDeleteResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthRoleDeleteResponse>,
             tonic::Status,
         > {
             self.inner
@@ -470,11 +470,11 @@ pub mod auth_client {
         pub async fn role_grant_permission(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::AuthRoleGrantPermissionRequest,
+                ::etcd::pb::etcdserverpb::AuthRoleGrantPermissionRequest,
             >,
         ) -> std::result::Result<
             tonic::Response<
-                ::doors::etcd::pb::etcdserverpb::AuthRoleGrantPermissionResponse,
+                ::etcd::pb::etcdserverpb::AuthRoleGrantPermissionResponse,
             >,
             tonic::Status,
         > {
@@ -498,11 +498,11 @@ pub mod auth_client {
         pub async fn role_revoke_permission(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::AuthRoleRevokePermissionRequest,
+                ::etcd::pb::etcdserverpb::AuthRoleRevokePermissionRequest,
             >,
         ) -> std::result::Result<
             tonic::Response<
-                ::doors::etcd::pb::etcdserverpb::AuthRoleRevokePermissionResponse,
+                ::etcd::pb::etcdserverpb::AuthRoleRevokePermissionResponse,
             >,
             tonic::Status,
         > {
@@ -540,140 +540,140 @@ pub mod auth_server {
     pub trait Auth: std::marker::Send + std::marker::Sync + 'static {
         async fn auth_enable(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::AuthEnableRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::AuthEnableRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthEnableResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthEnableResponse>,
             tonic::Status,
         >;
         async fn auth_disable(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::AuthDisableRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::AuthDisableRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthDisableResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthDisableResponse>,
             tonic::Status,
         >;
         async fn auth_status(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::AuthStatusRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::AuthStatusRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthStatusResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthStatusResponse>,
             tonic::Status,
         >;
         async fn authenticate(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::AuthenticateRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::AuthenticateRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthenticateResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthenticateResponse>,
             tonic::Status,
         >;
         async fn user_add(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::AuthUserAddRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::AuthUserAddRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthUserAddResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthUserAddResponse>,
             tonic::Status,
         >;
         async fn user_get(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::AuthUserGetRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::AuthUserGetRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthUserGetResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthUserGetResponse>,
             tonic::Status,
         >;
         async fn user_list(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::AuthUserListRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::AuthUserListRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthUserListResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthUserListResponse>,
             tonic::Status,
         >;
         async fn user_delete(
             &self,
             request: tonic::Request<
-                ::doors::etcd::pb::etcdserverpb::AuthUserDeleteRequest,
+                ::etcd::pb::etcdserverpb::AuthUserDeleteRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthUserDeleteResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthUserDeleteResponse>,
             tonic::Status,
         >;
         async fn user_change_password(
             &self,
             request: tonic::Request<
-                ::doors::etcd::pb::etcdserverpb::AuthUserChangePasswordRequest,
+                ::etcd::pb::etcdserverpb::AuthUserChangePasswordRequest,
             >,
         ) -> std::result::Result<
             tonic::Response<
-                ::doors::etcd::pb::etcdserverpb::AuthUserChangePasswordResponse,
+                ::etcd::pb::etcdserverpb::AuthUserChangePasswordResponse,
             >,
             tonic::Status,
         >;
         async fn user_grant_role(
             &self,
             request: tonic::Request<
-                ::doors::etcd::pb::etcdserverpb::AuthUserGrantRoleRequest,
+                ::etcd::pb::etcdserverpb::AuthUserGrantRoleRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthUserGrantRoleResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthUserGrantRoleResponse>,
             tonic::Status,
         >;
         async fn user_revoke_role(
             &self,
             request: tonic::Request<
-                ::doors::etcd::pb::etcdserverpb::AuthUserRevokeRoleRequest,
+                ::etcd::pb::etcdserverpb::AuthUserRevokeRoleRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthUserRevokeRoleResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthUserRevokeRoleResponse>,
             tonic::Status,
         >;
         async fn role_add(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::AuthRoleAddRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::AuthRoleAddRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthRoleAddResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthRoleAddResponse>,
             tonic::Status,
         >;
         async fn role_get(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::AuthRoleGetRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::AuthRoleGetRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthRoleGetResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthRoleGetResponse>,
             tonic::Status,
         >;
         async fn role_list(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::AuthRoleListRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::AuthRoleListRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthRoleListResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthRoleListResponse>,
             tonic::Status,
         >;
         async fn role_delete(
             &self,
             request: tonic::Request<
-                ::doors::etcd::pb::etcdserverpb::AuthRoleDeleteRequest,
+                ::etcd::pb::etcdserverpb::AuthRoleDeleteRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AuthRoleDeleteResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthRoleDeleteResponse>,
             tonic::Status,
         >;
         async fn role_grant_permission(
             &self,
             request: tonic::Request<
-                ::doors::etcd::pb::etcdserverpb::AuthRoleGrantPermissionRequest,
+                ::etcd::pb::etcdserverpb::AuthRoleGrantPermissionRequest,
             >,
         ) -> std::result::Result<
             tonic::Response<
-                ::doors::etcd::pb::etcdserverpb::AuthRoleGrantPermissionResponse,
+                ::etcd::pb::etcdserverpb::AuthRoleGrantPermissionResponse,
             >,
             tonic::Status,
         >;
         async fn role_revoke_permission(
             &self,
             request: tonic::Request<
-                ::doors::etcd::pb::etcdserverpb::AuthRoleRevokePermissionRequest,
+                ::etcd::pb::etcdserverpb::AuthRoleRevokePermissionRequest,
             >,
         ) -> std::result::Result<
             tonic::Response<
-                ::doors::etcd::pb::etcdserverpb::AuthRoleRevokePermissionResponse,
+                ::etcd::pb::etcdserverpb::AuthRoleRevokePermissionResponse,
             >,
             tonic::Status,
         >;
@@ -760,9 +760,9 @@ pub mod auth_server {
                     impl<
                         T: Auth,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::AuthEnableRequest,
+                        ::etcd::pb::etcdserverpb::AuthEnableRequest,
                     > for AuthEnableSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::AuthEnableResponse;
+                        type Response = ::etcd::pb::etcdserverpb::AuthEnableResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -770,7 +770,7 @@ pub mod auth_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::AuthEnableRequest,
+                                ::etcd::pb::etcdserverpb::AuthEnableRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -808,9 +808,9 @@ pub mod auth_server {
                     impl<
                         T: Auth,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::AuthDisableRequest,
+                        ::etcd::pb::etcdserverpb::AuthDisableRequest,
                     > for AuthDisableSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::AuthDisableResponse;
+                        type Response = ::etcd::pb::etcdserverpb::AuthDisableResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -818,7 +818,7 @@ pub mod auth_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::AuthDisableRequest,
+                                ::etcd::pb::etcdserverpb::AuthDisableRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -856,9 +856,9 @@ pub mod auth_server {
                     impl<
                         T: Auth,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::AuthStatusRequest,
+                        ::etcd::pb::etcdserverpb::AuthStatusRequest,
                     > for AuthStatusSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::AuthStatusResponse;
+                        type Response = ::etcd::pb::etcdserverpb::AuthStatusResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -866,7 +866,7 @@ pub mod auth_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::AuthStatusRequest,
+                                ::etcd::pb::etcdserverpb::AuthStatusRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -904,9 +904,9 @@ pub mod auth_server {
                     impl<
                         T: Auth,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::AuthenticateRequest,
+                        ::etcd::pb::etcdserverpb::AuthenticateRequest,
                     > for AuthenticateSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::AuthenticateResponse;
+                        type Response = ::etcd::pb::etcdserverpb::AuthenticateResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -914,7 +914,7 @@ pub mod auth_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::AuthenticateRequest,
+                                ::etcd::pb::etcdserverpb::AuthenticateRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -952,9 +952,9 @@ pub mod auth_server {
                     impl<
                         T: Auth,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::AuthUserAddRequest,
+                        ::etcd::pb::etcdserverpb::AuthUserAddRequest,
                     > for UserAddSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::AuthUserAddResponse;
+                        type Response = ::etcd::pb::etcdserverpb::AuthUserAddResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -962,7 +962,7 @@ pub mod auth_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::AuthUserAddRequest,
+                                ::etcd::pb::etcdserverpb::AuthUserAddRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -1000,9 +1000,9 @@ pub mod auth_server {
                     impl<
                         T: Auth,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::AuthUserGetRequest,
+                        ::etcd::pb::etcdserverpb::AuthUserGetRequest,
                     > for UserGetSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::AuthUserGetResponse;
+                        type Response = ::etcd::pb::etcdserverpb::AuthUserGetResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -1010,7 +1010,7 @@ pub mod auth_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::AuthUserGetRequest,
+                                ::etcd::pb::etcdserverpb::AuthUserGetRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -1048,9 +1048,9 @@ pub mod auth_server {
                     impl<
                         T: Auth,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::AuthUserListRequest,
+                        ::etcd::pb::etcdserverpb::AuthUserListRequest,
                     > for UserListSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::AuthUserListResponse;
+                        type Response = ::etcd::pb::etcdserverpb::AuthUserListResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -1058,7 +1058,7 @@ pub mod auth_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::AuthUserListRequest,
+                                ::etcd::pb::etcdserverpb::AuthUserListRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -1096,9 +1096,9 @@ pub mod auth_server {
                     impl<
                         T: Auth,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::AuthUserDeleteRequest,
+                        ::etcd::pb::etcdserverpb::AuthUserDeleteRequest,
                     > for UserDeleteSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::AuthUserDeleteResponse;
+                        type Response = ::etcd::pb::etcdserverpb::AuthUserDeleteResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -1106,7 +1106,7 @@ pub mod auth_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::AuthUserDeleteRequest,
+                                ::etcd::pb::etcdserverpb::AuthUserDeleteRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -1144,9 +1144,9 @@ pub mod auth_server {
                     impl<
                         T: Auth,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::AuthUserChangePasswordRequest,
+                        ::etcd::pb::etcdserverpb::AuthUserChangePasswordRequest,
                     > for UserChangePasswordSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::AuthUserChangePasswordResponse;
+                        type Response = ::etcd::pb::etcdserverpb::AuthUserChangePasswordResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -1154,7 +1154,7 @@ pub mod auth_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::AuthUserChangePasswordRequest,
+                                ::etcd::pb::etcdserverpb::AuthUserChangePasswordRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -1192,9 +1192,9 @@ pub mod auth_server {
                     impl<
                         T: Auth,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::AuthUserGrantRoleRequest,
+                        ::etcd::pb::etcdserverpb::AuthUserGrantRoleRequest,
                     > for UserGrantRoleSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::AuthUserGrantRoleResponse;
+                        type Response = ::etcd::pb::etcdserverpb::AuthUserGrantRoleResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -1202,7 +1202,7 @@ pub mod auth_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::AuthUserGrantRoleRequest,
+                                ::etcd::pb::etcdserverpb::AuthUserGrantRoleRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -1240,9 +1240,9 @@ pub mod auth_server {
                     impl<
                         T: Auth,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::AuthUserRevokeRoleRequest,
+                        ::etcd::pb::etcdserverpb::AuthUserRevokeRoleRequest,
                     > for UserRevokeRoleSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::AuthUserRevokeRoleResponse;
+                        type Response = ::etcd::pb::etcdserverpb::AuthUserRevokeRoleResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -1250,7 +1250,7 @@ pub mod auth_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::AuthUserRevokeRoleRequest,
+                                ::etcd::pb::etcdserverpb::AuthUserRevokeRoleRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -1288,9 +1288,9 @@ pub mod auth_server {
                     impl<
                         T: Auth,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::AuthRoleAddRequest,
+                        ::etcd::pb::etcdserverpb::AuthRoleAddRequest,
                     > for RoleAddSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::AuthRoleAddResponse;
+                        type Response = ::etcd::pb::etcdserverpb::AuthRoleAddResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -1298,7 +1298,7 @@ pub mod auth_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::AuthRoleAddRequest,
+                                ::etcd::pb::etcdserverpb::AuthRoleAddRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -1336,9 +1336,9 @@ pub mod auth_server {
                     impl<
                         T: Auth,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::AuthRoleGetRequest,
+                        ::etcd::pb::etcdserverpb::AuthRoleGetRequest,
                     > for RoleGetSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::AuthRoleGetResponse;
+                        type Response = ::etcd::pb::etcdserverpb::AuthRoleGetResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -1346,7 +1346,7 @@ pub mod auth_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::AuthRoleGetRequest,
+                                ::etcd::pb::etcdserverpb::AuthRoleGetRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -1384,9 +1384,9 @@ pub mod auth_server {
                     impl<
                         T: Auth,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::AuthRoleListRequest,
+                        ::etcd::pb::etcdserverpb::AuthRoleListRequest,
                     > for RoleListSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::AuthRoleListResponse;
+                        type Response = ::etcd::pb::etcdserverpb::AuthRoleListResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -1394,7 +1394,7 @@ pub mod auth_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::AuthRoleListRequest,
+                                ::etcd::pb::etcdserverpb::AuthRoleListRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -1432,9 +1432,9 @@ pub mod auth_server {
                     impl<
                         T: Auth,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::AuthRoleDeleteRequest,
+                        ::etcd::pb::etcdserverpb::AuthRoleDeleteRequest,
                     > for RoleDeleteSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::AuthRoleDeleteResponse;
+                        type Response = ::etcd::pb::etcdserverpb::AuthRoleDeleteResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -1442,7 +1442,7 @@ pub mod auth_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::AuthRoleDeleteRequest,
+                                ::etcd::pb::etcdserverpb::AuthRoleDeleteRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -1480,9 +1480,9 @@ pub mod auth_server {
                     impl<
                         T: Auth,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::AuthRoleGrantPermissionRequest,
+                        ::etcd::pb::etcdserverpb::AuthRoleGrantPermissionRequest,
                     > for RoleGrantPermissionSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::AuthRoleGrantPermissionResponse;
+                        type Response = ::etcd::pb::etcdserverpb::AuthRoleGrantPermissionResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -1490,7 +1490,7 @@ pub mod auth_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::AuthRoleGrantPermissionRequest,
+                                ::etcd::pb::etcdserverpb::AuthRoleGrantPermissionRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -1528,9 +1528,9 @@ pub mod auth_server {
                     impl<
                         T: Auth,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::AuthRoleRevokePermissionRequest,
+                        ::etcd::pb::etcdserverpb::AuthRoleRevokePermissionRequest,
                     > for RoleRevokePermissionSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::AuthRoleRevokePermissionResponse;
+                        type Response = ::etcd::pb::etcdserverpb::AuthRoleRevokePermissionResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -1538,7 +1538,7 @@ pub mod auth_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::AuthRoleRevokePermissionRequest,
+                                ::etcd::pb::etcdserverpb::AuthRoleRevokePermissionRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -1693,10 +1693,10 @@ pub mod cluster_client {
         pub async fn member_add(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::MemberAddRequest,
+                ::etcd::pb::etcdserverpb::MemberAddRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::MemberAddResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::MemberAddResponse>,
             tonic::Status,
         > {
             self.inner
@@ -1719,10 +1719,10 @@ pub mod cluster_client {
         pub async fn member_remove(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::MemberRemoveRequest,
+                ::etcd::pb::etcdserverpb::MemberRemoveRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::MemberRemoveResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::MemberRemoveResponse>,
             tonic::Status,
         > {
             self.inner
@@ -1745,10 +1745,10 @@ pub mod cluster_client {
         pub async fn member_update(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::MemberUpdateRequest,
+                ::etcd::pb::etcdserverpb::MemberUpdateRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::MemberUpdateResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::MemberUpdateResponse>,
             tonic::Status,
         > {
             self.inner
@@ -1771,10 +1771,10 @@ pub mod cluster_client {
         pub async fn member_list(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::MemberListRequest,
+                ::etcd::pb::etcdserverpb::MemberListRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::MemberListResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::MemberListResponse>,
             tonic::Status,
         > {
             self.inner
@@ -1797,10 +1797,10 @@ pub mod cluster_client {
         pub async fn member_promote(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::MemberPromoteRequest,
+                ::etcd::pb::etcdserverpb::MemberPromoteRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::MemberPromoteResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::MemberPromoteResponse>,
             tonic::Status,
         > {
             self.inner
@@ -1837,39 +1837,39 @@ pub mod cluster_server {
     pub trait Cluster: std::marker::Send + std::marker::Sync + 'static {
         async fn member_add(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::MemberAddRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::MemberAddRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::MemberAddResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::MemberAddResponse>,
             tonic::Status,
         >;
         async fn member_remove(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::MemberRemoveRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::MemberRemoveRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::MemberRemoveResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::MemberRemoveResponse>,
             tonic::Status,
         >;
         async fn member_update(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::MemberUpdateRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::MemberUpdateRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::MemberUpdateResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::MemberUpdateResponse>,
             tonic::Status,
         >;
         async fn member_list(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::MemberListRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::MemberListRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::MemberListResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::MemberListResponse>,
             tonic::Status,
         >;
         async fn member_promote(
             &self,
             request: tonic::Request<
-                ::doors::etcd::pb::etcdserverpb::MemberPromoteRequest,
+                ::etcd::pb::etcdserverpb::MemberPromoteRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::MemberPromoteResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::MemberPromoteResponse>,
             tonic::Status,
         >;
     }
@@ -1955,9 +1955,9 @@ pub mod cluster_server {
                     impl<
                         T: Cluster,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::MemberAddRequest,
+                        ::etcd::pb::etcdserverpb::MemberAddRequest,
                     > for MemberAddSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::MemberAddResponse;
+                        type Response = ::etcd::pb::etcdserverpb::MemberAddResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -1965,7 +1965,7 @@ pub mod cluster_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::MemberAddRequest,
+                                ::etcd::pb::etcdserverpb::MemberAddRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -2003,9 +2003,9 @@ pub mod cluster_server {
                     impl<
                         T: Cluster,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::MemberRemoveRequest,
+                        ::etcd::pb::etcdserverpb::MemberRemoveRequest,
                     > for MemberRemoveSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::MemberRemoveResponse;
+                        type Response = ::etcd::pb::etcdserverpb::MemberRemoveResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -2013,7 +2013,7 @@ pub mod cluster_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::MemberRemoveRequest,
+                                ::etcd::pb::etcdserverpb::MemberRemoveRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -2051,9 +2051,9 @@ pub mod cluster_server {
                     impl<
                         T: Cluster,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::MemberUpdateRequest,
+                        ::etcd::pb::etcdserverpb::MemberUpdateRequest,
                     > for MemberUpdateSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::MemberUpdateResponse;
+                        type Response = ::etcd::pb::etcdserverpb::MemberUpdateResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -2061,7 +2061,7 @@ pub mod cluster_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::MemberUpdateRequest,
+                                ::etcd::pb::etcdserverpb::MemberUpdateRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -2099,9 +2099,9 @@ pub mod cluster_server {
                     impl<
                         T: Cluster,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::MemberListRequest,
+                        ::etcd::pb::etcdserverpb::MemberListRequest,
                     > for MemberListSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::MemberListResponse;
+                        type Response = ::etcd::pb::etcdserverpb::MemberListResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -2109,7 +2109,7 @@ pub mod cluster_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::MemberListRequest,
+                                ::etcd::pb::etcdserverpb::MemberListRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -2147,9 +2147,9 @@ pub mod cluster_server {
                     impl<
                         T: Cluster,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::MemberPromoteRequest,
+                        ::etcd::pb::etcdserverpb::MemberPromoteRequest,
                     > for MemberPromoteSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::MemberPromoteResponse;
+                        type Response = ::etcd::pb::etcdserverpb::MemberPromoteResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -2157,7 +2157,7 @@ pub mod cluster_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::MemberPromoteRequest,
+                                ::etcd::pb::etcdserverpb::MemberPromoteRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -2312,10 +2312,10 @@ pub mod kv_client {
         pub async fn range(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::RangeRequest,
+                ::etcd::pb::etcdserverpb::RangeRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::RangeResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::RangeResponse>,
             tonic::Status,
         > {
             self.inner
@@ -2336,12 +2336,12 @@ pub mod kv_client {
         pub async fn range_stream(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::RangeRequest,
+                ::etcd::pb::etcdserverpb::RangeRequest,
             >,
         ) -> std::result::Result<
             tonic::Response<
                 tonic::codec::Streaming<
-                    ::doors::etcd::pb::etcdserverpb::RangeStreamResponse,
+                    ::etcd::pb::etcdserverpb::RangeStreamResponse,
                 >,
             >,
             tonic::Status,
@@ -2365,9 +2365,9 @@ pub mod kv_client {
         }
         pub async fn put(
             &mut self,
-            request: impl tonic::IntoRequest<::doors::etcd::pb::etcdserverpb::PutRequest>,
+            request: impl tonic::IntoRequest<::etcd::pb::etcdserverpb::PutRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::PutResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::PutResponse>,
             tonic::Status,
         > {
             self.inner
@@ -2387,10 +2387,10 @@ pub mod kv_client {
         pub async fn delete_range(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::DeleteRangeRequest,
+                ::etcd::pb::etcdserverpb::DeleteRangeRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::DeleteRangeResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::DeleteRangeResponse>,
             tonic::Status,
         > {
             self.inner
@@ -2413,9 +2413,9 @@ pub mod kv_client {
         /// Applies one of two lists of operations, depending on compares, at one revision.
         pub async fn txn(
             &mut self,
-            request: impl tonic::IntoRequest<::doors::etcd::pb::etcdserverpb::TxnRequest>,
+            request: impl tonic::IntoRequest<::etcd::pb::etcdserverpb::TxnRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::TxnResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::TxnResponse>,
             tonic::Status,
         > {
             self.inner
@@ -2436,10 +2436,10 @@ pub mod kv_client {
         pub async fn compact(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::CompactionRequest,
+                ::etcd::pb::etcdserverpb::CompactionRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::CompactionResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::CompactionResponse>,
             tonic::Status,
         > {
             self.inner
@@ -2473,15 +2473,15 @@ pub mod kv_server {
     pub trait Kv: std::marker::Send + std::marker::Sync + 'static {
         async fn range(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::RangeRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::RangeRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::RangeResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::RangeResponse>,
             tonic::Status,
         >;
         /// Server streaming response type for the RangeStream method.
         type RangeStreamStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<
-                    ::doors::etcd::pb::etcdserverpb::RangeStreamResponse,
+                    ::etcd::pb::etcdserverpb::RangeStreamResponse,
                     tonic::Status,
                 >,
             >
@@ -2490,39 +2490,39 @@ pub mod kv_server {
         /// Like Range, but the response comes in pieces. Merged, they are the response of Range.
         async fn range_stream(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::RangeRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::RangeRequest>,
         ) -> std::result::Result<
             tonic::Response<Self::RangeStreamStream>,
             tonic::Status,
         >;
         async fn put(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::PutRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::PutRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::PutResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::PutResponse>,
             tonic::Status,
         >;
         async fn delete_range(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::DeleteRangeRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::DeleteRangeRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::DeleteRangeResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::DeleteRangeResponse>,
             tonic::Status,
         >;
         /// Applies one of two lists of operations, depending on compares, at one revision.
         async fn txn(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::TxnRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::TxnRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::TxnResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::TxnResponse>,
             tonic::Status,
         >;
         /// Removes the history before a revision.
         async fn compact(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::CompactionRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::CompactionRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::CompactionResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::CompactionResponse>,
             tonic::Status,
         >;
     }
@@ -2608,9 +2608,9 @@ pub mod kv_server {
                     impl<
                         T: Kv,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::RangeRequest,
+                        ::etcd::pb::etcdserverpb::RangeRequest,
                     > for RangeSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::RangeResponse;
+                        type Response = ::etcd::pb::etcdserverpb::RangeResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -2618,7 +2618,7 @@ pub mod kv_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::RangeRequest,
+                                ::etcd::pb::etcdserverpb::RangeRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -2656,9 +2656,9 @@ pub mod kv_server {
                     impl<
                         T: Kv,
                     > tonic::server::ServerStreamingService<
-                        ::doors::etcd::pb::etcdserverpb::RangeRequest,
+                        ::etcd::pb::etcdserverpb::RangeRequest,
                     > for RangeStreamSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::RangeStreamResponse;
+                        type Response = ::etcd::pb::etcdserverpb::RangeStreamResponse;
                         type ResponseStream = T::RangeStreamStream;
                         type Future = BoxFuture<
                             tonic::Response<Self::ResponseStream>,
@@ -2667,7 +2667,7 @@ pub mod kv_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::RangeRequest,
+                                ::etcd::pb::etcdserverpb::RangeRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -2705,9 +2705,9 @@ pub mod kv_server {
                     impl<
                         T: Kv,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::PutRequest,
+                        ::etcd::pb::etcdserverpb::PutRequest,
                     > for PutSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::PutResponse;
+                        type Response = ::etcd::pb::etcdserverpb::PutResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -2715,7 +2715,7 @@ pub mod kv_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::PutRequest,
+                                ::etcd::pb::etcdserverpb::PutRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -2753,9 +2753,9 @@ pub mod kv_server {
                     impl<
                         T: Kv,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::DeleteRangeRequest,
+                        ::etcd::pb::etcdserverpb::DeleteRangeRequest,
                     > for DeleteRangeSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::DeleteRangeResponse;
+                        type Response = ::etcd::pb::etcdserverpb::DeleteRangeResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -2763,7 +2763,7 @@ pub mod kv_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::DeleteRangeRequest,
+                                ::etcd::pb::etcdserverpb::DeleteRangeRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -2801,9 +2801,9 @@ pub mod kv_server {
                     impl<
                         T: Kv,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::TxnRequest,
+                        ::etcd::pb::etcdserverpb::TxnRequest,
                     > for TxnSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::TxnResponse;
+                        type Response = ::etcd::pb::etcdserverpb::TxnResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -2811,7 +2811,7 @@ pub mod kv_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::TxnRequest,
+                                ::etcd::pb::etcdserverpb::TxnRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -2849,9 +2849,9 @@ pub mod kv_server {
                     impl<
                         T: Kv,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::CompactionRequest,
+                        ::etcd::pb::etcdserverpb::CompactionRequest,
                     > for CompactSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::CompactionResponse;
+                        type Response = ::etcd::pb::etcdserverpb::CompactionResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -2859,7 +2859,7 @@ pub mod kv_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::CompactionRequest,
+                                ::etcd::pb::etcdserverpb::CompactionRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -3014,10 +3014,10 @@ pub mod lease_client {
         pub async fn lease_grant(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::LeaseGrantRequest,
+                ::etcd::pb::etcdserverpb::LeaseGrantRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::LeaseGrantResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::LeaseGrantResponse>,
             tonic::Status,
         > {
             self.inner
@@ -3040,10 +3040,10 @@ pub mod lease_client {
         pub async fn lease_revoke(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::LeaseRevokeRequest,
+                ::etcd::pb::etcdserverpb::LeaseRevokeRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::LeaseRevokeResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::LeaseRevokeResponse>,
             tonic::Status,
         > {
             self.inner
@@ -3066,12 +3066,12 @@ pub mod lease_client {
         pub async fn lease_keep_alive(
             &mut self,
             request: impl tonic::IntoStreamingRequest<
-                Message = ::doors::etcd::pb::etcdserverpb::LeaseKeepAliveRequest,
+                Message = ::etcd::pb::etcdserverpb::LeaseKeepAliveRequest,
             >,
         ) -> std::result::Result<
             tonic::Response<
                 tonic::codec::Streaming<
-                    ::doors::etcd::pb::etcdserverpb::LeaseKeepAliveResponse,
+                    ::etcd::pb::etcdserverpb::LeaseKeepAliveResponse,
                 >,
             >,
             tonic::Status,
@@ -3096,10 +3096,10 @@ pub mod lease_client {
         pub async fn lease_time_to_live(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::LeaseTimeToLiveRequest,
+                ::etcd::pb::etcdserverpb::LeaseTimeToLiveRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::LeaseTimeToLiveResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::LeaseTimeToLiveResponse>,
             tonic::Status,
         > {
             self.inner
@@ -3122,10 +3122,10 @@ pub mod lease_client {
         pub async fn lease_leases(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::LeaseLeasesRequest,
+                ::etcd::pb::etcdserverpb::LeaseLeasesRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::LeaseLeasesResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::LeaseLeasesResponse>,
             tonic::Status,
         > {
             self.inner
@@ -3162,22 +3162,22 @@ pub mod lease_server {
     pub trait Lease: std::marker::Send + std::marker::Sync + 'static {
         async fn lease_grant(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::LeaseGrantRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::LeaseGrantRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::LeaseGrantResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::LeaseGrantResponse>,
             tonic::Status,
         >;
         async fn lease_revoke(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::LeaseRevokeRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::LeaseRevokeRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::LeaseRevokeResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::LeaseRevokeResponse>,
             tonic::Status,
         >;
         /// Server streaming response type for the LeaseKeepAlive method.
         type LeaseKeepAliveStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<
-                    ::doors::etcd::pb::etcdserverpb::LeaseKeepAliveResponse,
+                    ::etcd::pb::etcdserverpb::LeaseKeepAliveResponse,
                     tonic::Status,
                 >,
             >
@@ -3186,7 +3186,7 @@ pub mod lease_server {
         async fn lease_keep_alive(
             &self,
             request: tonic::Request<
-                tonic::Streaming<::doors::etcd::pb::etcdserverpb::LeaseKeepAliveRequest>,
+                tonic::Streaming<::etcd::pb::etcdserverpb::LeaseKeepAliveRequest>,
             >,
         ) -> std::result::Result<
             tonic::Response<Self::LeaseKeepAliveStream>,
@@ -3195,17 +3195,17 @@ pub mod lease_server {
         async fn lease_time_to_live(
             &self,
             request: tonic::Request<
-                ::doors::etcd::pb::etcdserverpb::LeaseTimeToLiveRequest,
+                ::etcd::pb::etcdserverpb::LeaseTimeToLiveRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::LeaseTimeToLiveResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::LeaseTimeToLiveResponse>,
             tonic::Status,
         >;
         async fn lease_leases(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::LeaseLeasesRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::LeaseLeasesRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::LeaseLeasesResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::LeaseLeasesResponse>,
             tonic::Status,
         >;
     }
@@ -3291,9 +3291,9 @@ pub mod lease_server {
                     impl<
                         T: Lease,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::LeaseGrantRequest,
+                        ::etcd::pb::etcdserverpb::LeaseGrantRequest,
                     > for LeaseGrantSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::LeaseGrantResponse;
+                        type Response = ::etcd::pb::etcdserverpb::LeaseGrantResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -3301,7 +3301,7 @@ pub mod lease_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::LeaseGrantRequest,
+                                ::etcd::pb::etcdserverpb::LeaseGrantRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -3339,9 +3339,9 @@ pub mod lease_server {
                     impl<
                         T: Lease,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::LeaseRevokeRequest,
+                        ::etcd::pb::etcdserverpb::LeaseRevokeRequest,
                     > for LeaseRevokeSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::LeaseRevokeResponse;
+                        type Response = ::etcd::pb::etcdserverpb::LeaseRevokeResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -3349,7 +3349,7 @@ pub mod lease_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::LeaseRevokeRequest,
+                                ::etcd::pb::etcdserverpb::LeaseRevokeRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -3387,9 +3387,9 @@ pub mod lease_server {
                     impl<
                         T: Lease,
                     > tonic::server::StreamingService<
-                        ::doors::etcd::pb::etcdserverpb::LeaseKeepAliveRequest,
+                        ::etcd::pb::etcdserverpb::LeaseKeepAliveRequest,
                     > for LeaseKeepAliveSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::LeaseKeepAliveResponse;
+                        type Response = ::etcd::pb::etcdserverpb::LeaseKeepAliveResponse;
                         type ResponseStream = T::LeaseKeepAliveStream;
                         type Future = BoxFuture<
                             tonic::Response<Self::ResponseStream>,
@@ -3399,7 +3399,7 @@ pub mod lease_server {
                             &mut self,
                             request: tonic::Request<
                                 tonic::Streaming<
-                                    ::doors::etcd::pb::etcdserverpb::LeaseKeepAliveRequest,
+                                    ::etcd::pb::etcdserverpb::LeaseKeepAliveRequest,
                                 >,
                             >,
                         ) -> Self::Future {
@@ -3438,9 +3438,9 @@ pub mod lease_server {
                     impl<
                         T: Lease,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::LeaseTimeToLiveRequest,
+                        ::etcd::pb::etcdserverpb::LeaseTimeToLiveRequest,
                     > for LeaseTimeToLiveSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::LeaseTimeToLiveResponse;
+                        type Response = ::etcd::pb::etcdserverpb::LeaseTimeToLiveResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -3448,7 +3448,7 @@ pub mod lease_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::LeaseTimeToLiveRequest,
+                                ::etcd::pb::etcdserverpb::LeaseTimeToLiveRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -3486,9 +3486,9 @@ pub mod lease_server {
                     impl<
                         T: Lease,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::LeaseLeasesRequest,
+                        ::etcd::pb::etcdserverpb::LeaseLeasesRequest,
                     > for LeaseLeasesSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::LeaseLeasesResponse;
+                        type Response = ::etcd::pb::etcdserverpb::LeaseLeasesResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -3496,7 +3496,7 @@ pub mod lease_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::LeaseLeasesRequest,
+                                ::etcd::pb::etcdserverpb::LeaseLeasesRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -3651,10 +3651,10 @@ pub mod maintenance_client {
         pub async fn alarm(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::AlarmRequest,
+                ::etcd::pb::etcdserverpb::AlarmRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AlarmResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AlarmResponse>,
             tonic::Status,
         > {
             self.inner
@@ -3677,10 +3677,10 @@ pub mod maintenance_client {
         pub async fn status(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::StatusRequest,
+                ::etcd::pb::etcdserverpb::StatusRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::StatusResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::StatusResponse>,
             tonic::Status,
         > {
             self.inner
@@ -3703,10 +3703,10 @@ pub mod maintenance_client {
         pub async fn defragment(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::DefragmentRequest,
+                ::etcd::pb::etcdserverpb::DefragmentRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::DefragmentResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::DefragmentResponse>,
             tonic::Status,
         > {
             self.inner
@@ -3729,10 +3729,10 @@ pub mod maintenance_client {
         pub async fn hash(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::HashRequest,
+                ::etcd::pb::etcdserverpb::HashRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::HashResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::HashResponse>,
             tonic::Status,
         > {
             self.inner
@@ -3755,10 +3755,10 @@ pub mod maintenance_client {
         pub async fn hash_kv(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::HashKvRequest,
+                ::etcd::pb::etcdserverpb::HashKvRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::HashKvResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::HashKvResponse>,
             tonic::Status,
         > {
             self.inner
@@ -3782,12 +3782,12 @@ pub mod maintenance_client {
         pub async fn snapshot(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::SnapshotRequest,
+                ::etcd::pb::etcdserverpb::SnapshotRequest,
             >,
         ) -> std::result::Result<
             tonic::Response<
                 tonic::codec::Streaming<
-                    ::doors::etcd::pb::etcdserverpb::SnapshotResponse,
+                    ::etcd::pb::etcdserverpb::SnapshotResponse,
                 >,
             >,
             tonic::Status,
@@ -3812,10 +3812,10 @@ pub mod maintenance_client {
         pub async fn move_leader(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::MoveLeaderRequest,
+                ::etcd::pb::etcdserverpb::MoveLeaderRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::MoveLeaderResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::MoveLeaderResponse>,
             tonic::Status,
         > {
             self.inner
@@ -3838,10 +3838,10 @@ pub mod maintenance_client {
         pub async fn downgrade(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::etcdserverpb::DowngradeRequest,
+                ::etcd::pb::etcdserverpb::DowngradeRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::DowngradeResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::DowngradeResponse>,
             tonic::Status,
         > {
             self.inner
@@ -3878,43 +3878,43 @@ pub mod maintenance_server {
     pub trait Maintenance: std::marker::Send + std::marker::Sync + 'static {
         async fn alarm(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::AlarmRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::AlarmRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::AlarmResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::AlarmResponse>,
             tonic::Status,
         >;
         async fn status(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::StatusRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::StatusRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::StatusResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::StatusResponse>,
             tonic::Status,
         >;
         async fn defragment(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::DefragmentRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::DefragmentRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::DefragmentResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::DefragmentResponse>,
             tonic::Status,
         >;
         async fn hash(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::HashRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::HashRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::HashResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::HashResponse>,
             tonic::Status,
         >;
         async fn hash_kv(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::HashKvRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::HashKvRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::HashKvResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::HashKvResponse>,
             tonic::Status,
         >;
         /// Server streaming response type for the Snapshot method.
         type SnapshotStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<
-                    ::doors::etcd::pb::etcdserverpb::SnapshotResponse,
+                    ::etcd::pb::etcdserverpb::SnapshotResponse,
                     tonic::Status,
                 >,
             >
@@ -3923,20 +3923,20 @@ pub mod maintenance_server {
         /// Sends the whole store as a file from which etcd can be restored.
         async fn snapshot(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::SnapshotRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::SnapshotRequest>,
         ) -> std::result::Result<tonic::Response<Self::SnapshotStream>, tonic::Status>;
         async fn move_leader(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::MoveLeaderRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::MoveLeaderRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::MoveLeaderResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::MoveLeaderResponse>,
             tonic::Status,
         >;
         async fn downgrade(
             &self,
-            request: tonic::Request<::doors::etcd::pb::etcdserverpb::DowngradeRequest>,
+            request: tonic::Request<::etcd::pb::etcdserverpb::DowngradeRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::etcdserverpb::DowngradeResponse>,
+            tonic::Response<::etcd::pb::etcdserverpb::DowngradeResponse>,
             tonic::Status,
         >;
     }
@@ -4022,9 +4022,9 @@ pub mod maintenance_server {
                     impl<
                         T: Maintenance,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::AlarmRequest,
+                        ::etcd::pb::etcdserverpb::AlarmRequest,
                     > for AlarmSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::AlarmResponse;
+                        type Response = ::etcd::pb::etcdserverpb::AlarmResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -4032,7 +4032,7 @@ pub mod maintenance_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::AlarmRequest,
+                                ::etcd::pb::etcdserverpb::AlarmRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -4070,9 +4070,9 @@ pub mod maintenance_server {
                     impl<
                         T: Maintenance,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::StatusRequest,
+                        ::etcd::pb::etcdserverpb::StatusRequest,
                     > for StatusSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::StatusResponse;
+                        type Response = ::etcd::pb::etcdserverpb::StatusResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -4080,7 +4080,7 @@ pub mod maintenance_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::StatusRequest,
+                                ::etcd::pb::etcdserverpb::StatusRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -4118,9 +4118,9 @@ pub mod maintenance_server {
                     impl<
                         T: Maintenance,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::DefragmentRequest,
+                        ::etcd::pb::etcdserverpb::DefragmentRequest,
                     > for DefragmentSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::DefragmentResponse;
+                        type Response = ::etcd::pb::etcdserverpb::DefragmentResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -4128,7 +4128,7 @@ pub mod maintenance_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::DefragmentRequest,
+                                ::etcd::pb::etcdserverpb::DefragmentRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -4166,9 +4166,9 @@ pub mod maintenance_server {
                     impl<
                         T: Maintenance,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::HashRequest,
+                        ::etcd::pb::etcdserverpb::HashRequest,
                     > for HashSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::HashResponse;
+                        type Response = ::etcd::pb::etcdserverpb::HashResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -4176,7 +4176,7 @@ pub mod maintenance_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::HashRequest,
+                                ::etcd::pb::etcdserverpb::HashRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -4214,9 +4214,9 @@ pub mod maintenance_server {
                     impl<
                         T: Maintenance,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::HashKvRequest,
+                        ::etcd::pb::etcdserverpb::HashKvRequest,
                     > for HashKVSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::HashKvResponse;
+                        type Response = ::etcd::pb::etcdserverpb::HashKvResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -4224,7 +4224,7 @@ pub mod maintenance_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::HashKvRequest,
+                                ::etcd::pb::etcdserverpb::HashKvRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -4262,9 +4262,9 @@ pub mod maintenance_server {
                     impl<
                         T: Maintenance,
                     > tonic::server::ServerStreamingService<
-                        ::doors::etcd::pb::etcdserverpb::SnapshotRequest,
+                        ::etcd::pb::etcdserverpb::SnapshotRequest,
                     > for SnapshotSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::SnapshotResponse;
+                        type Response = ::etcd::pb::etcdserverpb::SnapshotResponse;
                         type ResponseStream = T::SnapshotStream;
                         type Future = BoxFuture<
                             tonic::Response<Self::ResponseStream>,
@@ -4273,7 +4273,7 @@ pub mod maintenance_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::SnapshotRequest,
+                                ::etcd::pb::etcdserverpb::SnapshotRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -4311,9 +4311,9 @@ pub mod maintenance_server {
                     impl<
                         T: Maintenance,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::MoveLeaderRequest,
+                        ::etcd::pb::etcdserverpb::MoveLeaderRequest,
                     > for MoveLeaderSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::MoveLeaderResponse;
+                        type Response = ::etcd::pb::etcdserverpb::MoveLeaderResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -4321,7 +4321,7 @@ pub mod maintenance_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::MoveLeaderRequest,
+                                ::etcd::pb::etcdserverpb::MoveLeaderRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -4359,9 +4359,9 @@ pub mod maintenance_server {
                     impl<
                         T: Maintenance,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::etcdserverpb::DowngradeRequest,
+                        ::etcd::pb::etcdserverpb::DowngradeRequest,
                     > for DowngradeSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::DowngradeResponse;
+                        type Response = ::etcd::pb::etcdserverpb::DowngradeResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -4369,7 +4369,7 @@ pub mod maintenance_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::etcdserverpb::DowngradeRequest,
+                                ::etcd::pb::etcdserverpb::DowngradeRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -4524,11 +4524,11 @@ pub mod watch_client {
         pub async fn watch(
             &mut self,
             request: impl tonic::IntoStreamingRequest<
-                Message = ::doors::etcd::pb::etcdserverpb::WatchRequest,
+                Message = ::etcd::pb::etcdserverpb::WatchRequest,
             >,
         ) -> std::result::Result<
             tonic::Response<
-                tonic::codec::Streaming<::doors::etcd::pb::etcdserverpb::WatchResponse>,
+                tonic::codec::Streaming<::etcd::pb::etcdserverpb::WatchResponse>,
             >,
             tonic::Status,
         > {
@@ -4564,7 +4564,7 @@ pub mod watch_server {
         /// Server streaming response type for the Watch method.
         type WatchStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<
-                    ::doors::etcd::pb::etcdserverpb::WatchResponse,
+                    ::etcd::pb::etcdserverpb::WatchResponse,
                     tonic::Status,
                 >,
             >
@@ -4573,7 +4573,7 @@ pub mod watch_server {
         async fn watch(
             &self,
             request: tonic::Request<
-                tonic::Streaming<::doors::etcd::pb::etcdserverpb::WatchRequest>,
+                tonic::Streaming<::etcd::pb::etcdserverpb::WatchRequest>,
             >,
         ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status>;
     }
@@ -4659,9 +4659,9 @@ pub mod watch_server {
                     impl<
                         T: Watch,
                     > tonic::server::StreamingService<
-                        ::doors::etcd::pb::etcdserverpb::WatchRequest,
+                        ::etcd::pb::etcdserverpb::WatchRequest,
                     > for WatchSvc<T> {
-                        type Response = ::doors::etcd::pb::etcdserverpb::WatchResponse;
+                        type Response = ::etcd::pb::etcdserverpb::WatchResponse;
                         type ResponseStream = T::WatchStream;
                         type Future = BoxFuture<
                             tonic::Response<Self::ResponseStream>,
@@ -4671,7 +4671,7 @@ pub mod watch_server {
                             &mut self,
                             request: tonic::Request<
                                 tonic::Streaming<
-                                    ::doors::etcd::pb::etcdserverpb::WatchRequest,
+                                    ::etcd::pb::etcdserverpb::WatchRequest,
                                 >,
                             >,
                         ) -> Self::Future {

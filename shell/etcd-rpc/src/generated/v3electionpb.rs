@@ -83,10 +83,10 @@ pub mod election_client {
         pub async fn campaign(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::v3electionpb::CampaignRequest,
+                ::etcd::pb::v3electionpb::CampaignRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::v3electionpb::CampaignResponse>,
+            tonic::Response<::etcd::pb::v3electionpb::CampaignResponse>,
             tonic::Status,
         > {
             self.inner
@@ -109,10 +109,10 @@ pub mod election_client {
         pub async fn proclaim(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::v3electionpb::ProclaimRequest,
+                ::etcd::pb::v3electionpb::ProclaimRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::v3electionpb::ProclaimResponse>,
+            tonic::Response<::etcd::pb::v3electionpb::ProclaimResponse>,
             tonic::Status,
         > {
             self.inner
@@ -135,10 +135,10 @@ pub mod election_client {
         pub async fn leader(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::v3electionpb::LeaderRequest,
+                ::etcd::pb::v3electionpb::LeaderRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::v3electionpb::LeaderResponse>,
+            tonic::Response<::etcd::pb::v3electionpb::LeaderResponse>,
             tonic::Status,
         > {
             self.inner
@@ -162,11 +162,11 @@ pub mod election_client {
         pub async fn observe(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::v3electionpb::LeaderRequest,
+                ::etcd::pb::v3electionpb::LeaderRequest,
             >,
         ) -> std::result::Result<
             tonic::Response<
-                tonic::codec::Streaming<::doors::etcd::pb::v3electionpb::LeaderResponse>,
+                tonic::codec::Streaming<::etcd::pb::v3electionpb::LeaderResponse>,
             >,
             tonic::Status,
         > {
@@ -190,10 +190,10 @@ pub mod election_client {
         pub async fn resign(
             &mut self,
             request: impl tonic::IntoRequest<
-                ::doors::etcd::pb::v3electionpb::ResignRequest,
+                ::etcd::pb::v3electionpb::ResignRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::v3electionpb::ResignResponse>,
+            tonic::Response<::etcd::pb::v3electionpb::ResignResponse>,
             tonic::Status,
         > {
             self.inner
@@ -231,29 +231,29 @@ pub mod election_server {
         /// Responds once the campaign is won.
         async fn campaign(
             &self,
-            request: tonic::Request<::doors::etcd::pb::v3electionpb::CampaignRequest>,
+            request: tonic::Request<::etcd::pb::v3electionpb::CampaignRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::v3electionpb::CampaignResponse>,
+            tonic::Response<::etcd::pb::v3electionpb::CampaignResponse>,
             tonic::Status,
         >;
         async fn proclaim(
             &self,
-            request: tonic::Request<::doors::etcd::pb::v3electionpb::ProclaimRequest>,
+            request: tonic::Request<::etcd::pb::v3electionpb::ProclaimRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::v3electionpb::ProclaimResponse>,
+            tonic::Response<::etcd::pb::v3electionpb::ProclaimResponse>,
             tonic::Status,
         >;
         async fn leader(
             &self,
-            request: tonic::Request<::doors::etcd::pb::v3electionpb::LeaderRequest>,
+            request: tonic::Request<::etcd::pb::v3electionpb::LeaderRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::v3electionpb::LeaderResponse>,
+            tonic::Response<::etcd::pb::v3electionpb::LeaderResponse>,
             tonic::Status,
         >;
         /// Server streaming response type for the Observe method.
         type ObserveStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<
-                    ::doors::etcd::pb::v3electionpb::LeaderResponse,
+                    ::etcd::pb::v3electionpb::LeaderResponse,
                     tonic::Status,
                 >,
             >
@@ -262,13 +262,13 @@ pub mod election_server {
         /// Sends every leader, in order.
         async fn observe(
             &self,
-            request: tonic::Request<::doors::etcd::pb::v3electionpb::LeaderRequest>,
+            request: tonic::Request<::etcd::pb::v3electionpb::LeaderRequest>,
         ) -> std::result::Result<tonic::Response<Self::ObserveStream>, tonic::Status>;
         async fn resign(
             &self,
-            request: tonic::Request<::doors::etcd::pb::v3electionpb::ResignRequest>,
+            request: tonic::Request<::etcd::pb::v3electionpb::ResignRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::v3electionpb::ResignResponse>,
+            tonic::Response<::etcd::pb::v3electionpb::ResignResponse>,
             tonic::Status,
         >;
     }
@@ -354,9 +354,9 @@ pub mod election_server {
                     impl<
                         T: Election,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::v3electionpb::CampaignRequest,
+                        ::etcd::pb::v3electionpb::CampaignRequest,
                     > for CampaignSvc<T> {
-                        type Response = ::doors::etcd::pb::v3electionpb::CampaignResponse;
+                        type Response = ::etcd::pb::v3electionpb::CampaignResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -364,7 +364,7 @@ pub mod election_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::v3electionpb::CampaignRequest,
+                                ::etcd::pb::v3electionpb::CampaignRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -402,9 +402,9 @@ pub mod election_server {
                     impl<
                         T: Election,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::v3electionpb::ProclaimRequest,
+                        ::etcd::pb::v3electionpb::ProclaimRequest,
                     > for ProclaimSvc<T> {
-                        type Response = ::doors::etcd::pb::v3electionpb::ProclaimResponse;
+                        type Response = ::etcd::pb::v3electionpb::ProclaimResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -412,7 +412,7 @@ pub mod election_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::v3electionpb::ProclaimRequest,
+                                ::etcd::pb::v3electionpb::ProclaimRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -450,9 +450,9 @@ pub mod election_server {
                     impl<
                         T: Election,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::v3electionpb::LeaderRequest,
+                        ::etcd::pb::v3electionpb::LeaderRequest,
                     > for LeaderSvc<T> {
-                        type Response = ::doors::etcd::pb::v3electionpb::LeaderResponse;
+                        type Response = ::etcd::pb::v3electionpb::LeaderResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -460,7 +460,7 @@ pub mod election_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::v3electionpb::LeaderRequest,
+                                ::etcd::pb::v3electionpb::LeaderRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -498,9 +498,9 @@ pub mod election_server {
                     impl<
                         T: Election,
                     > tonic::server::ServerStreamingService<
-                        ::doors::etcd::pb::v3electionpb::LeaderRequest,
+                        ::etcd::pb::v3electionpb::LeaderRequest,
                     > for ObserveSvc<T> {
-                        type Response = ::doors::etcd::pb::v3electionpb::LeaderResponse;
+                        type Response = ::etcd::pb::v3electionpb::LeaderResponse;
                         type ResponseStream = T::ObserveStream;
                         type Future = BoxFuture<
                             tonic::Response<Self::ResponseStream>,
@@ -509,7 +509,7 @@ pub mod election_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::v3electionpb::LeaderRequest,
+                                ::etcd::pb::v3electionpb::LeaderRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -547,9 +547,9 @@ pub mod election_server {
                     impl<
                         T: Election,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::v3electionpb::ResignRequest,
+                        ::etcd::pb::v3electionpb::ResignRequest,
                     > for ResignSvc<T> {
-                        type Response = ::doors::etcd::pb::v3electionpb::ResignResponse;
+                        type Response = ::etcd::pb::v3electionpb::ResignResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -557,7 +557,7 @@ pub mod election_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::v3electionpb::ResignRequest,
+                                ::etcd::pb::v3electionpb::ResignRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);

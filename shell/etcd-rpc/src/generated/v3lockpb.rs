@@ -82,9 +82,9 @@ pub mod lock_client {
         /// Responds once the lock is held.
         pub async fn lock(
             &mut self,
-            request: impl tonic::IntoRequest<::doors::etcd::pb::v3lockpb::LockRequest>,
+            request: impl tonic::IntoRequest<::etcd::pb::v3lockpb::LockRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::v3lockpb::LockResponse>,
+            tonic::Response<::etcd::pb::v3lockpb::LockResponse>,
             tonic::Status,
         > {
             self.inner
@@ -103,9 +103,9 @@ pub mod lock_client {
         }
         pub async fn unlock(
             &mut self,
-            request: impl tonic::IntoRequest<::doors::etcd::pb::v3lockpb::UnlockRequest>,
+            request: impl tonic::IntoRequest<::etcd::pb::v3lockpb::UnlockRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::v3lockpb::UnlockResponse>,
+            tonic::Response<::etcd::pb::v3lockpb::UnlockResponse>,
             tonic::Status,
         > {
             self.inner
@@ -140,16 +140,16 @@ pub mod lock_server {
         /// Responds once the lock is held.
         async fn lock(
             &self,
-            request: tonic::Request<::doors::etcd::pb::v3lockpb::LockRequest>,
+            request: tonic::Request<::etcd::pb::v3lockpb::LockRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::v3lockpb::LockResponse>,
+            tonic::Response<::etcd::pb::v3lockpb::LockResponse>,
             tonic::Status,
         >;
         async fn unlock(
             &self,
-            request: tonic::Request<::doors::etcd::pb::v3lockpb::UnlockRequest>,
+            request: tonic::Request<::etcd::pb::v3lockpb::UnlockRequest>,
         ) -> std::result::Result<
-            tonic::Response<::doors::etcd::pb::v3lockpb::UnlockResponse>,
+            tonic::Response<::etcd::pb::v3lockpb::UnlockResponse>,
             tonic::Status,
         >;
     }
@@ -235,9 +235,9 @@ pub mod lock_server {
                     impl<
                         T: Lock,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::v3lockpb::LockRequest,
+                        ::etcd::pb::v3lockpb::LockRequest,
                     > for LockSvc<T> {
-                        type Response = ::doors::etcd::pb::v3lockpb::LockResponse;
+                        type Response = ::etcd::pb::v3lockpb::LockResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -245,7 +245,7 @@ pub mod lock_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::v3lockpb::LockRequest,
+                                ::etcd::pb::v3lockpb::LockRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
@@ -283,9 +283,9 @@ pub mod lock_server {
                     impl<
                         T: Lock,
                     > tonic::server::UnaryService<
-                        ::doors::etcd::pb::v3lockpb::UnlockRequest,
+                        ::etcd::pb::v3lockpb::UnlockRequest,
                     > for UnlockSvc<T> {
-                        type Response = ::doors::etcd::pb::v3lockpb::UnlockResponse;
+                        type Response = ::etcd::pb::v3lockpb::UnlockResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
                             tonic::Status,
@@ -293,7 +293,7 @@ pub mod lock_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                ::doors::etcd::pb::v3lockpb::UnlockRequest,
+                                ::etcd::pb::v3lockpb::UnlockRequest,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);

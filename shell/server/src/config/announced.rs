@@ -1,6 +1,8 @@
 //! Addresses in the lists of members that clients receive. Clients of etcd replace their endpoints with these
 //! addresses.
 
+use gateway::member::{names_host, reachable};
+
 use super::{Member, ServerConfig};
 
 impl ServerConfig {
@@ -32,19 +34,4 @@ impl ServerConfig {
             .map(|member| member.node)
             .collect()
     }
-}
-
-/// Address at which clients reach a listener. If it listens on all addresses, this is the peer address with the
-/// listener's port.
-pub(crate) fn reachable(listen: &str, peer: Option<&str>) -> Option<String> {
-    if names_host(listen) {
-        return Some(listen.to_owned());
-    }
-    let ((_, port), (host, _)) = (listen.rsplit_once(':')?, peer?.rsplit_once(':')?);
-    Some(format!("{host}:{port}")).filter(|address| names_host(address))
-}
-
-pub(super) fn names_host(address: &str) -> bool {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    !matches!(host, "" | "0.0.0.0" | "::" | "[::]")
 }

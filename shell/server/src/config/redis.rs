@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
+use gateway::credentials::Secrets;
+use host::text_file;
 use serde::{Deserialize, Serialize};
 
 use super::{ConfigError, DoorCertificates, KEYSPACE_DEFAULT, value};
@@ -69,6 +71,13 @@ impl RedisDoor {
         Ok(keyspaces)
     }
 
+    /// The password, which is read again when its file changes.
+    pub(crate) fn secrets(&self) -> Result<Option<Secrets>, ConfigError> {
+        let Some(file) = self.password_file.clone() else { return Ok(None) };
+        let redis = self.clone();
+        Secrets::of(file, move || redis.password().map(Vec::from_iter)).map(Some)
+    }
+
     /// The password, if there is one: the first line of its file.
     ///
     /// # Errors
@@ -76,7 +85,7 @@ impl RedisDoor {
     pub fn password(&self) -> Result<Option<Vec<u8>>, ConfigError> {
         let Some(path) = &self.password_file else { return Ok(None) };
         let wrong = |reason: &str| value("redis.password_file", format!("{}: {reason}", path.display()));
-        let text = crate::credentials::text_file::read(path).map_err(|error| wrong(&error.to_string()))?;
+        let text = text_file::read(path).map_err(|error| wrong(&error.to_string()))?;
         let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default().trim_ascii_end();
         if line.is_empty() {
             return Err(wrong("its first line is empty; write the password there"));

@@ -22,11 +22,13 @@ This page is generated from the code.
 ";
 
 /// Source files with the fields and their descriptions.
-const SOURCES: [&str; 6] = [
+const SOURCES: [&str; 8] = [
     include_str!("../config.rs"),
     include_str!("overrides.rs"),
     include_str!("redis.rs"),
-    include_str!("kafka.rs"),
+    include_str!("../../../api-kafka/src/config.rs"),
+    include_str!("../../../gateway/src/member.rs"),
+    include_str!("../../../gateway/src/tls.rs"),
     include_str!("../../../../core/types/src/limits.rs"),
     include_str!("../../../../core/types/src/timing.rs"),
 ];

@@ -2,7 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
-use doors::etcd::pb::etcdserverpb::{
+use etcd::pb::etcdserverpb::{
     AlarmRequest, AlarmType, CompactionRequest, DefragmentRequest, DowngradeRequest, HashKvRequest,
     HashRequest, MemberAddRequest, MemberListRequest, MoveLeaderRequest, PutRequest, SnapshotRequest,
     StatusRequest, StatusResponse, downgrade_request::DowngradeAction,

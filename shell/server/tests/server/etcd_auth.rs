@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, path::Path};
 
-use doors::etcd::pb::etcdserverpb as pb;
+use etcd::pb::etcdserverpb as pb;
 use etcd_rpc::etcdserverpb::{kv_client::KvClient, watch_client::WatchClient};
 use pb::watch_request::RequestUnion;
 use reqwest::Client;
@@ -333,7 +333,7 @@ async fn a_certificate_s_common_name_is_the_user_of_grpc_calls() {
 
     let mut auth =
         etcd_rpc::etcdserverpb::auth_client::AuthClient::new(channel(etcd, connector(Some(&root))).await);
-    let options = Some(doors::etcd::pb::authpb::UserAddOptions { no_password: true });
+    let options = Some(etcd::pb::authpb::UserAddOptions { no_password: true });
     for name in ["root", "bob"] {
         let user = pb::AuthUserAddRequest { name: name.into(), options, ..pb::AuthUserAddRequest::default() };
         auth.user_add(user).await.unwrap();

@@ -3,7 +3,7 @@
 
 use std::{path::Path, time::Duration};
 
-use doors::etcd::pb::{etcdserverpb as pb, v3lockpb as lock};
+use etcd::pb::{etcdserverpb as pb, v3lockpb as lock};
 use etcd_rpc::{
     etcdserverpb::{
         kv_client::KvClient, lease_client::LeaseClient, maintenance_client::MaintenanceClient,

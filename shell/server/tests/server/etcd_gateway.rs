@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use doors::etcd::pb::etcdserverpb as pb;
+use etcd::pb::etcdserverpb as pb;
 use etcd_rpc::etcdserverpb::kv_client::KvClient;
 use reqwest::{Client, Response};
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 //! The service `KV` of the etcd API, called by an etcd client.
 
-use doors::etcd::pb::{etcdserverpb as pb, mvccpb::KeyValue};
+use etcd::pb::{etcdserverpb as pb, mvccpb::KeyValue};
 use etcd_rpc::etcdserverpb::kv_client::KvClient;
 use pb::{
     compare::{CompareResult, CompareTarget, TargetUnion},

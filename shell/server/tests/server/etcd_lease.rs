@@ -1,6 +1,6 @@
 //! The service `Lease` of the etcd API, called by an etcd client.
 
-use doors::etcd::pb::etcdserverpb as pb;
+use etcd::pb::etcdserverpb as pb;
 use etcd_rpc::etcdserverpb::{kv_client::KvClient, lease_client::LeaseClient};
 use tokio_stream::StreamExt;
 use tonic::{Code, Status, transport::Channel};

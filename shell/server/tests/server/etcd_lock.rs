@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use doors::etcd::pb::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use election::LeaderKey;
+use etcd::pb::{etcdserverpb as pb, v3electionpb as election, v3lockpb as lock};
 use etcd_rpc::{
     etcdserverpb::{kv_client::KvClient, lease_client::LeaseClient},
     v3electionpb::election_client::ElectionClient,

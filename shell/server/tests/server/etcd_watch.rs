@@ -1,6 +1,6 @@
 //! The service `Watch` of the etcd API, called by an etcd client.
 
-use doors::etcd::pb::{
+use etcd::pb::{
     etcdserverpb as pb,
     mvccpb::{Event, event::EventType},
 };

@@ -2,7 +2,7 @@
 
 use std::{fs, io, net::SocketAddr, time::Duration};
 
-use doors::etcd::pb::etcdserverpb as pb;
+use etcd::pb::etcdserverpb as pb;
 use etcd_rpc::etcdserverpb::{cluster_client::ClusterClient, kv_client::KvClient};
 use rcgen::KeyPair;
 use server::{

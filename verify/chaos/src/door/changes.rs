@@ -2,10 +2,10 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use base64::{Engine, prelude::BASE64_STANDARD};
-use doors::etcd::pb::etcdserverpb::{
+use ::etcd::pb::etcdserverpb::{
     WatchCreateRequest, WatchRequest, WatchResponse, watch_request::RequestUnion,
 };
+use base64::{Engine, prelude::BASE64_STANDARD};
 use etcd_rpc::etcdserverpb::watch_client::WatchClient;
 use http::Method;
 use serde_json::Value;
@@ -146,7 +146,7 @@ fn text_of(value: &Value) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use doors::etcd::pb::mvccpb::{Event, KeyValue};
+    use etcd::pb::mvccpb::{Event, KeyValue};
 
     use super::*;
 

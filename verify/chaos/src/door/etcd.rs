@@ -5,7 +5,7 @@
 use std::{net::SocketAddr, time::Duration};
 
 use bytes::Bytes;
-use doors::etcd::pb::{
+use etcd::pb::{
     etcdserverpb::{
         Compare, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, ResponseHeader,
         StatusRequest, StatusResponse, TxnRequest, TxnResponse,
@@ -229,7 +229,7 @@ fn ranges(said: &TxnResponse) -> Option<Vec<Seen>> {
 
 #[cfg(test)]
 mod tests {
-    use doors::etcd::pb::etcdserverpb::{PutResponse, ResponseOp};
+    use etcd::pb::etcdserverpb::{PutResponse, ResponseOp};
 
     use super::*;
 

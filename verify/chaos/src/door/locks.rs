@@ -6,7 +6,7 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use doors::etcd::pb::{
+use etcd::pb::{
     etcdserverpb::{
         Compare, LeaseGrantRequest, LeaseKeepAliveRequest, RangeRequest, TxnRequest,
         compare::{CompareTarget, TargetUnion},

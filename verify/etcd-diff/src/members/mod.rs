@@ -5,7 +5,7 @@ mod generate;
 
 use std::time::Duration;
 
-use doors::etcd::pb::etcdserverpb as pb;
+use etcd::pb::etcdserverpb as pb;
 use etcd_rpc::etcdserverpb::{cluster_client::ClusterClient, maintenance_client::MaintenanceClient};
 use pb::downgrade_request::DowngradeAction;
 use tokio::time::{Instant, sleep};

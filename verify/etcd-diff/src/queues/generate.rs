@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use doors::etcd::pb::etcdserverpb as pb;
+use etcd::pb::etcdserverpb as pb;
 
 use super::Call;
 use crate::{generate::Generator, operation::Operation};

@@ -10,7 +10,7 @@ mod observing;
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
-use doors::etcd::pb::{etcdserverpb as pb, mvccpb::KeyValue, v3electionpb as election, v3lockpb as lock};
+use etcd::pb::{etcdserverpb as pb, mvccpb::KeyValue, v3electionpb as election, v3lockpb as lock};
 use etcd_rpc::{
     etcdserverpb::{kv_client::KvClient, lease_client::LeaseClient},
     v3electionpb::election_client::ElectionClient,

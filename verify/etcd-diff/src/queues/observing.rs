@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use doors::etcd::pb::{mvccpb::KeyValue, v3electionpb::LeaderRequest};
+use etcd::pb::{mvccpb::KeyValue, v3electionpb::LeaderRequest};
 use etcd_rpc::v3electionpb::election_client::ElectionClient;
 use tokio::{task::JoinHandle, time::Instant, time::sleep};
 use tonic::Status;

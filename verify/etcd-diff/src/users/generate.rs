@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use doors::etcd::pb::{
+use etcd::pb::{
     authpb::{Permission, UserAddOptions},
     etcdserverpb as pb,
 };

@@ -4,7 +4,7 @@ mod generate;
 
 use std::collections::BTreeMap;
 
-use doors::etcd::pb::etcdserverpb as pb;
+use etcd::pb::etcdserverpb as pb;
 use etcd_rpc::etcdserverpb::auth_client::AuthClient;
 use tonic::{Code, Request, Status, metadata::AsciiMetadataValue};
 

@@ -1,7 +1,7 @@
 //! Connections to an etcd cluster, and the keys that a benchmark writes there.
 
 use bytes::Bytes;
-use doors::etcd::pb::etcdserverpb as pb;
+use etcd::pb::etcdserverpb as pb;
 use etcd_rpc::etcdserverpb::{kv_client::KvClient, maintenance_client::MaintenanceClient};
 use tonic::{
     Status,

@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use doors::etcd::pb::etcdserverpb as pb;
+use etcd::pb::etcdserverpb as pb;
 
 use crate::client::{Endpoint, tls::Tls};
 

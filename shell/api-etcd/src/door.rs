@@ -1,0 +1,179 @@
+//! State that all services of the etcd API share.
+
+use std::{sync::Arc, time::Duration};
+
+use etcd::{error::Refused, pb::etcdserverpb::ResponseHeader, revision};
+use gateway::{Caller, Gateway, NodeHandle, NodeView, ReplicaView, WatchHandle, member::Member};
+use node::{NodeStatus, Op, Reply, Request};
+use tonic::{Code, Status};
+use types::{ErrorCode, Problem, Receipt};
+
+use super::{call::Call, health};
+use crate::{member_id::member_id, metrics::EtcdMetrics};
+
+/// State of one etcd API. Clones share it.
+#[derive(Clone, Debug)]
+pub(crate) struct Door(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    gateway: Gateway,
+    keyspace: String,
+    cluster_id: u64,
+    progress_every: Duration,
+    metrics: Arc<EtcdMetrics>,
+}
+
+impl Door {
+    /// An etcd API for this keyspace. `progress_every` is the interval of progress notifications.
+    pub(crate) fn new(gateway: Gateway, keyspace: String, progress_every: Duration) -> Door {
+        let cluster_id = u64::from_be_bytes(std::array::from_fn(|at| gateway.cluster().0[at]));
+        let metrics =
+            EtcdMetrics::add(&gateway, keyspace.clone(), &[etcd_rpc::METHODS, &health::METHODS].concat());
+        Door(Arc::new(Inner { gateway, keyspace, cluster_id, progress_every, metrics }))
+    }
+
+    /// Metrics for etcd's dashboards.
+    pub(super) fn metrics(&self) -> &EtcdMetrics {
+        &self.0.metrics
+    }
+
+    /// The keyspace that the API serves.
+    pub(super) fn keyspace(&self) -> &str {
+        &self.0.keyspace
+    }
+
+    /// The node, for requests on behalf of this caller.
+    pub(super) fn node(&self, caller: &Caller) -> Result<NodeHandle, Status> {
+        self.0.gateway.node(caller).map_err(|problem| status(&problem))
+    }
+
+    /// The state that the node publishes; `None` while it starts.
+    pub(super) fn view(&self) -> Option<&NodeView> {
+        self.0.gateway.view().ok()
+    }
+
+    /// The configured members of the cluster.
+    pub(super) fn members(&self) -> &[Member] {
+        self.0.gateway.members()
+    }
+
+    /// The gateway to the node.
+    pub(super) fn gateway(&self) -> &Gateway {
+        &self.0.gateway
+    }
+
+    /// Sends a request to the node with the call's options.
+    pub(super) fn ask(&self, call: &Call, op: Op) -> impl Future<Output = Result<Reply, Status>> {
+        self.ask_with_room(call, op, 0)
+    }
+
+    /// Like [`Door::ask`], but first waits until `bytes` of the request or its response fit into the limit for
+    /// forwarded requests.
+    pub(super) async fn ask_with_room(&self, call: &Call, op: Op, bytes: usize) -> Result<Reply, Status> {
+        let proposal = matches!(op, Op::Command(_) | Op::Once(..)).then(|| Proposal::begin(&self.0.metrics));
+        let request = Request { keyspace: self.0.keyspace.clone(), op, options: call.options.clone() };
+        let reply = self.node(&call.caller)?.request_with_room(request, bytes, call.time_limit).await;
+        if let (Some(proposal), Err(problem)) = (&proposal, &reply) {
+            proposal.failed(problem);
+        }
+        reply.map_err(|problem| status(&problem))
+    }
+
+    /// Status of this node, and of its replica of the keyspace's first shard.
+    pub(super) async fn known(&self, caller: &Caller) -> Result<(NodeStatus, ReplicaView), Status> {
+        let known = self.node(caller)?.status().await.map_err(|problem| status(&problem))?;
+        let replica = ReplicaView::of(&known, self.keyspace(), 0);
+        let replica = replica.ok_or_else(|| {
+            status(&Problem::not_applied(
+                ErrorCode::KeyspaceNotFound,
+                format!("keyspace {:?} does not exist on this node", self.keyspace()),
+                "create it (quorate keyspace create), or set `etcd_keyspace` to one that exists",
+            ))
+        })?;
+        Ok((known, replica))
+    }
+
+    /// Begins a watch.
+    pub(super) fn watch(&self, caller: &Caller, request: node::WatchRequest) -> Result<WatchHandle, Status> {
+        self.node(caller)?.watch(request).map_err(|problem| status(&problem))
+    }
+
+    /// Interval of progress notifications for idle watches.
+    pub(super) fn progress_every(&self) -> Duration {
+        self.0.progress_every
+    }
+
+    /// Header of a response with this receipt. `member_id` is this node, even if another one decided.
+    pub(super) fn header(&self, receipt: &Receipt) -> ResponseHeader {
+        ResponseHeader {
+            revision: receipt.revision.map_or(0, revision::shown),
+            raft_term: receipt.term,
+            ..self.plain_header()
+        }
+    }
+
+    /// Header of a response that does not concern keys.
+    pub(super) fn plain_header(&self) -> ResponseHeader {
+        ResponseHeader {
+            cluster_id: self.0.cluster_id,
+            member_id: member_id(self.0.gateway.node_id()),
+            revision: 0,
+            raft_term: 0,
+        }
+    }
+}
+
+/// A change that waits for its commit. Dropping it ends its count as pending.
+struct Proposal<'a>(&'a EtcdMetrics);
+
+impl Proposal<'_> {
+    fn begin(metrics: &EtcdMetrics) -> Proposal<'_> {
+        metrics.proposals_pending.inc();
+        Proposal(metrics)
+    }
+
+    /// Counts the failures that etcd counts: no leader accepted the change, or it was not committed in time.
+    fn failed(&self, problem: &Problem) {
+        use ErrorCode::{DeadlineExceeded, NoQuorum, NotLeader, Unavailable};
+        if matches!(problem.code, DeadlineExceeded | NoQuorum | NotLeader | Unavailable) {
+            self.0.proposals_failed.inc();
+        }
+    }
+}
+
+impl Drop for Proposal<'_> {
+    fn drop(&mut self) {
+        self.0.proposals_pending.dec();
+    }
+}
+
+/// The gRPC status of a problem, with etcd's message. The problem itself is in the metadata `quorate-problem` as
+/// JSON.
+pub(super) fn status(problem: &Problem) -> Status {
+    let mut status = refused(Refused::from(problem));
+    let json = serde_json::to_vec(problem).expect("a problem is plain data");
+    if let Ok(value) = tonic::metadata::AsciiMetadataValue::try_from(json) {
+        status.metadata_mut().insert("quorate-problem", value);
+    }
+    if let Some(wait_ms) = problem.retry_after_ms {
+        // Waiting time that gRPC's own retries use (gRFC A6).
+        status.metadata_mut().insert("grpc-retry-pushback-ms", wait_ms.into());
+    }
+    status
+}
+
+/// The gRPC status of an error.
+pub(super) fn refused(refused: Refused) -> Status {
+    Status::new(Code::from_i32(refused.code as i32), refused.message)
+}
+
+/// Error for a response that does not match the request.
+pub(super) fn unexpected() -> Status {
+    Status::internal(
+        "quorate: the node's response does not match the request: the nodes may run incompatible releases",
+    )
+}
+
+/// Time limit of a call without one of its own: the limit of a proposal in etcd (5 s plus two elections).
+pub(super) const TIME_LIMIT_DEFAULT: Duration = Duration::from_secs(7);

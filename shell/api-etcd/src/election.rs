@@ -1,0 +1,252 @@
+//! The service `Election`, on the keyspace's locks: a candidate's key has a value.
+
+use std::{pin::Pin, sync::Arc};
+
+use etcd::{
+    election::{self, MISSING_LEADER_KEY, NO_LEADER, NOT_LEADER},
+    error, item,
+    kv::outcome,
+    pb::{etcdserverpb::ResponseHeader, mvccpb::KeyValue, v3electionpb as pb},
+    revision::shown,
+    watch::{EventOptions, events},
+};
+use etcd_rpc::v3electionpb::election_server;
+use futures_util::{Stream, stream};
+use gateway::{WatchHandle, connections::Stopped};
+use keyspace::{Keys, LeaseAnswer, Outcome, Query, QueryAnswer, Txn, TxnOutcome};
+use node::{Op, ReplyBody, WatchEvent, WatchRequest};
+use tonic::{Request, Response, Status};
+use types::{ErrorCode, Receipt, limits::WATCH_BUFFER_BYTES_MAX};
+
+use super::{
+    call::Call,
+    door::{Door, refused, status, unexpected},
+    lease,
+    place::{self, LockClaim, of_recipe},
+    receipt::answer,
+};
+
+/// Attempts to find the leader when its key is deleted or compacted before it is read.
+const LOOKS_MAX: usize = 8;
+
+/// The service `Election`.
+#[derive(Debug)]
+pub(super) struct Election {
+    door: Door,
+}
+
+impl Election {
+    pub fn new(door: Door) -> Election {
+        Election { door }
+    }
+
+    /// Runs a transaction on a leader's key. Returns whether the key still belongs to the leader.
+    async fn run(&self, call: &Call, txn: Txn) -> Result<(bool, Receipt), Status> {
+        txn.validate().map_err(|problem| status(&problem))?;
+        let reply = self.door.ask(call, call.txn(txn)).await?;
+        match reply.body {
+            ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { succeeded, .. })) => {
+                Ok((succeeded, reply.receipt))
+            }
+            ReplyBody::Outcome(other) => Err(outcome::refusal(&other).map_or_else(unexpected, refused)),
+            _ => Err(unexpected()),
+        }
+    }
+}
+
+type Leaders = Pin<Box<dyn Stream<Item = Result<pb::LeaderResponse, Status>> + Send>>;
+
+#[tonic::async_trait]
+impl election_server::Election for Election {
+    async fn campaign(
+        &self,
+        request: Request<pb::CampaignRequest>,
+    ) -> Result<Response<pb::CampaignResponse>, Status> {
+        let call = Call::of(&request)?;
+        let stopped = Stopped::of(request.extensions());
+        let asked = request.into_inner();
+        let (name, value) = (asked.name.to_vec(), Some(asked.value.to_vec()));
+        let wanted = LockClaim { name, lease: item::lease(asked.lease), value };
+        let held = place::hold(&self.door, call, stopped, wanted).await.map_err(of_recipe)?;
+        let leader = Some(election::leader_key(&asked.name, held.lease, held.token));
+        let header = Some(self.door.header(&held.receipt));
+        Ok(answer(pb::CampaignResponse { header, leader }, held.receipt))
+    }
+
+    async fn proclaim(
+        &self,
+        request: Request<pb::ProclaimRequest>,
+    ) -> Result<Response<pb::ProclaimResponse>, Status> {
+        let call = Call::of(&request)?;
+        let pb::ProclaimRequest { leader, value } = request.into_inner();
+        let leader = leader.ok_or_else(|| refused(MISSING_LEADER_KEY))?;
+        let (leads, receipt) =
+            self.run(&call, election::proclaim(&leader, value.into())).await.map_err(of_recipe)?;
+        if !leads {
+            return Err(refused(NOT_LEADER));
+        }
+        Ok(answer(pb::ProclaimResponse { header: Some(self.door.header(&receipt)) }, receipt))
+    }
+
+    async fn leader(
+        &self,
+        request: Request<pb::LeaderRequest>,
+    ) -> Result<Response<pb::LeaderResponse>, Status> {
+        let call = Call::of(&request)?;
+        let found = leader(&self.door, &call, &request.get_ref().name).await.map_err(of_recipe)?;
+        let ElectedLeader { kv, receipt, .. } = found.ok_or_else(|| refused(NO_LEADER))?;
+        Ok(answer(pb::LeaderResponse { header: Some(self.door.header(&receipt)), kv: Some(kv) }, receipt))
+    }
+
+    type ObserveStream = Leaders;
+
+    async fn observe(&self, request: Request<pb::LeaderRequest>) -> Result<Response<Leaders>, Status> {
+        let call = Call::of(&request)?;
+        let stopped = Stopped::of(request.extensions());
+        let name = request.into_inner().name.to_vec();
+        let observing =
+            Observer { door: self.door.clone(), call, stopped, name, following: None, over: false };
+        Ok(Response::new(Box::pin(stream::unfold(observing, Observer::next))))
+    }
+
+    async fn resign(
+        &self,
+        request: Request<pb::ResignRequest>,
+    ) -> Result<Response<pb::ResignResponse>, Status> {
+        let call = Call::of(&request)?;
+        let leader = request.into_inner().leader.ok_or_else(|| refused(MISSING_LEADER_KEY))?;
+        // A candidate that does not lead has nothing to resign from, and gets no error.
+        let (_, receipt) = self.run(&call, election::resign(&leader)).await.map_err(of_recipe)?;
+        Ok(answer(pb::ResignResponse { header: Some(self.door.header(&receipt)) }, receipt))
+    }
+}
+
+/// A leader, and the keyspace's revision at which it led.
+struct ElectedLeader {
+    kv: KeyValue,
+    revision: u64,
+    receipt: Receipt,
+}
+
+/// The current leader.
+async fn leader(door: &Door, call: &Call, name: &[u8]) -> Result<Option<ElectedLeader>, Status> {
+    for _ in 0..LOOKS_MAX {
+        let (LeaseAnswer::Lock { revision, holder, .. }, receipt) =
+            lease::ask(door, call, election::leader(name)).await?
+        else {
+            return Err(unexpected());
+        };
+        let Some(holder) = holder else { return Ok(None) };
+        let key = election::key_of(name, &holder);
+        // The key is read at the revision of the first read, so that the response describes one moment.
+        let query = Query::At { revision, query: Box::new(Query::Get { key: key.clone() }) };
+        match door.ask(call, Op::Query(query)).await?.body {
+            ReplyBody::Answer(QueryAnswer::Get { row: Some(row), .. }) => {
+                let kv = item::key_value(key, row);
+                return Ok(Some(ElectedLeader { kv, revision, receipt }));
+            }
+            // The revision was compacted meanwhile.
+            ReplyBody::Answer(QueryAnswer::NotReadable(_)) => {}
+            _ => return Err(unexpected()),
+        }
+    }
+    Err(refused(error::TIMED_OUT))
+}
+
+/// An observer, which receives every leader and every value that a leader proclaims.
+struct Observer {
+    door: Door,
+    call: Call,
+    stopped: Stopped,
+    name: Vec<u8>,
+    following: Option<LeaderWatch>,
+    over: bool,
+}
+
+/// The watch of a leader's key.
+struct LeaderWatch {
+    watching: WatchHandle,
+    untaken: u64,
+}
+
+impl Observer {
+    /// The next response. It is called when the stream has taken the previous one.
+    async fn next(mut self) -> Option<(Result<pb::LeaderResponse, Status>, Observer)> {
+        if self.over {
+            return None;
+        }
+        let mut stopped = self.stopped.clone();
+        let response = tokio::select! {
+            response = self.next_leader() => response,
+            () = stopped.wait() => Err(refused(error::STOPPED)),
+        };
+        self.over = response.is_err();
+        Some((response.map_err(of_recipe), self))
+    }
+
+    async fn next_leader(&mut self) -> Result<pb::LeaderResponse, Status> {
+        loop {
+            match &mut self.following {
+                Some(following) => match following.next().await? {
+                    Some((kv, revision)) => return Ok(self.answer(kv, revision)),
+                    None => self.following = None,
+                },
+                None => {
+                    if let Some(ElectedLeader { kv, revision, .. }) =
+                        leader(&self.door, &self.call, &self.name).await?
+                    {
+                        self.following = Some(self.follow(&kv, revision)?);
+                        return Ok(self.answer(kv, revision));
+                    }
+                    place::wait(&self.door, &self.call, election::any_leader(&self.name)).await?;
+                }
+            }
+        }
+    }
+
+    fn follow(&self, kv: &KeyValue, revision: u64) -> Result<LeaderWatch, Status> {
+        let watching = self.door.watch(
+            &self.call.caller,
+            WatchRequest {
+                keyspace: self.door.keyspace().to_owned(),
+                keys: Keys::One(kv.key.to_vec()),
+                shard: None,
+                from: Some(revision + 1),
+                prev: false,
+                session: self.call.options.session.clone(),
+                buffer_bytes: WATCH_BUFFER_BYTES_MAX,
+            },
+        )?;
+        Ok(LeaderWatch { watching, untaken: 0 })
+    }
+
+    fn answer(&self, kv: KeyValue, revision: u64) -> pb::LeaderResponse {
+        let header = ResponseHeader { revision: shown(revision), ..self.door.plain_header() };
+        pb::LeaderResponse { header: Some(header), kv: Some(kv) }
+    }
+}
+
+impl LeaderWatch {
+    /// The leader's next value; `None` when its leadership ends.
+    async fn next(&mut self) -> Result<Option<(KeyValue, u64)>, Status> {
+        loop {
+            self.watching.taken(std::mem::take(&mut self.untaken));
+            let event = self.watching.next().await.ok_or_else(|| refused(error::STOPPED))?;
+            self.untaken = event.bytes();
+            match event {
+                WatchEvent::Changed(changed) => {
+                    let revision = changed.revision;
+                    let only_puts = EventOptions { no_deletes: true, ..EventOptions::default() };
+                    return Ok(events(Arc::unwrap_or_clone(changed), only_puts)
+                        .into_iter()
+                        .next()
+                        .and_then(|event| event.kv)
+                        .map(|kv| (kv, revision)));
+                }
+                WatchEvent::Ended(problem) if problem.code == ErrorCode::Compacted => return Ok(None),
+                WatchEvent::Ended(problem) => return Err(status(&problem)),
+                WatchEvent::Started { .. } | WatchEvent::Progress(_) | WatchEvent::Reached(_) => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! gRPC's health service (`grpc.health.v1`), which Kubernetes' gRPC probes call. As in etcd, the server as a whole
+//! is serving once its node runs, even without a leader, and single services are unknown.
+
+use std::time::Duration;
+
+use etcd::error;
+use gateway::connections::Stopped;
+use tokio::{sync::mpsc, time::sleep};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status};
+use tonic_health::pb::{
+    HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus, health_server,
+};
+
+use super::door::{Door, refused};
+
+/// The methods of the service, in the form of [`etcd_rpc::METHODS`].
+pub(super) const METHODS: [(&str, &str); 2] =
+    [("/grpc.health.v1.Health/Check", "unary"), ("/grpc.health.v1.Health/Watch", "server_stream")];
+/// Interval for checking whether the node runs.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// The health service.
+#[derive(Debug)]
+pub(super) struct Health(pub Door);
+
+#[tonic::async_trait]
+impl health_server::Health for Health {
+    async fn check(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<HealthCheckResponse>, Status> {
+        match status(&self.0, request.get_ref()) {
+            ServingStatus::ServiceUnknown => Err(Status::not_found("unknown service")),
+            status => Ok(Response::new(response(status))),
+        }
+    }
+
+    type WatchStream = ReceiverStream<Result<HealthCheckResponse, Status>>;
+
+    async fn watch(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let (sender, responses) = mpsc::channel(1);
+        let (door, mut stopped) = (self.0.clone(), Stopped::of(request.extensions()));
+        let watch = async move {
+            let status = status(&door, request.get_ref());
+            // A client that has disconnected is noticed below.
+            let _ = sender.send(Ok(response(status))).await;
+            if status == ServingStatus::NotServing {
+                while door.view().is_none() && !sender.is_closed() {
+                    sleep(LOOK_EVERY).await;
+                }
+                let _ = sender.send(Ok(response(ServingStatus::Serving))).await;
+            }
+            // A running node runs until the server stops.
+            tokio::select! {
+                () = stopped.wait() => drop(sender.send(Err(refused(error::STOPPED))).await),
+                () = sender.closed() => {}
+            }
+        };
+        tokio::spawn(watch);
+        Ok(Response::new(ReceiverStream::new(responses)))
+    }
+}
+
+fn status(door: &Door, request: &HealthCheckRequest) -> ServingStatus {
+    match door.view() {
+        _ if !request.service.is_empty() => ServingStatus::ServiceUnknown,
+        Some(_) => ServingStatus::Serving,
+        None => ServingStatus::NotServing,
+    }
+}
+
+fn response(status: ServingStatus) -> HealthCheckResponse {
+    HealthCheckResponse { status: status.into() }
+}

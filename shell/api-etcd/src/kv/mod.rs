@@ -1,0 +1,227 @@
+//! The service `KV`.
+
+mod long;
+mod memory;
+mod reading;
+mod stream;
+
+use etcd::{
+    kv::{
+        change::{self, Compaction},
+        outcome,
+        range::{Range, ResponseBuilder},
+        txn,
+    },
+    pb::etcdserverpb as pb,
+};
+use etcd_rpc::etcdserverpb::kv_server;
+use keyspace::{Item, Keys, Outcome, Query, QueryAnswer, TxnOutcome};
+use node::{Op, Reply, ReplyBody};
+use prost::Message;
+use tonic::{Request, Response, Status};
+use types::Receipt;
+
+pub(super) use self::memory::MemoryReservation;
+use self::{long::KEPT_BYTES, memory::ResponseMemory, reading::RangeReader, stream::Pieces};
+use super::{
+    call::Call,
+    door::{Door, refused},
+    receipt::{ResponseExtras, answer},
+};
+
+/// The service `KV`.
+#[derive(Debug)]
+pub(super) struct Kv {
+    door: Door,
+    rooms: ResponseMemory,
+}
+
+/// Longest response that is compressed, for clients that request it. Compressing it takes some 30 ms.
+const COMPRESSED_BYTES_MAX: usize = 1024 * 1024;
+
+/// Outcome of a command; `None` if it was acknowledged before it was applied.
+type CommandOutcome = Option<Outcome>;
+/// The response to a unary call.
+type CallResult<T> = Result<(T, ResponseExtras), Status>;
+
+impl Kv {
+    pub fn new(door: Door) -> Kv {
+        Kv { door, rooms: ResponseMemory::new() }
+    }
+
+    /// Sends a change to the node. `bytes` is the length of its message.
+    async fn change(&self, call: &Call, op: Op, bytes: usize) -> Result<(CommandOutcome, Receipt), Status> {
+        let Reply { body, receipt } = self.door.ask_with_room(call, op, bytes).await?;
+        let outcome = match body {
+            ReplyBody::Accepted => return Ok((None, receipt)),
+            ReplyBody::Outcome(outcome) => outcome,
+            ReplyBody::Answer(QueryAnswer::Txn(outcome)) => Outcome::Txn(outcome),
+            other => return Err(unexpected(&other)),
+        };
+        match outcome::refusal(&outcome) {
+            Some(refusal) => Err(refused(refusal)),
+            None => Ok((Some(outcome), receipt)),
+        }
+    }
+
+    pub async fn range(&self, call: Call, request: pb::RangeRequest) -> CallResult<pb::RangeResponse> {
+        let range = Range::of(&request).map_err(refused)?;
+        let (Keys::One(key), None) = (range.keys(), range.revision()) else {
+            // Boxed, so that the future of a read of one key stays small.
+            return Box::pin(self.read_pages(call, range)).await;
+        };
+        let call = if range.serializable() { call.serializable() } else { call };
+        let Reply { body, receipt } = self.door.ask(&call, Op::Query(Query::Get { key })).await?;
+        let ReplyBody::Answer(QueryAnswer::Get { row, .. }) = body else { return Err(unexpected(&body)) };
+        let (count, mut filling, mut room) =
+            (row.is_some().into(), ResponseBuilder::new(range), self.rooms.open());
+        filling.take(row.map(|row| Item {
+            value_bytes: row.value.len() as u64,
+            key: request.key.to_vec(),
+            row,
+        }));
+        room.fit(filling.keys(), filling.bytes())?;
+        Ok((
+            filling.finish(Some(self.door.header(&receipt)), count),
+            ResponseExtras::new(receipt).with_room(room),
+        ))
+    }
+
+    async fn read_pages(&self, call: Call, range: Range) -> CallResult<pb::RangeResponse> {
+        let mut reading = RangeReader::begin(&self.door, call, range.clone()).await?;
+        let in_key_order = range.is_in_key_order();
+        let mut room = self.rooms.open();
+        let mut filling = ResponseBuilder::new(range);
+        fill(&mut filling, &mut reading, &mut room)?;
+        while !reading.is_at_end() {
+            // Boxed, so that the future of a call with one page stays small.
+            Box::pin(reading.turn_page()).await?;
+            fill(&mut filling, &mut reading, &mut room)?;
+            if in_key_order && filling.bytes() > KEPT_BYTES && !reading.is_at_end() {
+                let receipt = reading.receipt().clone();
+                let body = Box::pin(long::body(reading, filling, self.door.header(&receipt), room)).await?;
+                return Ok((pb::RangeResponse::default(), ResponseExtras::new(receipt).with_long_body(body)));
+            }
+        }
+        let count = reading.count().await?;
+        let receipt = reading.receipt().clone();
+        Ok((
+            filling.finish(Some(self.door.header(&receipt)), count),
+            ResponseExtras::new(receipt).with_room(room),
+        ))
+    }
+
+    pub async fn put(&self, call: Call, put: pb::PutRequest) -> CallResult<pb::PutResponse> {
+        let command = change::put(&put).map_err(refused)?;
+        let (done, receipt) = self.change(&call, call.command(command), put.encoded_len()).await?;
+        let header = Some(self.door.header(&receipt));
+        let response = match done {
+            None => Some(pb::PutResponse { header, prev_kv: None }),
+            Some(outcome) => change::put_response(&put, header, outcome),
+        };
+        Ok((response.ok_or_else(mismatch)?, ResponseExtras::new(receipt)))
+    }
+
+    pub async fn delete_range(
+        &self,
+        call: Call,
+        delete: pb::DeleteRangeRequest,
+    ) -> CallResult<pb::DeleteRangeResponse> {
+        let command = change::delete(&delete).map_err(refused)?;
+        let (done, receipt) = self.change(&call, call.command(command), delete.encoded_len()).await?;
+        let header = Some(self.door.header(&receipt));
+        let response = match done {
+            None => Some(pb::DeleteRangeResponse { header, ..pb::DeleteRangeResponse::default() }),
+            Some(outcome) => change::delete_response(header, outcome),
+        };
+        Ok((response.ok_or_else(mismatch)?, ResponseExtras::new(receipt)))
+    }
+
+    pub async fn txn(&self, call: Call, message: pb::TxnRequest) -> CallResult<pb::TxnResponse> {
+        let txn = txn::txn(&message).map_err(refused)?;
+        let call = if txn::is_serializable(&message) { call.serializable() } else { call };
+        let (done, receipt) = self.change(&call, call.txn(txn), message.encoded_len()).await?;
+        let header = Some(self.door.header(&receipt));
+        let response = match done {
+            None => Some(pb::TxnResponse { header, ..pb::TxnResponse::default() }),
+            Some(Outcome::Txn(TxnOutcome::Done { revision, succeeded, results })) => {
+                txn::response(&message, header, (revision, succeeded), results)
+            }
+            Some(_) => None,
+        };
+        Ok((response.ok_or_else(mismatch)?, ResponseExtras::new(receipt)))
+    }
+}
+
+/// Calls that are not [direct](super::direct).
+#[tonic::async_trait]
+impl kv_server::Kv for Kv {
+    async fn range(&self, request: Request<pb::RangeRequest>) -> Result<Response<pb::RangeResponse>, Status> {
+        self.range(Call::of(&request)?, request.into_inner()).await.map(for_tonic)
+    }
+
+    type RangeStreamStream = Pieces;
+
+    async fn range_stream(&self, request: Request<pb::RangeRequest>) -> Result<Response<Pieces>, Status> {
+        let call = Call::of(&request)?;
+        let range = Range::of(request.get_ref()).map_err(refused)?;
+        let (pieces, receipt) = stream::begin(&self.door, call, range, self.rooms.open()).await?;
+        Ok(answer(pieces, receipt))
+    }
+
+    async fn put(&self, request: Request<pb::PutRequest>) -> Result<Response<pb::PutResponse>, Status> {
+        self.put(Call::of(&request)?, request.into_inner()).await.map(for_tonic)
+    }
+
+    async fn delete_range(
+        &self,
+        request: Request<pb::DeleteRangeRequest>,
+    ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
+        self.delete_range(Call::of(&request)?, request.into_inner()).await.map(for_tonic)
+    }
+
+    async fn txn(&self, request: Request<pb::TxnRequest>) -> Result<Response<pb::TxnResponse>, Status> {
+        self.txn(Call::of(&request)?, request.into_inner()).await.map(for_tonic)
+    }
+
+    async fn compact(
+        &self,
+        request: Request<pb::CompactionRequest>,
+    ) -> Result<Response<pb::CompactionResponse>, Status> {
+        let call = Call::of(&request)?;
+        let receipt = match change::compact(request.get_ref().revision).map_err(refused)? {
+            Compaction::To(command) => self.change(&call, call.command(command), 0).await?.1,
+            Compaction::ToTheBeginning(txn) => self.change(&call, Op::from(txn), 0).await?.1,
+        };
+        let header = Some(self.door.header(&receipt));
+        Ok(answer(pb::CompactionResponse { header }, receipt))
+    }
+}
+
+/// A response for tonic. A long one stays uncompressed, since compressing it would delay the connection's other calls.
+fn for_tonic<T: Message>((message, trailing): (T, ResponseExtras)) -> Response<T> {
+    let mut response = trailing.attach(message);
+    if response.get_ref().encoded_len() > COMPRESSED_BYTES_MAX {
+        response.disable_compression();
+    }
+    response
+}
+
+/// Adds the last page to the response.
+fn fill(
+    filling: &mut ResponseBuilder,
+    reading: &mut RangeReader,
+    room: &mut MemoryReservation,
+) -> Result<(), Status> {
+    filling.take(reading.take_page());
+    room.fit(filling.keys(), filling.bytes())
+}
+
+fn unexpected(body: &ReplyBody) -> Status {
+    tracing::error!(?body, "the node's response does not match the request");
+    mismatch()
+}
+
+fn mismatch() -> Status {
+    Status::internal("quorate: the node's response does not match the request; please report this")
+}

@@ -1,0 +1,77 @@
+//! `RangeStream`: a range in pieces. Each piece is read when the client has taken the previous one, so at most two
+//! are in memory, however long the range is.
+
+use std::pin::Pin;
+
+use etcd::{
+    kv::range::{Range, ResponseBuilder},
+    pb::etcdserverpb::{RangeResponse, RangeStreamResponse, ResponseHeader},
+};
+use futures_util::stream;
+use tokio_stream::Stream;
+use tonic::Status;
+use types::{
+    Receipt,
+    limits::{RANGE_BYTES_MAX, RANGE_ITEMS_MAX},
+};
+
+use super::{super::call::Call, Door, MemoryReservation, RangeReader};
+
+/// The pieces of one response.
+pub(super) type Pieces = Pin<Box<dyn Stream<Item = Result<RangeStreamResponse, Status>> + Send>>;
+
+/// The remaining part of the range.
+struct Remainder {
+    reading: RangeReader,
+    filling: ResponseBuilder,
+    header: ResponseHeader,
+    _room: MemoryReservation,
+}
+
+/// Reads the first piece, and returns a stream of all pieces.
+pub(super) async fn begin(
+    door: &Door,
+    call: Call,
+    range: Range,
+    mut room: MemoryReservation,
+) -> Result<(Pieces, Receipt), Status> {
+    if !range.is_in_key_order() {
+        return Err(Status::unimplemented(
+            "quorate: RangeStream supports only key order; sort the keys in the client, or use Range",
+        ));
+    }
+    room.fit(2 * RANGE_ITEMS_MAX as usize, RANGE_BYTES_MAX)?;
+    let reading = RangeReader::begin(door, call, range.clone()).await?;
+    let receipt = reading.receipt().clone();
+    let header = door.header(&receipt);
+    let left = Remainder { reading, filling: ResponseBuilder::new(range), header, _room: room };
+    let pieces = stream::try_unfold(Some(left), |left| async {
+        match left {
+            Some(left) => left.next().await.map(Some),
+            None => Ok(None),
+        }
+    });
+    Ok((Box::pin(pieces), receipt))
+}
+
+impl Remainder {
+    /// The next piece, and the rest after it.
+    async fn next(mut self) -> Result<(RangeStreamResponse, Option<Remainder>), Status> {
+        loop {
+            self.filling.take(self.reading.take_page());
+            if self.reading.is_at_end() {
+                let count = self.reading.count().await?;
+                return Ok((piece(self.filling.finish(Some(self.header), count)), None));
+            }
+            self.reading.turn_page().await?;
+            let kvs = self.filling.piece();
+            if !kvs.is_empty() {
+                return Ok((piece(RangeResponse { kvs, ..RangeResponse::default() }), Some(self)));
+            }
+        }
+    }
+}
+
+fn piece(response: RangeResponse) -> RangeStreamResponse {
+    RangeStreamResponse { range_response: Some(response) }
+}

@@ -1,0 +1,215 @@
+//! The service `Lease`: guarantee G-LEASE, in seconds.
+
+use std::{pin::Pin, sync::Arc, task::Poll};
+
+use etcd::{
+    error,
+    item::{lease, lease_shown},
+    kv::outcome,
+    lease::{self, TTL_OF_NONE},
+    pb::etcdserverpb as pb,
+};
+use etcd_rpc::etcdserverpb::lease_server;
+use futures_util::{Stream, StreamExt, stream};
+use gateway::connections::Stopped;
+use keyspace::{Command, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, Outcome, Query, QueryAnswer};
+use node::{CatalogAnswer, CatalogOp, Op, ReplyBody};
+use tonic::{Request, Response, Status, Streaming};
+use types::{LeaseId, Receipt};
+
+use super::{
+    call::Call,
+    door::{Door, refused, unexpected},
+    receipt::answer,
+};
+
+/// Concurrent keep-alives of one stream. More are read once these have their responses.
+const KEEP_ALIVES_MAX: usize = 32;
+/// Attempts to get a free id from the store, in case clients have chosen the ids that it returns.
+const GRANTS_MAX: usize = 4;
+
+/// The service `Lease`.
+#[derive(Debug)]
+pub(super) struct Lease {
+    door: Door,
+}
+
+impl Lease {
+    pub fn new(door: Door) -> Lease {
+        Lease { door }
+    }
+}
+
+type KeepAlives = Pin<Box<dyn Stream<Item = Result<pb::LeaseKeepAliveResponse, Status>> + Send>>;
+
+#[tonic::async_trait]
+impl lease_server::Lease for Lease {
+    async fn lease_grant(
+        &self,
+        request: Request<pb::LeaseGrantRequest>,
+    ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
+        let call = Call::of(&request)?;
+        let command = lease::grant(request.get_ref()).map_err(refused)?;
+        let (id, ttl_ms, receipt) = grant(&self.door, &call, command).await?;
+        let header = Some(self.door.header(&receipt));
+        let granted = pb::LeaseGrantResponse {
+            header,
+            id: lease_shown(id),
+            ttl: lease::seconds(ttl_ms),
+            error: String::new(),
+        };
+        Ok(answer(granted, receipt))
+    }
+
+    async fn lease_revoke(
+        &self,
+        request: Request<pb::LeaseRevokeRequest>,
+    ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
+        let call = Call::of(&request)?;
+        let id = named(request.get_ref().id);
+        let (outcome, receipt) = change(&self.door, &call, LeaseCommand::Revoke { id }).await?;
+        match outcome {
+            Outcome::Lease(LeaseOutcome::Ended { .. }) => {
+                let header = Some(self.door.header(&receipt));
+                Ok(answer(pb::LeaseRevokeResponse { header }, receipt))
+            }
+            other => Err(refusal(&other)),
+        }
+    }
+
+    type LeaseKeepAliveStream = KeepAlives;
+
+    async fn lease_keep_alive(
+        &self,
+        request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
+    ) -> Result<Response<KeepAlives>, Status> {
+        let call = Arc::new(Call::of(&request)?);
+        let door = self.door.clone();
+        let mut stop = Stopped::of(request.extensions()).into_signal();
+        let mut requests = request.into_inner();
+        let requests = stream::poll_fn(move |context| match stop.poll_next_unpin(context) {
+            Poll::Ready(Some(())) => Poll::Ready(Some(Err(refused(error::STOPPED)))),
+            _ => requests.poll_next_unpin(context),
+        });
+        let answers = requests.map(move |asked| {
+            let (door, call) = (door.clone(), call.clone());
+            async move { keep_alive(&door, &call, asked?.id).await }
+        });
+        Ok(Response::new(Box::pin(answers.buffered(KEEP_ALIVES_MAX))))
+    }
+
+    async fn lease_time_to_live(
+        &self,
+        request: Request<pb::LeaseTimeToLiveRequest>,
+    ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
+        let call = Call::of(&request)?;
+        let pb::LeaseTimeToLiveRequest { id, keys: with_keys } = request.into_inner();
+        let shown = ask(&self.door, &call, LeaseQuery::Show { id: named(id) }).await?;
+        let (LeaseAnswer::Lease { lease, remaining_ms, keys, .. }, receipt) = shown else {
+            return Err(unexpected());
+        };
+        let header = Some(self.door.header(&receipt));
+        let mut response = pb::LeaseTimeToLiveResponse { header, id, ttl: TTL_OF_NONE, ..Default::default() };
+        if let Some((lease, remaining_ms)) = lease.zip(remaining_ms) {
+            (response.ttl, response.granted_ttl) = (lease::left(remaining_ms), lease::seconds(lease.ttl_ms));
+            if with_keys {
+                response.keys = keys.into_iter().map(Into::into).collect();
+            }
+        }
+        Ok(answer(response, receipt))
+    }
+
+    async fn lease_leases(
+        &self,
+        request: Request<pb::LeaseLeasesRequest>,
+    ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
+        let call = Call::of(&request)?;
+        let shards = shards(&self.door, &call).await?;
+        let (mut leases, mut shard, mut after) = (Vec::new(), 0, None);
+        loop {
+            let listed = ask(&self.door, &call, lease::list(shard, after)).await?;
+            let (LeaseAnswer::List { leases: page, more, .. }, receipt) = listed else {
+                return Err(unexpected());
+            };
+            after = page.last().map(|(id, _)| *id).filter(|_| more);
+            leases.extend(page.into_iter().map(|(id, _)| pb::LeaseStatus { id: lease_shown(id) }));
+            shard += u32::from(after.is_none());
+            if shard == shards {
+                let header = Some(self.door.header(&receipt));
+                return Ok(answer(pb::LeaseLeasesResponse { header, leases }, receipt));
+            }
+        }
+    }
+}
+
+/// The lease with this number; 0 is never a lease.
+fn named(number: i64) -> LeaseId {
+    lease(number).unwrap_or(LeaseId(0))
+}
+
+/// Number of shards of the keyspace. Each has its own leases.
+async fn shards(door: &Door, call: &Call) -> Result<u32, Status> {
+    match door.ask(call, Op::Catalog(CatalogOp::Show)).await?.body {
+        ReplyBody::Catalog(CatalogAnswer::Shown(keyspace)) => Ok(keyspace.contract.shards),
+        _ => Err(unexpected()),
+    }
+}
+
+async fn keep_alive(door: &Door, call: &Call, number: i64) -> Result<pb::LeaseKeepAliveResponse, Status> {
+    let (answered, receipt) = ask(door, call, LeaseQuery::KeepAlive { id: named(number) }).await?;
+    let LeaseAnswer::Lease { lease, remaining_ms, .. } = answered else { return Err(unexpected()) };
+    // A lease that does not exist has a TTL of 0, which is not an error.
+    let ttl = lease.zip(remaining_ms).map_or(0, |(lease, _)| lease::seconds(lease.ttl_ms));
+    Ok(pb::LeaseKeepAliveResponse { header: Some(door.header(&receipt)), id: number, ttl })
+}
+
+/// Grants a lease.
+pub(super) async fn grant(
+    door: &Door,
+    call: &Call,
+    command: LeaseCommand,
+) -> Result<(LeaseId, u64, Receipt), Status> {
+    let any = matches!(command, LeaseCommand::Grant { id: None, .. });
+    for asked in 1.. {
+        match change(door, call, command.clone()).await? {
+            (Outcome::Lease(LeaseOutcome::Granted { id, ttl_ms, .. }), receipt) => {
+                return Ok((id, ttl_ms, receipt));
+            }
+            // A client had chosen the id that the store returned. The store's next id is different.
+            (Outcome::Lease(LeaseOutcome::Exists { .. }), _) if any && asked < GRANTS_MAX => {}
+            (other, _) => return Err(refusal(&other)),
+        }
+    }
+    unreachable!("it is asked a few times")
+}
+
+/// Changes leases or the queue of a lock.
+pub(super) async fn change(
+    door: &Door,
+    call: &Call,
+    command: LeaseCommand,
+) -> Result<(Outcome, Receipt), Status> {
+    let reply = door.ask(call, call.command(Command::Lease(command))).await?;
+    match reply.body {
+        ReplyBody::Outcome(outcome) => Ok((outcome, reply.receipt)),
+        _ => Err(unexpected()),
+    }
+}
+
+/// Queries leases or a lock.
+pub(super) async fn ask(
+    door: &Door,
+    call: &Call,
+    query: LeaseQuery,
+) -> Result<(LeaseAnswer, Receipt), Status> {
+    let reply = door.ask(call, Op::Query(Query::Lease(query))).await?;
+    match reply.body {
+        ReplyBody::Answer(QueryAnswer::Lease(answer)) => Ok((answer, reply.receipt)),
+        _ => Err(unexpected()),
+    }
+}
+
+/// Error for a change of leases or locks that was not made.
+pub(super) fn refusal(outcome: &Outcome) -> Status {
+    outcome::refusal(outcome).map_or_else(unexpected, refused)
+}

@@ -1,0 +1,51 @@
+//! The service `Lock`, on the keyspace's locks (guarantee G-FENCE). Calls of this service, the recipes of etcd's
+//! clients and Quorate's own clients wait in the same queue.
+
+use etcd::{item::lease, lock, pb::v3lockpb as pb};
+use etcd_rpc::v3lockpb::lock_server;
+use gateway::connections::Stopped;
+use keyspace::lease::lock_key;
+use node::Op;
+use tonic::{Request, Response, Status};
+
+use super::{
+    call::Call,
+    door::{Door, refused},
+    place::{self, LockClaim, of_recipe},
+    receipt::answer,
+};
+
+/// The service `Lock`.
+#[derive(Debug)]
+pub(super) struct Lock {
+    door: Door,
+}
+
+impl Lock {
+    pub fn new(door: Door) -> Lock {
+        Lock { door }
+    }
+}
+
+#[tonic::async_trait]
+impl lock_server::Lock for Lock {
+    async fn lock(&self, request: Request<pb::LockRequest>) -> Result<Response<pb::LockResponse>, Status> {
+        let call = Call::of(&request)?;
+        let stopped = Stopped::of(request.extensions());
+        let asked = request.into_inner();
+        let wanted = LockClaim { name: asked.name.to_vec(), lease: lease(asked.lease), value: None };
+        let held = place::hold(&self.door, call, stopped, wanted).await.map_err(of_recipe)?;
+        let key = lock_key(&asked.name, held.lease).into();
+        Ok(answer(pb::LockResponse { header: Some(self.door.header(&held.receipt)), key }, held.receipt))
+    }
+
+    async fn unlock(
+        &self,
+        request: Request<pb::UnlockRequest>,
+    ) -> Result<Response<pb::UnlockResponse>, Status> {
+        let call = Call::of(&request)?;
+        let command = lock::unlock(&request.get_ref().key).map_err(|refusal| of_recipe(refused(refusal)))?;
+        let receipt = self.door.ask(&call, Op::Command(command)).await.map_err(of_recipe)?.receipt;
+        Ok(answer(pb::UnlockResponse { header: Some(self.door.header(&receipt)) }, receipt))
+    }
+}

@@ -1,0 +1,256 @@
+//! The service `Maintenance`: status of a member, hashes, alarms, transfer of leadership, and snapshots.
+
+pub(super) mod alarms;
+mod hash;
+mod snapshot;
+mod walk;
+
+use std::time::Duration;
+
+use etcd::{
+    VERSION, error,
+    pb::etcdserverpb::{self as pb, downgrade_request::DowngradeAction},
+    revision,
+};
+use etcd_rpc::etcdserverpb::maintenance_server;
+use gateway::ReplicaView;
+use tokio::time::{Instant, sleep};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, metadata::AsciiMetadataValue};
+use types::{ErrorCode, Problem, Role, contract::Replication};
+
+use crate::member_id::{member_id, node_of};
+use snapshot::SnapshotTurns;
+use walk::Walk;
+
+use super::{
+    call::{Call, caller_of},
+    door::{Door, refused, status},
+};
+
+/// Metadata with Quorate's own version, besides that of etcd's API.
+const OWN_VERSION: &str = "quorate-version";
+/// Metadata that explains a response.
+const NOTE: &str = "quorate-note";
+/// Error text while there is no leader.
+const NO_MAJORITY: &str = "quorate: this member cannot reach a majority";
+/// Interval for checking whether leadership has been transferred.
+const LEADER_POLL: Duration = Duration::from_millis(20);
+
+/// The service `Maintenance`.
+#[derive(Debug)]
+pub(super) struct Maintenance {
+    door: Door,
+    snapshots: SnapshotTurns,
+}
+
+impl Maintenance {
+    pub fn new(door: Door) -> Maintenance {
+        Maintenance { door, snapshots: SnapshotTurns::default() }
+    }
+
+    fn header_of(&self, replica: &ReplicaView) -> pb::ResponseHeader {
+        pb::ResponseHeader {
+            revision: revision::shown(replica.revision),
+            raft_term: replica.term,
+            ..self.door.plain_header()
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl maintenance_server::Maintenance for Maintenance {
+    async fn status(
+        &self,
+        request: Request<pb::StatusRequest>,
+    ) -> Result<Response<pb::StatusResponse>, Status> {
+        let (known, replica) = self.door.known(&caller_of(request.extensions())).await?;
+        let alarms = alarms::raised(&known, &replica);
+        let mut errors: Vec<String> = Vec::new();
+        if !replica.serves {
+            errors.push(match replica.replication {
+                Replication::Raft => error::NO_LEADER.message.into_owned(),
+                _ => NO_MAJORITY.to_owned(),
+            });
+        }
+        // The trailing blank is part of etcd's own text format, which tools print.
+        errors.extend(
+            alarms
+                .iter()
+                .map(|alarm| format!("memberID:{} alarm:{} ", alarm.member_id, alarm.alarm().as_str_name())),
+        );
+        let file = self.door.gateway().data_dir().join(storage::STATE_FILE);
+        let db_size = std::fs::metadata(file).map_or(0, |metadata| metadata.len());
+        let answer = pb::StatusResponse {
+            header: Some(self.header_of(&replica)),
+            version: VERSION.to_owned(),
+            db_size: signed(db_size),
+            leader: replica.leader.map_or(0, member_id),
+            raft_index: replica.commit_index,
+            raft_term: replica.term,
+            raft_applied_index: replica.applied_index,
+            errors,
+            db_size_in_use: signed(replica.bytes),
+            is_learner: false,
+            storage_version: String::new(),
+            db_size_quota: replica.quota_bytes.map_or(0, signed),
+            downgrade_info: None,
+        };
+        let mut response = Response::new(answer);
+        response
+            .metadata_mut()
+            .insert(OWN_VERSION, AsciiMetadataValue::from_static(env!("CARGO_PKG_VERSION")));
+        Ok(response)
+    }
+
+    async fn alarm(&self, request: Request<pb::AlarmRequest>) -> Result<Response<pb::AlarmResponse>, Status> {
+        let (known, replica) = self.door.known(&caller_of(request.extensions())).await?;
+        let request = request.into_inner();
+        let mut answer = alarms::answer(&request, alarms::raised(&known, &replica));
+        answer.header = Some(self.header_of(&replica));
+        Ok(noted(answer, alarms::note(&request)))
+    }
+
+    async fn defragment(
+        &self,
+        request: Request<pb::DefragmentRequest>,
+    ) -> Result<Response<pb::DefragmentResponse>, Status> {
+        let node = self.door.node(&caller_of(request.extensions()))?;
+        let shrunk = node.shrink().await.map_err(|problem| status(&problem))?;
+        let header = Some(self.door.plain_header());
+        // etcd reports success even if no space was returned.
+        let note = shrunk
+            .lacks_room
+            .map(|_| "no space was returned: the disk has too little free space for a shorter copy of the state file");
+        Ok(noted(pb::DefragmentResponse { header }, note))
+    }
+
+    /// The hash of all current keys. The state hash is unsuitable, since it covers the store's internal records,
+    /// which a restart changes.
+    async fn hash(&self, request: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
+        let call = Call::of(&request)?;
+        let (_, replica) = self.door.known(&call.caller).await?;
+        let hash = match replica.replication {
+            Replication::Raft => hash::of(&mut Walk::here(&self.door, &call, replica.revision)).await?,
+            _ => last_bits(&replica)?,
+        };
+        Ok(Response::new(pb::HashResponse { header: Some(self.header_of(&replica)), hash }))
+    }
+
+    async fn hash_kv(
+        &self,
+        request: Request<pb::HashKvRequest>,
+    ) -> Result<Response<pb::HashKvResponse>, Status> {
+        let call = Call::of(&request)?;
+        let (_, replica) = self.door.known(&call.caller).await?;
+        let asked = revision::asked(request.into_inner().revision);
+        if replica.replication != Replication::Raft {
+            return hash_without_revisions(asked, &replica, self.header_of(&replica));
+        }
+        let at = asked.unwrap_or(replica.revision);
+        let mut walk = Walk::here(&self.door, &call, at);
+        let hash = hash::of(&mut walk).await?;
+        // -1 stands for a store that was never compacted, as in etcd.
+        let compact_revision = match walk.floor().await? {
+            0 => -1,
+            floor => revision::shown(floor),
+        };
+        let (_, replica) = self.door.known(&call.caller).await?;
+        let header = Some(self.header_of(&replica));
+        let hash_revision = revision::shown(at);
+        Ok(Response::new(pb::HashKvResponse { header, hash, compact_revision, hash_revision }))
+    }
+
+    type SnapshotStream = ReceiverStream<Result<pb::SnapshotResponse, Status>>;
+
+    async fn snapshot(
+        &self,
+        request: Request<pb::SnapshotRequest>,
+    ) -> Result<Response<Self::SnapshotStream>, Status> {
+        let call = Call::of(&request)?;
+        let (sender, messages) = snapshot::channel();
+        tokio::spawn(snapshot::send(self.door.clone(), call, sender, self.snapshots.clone()));
+        Ok(Response::new(ReceiverStream::new(messages)))
+    }
+
+    async fn move_leader(
+        &self,
+        request: Request<pb::MoveLeaderRequest>,
+    ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
+        let call = Call::of(&request)?;
+        let end = Instant::now() + call.time_limit;
+        let (known, replica) = self.door.known(&call.caller).await?;
+        if replica.role != Role::Leader {
+            return Err(refused(error::NOT_LEADER));
+        }
+        let to = node_of(request.into_inner().target_id).filter(|node| known.members.contains(node));
+        let to = to.ok_or_else(|| refused(error::BAD_LEADER_TRANSFEREE))?;
+        let begun =
+            self.door.node(&call.caller)?.transfer_leadership(self.door.keyspace().to_owned(), to).await;
+        begun.map_err(|problem| status(&problem))?;
+        loop {
+            let (_, replica) = self.door.known(&call.caller).await?;
+            if replica.leader == Some(to) {
+                let header = Some(self.header_of(&replica));
+                return Ok(Response::new(pb::MoveLeaderResponse { header }));
+            }
+            if Instant::now() + LEADER_POLL >= end {
+                return Err(refused(error::TIMED_OUT_LEADER_TRANSFER));
+            }
+            sleep(LEADER_POLL).await;
+        }
+    }
+
+    /// A data directory of Quorate has no etcd version, so there is nothing to downgrade.
+    async fn downgrade(
+        &self,
+        request: Request<pb::DowngradeRequest>,
+    ) -> Result<Response<pb::DowngradeResponse>, Status> {
+        let request = request.into_inner();
+        let parts: Vec<&str> = request.version.split('.').collect();
+        let number = |part: &&str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
+        Err(refused(match request.action() {
+            DowngradeAction::Cancel => error::NO_INFLIGHT_DOWNGRADE,
+            _ if !(2..=3).contains(&parts.len()) || !parts.iter().all(number) => {
+                error::WRONG_DOWNGRADE_FORMAT
+            }
+            _ => error::INVALID_DOWNGRADE_TARGET,
+        }))
+    }
+}
+
+/// The last 32 bits of the state hash, which is equal on members with equal data.
+fn last_bits(replica: &ReplicaView) -> Result<u32, Status> {
+    let tail = replica.state_hash.get(24..).and_then(|digits| u32::from_str_radix(digits, 16).ok());
+    tail.ok_or_else(|| Status::internal("quorate: a state hash does not have 32 digits"))
+}
+
+/// Hash of a keyspace without a common order of changes. Only the current data of this member can be hashed.
+fn hash_without_revisions(
+    asked: Option<u64>,
+    replica: &ReplicaView,
+    header: pb::ResponseHeader,
+) -> Result<Response<pb::HashKvResponse>, Status> {
+    if asked.is_some() {
+        return Err(status(&Problem::not_applied(
+            ErrorCode::InvalidArgument,
+            format!("a keyspace with replication = {} has no revisions to hash at", replica.replication),
+            "omit the revision to get the hash of this member's current data",
+        )));
+    }
+    let (hash, hash_revision) = (last_bits(replica)?, header.revision);
+    Ok(Response::new(pb::HashKvResponse { header: Some(header), hash, compact_revision: -1, hash_revision }))
+}
+
+/// A response with an optional explanation in its metadata.
+fn noted<T>(answer: T, note: Option<&'static str>) -> Response<T> {
+    let mut response = Response::new(answer);
+    if let Some(note) = note {
+        response.metadata_mut().insert(NOTE, AsciiMetadataValue::from_static(note));
+    }
+    response
+}
+
+fn signed(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}

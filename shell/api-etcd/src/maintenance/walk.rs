@@ -1,0 +1,87 @@
+//! Reads all keys at one revision, in key order and page by page. So memory is bounded by a page, and no page
+//! occupies the node's thread for long.
+
+use etcd::{error, revision};
+use keyspace::{Item, KeyRange, Query, QueryAnswer, Txn, history::NotReadable};
+use node::{Op, ReplyBody};
+use tonic::Status;
+use types::{contract::Read, limits::RANGE_ITEMS_MAX};
+
+use super::super::{
+    call::Call,
+    door::{Door, refused},
+};
+
+/// Iteration over all keys at one revision.
+#[derive(Debug)]
+pub(super) struct Walk {
+    door: Door,
+    call: Call,
+    revision: u64,
+    next: Option<Vec<u8>>,
+}
+
+impl Walk {
+    /// A walk at the newest committed revision. This member's replica may serve the pages once it has that
+    /// revision.
+    pub async fn newest(door: &Door, call: &Call) -> Result<Walk, Status> {
+        let mut call = call.clone();
+        call.options.read = Some(Read::Strong);
+        let reply = door.ask(&call, Op::Query(Query::Txn(Txn::default()))).await?;
+        call.options.read = Some(Read::Causal);
+        call.options.session = reply.receipt.session.clone();
+        let revision = reply.receipt.revision.unwrap_or_default();
+        Ok(Walk { door: door.clone(), call, revision, next: Some(Vec::new()) })
+    }
+
+    /// A walk over this member's data at the given revision.
+    pub fn here(door: &Door, call: &Call, revision: u64) -> Walk {
+        let mut call = call.clone();
+        call.options.read = Some(Read::Eventual);
+        Walk { door: door.clone(), call, revision, next: Some(Vec::new()) }
+    }
+
+    /// The revision of the walk.
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// The next page, which may be empty; `None` after the last.
+    pub async fn page(&mut self) -> Result<Option<Vec<Item>>, Status> {
+        let Some(start) = self.next.take() else { return Ok(None) };
+        let range = KeyRange { start, end: None };
+        let query = Query::Range { range, limit: RANGE_ITEMS_MAX, keys_only: false };
+        let query = Query::At { revision: self.revision, query: Box::new(query) };
+        match self.door.ask(&self.call, Op::Query(query)).await?.body {
+            ReplyBody::Answer(QueryAnswer::Range { items, next, .. }) => {
+                self.next = next;
+                Ok(Some(items))
+            }
+            ReplyBody::Answer(QueryAnswer::NotReadable(refusal)) => Err(not_readable(refusal)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// The oldest revision that this member can still read.
+    pub async fn floor(&self) -> Result<u64, Status> {
+        let range = KeyRange::default();
+        // No group ever reaches the highest revision, so the rejected read at it returns the oldest readable one.
+        let query = Query::Count { range, limit: 1 };
+        let query = Query::At { revision: u64::MAX, query: Box::new(query) };
+        match self.door.ask(&self.call, Op::Query(query)).await?.body {
+            ReplyBody::Answer(QueryAnswer::NotReadable(refusal)) => Ok(refusal.floor),
+            other => Err(unexpected(&other)),
+        }
+    }
+}
+
+fn not_readable(refusal: NotReadable) -> Status {
+    match revision::not_ahead(refusal.asked, refusal.revision) {
+        Err(future) => refused(future),
+        Ok(()) => refused(error::COMPACTED),
+    }
+}
+
+fn unexpected(body: &ReplyBody) -> Status {
+    Status::internal(format!("quorate: a read of the history was answered with {body:?}"))
+}

@@ -1,0 +1,202 @@
+//! Metrics under etcd's names, so that etcd's published alerts and dashboards work (its `contrib/mixin`). They
+//! describe the keyspace behind the etcd API. If it has no leader or several shards, each metric has the closest
+//! correct value.
+
+mod grpc;
+
+use std::{
+    fmt,
+    path::PathBuf,
+    sync::{Arc, OnceLock, atomic::Ordering},
+};
+
+use gateway::{
+    Gateway, ReplicaView,
+    metrics::{LinkMetrics, Metrics, PeerMetrics, StatusMetrics},
+};
+use node::NodeStatus;
+use prometheus_client::{
+    collector::Collector,
+    encoding::{DescriptorEncoder, EncodeMetric},
+    metrics::{
+        MetricType,
+        counter::{ConstCounter, Counter},
+        gauge::Gauge,
+    },
+    registry::Registry,
+};
+use types::{NodeId, Role};
+
+use crate::member_id::member_id;
+pub(crate) use grpc::{GrpcCall, GrpcMetrics};
+
+/// Metrics under etcd's names.
+#[derive(Debug, Default)]
+pub(crate) struct EtcdMetrics {
+    keyspace: String,
+    state_file: PathBuf,
+    disk_free_bytes_min: u64,
+    has_leader: Gauge,
+    is_leader: Gauge,
+    leader_changes: Counter,
+    committed: Counter,
+    applied: Counter,
+    pub(crate) proposals_pending: Gauge,
+    pub(crate) proposals_failed: Counter,
+    size_bytes: Gauge,
+    used_bytes: Gauge,
+    quota_bytes: Gauge,
+    pub(crate) grpc: GrpcMetrics,
+}
+
+impl EtcdMetrics {
+    /// Adds all metrics for the API of a keyspace. `methods` is as for [`GrpcMetrics::register`].
+    pub(crate) fn add(
+        gateway: &Gateway,
+        keyspace: String,
+        methods: &[(&'static str, &'static str)],
+    ) -> Arc<EtcdMetrics> {
+        let all = gateway.metrics();
+        let metrics = Arc::new(
+            all.register_common(|registry| EtcdMetrics::register(gateway, registry, keyspace, methods)),
+        );
+        all.follow_status(metrics.clone());
+        metrics
+    }
+
+    fn register(
+        gateway: &Gateway,
+        registry: &mut Registry,
+        keyspace: String,
+        methods: &[(&'static str, &'static str)],
+    ) -> EtcdMetrics {
+        let (all, state_file) = (gateway.metrics(), gateway.data_dir().join(storage::STATE_FILE));
+        let disk_free_bytes_min = gateway.disk_free_bytes_min();
+        let grpc = GrpcMetrics::register(registry, methods);
+        let metrics =
+            EtcdMetrics { keyspace, state_file, disk_free_bytes_min, grpc, ..EtcdMetrics::default() };
+        let gauges = [
+            ("etcd_server_has_leader", "Whether this member knows a leader", &metrics.has_leader),
+            ("etcd_server_is_leader", "Whether this member leads", &metrics.is_leader),
+            (
+                "etcd_server_proposals_pending",
+                "Changes by etcd clients that are not committed yet",
+                &metrics.proposals_pending,
+            ),
+            ("etcd_mvcc_db_total_size_in_bytes", "Length of the state file", &metrics.size_bytes),
+            (
+                "etcd_mvcc_db_total_size_in_use_in_bytes",
+                "Bytes of live keys and values of all keyspaces",
+                &metrics.used_bytes,
+            ),
+            (
+                "etcd_server_quota_backend_bytes",
+                "Length of the state file at which writes are rejected, because of the quota or the disk",
+                &metrics.quota_bytes,
+            ),
+        ];
+        for (name, help, gauge) in gauges {
+            registry.register(name, help, gauge.clone());
+        }
+        let counters = [
+            (
+                "etcd_server_leader_changes_seen",
+                "Leader changes that this member has seen",
+                &metrics.leader_changes,
+            ),
+            ("etcd_server_proposals_committed", "Entries known committed", &metrics.committed),
+            ("etcd_server_proposals_applied", "Entries applied", &metrics.applied),
+            (
+                "etcd_server_proposals_failed",
+                "Changes by etcd clients that failed without a leader or timed out",
+                &metrics.proposals_failed,
+            ),
+        ];
+        for (name, help, counter) in counters {
+            registry.register(name, help, counter.clone());
+        }
+        let fsync = "Time of one append to the write-ahead log, with its sync";
+        registry.register("etcd_disk_wal_fsync_duration_seconds", fsync, all.log_append_seconds.clone());
+        let commit = "Time of one checkpoint of the state file";
+        registry.register(
+            "etcd_disk_backend_commit_duration_seconds",
+            commit,
+            all.checkpoint_seconds.clone(),
+        );
+        registry.register_collector(Box::new(EtcdPeers(all.peers())));
+        metrics
+    }
+}
+
+impl StatusMetrics for EtcdMetrics {
+    fn update(&self, status: Option<&NodeStatus>, all: &Metrics) {
+        let disk_free_bytes = all.disk_free_bytes.get() as u64;
+        let size_bytes = std::fs::metadata(&self.state_file).map_or(0, |file| file.len());
+        let mut growth_bytes = disk_free_bytes.saturating_sub(self.disk_free_bytes_min);
+        if let Some(status) = status {
+            let shards: Vec<ReplicaView> =
+                (0..).map_while(|shard| ReplicaView::of(status, &self.keyspace, shard)).collect();
+            self.has_leader.set((!shards.is_empty() && shards.iter().all(|shard| shard.serves)).into());
+            self.is_leader.set(shards.first().is_some_and(|shard| shard.role == Role::Leader).into());
+            set(&self.committed, shards.iter().map(|shard| shard.commit_index).sum());
+            set(&self.applied, shards.iter().map(|shard| shard.applied_index).sum());
+            let groups = status.groups.iter().filter(|group| group.keyspace == self.keyspace);
+            set(&self.leader_changes, groups.map(|group| all.leaders.changes(group.group)).sum());
+            self.used_bytes.set(used_bytes(status) as i64);
+            for shard in &shards {
+                let quota_left = shard.quota_bytes.map(|quota| quota.saturating_sub(shard.bytes));
+                growth_bytes = growth_bytes.min(quota_left.unwrap_or(u64::MAX));
+            }
+        }
+        self.size_bytes.set(size_bytes as i64);
+        self.quota_bytes.set(size_bytes.saturating_add(growth_bytes) as i64);
+    }
+}
+
+/// Sets a counter to an index of Raft, which only grows.
+fn set(counter: &Counter, value: u64) {
+    counter.inner().store(value, Ordering::Relaxed);
+}
+
+fn used_bytes(status: &NodeStatus) -> u64 {
+    let raft = status.groups.iter().map(|group| group.bytes);
+    let leaderless = status.leaderless.iter().map(|group| group.bytes);
+    raft.chain(leaderless).chain(status.paxos.iter().map(|group| group.bytes)).sum()
+}
+
+/// Traffic with the other members. As in etcd, the labels are member ids in hexadecimal.
+#[derive(Debug)]
+struct EtcdPeers(Arc<OnceLock<Arc<PeerMetrics>>>);
+
+type Count = fn(&LinkMetrics) -> u64;
+
+/// Name, description, label of the other member, and the counter.
+const COUNTS: [(&str, &str, &str, Count); 3] = [
+    ("etcd_network_peer_sent_bytes", "Bytes sent to a member", "To", |link| link.bytes_sent.get()),
+    ("etcd_network_peer_received_bytes", "Bytes received from a member", "From", |link| {
+        link.bytes_received.get()
+    }),
+    ("etcd_network_peer_sent_failures", "Messages to a member that were dropped", "To", |link| {
+        link.messages_dropped.get()
+    }),
+];
+
+impl Collector for EtcdPeers {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        let Some(peers) = self.0.get() else { return Ok(()) };
+        let id = |peer: &NodeId| format!("{:x}", member_id(*peer));
+        for (name, help, label, count) in COUNTS {
+            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+            for (peer, link) in peers.links() {
+                let labels = [(label, id(peer))];
+                ConstCounter::new(count(link)).encode(family.encode_family(&labels)?)?;
+            }
+        }
+        let (name, help) = ("etcd_network_peer_round_trip_time_seconds", "Round trip time to a member");
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
+        for (peer, link) in peers.links() {
+            link.round_trip.seconds.encode(family.encode_family(&[("To", id(peer))])?)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,87 @@
+//! Disk space: the warning before it runs out, and `POST /v1/defragment`, which returns unused space of this node's
+//! state file to the file system.
+
+use axum::Json;
+use node::{DiskStatus, Room};
+use serde::Serialize;
+use types::{ErrorCode, Problem};
+
+use super::{HttpProblem, RequestState};
+
+/// Multiple of the space that writes need, below which the server warns.
+const SCARCE_TIMES: u64 = 2;
+const MIB: u64 = 1024 * 1024;
+
+#[derive(Serialize)]
+pub(super) struct Defragmented {
+    before_bytes: u64,
+    after_bytes: u64,
+}
+
+/// `POST /v1/defragment`.
+pub(super) async fn defragment(state: RequestState) -> Result<Json<Defragmented>, HttpProblem> {
+    let shrunk = state.node()?.shrink().await?;
+    if let Some(lacks) = shrunk.lacks_room {
+        let problem = Problem::not_applied(
+            ErrorCode::NoSpace,
+            format!(
+                "a shorter copy of the state file needs {} bytes, and {} are free",
+                lacks.required_bytes, lacks.free_bytes
+            ),
+            "delete more keys and compact their history, or free disk space on this node, then send it again",
+        );
+        return Err(problem.into());
+    }
+    Ok(Json(Defragmented { before_bytes: shrunk.before_bytes, after_bytes: shrunk.after_bytes }))
+}
+
+/// Warning for an operator if disk space is short, or soon will be.
+pub(super) fn warning(disk: &DiskStatus) -> Option<String> {
+    let free_bytes = disk.free_bytes?;
+    let (free, required) = (free_bytes / MIB, disk.required_bytes.div_ceil(MIB));
+    let refused = match disk.room {
+        Room::Nothing => "the disk is full: all writes are rejected, including deletes",
+        Room::Freeing | Room::Following => {
+            "the disk is nearly full: only writes that free space are accepted"
+        }
+        Room::Everything if free_bytes < disk.required_bytes.saturating_mul(SCARCE_TIMES) => {
+            "the disk is almost full"
+        }
+        Room::Everything => return None,
+    };
+    let shrink = disk.shrink_lacks_bytes.map_or(String::new(), |lacks| {
+        format!("; returning unused space of the state file needs {} MiB free", lacks.div_ceil(MIB))
+    });
+    Some(format!("{refused} ({free} MiB free, puts need {required} MiB){shrink}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn status(free_mib: u64, room: Room) -> DiskStatus {
+        DiskStatus {
+            free_bytes: Some(free_mib * MIB),
+            required_bytes: 128 * MIB,
+            room,
+            state_file_bytes: 0,
+            shrink_lacks_bytes: None,
+        }
+    }
+
+    #[test]
+    fn a_disk_is_warned_of_before_it_is_short() {
+        assert_eq!(warning(&status(256, Room::Everything)), None);
+        assert_eq!(warning(&DiskStatus { free_bytes: None, ..status(0, Room::Everything) }), None);
+        assert_eq!(
+            warning(&status(255, Room::Everything)).unwrap(),
+            "the disk is almost full (255 MiB free, puts need 128 MiB)"
+        );
+        let short = DiskStatus { shrink_lacks_bytes: Some(200 * MIB), ..status(60, Room::Freeing) };
+        assert_eq!(
+            warning(&short).unwrap(),
+            "the disk is nearly full: only writes that free space are accepted (60 MiB free, puts need 128 MiB); \
+             returning unused space of the state file needs 200 MiB free"
+        );
+    }
+}

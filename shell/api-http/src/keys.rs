@@ -1,0 +1,249 @@
+//! Reads, writes and deletions of one key.
+
+use std::time::Duration;
+
+use axum::{
+    body::Body,
+    extract,
+    http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header, request::Parts},
+    response::Response,
+};
+use gateway::{NodeHandle, unexpected};
+use keyspace::{Command, IdempotencyKey, Outcome, Query, QueryAnswer, lease::refusal};
+use node::{Op, Options, Reply, ReplyBody, Request, is_unconditional};
+use serde::Serialize;
+use serde_json::json;
+use tokio::time::Instant;
+use types::{ErrorCode, Problem, Receipt, contract::Ack, limits::VALUE_BYTES_MAX};
+use values::Refusal;
+
+use super::{
+    HttpProblem, RequestState, body, conditions, idempotency, leases, options, params, past, path,
+    provisional, receipt,
+};
+
+const CREATE_REVISION: HeaderName = HeaderName::from_static("quorate-create-revision");
+const MOD_REVISION: HeaderName = HeaderName::from_static("quorate-mod-revision");
+const VERSION: HeaderName = HeaderName::from_static("quorate-version");
+
+#[derive(Serialize)]
+struct PutAnswer<'a> {
+    revision: u64,
+    create_revision: u64,
+    version: u64,
+    receipt: &'a Receipt,
+}
+
+#[derive(Serialize)]
+struct DeleteAnswer {
+    revision: u64,
+    existed: bool,
+    receipt: Receipt,
+}
+
+/// Response to a write that is not committed yet, and whose effect is unknown.
+#[derive(Serialize)]
+struct AcceptedAnswer {
+    revision: Option<u64>,
+    receipt: Receipt,
+}
+
+fn accepted(receipt: Receipt) -> Response {
+    let answer = AcceptedAnswer { revision: None, receipt: receipt.clone() };
+    receipt::json(StatusCode::ACCEPTED, answer, &receipt)
+}
+
+/// `GET` and `HEAD`.
+pub(super) async fn get(state: RequestState, request: extract::Request) -> Result<Response, HttpProblem> {
+    // An extractor for the headers would copy them.
+    let (Parts { uri, headers, .. }, _) = request.into_parts();
+    let (keyspace, key) = path::key(&uri)?;
+    let known = conditions::of_get(&headers)?;
+    let time_limit = params::time_limit(&headers)?;
+    let mut query = params::Query::of(&uri)?;
+    let options = options::of_read_of_key(&mut query, &headers)?;
+    let revision = query.revision("revision")?;
+    query.end("read, copies, revision; a '?' that belongs to the key is %3F")?;
+    let op = past::op(revision, Query::Get { key });
+    let request = Request { keyspace, op, options };
+    let Reply { body, receipt } = state.node()?.request(request, time_limit).await?;
+    past::check(&body, &receipt)?;
+    let ReplyBody::Answer(QueryAnswer::Get { row, .. }) = body else { return Err(unexpected().into()) };
+    let Some(row) = row else { return Err(missing(&path::encode(&path::key(&uri)?.1), receipt)) };
+    let mut response = if known.has(row.mod_revision) {
+        receipt::response(StatusCode::NOT_MODIFIED, Body::empty(), &receipt)
+    } else {
+        let mut response = receipt::response(StatusCode::OK, row.value.into(), &receipt);
+        let kind = HeaderValue::from_static("application/octet-stream");
+        response.headers_mut().insert(header::CONTENT_TYPE, kind);
+        response
+    };
+    let headers = response.headers_mut();
+    receipt::insert_etag(headers, row.mod_revision);
+    // Values are private to the client, and must be revalidated every time.
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    headers.insert(CREATE_REVISION, row.create_revision.into());
+    headers.insert(MOD_REVISION, row.mod_revision.into());
+    headers.insert(VERSION, row.version.into());
+    Ok(response)
+}
+
+/// `PUT`.
+pub(super) async fn put(state: RequestState, request: extract::Request) -> Result<Response, HttpProblem> {
+    let (Parts { uri, headers, .. }, body) = request.into_parts();
+    let (keyspace, key) = path::key(&uri)?;
+    let deadline = Instant::now() + params::time_limit(&headers)?;
+    // An invalid idempotency key is rejected before a condition that cannot hold.
+    let idempotency_key = idempotency::key(&headers)?;
+    let mut query = params::Query::of(&uri)?;
+    let lease = leases::parsed(&mut query, "lease")?;
+    let options = options::of_write_of_key(&mut query, &headers)?;
+    query.end("ack, lease, reconcile; a '?' that belongs to the key is %3F")?;
+    let expect = conditions::of_put(&headers)?;
+    let node = state.node()?;
+    let mut value = body::read(&state, &headers, body, deadline, VALUE_BYTES_MAX).await?;
+    let bytes = key.len() + value.bytes.len();
+    let command = Command::Put { key, value: std::mem::take(&mut value.bytes), expect, lease };
+    let time_limit = deadline.saturating_duration_since(Instant::now());
+    let Reply { body, receipt } =
+        write(&node, keyspace, idempotency_key, command, bytes, options, time_limit).await?;
+    match body {
+        ReplyBody::Outcome(Outcome::Put { revision, create_revision, version }) => {
+            let status = if version == 1 { StatusCode::CREATED } else { StatusCode::OK };
+            let answer = PutAnswer { revision, create_revision, version, receipt: &receipt };
+            let mut response = receipt::json(status, answer, &receipt);
+            receipt::insert_etag(response.headers_mut(), revision);
+            Ok(response)
+        }
+        ReplyBody::Provisional(write) => Ok(provisional::accepted(&write, json!({}), &receipt)),
+        ReplyBody::Accepted => Ok(accepted(receipt)),
+        body => Err(refused(body, receipt)),
+    }
+}
+
+/// `DELETE`.
+pub(super) async fn delete(
+    state: RequestState,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Response, HttpProblem> {
+    let (keyspace, key) = path::key(&uri)?;
+    let idempotency_key = idempotency::key(&headers)?;
+    let options = key_write_options(&uri, &headers)?;
+    let expect = conditions::of_delete(&headers)?;
+    let time_limit = params::time_limit(&headers)?;
+    let command = Command::Delete { key, expect };
+    let Reply { body, receipt } =
+        write(&state.node()?, keyspace, idempotency_key, command, 0, options, time_limit).await?;
+    match body {
+        ReplyBody::Outcome(Outcome::Deleted { revision, existed }) => {
+            let answer = DeleteAnswer { revision, existed, receipt: receipt.clone() };
+            Ok(receipt::json(StatusCode::OK, answer, &receipt))
+        }
+        ReplyBody::Provisional(write) => {
+            Ok(provisional::accepted(&write, json!({"existed": write.existed}), &receipt))
+        }
+        ReplyBody::Accepted => Ok(accepted(receipt)),
+        body => Err(refused(body, receipt)),
+    }
+}
+
+/// Error for a write that had no effect, which is known only after it was applied.
+pub(super) fn refused(body: ReplyBody, receipt: Receipt) -> HttpProblem {
+    let ReplyBody::Outcome(outcome) = body else { return unexpected().into() };
+    if let Some(problem) = refusal(&outcome) {
+        let is_taken = problem.code == ErrorCode::Conflict;
+        let problem = HttpProblem::from(problem).with_receipt(receipt);
+        return if is_taken { problem.with_status(StatusCode::CONFLICT) } else { problem };
+    }
+    match outcome {
+        Outcome::Conflict { current, .. } => conflict(current, receipt),
+        Outcome::OverQuota { bytes, quota_bytes, .. } => over_quota(bytes, quota_bytes, receipt),
+        // The request is valid, and may succeed once the counter has grown.
+        Outcome::OperateRefused { refusal: refusal @ Refusal::BelowMinimum { .. }, .. } => {
+            let problem = Problem::not_applied(ErrorCode::Conflict, refusal.to_string(), refusal.next_step());
+            HttpProblem::from(problem).with_status(StatusCode::CONFLICT).with_receipt(receipt)
+        }
+        Outcome::OperateRefused { refusal, .. } => {
+            HttpProblem::invalid(refusal.to_string(), refusal.next_step()).with_receipt(receipt)
+        }
+        _ => unexpected().into(),
+    }
+}
+
+/// Sends a change, with its idempotency key if there is one.
+pub(super) async fn write(
+    node: &NodeHandle,
+    keyspace: String,
+    idempotency_key: Option<IdempotencyKey>,
+    command: Command,
+    bytes: usize,
+    options: Options,
+    time_limit: Duration,
+) -> Result<Reply, HttpProblem> {
+    let under_key = idempotency_key.is_some();
+    let op = match idempotency_key {
+        Some(key) => Op::Once(key, command),
+        None => Op::Command(command),
+    };
+    let early = matches!(options.ack, Some(Ack::None | Ack::Leader));
+    let request = Request { keyspace, op, options };
+    // Each option is valid alone, but not in combination.
+    let unfit = early && !is_unconditional(&request);
+    let answered = node.request_with_room(request, bytes, time_limit).await;
+    answered.map_err(|problem| {
+        let unfit = unfit && problem.code == ErrorCode::InvalidArgument;
+        let problem = HttpProblem::from(problem);
+        match (under_key, unfit) {
+            (_, true) => problem.with_status(StatusCode::UNPROCESSABLE_ENTITY),
+            (true, false) => problem.under_key(),
+            (false, false) => problem,
+        }
+    })
+}
+
+pub(super) fn write_options(uri: &Uri, headers: &HeaderMap) -> Result<Options, HttpProblem> {
+    let mut query = params::Query::of(uri)?;
+    let options = options::of_write(&mut query, headers)?;
+    query.end("ack; a '?' that belongs to the key is %3F")?;
+    Ok(options)
+}
+
+/// Like [`write_options`], for a write that may become provisional.
+pub(super) fn key_write_options(uri: &Uri, headers: &HeaderMap) -> Result<Options, HttpProblem> {
+    let mut query = params::Query::of(uri)?;
+    let options = options::of_write_of_key(&mut query, headers)?;
+    query.end("ack, reconcile; a '?' that belongs to the key is %3F")?;
+    Ok(options)
+}
+
+pub(super) fn missing(named: &str, receipt: Receipt) -> HttpProblem {
+    let missing = Problem::not_applied(
+        ErrorCode::KeyNotFound,
+        format!("key {named} does not exist in keyspace {:?}", receipt.keyspace),
+        "check every byte of the key; GET /v1/keyspaces/{keyspace}/keys lists the keys",
+    );
+    HttpProblem::from(missing).with_receipt(receipt)
+}
+
+fn conflict(current: u64, receipt: Receipt) -> HttpProblem {
+    let message = match current {
+        0 => "the key does not exist".to_owned(),
+        revision => format!("the key is at revision {revision}"),
+    };
+    let next_step = "read the key, decide again, and send a condition for its current revision";
+    let mut problem = Problem::not_applied(ErrorCode::Conflict, message, next_step);
+    problem.current_revision = Some(current);
+    HttpProblem::from(problem).with_receipt(receipt)
+}
+
+fn over_quota(bytes: u64, quota_bytes: u64, receipt: Receipt) -> HttpProblem {
+    let message = format!(
+        "the write exceeds the quota: {bytes} bytes of keys and values are stored, and the limit is {quota_bytes} (in each shard)"
+    );
+    let next_step =
+        "delete keys, or write a smaller value: writes that make the keyspace smaller are always accepted";
+    let problem = Problem::not_applied(ErrorCode::QuotaExceeded, message, next_step);
+    HttpProblem::from(problem).with_receipt(receipt)
+}

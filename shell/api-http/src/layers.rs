@@ -1,0 +1,100 @@
+//! The two layers around every handler: [`Measured`] outside, [`Guarded`] inside.
+//!
+//! axum clones everything inside a layer for each request, once for each layer, and twice for a function as middleware.
+//! Further checks therefore belong in one of these two.
+
+use std::{
+    convert::Infallible,
+    future::{Ready, ready},
+    sync::Arc,
+    task::{Context, Poll},
+    time::Instant,
+};
+
+use axum::{
+    extract::{MatchedPath, Request},
+    http::{HeaderName, StatusCode},
+    response::{IntoResponse, Response},
+    routing::{Route, future::RouteFuture},
+};
+use futures_util::future::{BoxFuture, Either};
+use tower::Service;
+use tracing::{Instrument, Span};
+
+use super::{
+    HttpApi, HttpProblem, RequestState, options,
+    trace::{self, Trace},
+};
+
+/// Header with the zone of the responding node, for clients that prefer nodes nearby.
+const ZONE: HeaderName = HeaderName::from_static("quorate-zone");
+
+/// A route that rejects requests which web browsers send on behalf of other sites, and those without a valid token.
+#[derive(Clone)]
+pub(super) struct Guarded(pub Route, pub Arc<HttpApi>);
+
+impl Service<Request> for Guarded {
+    type Response = Response;
+    type Error = Infallible;
+    type Future = Either<RouteFuture<Infallible>, Ready<Result<Response, Infallible>>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request) -> Self::Future {
+        let Guarded(route, api) = self;
+        match check(api, &request) {
+            Ok(()) => Either::Left(route.call(request)),
+            Err(problem) => Either::Right(ready(Ok(problem.into_response()))),
+        }
+    }
+}
+
+fn check(api: &HttpApi, request: &Request) -> Result<(), HttpProblem> {
+    let site = api.gateway.sites().check(request.uri(), request.headers());
+    site.map_err(|problem| HttpProblem::from(problem).with_status(StatusCode::FORBIDDEN))?;
+    Ok(api.tokens.check(request)?)
+}
+
+/// A route that knows the caller and runs in the trace of its request, and whose responses are counted.
+#[derive(Clone)]
+pub(super) struct Measured(pub Route, pub Arc<HttpApi>);
+
+impl Service<Request> for Measured {
+    type Response = Response;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, mut request: Request) -> Self::Future {
+        let (begun, api) = (Instant::now(), self.1.clone());
+        let method = request.method().clone();
+        let route = request.extensions().get().map_or("other", MatchedPath::as_str).to_owned();
+        let trace = Trace::of(request.headers(), fastrand::u64(..));
+        let handling = options::caller(&request).map(|caller| {
+            request.extensions_mut().insert(RequestState { api: api.clone(), caller });
+            self.0.call(request)
+        });
+        let answering = async move {
+            let mut response = match handling {
+                Ok(handling) => handling.await?,
+                Err(problem) => problem.into_response(),
+            };
+            let took = begun.elapsed();
+            tracing::debug!(%method, route, status = response.status().as_u16(), ?took, "answered");
+            if let Some(trace) = trace {
+                response.headers_mut().insert(trace::RESPONSE, trace.response());
+            }
+            if let Some(zone) = &api.zone {
+                response.headers_mut().insert(ZONE, zone.clone());
+            }
+            api.metrics.answered(&method, route, response.status(), took);
+            Ok(response)
+        };
+        Box::pin(answering.instrument(trace.map_or_else(Span::none, Trace::span)))
+    }
+}

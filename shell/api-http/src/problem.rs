@@ -1,0 +1,188 @@
+//! Errors as RFC 9457 problem details.
+
+use axum::{
+    http::{HeaderName, HeaderValue, StatusCode, header},
+    response::{IntoResponse, Response},
+};
+use serde::Serialize;
+use serde_json::Value;
+use types::{Applied, ErrorCode, Problem, Receipt};
+
+use super::receipt;
+
+/// Like `Retry-After`, but with milliseconds.
+const RETRY_AFTER_MS: HeaderName = HeaderName::from_static("quorate-retry-after-ms");
+
+/// An error for the client.
+#[derive(Debug)]
+pub(super) struct HttpProblem {
+    status: StatusCode,
+    problem: Problem,
+    basis: Option<Box<Basis>>,
+    under_key: bool,
+}
+
+/// The response that an error is based on.
+#[derive(Debug, Serialize)]
+struct Basis {
+    receipt: Receipt,
+    /// An object with further fields of the error, or null.
+    #[serde(flatten)]
+    fields: Value,
+}
+
+#[derive(Serialize)]
+struct Body<'a> {
+    r#type: String,
+    title: &'static str,
+    status: u16,
+    detail: &'a str,
+    code: ErrorCode,
+    applied: Applied,
+    retry_safe: bool,
+    next_step: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    current_revision: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    oldest_revision: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    retry_after_ms: Option<u64>,
+    #[serde(flatten)]
+    basis: Option<&'a Basis>,
+}
+
+impl HttpProblem {
+    /// Error for an invalid request.
+    pub(super) fn invalid(message: impl Into<String>, next_step: impl Into<String>) -> HttpProblem {
+        Problem::not_applied(ErrorCode::InvalidArgument, message, next_step).into()
+    }
+
+    /// The error with another status than its code's default.
+    pub(super) fn with_status(self, status: StatusCode) -> HttpProblem {
+        HttpProblem { status, ..self }
+    }
+
+    /// The error with the receipt of the response that it is based on.
+    pub(super) fn with_receipt(self, receipt: Receipt) -> HttpProblem {
+        self.with_receipt_and(receipt, Value::Null)
+    }
+
+    /// Like [`HttpProblem::with_receipt`], with the fields of an object besides.
+    pub(super) fn with_receipt_and(self, receipt: Receipt, fields: Value) -> HttpProblem {
+        HttpProblem { basis: Some(Box::new(Basis { receipt, fields })), ..self }
+    }
+
+    /// Marks the error as that of a write with an idempotency key, which is always safe to send again.
+    pub(super) fn under_key(self) -> HttpProblem {
+        HttpProblem { under_key: true, ..self }
+    }
+}
+
+impl From<Problem> for HttpProblem {
+    fn from(problem: Problem) -> HttpProblem {
+        HttpProblem { status: status(problem.code), problem, basis: None, under_key: false }
+    }
+}
+
+impl HttpProblem {
+    /// The error's code.
+    pub(super) fn code(&self) -> ErrorCode {
+        self.problem.code
+    }
+
+    /// The problem details as JSON.
+    pub(super) fn json(&self) -> Vec<u8> {
+        let problem = &self.problem;
+        let body = Body {
+            r#type: format!("/errors/{}", problem.code),
+            title: title(problem.code),
+            status: self.status.as_u16(),
+            detail: &problem.message,
+            code: problem.code,
+            applied: problem.applied,
+            retry_safe: problem.retry_safe() || self.under_key,
+            next_step: &problem.next_step,
+            current_revision: problem.current_revision,
+            oldest_revision: problem.oldest_revision,
+            retry_after_ms: problem.retry_after_ms,
+            basis: self.basis.as_deref(),
+        };
+        serde_json::to_vec(&body).expect("a problem is plain data")
+    }
+}
+
+impl IntoResponse for HttpProblem {
+    fn into_response(self) -> Response {
+        let problem = &self.problem;
+        let mut response = (self.status, self.json()).into_response();
+        let headers = response.headers_mut();
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
+        headers
+            .insert(HeaderName::from_static("quorate-error"), HeaderValue::from_static(problem.code.name()));
+        if matches!(self.status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
+            let wait_ms = problem.retry_after_ms.unwrap_or(gateway::RETRY_AFTER_MS);
+            headers.insert(header::RETRY_AFTER, wait_ms.div_ceil(1_000).into());
+            headers.insert(RETRY_AFTER_MS, wait_ms.into());
+        }
+        if self.status == StatusCode::UNAUTHORIZED {
+            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
+        if let Some(revision @ 1..) = problem.current_revision {
+            headers.insert(header::ETAG, receipt::etag(revision));
+        }
+        if let Some(basis) = &self.basis {
+            receipt::insert(headers, &basis.receipt);
+        }
+        response
+    }
+}
+
+/// Default status of each code.
+fn status(code: ErrorCode) -> StatusCode {
+    match code {
+        ErrorCode::NoQuorum | ErrorCode::TooStale | ErrorCode::NotLeader | ErrorCode::Unavailable => {
+            StatusCode::SERVICE_UNAVAILABLE
+        }
+        ErrorCode::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+        ErrorCode::Overloaded => StatusCode::TOO_MANY_REQUESTS,
+        // A fence is a condition of the request, like those of RFC 9110, section 13.
+        ErrorCode::Conflict | ErrorCode::Fenced => StatusCode::PRECONDITION_FAILED,
+        ErrorCode::Compacted => StatusCode::GONE,
+        ErrorCode::IdempotencyKeyReused => StatusCode::UNPROCESSABLE_ENTITY,
+        ErrorCode::KeyNotFound
+        | ErrorCode::KeyspaceNotFound
+        | ErrorCode::LeaseNotFound
+        | ErrorCode::StreamNotFound
+        | ErrorCode::GroupNotFound => StatusCode::NOT_FOUND,
+        ErrorCode::Unauthenticated => StatusCode::UNAUTHORIZED,
+        ErrorCode::InvalidArgument | ErrorCode::UnsupportedVersion => StatusCode::BAD_REQUEST,
+        ErrorCode::NoSpace | ErrorCode::QuotaExceeded => StatusCode::INSUFFICIENT_STORAGE,
+        ErrorCode::Corrupt => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}
+
+fn title(code: ErrorCode) -> &'static str {
+    match code {
+        ErrorCode::NoQuorum => "No majority of the replicas responds",
+        ErrorCode::TooStale => "No replica that can be reached is new enough",
+        ErrorCode::NotLeader => "This node is not the leader",
+        ErrorCode::DeadlineExceeded => "The deadline was exceeded",
+        ErrorCode::Overloaded => "A limit of queued work is reached",
+        ErrorCode::Conflict => "The key is not at the expected revision",
+        ErrorCode::Compacted => "The revision was compacted",
+        ErrorCode::Fenced => "The fencing token is stale",
+        ErrorCode::LeaseNotFound => "The lease does not exist",
+        ErrorCode::IdempotencyKeyReused => "The idempotency key was used with another request",
+        ErrorCode::QuotaExceeded => "The write exceeds the keyspace's quota",
+        ErrorCode::Unauthenticated => "The request is not authenticated",
+        ErrorCode::KeyNotFound => "The key does not exist",
+        ErrorCode::KeyspaceNotFound => "The keyspace does not exist",
+        ErrorCode::InvalidArgument => "The request is invalid, or exceeds a limit",
+        ErrorCode::NoSpace => "The disk is too full to accept writes",
+        ErrorCode::UnsupportedVersion => "The version is not supported",
+        ErrorCode::Corrupt => "Data on disk failed its checksum",
+        ErrorCode::Unavailable => "The node is starting or stopping",
+        ErrorCode::StreamNotFound => "The stream does not exist",
+        ErrorCode::GroupNotFound => "The consumer group does not exist",
+    }
+}

@@ -1,0 +1,120 @@
+//! The outcomes of provisional writes as server-sent events, each shard's in the order of its log. An event's id is a
+//! cursor that is valid on every node.
+
+use axum::{
+    extract::Extension,
+    http::{HeaderMap, Uri},
+    response::Response,
+};
+use futures_util::stream;
+use gateway::{Decisions, connections::Stopped, unexpected};
+use keyspace::provisional::{Decision, OUTCOMES_MAX};
+use node::degrade::{Lookup, LookupAnswer};
+use serde_json::json;
+use types::{ErrorCode, Problem, Receipt};
+
+use super::{
+    answer,
+    call::{Call, receipt_of_all},
+    cursor::{Cursor, OLDEST},
+};
+use crate::{
+    HttpProblem, RequestState,
+    events::{self, EventStream, Frames, LAST_EVENT_ID, frame},
+    params,
+};
+
+/// `GET outcomes`.
+pub(crate) async fn watch(
+    state: RequestState,
+    Extension(stopped): Extension<Stopped>,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Response, HttpProblem> {
+    let mut query = params::Query::of(&uri)?;
+    let (after, duration) = (query.bytes("after"), events::duration(&mut query)?);
+    query.end("after, for_ms")?;
+    let call = Call::reading(&state, &uri, &headers)?;
+    let shards = call.contract().await?.shards;
+    let mut cursor = Cursor::parse(after.as_deref().unwrap_or(OLDEST), shards)?;
+    let resumed = headers.get(LAST_EVENT_ID).map(|id| id.as_bytes());
+    if let Some(resumed) = resumed {
+        cursor = Cursor::parse(resumed, shards)?;
+    }
+    let after = resumed.or(after.as_deref());
+    let stream = EventStream::open(&call.node, &call.keyspace, stopped, duration)?;
+    let mut receipts = Vec::new();
+    for (shard, position) in (0..).zip(&mut cursor.0) {
+        let (_, last, receipt) = page(&call, shard, u64::MAX).await?;
+        match after {
+            None => *position = last,
+            Some(OLDEST) => *position = last.saturating_sub(OUTCOMES_MAX),
+            Some(_) => {}
+        }
+        receipts.push(receipt);
+    }
+    let (id, receipt) = (cursor.to_string(), receipt_of_all(receipts)?);
+    let started = frame("started", Some(id.clone()), &json!({"cursor": id, "receipt": receipt}));
+    let decisions = call.node.degradation().decisions();
+    let feed = Feed { call, decisions, cursor, shard: 0, has_more: false, may_skip: after == Some(OLDEST) };
+    let outcomes = stream::unfold(feed, async |mut feed| Some((feed.next().await, feed)));
+    Ok(stream.respond(Some(started), outcomes, Some(&receipt)))
+}
+
+/// A shard's next decisions, and the number of its last one.
+async fn page(call: &Call, shard: u32, after: u64) -> Result<(Vec<Decision>, u64, Receipt), Problem> {
+    match call.look_up(Lookup::Decisions { shard, after }).await? {
+        (LookupAnswer::Decisions { decisions, last }, receipt) => Ok((decisions, last, receipt)),
+        _ => Err(unexpected()),
+    }
+}
+
+/// Reads decisions in rounds, one page of each shard.
+struct Feed {
+    call: Call,
+    decisions: Decisions,
+    cursor: Cursor,
+    /// The next shard of this round.
+    shard: usize,
+    /// Whether a shard of this round had more than one page.
+    has_more: bool,
+    /// Whether this round begins with the oldest decisions, which new ones may displace meanwhile.
+    may_skip: bool,
+}
+
+impl Feed {
+    async fn next(&mut self) -> Frames {
+        let mut frames = String::new();
+        while frames.is_empty() {
+            if self.shard == self.cursor.0.len() {
+                if !self.has_more {
+                    self.decisions.changed().await;
+                }
+                (self.shard, self.has_more, self.may_skip) = (0, false, false);
+            }
+            self.call.renew();
+            let after = self.cursor.0[self.shard];
+            let (decisions, last, _) = page(&self.call, self.shard as u32, after).await?;
+            if !self.may_skip && decisions.first().is_some_and(|first| first.number - 1 > after) {
+                return Err(gap(self.shard, after));
+            }
+            for decision in &decisions {
+                self.cursor.0[self.shard] = decision.number;
+                frames += &frame("outcome", Some(self.cursor.to_string()), &answer::outcome(decision));
+            }
+            self.has_more |= decisions.last().is_some_and(|decision| decision.number < last);
+            self.shard += 1;
+        }
+        Ok(frames)
+    }
+}
+
+fn gap(shard: usize, after: u64) -> Problem {
+    Problem::not_applied(
+        ErrorCode::Compacted,
+        format!(
+            "outcomes after number {after} of shard {shard} are dropped: a shard keeps its newest {OUTCOMES_MAX}"
+        ),
+        "start again with after=0; `quorate differences` still lists all writes that were not simply applied",
+    )
+}

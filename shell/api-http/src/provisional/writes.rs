@@ -1,0 +1,158 @@
+//! Provisional writes: the pending ones, the state of each, and decisions about held ones.
+
+use std::time::Duration;
+
+use axum::{
+    body::Body,
+    http::{Extensions, HeaderMap, StatusCode, Uri},
+    response::Response,
+};
+use gateway::{connections::Stopped, unexpected};
+use keyspace::{
+    Outcome,
+    provisional::{ProvisionalCommand, ProvisionalId, ProvisionalOutcome, Verdict},
+};
+use node::{
+    Reply, ReplyBody,
+    degrade::{Lookup, LookupAnswer, WriteState},
+};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep_until};
+use types::{
+    ErrorCode, Problem, Receipt,
+    limits::{RANGE_BYTES_MAX, RANGE_ITEMS_MAX},
+};
+
+use super::{
+    answer,
+    call::{Call, id_in, receipt_of_all},
+    ok,
+};
+use crate::{HttpProblem, RequestState, batch, idempotency, keys, params};
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Document {
+    decision: String,
+}
+
+/// `GET provisional`. A page ends with the shard in which it reaches the limits of a listing.
+pub(super) async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
+    let mut query = params::Query::of(&uri)?;
+    let after = query.bytes("after").map(|text| String::from_utf8_lossy(&text).parse::<ProvisionalId>());
+    let mut after = after.transpose()?;
+    query.end("after")?;
+    let call = Call::reading(&state, &uri, &headers)?;
+    let shards = call.contract().await?.shards;
+    let first = keyspace::checked_shard(Some(after.map_or(0, |id| id.shard)), shards)?;
+    let (mut page, mut bytes, mut next, mut receipts) = (Vec::new(), 0, None, Vec::new());
+    for shard in first..shards {
+        let (answer, receipt) = call.look_up(Lookup::Pending { shard, after: after.take() }).await?;
+        let LookupAnswer::Pending { writes, more } = answer else { return Err(unexpected().into()) };
+        receipts.push(receipt);
+        bytes += writes.iter().map(|write| write.encode().len()).sum::<usize>();
+        page.extend(writes);
+        if more || shard + 1 < shards && is_full(page.len(), bytes) {
+            next = page.last().map(|write| write.id.to_string());
+            break;
+        }
+    }
+    let pending: Value = page.iter().map(answer::write).collect();
+    Ok(ok(json!({"pending": pending, "next": next}), &receipt_of_all(receipts)?))
+}
+
+/// Whether a page of this size is full, so that no items of the next shard are added.
+pub(super) fn is_full(items: usize, bytes: usize) -> bool {
+    items >= RANGE_ITEMS_MAX as usize || bytes >= RANGE_BYTES_MAX
+}
+
+/// `GET provisional/{id}`.
+pub(super) async fn show(
+    state: RequestState,
+    extensions: Extensions,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Result<Response, HttpProblem> {
+    let id = id_in(&uri, "provisional/")?;
+    let mut query = params::Query::of(&uri)?;
+    let until = Instant::now() + query.duration("wait")?.unwrap_or(Duration::ZERO);
+    let mut until = extensions.get().map_or(until, |batch::Deadline(deadline)| until.min(*deadline));
+    query.end("wait")?;
+    let mut call = Call::reading(&state, &uri, &headers)?;
+    let kind = call.contract().await?.values;
+    let (mut decisions, mut stopped) = (call.node.degradation().decisions(), Stopped::of(&extensions));
+    loop {
+        let (write, receipt) = call.state_of(id).await?;
+        if matches!(write, WriteState::Decided(..) | WriteState::Expired) || Instant::now() >= until {
+            return Ok(ok(answer::state(id, &write, kind), &receipt));
+        }
+        tokio::select! {
+            () = decisions.changed() => {}
+            () = sleep_until(until) => {}
+            () = stopped.wait() => until = Instant::now(),
+        }
+        call.renew();
+    }
+}
+
+/// `POST provisional/{id}/decision`.
+pub(super) async fn decide(
+    state: RequestState,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, HttpProblem> {
+    const FORM: &str = r#"send {"decision": "apply"} or {"decision": "refuse"}"#;
+    let id = id_in(&uri, "provisional/")?;
+    // A write keeps its first final outcome, so the request needs no record under its key.
+    idempotency::key(&headers)?;
+    let mut call = Call::new(&state, &uri, &headers, keys::write_options(&uri, &headers)?)?;
+    let Document { decision } = call.document(&state, &headers, body, FORM).await?;
+    let apply = match decision.as_str() {
+        "apply" => true,
+        "refuse" => false,
+        _ => return Err(HttpProblem::invalid(format!("unknown decision {decision:?}"), FORM)),
+    };
+    let decided = call.command(None, ProvisionalCommand::Decide { id, apply }).await;
+    let Reply { body, receipt } = decided.map_err(HttpProblem::under_key)?;
+    match body {
+        ReplyBody::Outcome(Outcome::Provisional {
+            outcome: ProvisionalOutcome::Decided(decision) | ProvisionalOutcome::Stays(decision),
+            ..
+        }) => Ok(ok(answer::outcome(&decision), &receipt)),
+        ReplyBody::Outcome(Outcome::Provisional { .. }) => {
+            Err(wrong_state(id, &call.state_of(id).await?.0, receipt))
+        }
+        body => Err(keys::refused(body, receipt)),
+    }
+}
+
+/// Error for a request that the state of its write does not allow.
+pub(super) fn wrong_state(id: ProvisionalId, state: &WriteState, receipt: Receipt) -> HttpProblem {
+    let (code, reason, next_step) = match state {
+        WriteState::Pending => (
+            ErrorCode::Conflict,
+            "has no outcome yet",
+            "wait for the outcome with `quorate provisional show ID --wait`",
+        ),
+        WriteState::Decided(decision, _) if decision.verdict == Verdict::Held => (
+            ErrorCode::Conflict,
+            "is held",
+            "decide it with `quorate provisional apply ID` or `quorate provisional refuse ID`",
+        ),
+        WriteState::Decided(..) | WriteState::Expired => (
+            ErrorCode::KeyNotFound,
+            "is not on the list of differences",
+            "`quorate differences` shows the list, and `quorate provisional show ID` the write's outcome",
+        ),
+        WriteState::Unknown(_) => (
+            ErrorCode::KeyNotFound,
+            "is unknown on this node",
+            "check the ID and the keyspace, or wait until the node that accepted the write is back",
+        ),
+    };
+    let problem = Problem::not_applied(code, format!("provisional write {id} {reason}"), next_step);
+    let problem = HttpProblem::from(problem).with_receipt(receipt);
+    if code == ErrorCode::Conflict { problem.with_status(StatusCode::CONFLICT) } else { problem }
+}

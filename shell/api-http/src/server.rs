@@ -1,0 +1,61 @@
+//! HTTP/1.1 on a connection. A client that sends its requests too slowly is disconnected.
+
+use std::sync::Arc;
+
+use axum::{Extension, Router};
+use gateway::{
+    Gateway,
+    connections::{Client, Port, Protocol, Server, Socket, Stopped},
+    idle::{self, IDLE_TIMEOUT},
+    own_wakes,
+};
+use hyper::server::conn::http1;
+use hyper_util::{rt::TokioIo, service::TowerToHyperService};
+use tower::Layer;
+
+use super::{HttpApi, HttpOptions, router};
+
+/// Response data that may wait for the client before no more is produced. It also limits request headers: there is
+/// space for three of the longest keys, and for any session token.
+const BUFFER_BYTES_MAX: usize = 128 * 1024;
+
+/// Serves the HTTP API on this port.
+pub fn serve(port: Port, gateway: Gateway, options: HttpOptions) -> Server {
+    let api = Arc::new(HttpApi::new(gateway, port.address(), options));
+    Server::start(port, |_| Http { app: router(api.clone()), api })
+}
+
+#[derive(Clone)]
+struct Http {
+    app: Router,
+    api: Arc<HttpApi>,
+}
+
+impl Protocol for Http {
+    const DOOR: &'static str = "HTTP";
+    const WRITE_TIMEOUT_MS: u32 = 10_000;
+
+    async fn speak(self, stream: Box<dyn Socket>, client: Client, mut stopped: Stopped) {
+        let app = Extension(client.caller()).layer(self.app);
+        let app = Extension(stopped.clone()).layer(app);
+        let (stream, timer) = idle::limited(stream);
+        let connection = http1::Builder::new()
+            .timer(timer)
+            .header_read_timeout(IDLE_TIMEOUT)
+            .max_buf_size(BUFFER_BYTES_MAX)
+            .serve_connection(TokioIo::new(stream), TowerToHyperService::new(app));
+        let mut connection = std::pin::pin!(connection);
+        self.api.metrics.connections.inc();
+        let ended = tokio::select! {
+            ended = own_wakes::absorbed(connection.as_mut()) => ended,
+            () = stopped.wait() => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
+        };
+        self.api.metrics.connections.dec();
+        if let Err(error) = ended {
+            tracing::debug!(%error, "an HTTP connection ended with an error");
+        }
+    }
+}

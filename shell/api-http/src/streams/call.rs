@@ -1,0 +1,189 @@
+//! The parts that all requests about streams have: keyspace, name, options and deadline.
+
+use std::time::Duration;
+
+use axum::{
+    body::Body,
+    extract::FromRequestParts,
+    http::{HeaderMap, Method, StatusCode, request::Parts},
+};
+use gateway::{connections::Stopped, streams::NodeStreams};
+use keyspace::{Command, Outcome};
+use node::{Options, Reply, ReplyBody};
+use serde::de::DeserializeOwned;
+use stream::{Change, Changed, Refusal};
+use tokio::time::Instant;
+use types::{ErrorCode, Problem, Receipt, contract::Read};
+
+use crate::{
+    HttpProblem, RequestState, batch, body,
+    events::EventStream,
+    idempotency, keys, options,
+    params::{self, Query},
+    path, txn,
+};
+
+/// Largest document without records, in bytes.
+pub(super) const DOCUMENT_BYTES_MAX: usize = 1024 * 1024;
+
+/// Context of one HTTP request. As an extractor, it accepts only the parameter `read` or `ack`.
+pub(super) struct Call {
+    state: RequestState,
+    keyspace: String,
+    name: String,
+    headers: HeaderMap,
+    options: Options,
+    deadline: Instant,
+    stopped: Stopped,
+    is_in_batch: bool,
+}
+
+/// A call with further parameters.
+pub(super) struct WithQuery(pub(super) Call, pub(super) Query);
+
+impl FromRequestParts<()> for WithQuery {
+    type Rejection = HttpProblem;
+
+    async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<WithQuery, HttpProblem> {
+        let Ok(state) = RequestState::from_request_parts(parts, &()).await;
+        let (mut query, headers) = (Query::of(&parts.uri)?, std::mem::take(&mut parts.headers));
+        let options = match parts.method {
+            Method::GET | Method::HEAD => options::of_read(&mut query, &headers)?,
+            _ => options::of_write(&mut query, &headers)?,
+        };
+        let name = path::rest(&parts.uri, "").and_then(|rest| rest.split('/').nth(1)).unwrap_or_default();
+        let call = Call {
+            state,
+            keyspace: path::keyspace(&parts.uri)?,
+            name: text(path::decode(name)?)?,
+            deadline: Instant::now() + params::time_limit(&headers)?,
+            stopped: Stopped::of(&parts.extensions),
+            is_in_batch: parts.extensions.get::<batch::Deadline>().is_some(),
+            headers,
+            options,
+        };
+        Ok(WithQuery(call, query))
+    }
+}
+
+impl FromRequestParts<()> for Call {
+    type Rejection = HttpProblem;
+
+    async fn from_request_parts(parts: &mut Parts, (): &()) -> Result<Call, HttpProblem> {
+        let WithQuery(call, query) = WithQuery::from_request_parts(parts, &()).await?;
+        query.end(if parts.method.is_safe() { "read" } else { "ack" })?;
+        Ok(call)
+    }
+}
+
+impl Call {
+    /// The stream or group in the path.
+    pub(super) fn name(&self) -> String {
+        self.name.clone()
+    }
+
+    pub(super) fn headers(&self) -> &HeaderMap {
+        &self.headers
+    }
+
+    pub(super) fn is_fenced(&self) -> bool {
+        self.options.fence.is_some()
+    }
+
+    /// Makes the reads of a request strong, because it decides a change from them.
+    pub(super) fn strong(mut self) -> Call {
+        self.options.read = Some(Read::Strong);
+        self
+    }
+
+    /// Adds a wait that the client requested to the deadline.
+    pub(super) fn waiting(self, wait_ms: u64) -> Call {
+        Call { deadline: self.deadline + Duration::from_millis(wait_ms), ..self }
+    }
+
+    pub(super) async fn body(&self, body: Body, bytes_max: usize) -> Result<body::Value<'_>, HttpProblem> {
+        body::read(&self.state, &self.headers, body, self.deadline, bytes_max).await
+    }
+
+    pub(super) async fn document<T: DeserializeOwned>(&self, body: Body) -> Result<T, HttpProblem> {
+        txn::parse_object(&self.body(body, DOCUMENT_BYTES_MAX).await?.bytes)
+    }
+
+    pub(super) fn streams(&self) -> Result<NodeStreams, Problem> {
+        let (node, budget) = (self.state.node()?, self.state.fetch_budget().clone());
+        Ok(NodeStreams::new(node, budget, self.keyspace.clone(), self.options.clone()).until(self.deadline))
+    }
+
+    /// Applies a change with `bytes` bytes of records, under the request's idempotency key and fence.
+    pub(super) async fn try_change(
+        &self,
+        change: Change,
+        bytes: usize,
+    ) -> Result<(Result<Changed, Refusal>, Receipt), HttpProblem> {
+        let (key, command) = (idempotency::key(&self.headers)?, Command::Stream(change.into()));
+        let (keyspace, options) = (self.keyspace.clone(), self.options.clone());
+        let time_limit = self.deadline.saturating_duration_since(Instant::now());
+        match keys::write(&self.state.node()?, keyspace, key, command, bytes, options, time_limit).await? {
+            Reply { body: ReplyBody::Outcome(Outcome::Stream { result, .. }), receipt } => {
+                Ok((result, receipt))
+            }
+            Reply { body, receipt } => Err(keys::refused(body, receipt)),
+        }
+    }
+
+    /// Like [`Call::try_change`], with a refusal as an error.
+    pub(super) async fn change(
+        &self,
+        change: Change,
+        bytes: usize,
+    ) -> Result<(Changed, Receipt), HttpProblem> {
+        match self.try_change(change, bytes).await? {
+            (Ok(changed), receipt) => Ok((changed, receipt)),
+            (Err(refusal), receipt) => Err(refused(refusal, receipt)),
+        }
+    }
+
+    /// Completes when the server stops, which ends all waits for records.
+    pub(super) async fn stopped(&self) -> Problem {
+        self.stopped.clone().wait().await;
+        Problem::not_applied(
+            ErrorCode::Unavailable,
+            "the node is stopping",
+            "ask another node of the cluster",
+        )
+    }
+
+    pub(super) fn events(&self, duration: Option<Duration>) -> Result<EventStream, HttpProblem> {
+        if self.is_in_batch {
+            return Err(HttpProblem::invalid(
+                "a batch cannot contain server-sent events",
+                "omit the header Accept",
+            ));
+        }
+        Ok(EventStream::open(&self.state.node()?, &self.keyspace, self.stopped.clone(), duration)?)
+    }
+}
+
+/// The only further parameter of a list.
+pub(super) fn after(mut query: Query) -> Result<Option<String>, HttpProblem> {
+    let after = query.bytes("after").map(text).transpose()?;
+    query.end("after, read")?;
+    Ok(after)
+}
+
+fn text(name: Vec<u8>) -> Result<String, HttpProblem> {
+    String::from_utf8(name)
+        .map_err(|_| HttpProblem::invalid("a name is not UTF-8", "percent-encode its UTF-8 bytes"))
+}
+
+/// The error for a refused change.
+pub(crate) fn refused(refusal: Refusal, receipt: Receipt) -> HttpProblem {
+    let problem = HttpProblem::from(Problem::from(refusal.clone())).with_receipt(receipt);
+    match (refusal, problem.code()) {
+        (Refusal::TooLarge { .. }, _) => problem.with_status(StatusCode::PAYLOAD_TOO_LARGE),
+        // Only a version mismatch is a failed precondition (412). Other conflicts get 409.
+        (Refusal::OtherVersion(_), _) => problem,
+        (_, ErrorCode::Conflict) => problem.with_status(StatusCode::CONFLICT),
+        _ => problem,
+    }
+}

@@ -1,0 +1,205 @@
+//! Reads a partition: one page, or all pages as server-sent events.
+
+use axum::{
+    http::{HeaderMap, header},
+    response::Response,
+};
+use futures_util::stream::try_unfold;
+use gateway::{streams::NodeStreams, unexpected};
+use serde::Serialize;
+use serde_json::json;
+use stream::{
+    Answer, Bounds, Partition, Query, Refusal,
+    consume::{self, Page, Streams, Wanted},
+};
+use types::{ErrorCode, Problem};
+
+use super::{
+    call::WithQuery,
+    json::{Position, RecordJson, respond},
+};
+use crate::{
+    HttpProblem,
+    events::{self, LAST_EVENT_ID, frame},
+    params,
+};
+
+/// Default maximum number of records in a page.
+pub(crate) const RECORDS_DEFAULT: u64 = 100;
+/// Maximum number of records in a page.
+pub(crate) const RECORDS_MAX: u64 = 10_000;
+/// Longest wait for records, in milliseconds.
+pub(crate) const WAIT_MS_MAX: u64 = 60_000;
+/// Size at which a page ends, in decoded bytes.
+const PAGE_BYTES: usize = 1024 * 1024;
+/// The pages of server-sent events. A fetch whose client has disconnected stays in the node for this wait.
+const EVENTS: Wanted = Wanted { records: RECORDS_MAX as usize, bytes: PAGE_BYTES, wait_ms: 10_000 };
+
+#[derive(Clone, Copy, PartialEq)]
+enum Start {
+    Offset(u64),
+    Earliest,
+    Latest,
+    Time(i64),
+}
+
+#[derive(Serialize)]
+struct PageJson {
+    stream_id: u64,
+    next: u64,
+    high_watermark: u64,
+    records: Vec<RecordJson>,
+}
+
+/// `GET streams/{stream}/records`.
+pub(super) async fn get(WithQuery(call, mut query): WithQuery) -> Result<Response, HttpProblem> {
+    let at = Partition::new(call.name(), query.partition()?.unwrap_or(0));
+    let start = query.bytes("from").map_or(Ok(Start::Earliest), |text| start(&text))?;
+    let start = resumed(call.headers())?.map_or(start, Start::Offset);
+    let (wanted, duration) =
+        (wanted(query.known("max")?, query.known("wait_ms")?)?, events::duration(&mut query)?);
+    query.end("partition, from, max, wait_ms, for_ms, read")?;
+
+    if accepts_events(call.headers()) {
+        let (events, access) = (call.events(duration)?, call.streams()?);
+        let (from, page) = first_page(&access, &at, start, Wanted { wait_ms: 0, ..EVENTS }).await?;
+        let receipt = access.receipt()?;
+        // With this ID, a client that reconnects before its first record misses nothing.
+        let started = frame(
+            "started",
+            Some((i128::from(from) - 1).to_string()),
+            &json!({"from": from, "receipt": receipt}),
+        );
+        let tail = Tail { access: access.until(None), at, id: page.id, next: page.next };
+        let first = started + &tail.frames(page);
+        return Ok(events.respond(Some(first), try_unfold(tail, Tail::next), Some(&receipt)));
+    }
+    let call = call.waiting(wanted.wait_ms);
+    let access = call.streams()?;
+    let (_, page) = tokio::select! {
+        page = first_page(&access, &at, start, wanted) => page?,
+        problem = call.stopped() => return Err(problem.into()),
+    };
+    let position = Position::of_page(at.stream, at.partition, &page);
+    let page = PageJson {
+        stream_id: page.id,
+        next: page.next,
+        high_watermark: page.bounds.end,
+        records: RecordJson::all(at.partition, page),
+    };
+    Ok(respond(page, &access.receipt()?, Some(position)))
+}
+
+/// The limits of a page, from the request's `max` and `wait_ms`.
+pub(super) fn wanted(max: Option<u64>, wait_ms: Option<u64>) -> Result<Wanted, HttpProblem> {
+    let message = match (max.unwrap_or(RECORDS_DEFAULT), wait_ms.unwrap_or(0)) {
+        (records @ 1..=RECORDS_MAX, wait_ms @ ..=WAIT_MS_MAX) => {
+            return Ok(Wanted { records: records as usize, bytes: PAGE_BYTES, wait_ms });
+        }
+        (1..=RECORDS_MAX, wait_ms) => format!("wait_ms is {wait_ms}, more than the limit of {WAIT_MS_MAX}"),
+        (records, _) => format!("max is {records}, which is not within 1 to {RECORDS_MAX}"),
+    };
+    Err(HttpProblem::invalid(message, "correct it, then send it again"))
+}
+
+/// The offset that `start` means, and the page there.
+async fn first_page(
+    access: &NodeStreams,
+    at: &Partition,
+    start: Start,
+    wanted: Wanted,
+) -> Result<(u64, Page), Problem> {
+    loop {
+        // Every case runs a query, since the read gets its consistency level from that query.
+        let from = match start {
+            Start::Offset(offset) => access.query(Query::Version).await.map(|_| offset)?,
+            Start::Earliest => bounds(access, at).await?.start,
+            Start::Latest => bounds(access, at).await?.stable,
+            Start::Time(time_ms) => {
+                // The end is read first, so that no record slips between the search and the end.
+                let end = bounds(access, at).await?.stable;
+                consume::seek(access, at, Some(time_ms), true).await?.map_or(end, |found| found.offset)
+            }
+        };
+        match consume::read(access, at, from, wanted).await {
+            // Retention has overtaken an offset that the client did not choose.
+            Err(problem) if problem.code == ErrorCode::Compacted && start != Start::Offset(from) => {}
+            page => return Ok((from, page?)),
+        }
+    }
+}
+
+async fn bounds(access: &NodeStreams, at: &Partition) -> Result<Bounds, Problem> {
+    let Answer::Stream { partitions, .. } = access.query(Query::Stream { stream: at.stream.clone() }).await?
+    else {
+        return Err(unexpected());
+    };
+    let missing = Refusal::NoPartition { partition: at.partition, partitions: partitions.len() as u32 };
+    Ok(*partitions.get(at.partition as usize).ok_or(missing)?)
+}
+
+/// The position of server-sent events in their partition.
+struct Tail {
+    access: NodeStreams,
+    at: Partition,
+    id: u64,
+    next: u64,
+}
+
+impl Tail {
+    async fn next(mut self) -> Result<Option<(String, Tail)>, Problem> {
+        loop {
+            let page = consume::read(&self.access, &self.at, self.next, EVENTS).await?;
+            if page.id != self.id {
+                return Err(Refusal::NoStream(self.at.stream).into());
+            }
+            self.next = page.next;
+            if !page.records.is_empty() {
+                return Ok(Some((self.frames(page), self)));
+            }
+        }
+    }
+
+    fn frames(&self, page: Page) -> String {
+        let records = page.records.into_iter();
+        records
+            .map(|record| {
+                frame("record", Some(record.offset.to_string()), &RecordJson::new(self.at.partition, record))
+            })
+            .collect()
+    }
+}
+
+fn start(text: &[u8]) -> Result<Start, HttpProblem> {
+    let start = match &*String::from_utf8_lossy(text) {
+        "earliest" => Some(Start::Earliest),
+        "latest" => Some(Start::Latest),
+        text => match text.strip_prefix("time:") {
+            Some(time_ms) => params::number(time_ms).map(Start::Time),
+            None => params::number(text).map(Start::Offset),
+        },
+    };
+    start.ok_or_else(|| {
+        params::malformed("from", "an offset, earliest, latest, or time:MS with milliseconds since 1970")
+    })
+}
+
+/// The offset after the last event that the client received.
+fn resumed(headers: &HeaderMap) -> Result<Option<u64>, HttpProblem> {
+    let Some(id) = headers.get(LAST_EVENT_ID) else { return Ok(None) };
+    let next = match id.to_str().unwrap_or_default() {
+        "-1" => Some(0),
+        id => params::number::<u64>(id).and_then(|offset| offset.checked_add(1)),
+    };
+    next.map(Some).ok_or_else(|| {
+        let message = format!("the header {LAST_EVENT_ID} is not an offset");
+        HttpProblem::invalid(message, "send the id of the last event, or omit the header")
+    })
+}
+
+fn accepts_events(headers: &HeaderMap) -> bool {
+    let accepted = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    accepted
+        .flat_map(|value| value.split([',', ';']))
+        .any(|kind| kind.trim().eq_ignore_ascii_case("text/event-stream"))
+}

@@ -1,0 +1,85 @@
+//! Transactions: `POST` of a JSON document, with a JSON response.
+
+mod answer;
+mod request;
+
+pub(super) use request::{Object, bytes, given, invalid_field, parse_object, whole};
+
+use axum::{
+    body::Body,
+    http::{HeaderMap, StatusCode, Uri},
+    response::Response,
+};
+use gateway::unexpected;
+use keyspace::{Command, Outcome, QueryAnswer, TxnOutcome};
+use node::{Op, Options, Reply, ReplyBody, Request};
+use tokio::time::Instant;
+use types::{ErrorCode, Problem};
+
+use super::{HttpProblem, RequestState, body, idempotency, keys, options, params, path, receipt, streams};
+
+/// Largest document, in bytes: the largest transaction in base64, with space for the JSON around it.
+const DOCUMENT_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// `POST`.
+pub(super) async fn post(
+    state: RequestState,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, HttpProblem> {
+    let keyspace = path::keyspace(&uri)?;
+    let mut query = params::Query::of(&uri)?;
+    let mut asked = options::of_read(&mut query, &headers)?;
+    let Options { ack, fence, .. } = options::of_write(&mut query, &headers)?;
+    (asked.ack, asked.fence) = (ack, fence);
+    query.end("read, ack")?;
+    let deadline = Instant::now() + params::time_limit(&headers)?;
+    let idempotency_key = idempotency::key(&headers)?;
+    let node = state.node()?;
+    let document = body::read(&state, &headers, body, deadline, DOCUMENT_BYTES_MAX).await?;
+    let (txn, on_streams) = request::parse(&document.bytes)?;
+    txn.validate()?;
+    let op = match on_streams.command() {
+        Some(streams) => Op::Command(Command::StreamTxn { txn: txn.clone(), streams }),
+        None => Op::from(txn.clone()),
+    };
+    let op = match (idempotency_key, op) {
+        (Some(key), Op::Command(command)) => Op::Once(key, command),
+        // A fenced transaction is rejected while another client has the lock, even if it only reads. So it runs as
+        // a command.
+        (None, Op::Query(_)) if asked.fence.is_some() => Op::Command(Command::Txn(txn.clone())),
+        // A transaction that only reads is safe to repeat.
+        (_, op) => op,
+    };
+    let under_key = matches!(op, Op::Once(..));
+    let time_limit = deadline.saturating_duration_since(Instant::now());
+    let request = Request { keyspace, op, options: asked };
+    let answered = node.request_with_room(request, document.bytes.len(), time_limit).await;
+    let Reply { body, receipt } = answered.map_err(|problem| match under_key {
+        true => HttpProblem::from(problem).under_key(),
+        false => problem.into(),
+    })?;
+    let (outcome, appended) = match body {
+        ReplyBody::Outcome(Outcome::Txn(outcome)) | ReplyBody::Answer(QueryAnswer::Txn(outcome)) => {
+            (outcome, Vec::new())
+        }
+        ReplyBody::Outcome(Outcome::StreamTxn { txn, appended }) => (txn, appended),
+        ReplyBody::Outcome(Outcome::Stream { result: Err(refusal), .. }) => {
+            return Err(streams::refused(refusal, receipt));
+        }
+        body => return Err(keys::refused(body, receipt)),
+    };
+    match outcome {
+        TxnOutcome::Done { revision, succeeded, results } => {
+            let answer = answer::of(&txn, revision, succeeded, results, receipt.clone())
+                .and_then(|answer| answer.with_streams(on_streams.branch(succeeded), appended));
+            Ok(receipt::json(StatusCode::OK, answer.ok_or_else(unexpected)?, &receipt))
+        }
+        TxnOutcome::Refused { refusal, .. } => {
+            let (message, next_step) = (refusal.to_string(), refusal.next_step());
+            let problem = Problem::not_applied(ErrorCode::InvalidArgument, message, next_step);
+            Err(HttpProblem::from(problem).with_receipt(receipt))
+        }
+    }
+}

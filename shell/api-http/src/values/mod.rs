@@ -1,0 +1,96 @@
+//! Typed values: operations by `POST` of a JSON document, and reads of a whole value or a part of it by `GET`.
+
+mod answer;
+mod part;
+mod request;
+
+pub(super) use answer::{operation, stored, text};
+pub(super) use request::Text;
+
+use axum::{
+    body::Body,
+    http::{HeaderMap, HeaderValue, StatusCode, Uri, header},
+    response::Response,
+};
+use gateway::unexpected;
+use keyspace::{Command, Outcome, Query, QueryAnswer};
+use node::{Op, Reply, ReplyBody, Request};
+use tokio::time::Instant;
+use types::{ErrorCode, Problem, limits::VALUE_BYTES_MAX};
+use values::Operation;
+
+use super::{
+    HttpProblem, RequestState, body, conditions, idempotency, keys, options, params, path, provisional,
+    receipt,
+};
+
+/// Largest document, in bytes: the members that operations may have, in base64, with space for the JSON around
+/// them.
+const DOCUMENT_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+/// `POST`.
+pub(super) async fn post(
+    state: RequestState,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<Response, HttpProblem> {
+    let (keyspace, key) = path::value_key(&uri)?;
+    let deadline = Instant::now() + params::time_limit(&headers)?;
+    let idempotency_key = idempotency::key(&headers)?;
+    let options = keys::key_write_options(&uri, &headers)?;
+    let node = state.node()?;
+    let document = body::read(&state, &headers, body, deadline, DOCUMENT_BYTES_MAX).await?;
+    let operations = request::parse(&document.bytes)?;
+    Operation::validate(&operations)?;
+    // An invalid document is reported before conditions that contradict each other.
+    let expect = conditions::of_put(&headers)?;
+    let bytes = key.len() + document.bytes.len();
+    let command = Command::Operate { key, operations, expect };
+    let time_limit = deadline.saturating_duration_since(Instant::now());
+    let written = keys::write(&node, keyspace, idempotency_key, command, bytes, options, time_limit).await?;
+    let Reply { body, receipt } = written;
+    match body {
+        ReplyBody::Outcome(Outcome::Operated { revision, create_revision, version, answers }) => {
+            let status = if version == 1 { StatusCode::CREATED } else { StatusCode::OK };
+            let answer = answer::operated([revision, create_revision, version], &answers, &receipt);
+            let mut response = receipt::json(status, answer, &receipt);
+            receipt::insert_etag(response.headers_mut(), revision);
+            Ok(response)
+        }
+        ReplyBody::Provisional(write) => {
+            Ok(provisional::accepted(&write, answer::previewed(&write.answers), &receipt))
+        }
+        body => Err(keys::refused(body, receipt)),
+    }
+}
+
+/// `GET`.
+pub(super) async fn get(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
+    let (keyspace, key) = path::value_key(&uri)?;
+    let time_limit = params::time_limit(&headers)?;
+    let mut query = params::Query::of(&uri)?;
+    let part = part::of(&mut query)?;
+    let options = options::of_read_of_key(&mut query, &headers)?;
+    query.end(part::PARAMETERS)?;
+    let named = path::encode(&key);
+    let request = Request { keyspace, op: Op::Query(Query::Value { key, part }), options };
+    let Reply { body, receipt } =
+        state.node()?.request_with_room(request, VALUE_BYTES_MAX, time_limit).await?;
+    let ReplyBody::Answer(QueryAnswer::Value { row, .. }) = body else {
+        return Err(unexpected().into());
+    };
+    let Some(row) = row else { return Err(keys::missing(&named, receipt)) };
+    let Some(answer) = answer::shown(&row, &receipt) else {
+        let problem = Problem::not_applied(
+            ErrorCode::InvalidArgument,
+            "the key's value does not have this part",
+            "read the whole value, or a part that its type supports: see docs/reference/http-api.md",
+        );
+        return Err(HttpProblem::from(problem).with_receipt(receipt));
+    };
+    let mut response = receipt::json(StatusCode::OK, answer, &receipt);
+    receipt::insert_etag(response.headers_mut(), row.mod_revision);
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
+    Ok(response)
+}

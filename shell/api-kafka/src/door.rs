@@ -1,0 +1,182 @@
+//! Accepts connections, and has the state that all Kafka connections share.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    thread::available_parallelism,
+    time::{Duration, Instant},
+};
+
+use gateway::{
+    Gateway, LogLimit, NodeHandle,
+    connections::{Client, Port, Protocol, Server, Socket, Stopped},
+};
+use kafka::{messages::Broker, settings::Settings};
+use tokio::{sync::Semaphore, time::timeout};
+
+use super::{
+    Close, Leader, call::Session, connection, frames::Frames, groups::Coordinator, keyspace::Keyspace,
+    workers::Workers,
+};
+use crate::{config::KafkaDoor, metrics::KafkaMetrics};
+
+/// Memory for the large requests of all connections. Further requests wait unread.
+const REQUESTS_BYTES_MAX: usize = 128 * 1024 * 1024;
+/// Maximum number of threads that check batches. Each may hold a decompressed batch.
+const VERIFIERS_MAX: usize = 8;
+/// Threads that check passwords.
+const HASHERS: usize = 2;
+/// Longest time from an election to the start of the coordinator, if no client starts it.
+const COORDINATE_AFTER: Duration = Duration::from_secs(1);
+
+/// Settings of the Kafka API.
+#[derive(Debug)]
+pub struct KafkaOptions {
+    /// The API's table in the configuration.
+    pub config: KafkaDoor,
+    /// All members.
+    pub brokers: Vec<Broker>,
+    /// The registered metrics.
+    pub metrics: KafkaMetrics,
+}
+
+/// Serves the Kafka API on this port. `node` is the handle for the server's own work.
+pub fn serve(port: Port, gateway: Gateway, node: NodeHandle, options: KafkaOptions) -> Server {
+    let KafkaOptions { config, brokers, metrics } = options;
+    Server::start(port, |stopped| {
+        let keyspace = Arc::new(Keyspace::new(&gateway, node, config.keyspace.clone(), stopped.clone()));
+        let api = Arc::new(KafkaApi {
+            groups: Coordinator::new(keyspace.clone(), config.initial_rebalance_delay_ms),
+            verifiers: Workers::new(available_parallelism().map_or(1, usize::from).min(VERIFIERS_MAX)),
+            hashers: Workers::new(HASHERS),
+            memory: Arc::new(Semaphore::new(REQUESTS_BYTES_MAX)),
+            connections: AtomicU64::new(1),
+            closes_logged: LogLimit::default(),
+            gateway,
+            config,
+            brokers,
+            metrics,
+        });
+        let door = Door { api, keyspace };
+        tokio::spawn(coordinate(door.clone(), stopped));
+        door
+    })
+}
+
+/// State that all connections of one Kafka API share.
+struct KafkaApi {
+    gateway: Gateway,
+    config: KafkaDoor,
+    brokers: Vec<Broker>,
+    metrics: KafkaMetrics,
+    groups: Coordinator,
+    verifiers: Workers,
+    hashers: Workers,
+    memory: Arc<Semaphore>,
+    connections: AtomicU64,
+    closes_logged: LogLimit,
+}
+
+/// The Kafka API, as one caller uses it. Clones share it.
+#[derive(Clone)]
+pub(super) struct Door {
+    api: Arc<KafkaApi>,
+    keyspace: Arc<Keyspace>,
+}
+
+impl Door {
+    pub(super) fn gateway(&self) -> &Gateway {
+        &self.api.gateway
+    }
+
+    pub(super) fn config(&self) -> &KafkaDoor {
+        &self.api.config
+    }
+
+    /// All members, whether they run or not.
+    pub(super) fn brokers(&self) -> &[Broker] {
+        &self.api.brokers
+    }
+
+    pub(super) fn keyspace(&self) -> &Arc<Keyspace> {
+        &self.keyspace
+    }
+
+    pub(super) fn groups(&self) -> &Coordinator {
+        &self.api.groups
+    }
+
+    pub(super) fn verifiers(&self) -> &Workers {
+        &self.api.verifiers
+    }
+
+    pub(super) fn hashers(&self) -> &Workers {
+        &self.api.hashers
+    }
+
+    pub(super) fn metrics(&self) -> &KafkaMetrics {
+        &self.api.metrics
+    }
+
+    pub(super) fn settings(&self) -> Settings {
+        Settings::new(self.brokers().len(), self.config().default_partitions)
+    }
+}
+
+/// Starts the coordinator in each term that this node leads, so that silent members expire even without requests.
+async fn coordinate(door: Door, mut stopped: Stopped) {
+    while timeout(COORDINATE_AFTER, stopped.wait()).await.is_err() {
+        if let Ok(leader) = Leader::of(&door.keyspace).await {
+            door.groups().begin(&leader);
+            leader.lost().await;
+        }
+    }
+}
+
+fn admits(config: &KafkaDoor, client: &Client) -> bool {
+    let is_local = client.address.ip().to_canonical().is_loopback();
+    config.sasl || config.allow_anonymous || client.certificate.is_some() || is_local
+}
+
+impl Protocol for Door {
+    const DOOR: &'static str = "Kafka";
+    /// 0 selects the operating system's default; `frames` limits the time of a write.
+    const WRITE_TIMEOUT_MS: u32 = 0;
+
+    async fn speak(self, stream: Box<dyn Socket>, client: Client, stopped: Stopped) {
+        self.metrics().connections.inc();
+        let close = if admits(self.config(), &client) {
+            let number = self.api.connections.fetch_add(1, Ordering::Relaxed);
+            let keyspace = Arc::new(self.keyspace.on_behalf_of(client.caller()));
+            let session =
+                Session::new(Arc::new(Door { api: self.api.clone(), keyspace }), client.address.ip(), number);
+            connection::serve(Frames::new(stream, self.api.memory.clone(), stopped), session).await
+        } else {
+            Close::Denied(
+                "it is anonymous and on another machine; set `sasl` or `allow_anonymous` in [kafka]",
+            )
+        };
+        self.metrics().disconnected(close.reason());
+        let client = client.address;
+        if !close.needs_attention() {
+            tracing::debug!(%client, "a Kafka connection ended: {close}");
+        } else if let Some(left_out) = self.api.closes_logged.admit(Instant::now()) {
+            tracing::warn!(%client, left_out, "closed a Kafka connection: {close}");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn anonymous_clients_of_other_machines_need_a_setting() {
+        let client = |address: &str| Client { address: address.parse().unwrap(), certificate: None };
+        let (config, remote) = (KafkaDoor::default(), client("192.0.2.1:1"));
+        assert!(admits(&config, &client("[::ffff:127.0.0.1]:1")) && !admits(&config, &remote));
+        assert!(admits(&KafkaDoor { allow_anonymous: true, ..config }, &remote));
+    }
+}

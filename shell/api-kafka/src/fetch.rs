@@ -1,0 +1,134 @@
+//! Fetch: sends stored batches as they are. There are no fetch sessions, so each request names all its partitions.
+
+use gateway::streams::FetchReservation;
+use kafka::{
+    Code, Failure, Role, Topics,
+    codec::Records,
+    messages::{
+        AbortedTransaction, FetchPartition, FetchRequest, FetchResponse, FetchTopic, FetchedPartition,
+    },
+};
+use stream::{Fetch, FetchPart, Fetched, Partition, Query, Refusal, Stream, limits::FETCH_BYTES_MAX};
+
+use super::{Call, Close, Response, metadata::Redirect};
+
+/// Longest wait for records. The node keeps the fetch of a client that has disconnected until then.
+const WAIT_MS_MAX: u64 = 30_000;
+/// The first version that names topics by ID.
+const IDS_FROM: i16 = 13;
+/// The isolation level `read_committed`.
+pub(super) const READ_COMMITTED: i8 = 1;
+
+pub(super) async fn fetch(call: &Call) -> Result<Response, Close> {
+    let request: FetchRequest = call.decode()?;
+    if request.session_id != 0 && request.session_epoch > 0 {
+        return Ok(call.respond(&FetchResponse {
+            error_code: Code::FETCH_SESSION_ID_NOT_FOUND,
+            ..FetchResponse::default()
+        }));
+    }
+    let (mut results, reserved) = match read(call, &request).await {
+        Ok((results, reserved)) => (Ok(results.into_iter()), Some(reserved)),
+        Err(failure) => (Err(failure.code(Role::Reader)), None),
+    };
+    let mut redirect = Redirect::new(call.door());
+    let mut answer = |part: &FetchPartition| {
+        let results = results.as_mut().map_err(|code| *code);
+        let answer = match results.and_then(|results| results.next().expect("one for each partition")) {
+            Ok(fetched) => records(fetched),
+            Err(error_code) => FetchedPartition {
+                error_code,
+                current_leader: redirect.after(error_code),
+                ..Default::default()
+            },
+        };
+        FetchedPartition { partition_index: part.partition, ..answer }
+    };
+    let topics = request.topics.into_iter().map(|FetchTopic { topic, topic_id, partitions }| FetchTopic {
+        topic,
+        topic_id,
+        partitions: partitions.iter().map(&mut answer).collect(),
+    });
+    let response = FetchResponse {
+        topics: topics.collect(),
+        node_endpoints: redirect.endpoints(),
+        ..Default::default()
+    };
+    Ok(call.respond(&response).holding(reserved))
+}
+
+/// The result for each partition of the request.
+async fn read(
+    call: &Call,
+    request: &FetchRequest,
+) -> Result<(Vec<Result<Fetched, Code>>, FetchReservation), Failure> {
+    let (keyspace, by_id) = (call.door().keyspace(), call.version() >= IDS_FROM);
+    let leader = call.leader().await?;
+    let has_all = |topics: &Topics| request.topics.iter().all(|topic| find(topics, topic, by_id).is_ok());
+    let topics = keyspace.recent_topics(has_all).await?;
+    let (mut parts, mut ids) = (Vec::new(), Vec::new());
+    for topic in &request.topics {
+        let stream = find(&topics, topic, by_id);
+        ids.extend(topic.partitions.iter().map(|part| {
+            let stream = leader.check_epoch(part.current_leader_epoch).and(stream)?;
+            // Negative numbers become too large, and are refused as such.
+            let at = Partition::new(&stream.name, part.partition.cast_unsigned());
+            parts.push(FetchPart {
+                at,
+                offset: part.fetch_offset.cast_unsigned(),
+                max_bytes: amount(part.partition_max_bytes),
+            });
+            Ok(stream.id)
+        }));
+    }
+    let budget = call.door().gateway().fetch_budget();
+    let max_bytes = amount(request.max_bytes).min(budget.share_bytes().clamp(1, FETCH_BYTES_MAX));
+    let fetch = Fetch {
+        wait_ms: if parts.len() < ids.len() { 0 } else { amount(request.max_wait_ms).min(WAIT_MS_MAX) },
+        parts,
+        min_bytes: amount(request.min_bytes).min(max_bytes.max(1)),
+        max_bytes,
+        committed: request.isolation_level == READ_COMMITTED,
+    };
+    let located = tokio::select! {
+        located = keyspace.locate(fetch) => located?,
+        () = leader.lost() => return Err(Refusal::OtherTerm.into()),
+    };
+    let (results, reserved) = budget.load(located).await;
+    // This error resets a consumer's position, so a deposed leader with a short log must not send it.
+    if results.iter().any(|result| matches!(result, Err(Refusal::OutOfRange { .. }))) {
+        leader.query(Query::Version).await?;
+    }
+    let mut results = results.into_iter();
+    let mut next = |id| match results.next().expect("one for each part") {
+        Ok(fetched) if by_id && fetched.id != id => Err(Code::UNKNOWN_TOPIC_ID),
+        result => result.map_err(|refusal| Failure::from(refusal).code(Role::Reader)),
+    };
+    Ok((ids.into_iter().map(|id| id.and_then(&mut next)).collect(), reserved))
+}
+
+fn find<'a>(topics: &'a Topics, topic: &FetchTopic<FetchPartition>, by_id: bool) -> Result<&'a Stream, Code> {
+    if by_id {
+        topics.by_id(topic.topic_id).ok_or(Code::UNKNOWN_TOPIC_ID)
+    } else {
+        topics.get(&topic.topic).ok_or(Code::UNKNOWN_TOPIC_OR_PARTITION)
+    }
+}
+
+fn amount(number: i32) -> u64 {
+    u64::try_from(number).unwrap_or(0)
+}
+
+fn records(Fetched { bounds, batches, aborted, .. }: Fetched) -> FetchedPartition {
+    let aborted = aborted
+        .into_iter()
+        .map(|(producer_id, first)| AbortedTransaction { producer_id, first_offset: first.cast_signed() });
+    FetchedPartition {
+        high_watermark: bounds.end.cast_signed(),
+        last_stable_offset: bounds.stable.cast_signed(),
+        log_start_offset: bounds.start.cast_signed(),
+        aborted_transactions: aborted.collect(),
+        records: Records(batches),
+        ..FetchedPartition::default()
+    }
+}

@@ -1,0 +1,106 @@
+//! The group coordinator, which runs on the keyspace's leader. Its memory belongs to one Raft term: strong reads load
+//! it, and its changes apply only in that term.
+
+mod admin;
+mod offsets;
+mod slot;
+mod term;
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use kafka::{
+    Api, Failure,
+    groups::{Client, Reply, Request},
+};
+use stream::Refusal;
+
+use self::term::Term;
+use super::{Call, Close, Leader, Response, keyspace::Keyspace};
+
+/// The coordinator of all groups of a keyspace.
+pub(super) struct Coordinator {
+    /// The keyspace for the server's own work: a term outlives the client whose request began it.
+    keyspace: Arc<Keyspace>,
+    initial_delay_ms: u64,
+    /// The last term in which this node has led.
+    term: Mutex<Option<Arc<Term>>>,
+}
+
+impl Coordinator {
+    pub(super) fn new(keyspace: Arc<Keyspace>, initial_delay_ms: u64) -> Coordinator {
+        Coordinator { keyspace, initial_delay_ms, term: Mutex::default() }
+    }
+
+    /// Starts to coordinate in the leader's term, unless that has happened.
+    pub(super) fn begin(&self, leader: &Leader) {
+        self.newest_term(leader);
+    }
+
+    fn newest_term(&self, leader: &Leader) -> Arc<Term> {
+        let mut term = self.term.lock().unwrap_or_else(PoisonError::into_inner);
+        term.take_if(|term| term.leader().precedes(leader));
+        term.get_or_insert_with(|| Term::begin(leader.through(self.keyspace.clone()), self.initial_delay_ms))
+            .clone()
+    }
+
+    async fn term(&self, call: &Call) -> Result<Arc<Term>, Failure> {
+        Ok(self.newest_term(&call.leader().await?))
+    }
+
+    /// Answers a request about groups.
+    pub(super) async fn handle(&self, call: &Call) -> Result<Response, Close> {
+        Ok(match call.api() {
+            Api::JoinGroup => self.serve(call, Request::Join(call.decode()?)).await,
+            Api::SyncGroup => self.serve(call, Request::Sync(call.decode()?)).await,
+            Api::Heartbeat => self.serve(call, Request::Heartbeat(call.decode()?)).await,
+            Api::LeaveGroup => self.serve(call, Request::Leave(call.decode()?)).await,
+            Api::ConsumerGroupHeartbeat => self.serve(call, Request::Consumer(call.decode()?)).await,
+            api => {
+                let term = self.term(call).await;
+                match api {
+                    Api::OffsetCommit => call.respond(&offsets::commit(term, call.decode()?).await),
+                    Api::TxnOffsetCommit => call.respond(&offsets::stage(term, call, call.decode()?).await?),
+                    Api::OffsetFetch => call.respond(&offsets::fetch(term, call, call.decode()?).await?),
+                    Api::OffsetDelete => call.respond(&offsets::delete(term, call.decode()?).await),
+                    Api::ListGroups => call.respond(&admin::list(term, call.decode()?).await),
+                    Api::DescribeGroups => call.respond(&admin::describe_classic(term, call.decode()?).await),
+                    Api::ConsumerGroupDescribe => {
+                        call.respond(&admin::describe_consumers(term, call.decode()?).await)
+                    }
+                    Api::DeleteGroups => call.respond(&admin::delete(term, call.decode()?).await),
+                    _ => unreachable!("{api:?} is not a request about groups"),
+                }
+            }
+        })
+    }
+
+    /// Answers a member's request.
+    async fn serve(&self, call: &Call, request: Request) -> Response {
+        let blank = request.blank_reply();
+        match self.ask(call, request).await.unwrap_or_else(|failure| blank.failed(&failure)) {
+            Reply::Join(response) => call.respond(&response),
+            Reply::Sync(response) => call.respond(&response),
+            Reply::Heartbeat(response) => call.respond(&response),
+            Reply::Leave(response) => call.respond(&response),
+            Reply::Consumer(response) => call.respond(&response),
+        }
+    }
+
+    async fn ask(&self, call: &Call, request: Request) -> Result<Reply, Failure> {
+        let term = self.term(call).await?;
+        let slot = term.slot(request.group())?;
+        if matches!(request, Request::Consumer(_)) {
+            let topics = term.leader().topics().await?;
+            slot.with(|group| group.observe(topics)).await?;
+        }
+        // Kafka's tools expect an address as Java prints it.
+        let client = Client::new(call.client_id(), format!("/{}", call.host()));
+        slot.ask(&term, client, call.version(), request).await
+    }
+}
+
+/// The term in which this node leads, or the reason why it cannot coordinate.
+type LedTerm = Result<Arc<Term>, Failure>;
+
+/// The failure after the end of a term.
+const DEPOSED: Failure = Failure::Refused(Refusal::OtherTerm);

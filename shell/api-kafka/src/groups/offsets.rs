@@ -1,0 +1,243 @@
+//! Requests that commit, stage, fetch and delete offsets. The leader keeps no copy of offsets: each fetch is a strong
+//! read.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use kafka::{
+    Code, Failure, Role,
+    groups::{
+        Committer, Group,
+        messages::*,
+        offsets::{Verdicts, answer, fetched},
+    },
+};
+use stream::{
+    Answer, Change, Changed, Commit, Delivery, GroupOffset, Partition, Query, Refusal, Transactional,
+    limits::COMMITTED_PARTITIONS_MAX,
+};
+use types::contract::Read;
+
+use super::{Call, Close, LedTerm, term::Term};
+
+/// From this version a TxnOffsetCommit needs no AddOffsetsToTxn before it (KIP-890).
+const JOINING_VERSION: i16 = 5;
+/// From this version an OffsetFetch has a list of groups.
+const BATCHED_FETCH_VERSION: i16 = 8;
+
+fn partitions(offsets: &[Commit]) -> Vec<Partition> {
+    offsets.iter().map(|commit| commit.at.clone()).collect()
+}
+
+fn fenced(code: Code) -> Failure {
+    code.because("the request was not applied: its sender is not a current member; join the group again")
+}
+
+/// Runs `submit` under the group's lock, if the sender may commit.
+async fn admitted<T>(
+    term: &Arc<Term>,
+    group: &str,
+    by: Committer<'_>,
+    submit: impl FnOnce() -> T,
+) -> Result<T, Failure> {
+    let check = |group: &mut Group| group.check_commit(term.now_ms(), by).map(|()| submit());
+    term.slot(group)?.with(check).await?.map_err(fenced)
+}
+
+pub(super) async fn commit(term: LedTerm, request: OffsetCommitRequest) -> OffsetCommitResponse {
+    let result = try_commit(term, &request).await;
+    OffsetCommitResponse {
+        topics: answer(&request.topics, |new| new.partition_index, &result),
+        throttle_time_ms: 0,
+    }
+}
+
+async fn try_commit(term: LedTerm, request: &OffsetCommitRequest) -> Result<Verdicts, Failure> {
+    let (term, group, mut verdicts) = (term?, &request.group_id, Verdicts::default());
+    let topics = term.leader().topics().await?;
+    let (offsets, mut cleared) = verdicts.sort(&request.topics, &topics);
+    // Clearing the offset of an exactly-once stream would deliver the committed records again, so members may not clear
+    // it.
+    let needs_transaction = |at: &mut Partition| {
+        request.generation_id_or_member_epoch >= 0
+            && topics.get(&at.stream).is_some_and(|topic| topic.contract.delivery == Delivery::ExactlyOnce)
+    };
+    cleared.extract_if(.., needs_transaction).for_each(|at| verdicts.refuse(at, Code::POLICY_VIOLATION));
+    let by = Committer {
+        member: &request.member_id,
+        instance: request.group_instance_id.as_deref(),
+        generation: request.generation_id_or_member_epoch,
+        transactional: false,
+    };
+    // Kafka's tools reset offsets by a commit without a generation, which only an empty group accepts.
+    let changes = [
+        (partitions(&offsets), Change::Commit { group: group.clone(), offsets, reset: by.generation < 0 }),
+        (cleared.clone(), Change::DeleteOffsets { group: group.clone(), partitions: cleared }),
+    ];
+    let submit = || changes.map(|(at, change)| (!at.is_empty()).then(|| (at, term.submit(change))));
+    for submitted in admitted(&term, group, by, submit).await? {
+        let Some((partitions, outcome)) = submitted else { continue };
+        let outcome = match outcome.await {
+            // A group that does not exist has no offsets to clear.
+            Err(Failure::Refused(Refusal::NoGroup(_))) => Changed::Each(vec![Ok(()); partitions.len()]),
+            outcome => outcome?,
+        };
+        verdicts.record(partitions, outcome)?;
+    }
+    Ok(verdicts)
+}
+
+pub(super) async fn stage(
+    term: LedTerm,
+    call: &Call,
+    request: TxnOffsetCommitRequest,
+) -> Result<TxnOffsetCommitResponse, Close> {
+    let result = match term {
+        Ok(term) => {
+            let id = request.transactional_id.clone();
+            let by = call.transactional(term.leader(), id, request.producer_id, request.producer_epoch)?;
+            try_stage(&term, by, call.version() >= JOINING_VERSION, &request).await
+        }
+        Err(failure) => Err(failure),
+    };
+    if let Err(Failure::Refused(Refusal::StaleConnection)) = result {
+        return Err(Close::Stale);
+    }
+    let topics = answer(&request.topics, |new| new.partition_index, &result);
+    Ok(TxnOffsetCommitResponse { topics, throttle_time_ms: 0 })
+}
+
+async fn try_stage(
+    term: &Arc<Term>,
+    by: Transactional,
+    joins: bool,
+    request: &TxnOffsetCommitRequest,
+) -> Result<Verdicts, Failure> {
+    let topics: Vec<_> = request.topics.iter().map(|topic| topic.map(|staged| staged.into())).collect();
+    let mut verdicts = Verdicts::default();
+    let (offsets, negative) = verdicts.sort(&topics, &*term.leader().topics().await?);
+    for at in negative {
+        verdicts.refuse(at, Code::OFFSET_OUT_OF_RANGE);
+    }
+    let member = Committer {
+        member: &request.member_id,
+        instance: request.group_instance_id.as_deref(),
+        generation: request.generation_id,
+        transactional: true,
+    };
+    let staged = partitions(&offsets);
+    let change = Change::Stage { by, group: request.group_id.clone(), offsets, joins };
+    let outcome = admitted(term, &request.group_id, member, || term.submit(change)).await?;
+    verdicts.record(staged, outcome.await?)?;
+    Ok(verdicts)
+}
+
+pub(super) async fn fetch(
+    term: LedTerm,
+    call: &Call,
+    request: OffsetFetchRequest,
+) -> Result<OffsetFetchResponse, Close> {
+    let OffsetFetchRequest { group_id, topics, groups, require_stable } = request;
+    let mut response = OffsetFetchResponse::default();
+    if call.version() < BATCHED_FETCH_VERSION {
+        let wanted = WantedOffsets { group_id, topics, ..Default::default() };
+        let FetchedOffsets { topics, error_code, .. } =
+            fetch_group(term, call, wanted, require_stable).await?;
+        return Ok(OffsetFetchResponse { topics, error_code, ..response });
+    }
+    let mut seen = BTreeSet::new();
+    for wanted in groups {
+        response.groups.push(if seen.insert(wanted.group_id.clone()) {
+            fetch_group(term.clone(), call, wanted, require_stable).await?
+        } else {
+            fetched(wanted, require_stable, Err(Code::INVALID_REQUEST.because("name each group once")))
+        });
+    }
+    Ok(response)
+}
+
+/// A request without a member never gets a code that means a moved coordinator, because librdkafka's admin client
+/// crashes on these. Any node answers it, and a node that cannot read closes the connection.
+async fn fetch_group(
+    term: LedTerm,
+    call: &Call,
+    wanted: WantedOffsets,
+    stable: bool,
+) -> Result<FetchedOffsets, Close> {
+    if !wanted.member_id.is_empty()
+        && let Err(failure) = check_member(term, &wanted).await
+    {
+        return Ok(fetched(wanted, stable, Err(failure)));
+    }
+    let moved = [Code::NOT_COORDINATOR, Code::COORDINATOR_NOT_AVAILABLE];
+    match read(call, &wanted).await {
+        Err(failure) if moved.contains(&failure.code(Role::Coordinator)) => Err(Close::Failed(failure)),
+        stored => Ok(fetched(wanted, stable, stored)),
+    }
+}
+
+async fn check_member(term: LedTerm, wanted: &WantedOffsets) -> Result<(), Failure> {
+    let check = |group: &mut Group| group.check_fetch(&wanted.member_id, wanted.member_epoch);
+    term?.slot(&wanted.group_id)?.with(check).await?.map_err(fenced)
+}
+
+async fn read(call: &Call, wanted: &WantedOffsets) -> Result<Vec<GroupOffset>, Failure> {
+    let (group, mut all) = (&wanted.group_id, Vec::new());
+    let page = |after| Query::Offsets { group: group.clone(), after };
+    let mut queries = match &wanted.topics {
+        None => vec![page(None)],
+        Some(topics) => {
+            let mut named = BTreeSet::new();
+            for topic in topics.iter().filter(|topic| stream::validate_name(&topic.name).is_ok()) {
+                named.extend(
+                    topic.partitions.iter().map(|index| Partition::new(&topic.name, index.cast_unsigned())),
+                );
+            }
+            let query =
+                |some: &[Partition]| Query::Committed { group: group.clone(), partitions: some.to_vec() };
+            Vec::from_iter(named).chunks(COMMITTED_PARTITIONS_MAX).map(query).collect()
+        }
+    };
+    while let Some(query) = queries.pop() {
+        let Answer::Offsets { offsets, next } = call.door().keyspace().query(query, Read::Strong).await?
+        else {
+            return Err(Failure::unexpected());
+        };
+        all.extend(offsets);
+        queries.extend(next.map(|after| page(Some(after))));
+    }
+    Ok(all)
+}
+
+pub(super) async fn delete(term: LedTerm, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
+    let result = try_delete(term, &request).await;
+    let (error_code, _) = Role::Coordinator.report(&result);
+    OffsetDeleteResponse {
+        error_code,
+        topics: answer(&request.topics, |index| *index, &result),
+        throttle_time_ms: 0,
+    }
+}
+
+async fn try_delete(term: LedTerm, request: &OffsetDeleteRequest) -> Result<Verdicts, Failure> {
+    let term = term?;
+    let topics = term.leader().topics().await?;
+    let mut named = BTreeSet::new();
+    for topic in &request.topics {
+        named.extend(topic.partitions.iter().filter_map(|index| topics.partition(&topic.name, *index).ok()));
+    }
+    let submit = |group: &mut Group| {
+        let subscribed = group.subscribed(&topics)?;
+        let (busy, free): (Vec<_>, Vec<_>) =
+            named.into_iter().partition(|at| subscribed.contains(&at.stream));
+        let change = Change::DeleteOffsets { group: request.group_id.clone(), partitions: free.clone() };
+        Some((busy, free, term.submit(change)))
+    };
+    let (busy, free, outcome) =
+        term.slot(&request.group_id)?.with(submit).await?.ok_or(Refusal::GroupBusy)?;
+    let mut verdicts = Verdicts::default();
+    verdicts.record(free, outcome.await?)?;
+    for at in busy {
+        verdicts.refuse(at, Code::GROUP_SUBSCRIBED_TO_TOPIC);
+    }
+    Ok(verdicts)
+}

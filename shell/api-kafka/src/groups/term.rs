@@ -1,0 +1,156 @@
+//! The groups that a leader has in memory during one term.
+
+use std::{
+    collections::HashMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use futures_util::{FutureExt, future::maybe_done};
+use gateway::LogLimit;
+use kafka::{Code, Failure, groups::Group};
+use stream::{
+    Answer, Change, Changed, GroupSummary, Query, Refusal,
+    limits::{GROUPS_MAX, NAME_BYTES_MAX},
+};
+
+use super::{Leader, slot::Slot};
+
+/// Maximum number of groups in memory. Requests can also name groups that do not exist.
+const LOADED_MAX: usize = 2 * GROUPS_MAX as usize;
+/// Pause after a failed load or store.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(500);
+
+pub(super) struct Term {
+    leader: Leader,
+    began: Instant,
+    initial_delay_ms: u64,
+    slots: Mutex<HashMap<String, Arc<Slot>>>,
+    failures: LogLimit,
+}
+
+impl Term {
+    /// Begins with all groups that have members, so that dead members expire even if no client asks for their group.
+    pub(super) fn begin(leader: Leader, initial_delay_ms: u64) -> Arc<Term> {
+        let (slots, failures) = Default::default();
+        let term = Arc::new(Term { leader, began: Instant::now(), initial_delay_ms, slots, failures });
+        let own = term.clone();
+        tokio::spawn(async move {
+            let loading = async {
+                while own.load_occupied().await.is_err() {
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+            };
+            tokio::select! {
+                () = loading => {}
+                () = own.leader.lost() => {}
+            }
+        });
+        term
+    }
+
+    async fn load_occupied(self: &Arc<Self>) -> Result<(), Failure> {
+        let mut result = Ok(());
+        for (name, summary) in self.summaries().await? {
+            if summary.members > 0 {
+                result = result.and(self.slot(&name)?.with(|_| ()).await);
+            }
+        }
+        result
+    }
+
+    pub(super) fn leader(&self) -> &Leader {
+        &self.leader
+    }
+
+    /// The clock of the term's groups.
+    pub(super) fn now_ms(&self) -> u64 {
+        self.began.elapsed().as_millis() as u64
+    }
+
+    fn slots(&self) -> MutexGuard<'_, HashMap<String, Arc<Slot>>> {
+        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A group that is in memory or being loaded.
+    pub(super) fn loaded(&self, name: &str) -> Option<Arc<Slot>> {
+        self.slots().get(name).cloned()
+    }
+
+    /// A group, which is loaded if necessary.
+    pub(super) fn slot(self: &Arc<Self>, name: &str) -> Result<Arc<Slot>, Failure> {
+        if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
+            return Err(
+                Code::INVALID_GROUP_ID.because(format!("use a group ID of 1 to {NAME_BYTES_MAX} bytes"))
+            );
+        }
+        let mut slots = self.slots();
+        if slots.len() >= LOADED_MAX && !slots.contains_key(name) {
+            let message = format!("the request was not applied: {LOADED_MAX} groups are in use; retry later");
+            return Err(Code::COORDINATOR_LOAD_IN_PROGRESS.because(message));
+        }
+        Ok(slots.entry(name.to_owned()).or_insert_with(|| Slot::start(self.clone(), name)).clone())
+    }
+
+    /// Removes a group whose load has failed, so that the next request loads it again.
+    pub(super) fn discard(&self, name: &str) {
+        self.slots().remove(name);
+    }
+
+    /// Removes a group if only the map and its own task refer to it. A group is thus never in memory twice.
+    pub(super) fn evict(&self, name: &str) -> bool {
+        let mut slots = self.slots();
+        slots.get(name).is_some_and(|slot| Arc::strong_count(slot) == 2) && slots.remove(name).is_some()
+    }
+
+    /// The stored state of a group, if the group exists.
+    pub(super) async fn read(&self, name: &str) -> Result<Option<Group>, Failure> {
+        match self.leader.query(Query::Group { group: name.to_owned() }).await {
+            Ok(Answer::Group { membership, .. }) => self.group(&membership).map(Some),
+            Ok(_) => Err(Failure::unexpected()),
+            Err(Failure::Refused(Refusal::NoGroup(_))) => Ok(None),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// A group that continues from these bytes.
+    pub(super) fn group(&self, stored: &[u8]) -> Result<Group, Failure> {
+        Group::load(stored, self.now_ms(), fastrand::u64(..), self.initial_delay_ms)
+    }
+
+    /// All stored groups.
+    pub(super) async fn summaries(&self) -> Result<Vec<(String, GroupSummary)>, Failure> {
+        let mut all: Vec<(String, GroupSummary)> = Vec::new();
+        loop {
+            let after = all.last().map(|(name, _)| name.clone());
+            let Answer::Groups { groups, more } = self.leader.query(Query::Groups { after }).await? else {
+                return Err(Failure::unexpected());
+            };
+            all.extend(groups);
+            if !more {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Gives a change its place in the log before it returns. A change that is submitted under its group's lock thus
+    /// precedes every store that would have fenced it.
+    pub(super) fn submit(&self, change: Change) -> impl Future<Output = Result<Changed, Failure>> {
+        let mut outcome = Box::pin(maybe_done(self.leader.change(change)));
+        // The first poll queues the change. It is unconstrained, so that an exhausted tokio budget cannot defer it.
+        tokio::task::unconstrained(outcome.as_mut()).now_or_never();
+        async move {
+            outcome.as_mut().await;
+            outcome.as_mut().take_output().expect("the future has completed")
+        }
+    }
+
+    /// Logs the failure of a load or a store.
+    pub(super) fn warn(&self, group: &str, step: &str, failure: &Failure) {
+        if *failure != super::DEPOSED
+            && let Some(omitted) = self.failures.admit(Instant::now())
+        {
+            tracing::warn!(group, omitted, "cannot {step} a Kafka group: {failure}");
+        }
+    }
+}

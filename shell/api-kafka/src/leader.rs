@@ -1,0 +1,80 @@
+//! This node as the keyspace's leader, for one term.
+
+use std::{cmp::Ordering, sync::Arc};
+
+use gateway::{Caller, Lead};
+use kafka::{Code, Failure, Topics};
+use stream::{Answer, Change, Changed, Command, Query, Refusal};
+use types::contract::Read;
+
+use super::keyspace::{Keyspace, TIME_LIMIT};
+
+/// The leader of a term. Its changes and queries fail with `OtherTerm` once the term is over.
+#[derive(Clone)]
+pub(super) struct Leader {
+    keyspace: Arc<Keyspace>,
+    lead: Lead,
+}
+
+/// A term as a leader epoch.
+pub(super) fn epoch_of(term: u64) -> i32 {
+    i32::try_from(term).unwrap_or(i32::MAX)
+}
+
+impl Leader {
+    /// Fails with `OtherTerm` unless this node leads.
+    pub(super) async fn of(keyspace: &Arc<Keyspace>) -> Result<Leader, Failure> {
+        Ok(Leader { lead: keyspace.own_lead().await?, keyspace: keyspace.clone() })
+    }
+
+    /// The same leadership, for the caller of `keyspace`.
+    pub(super) fn through(&self, keyspace: Arc<Keyspace>) -> Leader {
+        Leader { keyspace, lead: self.lead }
+    }
+
+    pub(super) fn term(&self) -> u64 {
+        self.lead.term
+    }
+
+    /// Whether this term came before another. Terms start again if the keyspace is deleted and created.
+    pub(super) fn precedes(&self, other: &Leader) -> bool {
+        (self.lead.group, self.term()) < (other.lead.group, other.term())
+    }
+
+    /// Checks the leader epoch that a client knows; -1 stands for none.
+    pub(super) fn check_epoch(&self, epoch: i32) -> Result<(), Code> {
+        match epoch.cmp(&epoch_of(self.term())) {
+            Ordering::Less if epoch >= 0 => Err(Code::FENCED_LEADER_EPOCH),
+            Ordering::Greater => Err(Code::UNKNOWN_LEADER_EPOCH),
+            _ => Ok(()),
+        }
+    }
+
+    /// Completes when the term ends or the server stops.
+    pub(super) async fn lost(&self) {
+        self.keyspace.ended(self.lead).await;
+    }
+
+    /// Applies a coordinator's change. These changes share one flow of the node's queue, so they enter the log in the
+    /// order of their first polls, whichever clients caused them.
+    pub(super) async fn change(&self, change: Change) -> Result<Changed, Failure> {
+        self.check()?;
+        let flow = self.keyspace.on_behalf_of(Caller::server("Kafka coordinator"));
+        flow.submit(Command { term: Some(self.term()), change }, TIME_LIMIT).await.await
+    }
+
+    /// A strong query, which also confirms the leader.
+    pub(super) async fn query(&self, query: Query) -> Result<Answer, Failure> {
+        let answer = self.keyspace.query(query, Read::Strong).await;
+        self.check().and(answer)
+    }
+
+    /// The current topics.
+    pub(super) async fn topics(&self) -> Result<Arc<Topics>, Failure> {
+        self.keyspace.topics(Read::Eventual).await
+    }
+
+    fn check(&self) -> Result<(), Failure> {
+        if self.keyspace.lead() == Some(self.lead) { Ok(()) } else { Err(Refusal::OtherTerm.into()) }
+    }
+}

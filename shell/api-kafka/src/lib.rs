@@ -1,0 +1,30 @@
+//! The Kafka API: the streams of one keyspace as topics, on a port of its own. The crate `kafka` has the protocol;
+//! this crate has the connections and sends requests to the node. See `docs/concepts/kafka.md`.
+//!
+//! The keyspace's Raft leader leads all partitions, coordinates all groups and transactions, and is the controller.
+
+mod call;
+mod config;
+mod configs;
+mod connection;
+mod door;
+mod fetch;
+mod frames;
+mod groups;
+mod keyspace;
+mod leader;
+mod login;
+mod metadata;
+mod metrics;
+mod offsets;
+mod produce;
+mod security;
+mod topics;
+mod transactions;
+mod workers;
+
+use call::{Call, Close, Response};
+pub use config::KafkaDoor;
+pub use door::{KafkaOptions, serve};
+use leader::Leader;
+pub use metrics::KafkaMetrics;

@@ -1,0 +1,225 @@
+//! Metadata, DescribeCluster and FindCoordinator. Every node answers them, and names only a leader that a majority
+//! has confirmed during the request.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
+use futures_util::future::join_all;
+use kafka::{
+    Code, Topics,
+    messages::{
+        Broker, CurrentLeader, DescribeClusterRequest, DescribeClusterResponse, FindCoordinatorRequest,
+        FindCoordinatorResponse, FoundCoordinator, MetadataRequest, MetadataResponse, NewTopic,
+        PartitionMetadata, TopicMetadata, WantedTopic,
+    },
+};
+use stream::{Change, Stream, validate_name};
+use types::{NodeId, contract::Read};
+
+use super::{Call, Close, Response, door::Door, leader::epoch_of};
+
+/// Maximum number of topics that one request creates. The client's next request creates more.
+const CREATED_MAX: usize = 64;
+/// The endpoint type of brokers, as opposed to controllers.
+const BROKERS: i8 = 1;
+
+pub(super) async fn describe_topics(call: &Call) -> Result<Response, Close> {
+    let (door, request) = (call.door(), call.decode::<MetadataRequest>()?);
+    let mut view = View::of(door).await;
+    // Version 0 has no null, and asks for all topics with an empty list.
+    let topics = match request.topics.filter(|wanted| call.version() > 0 || !wanted.is_empty()) {
+        // An empty list would end the subscriptions of consumers with a pattern.
+        None if view.leader.is_none() && view.topics.iter().next().is_none() => {
+            return Err(Close::Failed(
+                Code::LEADER_NOT_AVAILABLE.because("this node knows neither a leader nor any topic"),
+            ));
+        }
+        None => view.topics.iter().map(|stream| view.describe(stream)).collect(),
+        Some(wanted) => {
+            let creates = door.config().auto_create_topics && request.allow_auto_topic_creation;
+            if creates && view.leader.is_some() && create_missing(door, &view.topics, &wanted).await {
+                view = View::of(door).await;
+            }
+            let mut seen = BTreeSet::new();
+            let described = wanted.into_iter().filter_map(|wanted| match view.find(&wanted, creates) {
+                Ok(stream) => seen.insert(stream.id).then(|| view.describe(stream)),
+                Err(error_code) => {
+                    let name = wanted.name.or_else(|| (call.version() < 12).then(String::new));
+                    Some(TopicMetadata { error_code, name, topic_id: wanted.topic_id, ..Default::default() })
+                }
+            });
+            described.collect()
+        }
+    };
+    // librdkafka 2.16 blocks forever in a transaction if the coordinator in its cache has left the list.
+    let brokers = if call.is_librdkafka() { door.brokers().to_vec() } else { view.brokers };
+    Ok(call.respond(&MetadataResponse {
+        controller_id: view.partition.leader_id,
+        brokers: brokers.into_iter().map(Into::into).collect(),
+        cluster_id: cluster_id(door),
+        topics,
+        ..MetadataResponse::default()
+    }))
+}
+
+/// Returns whether a topic was missing. A topic that could not be created is reported as having no leader yet.
+async fn create_missing(door: &Door, topics: &Topics, wanted: &[WantedTopic]) -> bool {
+    let mut creations = Vec::new();
+    for name in wanted.iter().filter_map(|wanted| wanted.name.as_ref()) {
+        if creations.len() < CREATED_MAX
+            && topics.get(name).is_none()
+            && let Ok(contract) =
+                door.settings().create(&NewTopic { name: name.clone(), ..NewTopic::default() })
+        {
+            creations.push(
+                door.keyspace().change(Change::Create { stream: name.clone(), contract: contract.into() }),
+            );
+        }
+    }
+    !join_all(creations).await.is_empty()
+}
+
+pub(super) async fn describe_cluster(call: &Call) -> Result<Response, Close> {
+    let request: DescribeClusterRequest = call.decode()?;
+    let view = View::of(call.door()).await;
+    Ok(call.respond(&DescribeClusterResponse {
+        error_code: if request.endpoint_type == BROKERS {
+            Code::NONE
+        } else {
+            Code::MISMATCHED_ENDPOINT_TYPE
+        },
+        cluster_id: cluster_id(call.door()),
+        controller_id: view.partition.leader_id,
+        brokers: view.brokers,
+        ..DescribeClusterResponse::default()
+    }))
+}
+
+pub(super) async fn find_coordinator(call: &Call) -> Result<Response, Close> {
+    let request: FindCoordinatorRequest = call.decode()?;
+    let (error_code, Broker { node_id, host, port, .. }) =
+        match (request.key_type, View::of(call.door()).await.leader) {
+            // A group or a transactional ID.
+            (0 | 1, Some(leader)) => (Code::NONE, leader),
+            (0 | 1, None) => (Code::COORDINATOR_NOT_AVAILABLE, Broker::default()),
+            _ => (Code::INVALID_REQUEST, Broker::default()),
+        };
+    let found =
+        |key| FoundCoordinator { key, node_id, host: host.clone(), port, error_code, error_message: None };
+    let coordinators = request.coordinator_keys.into_iter().map(found).collect();
+    Ok(call.respond(&FindCoordinatorResponse {
+        error_code,
+        node_id,
+        host,
+        port,
+        coordinators,
+        ..Default::default()
+    }))
+}
+
+fn cluster_id(door: &Door) -> String {
+    BASE64_URL_SAFE_NO_PAD.encode(door.gateway().cluster().0)
+}
+
+fn node_of(broker: &Broker) -> NodeId {
+    NodeId(broker.node_id as u64)
+}
+
+/// The leader and its epoch, as this node knows them.
+fn known_leader(door: &Door) -> (Option<&Broker>, i32) {
+    let Some(lead) = door.keyspace().lead() else { return (None, 0) };
+    (door.brokers().iter().find(|broker| Some(node_of(broker)) == lead.leader), epoch_of(lead.term))
+}
+
+/// The cluster as a client gets to see it.
+struct View {
+    topics: Arc<Topics>,
+    leader: Option<Broker>,
+    brokers: Vec<Broker>,
+    /// The description that all partitions share.
+    partition: PartitionMetadata,
+}
+
+impl View {
+    async fn of(door: &Door) -> View {
+        let (topics, is_confirmed) = match door.keyspace().topics(Read::Strong).await {
+            Ok(topics) => (topics, true),
+            Err(_) => (door.keyspace().topics(Read::Eventual).await.unwrap_or_default(), false),
+        };
+        let (leader, epoch) = known_leader(door);
+        let leader = leader.filter(|_| is_confirmed);
+        // A node that is cut off lists all brokers, so that its clients can find the others.
+        let (brokers, offline): (Vec<_>, _) = door.brokers().iter().cloned().partition(|broker| {
+            leader.is_none_or(|leader| leader == broker)
+                || node_of(broker) == door.gateway().node_id()
+                || door.gateway().known_members().is_some_and(|members| members.is_connected(node_of(broker)))
+        });
+        let ids = |brokers: &[Broker]| brokers.iter().map(|broker| broker.node_id).collect();
+        let (error_code, leader_id, leader_epoch) = match leader {
+            Some(leader) => (Code::NONE, leader.node_id, epoch),
+            // The previous epoch is reported, so that a client that knows this term's leader keeps using it.
+            None => (Code::LEADER_NOT_AVAILABLE, -1, epoch - 1),
+        };
+        let partition = PartitionMetadata {
+            error_code,
+            partition_index: 0,
+            leader_id,
+            leader_epoch,
+            replica_nodes: ids(door.brokers()),
+            isr_nodes: ids(&brokers),
+            offline_replicas: ids(&offline),
+        };
+        View { topics, leader: leader.cloned(), brokers, partition }
+    }
+
+    fn find(&self, wanted: &WantedTopic, creates: bool) -> Result<&Stream, Code> {
+        let name = wanted.name.as_deref().unwrap_or_default();
+        let (found, absent) = if name.is_empty() && wanted.topic_id.0 != 0 {
+            (self.topics.by_id(wanted.topic_id), Code::UNKNOWN_TOPIC_ID)
+        } else {
+            validate_name(name).map_err(|_| Code::INVALID_TOPIC_EXCEPTION)?;
+            (
+                self.topics.get(name),
+                if creates { Code::LEADER_NOT_AVAILABLE } else { Code::UNKNOWN_TOPIC_OR_PARTITION },
+            )
+        };
+        found.ok_or(if self.leader.is_some() { absent } else { Code::LEADER_NOT_AVAILABLE })
+    }
+
+    fn describe(&self, stream: &Stream) -> TopicMetadata {
+        let partition = |partition_index| PartitionMetadata { partition_index, ..self.partition.clone() };
+        TopicMetadata {
+            name: Some(stream.name.clone()),
+            topic_id: self.topics.id(stream),
+            partitions: (0..stream.contract.partitions.cast_signed()).map(partition).collect(),
+            ..TopicMetadata::default()
+        }
+    }
+}
+
+/// Names the new leader in a response to Produce or Fetch, which saves the client a Metadata request (KIP-951).
+pub(super) struct Redirect<'a> {
+    door: &'a Door,
+    known: Option<(Option<&'a Broker>, i32)>,
+}
+
+impl Redirect<'_> {
+    pub(super) fn new(door: &Door) -> Redirect<'_> {
+        Redirect { door, known: None }
+    }
+
+    /// The hint for a partition with this error.
+    pub(super) fn after(&mut self, error: Code) -> CurrentLeader {
+        if matches!(error, Code::NOT_LEADER_OR_FOLLOWER | Code::FENCED_LEADER_EPOCH)
+            && let (Some(leader), leader_epoch) = *self.known.get_or_insert_with(|| known_leader(self.door))
+        {
+            return CurrentLeader { leader_id: leader.node_id, leader_epoch };
+        }
+        CurrentLeader::default()
+    }
+
+    /// The brokers that the hints name.
+    pub(super) fn endpoints(self) -> Vec<Broker> {
+        self.known.and_then(|(leader, _)| leader.cloned()).into_iter().collect()
+    }
+}

@@ -1,0 +1,427 @@
+//! Channels: a published message reaches the clients that are subscribed at that moment, at any node of the
+//! cluster, at most once.
+//!
+//! Messages are neither stored nor repeated. A client misses a message if it is disconnected, reads too slowly, or
+//! is at a node that cannot be reached, as Redis' clients expect. Messages that one connection publishes arrive in
+//! order.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    fmt,
+    sync::{
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
+        atomic::{AtomicUsize, Ordering},
+    },
+};
+
+use bytes::Bytes;
+use gateway::PeerHandle;
+use redis::{Answer, Failure, Reply, glob};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
+use types::{
+    GroupId, NodeId,
+    limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX},
+};
+use wire::{PeerBody, PeerMessage, message::Published};
+
+/// Limit of a client's messages that it has not received yet, in bytes. At the limit it is disconnected.
+const WAITING_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// The same limit for all clients together. The client that exceeds it is disconnected.
+const ALL_WAITING_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// Overhead that is counted for each message, in bytes.
+const MESSAGE_BYTES: usize = 256;
+/// Limit of messages from other nodes that were not delivered yet, in bytes. Further ones are dropped.
+const ARRIVED_BYTES_MAX: usize = 8 * 1024 * 1024;
+/// Limit of the names that all clients of this node subscribe to, in bytes.
+const NAMES_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Overhead that is counted for each name, in bytes.
+const NAME_BYTES: usize = 256;
+
+/// Kinds of subscriptions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SubscriptionKind {
+    /// To one channel.
+    Name,
+    /// To all channels that match a pattern.
+    Pattern,
+}
+
+/// Subscribers at this node, and the connections to the other nodes.
+#[derive(Default)]
+pub struct Channels {
+    listeners: Mutex<Listeners>,
+    /// Size of the messages in all mailboxes.
+    waiting_bytes: Arc<AtomicUsize>,
+    peers: OnceLock<(PeerHandle, Vec<NodeId>)>,
+}
+
+/// Messages that other nodes publish, on their way to this node's clients. The peer connection does not wait for
+/// the clients.
+#[derive(Clone)]
+pub struct Arrivals {
+    room: Arc<Semaphore>,
+    sender: mpsc::UnboundedSender<(Published, OwnedSemaphorePermit)>,
+}
+
+impl Arrivals {
+    /// Delivers messages as long as a clone of this exists. It needs a tokio runtime.
+    pub fn to(channels: Arc<Channels>) -> Arrivals {
+        let (sender, mut arrived) = mpsc::unbounded_channel::<(Published, OwnedSemaphorePermit)>();
+        tokio::spawn(async move {
+            while let Some((published, _room)) = arrived.recv().await {
+                channels.deliver(&published);
+            }
+        });
+        Arrivals { room: Arc::new(Semaphore::new(ARRIVED_BYTES_MAX)), sender }
+    }
+
+    /// Queues a message, unless too many wait.
+    pub fn push(&self, published: Published) {
+        let bytes = published.channel.len() + published.message.len() + MESSAGE_BYTES;
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+        if let Ok(room) = self.room.clone().try_acquire_many_owned(bytes) {
+            // Sending fails only when the server stops.
+            let _ = self.sender.send((published, room));
+        }
+    }
+}
+
+#[derive(Default)]
+struct Listeners {
+    names: Names,
+    patterns: Names,
+    /// Size of all names, counted for each client.
+    bytes: usize,
+}
+
+/// Subscribers of each name, by client number.
+type Names = BTreeMap<Bytes, BTreeMap<u64, Arc<Mailbox>>>;
+
+impl Listeners {
+    fn by(&mut self, by: SubscriptionKind) -> &mut Names {
+        match by {
+            SubscriptionKind::Name => &mut self.names,
+            SubscriptionKind::Pattern => &mut self.patterns,
+        }
+    }
+}
+
+impl Channels {
+    /// Sets the other nodes, which receive every message that is published here.
+    pub fn connect(&self, peers: PeerHandle, others: Vec<NodeId>) {
+        assert!(self.peers.set((peers, others)).is_ok(), "a server has one transport");
+    }
+
+    /// Publishes to all nodes. Returns the number of this node's clients that receive the message.
+    pub(super) fn publish(&self, channel: &Bytes, message: &Bytes) -> Answer {
+        if channel.len() > KEY_BYTES_MAX || message.len() > VALUE_BYTES_MAX {
+            return Err(Failure::new(format!(
+                "ERR quorate: a channel's name has at most {KEY_BYTES_MAX} bytes, and a message {VALUE_BYTES_MAX}"
+            )));
+        }
+        let published = Published { channel: channel.clone(), message: message.clone() };
+        if let Some((peers, others)) = self.peers.get() {
+            for to in others {
+                let body = Some(PeerBody::Published(published.clone()));
+                peers.send_spare(*to, PeerMessage { group: GroupId::META.0, body, hlc: 0 });
+            }
+        }
+        Ok(Reply::count(self.deliver(&published)))
+    }
+
+    /// Delivers a message to this node's clients. Returns the number of deliveries.
+    fn deliver(&self, Published { channel, message }: &Published) -> usize {
+        let text = |text: &'static str| Reply::Bulk(Bytes::from_static(text.as_bytes()));
+        let (listeners, mut recipients) = (self.listeners(), 0);
+        let by_name = listeners.names.get(channel);
+        let is_of = |(pattern, _): &(&Bytes, _)| glob::matches(pattern, channel);
+        let by_pattern: Vec<_> = listeners.patterns.iter().filter(is_of).collect();
+        if by_name.is_none() && by_pattern.is_empty() {
+            return 0;
+        }
+        // Copies, since the originals would keep the whole received buffer in memory.
+        let own = |bytes: &Bytes| Reply::Bulk(Bytes::copy_from_slice(bytes));
+        let (name, said) = (own(channel), own(message));
+        for mailbox in by_name.into_iter().flat_map(BTreeMap::values) {
+            let reply = Reply::Push(vec![text("message"), name.clone(), said.clone()]);
+            mailbox.push(reply, channel.len() + message.len());
+            recipients += 1;
+        }
+        for (pattern, clients) in by_pattern {
+            for mailbox in clients.values() {
+                let by = Reply::Bulk(pattern.clone());
+                let reply = Reply::Push(vec![text("pmessage"), by, name.clone(), said.clone()]);
+                mailbox.push(reply, pattern.len() + channel.len() + message.len());
+                recipients += 1;
+            }
+        }
+        recipients
+    }
+
+    /// `PUBSUB`: the subscriptions at this node.
+    pub(super) fn show(&self, arguments: &[Bytes]) -> Answer {
+        let listeners = self.listeners();
+        let subcommand = arguments[1].to_ascii_lowercase();
+        match (subcommand.as_slice(), &arguments[2..]) {
+            (b"channels", [] | [_]) => {
+                let wanted =
+                    |name: &&Bytes| arguments.get(2).is_none_or(|pattern| glob::matches(pattern, name));
+                Ok(Reply::Array(listeners.names.keys().filter(wanted).cloned().map(Reply::Bulk).collect()))
+            }
+            (b"numsub", names) => {
+                let count = |name| Reply::count(listeners.names.get(name).map_or(0, BTreeMap::len));
+                Ok(Reply::Array(
+                    names.iter().flat_map(|name| [Reply::Bulk(name.clone()), count(name)]).collect(),
+                ))
+            }
+            (b"numpat", []) => Ok(Reply::count(listeners.patterns.len())),
+            _ => Err(Failure::known("ERR quorate: PUBSUB has CHANNELS, NUMSUB and NUMPAT")),
+        }
+    }
+
+    fn listeners(&self) -> MutexGuard<'_, Listeners> {
+        self.listeners.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for Channels {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Channels").finish_non_exhaustive()
+    }
+}
+
+/// Messages that one client has not received yet.
+#[derive(Debug)]
+struct Mailbox {
+    waiting: Mutex<PendingMessages>,
+    arrived: Notify,
+    /// Shared with [`Channels`].
+    all_bytes: Arc<AtomicUsize>,
+}
+
+#[derive(Debug, Default)]
+struct PendingMessages {
+    /// Messages, each with its counted size.
+    messages: VecDeque<(Reply, usize)>,
+    bytes: usize,
+    /// Whether messages were dropped because the limit was reached.
+    overflowed: bool,
+}
+
+impl Mailbox {
+    fn push(&self, message: Reply, bytes: usize) {
+        let mut waiting = self.waiting();
+        if waiting.overflowed {
+            return;
+        }
+        let bytes = bytes + MESSAGE_BYTES;
+        let all_bytes = self.all_bytes.load(Ordering::Relaxed) + bytes;
+        if waiting.bytes + bytes > WAITING_BYTES_MAX || all_bytes > ALL_WAITING_BYTES_MAX {
+            self.empty(&mut waiting);
+            waiting.overflowed = true;
+        } else {
+            self.all_bytes.fetch_add(bytes, Ordering::Relaxed);
+            waiting.bytes += bytes;
+            waiting.messages.push_back((message, bytes));
+        }
+        drop(waiting);
+        self.arrived.notify_one();
+    }
+
+    fn empty(&self, waiting: &mut PendingMessages) {
+        self.all_bytes.fetch_sub(waiting.bytes, Ordering::Relaxed);
+        *waiting = PendingMessages::default();
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, PendingMessages> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// One client's subscriptions. Dropping it ends them.
+#[derive(Debug)]
+pub(super) struct Listener {
+    channels: Arc<Channels>,
+    client: u64,
+    mailbox: Arc<Mailbox>,
+    names: BTreeSet<Bytes>,
+    patterns: BTreeSet<Bytes>,
+}
+
+impl Listener {
+    /// A client without subscriptions.
+    pub(super) fn new(channels: Arc<Channels>, client: u64) -> Listener {
+        let (waiting, arrived, names, patterns) = Default::default();
+        let mailbox = Arc::new(Mailbox { waiting, arrived, all_bytes: channels.waiting_bytes.clone() });
+        Listener { channels, client, mailbox, names, patterns }
+    }
+
+    /// Number of subscribed names and patterns.
+    pub(super) fn count(&self) -> usize {
+        self.names.len() + self.patterns.len()
+    }
+
+    /// Adds subscriptions. Each has its own reply, although the client sent only one command.
+    pub(super) fn add(&mut self, by: SubscriptionKind, names: &[Bytes]) -> Answer {
+        let word = if by == SubscriptionKind::Name { "subscribe" } else { "psubscribe" };
+        let mut answers = Vec::new();
+        for name in names {
+            // A copy, since the original would keep the whole received buffer in memory.
+            let name = &Bytes::copy_from_slice(name);
+            if !self.own(by).contains(name) {
+                let bytes = name.len() + NAME_BYTES;
+                let channels = self.channels.clone();
+                let mut listeners = channels.listeners();
+                if name.len() > KEY_BYTES_MAX || listeners.bytes + bytes > NAMES_BYTES_MAX {
+                    drop(listeners);
+                    answers.push(Reply::from(Failure::new(format!(
+                        "OVERLOADED not carried out: the name is longer than {KEY_BYTES_MAX} bytes, or this node's limit of subscriptions is reached"
+                    ))));
+                    continue;
+                }
+                listeners.bytes += bytes;
+                listeners.by(by).entry(name.clone()).or_default().insert(self.client, self.mailbox.clone());
+                self.own(by).insert(name.clone());
+            }
+            answers.push(self.changed(word, Reply::Bulk(name.clone())));
+        }
+        Ok(Reply::Several(answers))
+    }
+
+    /// Removes subscriptions, or all if none is named.
+    pub(super) fn remove(&mut self, by: SubscriptionKind, names: &[Bytes]) -> Answer {
+        let word = if by == SubscriptionKind::Name { "unsubscribe" } else { "punsubscribe" };
+        let names = if names.is_empty() { self.own(by).iter().cloned().collect() } else { names.to_vec() };
+        if names.is_empty() {
+            return Ok(Reply::Several(vec![self.changed(word, Reply::Null)]));
+        }
+        let mut answers = Vec::new();
+        for name in names {
+            if self.own(by).remove(&name) {
+                self.forget(by, &name);
+            }
+            answers.push(self.changed(word, Reply::Bulk(name)));
+        }
+        Ok(Reply::Several(answers))
+    }
+
+    /// Completes when there is a message.
+    pub(super) async fn arrived(&self) {
+        loop {
+            let is_empty = {
+                let waiting = self.mailbox.waiting();
+                waiting.messages.is_empty() && !waiting.overflowed
+            };
+            if !is_empty {
+                return;
+            }
+            self.mailbox.arrived.notified().await;
+        }
+    }
+
+    /// Completes when messages were dropped because the limit was reached.
+    pub(super) async fn overflowed(&self) {
+        while !self.mailbox.waiting().overflowed {
+            self.mailbox.arrived.notified().await;
+        }
+    }
+
+    /// Takes the oldest messages, up to about this size; `None` if messages were dropped.
+    pub(super) fn take(&self, bytes_max: usize) -> Option<Vec<Reply>> {
+        let mut waiting = self.mailbox.waiting();
+        if waiting.overflowed {
+            return None;
+        }
+        let (mut taken, mut bytes) = (Vec::new(), 0);
+        while bytes < bytes_max
+            && let Some((message, more)) = waiting.messages.pop_front()
+        {
+            taken.push(message);
+            bytes += more;
+        }
+        waiting.bytes -= bytes;
+        self.mailbox.all_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        Some(taken)
+    }
+
+    fn own(&mut self, by: SubscriptionKind) -> &mut BTreeSet<Bytes> {
+        match by {
+            SubscriptionKind::Name => &mut self.names,
+            SubscriptionKind::Pattern => &mut self.patterns,
+        }
+    }
+
+    fn changed(&self, word: &'static str, name: Reply) -> Reply {
+        Reply::Push(vec![Reply::Bulk(Bytes::from_static(word.as_bytes())), name, Reply::count(self.count())])
+    }
+
+    fn forget(&self, by: SubscriptionKind, name: &Bytes) {
+        let mut listeners = self.channels.listeners();
+        listeners.bytes -= name.len() + NAME_BYTES;
+        let all = listeners.by(by);
+        let clients = all.get_mut(name).expect("it is there for each client that listens");
+        clients.remove(&self.client);
+        if clients.is_empty() {
+            all.remove(name);
+        }
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        self.names.iter().for_each(|name| self.forget(SubscriptionKind::Name, name));
+        self.patterns.iter().for_each(|name| self.forget(SubscriptionKind::Pattern, name));
+        self.mailbox.empty(&mut self.mailbox.waiting());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn listener(channels: &Arc<Channels>, client: u64, names: &[&'static str]) -> Listener {
+        let mut listener = Listener::new(channels.clone(), client);
+        listener
+            .add(SubscriptionKind::Name, &names.iter().copied().map(Bytes::from).collect::<Vec<_>>())
+            .unwrap();
+        listener
+    }
+
+    #[test]
+    fn each_listener_is_notified_once_and_in_order_until_it_leaves() {
+        let channels = Arc::new(Channels::default());
+        let (one, other) = (listener(&channels, 1, &["a", "b"]), listener(&channels, 2, &["a", "a"]));
+        let publish_number = |channel: &'static str, number: u8| {
+            channels.publish(&channel.into(), &Bytes::from(vec![number])).unwrap()
+        };
+        assert_eq!(
+            [publish_number("a", 1), publish_number("b", 2), publish_number("c", 3)],
+            [Reply::Int(2), Reply::Int(1), Reply::Int(0)]
+        );
+        drop(other);
+        assert_eq!(publish_number("a", 4), Reply::Int(1));
+        let last = |reply: Reply| match reply {
+            Reply::Push(mut fields) => fields.pop().unwrap(),
+            other => panic!("{other:?}"),
+        };
+        let numbers: Vec<Reply> = one.take(usize::MAX).unwrap().into_iter().map(last).collect();
+        assert_eq!(numbers, [1_u8, 2, 4].map(|number| Reply::Bulk(Bytes::from(vec![number]))));
+        drop(one);
+        let listeners = channels.listeners();
+        assert!(listeners.names.is_empty() && listeners.bytes == 0);
+    }
+
+    #[test]
+    fn a_stalled_listener_is_cut_off_and_blocks_no_other() {
+        let channels = Arc::new(Channels::default());
+        let (slow, quick) = (listener(&channels, 1, &["a"]), listener(&channels, 2, &["a"]));
+        let message = Bytes::from(vec![0; VALUE_BYTES_MAX]);
+        for _ in 0..=WAITING_BYTES_MAX / VALUE_BYTES_MAX {
+            channels.publish(&"a".into(), &message).unwrap();
+            assert_eq!(quick.take(usize::MAX).unwrap().len(), 1);
+        }
+        assert!(slow.take(usize::MAX).is_none());
+        drop((slow, quick));
+        assert_eq!(channels.waiting_bytes.load(Ordering::Relaxed), 0);
+    }
+}

@@ -1,0 +1,358 @@
+//! One connection: reads requests, and sends replies in the same order.
+//!
+//! Pipelined commands on keys are collected and run together, and finished replies are written immediately. The
+//! memory that a client may use here at a time is limited, and so is the time for sending a request.
+
+use std::{future::pending, io, net::SocketAddr, sync::atomic::Ordering, time::Duration};
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use gateway::connections::Stopped;
+use redis::{
+    Command, Failure, Kind, ProtocolError, REQUEST_BYTES_MAX, Reply, Requests, ServerCommand, done, find,
+    why_refused,
+};
+use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink},
+    sync::OwnedSemaphorePermit,
+    time::{Instant, sleep_until, timeout},
+};
+
+use super::{
+    Door,
+    read_ahead::ReadAhead,
+    replies::{PIECE_BYTES, Replies},
+    run::ParsedCommand,
+    session::Session,
+};
+
+/// Maximum number of commands that run together. These limits are within those of a transaction.
+const TOGETHER_MAX: usize = 64;
+const TOGETHER_KEYS_MAX: usize = 96;
+const TOGETHER_BYTES_MAX: usize = 512 * 1024;
+/// Size of an incomplete request that needs no reservation in the shared memory limit.
+const FREE_BYTES: usize = 64 * 1024;
+/// Time limit for a request, from its first byte.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Time for which the rest of a rejected request is read.
+const LINGER: Duration = Duration::from_secs(2);
+
+/// Time limit for a client to receive one piece of its replies. It does not apply to subscribers.
+const REPLIES_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Serves a client until it disconnects, or sends an invalid request.
+pub(super) async fn serve(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    client: SocketAddr,
+    door: Door,
+    stopped: Stopped,
+) -> io::Result<()> {
+    let _connected = door.connected();
+    let mut stream = ReadAhead::new(stream, door.read_ahead().clone());
+    let mut connection = Connection {
+        session: Session::new(door.clone(), client),
+        door,
+        requests: Requests::default(),
+        together: Vec::new(),
+        together_keys: 0,
+        together_bytes: 0,
+        replies: Replies::default(),
+        room: None,
+        begun: None,
+    };
+    let mut stop = stopped.into_signal();
+    loop {
+        while connection.answer().await {
+            connection.send(&mut stream).await?;
+        }
+        connection.tell(PIECE_BYTES);
+        connection.send(&mut stream).await?;
+        if connection.session.ends {
+            stream.shutdown().await?;
+            if connection.requests.has_begun() {
+                // A client that is still sending when the connection closes may never see the reply.
+                let _ = timeout(LINGER, copy(&mut stream.take(REQUEST_BYTES_MAX as u64), &mut sink())).await;
+            }
+            return Ok(());
+        }
+        let listener = &connection.session.listener;
+        tokio::select! {
+            // Bytes that have arrived come before the time limit, which may have passed while replies were sent.
+            // Published messages come last, since they may arrive without a pause.
+            biased;
+            _ = stop.next() => return Ok(()),
+            read = stream.read_buf(connection.requests.buffer()) => if read? == 0 {
+                return Ok(());
+            },
+            late = overdue(connection.begun) => return Err(late),
+            () = listener.arrived(), if listener.count() > 0 => {}
+        }
+    }
+}
+
+/// Completes when an incomplete request has exceeded its time limit. Between requests, no timer is needed.
+async fn overdue(begun: Option<Instant>) -> io::Error {
+    let Some(begun) = begun else { return pending().await };
+    sleep_until(begun + REQUEST_TIMEOUT).await;
+    io::Error::new(io::ErrorKind::TimedOut, "a request did not arrive completely in time")
+}
+
+#[derive(Debug)]
+struct Connection {
+    session: Session,
+    door: Door,
+    requests: Requests,
+    /// Commands that will run together.
+    together: Vec<ParsedCommand>,
+    /// Number of keys that these commands name, and size of their arguments.
+    together_keys: usize,
+    together_bytes: usize,
+    replies: Replies,
+    /// Memory reservation of an incomplete request. All connections and the HTTP API share the limit.
+    room: Option<OwnedSemaphorePermit>,
+    /// Arrival time of the first byte of an incomplete request.
+    begun: Option<Instant>,
+}
+
+impl Connection {
+    /// Runs the requests that have arrived. Returns true if there may be more after the replies are written.
+    async fn answer(&mut self) -> bool {
+        while !self.session.ends {
+            match self.requests.take() {
+                Ok(Some(arguments)) => {
+                    self.begun = None;
+                    self.take(arguments).await;
+                    if self.replies.is_due() {
+                        return true;
+                    }
+                }
+                Ok(None) => {
+                    self.run_together().await;
+                    self.wait_for_more();
+                    return false;
+                }
+                Err(error) => {
+                    self.begun = None;
+                    self.run_together().await;
+                    if !matches!(error, ProtocolError::TooLarge { .. }) {
+                        self.reply(Reply::from(Failure::new(format!("ERR Protocol error: {error}"))));
+                        self.session.ends = true;
+                        continue;
+                    }
+                    let failure = Failure::new(format!("ERR quorate: {error}"));
+                    let reply = match self.session.transaction.is_open() {
+                        true => self.session.transaction.push(Err(failure)),
+                        false => failure.into(),
+                    };
+                    self.reply(reply);
+                }
+            }
+        }
+        false
+    }
+
+    /// Writes the finished replies. A subscriber that does not read is disconnected when too many messages wait for
+    /// it.
+    async fn send(&mut self, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+        while let Some(piece) = self.replies.take_piece() {
+            let write = async {
+                stream.write_all(&piece).await?;
+                // TLS buffers a part of the data until the flush.
+                stream.flush().await
+            };
+            let (listener, late) = (&self.session.listener, io::Error::from(io::ErrorKind::TimedOut));
+            if listener.count() == 0 {
+                timeout(REPLIES_TIMEOUT, write).await.unwrap_or(Err(late))?;
+            } else {
+                tokio::select! {
+                    written = write => written?,
+                    () = listener.overflowed() => return Err(late),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds published messages, up to about this size.
+    fn tell(&mut self, bytes_max: usize) {
+        match self.session.listener.take(bytes_max) {
+            Some(messages) => messages.into_iter().for_each(|message| self.reply(message)),
+            None => self.session.ends = true,
+        }
+    }
+
+    /// Reserves memory for the received part of the next request.
+    fn wait_for_more(&mut self) {
+        if self.requests.has_begun() {
+            self.begun.get_or_insert_with(Instant::now);
+        } else {
+            self.begun = None;
+        }
+        let waiting = self.requests.waiting_bytes();
+        if waiting <= FREE_BYTES {
+            self.room = None;
+            return;
+        }
+        if let Err(problem) = self.door.gateway().check_memory() {
+            self.reply(Reply::from(Failure::from(&problem)));
+            self.session.ends = true;
+            return;
+        }
+        let held = self.room.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
+        let more = waiting.saturating_sub(held) as u32;
+        match self.door.gateway().body_room().clone().try_acquire_many_owned(more) {
+            Ok(room) => match &mut self.room {
+                Some(held) => held.merge(room),
+                None => self.room = Some(room),
+            },
+            Err(_) => {
+                self.reply(Reply::from(Failure::known(
+                    "OVERLOADED not carried out: the requests in progress on this node reached the limit for the \
+                     bytes of their values; wait a moment, then send it again",
+                )));
+                self.session.ends = true;
+            }
+        }
+    }
+
+    async fn take(&mut self, arguments: Vec<Bytes>) {
+        if speaks_http(&arguments[0]) {
+            // The earlier commands may come from the same web page, so none of them runs.
+            self.together.clear();
+            self.session.log_http();
+            self.session.ends = true;
+            return;
+        }
+        let found = known(&arguments).and_then(|command| {
+            let server_command = match command.kind {
+                Kind::Server(server_command) => Some(server_command),
+                Kind::Data(_) => None,
+            };
+            self.session.may(server_command).map(|()| command)
+        });
+        if found.is_ok() {
+            self.door.counts().commands.fetch_add(1, Ordering::Relaxed);
+        }
+        if self.session.only_listens()
+            && let Ok(command) = &found
+        {
+            match command.name {
+                "psubscribe" | "punsubscribe" | "quit" | "reset" | "subscribe" | "unsubscribe" => {}
+                "ping" => {
+                    let said = arguments.get(1).cloned().unwrap_or_default();
+                    return self.reply(Reply::Array(vec![Reply::text("pong"), Reply::Bulk(said)]));
+                }
+                name => return self.reply(Reply::from(Failure::new(format!(
+                    "ERR Can't execute '{name}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context"
+                )))),
+            }
+        }
+        if self.session.transaction.is_open() {
+            return self.queue(found, arguments).await;
+        }
+        match found.map(|command| (command, command.kind)) {
+            Ok((command, Kind::Data(run))) => self.gather(ParsedCommand { command, run, arguments }).await,
+            Ok((_, Kind::Server(server_command))) => self.does(server_command, &arguments).await,
+            Err(failure) => {
+                self.run_together().await;
+                self.reply(Reply::from(failure));
+            }
+        }
+    }
+
+    /// Queues a command of a transaction.
+    async fn queue(&mut self, found: Result<&'static Command, Failure>, arguments: Vec<Bytes>) {
+        use ServerCommand::{Discard, Exec, Multi, Quit, Reset, Watch};
+        let asked = match found.map(|command| (command, command.kind)) {
+            Ok((_, Kind::Server(server_command @ (Discard | Exec | Multi | Quit | Reset | Watch)))) => {
+                return self.does(server_command, &arguments).await;
+            }
+            Ok((command, Kind::Data(run))) => Ok(ParsedCommand { command, run, arguments }),
+            // The message is published after the transaction was committed.
+            Ok((command, Kind::Server(ServerCommand::Publish))) => {
+                Ok(ParsedCommand { command, run: done, arguments })
+            }
+            // `EXEC` ends all watches anyway.
+            Ok((command, Kind::Server(ServerCommand::Unwatch))) => {
+                Ok(ParsedCommand { command, run: done, arguments })
+            }
+            Ok((command, Kind::Server(_))) => Err(Failure::new(format!(
+                "ERR quorate: {} cannot be in a transaction: it does not operate on named keys",
+                command.name.to_uppercase()
+            ))),
+            Err(failure) => Err(failure),
+        };
+        let reply = self.session.transaction.push(asked);
+        self.reply(reply);
+    }
+
+    async fn does(&mut self, server_command: ServerCommand, arguments: &[Bytes]) {
+        self.run_together().await;
+        let answer = self.session.does(server_command, arguments).await;
+        if let ServerCommand::Unsubscribe | ServerCommand::PUnsubscribe = server_command {
+            // Earlier messages are sent first: after the reply the client may attribute them to another
+            // subscription.
+            self.tell(usize::MAX);
+        }
+        self.reply(answer.unwrap_or_else(Reply::from));
+    }
+
+    /// Collects a command until no other follows, or until no more can run together.
+    async fn gather(&mut self, asked: ParsedCommand) {
+        let (keys, bytes) = (asked.command.keys_of(&asked.arguments).count(), asked.bytes());
+        if self.together.len() == TOGETHER_MAX
+            || self.together_keys + keys > TOGETHER_KEYS_MAX
+            || self.together_bytes + bytes > TOGETHER_BYTES_MAX
+        {
+            self.run_together().await;
+        }
+        self.together_keys += keys;
+        self.together_bytes += bytes;
+        self.together.push(asked);
+    }
+
+    async fn run_together(&mut self) {
+        if self.together.is_empty() {
+            return;
+        }
+        let (keyspace, asked, seen) = (self.session.keyspace(), &self.together, self.session.seen());
+        let done = if self.door.is_degraded(keyspace, self.session.last_receipt()) {
+            Box::pin(self.door.run_degraded(keyspace, asked, seen)).await
+        } else {
+            self.door.run(keyspace, asked, seen).await
+        };
+        self.together.clear();
+        (self.together_keys, self.together_bytes) = (0, 0);
+        self.session.keep(done.receipt);
+        for reply in done.replies {
+            self.reply(reply);
+        }
+    }
+
+    fn reply(&mut self, reply: Reply) {
+        self.replies.push(reply, self.session.protocol);
+    }
+}
+
+/// Whether a command's name is the beginning of an HTTP request, or of an HTTP header that every request has. Redis
+/// does the same check.
+fn speaks_http(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:")
+}
+
+/// The requested command, if it exists and allows this number of arguments.
+fn known(arguments: &[Bytes]) -> Result<&'static Command, Failure> {
+    let name = &arguments[0];
+    let Some(command) = find(name) else {
+        let name = name[..name.len().min(128)].escape_ascii();
+        return Err(match why_refused(&arguments[0]) {
+            Some(why) => Failure::new(format!(
+                "ERR quorate: {} is not supported: {why}",
+                name.to_string().to_uppercase()
+            )),
+            None => Failure::new(format!("ERR unknown command '{name}'")),
+        });
+    };
+    if command.takes(arguments.len()) { Ok(command) } else { Err(Failure::wrong_count(command.name)) }
+}

@@ -1,0 +1,162 @@
+//! Commands on a degraded node, with `[redis] provisional = true`.
+//!
+//! Reads are served from the node's side of the partition. `SET key value` and the deletion of one key become
+//! provisional writes. Every other write is computed from the current value, or promises atomicity or an expiry, and
+//! so needs a majority as usual.
+
+use std::{collections::BTreeSet, slice};
+
+use keyspace::{Command, Expect, Outcome, Query, QueryAnswer};
+use node::{Op, Options, ReplyBody, Request};
+use redis::{Content, Reply, View, refused};
+use tokio::time::Instant;
+use types::{Problem, Receipt, SessionToken};
+
+use super::{
+    Door,
+    door::{TIME_LIMIT, unexpected},
+    info::now_ms,
+    run::{CommandResults, ParsedCommand, check_bytes, failed, run_on},
+};
+
+impl Door {
+    /// Whether the commands of a client with this last receipt take the degraded path. A client stays on it while
+    /// its writes are pending, since the node then delays requests that would overtake them.
+    pub(super) fn is_degraded(&self, keyspace: &str, last: Option<&Receipt>) -> bool {
+        let is_returning =
+            |last: &Receipt| last.keyspace == keyspace && (last.degraded.is_some() || last.pending.is_some());
+        self.may_degrade()
+            && (last.is_some_and(is_returning)
+                || self.gateway().view().is_ok_and(|node| node.degradation().of(keyspace).is_some()))
+    }
+
+    /// Runs commands one by one, since a degraded node has no transactions.
+    pub(super) async fn run_degraded(
+        &self,
+        keyspace: &str,
+        asked: &[ParsedCommand],
+        seen: &SessionToken,
+    ) -> CommandResults {
+        let mut all = CommandResults::default();
+        for one in asked {
+            let seen = all.receipt.as_ref().map_or(seen, |receipt| &receipt.session);
+            let served = match provisional_command(one) {
+                Some(command) => self.write_degraded(keyspace, command, seen).await.map(Some),
+                None if one.command.writes || one.command.asks_times => {
+                    self.await_pending(keyspace, one, seen).await.map(|()| None)
+                }
+                None => self.read_degraded(keyspace, one, seen).await,
+            };
+            let done = match served {
+                Ok(Some(done)) => done,
+                Ok(None) => self.run(keyspace, slice::from_ref(one), seen).await,
+                Err(problem) => failed(slice::from_ref(one), &problem),
+            };
+            all.replies.extend(done.replies);
+            all.receipt = done.receipt.or(all.receipt);
+        }
+        all
+    }
+
+    /// Like [`Door::ask`], but accepts a degraded response if the configuration allows it.
+    pub(super) async fn ask_degradable(
+        &self,
+        keyspace: &str,
+        op: Op,
+        seen: &SessionToken,
+        deadline: Instant,
+    ) -> Result<node::Reply, Problem> {
+        let options =
+            Options { session: seen.clone(), may_degrade: self.may_degrade(), ..Options::default() };
+        let request = Request { keyspace: keyspace.to_owned(), op, options };
+        self.node()?.request(request, deadline.saturating_duration_since(Instant::now())).await
+    }
+
+    /// Reads the keys of a command that needs a majority. Just after a partition, such a read waits for the outcomes of
+    /// the key's provisional writes, which the command would otherwise overtake.
+    async fn await_pending(
+        &self,
+        keyspace: &str,
+        asked: &ParsedCommand,
+        seen: &SessionToken,
+    ) -> Result<(), Problem> {
+        let deadline = Instant::now() + TIME_LIMIT;
+        let keys: BTreeSet<_> = asked.command.keys_of(&asked.arguments).cloned().collect();
+        for key in keys {
+            let get = Op::Query(Query::Get { key: key.to_vec() });
+            if self.ask_degradable(keyspace, get, seen, deadline).await?.receipt.pending.is_none() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs a read with one query for each key. Returns `None` if a leader is available again, which can read all keys
+    /// at one revision.
+    async fn read_degraded(
+        &self,
+        keyspace: &str,
+        asked: &ParsedCommand,
+        seen: &SessionToken,
+    ) -> Result<Option<CommandResults>, Problem> {
+        let keys: BTreeSet<_> = asked.command.keys_of(&asked.arguments).cloned().collect();
+        self.check_count(keys.len(), false)?;
+        let (deadline, mut seen) = (Instant::now() + TIME_LIMIT, seen.clone());
+        let (mut view, mut bytes, mut weakest) = (View::new(now_ms(), fastrand::u64(..)), 0, None::<Receipt>);
+        for key in &keys {
+            let get = Op::Query(Query::Get { key: key.to_vec() });
+            let node::Reply { body, receipt } = self.ask_degradable(keyspace, get, &seen, deadline).await?;
+            let ReplyBody::Answer(QueryAnswer::Get { row, .. }) = body else { return Err(unexpected()) };
+            if receipt.degraded.is_none() && keys.len() > 1 {
+                return Ok(None);
+            }
+            bytes += row.as_ref().map_or(0, |row| row.value.len());
+            check_bytes(bytes)?;
+            view.read(key.clone(), row, None);
+            seen.join(&receipt.session);
+            weakest = weakest.filter(|earlier| earlier.delivered > receipt.delivered).or(Some(receipt));
+        }
+        Ok(Some(CommandResults {
+            replies: run_on(&mut view, slice::from_ref(asked))?,
+            receipt: weakest.map(|receipt| Receipt { session: seen, ..receipt }),
+        }))
+    }
+
+    async fn write_degraded(
+        &self,
+        keyspace: &str,
+        command: Command,
+        seen: &SessionToken,
+    ) -> Result<CommandResults, Problem> {
+        let is_put = matches!(command, Command::Put { .. });
+        let node::Reply { body, receipt } =
+            self.ask_degradable(keyspace, Op::Command(command), seen, Instant::now() + TIME_LIMIT).await?;
+        let reply = match body {
+            ReplyBody::Provisional(_) | ReplyBody::Accepted | ReplyBody::Outcome(Outcome::Put { .. })
+                if is_put =>
+            {
+                Reply::OK
+            }
+            ReplyBody::Provisional(write) => Reply::Int(write.existed.into()),
+            ReplyBody::Outcome(Outcome::Deleted { existed, .. }) => Reply::Int(existed.into()),
+            // A leader is back, and its contract acknowledges the deletion before the effect is known.
+            ReplyBody::Accepted => Reply::Int(1),
+            ReplyBody::Outcome(outcome) => return Err(refused(&outcome).unwrap_or_else(unexpected)),
+            _ => return Err(unexpected()),
+        };
+        Ok(CommandResults { replies: vec![reply], receipt: Some(receipt) })
+    }
+}
+
+/// The command of a write that may become provisional.
+fn provisional_command(asked: &ParsedCommand) -> Option<Command> {
+    let expect = Expect::Anything;
+    match (asked.command.name, &asked.arguments[..]) {
+        ("set", [_, key, value]) => {
+            let value = Content::String(value.clone()).into_value().to_vec();
+            Some(Command::Put { key: key.to_vec(), value, expect, lease: None })
+        }
+        ("del" | "unlink", [_, key]) => Some(Command::Delete { key: key.to_vec(), expect }),
+        _ => None,
+    }
+}

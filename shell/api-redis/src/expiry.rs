@@ -1,0 +1,197 @@
+//! Expiry of keys: each key with a time to live is bound to a lease of its own, which the keyspace's leader ends.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex},
+};
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use keyspace::{Command, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, Outcome, Query, QueryAnswer};
+use node::{CatalogAnswer, CatalogOp, Op, ReplyBody};
+use redis::{Changes, refused};
+use tokio::{sync::Semaphore, time::Instant};
+use types::{ErrorCode, LeaseId, Problem, SessionToken, limits::LEASE_TTL_MS_MIN, shard_of};
+
+use super::{
+    Door,
+    door::{TIME_LIMIT, unexpected},
+};
+
+/// First bits of leases of this API, and of no others. They end with their key.
+const OWN: u64 = 0x3ed16;
+/// First bits of leases that were granted before cluster version 2. This API revokes them after it has deleted
+/// their key.
+const OLD: u64 = 0x3ed15;
+/// Number of the remaining, random bits.
+const OWN_BITS: u32 = 44;
+/// Attempts to draw an unused lease id.
+const DRAWS_MAX: usize = 4;
+/// Leases that are granted concurrently.
+const GRANTS_AT_ONCE: usize = 256;
+/// Maximum number of commands whose leases are being revoked. Leases of further commands expire by themselves.
+const REVOKING_MAX: usize = 256;
+
+/// Shards of keyspaces, and the leases that are being revoked.
+#[derive(Debug)]
+pub(super) struct Expiries {
+    /// Number of shards of each keyspace. A lease and its key are in the same shard.
+    shards: Mutex<BTreeMap<String, u32>>,
+    revoking: Arc<Semaphore>,
+}
+
+impl Expiries {
+    pub(super) fn new() -> Expiries {
+        Expiries { shards: Mutex::default(), revoking: Arc::new(Semaphore::new(REVOKING_MAX)) }
+    }
+
+    fn shards(&self) -> std::sync::MutexGuard<'_, BTreeMap<String, u32>> {
+        self.shards.lock().expect("nothing panics while it is held")
+    }
+}
+
+impl Door {
+    /// Grants the leases that changes need, in their order.
+    pub(super) async fn grant_all(
+        &self,
+        keyspace: &str,
+        changes: &Changes,
+        seen: &SessionToken,
+        deadline: Instant,
+    ) -> Result<Vec<LeaseId>, Problem> {
+        let wanted: Vec<(&Bytes, u64)> = changes.wanted_leases().collect();
+        let mut granted = Vec::new();
+        let mut refused = None;
+        for some in wanted.chunks(GRANTS_AT_ONCE) {
+            let grant = |(key, ttl_ms): &(&Bytes, u64)| {
+                let until_ms = changes.now_ms.saturating_add(*ttl_ms);
+                self.grant(keyspace, (*key).clone(), (*ttl_ms, until_ms), seen, deadline)
+            };
+            for grant in join_all(some.iter().map(grant)).await {
+                match grant {
+                    Ok(id) => granted.push(id),
+                    Err(problem) => refused = Some(problem),
+                }
+            }
+            if refused.is_some() {
+                break;
+            }
+        }
+        let Some(problem) = refused else { return Ok(granted) };
+        self.revoke(keyspace, granted);
+        // The keyspace may have been created again with another number of shards.
+        self.expiries().shards().remove(keyspace);
+        Err(problem)
+    }
+
+    async fn grant(
+        &self,
+        keyspace: &str,
+        key: Bytes,
+        (ttl_ms, until_ms): (u64, u64),
+        seen: &SessionToken,
+        deadline: Instant,
+    ) -> Result<LeaseId, Problem> {
+        let shards = u64::from(self.shards(keyspace, seen, deadline).await?);
+        let shard = u64::from(shard_of(&key, shards as u32));
+        let ttl_ms = ttl_ms.max(LEASE_TTL_MS_MIN);
+        let is_new = self.is_new();
+        let mut refusal = unexpected();
+        for _ in 0..DRAWS_MAX {
+            let drawn = getrandom::u64().map_err(|error| no_entropy(&error))? >> (u64::BITS - OWN_BITS);
+            // The last few numbers are excluded, so that adding a shard's offset stays in range.
+            let drawn = drawn.min((1 << OWN_BITS) - 2 * shards);
+            let own = if is_new { OWN } else { OLD };
+            let id = LeaseId((own << OWN_BITS) + drawn);
+            let id = LeaseId(id.0 - id.0 % shards + shards + shard);
+            let grant = if is_new {
+                LeaseCommand::GrantToKeys { id, ttl_ms, until_ms }
+            } else {
+                LeaseCommand::Grant { id: Some(id), ttl_ms, beside: Vec::new() }
+            };
+            let reply = self.ask(keyspace, Op::Command(Command::Lease(grant)), seen, deadline).await?;
+            match reply.body {
+                ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Granted { id, .. })) => return Ok(id),
+                ReplyBody::Outcome(outcome) => refusal = refused(&outcome).unwrap_or_else(unexpected),
+                _ => return Err(unexpected()),
+            }
+            if refusal.code != ErrorCode::Conflict {
+                break;
+            }
+        }
+        Err(refusal)
+    }
+
+    /// Number of shards of a keyspace.
+    pub(super) async fn shards(
+        &self,
+        keyspace: &str,
+        seen: &SessionToken,
+        deadline: Instant,
+    ) -> Result<u32, Problem> {
+        let known = self.expiries().shards().get(keyspace).copied();
+        if let Some(shards) = known {
+            return Ok(shards);
+        }
+        let reply = self.ask(keyspace, Op::Catalog(CatalogOp::Show), seen, deadline).await?;
+        let ReplyBody::Catalog(CatalogAnswer::Shown(shown)) = reply.body else { return Err(unexpected()) };
+        let shards = shown.contract.shards.max(1);
+        self.expiries().shards().insert(keyspace.to_owned(), shards);
+        Ok(shards)
+    }
+
+    /// Remaining time of a lease at this wall-clock time, in milliseconds; `None` if it has ended.
+    pub(super) async fn time_left(
+        &self,
+        keyspace: &str,
+        id: LeaseId,
+        now_ms: u64,
+        seen: &SessionToken,
+        deadline: Instant,
+    ) -> Result<Option<u64>, Problem> {
+        let query = Query::Lease(LeaseQuery::Show { id });
+        match self.ask(keyspace, Op::Query(query), seen, deadline).await?.body {
+            ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease { lease, remaining_ms, .. })) => {
+                // The remaining time comes from the wall-clock expiry while that is in the future. A lease can outlive
+                // it, because a new leader restarts the lease's whole time to live.
+                let until_ms = lease.and_then(|lease| lease.until_ms).filter(|until_ms| *until_ms > now_ms);
+                let left_ms = until_ms.map(|until_ms| until_ms - now_ms);
+                Ok(lease.and(remaining_ms).map(|remaining_ms| left_ms.unwrap_or(remaining_ms)))
+            }
+            _ => Err(unexpected()),
+        }
+    }
+
+    /// Revokes leases of this API that no key needs. If that fails, they expire by themselves.
+    pub(super) fn revoke(&self, keyspace: &str, leases: Vec<LeaseId>) {
+        if leases.is_empty() {
+            return;
+        }
+        let Ok(place) = self.expiries().revoking.clone().try_acquire_owned() else { return };
+        let (door, keyspace) = (self.clone(), keyspace.to_owned());
+        tokio::spawn(async move {
+            for id in leases {
+                let op = Op::Command(Command::Lease(LeaseCommand::Revoke { id }));
+                let revoked =
+                    door.ask(&keyspace, op, &SessionToken::default(), Instant::now() + TIME_LIMIT).await;
+                if let Err(problem) = revoked {
+                    tracing::debug!(%problem, lease = %id, "a lease without keys could not be revoked, and will expire");
+                }
+            }
+            drop(place);
+        });
+    }
+}
+
+/// Leases whose key was removed by changes, and which do not end with it.
+pub(super) fn freed(changes: &Changes) -> Vec<LeaseId> {
+    changes.freed.iter().copied().filter(|id| id.0 >> OWN_BITS == OLD).collect()
+}
+
+fn no_entropy(error: &getrandom::Error) -> Problem {
+    Problem::not_applied(
+        ErrorCode::Unavailable,
+        format!("the operating system returned no random numbers: {error}"),
+        "send it again",
+    )
+}

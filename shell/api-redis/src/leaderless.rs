@@ -1,0 +1,236 @@
+//! Commands in leaderless keyspaces. Pipelined commands are sent to the node as one request, so that they share the
+//! syncs of the logs. Each is still a separate operation.
+
+use std::{collections::BTreeSet, slice};
+
+use bytes::Bytes;
+use keyspace::{Outcome, Query, QueryAnswer};
+use node::{Op, ReplyBody};
+use redis::{
+    Answer, Failure, Reply, View,
+    leaderless::{Answers, Moment, Plan, answer, content, part, plan, shown_content},
+};
+use tokio::time::Instant;
+use types::{
+    Applied, Contract, ErrorCode, Problem, Receipt, SessionToken, contract::Replication, limits::TXN_OPS_MAX,
+};
+use values::{Part, Shown};
+
+use super::{
+    Door,
+    door::{TIME_LIMIT, unexpected},
+    info::now_ms,
+    run::{CommandResults, ParsedCommand, check_bytes, run_on},
+};
+
+/// Commands whose operations are sent to the node in one request.
+#[derive(Default)]
+struct CommandGroup<'a> {
+    parts: Vec<Op>,
+    /// Each command, with the function that builds its reply, and the number of its operations.
+    commands: Vec<(&'a ParsedCommand, Option<Answers>, usize)>,
+    /// Keys that the commands change.
+    changed: BTreeSet<&'a Bytes>,
+}
+
+impl Door {
+    /// The contract of a leaderless keyspace; `None` for other keyspaces.
+    pub(super) fn leaderless_contract(&self, keyspace: &str) -> Option<Contract> {
+        let contract = self.gateway().view().ok()?.contract(keyspace)?;
+        (contract.replication == Replication::Leaderless).then_some(contract)
+    }
+
+    /// Runs commands in order, each as a separate operation.
+    pub(super) async fn run_leaderless(
+        &self,
+        keyspace: &str,
+        contract: &Contract,
+        asked: &[ParsedCommand],
+        seen: &SessionToken,
+    ) -> CommandResults {
+        let mut done = CommandResults::default();
+        let mut together = CommandGroup::default();
+        for one in asked {
+            let moment = Moment { now_ms: now_ms(), is_new: self.is_new() };
+            let planned = plan(contract.values, one.command, &one.arguments, moment);
+            let (parts, answers): (Vec<Op>, _) = match planned {
+                Ok(Plan::Read | Plan::Time) => (reads(contract, one).collect(), None),
+                Ok(Plan::Change(changes, answers)) => {
+                    (changes.into_iter().map(Op::Command).collect(), Some(answers))
+                }
+                Err(failure) => {
+                    self.flush_leaderless(keyspace, contract, &mut together, seen, &mut done).await;
+                    done.replies.push(failure.into());
+                    continue;
+                }
+            };
+            // Reads are answered immediately, so a read of a key that is being changed first waits for the change.
+            let reads_changed = answers.is_none()
+                && one.command.keys_of(&one.arguments).any(|key| together.changed.contains(key));
+            if reads_changed || together.parts.len() + parts.len() > TXN_OPS_MAX {
+                self.flush_leaderless(keyspace, contract, &mut together, seen, &mut done).await;
+            }
+            if parts.is_empty() {
+                // The command names no key, such as `PING`.
+                self.flush_leaderless(keyspace, contract, &mut together, seen, &mut done).await;
+                done.replies.push(read(contract, one, Vec::new()).unwrap_or_else(Reply::from));
+                continue;
+            }
+            if answers.is_some() {
+                together.changed.extend(one.command.keys_of(&one.arguments));
+            }
+            together.commands.push((one, answers, parts.len()));
+            together.parts.extend(parts);
+        }
+        self.flush_leaderless(keyspace, contract, &mut together, seen, &mut done).await;
+        done
+    }
+
+    async fn flush_leaderless(
+        &self,
+        keyspace: &str,
+        contract: &Contract,
+        together: &mut CommandGroup<'_>,
+        seen: &SessionToken,
+        done: &mut CommandResults,
+    ) {
+        let CommandGroup { parts, commands, .. } = std::mem::take(together);
+        if commands.is_empty() {
+            return;
+        }
+        let seen = done.receipt.as_ref().map_or(seen, |receipt| &receipt.session);
+        match self.ask_each(keyspace, parts, seen).await {
+            Ok((answers, receipt)) => {
+                let mut answers = answers.into_iter();
+                let alone = commands.len() == 1;
+                for (asked, how, count) in commands {
+                    let mut own: Vec<_> = answers.by_ref().take(count).collect();
+                    let is_large = |answer: &Result<_, Problem>| {
+                        answer.as_ref().is_err_and(|problem| {
+                            problem.code == ErrorCode::Overloaded && problem.retry_after_ms.is_none()
+                        })
+                    };
+                    if how.is_none() && !alone && own.iter().any(is_large) {
+                        // The commands may be too large together, but not alone.
+                        let again =
+                            self.ask_each(keyspace, reads(contract, asked).collect(), &receipt.session).await;
+                        own = again.map_or_else(|problem| vec![Err(problem)], |(own, _)| own);
+                    }
+                    let reply = match how {
+                        Some(how) => changed(how, own),
+                        None => read(contract, asked, own),
+                    };
+                    done.replies.push(reply.unwrap_or_else(Reply::from));
+                }
+                done.receipt = Some(receipt);
+            }
+            Err(problem) => {
+                let reply = Reply::from(Failure::from(&problem));
+                done.replies.extend(commands.iter().map(|_| reply.clone()));
+            }
+        }
+    }
+
+    async fn ask_each(
+        &self,
+        keyspace: &str,
+        parts: Vec<Op>,
+        seen: &SessionToken,
+    ) -> Result<(Vec<Result<ReplyBody, Problem>>, Receipt), Problem> {
+        let (deadline, mut parts) = (Instant::now() + TIME_LIMIT, parts.into_iter());
+        let (mut all, mut last, mut read_bytes) = (Vec::new(), None::<Receipt>, 0);
+        loop {
+            // A command can name more keys than a request may have operations.
+            let some: Vec<Op> = parts.by_ref().take(TXN_OPS_MAX).collect();
+            if some.is_empty() {
+                return Ok((all, last.ok_or_else(unexpected)?));
+            }
+            let seen = last.as_ref().map_or(seen, |receipt| &receipt.session).clone();
+            let count = some.len();
+            match self.ask(keyspace, Op::Each(some), &seen, deadline).await {
+                Ok(reply) => {
+                    let ReplyBody::Each(answers) = reply.body else { return Err(unexpected()) };
+                    // Only a single command needs several requests, so no write gets this error.
+                    read_bytes += answers.iter().flatten().map(value_bytes).sum::<usize>();
+                    if last.is_some() {
+                        check_bytes(read_bytes)?;
+                    }
+                    all.extend(answers);
+                    last = Some(reply.receipt);
+                }
+                // Earlier operations were already applied, so the error affects only these operations.
+                Err(problem) if last.is_some() => all.extend(vec![Err(problem); count]),
+                Err(problem) => return Err(problem),
+            }
+        }
+    }
+}
+
+/// Size of the value that a query has returned whole.
+fn value_bytes(answer: &ReplyBody) -> usize {
+    match answer {
+        ReplyBody::Answer(QueryAnswer::Get { row: Some(row), .. }) => row.value.len(),
+        _ => 0,
+    }
+}
+
+/// The queries for a command's keys.
+fn reads<'a>(contract: &Contract, asked: &'a ParsedCommand) -> impl Iterator<Item = Op> + use<'a> {
+    let part = match asked.command.asks_times {
+        true => Some(Part::Expiry),
+        false => part(contract.values, asked.command, &asked.arguments),
+    };
+    asked.command.keys_of(&asked.arguments).map(move |key| {
+        let key = key.to_vec();
+        Op::Query(match part.clone() {
+            Some(part) => Query::Value { key, part },
+            None => Query::Get { key },
+        })
+    })
+}
+
+/// The reply to a command that changed keys. If not all changes succeeded, it reports an unknown outcome first,
+/// otherwise the error.
+fn changed(how: Answers, answers: Vec<Result<ReplyBody, Problem>>) -> Answer {
+    let mut outcomes: Vec<Outcome> = Vec::new();
+    let mut problems: Vec<Problem> = Vec::new();
+    for answer in answers {
+        match answer {
+            Ok(ReplyBody::Outcome(outcome)) => outcomes.push(outcome),
+            Ok(_) => problems.push(unexpected()),
+            Err(problem) => problems.push(problem),
+        }
+    }
+    match problems.into_iter().max_by_key(|problem| problem.applied == Applied::Unknown) {
+        Some(problem) if outcomes.is_empty() => Err(Failure::from(&problem)),
+        Some(problem) => Err(Failure::from(&Problem { applied: Applied::Unknown, ..problem })),
+        None => answer(how, &outcomes),
+    }
+}
+
+/// Runs a read-only command on its keys.
+fn read(contract: &Contract, asked: &ParsedCommand, answers: Vec<Result<ReplyBody, Problem>>) -> Answer {
+    let mut view = View::new(now_ms(), getrandom::u64().unwrap_or_default());
+    for (key, answer) in asked.command.keys_of(&asked.arguments).zip(answers) {
+        match answer.map_err(|problem| Failure::from(&problem))? {
+            ReplyBody::Answer(QueryAnswer::Get { row, .. }) => {
+                let held = row.map(|row| content(contract.values, row.value.into())).transpose()?;
+                view.note(key.clone(), held);
+            }
+            ReplyBody::Answer(QueryAnswer::Value { row, .. }) if !asked.command.asks_times => {
+                let held = row.map(|row| shown_content(&asked.arguments, &row.shown)).transpose()?;
+                view.note(key.clone(), held);
+            }
+            ReplyBody::Answer(QueryAnswer::Value { row, .. }) => {
+                let ends_ms = row.map(|row| match row.shown {
+                    Shown::Expiry { at_ms } => Ok(at_ms),
+                    _ => Err(Failure::from(&unexpected())),
+                });
+                view.note_time(key.clone(), ends_ms.transpose()?);
+            }
+            _ => return Err(Failure::from(&unexpected())),
+        }
+    }
+    let mut replies = run_on(&mut view, slice::from_ref(asked)).map_err(|problem| Failure::from(&problem))?;
+    Ok(replies.remove(0))
+}

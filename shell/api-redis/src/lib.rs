@@ -1,0 +1,27 @@
+//! The Redis API: Redis' protocol on a port of its own. The crate `redis` defines the meaning of the commands; this
+//! crate sends the resulting requests to the node. See `docs/concepts/redis.md`.
+//!
+//! One endpoint serves several keyspaces, each as a numbered database.
+
+mod channels;
+mod connection;
+mod cursors;
+mod degraded;
+mod door;
+mod expiry;
+mod info;
+mod leaderless;
+mod read_ahead;
+mod replies;
+mod run;
+mod server;
+mod session;
+mod transaction;
+mod turns;
+mod wait;
+mod walk;
+
+pub use channels::{Arrivals, Channels};
+use door::Door;
+pub use door::RedisOptions;
+pub use server::serve;

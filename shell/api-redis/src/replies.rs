@@ -1,0 +1,62 @@
+//! Replies that a connection has not sent yet.
+//!
+//! Replies can share one long value, but their encodings each copy it. The replies to a pipeline are therefore encoded
+//! piece by piece, as the client accepts them.
+
+use std::{collections::VecDeque, mem};
+
+use redis::{Protocol, Reply};
+
+/// Size at which a piece is full. Its last reply may exceed it.
+pub(super) const PIECE_BYTES: usize = 256 * 1024;
+
+/// Replies in the order of their requests.
+#[derive(Debug, Default)]
+pub(super) struct Replies {
+    piece: Vec<u8>,
+    /// Replies that follow the piece.
+    later: VecDeque<(Reply, Protocol)>,
+}
+
+impl Replies {
+    pub(super) fn push(&mut self, reply: Reply, protocol: Protocol) {
+        if self.is_due() {
+            self.later.push_back((reply, protocol));
+        } else {
+            reply.encode(protocol, &mut self.piece);
+        }
+    }
+
+    /// Whether replies should be sent before more commands run.
+    pub(super) fn is_due(&self) -> bool {
+        self.piece.len() >= PIECE_BYTES || !self.later.is_empty()
+    }
+
+    /// The next bytes to send; `None` if all replies were taken.
+    pub(super) fn take_piece(&mut self) -> Option<Vec<u8>> {
+        while self.piece.len() < PIECE_BYTES
+            && let Some((reply, protocol)) = self.later.pop_front()
+        {
+            reply.encode(protocol, &mut self.piece);
+        }
+        Some(mem::take(&mut self.piece)).filter(|piece| !piece.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_replies_are_encoded_one_by_one_in_their_own_protocol() {
+        let (mut replies, long) = (Replies::default(), Reply::text("x".repeat(PIECE_BYTES)));
+        for protocol in [Protocol::Two, Protocol::Three] {
+            replies.push(long.clone(), protocol);
+            replies.push(Reply::Null, protocol);
+        }
+        let pieces: Vec<Vec<u8>> = std::iter::from_fn(|| replies.take_piece()).collect();
+        let [first, second, third] = &pieces[..] else { panic!("{} pieces", pieces.len()) };
+        assert_eq!(*second, [b"$-1\r\n", &first[..]].concat());
+        assert_eq!(third, b"_\r\n");
+    }
+}

@@ -1,0 +1,50 @@
+//! Accepts and authenticates connections to the Redis API.
+
+use std::{net::IpAddr, sync::Arc};
+
+use gateway::{
+    Gateway,
+    connections::{Client, Port, Protocol, Server, Socket, Stopped},
+};
+use tokio::io::AsyncWriteExt;
+
+use super::{Channels, Door, RedisOptions, connection, door::RedisApi};
+
+/// Error like that of Redis' protected mode. Clients know its code.
+const DENIED: &[u8] =
+    b"-DENIED the Redis API requires neither a password nor a certificate, and therefore serves only local clients; \
+    set `password_file` in the table [redis] of the server's configuration, or connect from there\r\n";
+
+/// Serves the Redis API on this port.
+pub fn serve(port: Port, gateway: Gateway, options: RedisOptions, channels: Arc<Channels>) -> Server {
+    Server::start(port, |_| Redis(Arc::new(RedisApi::new(gateway, options, channels))))
+}
+
+#[derive(Clone)]
+struct Redis(Arc<RedisApi>);
+
+impl Protocol for Redis {
+    const DOOR: &'static str = "Redis";
+    /// 0 selects the operating system's default. As in Redis, a slow reader stays connected; `connection` and
+    /// `channels` limit the data that waits for it.
+    const WRITE_TIMEOUT_MS: u32 = 0;
+
+    async fn speak(self, mut stream: Box<dyn Socket>, client: Client, stopped: Stopped) {
+        let door = Door::new(self.0, client.caller());
+        let served = if door.has_password() || client.certificate.is_some() || is_local(client.address.ip()) {
+            connection::serve(stream, client.address, door, stopped).await
+        } else {
+            match stream.write_all(DENIED).await {
+                Ok(()) => stream.flush().await,
+                failed => failed,
+            }
+        };
+        if let Err(error) = served {
+            tracing::debug!(%error, client = %client.address, "a connection to the Redis API ended with an error");
+        }
+    }
+}
+
+fn is_local(client: IpAddr) -> bool {
+    client.to_canonical().is_loopback()
+}

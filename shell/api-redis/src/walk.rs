@@ -1,0 +1,242 @@
+//! Commands on all keys of a keyspace. They read pages, each small enough not to delay other requests for long.
+
+use bytes::Bytes;
+use keyspace::{
+    Command, Item, KeyRange, Keys, Outcome, Query, QueryAnswer, Txn, TxnOp, TxnOutcome, prefix_range,
+};
+use node::{Op, ReplyBody};
+use redis::{Answer, Content, Failure, Reply, glob};
+use tokio::time::Instant;
+use types::{
+    ErrorCode, Problem, SessionToken,
+    limits::{COUNT_KEYS_MAX, RANGE_ITEMS_MAX},
+};
+
+use super::{
+    Door,
+    door::{TIME_LIMIT, unexpected},
+};
+
+/// Largest response to `KEYS`, in bytes.
+const KEYS_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Maximum number of value bytes that one step of `FLUSHDB` deletes: half of a transaction's limit.
+const FLUSH_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// Number of keys in a step of `SCAN` by default, as in Redis.
+const SCAN_COUNT_DEFAULT: u32 = 10;
+
+/// A keyspace, with the session and time of the client that reads it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct KeyspaceSession<'a> {
+    pub(super) keyspace: &'a str,
+    pub(super) session: &'a SessionToken,
+}
+
+/// One page of keys.
+struct Page {
+    items: Vec<Item>,
+    next: Option<Vec<u8>>,
+    /// The revision at which further pages can be read; `None` if the shards have separate revisions.
+    revision: Option<u64>,
+}
+
+impl Door {
+    /// `KEYS pattern`: all matching keys, at one revision.
+    pub(super) async fn keys(&self, seen: KeyspaceSession<'_>, pattern: &[u8]) -> Answer {
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut range = prefix_range(glob::prefix(pattern));
+        let mut revision = None;
+        loop {
+            let page = self.page(seen, &range, RANGE_ITEMS_MAX, true, revision).await?;
+            for item in page.items.into_iter().filter(|item| glob::matches(pattern, &item.key)) {
+                bytes += item.key.len();
+                found.push(Reply::Bulk(item.key.into()));
+            }
+            if bytes > KEYS_BYTES_MAX {
+                return Err(Failure::known("ERR quorate: the response would have too many keys; use SCAN"));
+            }
+            let Some(next) = page.next else { return Ok(Reply::Array(found)) };
+            (range.start, revision) = (next, page.revision);
+        }
+    }
+
+    /// `SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]`, in the order of the keys.
+    pub(super) async fn scan(&self, seen: KeyspaceSession<'_>, arguments: &[Bytes]) -> Answer {
+        let cursor: Option<u64> = std::str::from_utf8(&arguments[1]).ok().and_then(|text| text.parse().ok());
+        let cursor = cursor.ok_or(Failure::known("ERR invalid cursor"))?;
+        let (mut pattern, mut count, mut kind): (&[u8], _, _) = (b"*", SCAN_COUNT_DEFAULT, None);
+        if !arguments.len().is_multiple_of(2) {
+            return Err(Failure::SYNTAX);
+        }
+        for option in arguments[2..].chunks_exact(2) {
+            match option[0].to_ascii_lowercase().as_slice() {
+                b"match" => pattern = &option[1],
+                b"type" => kind = Some(option[1].to_ascii_lowercase()),
+                b"count" => {
+                    let text = std::str::from_utf8(&option[1]).ok();
+                    let given: Option<i64> = text.and_then(|text| text.parse().ok());
+                    let given = given.ok_or(Failure::known("ERR value is not an integer or out of range"))?;
+                    let given = u32::try_from(given.min(i64::from(RANGE_ITEMS_MAX))).unwrap_or(0);
+                    count = if given == 0 { return Err(Failure::SYNTAX) } else { given };
+                }
+                _ => return Err(Failure::SYNTAX),
+            }
+        }
+        if kind.is_some() && self.leaderless_contract(seen.keyspace).is_some() {
+            return Err(Failure::known("ERR quorate: all keys of a leaderless keyspace have the same type"));
+        }
+        let mut range = prefix_range(glob::prefix(pattern));
+        if cursor != 0 {
+            let next = self.cursors().find(seen.keyspace, cursor);
+            let next = next.ok_or(Failure::known(
+                "ERR invalid cursor: it is from another node or database, or has expired after 4096 newer cursors; start again with 0",
+            ))?;
+            range.start = range.start.max(next);
+        }
+        let page = self.page(seen, &range, count, kind.is_none(), None).await?;
+        let wanted = |item: &Item| {
+            glob::matches(pattern, &item.key)
+                && kind.as_ref().is_none_or(|kind| {
+                    Content::of(item.row.value.clone().into()).kind().as_bytes() == kind.as_slice()
+                })
+        };
+        let found = page.items.into_iter().filter(wanted).map(|item| Reply::Bulk(item.key.into())).collect();
+        let cursor = page.next.map_or(0, |next| self.cursors().begin(seen.keyspace, next));
+        Ok(Reply::Array(vec![Reply::text(cursor.to_string()), Reply::Array(found)]))
+    }
+
+    /// Number of keys.
+    pub(super) async fn count(&self, seen: KeyspaceSession<'_>) -> Result<u64, Failure> {
+        let (mut range, mut total, mut revision) = (KeyRange::default(), 0, None);
+        loop {
+            let query = Query::Count { range: range.clone(), limit: COUNT_KEYS_MAX };
+            match self.question(seen, query, revision).await? {
+                QueryAnswer::Count { count, next, revision: at } => {
+                    total += count;
+                    let Some(next) = next else { return Ok(total) };
+                    (range.start, revision) = (next, Some(at).filter(|revision| *revision > 0));
+                }
+                _ => return Err(Failure::from(&unexpected())),
+            }
+        }
+    }
+
+    /// Number of keys, and of those with a time to live.
+    pub(super) async fn tally(&self, seen: KeyspaceSession<'_>) -> Result<(usize, usize), Failure> {
+        let (mut range, mut keys, mut expires) = (KeyRange::default(), 0, 0);
+        loop {
+            let page = self.page(seen, &range, RANGE_ITEMS_MAX, true, None).await?;
+            keys += page.items.len();
+            expires += page.items.iter().filter(|item| item.row.lease.is_some()).count();
+            let Some(next) = page.next else { return Ok((keys, expires)) };
+            range.start = next;
+        }
+    }
+
+    /// `RANDOMKEY`: every key has the same probability.
+    pub(super) async fn random_key(&self, seen: KeyspaceSession<'_>) -> Answer {
+        let keys = self.count(seen).await?;
+        if keys == 0 {
+            return Ok(Reply::Null);
+        }
+        let mut before = getrandom::u64().unwrap_or_default() % keys;
+        let mut range = KeyRange::default();
+        while before > 0 {
+            let limit = before.min(u64::from(COUNT_KEYS_MAX)) as u32;
+            let query = Query::Count { range: range.clone(), limit };
+            let QueryAnswer::Count { count, next: Some(next), .. } = self.question(seen, query, None).await?
+            else {
+                // Keys were deleted meanwhile, so the first key is used instead.
+                range = KeyRange::default();
+                break;
+            };
+            (range.start, before) = (next, before.saturating_sub(count));
+        }
+        let page = self.page(seen, &range, 1, true, None).await?;
+        Ok(Reply::maybe(page.items.into_iter().next().map(|item| item.key.into())))
+    }
+
+    /// `FLUSHDB`: deletes in steps, each of which is atomic.
+    pub(super) async fn flush(&self, seen: KeyspaceSession<'_>) -> Answer {
+        loop {
+            // This read never degrades: an old replica without keys does not prove that the keyspace is empty.
+            let query = Query::Range { range: KeyRange::default(), limit: RANGE_ITEMS_MAX, keys_only: true };
+            let listed =
+                self.ask(seen.keyspace, Op::Query(query), seen.session, Instant::now() + TIME_LIMIT).await;
+            let ReplyBody::Answer(QueryAnswer::Range { items, .. }) =
+                listed.map_err(|problem| Failure::from(&problem))?.body
+            else {
+                return Err(Failure::from(&unexpected()));
+            };
+            let mut bytes = 0;
+            let fits = |item: &&Item| {
+                bytes += item.value_bytes;
+                bytes <= FLUSH_BYTES_MAX
+            };
+            let some = items.iter().take_while(fits).count().max(1);
+            let Some(last) = items.get(some - 1) else { return Ok(Reply::OK) };
+            let end = [last.key.as_slice(), &[0]].concat();
+            let delete = TxnOp::delete(Keys::Range(KeyRange { start: Vec::new(), end: Some(end) }));
+            let txn = Txn { then: vec![delete], ..Txn::default() };
+            let deadline = Instant::now() + TIME_LIMIT;
+            let op = Op::Command(Command::Txn(txn));
+            let deleted = self.ask(seen.keyspace, op, seen.session, deadline).await;
+            match deleted.map_err(|problem| Failure::from(&problem))?.body {
+                ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { .. })) => {}
+                ReplyBody::Outcome(outcome) => {
+                    let problem = redis::refused(&outcome).unwrap_or_else(unexpected);
+                    return Err(Failure::from(&problem));
+                }
+                _ => return Err(Failure::from(&unexpected())),
+            }
+        }
+    }
+
+    async fn page(
+        &self,
+        seen: KeyspaceSession<'_>,
+        range: &KeyRange,
+        limit: u32,
+        keys_only: bool,
+        revision: Option<u64>,
+    ) -> Result<Page, Failure> {
+        let query = Query::Range { range: range.clone(), limit, keys_only };
+        match self.question(seen, query, revision).await? {
+            QueryAnswer::Range { revision, items, next } => {
+                Ok(Page { items, next, revision: Some(revision).filter(|revision| *revision > 0) })
+            }
+            _ => Err(Failure::from(&unexpected())),
+        }
+    }
+
+    async fn question(
+        &self,
+        seen: KeyspaceSession<'_>,
+        query: Query,
+        at: Option<u64>,
+    ) -> Result<QueryAnswer, Failure> {
+        let query = match at {
+            Some(revision) => Query::At { revision, query: Box::new(query) },
+            None => query,
+        };
+        let deadline = Instant::now() + TIME_LIMIT;
+        let answered = self.ask_degradable(seen.keyspace, Op::Query(query), seen.session, deadline).await;
+        let node::Reply { mut body, receipt } = answered.map_err(|problem| Failure::from(&problem))?;
+        // A read at a revision needs a majority, so the next page must not name one.
+        if receipt.degraded.is_some()
+            && let ReplyBody::Answer(
+                QueryAnswer::Range { revision, .. } | QueryAnswer::Count { revision, .. },
+            ) = &mut body
+        {
+            *revision = 0;
+        }
+        match body {
+            ReplyBody::Answer(QueryAnswer::NotReadable(_)) => Err(Failure::from(&Problem::not_applied(
+                ErrorCode::Compacted,
+                "the keyspace changed too much while it was read",
+                "retry, or use SCAN",
+            ))),
+            ReplyBody::Answer(answer) => Ok(answer),
+            _ => Err(Failure::from(&unexpected())),
+        }
+    }
+}

@@ -1,0 +1,237 @@
+//! Connections of clients, for all APIs: accepted up to a limit, with TLS where the API has it. A client cannot
+//! keep its connection if it authenticates slowly or does not read its responses.
+
+use std::{
+    future::{Future, pending},
+    io::ErrorKind,
+    net::SocketAddr,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use axum::http::Extensions;
+use futures_util::stream;
+use host::log_limit::LogLimit;
+use rustix::net::sockopt;
+use rustls_pki_types::CertificateDer;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::{TcpListener, TcpStream},
+    sync::{Semaphore, watch},
+    task::JoinSet,
+    time::{sleep, timeout},
+};
+
+use crate::{
+    caller::Caller,
+    seldom::Seldom,
+    tls::{CommonName, DoorTls},
+};
+
+/// Time limit of a TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Idle time after which the operating system probes a connection.
+const KEEPALIVE: Duration = Duration::from_secs(30);
+/// Time that running requests have when the server stops.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Pause after the operating system could not accept a connection, for example for lack of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+/// A socket with or without TLS. The APIs take it boxed, so that each protocol is compiled only once.
+pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
+
+/// Protocol of a client API.
+pub trait Protocol: Clone + Send + 'static {
+    /// Name of the API, for the log.
+    const DOOR: &'static str;
+    /// Time in which a client has to acknowledge the data sent to it.
+    const WRITE_TIMEOUT_MS: u32;
+
+    /// Serves a connection until the client disconnects, or until the server stops and running requests have ended.
+    fn speak(
+        self,
+        stream: Box<dyn Socket>,
+        client: Client,
+        stopped: Stopped,
+    ) -> impl Future<Output = ()> + Send;
+}
+
+/// The client of a connection.
+pub struct Client {
+    /// The client's address.
+    pub address: SocketAddr,
+    /// The client's certificate, if it presented one. It is signed by an authority that the API trusts.
+    pub certificate: Option<CertificateDer<'static>>,
+}
+
+impl Client {
+    /// The origin of the connection's requests.
+    pub fn caller(&self) -> Caller {
+        Caller::new(self.address.ip().to_string().into(), self.certificate.as_ref().and_then(CommonName::of))
+    }
+}
+
+/// The bound port of an API.
+pub struct Port {
+    listener: TcpListener,
+    address: SocketAddr,
+    tls: Option<DoorTls>,
+    connections_max: usize,
+}
+
+impl Port {
+    /// A port that accepts at most `connections_max` connections at once.
+    pub fn new(listener: TcpListener, tls: Option<DoorTls>, connections_max: usize) -> std::io::Result<Port> {
+        Ok(Port { address: listener.local_addr()?, listener, tls, connections_max })
+    }
+
+    /// The address, with the port number that the operating system may have chosen.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// The TLS settings, if the API uses TLS.
+    pub fn tls(&self) -> &Option<DoorTls> {
+        &self.tls
+    }
+}
+
+/// A running API, which serves until it is stopped or dropped.
+pub struct Server {
+    door: &'static str,
+    stop: watch::Sender<bool>,
+    tasks: JoinSet<()>,
+}
+
+impl Server {
+    /// Starts to accept connections. `speaker` is notified when the server stops, to end endless responses.
+    pub fn start<P: Protocol>(port: Port, speaker: impl FnOnce(Stopped) -> P) -> Server {
+        let (stop, stopped) = watch::channel(false);
+        let stopped = Stopped(Some(stopped));
+        let mut tasks = JoinSet::new();
+        tasks.spawn(accept(port, speaker(stopped.clone()), stopped));
+        Server { door: P::DOOR, stop, tasks }
+    }
+
+    /// Accepts no more connections, waits for running requests, then closes the remaining connections.
+    pub async fn stop(mut self) {
+        self.stop.send_replace(true);
+        if timeout(STOP_TIMEOUT, self.tasks.join_next()).await.is_err() {
+            tracing::info!("some requests to the {} API did not end in time and are aborted", self.door);
+        }
+        self.tasks.shutdown().await;
+    }
+}
+
+/// Signals that a server stops.
+#[derive(Clone, Debug)]
+pub struct Stopped(Option<watch::Receiver<bool>>);
+
+impl Stopped {
+    /// The stop signal of the server that received a request. Requests that arrived another way end with the
+    /// connection that carries them.
+    pub fn of(extensions: &Extensions) -> Stopped {
+        extensions.get().cloned().unwrap_or(Stopped(None))
+    }
+
+    /// Completes when the server stops or is dropped.
+    pub async fn wait(&mut self) {
+        match &mut self.0 {
+            Some(stopped) => drop(stopped.wait_for(|stopped| *stopped).await),
+            None => pending().await,
+        }
+    }
+
+    /// Like [`Stopped::wait`], for a task that polls the signal for each of its messages.
+    pub fn into_signal(mut self) -> Seldom<()> {
+        Seldom::new(stream::once(async move { self.wait().await }))
+    }
+}
+
+async fn accept<P: Protocol>(port: Port, speaker: P, mut stopped: Stopped) {
+    let Port { listener, tls, connections_max, .. } = port;
+    let places = Arc::new(Semaphore::new(connections_max));
+    let failures_logged = LogLimit::default();
+    let mut connections = JoinSet::new();
+    loop {
+        let next = async {
+            let place = places.clone().acquire_owned().await.expect("the semaphore is never closed");
+            (place, listener.accept().await)
+        };
+        let (place, accepted) = tokio::select! {
+            next = next => next,
+            () = stopped.wait() => break,
+        };
+        while connections.try_join_next().is_some() {}
+        match accepted {
+            Ok((stream, address)) => {
+                let (tls, speaker, stopped) = (tls.clone(), speaker.clone(), stopped.clone());
+                connections.spawn(async move {
+                    admit(stream, address, tls, speaker, stopped).await;
+                    drop(place);
+                });
+            }
+            Err(error) => {
+                if let Some(left_out) = failures_logged.admit(Instant::now()) {
+                    tracing::warn!(%error, left_out, "could not accept a connection to the {} API", P::DOOR);
+                }
+                sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+    drop(listener);
+    while connections.join_next().await.is_some() {}
+}
+
+/// Accepts a connection, after a TLS handshake if the API uses TLS.
+async fn admit<P: Protocol>(
+    stream: TcpStream,
+    address: SocketAddr,
+    tls: Option<DoorTls>,
+    speaker: P,
+    stopped: Stopped,
+) {
+    if let Err(error) = prepare(&stream, P::WRITE_TIMEOUT_MS) {
+        tracing::debug!(%error, "could not prepare a connection to the {} API", P::DOOR);
+    }
+    let Some((stream, certificate)) = handshake(stream, address, tls, P::DOOR).await else { return };
+    speaker.speak(stream, Client { address, certificate }, stopped).await;
+}
+
+/// Returns the socket and the client's certificate, or `None` if the TLS handshake fails.
+async fn handshake(
+    stream: TcpStream,
+    address: SocketAddr,
+    tls: Option<DoorTls>,
+    door: &str,
+) -> Option<(Box<dyn Socket>, Option<CertificateDer<'static>>)> {
+    let Some(tls) = tls else { return Some((Box::new(stream), None)) };
+    // Boxed, since the task of a connection without TLS would otherwise reserve memory for the handshake too.
+    match Box::pin(timeout(HANDSHAKE_TIMEOUT, tls.acceptor().accept(stream))).await {
+        Ok(Ok(stream)) => {
+            let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+            let certificate = shown.map(|shown| shown.clone().into_owned());
+            return Some((Box::new(stream), certificate));
+        }
+        // Other errors come from the network, and from health checks that only open a connection.
+        Ok(Err(error)) if error.kind() == ErrorKind::InvalidData => {
+            if let Some(left_out) = tls.rejections_logged().admit(Instant::now()) {
+                tracing::warn!(%address, %error, left_out, "a client's TLS handshake with the {door} API failed");
+            }
+        }
+        Ok(Err(error)) => tracing::debug!(%error, "a client's TLS handshake with the {door} API failed"),
+        Err(_) => tracing::debug!("a client's TLS handshake with the {door} API timed out"),
+    }
+    None
+}
+
+/// Sends data immediately, since responses are complete when they are written. Enables keep-alive probes, since they
+/// are the only way to detect the loss of a client that waits on a silent stream.
+fn prepare(stream: &TcpStream, write_timeout_ms: u32) -> std::io::Result<()> {
+    stream.set_nodelay(true)?;
+    sockopt::set_tcp_user_timeout(stream, write_timeout_ms)?;
+    sockopt::set_tcp_keepidle(stream, KEEPALIVE)?;
+    Ok(sockopt::set_socket_keepalive(stream, true)?)
+}

@@ -1,0 +1,41 @@
+//! The gateway between the client APIs and the node: listening, TLS, credentials, admission and memory budgets.
+//!
+//! An API reaches the node only through a [`NodeHandle`], and gets one only for a [`Caller`] ([`Gateway::node`]). So
+//! every request of every API passes one place that knows who asks.
+
+mod admission;
+mod caller;
+pub mod connections;
+pub mod credentials;
+pub mod descriptors;
+mod handle;
+pub mod idle;
+pub mod kafka_users;
+pub mod ledger;
+pub mod member;
+pub mod own_wakes;
+pub mod receipt_json;
+pub mod rejected_body;
+pub mod seldom;
+pub mod sites;
+mod state;
+pub mod streams;
+pub mod tls;
+
+pub use caller::Caller;
+pub use handle::{NodeHandle, unexpected};
+// The types of the host that the APIs need. None of them can send a request.
+pub use host::{
+    admission::{Priority, RETRY_AFTER_MS},
+    log_limit::LogLimit,
+    metrics,
+    peer::PeerHandle,
+    replica::ReplicaView,
+    run::{Decisions, Lead, MemberState, Members, NodeView, Scrub},
+};
+// Only a `NodeHandle` creates these.
+pub use host::run::{WatchHandle, WatchSet};
+pub use state::{BODIES_BYTES_MAX, Gateway, GatewayOptions, METRICS_CONTENT_TYPE};
+
+/// The keyspace of a new cluster.
+pub const KEYSPACE_DEFAULT: &str = "default";

@@ -1,0 +1,203 @@
+//! State that all APIs share.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::{Arc, OnceLock},
+    time::Instant,
+};
+
+use host::{
+    metrics::Metrics,
+    run::{Host, Members, NodeView},
+};
+use tokio::sync::Semaphore;
+use types::{ClusterId, ErrorCode, NodeId, Problem};
+
+use crate::{
+    admission::FreeMemory,
+    caller::Caller,
+    credentials::{Credentials, ExpiryCollector},
+    handle::{NodeHandle, RunningNode},
+    member::Member,
+    sites::Sites,
+    streams::{self, FetchBudget, StreamMetrics},
+};
+
+/// Memory for values, from their first byte until their response. Beyond it: `OVERLOADED`.
+pub const BODIES_BYTES_MAX: u32 = 256 * 1024 * 1024;
+/// Media type of [`Gateway::metrics_text`].
+pub const METRICS_CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// Settings of a gateway.
+#[derive(Debug)]
+pub struct GatewayOptions {
+    /// This node.
+    pub node: NodeId,
+    /// The cluster's id.
+    pub cluster: ClusterId,
+    /// All members, with their addresses for clients.
+    pub members: Vec<Member>,
+    /// The web sites whose pages may send requests to this node.
+    pub sites: Sites,
+    /// The data directory.
+    pub data_dir: PathBuf,
+    /// Whether this node uses TLS for etcd's clients.
+    pub etcd_tls: bool,
+    /// Free disk space below which writes are rejected.
+    pub disk_free_bytes_min: u64,
+    /// Free memory below which requests are rejected; 0 disables the check.
+    pub memory_reserve_bytes: u64,
+}
+
+/// State that all APIs share. Clones share it.
+#[derive(Clone, Debug)]
+pub struct Gateway(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    options: GatewayOptions,
+    node: OnceLock<Arc<RunningNode>>,
+    credentials: Arc<Credentials>,
+    started: Instant,
+    metrics: Arc<Metrics>,
+    stream_metrics: StreamMetrics,
+    body_room: Arc<Semaphore>,
+    fetch_budget: FetchBudget,
+}
+
+impl Gateway {
+    /// A gateway to a node that does not run yet.
+    pub fn new(options: GatewayOptions, metrics: Arc<Metrics>, credentials: Arc<Credentials>) -> Gateway {
+        metrics
+            .register(|registry| registry.register_collector(Box::new(ExpiryCollector(credentials.clone()))));
+        Gateway(Arc::new(Inner {
+            options,
+            node: OnceLock::new(),
+            credentials,
+            started: Instant::now(),
+            stream_metrics: metrics.register(StreamMetrics::register),
+            metrics,
+            body_room: Arc::new(Semaphore::new(BODIES_BYTES_MAX as usize)),
+            fetch_budget: FetchBudget::default(),
+        }))
+    }
+
+    /// Admits requests to this host's node from now on. Returns the handle for the server's own work.
+    pub fn open(&self, host: &Host) -> NodeHandle {
+        let memory = FreeMemory::watch(self.0.options.memory_reserve_bytes);
+        let node = Arc::new(RunningNode::new(
+            host.link().clone(),
+            host.members().clone(),
+            memory,
+            self.0.metrics.clone(),
+        ));
+        assert!(self.0.node.set(node.clone()).is_ok(), "a server starts its node once");
+        NodeHandle::new(node, Caller::server(""))
+    }
+
+    /// Compacts the streams of the keyspaces that this node leads, until the future is dropped.
+    pub async fn compact_streams(self, node: NodeHandle) {
+        streams::compact_forever(&node, &self.0.fetch_budget, &self.0.stream_metrics).await;
+    }
+
+    fn running(&self) -> Result<&Arc<RunningNode>, Problem> {
+        self.0.node.get().ok_or_else(|| {
+            Problem::not_applied(
+                ErrorCode::Unavailable,
+                "this node is still reading its log and state from disk",
+                "wait until GET /readyz returns 200, or use another node",
+            )
+        })
+    }
+
+    /// The node, for requests on behalf of this caller; an `UNAVAILABLE` error while it starts.
+    pub fn node(&self, caller: &Caller) -> Result<NodeHandle, Problem> {
+        Ok(NodeHandle::new(self.running()?.clone(), caller.clone()))
+    }
+
+    /// The state that the node publishes; an `UNAVAILABLE` error while it starts.
+    pub fn view(&self) -> Result<&NodeView, Problem> {
+        Ok(self.running()?.link.view())
+    }
+
+    /// The members; `None` while the node reads its data directory.
+    pub fn known_members(&self) -> Option<&Members> {
+        self.0.node.get().map(|node| &*node.members)
+    }
+
+    /// Checks that there is memory for a request that is not small.
+    pub fn check_memory(&self) -> Result<(), Problem> {
+        self.0.node.get().map_or(Ok(()), |node| node.check_memory())
+    }
+
+    /// All metrics as OpenMetrics text. While the node starts, there are no metrics of groups, but all others.
+    pub async fn metrics_text(&self, caller: &Caller) -> String {
+        let Ok(node) = self.node(caller) else { return self.0.metrics.text(None) };
+        let status = node.status().await.ok();
+        if let Some(status) = &status {
+            let (lags, is_complete) = streams::lags(&node, self.fetch_budget(), status).await;
+            self.0.stream_metrics.set_lags(lags, is_complete);
+        }
+        self.0.metrics.text(status.as_ref())
+    }
+
+    /// This node.
+    pub fn node_id(&self) -> NodeId {
+        self.0.options.node
+    }
+
+    /// The cluster's id.
+    pub fn cluster(&self) -> ClusterId {
+        self.0.options.cluster
+    }
+
+    /// All members, with their addresses for clients.
+    pub fn members(&self) -> &[Member] {
+        &self.0.options.members
+    }
+
+    /// The web sites whose pages may send requests to this node.
+    pub fn sites(&self) -> &Sites {
+        &self.0.options.sites
+    }
+
+    /// Certificates and secrets, with the problems of their files.
+    pub fn credentials(&self) -> &Credentials {
+        &self.0.credentials
+    }
+
+    /// The data directory.
+    pub fn data_dir(&self) -> &Path {
+        &self.0.options.data_dir
+    }
+
+    /// Whether this node uses TLS for etcd's clients. All members then do.
+    pub fn etcd_tls(&self) -> bool {
+        self.0.options.etcd_tls
+    }
+
+    /// Free disk space below which writes are rejected, in bytes.
+    pub fn disk_free_bytes_min(&self) -> u64 {
+        self.0.options.disk_free_bytes_min
+    }
+
+    /// Time since the server started.
+    pub fn uptime_ms(&self) -> u64 {
+        self.0.started.elapsed().as_millis() as u64
+    }
+
+    /// The metrics of the process.
+    pub fn metrics(&self) -> &Metrics {
+        &self.0.metrics
+    }
+
+    /// Memory for the records that readers of streams fetch, over all APIs.
+    pub fn fetch_budget(&self) -> &FetchBudget {
+        &self.0.fetch_budget
+    }
+
+    /// Memory for the received parts of requests to this node.
+    pub fn body_room(&self) -> &Arc<Semaphore> {
+        &self.0.body_room
+    }
+}

@@ -1,0 +1,179 @@
+//! A sequence of requests about the streams of one keyspace, in one session.
+
+use std::{
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use keyspace::{Outcome, QueryAnswer};
+use node::{GroupStatus, Op, Options, Reply, ReplyBody, Request};
+use stream::{Answer, Changed, Command, Fetch, FetchResults, GroupOffset, Query, Refusal, consume::Streams};
+use tokio::time::{Instant, timeout_at};
+use types::{
+    ErrorCode, Problem, Receipt, Role, SessionToken,
+    contract::{Ack, Read},
+};
+
+use super::budget::{FetchBudget, FetchReservation};
+use crate::{NodeHandle, unexpected};
+
+/// Time limit of each request if the sequence has no deadline.
+const TIME_LIMIT: Duration = Duration::from_secs(30);
+
+/// The streams of a keyspace, through this node.
+#[derive(Debug)]
+pub struct NodeStreams {
+    node: NodeHandle,
+    budget: FetchBudget,
+    keyspace: String,
+    read: Option<Read>,
+    ack: Option<Ack>,
+    /// The only term in which commands apply.
+    term: Option<u64>,
+    begun: Instant,
+    deadline: Option<Instant>,
+    progress: Mutex<Progress>,
+}
+
+#[derive(Debug)]
+struct Progress {
+    session: SessionToken,
+    receipt: Option<Receipt>,
+    /// The bytes of the last fetch, until they are decoded.
+    reserved: Option<FetchReservation>,
+}
+
+impl NodeStreams {
+    /// Creates the sequence. Only `read`, `ack` and `session` of the options are used.
+    pub fn new(node: NodeHandle, budget: FetchBudget, keyspace: String, options: Options) -> NodeStreams {
+        let Options { read, ack, session, .. } = options;
+        let progress = Mutex::new(Progress { session, receipt: None, reserved: None });
+        NodeStreams {
+            node,
+            budget,
+            keyspace,
+            read,
+            ack,
+            term: None,
+            begun: Instant::now(),
+            deadline: None,
+            progress,
+        }
+    }
+
+    /// Creates a sequence for the leader's own work. It reads the local replica, and does not count against the
+    /// contract's request rate.
+    pub(super) fn of_leader(node: &NodeHandle, budget: &FetchBudget, group: &GroupStatus) -> NodeStreams {
+        let options = Options { read: Some(Read::Causal), ack: Some(Ack::Quorum), ..Options::default() };
+        let streams = NodeStreams::new(node.unpaced(), budget.clone(), group.keyspace.clone(), options);
+        NodeStreams { term: Some(group.term), ..streams }
+    }
+
+    /// Sets or removes the deadline of all further requests together.
+    pub fn until(self, deadline: impl Into<Option<Instant>>) -> NodeStreams {
+        NodeStreams { deadline: deadline.into(), ..self }
+    }
+
+    /// The receipt of the last command or query, with the session and revision of later fetches. A fetch sees at
+    /// least as much as the query before it, so it has that query's guarantee.
+    pub fn receipt(&self) -> Result<Receipt, Problem> {
+        let progress = self.progress();
+        Ok(Receipt { session: progress.session.clone(), ..progress.receipt.clone().ok_or_else(unexpected)? })
+    }
+
+    /// Whether the last answer came from the leader of the term of [`NodeStreams::of_leader`].
+    pub(super) fn still_leads(&self) -> bool {
+        self.progress()
+            .receipt
+            .as_ref()
+            .is_some_and(|last| last.role == Role::Leader && Some(last.term) == self.term)
+    }
+
+    /// All offsets of a group: at most [`stream::limits::PARTITIONS_MAX`].
+    pub async fn offsets(&self, group: &str) -> Result<Vec<GroupOffset>, Problem> {
+        let (mut all, mut after) = (Vec::new(), None);
+        loop {
+            let Answer::Offsets { offsets, next } =
+                self.query(Query::Offsets { group: group.to_owned(), after }).await?
+            else {
+                return Err(unexpected());
+            };
+            all.extend(offsets);
+            after = next;
+            if after.is_none() {
+                return Ok(all);
+            }
+        }
+    }
+
+    async fn request(&self, op: Op, options: Options) -> Result<ReplyBody, Problem> {
+        let options = Options { session: self.progress().session.clone(), ..options };
+        let time_limit = self.deadline().saturating_duration_since(Instant::now());
+        let Reply { body, receipt } =
+            self.node.request(Request { keyspace: self.keyspace.clone(), op, options }, time_limit).await?;
+        let mut progress = self.progress();
+        progress.session.join(&receipt.session);
+        match (&body, &mut progress.receipt) {
+            (ReplyBody::Records(_), Some(earlier)) => {
+                earlier.revision = earlier.revision.max(receipt.revision)
+            }
+            (_, last) => *last = Some(receipt),
+        }
+        Ok(body)
+    }
+
+    fn deadline(&self) -> Instant {
+        self.deadline.unwrap_or_else(|| Instant::now() + TIME_LIMIT)
+    }
+
+    fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Streams for NodeStreams {
+    type Error = Problem;
+
+    async fn command(&self, command: Command) -> Result<Result<Changed, Refusal>, Problem> {
+        let command = keyspace::Command::Stream(Command { term: command.term.or(self.term), ..command });
+        match self.request(Op::Command(command), Options { ack: self.ack, ..Options::default() }).await? {
+            ReplyBody::Outcome(Outcome::Stream { result, .. }) => Ok(result),
+            _ => Err(unexpected()),
+        }
+    }
+
+    async fn query(&self, query: Query) -> Result<Answer, Problem> {
+        self.progress().reserved = None;
+        let op = Op::Query(keyspace::Query::Stream(query));
+        match self.request(op, Options { read: self.read, ..Options::default() }).await? {
+            ReplyBody::Answer(QueryAnswer::Stream { result, .. }) => Ok(result?),
+            _ => Err(unexpected()),
+        }
+    }
+
+    async fn fetch(&self, fetch: Fetch) -> Result<FetchResults, Problem> {
+        self.progress().reserved = None;
+        let ReplyBody::Records(located) = self.request(Op::Fetch(fetch), Options::default()).await? else {
+            return Err(unexpected());
+        };
+        let (results, reserved) =
+            timeout_at(self.deadline(), self.budget.load(located)).await.map_err(|_| {
+                Problem::not_applied(
+                    ErrorCode::DeadlineExceeded,
+                    "the deadline passed while the records waited for this node's memory or disk",
+                    "retry with a longer deadline, or on another node",
+                )
+            })?;
+        self.progress().reserved = Some(reserved);
+        Ok(results)
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.begun.elapsed().as_millis() as u64
+    }
+
+    async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        let _reserved = self.progress().reserved.take();
+        self.budget.compute(work).await
+    }
+}

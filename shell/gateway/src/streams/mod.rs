@@ -1,0 +1,29 @@
+//! The parts of streams that all APIs share: requests to the node, memory for fetches, compaction and lag.
+
+mod access;
+mod budget;
+mod compactor;
+mod lag;
+mod metrics;
+
+use node::{GroupStatus, NodeStatus};
+use types::Role;
+
+pub use access::NodeStreams;
+pub use budget::{FetchBudget, FetchReservation, off_runtime};
+pub(crate) use compactor::compact_forever;
+pub use lag::age_ms;
+pub(crate) use lag::lags;
+pub(crate) use metrics::StreamMetrics;
+
+use crate::NodeHandle;
+
+/// The groups that this node leads and that can have streams.
+fn led<'a>(node: &NodeHandle, status: &'a NodeStatus) -> Vec<&'a GroupStatus> {
+    let has_one_shard = |keyspace| node.contract(keyspace).is_some_and(|contract| contract.shards == 1);
+    status
+        .groups
+        .iter()
+        .filter(|group| group.role == Role::Leader && has_one_shard(&group.keyspace))
+        .collect()
+}

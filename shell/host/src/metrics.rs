@@ -1,0 +1,204 @@
+//! The metrics of one process, for `/metrics` (OpenMetrics text). There is no global state.
+//!
+//! The host has the metrics of the node. The gateway and each API register their own.
+
+mod admission;
+mod groups;
+mod lanes;
+mod leaderless;
+mod leaders;
+mod peers;
+mod process;
+mod provisional;
+
+use std::{
+    fmt::Debug,
+    sync::{Arc, Mutex, OnceLock, PoisonError, atomic::AtomicU64},
+};
+
+use node::NodeStatus;
+use prometheus_client::{
+    encoding::text,
+    metrics::{
+        counter::Counter,
+        gauge::Gauge,
+        histogram::{Histogram, exponential_buckets},
+    },
+    registry::{Registry, Unit},
+};
+
+pub use admission::AdmissionMetrics;
+pub(crate) use groups::GroupMetrics;
+pub(crate) use lanes::{LaneCounters, LaneMetrics};
+pub use leaders::LeaderChanges;
+
+pub use crate::peer::{LinkMetrics, PeerMetrics};
+use provisional::ProvisionalMetrics;
+
+/// Metrics that are computed from the node's status when they are requested.
+pub trait StatusMetrics: Debug + Send + Sync {
+    /// Updates the metrics. `status` is `None` while the node starts.
+    fn update(&self, status: Option<&NodeStatus>, all: &Metrics);
+}
+
+/// All metrics of a process.
+#[derive(Debug)]
+pub struct Metrics {
+    registry: Mutex<Registry>,
+    /// Metrics with established names, without the prefix `quorate_`.
+    common: Mutex<Registry>,
+    views: Mutex<Vec<Arc<dyn StatusMetrics>>>,
+    peers: Arc<OnceLock<Arc<PeerMetrics>>>,
+    /// Changes of leader.
+    pub leaders: LeaderChanges,
+    /// Rejected requests.
+    pub admission: AdmissionMetrics,
+    pub(crate) groups: GroupMetrics,
+    pub(crate) lanes: LaneMetrics,
+    pub(crate) round_seconds: Counter<f64, AtomicU64>,
+    pub(crate) reads_with_shared_proof: Counter<u64, AtomicU64>,
+    pub(crate) shared_keep_alives: Counter<u64, AtomicU64>,
+    pub(crate) provisional: ProvisionalMetrics,
+    pub(crate) log_syncs: Counter<u64, AtomicU64>,
+    pub(crate) log_batches: Counter<u64, AtomicU64>,
+    pub(crate) log_bytes: Counter<u64, AtomicU64>,
+    /// Times of the appends to the log, with their syncs.
+    pub log_append_seconds: Histogram,
+    pub(crate) log_disk_bytes: Gauge,
+    pub(crate) log_segments_freed: Counter<u64, AtomicU64>,
+    pub(crate) checkpoints: Counter<u64, AtomicU64>,
+    pub(crate) checkpoints_without_space: Counter<u64, AtomicU64>,
+    /// Times of the checkpoints.
+    pub checkpoint_seconds: Histogram,
+    pub(crate) installs: Counter<u64, AtomicU64>,
+    /// Free space of the data directory's disk.
+    pub disk_free_bytes: Gauge,
+}
+
+impl Default for Metrics {
+    fn default() -> Metrics {
+        let mut common = Registry::default();
+        common.register_collector(Box::new(process::ProcessCollector));
+        let mut registry = Registry::with_prefix("quorate");
+        let of = &mut registry;
+        let seconds = || Histogram::new(exponential_buckets(0.000_1, 2.0, 18));
+        let metrics = Metrics {
+            admission: AdmissionMetrics::register(of),
+            groups: GroupMetrics::register(of),
+            lanes: LaneMetrics::register(of),
+            round_seconds: Counter::default(),
+            reads_with_shared_proof: counter(
+                of,
+                "reads_with_shared_proof",
+                "Strong reads that reused the leadership confirmation of a concurrent read",
+            ),
+            shared_keep_alives: counter(
+                of,
+                "shared_keep_alives",
+                "Keep-alives that shared the request of a concurrent keep-alive",
+            ),
+            provisional: ProvisionalMetrics::register(of),
+            log_syncs: counter(
+                of,
+                "log_syncs",
+                "Appends to the write-ahead log, each one write and one sync",
+            ),
+            log_batches: counter(of, "log_batches", "Batches in these appends"),
+            log_bytes: bytes_counter(of, "log_appended", "Bytes appended to the write-ahead log"),
+            log_append_seconds: seconds(),
+            log_disk_bytes: gauge(of, "log_disk", "Length of all log files", Unit::Bytes),
+            log_segments_freed: counter(of, "log_segments_freed", "Log segments removed after checkpoints"),
+            checkpoints: counter(of, "checkpoints", "Checkpoints that became durable"),
+            checkpoints_without_space: counter(
+                of,
+                "checkpoints_without_space",
+                "Checkpoints postponed because the disk was full",
+            ),
+            checkpoint_seconds: seconds(),
+            installs: counter(
+                of,
+                "snapshot_installs",
+                "Snapshots from a leader that replaced a group's state",
+            ),
+            disk_free_bytes: gauge(of, "disk_free", "Free space of the data directory's disk", Unit::Bytes),
+            registry: Mutex::default(),
+            common: Mutex::new(common),
+            views: Mutex::default(),
+            peers: Arc::default(),
+            leaders: LeaderChanges::default(),
+        };
+        let append = metrics.log_append_seconds.clone();
+        registry.register_with_unit("log_append", "Time of one append with its sync", Unit::Seconds, append);
+        let rounds = metrics.round_seconds.clone();
+        registry.register_with_unit("round", "Time in rounds of the event loop", Unit::Seconds, rounds);
+        let checkpoint = metrics.checkpoint_seconds.clone();
+        registry.register_with_unit("checkpoint", "Time of one checkpoint", Unit::Seconds, checkpoint);
+        Metrics { registry: Mutex::new(registry), ..metrics }
+    }
+}
+
+impl Metrics {
+    /// Adds metrics whose names get the prefix `quorate_`.
+    pub fn register<T>(&self, add: impl FnOnce(&mut Registry) -> T) -> T {
+        add(&mut self.registry.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Adds metrics with established names, which get no prefix.
+    pub fn register_common<T>(&self, add: impl FnOnce(&mut Registry) -> T) -> T {
+        add(&mut self.common.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Updates these metrics whenever the metrics are requested.
+    pub fn follow_status(&self, view: Arc<dyn StatusMetrics>) {
+        self.views.lock().unwrap_or_else(PoisonError::into_inner).push(view);
+    }
+
+    /// The counters of the peer transport, which are set when it starts.
+    pub fn peers(&self) -> Arc<OnceLock<Arc<PeerMetrics>>> {
+        self.peers.clone()
+    }
+
+    /// Adds the counters of the peer transport.
+    pub(crate) fn add_peers(&self, peers: Arc<PeerMetrics>) {
+        self.register(|registry| registry.register_collector(Box::new(peers::PeerCollector(peers.clone()))));
+        assert!(self.peers.set(peers).is_ok(), "a server starts its peer transport once");
+    }
+
+    /// All metrics in the OpenMetrics text format, including the node's status if it runs.
+    pub fn text(&self, status: Option<&NodeStatus>) -> String {
+        if let Some(status) = status {
+            self.groups.update(status);
+            self.provisional.update(status);
+        }
+        for view in self.views.lock().unwrap_or_else(PoisonError::into_inner).iter() {
+            view.update(status, self);
+        }
+        let mut text = String::new();
+        for registry in [&self.registry, &self.common] {
+            let registry = registry.lock().unwrap_or_else(PoisonError::into_inner);
+            text::encode_registry(&mut text, &registry).expect("writing to a string does not fail");
+        }
+        text::encode_eof(&mut text).expect("writing to a string does not fail");
+        text
+    }
+}
+
+/// Registers a counter.
+pub fn counter(registry: &mut Registry, name: &str, help: &str) -> Counter<u64, AtomicU64> {
+    let counter = Counter::<u64, AtomicU64>::default();
+    registry.register(name, help, counter.clone());
+    counter
+}
+
+/// Registers a counter of bytes.
+pub fn bytes_counter(registry: &mut Registry, name: &str, help: &str) -> Counter<u64, AtomicU64> {
+    let counter = Counter::<u64, AtomicU64>::default();
+    registry.register_with_unit(name, help, Unit::Bytes, counter.clone());
+    counter
+}
+
+fn gauge(registry: &mut Registry, name: &str, help: &str, unit: Unit) -> Gauge {
+    let gauge = Gauge::<i64>::default();
+    registry.register_with_unit(name, help, unit, gauge.clone());
+    gauge
+}

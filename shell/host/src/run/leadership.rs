@@ -1,0 +1,60 @@
+//! Notifications from the node's thread about the leaders of Raft keyspaces.
+
+use std::collections::BTreeMap;
+
+use node::NodeEvent;
+use tokio::sync::watch;
+use types::{GroupId, NodeId};
+
+/// The term and leader of a group, as this node knows them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lead {
+    /// The Raft group.
+    pub group: GroupId,
+    /// The current term.
+    pub term: u64,
+    /// The leader, if this node knows one.
+    pub leader: Option<NodeId>,
+}
+
+/// The leaders of all groups. Clones share the state.
+#[derive(Clone, Debug, Default)]
+pub struct Leadership(watch::Sender<GroupLeads>);
+
+#[derive(Debug, Default)]
+struct GroupLeads {
+    first_shards: BTreeMap<String, GroupId>,
+    leads: BTreeMap<GroupId, Lead>,
+}
+
+impl Leadership {
+    /// Follows the node's events.
+    pub(super) fn note(&self, event: &NodeEvent) {
+        match *event {
+            NodeEvent::GroupStarted { group, ref keyspace } => self.0.send_modify(|known| {
+                known.first_shards.entry(keyspace.clone()).or_insert(group);
+            }),
+            NodeEvent::GroupStopped { group, .. } => self.0.send_modify(|known| {
+                known.first_shards.retain(|_, first| *first != group);
+                known.leads.remove(&group);
+            }),
+            NodeEvent::Role { group, term, leader, .. } => self.0.send_modify(|known| {
+                known.leads.insert(group, Lead { group, term, leader });
+            }),
+            _ => {}
+        }
+    }
+
+    /// The term and leader of a keyspace's first shard; `None` if this node has no such replica.
+    pub fn of(&self, keyspace: &str) -> Option<Lead> {
+        let known = self.0.borrow();
+        let group = *known.first_shards.get(keyspace)?;
+        Some(known.leads.get(&group).copied().unwrap_or(Lead { group, term: 0, leader: None }))
+    }
+
+    /// Completes once the group has another term or leader.
+    pub async fn ended(&self, lead: Lead) {
+        // Waiting cannot fail, since this side has a sender.
+        let _ = self.0.subscribe().wait_for(|known| known.leads.get(&lead.group) != Some(&lead)).await;
+    }
+}

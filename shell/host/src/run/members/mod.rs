@@ -1,0 +1,376 @@
+//! The members of the cluster as this node knows them, and the replacement of a member's lost disk.
+//!
+//! The node that receives the request asks all others for the state that they have, and `node::roster::Replacement`
+//! decides with it. The node then lets the others decide Paxos registers again, and finally asks each to record the
+//! new disk. Nothing changes before that last step, so the replacement can be interrupted anywhere and started
+//! again.
+
+mod messages;
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use node::{
+    Input, Mismatch, Standing,
+    roster::{PeerDisk, Replacement, Report, Unmet},
+};
+use serde::Serialize;
+use tokio::{
+    sync::{OnceCell, Semaphore, oneshot},
+    task::spawn_blocking,
+    time::{Instant, sleep, timeout},
+};
+use types::{DiskId, ErrorCode, KnownStart, NodeId, Problem, versions};
+use wire::{PeerBody, PeerMessage};
+
+use super::NodeLink;
+use crate::peer::{Disks, PeerHandle};
+use messages::{MemberRequest, Message, Outcome};
+
+/// Time limit for another member's response.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time limit for followers to catch up with the committed entries.
+const LAG_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time for which one request waits for registers to be decided again. The next request continues where it ended.
+const REGISTERS_TIMEOUT: Duration = Duration::from_secs(20);
+/// Polling interval.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Requests of peers that are handled concurrently; others are ignored.
+const ANSWERING_MAX: usize = 16;
+
+/// The members of the cluster, and the means to send them requests.
+#[derive(Debug)]
+pub struct Members {
+    node: NodeId,
+    members: Vec<NodeId>,
+    disks: Arc<Disks>,
+    reach: OnceCell<Links>,
+    asked: Mutex<BTreeMap<u64, oneshot::Sender<Result<Outcome, String>>>>,
+    numbers: AtomicU64,
+    answering: Arc<Semaphore>,
+    replacing: tokio::sync::Mutex<()>,
+}
+
+struct Links {
+    node: NodeLink,
+    /// `None` in a single-node cluster.
+    peers: Option<PeerHandle>,
+}
+
+impl std::fmt::Debug for Links {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Reach").finish_non_exhaustive()
+    }
+}
+
+/// A member, as this node knows it.
+#[derive(Clone, Debug, Serialize)]
+pub struct MemberState {
+    /// The member's node number.
+    pub node: NodeId,
+    state: State,
+    /// Reason why the member does not take part.
+    reason: Option<String>,
+    disk: Option<DiskId>,
+    /// Number of starts on the member's disk.
+    starts: Option<u64>,
+    release: Option<String>,
+    cluster_version: Option<u32>,
+    /// The address at which the member said that peers reach it.
+    pub peer: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum State {
+    Active,
+    /// A new node that waits for the others.
+    Waiting,
+    /// The node has a different disk than before, an old copy of it, or different members.
+    Refused,
+    /// The node is not connected.
+    Down,
+}
+
+/// Lets a member that has lost its disk take part with its new one. This is no method of [`Members`], so that the
+/// gateway can show the members to the APIs without allowing changes.
+pub async fn replace_disk(members: &Arc<Members>, node: NodeId) -> Result<KnownStart, Problem> {
+    members.replace(node).await
+}
+
+impl Members {
+    pub(crate) fn new(node: NodeId, members: Vec<NodeId>, disks: Arc<Disks>) -> Members {
+        Members {
+            node,
+            members,
+            disks,
+            reach: OnceCell::new(),
+            asked: Mutex::default(),
+            numbers: AtomicU64::new(1),
+            answering: Arc::new(Semaphore::new(ANSWERING_MAX)),
+            replacing: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Sets the node, which runs from now on, and its peers.
+    pub(crate) fn connect(&self, node: NodeLink, peers: Option<PeerHandle>) {
+        assert!(self.reach.set(Links { node, peers }).is_ok(), "a server starts its node once");
+    }
+
+    /// Reason why this node does not take part.
+    pub fn refusal(&self) -> Option<String> {
+        self.disks.read(node::Roster::refusal)
+    }
+
+    /// Reasons why this node and others reject each other.
+    pub fn refusals(&self) -> Vec<String> {
+        self.disks.read(|roster| {
+            let mismatches = roster.peers().values().filter_map(|peer| peer.mismatch.as_ref());
+            mismatches.map(|(mismatch, _)| mismatch.to_string()).collect()
+        })
+    }
+
+    /// All members, including this one.
+    pub fn list(&self) -> Vec<MemberState> {
+        self.members
+            .iter()
+            .map(|node| if *node == self.node { self.own() } else { self.peer(*node) })
+            .collect()
+    }
+
+    fn own(&self) -> MemberState {
+        self.disks.read(|roster| MemberState {
+            node: self.node,
+            state: match roster.standing() {
+                Standing::Member => State::Active,
+                Standing::Waiting => State::Waiting,
+                Standing::Refused => State::Refused,
+            },
+            reason: roster.refusal(),
+            disk: Some(roster.starts().disk()),
+            starts: Some(roster.starts().count()),
+            release: Some(env!("CARGO_PKG_VERSION").to_owned()),
+            cluster_version: Some(versions::NEWEST),
+            peer: roster.address().map(str::to_owned),
+        })
+    }
+
+    fn peer(&self, node: NodeId) -> MemberState {
+        let peer = self.disks.read(|roster| roster.peers().get(&node).cloned()).unwrap_or_default();
+        let PeerDisk { known, mismatch, said, release } = peer;
+        let connected = self.is_connected(node);
+        // If this node is at fault, its mismatch says nothing about the peer.
+        let mismatch = mismatch.map(|(mismatch, _)| mismatch).filter(|mismatch| !mismatch.is_own());
+        let start = said.as_ref().map(|said| said.starts.last()).or(known);
+        MemberState {
+            node,
+            state: match (&mismatch, connected) {
+                (Some(Mismatch::Silent { .. }) | None, false) => State::Down,
+                (Some(_), _) => State::Refused,
+                (None, true) => State::Active,
+            },
+            reason: mismatch.as_ref().map(ToString::to_string),
+            disk: start.map(|start| start.disk),
+            starts: start.map(|start| start.count),
+            release,
+            cluster_version: said.as_ref().map(|said| said.cluster_version),
+            peer: said.and_then(|said| said.address),
+        }
+    }
+
+    /// Replaces a member's recorded disk with the empty disk on which it runs now.
+    ///
+    /// # Errors
+    /// The condition that is not met; then nothing has changed. Or the member that did not confirm; then repeating
+    /// the request completes the replacement.
+    async fn replace(self: &Arc<Self>, node: NodeId) -> Result<KnownStart, Problem> {
+        if node == self.node {
+            let message =
+                format!("node {node} cannot replace its own disk: the other members must record it");
+            return Err(refused(message, "send the command to another node"));
+        }
+        let Ok(_one) = self.replacing.try_lock() else {
+            return Err(refused("this node is already replacing a disk", "wait until the replacement ends"));
+        };
+        let replacement =
+            Replacement::begin(node, &self.members, &self.reports(node).await).map_err(unmet)?;
+        self.until_caught_up(node, &replacement).await?;
+        self.until_decided_anew(node, &replacement).await?;
+        let start = replacement.start();
+        for other in self.others(node) {
+            self.ask(other, MemberRequest::Accept { node, start }).await.map_err(|reason| {
+                Problem::unknown(
+                    ErrorCode::Unavailable,
+                    format!(
+                        "node {other} did not confirm that it recorded the new disk of node {node}: {reason}"
+                    ),
+                    "repeat the command: it completes the replacement",
+                )
+            })?;
+        }
+        tracing::info!(%node, disk = %start.disk, "a member's new disk replaced its lost disk");
+        Ok(start)
+    }
+
+    async fn until_caught_up(self: &Arc<Self>, node: NodeId, begun: &Replacement) -> Result<(), Problem> {
+        let deadline = Instant::now() + LAG_TIMEOUT;
+        loop {
+            match begun.check(&self.members, &self.reports(node).await) {
+                Err(Unmet::Lags { .. }) if Instant::now() < deadline => sleep(LOOK_EVERY).await,
+                checked => return checked.map_err(unmet),
+            }
+        }
+    }
+
+    async fn until_decided_anew(self: &Arc<Self>, node: NodeId, begun: &Replacement) -> Result<(), Problem> {
+        let run = begun.start().boot;
+        let deadline = Instant::now() + REGISTERS_TIMEOUT;
+        loop {
+            let reports = self.reports(node).await;
+            begun.check(&self.members, &reports).or_else(ignore_lag).map_err(unmet)?;
+            let late: Vec<NodeId> = reports
+                .iter()
+                .filter(|(_, report)| report.decided_anew != run)
+                .map(|(node, _)| *node)
+                .collect();
+            let Some(first) = late.first() else { return Ok(()) };
+            if Instant::now() >= deadline {
+                let message =
+                    format!("node {first} is still writing the registers of Paxos keyspaces to the new disk");
+                return Err(refused(message, "repeat the command: it continues from there"));
+            }
+            for other in late {
+                // The error is ignored: the next round of reports reveals a member that does not respond.
+                let _ = self.ask(other, MemberRequest::DecideAnew { run }).await;
+            }
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Whether this node has a connection to the member.
+    pub fn is_connected(&self, peer: NodeId) -> bool {
+        let links = self.reach.get().and_then(|reach| Some(reach.peers.as_ref()?.metrics()));
+        let link = links.as_ref().and_then(|metrics| metrics.links().get(&peer));
+        link.is_some_and(|link| link.connected.load(Ordering::Relaxed))
+    }
+
+    fn others(&self, node: NodeId) -> impl Iterator<Item = NodeId> {
+        self.members.clone().into_iter().filter(move |other| *other != node)
+    }
+
+    /// All other members' reports about a member. Members that do not respond are missing.
+    async fn reports(self: &Arc<Self>, about: NodeId) -> BTreeMap<NodeId, Report> {
+        let mut asked = tokio::task::JoinSet::new();
+        for other in self.others(about) {
+            let members = self.clone();
+            asked.spawn(async move { (other, members.ask(other, MemberRequest::Report { about }).await) });
+        }
+        let mut reports = BTreeMap::new();
+        while let Some(Ok((other, outcome))) = asked.join_next().await {
+            if let Ok(Outcome::Report(report)) = outcome {
+                reports.insert(other, report);
+            }
+        }
+        reports
+    }
+
+    async fn ask(self: &Arc<Self>, to: NodeId, ask: MemberRequest) -> Result<Outcome, String> {
+        if to == self.node {
+            return self.carry_out(ask).await;
+        }
+        if !self.is_connected(to) {
+            return Err("it is not connected".to_owned());
+        }
+        let number = self.numbers.fetch_add(1, Ordering::Relaxed);
+        let (sender, receiver) = oneshot::channel();
+        self.asked().insert(number, sender);
+        self.send(to, &Message::Ask { number, ask });
+        let outcome = timeout(ANSWER_TIMEOUT, receiver).await;
+        self.asked().remove(&number);
+        outcome.ok().and_then(Result::ok).unwrap_or_else(|| Err("it did not answer in time".to_owned()))
+    }
+
+    fn asked(&self) -> MutexGuard<'_, BTreeMap<u64, oneshot::Sender<Result<Outcome, String>>>> {
+        self.asked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn send(&self, to: NodeId, message: &Message) {
+        let Some(peers) = self.reach.get().and_then(|reach| reach.peers.as_ref()) else { return };
+        let bytes = serde_json::to_vec(message).expect("it has only names, numbers and texts");
+        let message = PeerMessage { group: 0, body: Some(PeerBody::Members(bytes.into())), hlc: 0 };
+        peers.send(to, vec![message]);
+    }
+
+    /// Handles a request or response of a peer.
+    pub(crate) fn arrived(self: &Arc<Self>, from: NodeId, bytes: &[u8]) {
+        match serde_json::from_slice(bytes) {
+            Ok(Message::Response { number, outcome }) => {
+                if let Some(asked) = self.asked().remove(&number) {
+                    // The caller may have stopped waiting.
+                    let _ = asked.send(outcome);
+                }
+            }
+            Ok(Message::Ask { number, ask }) => {
+                let Ok(permit) = self.answering.clone().try_acquire_owned() else { return };
+                let members = self.clone();
+                tokio::spawn(async move {
+                    let outcome = members.carry_out(ask).await;
+                    members.send(from, &Message::Response { number, outcome });
+                    drop(permit);
+                });
+            }
+            Err(error) => tracing::warn!(%from, %error, "a peer's message about members cannot be decoded"),
+        }
+    }
+
+    async fn carry_out(&self, ask: MemberRequest) -> Result<Outcome, String> {
+        let reach = self.reach.get().ok_or("it is starting")?;
+        match ask {
+            MemberRequest::Report { about } => {
+                let status = reach.node.status().await.map_err(|problem| problem.message)?;
+                let now_ms = self.disks.now_ms();
+                Ok(Outcome::Report(self.disks.read(|roster| Report::of(&status, roster, now_ms, about))))
+            }
+            MemberRequest::DecideAnew { run } => {
+                reach.node.tell(Input::DecideAnew { run });
+                Ok(Outcome::Done)
+            }
+            MemberRequest::Accept { node, start } => {
+                // This comes first: the node must discard the old disk's messages before any of the new disk
+                // arrives.
+                reach.node.tell(Input::PeerReplaced(node));
+                let disks = self.disks.clone();
+                let recorded = spawn_blocking(move || disks.change(|roster, _| roster.accept(node, start)));
+                recorded.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+                tracing::warn!(%node, disk = %start.disk, "node {node} may vote with its new disk");
+                Ok(Outcome::Done)
+            }
+        }
+    }
+}
+
+fn ignore_lag(unmet: Unmet) -> Result<(), Unmet> {
+    if matches!(unmet, Unmet::Lags { .. }) { Ok(()) } else { Err(unmet) }
+}
+
+/// Error for a condition that is not met. It suggests a retry if the condition can change by itself.
+fn unmet(unmet: Unmet) -> Problem {
+    let passes = matches!(unmet, Unmet::TooSoon { .. } | Unmet::Lags { .. } | Unmet::NoLeader { .. });
+    Problem {
+        code: if passes { ErrorCode::Unavailable } else { ErrorCode::Conflict },
+        ..refused(
+            unmet.to_string(),
+            "correct the condition (`quorate node list` shows the members), then repeat the command",
+        )
+    }
+}
+
+fn refused(message: impl Into<String>, next_step: &str) -> Problem {
+    Problem::not_applied(ErrorCode::Unavailable, message, next_step)
+}

@@ -1,0 +1,38 @@
+//! A running node: threads of its own (node, log, store, lanes), and its peers on tokio.
+//!
+//! The channels to the log and store threads have no limit of their own, since the node's limits bound their
+//! content. Batches wait for one sync. They contain at most the entries that groups have proposed and not applied
+//! (`Limits::unapplied_bytes_max`), the entries that leaders sent (Raft's window of messages in flight), and votes.
+//! There is at most one checkpoint for each store and one installation for each group.
+
+mod clock;
+mod degradation;
+mod event_log;
+mod inbox;
+mod lanes;
+mod leadership;
+mod link;
+mod log_thread;
+mod members;
+mod node_thread;
+mod rounds;
+mod shared;
+mod sharing;
+mod start;
+mod stop;
+mod store_thread;
+mod verifying;
+mod view;
+mod watch_queue;
+mod watching;
+
+pub use clock::Clock;
+pub use degradation::{Decisions, Degradation};
+pub use inbox::Scrub;
+pub use leadership::{Lead, Leadership};
+pub use link::NodeLink;
+pub use members::{MemberState, Members, replace_disk};
+pub use start::{Host, HostOptions, PeerNetwork, RecoveredNode};
+pub use stop::{EXIT_BROKEN_INVARIANT, EXIT_DISK, guard};
+pub use view::NodeView;
+pub use watching::{WatchHandle, WatchSet};

@@ -1,0 +1,342 @@
+//! Rounds of the node: each passes all waiting inputs to the core, then carries out its outputs. This batches
+//! naturally: inputs that arrive during one round are handled in the next, without any delay.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Arc, mpsc},
+    time::{Duration, Instant},
+};
+
+use node::{Fact, Fatal, Input, Lanes, Node, NodeEvent, NodeStatus, Output, ReadProof, Reply, Request};
+use storage::Shrunk;
+use tokio::sync::{oneshot, watch};
+use types::{Contract, GroupId, NodeId, Now, Problem};
+use wire::PeerMessage;
+
+use super::{
+    clock::Clock,
+    degradation::Degradation,
+    event_log::log_event,
+    inbox::{ClientRequest, Inbox, NodeMessage},
+    lanes::LaneThreads,
+    leadership::Leadership,
+    log_thread::LogJob,
+    sharing::Sharers,
+    store_thread::StoreJob,
+    verifying::Verifications,
+    watch_queue,
+};
+use crate::{metrics::Metrics, peer::PeerHandle};
+
+/// Maximum number of ticks that are made up for at once. After a longer pause (a suspended process) the rest is
+/// skipped, so that messages that arrived meanwhile are handled before an election begins.
+const TICKS_BEHIND_MAX: u32 = 3;
+
+/// Records of the client APIs in the meta group, by name.
+pub(crate) type Facts = Arc<BTreeMap<String, Fact>>;
+
+/// Shared copy of the [`Catalog`].
+pub(crate) type Contracts = Arc<Catalog>;
+
+/// Facts about the cluster that the client APIs use without a request to the node.
+#[derive(Debug, Default)]
+pub(crate) struct Catalog {
+    /// Contracts of keyspaces, by name.
+    pub(crate) contracts: BTreeMap<String, Contract>,
+    /// The cluster's version: formats up to it may be written.
+    pub(crate) cluster_version: u32,
+}
+
+/// Keyspaces that have had no leader for so long that clients should stop waiting for events.
+pub(crate) type Leaderless = Arc<BTreeSet<String>>;
+
+/// Parts that a round works with.
+pub(crate) struct Parts {
+    pub(crate) node: Node,
+    /// `None` with a single lane.
+    pub(crate) lanes: Option<LaneThreads>,
+    pub(crate) clock: Clock,
+    pub(crate) tick: Duration,
+    pub(crate) inbox: Arc<Inbox>,
+    pub(crate) log: mpsc::Sender<LogJob>,
+    pub(crate) store: mpsc::Sender<StoreJob>,
+    /// `None` in a single-node cluster.
+    pub(crate) peers: Option<PeerHandle>,
+    /// Publishes the records of the client APIs.
+    pub(crate) facts: watch::Sender<Facts>,
+    /// Publishes the catalog.
+    pub(crate) contracts: watch::Sender<Contracts>,
+    pub(crate) metrics: Arc<Metrics>,
+    /// Publishes the keyspaces without a leader.
+    pub(crate) leaderless: watch::Sender<Leaderless>,
+    /// Publishes the degraded replicas.
+    pub(crate) degradation: Degradation,
+    /// Publishes terms and leaders.
+    pub(crate) leadership: Leadership,
+}
+
+/// The node, and the clients that wait for it.
+pub(super) struct Rounds {
+    parts: Parts,
+    waiting: BTreeMap<u64, oneshot::Sender<Result<Reply, Problem>>>,
+    /// Requests that wait for their carrier, by its token. Strong reads have their group.
+    sharers: BTreeMap<u64, (Option<GroupId>, Sharers)>,
+    /// Proofs of this round, with the reads that wait for them.
+    proven: Vec<(ReadProof, Sharers)>,
+    watches: watch_queue::Senders,
+    /// Requests to shorten the state file that wait for its end.
+    shrinks: Vec<oneshot::Sender<Shrunk>>,
+    /// Statuses that were taken before this round's poll. They are sent after the poll's events are published, so that
+    /// a node does not report itself ready before its client APIs know the leaders.
+    statuses: Vec<(oneshot::Sender<NodeStatus>, NodeStatus)>,
+    last_token: u64,
+    facts_revision: u64,
+    /// Notified once the node [may stop](Node::may_stop).
+    stopping: Option<oneshot::Sender<()>>,
+    next_tick: Instant,
+    inputs: Vec<NodeMessage>,
+    outputs: Vec<Output>,
+    to_peers: BTreeMap<NodeId, Vec<PeerMessage>>,
+    verifying: Verifications,
+}
+
+impl Rounds {
+    pub(super) fn new(parts: Parts) -> Rounds {
+        Rounds {
+            parts,
+            waiting: BTreeMap::new(),
+            sharers: BTreeMap::new(),
+            proven: Vec::new(),
+            watches: watch_queue::Senders::default(),
+            shrinks: Vec::new(),
+            statuses: Vec::new(),
+            last_token: 0,
+            facts_revision: 0,
+            stopping: None,
+            next_tick: Instant::now(),
+            inputs: Vec::new(),
+            outputs: Vec::new(),
+            to_peers: BTreeMap::new(),
+            verifying: Verifications::default(),
+        }
+    }
+
+    /// Runs one round, and returns the time of the next tick. Messages to peers are only queued: the caller sends them.
+    pub(super) fn run(&mut self) -> Result<Instant, Fatal> {
+        let (begun, mut inputs) = (Instant::now(), std::mem::take(&mut self.inputs));
+        self.parts.inbox.take(&mut inputs);
+        inputs.drain(..).try_for_each(|message| self.take(message))?;
+        self.inputs = inputs;
+        if self.waiting.len() > 1 {
+            self.parts.inbox.note_concurrent_requests();
+        }
+        self.tick()?;
+        let now = self.parts.clock.now();
+        self.poll(now)?;
+        self.tell_facts()?;
+        self.tell_leaderless(now);
+        self.verifying.answer(now, &self.parts.node);
+        self.carry_out();
+        for (reply, status) in self.statuses.drain(..) {
+            // The caller may have stopped waiting.
+            let _ = reply.send(status);
+        }
+        if let Some(done) = self.stopping.take_if(|_| self.parts.node.may_stop(now)) {
+            let _ = done.send(());
+        }
+        self.parts.metrics.round_seconds.inc_by(begun.elapsed().as_secs_f64());
+        Ok(self.next_tick)
+    }
+
+    /// Takes the proofs of the last round. The caller sends them after it has let readers in again.
+    pub(super) fn take_proven(&mut self) -> Vec<(ReadProof, Sharers)> {
+        std::mem::take(&mut self.proven)
+    }
+
+    /// Answers a read between rounds: see [`Node::read`].
+    pub(super) fn read(&self, request: &Request, proof: Option<&ReadProof>) -> Result<Option<Reply>, Fatal> {
+        self.parts.node.read(self.parts.clock.now(), request, proof)
+    }
+
+    /// Applies everything that was committed before the start, so that the first read includes it, even at a node
+    /// that stays alone. It ends early if applying has to wait, for example for a checkpoint.
+    pub(super) fn catch_up(&mut self) -> Result<(), Fatal> {
+        let mut applied = None;
+        loop {
+            self.poll(self.parts.clock.now())?;
+            self.tell_facts()?;
+            self.carry_out();
+            let node = &self.parts.node;
+            let groups: Vec<_> = node
+                .groups()
+                .into_iter()
+                .map(|group| (group, node.group_state(group).applied_index))
+                .collect();
+            let is_behind = |(group, index): &(_, u64)| {
+                node.raft(*group).is_some_and(|raft| *index < raft.commit_index())
+            };
+            if !groups.iter().any(is_behind) || applied.as_ref() == Some(&groups) {
+                return Ok(());
+            }
+            applied = Some(groups);
+        }
+    }
+
+    fn poll(&mut self, now: Now) -> Result<(), Fatal> {
+        let lanes = self.parts.lanes.as_mut().map(|lanes| lanes as &mut dyn Lanes);
+        self.parts.node.poll_on(now, lanes, &mut self.outputs)
+    }
+
+    fn tick(&mut self) -> Result<(), Fatal> {
+        let now = Instant::now();
+        let tick = self.parts.tick;
+        if now.saturating_duration_since(self.next_tick) > tick * TICKS_BEHIND_MAX {
+            self.next_tick = now;
+        }
+        while self.next_tick <= now {
+            self.handle(Input::Tick)?;
+            self.next_tick += tick;
+        }
+        Ok(())
+    }
+
+    fn handle(&mut self, input: Input) -> Result<(), Fatal> {
+        self.parts.node.handle(self.parts.clock.now(), input)
+    }
+
+    fn take(&mut self, message: NodeMessage) -> Result<(), Fatal> {
+        match message {
+            NodeMessage::Input(input) => {
+                if let Input::Unwatch { token } = &*input {
+                    self.watches.remove(*token);
+                }
+                self.handle(*input)
+            }
+            NodeMessage::Peer(from, message, _) => self.handle(Input::Peer { from, message }),
+            // The client has disconnected, so the cluster need not do the work.
+            NodeMessage::Client(ClientRequest { reply, .. }) if reply.is_closed() => Ok(()),
+            NodeMessage::Client(ClientRequest { mut request, deadline_ms, reply, carrier }) => {
+                self.last_token += 1;
+                let token = self.last_token;
+                if let Some(sharers) = carrier.and_then(|carrier| carrier.close(&mut request)) {
+                    self.sharers.insert(token, (self.parts.node.group_of_read(&request), sharers));
+                }
+                self.waiting.insert(token, reply);
+                self.handle(Input::Client { token, request: *request, deadline_ms })
+            }
+            NodeMessage::Watch { token, request, events } => {
+                self.watches.insert(token, events);
+                self.handle(Input::Watch { token, request })
+            }
+            NodeMessage::Status(reply) => {
+                self.statuses.push((reply, self.parts.node.status(self.parts.clock.now())));
+                Ok(())
+            }
+            NodeMessage::Shrink(reply) => {
+                self.shrinks.retain(|reply| !reply.is_closed());
+                self.shrinks.push(reply);
+                self.parts.node.shrink(self.parts.clock.now());
+                Ok(())
+            }
+            NodeMessage::Rebuild { keyspace, reply } => {
+                let _ = reply.send(self.parts.node.rebuild(&keyspace));
+                Ok(())
+            }
+            NodeMessage::TransferLeadership { keyspace, to, reply } => {
+                let _ = reply.send(self.parts.node.transfer_leadership(&keyspace, to));
+                Ok(())
+            }
+            NodeMessage::PrepareStop(done) => {
+                self.parts.node.prepare_stop(self.parts.clock.now());
+                self.stopping = Some(done);
+                Ok(())
+            }
+            NodeMessage::View { keyspace, shard, session, index, reply } => {
+                let _ = reply.send(self.parts.node.view_shard(&keyspace, shard, &session, index));
+                Ok(())
+            }
+            NodeMessage::Scrub { keyspace, shard, verify, reply } => {
+                let now = self.parts.clock.now();
+                self.verifying.begin(now, &mut self.parts.node, (&keyspace, shard, verify), reply);
+                Ok(())
+            }
+        }
+    }
+
+    /// Publishes the records before any response, so that a client that learns of a change finds it here.
+    fn tell_facts(&mut self) -> Result<(), Fatal> {
+        let revision = self.parts.node.facts_revision();
+        if revision != self.facts_revision {
+            self.facts_revision = revision;
+            self.parts.facts.send_replace(Arc::new(self.parts.node.facts()?));
+            self.parts.contracts.send_replace(contracts_of(&self.parts.node)?);
+        }
+        Ok(())
+    }
+
+    fn tell_leaderless(&mut self, now: Now) {
+        let leaderless = self.parts.node.without_leader(now);
+        if leaderless != **self.parts.leaderless.borrow() {
+            self.parts.leaderless.send_replace(Arc::new(leaderless));
+        }
+    }
+
+    fn carry_out(&mut self) {
+        for output in self.outputs.drain(..) {
+            match output {
+                Output::Send { to, message } => self.to_peers.entry(to).or_default().push(message),
+                // Sending fails only when the receiving thread has ended, which ends the process.
+                Output::Write(batch) => drop(self.parts.log.send(LogJob::Write(batch))),
+                Output::Retain(first_needed) => drop(self.parts.log.send(LogJob::Retain(first_needed))),
+                Output::Checkpoint(job) => drop(self.parts.store.send(StoreJob::Checkpoint(job))),
+                Output::Install(job) => drop(self.parts.store.send(StoreJob::Install(job))),
+                Output::Reclaim(job) => drop(self.parts.store.send(StoreJob::Reclaim(job))),
+                Output::Shrink(job) => drop(self.parts.store.send(StoreJob::Shrink(job))),
+                Output::Reply { token, result } => {
+                    let reply = self.waiting.remove(&token).expect("a client is answered once");
+                    match (self.sharers.remove(&token), &result) {
+                        (Some((Some(group), sharers)), Ok(reply)) => {
+                            let proof = ReadProof::of(group, &reply.receipt);
+                            self.proven.extend(proof.map(|proof| (proof, sharers)));
+                        }
+                        (Some((None, sharers)), Ok(reply)) => sharers.send_renewals(reply),
+                        (None, _) | (_, Err(_)) => {}
+                    }
+                    let _ = reply.send(result);
+                }
+                Output::Watch { token, event } => self.watches.send(token, event),
+                Output::Disconnect { peer, reason } => {
+                    if let Some(peers) = &self.parts.peers {
+                        peers.disconnect(peer, &reason);
+                    }
+                }
+                Output::Event(event) => {
+                    self.parts.metrics.leaders.note(&event);
+                    self.parts.metrics.provisional.note(&event);
+                    self.parts.degradation.note(&event);
+                    self.parts.leadership.note(&event);
+                    log_event(&event);
+                    if let NodeEvent::Shrunk { asked: true, shrunk } = event {
+                        for reply in self.shrinks.drain(..) {
+                            // The caller may have stopped waiting.
+                            let _ = reply.send(shrunk);
+                        }
+                    }
+                }
+            }
+        }
+        self.watches.flush();
+        for (to, messages) in std::mem::take(&mut self.to_peers) {
+            if let Some(peers) = &self.parts.peers {
+                peers.queue(to, messages);
+            }
+        }
+    }
+}
+
+/// Contracts in a node's replica of the catalog.
+pub(crate) fn contracts_of(node: &Node) -> Result<Contracts, Fatal> {
+    let known = node.known_keyspaces()?.into_iter();
+    let contracts = known.map(|keyspace| (keyspace.name, keyspace.contract)).collect();
+    Ok(Arc::new(Catalog { contracts, cluster_version: node.cluster_version() }))
+}

@@ -1,0 +1,211 @@
+//! Starts the threads and the peer transport of a recovered node, and stops them in order.
+
+use std::{collections::BTreeMap, sync::Arc, thread, time::Duration};
+
+use node::{Input, Node, Roster};
+use storage::{Files, wal::Wal};
+use tokio::{sync::watch, task::spawn_blocking};
+use types::{ClusterId, NodeId};
+use wire::{PeerBody, PeerMessage, message::Published};
+
+use super::{
+    Clock, Members, NodeLink, NodeView, inbox::Inbox, lanes, log_thread, node_thread, rounds, stop,
+    store_thread,
+};
+use crate::{
+    metrics::Metrics,
+    peer::{self, Disks, EventSink, PeerEvent, PeerListener, PeerOptions, PeerTimeouts, PeerTransport},
+    tls::PeerTls,
+};
+
+/// A node as it was recovered from its data directory.
+pub struct RecoveredNode {
+    /// The node, with its state store.
+    pub node: Node,
+    /// The write-ahead log.
+    pub wal: Wal,
+    /// The disks of this node and its peers.
+    pub roster: Roster,
+    /// The data directory.
+    pub files: Arc<dyn Files>,
+    /// The clock that the node was recovered with.
+    pub clock: Clock,
+}
+
+/// Settings of a host.
+pub struct HostOptions {
+    /// This node.
+    pub node: NodeId,
+    /// All members, including this node.
+    pub members: Vec<NodeId>,
+    /// Most requests of clients that wait for the node.
+    pub pending_requests_max: usize,
+    /// Number of lanes.
+    pub lanes: usize,
+    /// Interval of the node's timer.
+    pub tick: Duration,
+    /// `None` in a single-node cluster.
+    pub peers: Option<PeerNetwork>,
+}
+
+/// The means to reach the other members.
+pub struct PeerNetwork {
+    /// The cluster's id.
+    pub cluster: ClusterId,
+    /// The port at which the others reach this node.
+    pub listener: PeerListener,
+    /// This node's certificate.
+    pub tls: PeerTls,
+    /// `host:port` of each other member.
+    pub addresses: BTreeMap<NodeId, String>,
+    /// Whether messages are compressed.
+    pub compress: bool,
+    /// Receives the messages that clients of other nodes have published. It must not block.
+    pub published: Arc<dyn Fn(Published) + Send + Sync>,
+}
+
+/// A running node with its threads and peers.
+pub struct Host {
+    link: NodeLink,
+    members: Arc<Members>,
+    transport: Option<PeerTransport>,
+    inbox: Arc<Inbox>,
+    /// The node's thread is first, since it owns the senders of the other threads' channels.
+    threads: [thread::JoinHandle<()>; 3],
+}
+
+impl Host {
+    /// Starts the node. It needs a tokio runtime with time and I/O enabled.
+    pub fn start(recovered: RecoveredNode, options: HostOptions, metrics: Arc<Metrics>) -> Host {
+        let RecoveredNode { node, wal, roster, files, clock } = recovered;
+        let inbox = Arc::new(Inbox::new(options.pending_requests_max, metrics.clone()));
+        let disks = {
+            let inbox = inbox.clone();
+            let tell = Box::new(move |standing| inbox.push_input(Input::Standing(standing)));
+            Arc::new(Disks::new(files.clone(), roster, tell))
+        };
+        let members = Arc::new(Members::new(options.node, options.members, disks.clone()));
+        let transport =
+            options.peers.map(|network| start_peers(options.node, network, disks, &members, &inbox));
+        let peers = transport.as_ref().map(PeerTransport::handle);
+        if let Some(peers) = &peers {
+            metrics.add_peers(peers.metrics());
+        }
+        let (store, store_thread) = store_thread::start(inbox.clone(), metrics.clone());
+        let facts = watch::Sender::new(node.facts().map(Arc::new).unwrap_or_default());
+        let contracts = watch::Sender::new(rounds::contracts_of(&node).unwrap_or_default());
+        let leaderless = watch::Sender::default();
+        let view = NodeView {
+            facts: facts.subscribe(),
+            contracts: contracts.subscribe(),
+            leaderless: leaderless.subscribe(),
+            degradation: Default::default(),
+            leadership: Default::default(),
+        };
+        let link = NodeLink::new(inbox.clone(), clock, view.clone(), metrics.clone());
+        let runner = node_thread::Runner::new(link.shared().clone(), inbox.clone(), peers.clone());
+        let (log, log_thread) = log_thread::start(log_thread::LogThread {
+            wal,
+            files,
+            node: runner.clone(),
+            metrics: metrics.clone(),
+        });
+        let node_thread = runner.start(rounds::Parts {
+            node,
+            lanes: lanes::LaneThreads::start(options.lanes, &metrics.lanes),
+            clock,
+            tick: options.tick,
+            inbox: inbox.clone(),
+            log,
+            store,
+            peers: peers.clone(),
+            facts,
+            contracts,
+            metrics,
+            leaderless,
+            degradation: view.degradation,
+            leadership: view.leadership,
+        });
+        members.connect(link.clone(), peers);
+        Host { link, members, transport, inbox, threads: [node_thread, log_thread, store_thread] }
+    }
+
+    /// The way to the node.
+    pub fn link(&self) -> &NodeLink {
+        &self.link
+    }
+
+    /// The members of the cluster.
+    pub fn members(&self) -> &Arc<Members> {
+        &self.members
+    }
+
+    /// The peer transport; `None` in a single-node cluster.
+    pub fn transport(&self) -> Option<&PeerTransport> {
+        self.transport.as_ref()
+    }
+
+    /// Transfers everything that this node leads to other nodes. Clients and peers are still served meanwhile. A write
+    /// waits for the next leader, but not for an election.
+    pub async fn prepare_stop(&self) {
+        self.link.prepare_stop(stop::TRANSFER_MAX).await;
+    }
+
+    /// Disconnects the peers, and waits until the threads have ended.
+    pub async fn stop(self) {
+        if let Some(transport) = self.transport {
+            transport.stop().await;
+        }
+        self.inbox.close();
+        let joined = spawn_blocking(|| self.threads.into_iter().try_for_each(thread::JoinHandle::join));
+        let ended = joined.await.is_ok_and(|threads| threads.is_ok());
+        assert!(ended, "a thread that panics ends the process");
+    }
+}
+
+fn start_peers(
+    node: NodeId,
+    network: PeerNetwork,
+    disks: Arc<Disks>,
+    members: &Arc<Members>,
+    inbox: &Arc<Inbox>,
+) -> PeerTransport {
+    let PeerNetwork { cluster, listener, tls, addresses, compress, published: deliver } = network;
+    let options = PeerOptions {
+        node,
+        cluster,
+        peers: addresses,
+        disks,
+        tls,
+        compress,
+        timeouts: PeerTimeouts::default(),
+    };
+    let (inbox, members) = (inbox.clone(), members.clone());
+    let events: EventSink = Arc::new(move |events| {
+        let (inbox, deliver, members) = (inbox.clone(), deliver.clone(), members.clone());
+        Box::pin(async move {
+            for event in events {
+                match event {
+                    PeerEvent::Message {
+                        message: PeerMessage { body: Some(PeerBody::Published(published)), .. },
+                        ..
+                    } => deliver(published),
+                    PeerEvent::Message {
+                        from,
+                        message: PeerMessage { body: Some(PeerBody::Members(bytes)), .. },
+                    } => members.arrived(from, &bytes),
+                    PeerEvent::Message { from, message } => inbox.push_peer(from, message).await,
+                    PeerEvent::Up(peer) => tracing::info!(%peer, "connected to peer"),
+                    PeerEvent::Down(peer) => {
+                        tracing::warn!(%peer, "lost the connection to peer");
+                        inbox.push_input(Input::PeerDown(peer));
+                    }
+                    // Reported after the peer's last messages, which may have arrived after the other connection's
+                    // end.
+                    PeerEvent::Silent(peer) => inbox.push_input(Input::PeerDown(peer)),
+                }
+            }
+        })
+    });
+    peer::start(listener, options, events)
+}

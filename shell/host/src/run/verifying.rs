@@ -1,0 +1,81 @@
+//! Verifications of a replica. Each waits until a checkpoint has the requested state, reads that checkpoint, and
+//! then waits until the replicas have been compared once more.
+
+use node::Node;
+use tokio::sync::oneshot;
+use types::{ErrorCode, GroupId, Now, Problem};
+
+use super::inbox::Scrub;
+
+/// Longest wait, in milliseconds. After it the last checkpoint and the last comparison are returned, whatever their
+/// age.
+pub(super) const WAIT_MS: u64 = 4_000;
+
+/// Verifications that are waiting.
+#[derive(Debug, Default)]
+pub(super) struct Verifications(Vec<PendingVerification>);
+
+#[derive(Debug)]
+struct PendingVerification {
+    group: GroupId,
+    /// Index that was applied at the time of the request.
+    index: u64,
+    since_ms: u64,
+    reply: oneshot::Sender<Result<Scrub, Problem>>,
+}
+
+impl Verifications {
+    /// Adds a verification. Without `verify` the existing checkpoint and comparison are returned immediately.
+    pub(super) fn begin(
+        &mut self,
+        now: Now,
+        node: &mut Node,
+        (keyspace, shard, verify): (&str, u32, bool),
+        reply: oneshot::Sender<Result<Scrub, Problem>>,
+    ) {
+        let groups = node.keyspace_groups(keyspace);
+        let group = groups.and_then(|groups| {
+            groups.get(shard as usize).copied().ok_or_else(|| no_shard(shard, groups.len()))
+        });
+        let group = match group {
+            Ok(group) if verify => group,
+            found => {
+                // The caller may have stopped waiting.
+                let _ = reply.send(found.map(|group| scrub(now, node, group)));
+                return;
+            }
+        };
+        node.begin_verify(now, group);
+        let index = node.group_state(group).applied_index;
+        self.0.push(PendingVerification { group, index, since_ms: now.mono_ms, reply });
+    }
+
+    /// Answers the verifications that need not wait any more.
+    pub(super) fn answer(&mut self, now: Now, node: &Node) {
+        let ready = |waiting: &mut PendingVerification| {
+            let waited_ms = now.mono_ms.saturating_sub(waiting.since_ms);
+            let compared =
+                node.compared(now, waiting.group).is_some_and(|compared| compared.age_ms <= waited_ms);
+            // There is no other replica to compare with, or the changes have no common order.
+            let alone = node.members().len() == 1 || node.raft(waiting.group).is_none();
+            let checkpointed = node.scrub_job(waiting.group).1.applied_index >= waiting.index;
+            waited_ms >= WAIT_MS || (checkpointed && (compared || alone)) || waiting.reply.is_closed()
+        };
+        for PendingVerification { group, reply, .. } in self.0.extract_if(.., ready) {
+            let _ = reply.send(Ok(scrub(now, node, group)));
+        }
+    }
+}
+
+fn scrub(now: Now, node: &Node, group: GroupId) -> Scrub {
+    let (job, expected) = node.scrub_job(group);
+    Scrub { job, expected, compared: node.compared(now, group) }
+}
+
+fn no_shard(shard: u32, shards: usize) -> Problem {
+    Problem::not_applied(
+        ErrorCode::InvalidArgument,
+        format!("shard {shard} does not exist: the keyspace has {shards} shards, numbered from 0"),
+        "use the number of an existing shard",
+    )
+}

@@ -1,0 +1,64 @@
+//! The state that a node publishes after its rounds. Reading it needs no request, and it has no data of clients.
+
+use tokio::sync::watch;
+use types::Contract;
+
+use super::{
+    degradation::Degradation,
+    leadership::Leadership,
+    rounds::{Contracts, Facts, Leaderless},
+};
+
+/// The contracts, leaders and records that a running node knows. Clones share them.
+#[derive(Clone, Debug)]
+pub struct NodeView {
+    pub(super) facts: watch::Receiver<Facts>,
+    pub(super) contracts: watch::Receiver<Contracts>,
+    pub(super) leaderless: watch::Receiver<Leaderless>,
+    pub(super) degradation: Degradation,
+    pub(super) leadership: Leadership,
+}
+
+impl NodeView {
+    /// A keyspace's contract in this node's replica of the catalog.
+    pub fn contract(&self, keyspace: &str) -> Option<Contract> {
+        self.contracts.borrow().contracts.get(keyspace).copied()
+    }
+
+    /// The cluster's version in this node's replica of the catalog. Requests may use formats up to it.
+    pub fn cluster_version(&self) -> u32 {
+        self.contracts.borrow().cluster_version
+    }
+
+    /// Whether a keyspace has had no leader for so long that clients should stop waiting for events at this node.
+    pub fn is_leaderless(&self, keyspace: &str) -> bool {
+        self.leaderless.borrow().contains(keyspace)
+    }
+
+    /// Completes once [`NodeView::is_leaderless`] holds.
+    pub fn leader_lost(&self, keyspace: &str) -> impl Future<Output = ()> + Send + use<> {
+        let (mut leaderless, keyspace) = (self.leaderless.clone(), keyspace.to_owned());
+        async move {
+            let lost = leaderless.wait_for(|leaderless| leaderless.contains(&keyspace)).await.is_ok();
+            if !lost {
+                // The node has stopped, which clients notice in another way.
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// The degraded replicas of this node.
+    pub fn degradation(&self) -> &Degradation {
+        &self.degradation
+    }
+
+    /// The terms and leaders that this node knows.
+    pub fn leadership(&self) -> &Leadership {
+        &self.leadership
+    }
+
+    /// Records of the client APIs in the meta group, as this node's replica has them.
+    pub fn facts(&self) -> &watch::Receiver<Facts> {
+        &self.facts
+    }
+}

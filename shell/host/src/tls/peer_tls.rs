@@ -1,0 +1,158 @@
+//! TLS settings of one node for its peer connections: its certificate, its key, and the trusted authority.
+
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::SystemTime,
+};
+
+use rustls::{
+    ClientConfig, ServerConfig, client::Resumption, crypto::ring, server::WebPkiClientVerifier,
+    version::TLS13,
+};
+use rustls_pki_types::{CertificateDer, UnixTime};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+use types::{ClusterId, NodeId};
+
+use super::{
+    NodeIdentity, TlsError,
+    pem::{check_pair, check_validity, read_authorities, read_certificates, read_key},
+};
+use crate::reloadable::{Current, FromFiles};
+
+/// The checked TLS settings for peer connections, read again when the files change. Both directions require TLS 1.3
+/// and a certificate of the cluster's authority. Sessions are not resumed, so that every connection checks
+/// certificates again.
+#[derive(Clone)]
+pub struct PeerTls {
+    identity: NodeIdentity,
+    authority: PathBuf,
+    certificate: PathBuf,
+    key: PathBuf,
+    current: Current<Configs>,
+}
+
+/// TLS configurations from one reading of the files.
+struct Configs {
+    client: Arc<ClientConfig>,
+    server: Arc<ServerConfig>,
+    expires: SystemTime,
+}
+
+impl fmt::Debug for PeerTls {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PeerTls").field("identity", &self.identity).finish_non_exhaustive()
+    }
+}
+
+impl PeerTls {
+    /// Reads the authority's certificate, this node's certificate (with any intermediates after it) and its key,
+    /// all PEM. Checks that they match each other and this node, and are valid now.
+    ///
+    /// # Errors
+    /// [`TlsError`], naming the file at fault.
+    pub fn load(
+        authority: &Path,
+        certificate: &Path,
+        key: &Path,
+        cluster: ClusterId,
+        node: NodeId,
+    ) -> Result<PeerTls, TlsError> {
+        let identity = NodeIdentity { cluster, node };
+        let current = Current::new(PeerTls::read(authority, certificate, key, identity)?);
+        let (authority, certificate, key) = (authority.to_owned(), certificate.to_owned(), key.to_owned());
+        Ok(PeerTls { identity, authority, certificate, key, current })
+    }
+
+    fn read(
+        authority: &Path,
+        certificate: &Path,
+        key: &Path,
+        expected: NodeIdentity,
+    ) -> Result<Configs, TlsError> {
+        let roots = read_authorities(authority)?;
+        let chain = read_certificates(certificate)?;
+        let private = read_key(key)?;
+        let expires = check_validity(certificate, &chain[0])?;
+        check_identity(certificate, &chain[0], expected)?;
+
+        let provider = Arc::new(ring::default_provider());
+        check_pair(&provider, &chain, &private, certificate, key)?;
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
+            .build()
+            .map_err(TlsError::library)?;
+        verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()).map_err(|error| {
+            TlsError::NotIssuedBy {
+                certificate: certificate.to_owned(),
+                authority: authority.to_owned(),
+                reason: error.to_string(),
+            }
+        })?;
+
+        let mut client = ClientConfig::builder_with_provider(provider.clone())
+            .with_protocol_versions(&[&TLS13])
+            .map_err(TlsError::library)?
+            .with_root_certificates(roots)
+            .with_client_auth_cert(chain.clone(), private.clone_key())
+            .map_err(TlsError::library)?;
+        client.resumption = Resumption::disabled();
+        let mut server = ServerConfig::builder_with_provider(provider)
+            .with_protocol_versions(&[&TLS13])
+            .map_err(TlsError::library)?
+            .with_client_cert_verifier(verifier)
+            .with_single_cert(chain, private)
+            .map_err(TlsError::library)?;
+        server.send_tls13_tickets = 0;
+        Ok(Configs { client: Arc::new(client), server: Arc::new(server), expires })
+    }
+
+    /// The node that the certificate is for.
+    pub fn identity(&self) -> NodeIdentity {
+        self.identity
+    }
+
+    /// Expiry time of the node's certificate.
+    pub fn expires(&self) -> SystemTime {
+        self.current.get().expires
+    }
+
+    /// Connector for connections that this node opens.
+    pub fn connector(&self) -> TlsConnector {
+        TlsConnector::from(self.current.get().client.clone())
+    }
+
+    /// Acceptor for connections from other nodes.
+    pub fn acceptor(&self) -> TlsAcceptor {
+        TlsAcceptor::from(self.current.get().server.clone())
+    }
+}
+
+impl FromFiles for PeerTls {
+    fn certificates(&self) -> Vec<PathBuf> {
+        vec![self.authority.clone(), self.certificate.clone()]
+    }
+
+    fn secrets(&self) -> Vec<PathBuf> {
+        vec![self.key.clone()]
+    }
+
+    fn reload(&self) -> Result<(), String> {
+        let read = PeerTls::read(&self.authority, &self.certificate, &self.key, self.identity);
+        self.current.set(read.map_err(|error| error.to_string())?);
+        Ok(())
+    }
+}
+
+fn check_identity(
+    path: &Path,
+    certificate: &CertificateDer<'_>,
+    expected: NodeIdentity,
+) -> Result<(), TlsError> {
+    let found = match NodeIdentity::of_certificate(certificate) {
+        Ok(found) if found == expected => return Ok(()),
+        Ok(found) => found.to_string(),
+        Err(error) => error.to_string(),
+    };
+    Err(TlsError::WrongIdentity { path: path.to_owned(), expected, found })
+}

@@ -1,0 +1,102 @@
+//! Reads certificates and keys from PEM files, and checks them.
+
+use std::{
+    path::Path,
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
+
+use rustls::{RootCertStore, crypto::CryptoProvider, sign::CertifiedKey};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject};
+
+use super::TlsError;
+use crate::text_file;
+
+/// Earliest expiry of a certificate in a file, in seconds since 1970; `None` if the file has none. In a file of
+/// authorities, those that [have expired](read_authorities) do not count.
+pub fn expiry(path: &Path) -> Option<u64> {
+    let certificates = read_certificates(path).ok()?;
+    let parse = |certificate| x509_parser::parse_x509_certificate(certificate).ok().map(|(_, parsed)| parsed);
+    let parsed: Vec<_> = certificates.iter().map(|certificate| &certificate[..]).filter_map(parse).collect();
+    let are_authorities = parsed.iter().all(|parsed| parsed.is_ca());
+    let counted = parsed
+        .iter()
+        .map(|parsed| parsed.validity())
+        .filter(|validity| !are_authorities || validity.is_valid());
+    counted.map(|validity| u64::try_from(validity.not_after.timestamp()).unwrap_or(0)).min()
+}
+
+/// Reads the certificates of a file; there is at least one.
+pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let pem = text_file::read(path).map_err(TlsError::file(path))?;
+    let not_pem = || TlsError::NotPem { path: path.to_owned(), expected: "a certificate" };
+    let chain: Vec<_> =
+        CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>().map_err(|_| not_pem())?;
+    if chain.is_empty() { Err(not_pem()) } else { Ok(chain) }
+}
+
+/// Reads a private key.
+pub fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
+    let pem = text_file::read(path).map_err(TlsError::file(path))?;
+    let is_encrypted = || String::from_utf8_lossy(&pem).contains("ENCRYPTED");
+    PrivateKeyDer::from_pem_slice(&pem).map_err(|_| match is_encrypted() {
+        true => TlsError::Encrypted { path: path.to_owned() },
+        false => TlsError::NotPem { path: path.to_owned(), expected: "a private key" },
+    })
+}
+
+/// Checks that a certificate is valid now, and returns its expiry time.
+pub fn check_validity(path: &Path, certificate: &CertificateDer<'_>) -> Result<SystemTime, TlsError> {
+    let (_, parsed) = x509_parser::parse_x509_certificate(certificate)
+        .map_err(|_| TlsError::NotPem { path: path.to_owned(), expected: "a certificate" })?;
+    let now = i64::try_from(UnixTime::now().as_secs()).expect("the clock is before the year 292 billion");
+    let validity = parsed.validity();
+    if now < validity.not_before.timestamp() {
+        return Err(TlsError::NotYetValid {
+            path: path.to_owned(),
+            not_before: validity.not_before.to_string(),
+        });
+    }
+    if now > validity.not_after.timestamp() {
+        return Err(TlsError::Expired { path: path.to_owned(), not_after: validity.not_after.to_string() });
+    }
+    let expires = u64::try_from(validity.not_after.timestamp()).unwrap_or(0);
+    Ok(SystemTime::UNIX_EPOCH + Duration::from_secs(expires))
+}
+
+/// Checks that a key belongs to a certificate.
+pub fn check_pair(
+    provider: &CryptoProvider,
+    chain: &[CertificateDer<'static>],
+    private: &PrivateKeyDer<'static>,
+    certificate: &Path,
+    key: &Path,
+) -> Result<(), TlsError> {
+    let private = provider
+        .key_provider
+        .load_private_key(private.clone_key())
+        .map_err(|_| TlsError::NotPem { path: key.to_owned(), expected: "a usable private key" })?;
+    CertifiedKey::new(chain.to_vec(), private)
+        .keys_match()
+        .map_err(|_| TlsError::KeyMismatch { certificate: certificate.to_owned(), key: key.to_owned() })
+}
+
+/// Reads the authorities to trust. Expired authorities are left out, unless the file has no others: after a rotation,
+/// the file often still holds the old authority.
+pub fn read_authorities(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
+    let (mut roots, mut expired) = (RootCertStore::empty(), None);
+    for root in read_certificates(path)? {
+        match check_validity(path, &root) {
+            Ok(_) => roots.add(root).map_err(|_| TlsError::NotPem {
+                path: path.to_owned(),
+                expected: "an authority's certificate",
+            })?,
+            Err(error @ TlsError::Expired { .. }) => expired = Some(error),
+            Err(error) => return Err(error),
+        }
+    }
+    match expired {
+        Some(error) if roots.is_empty() => Err(error),
+        _ => Ok(Arc::new(roots)),
+    }
+}

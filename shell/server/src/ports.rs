@@ -1,0 +1,66 @@
+//! Binds the ports of the client APIs.
+
+use std::{io, net::SocketAddr};
+
+use gateway::{
+    connections::Port,
+    descriptors,
+    tls::{DoorTls, HTTP_1, HTTP_2_AND_1, NO_PROTOCOLS},
+};
+use tokio::net::{TcpListener, lookup_host};
+
+use crate::{
+    config::{DoorCertificates, ServerConfig},
+    error::ServerError,
+};
+
+/// The ports of the APIs that the configuration enables. Clients wait there until their API is served.
+pub(crate) struct Ports {
+    pub http: Port,
+    pub etcd: Option<Port>,
+    pub redis: Option<Port>,
+    pub kafka: Option<Port>,
+}
+
+impl Ports {
+    /// Reads the certificates of each API, and binds its port.
+    pub async fn bind(config: &ServerConfig) -> Result<Ports, ServerError> {
+        let most = descriptors::http_connections(config.http_connections_max);
+        let http = bind(&config.http, &config.http_tls, HTTP_1, most).await?;
+        let mut ports = Ports { http, etcd: None, redis: None, kafka: None };
+        if let Some(address) = &config.etcd {
+            ports.etcd = Some(bind(address, &config.etcd_tls, HTTP_2_AND_1, most).await?);
+        }
+        if let Some(redis) = &config.redis {
+            ports.redis = Some(bind(&redis.listen, &redis.tls, NO_PROTOCOLS, most).await?);
+        }
+        if let Some(kafka) = &config.kafka {
+            ports.kafka = Some(bind(&kafka.listen, &kafka.tls, NO_PROTOCOLS, most).await?);
+        }
+        Ok(ports)
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Port> {
+        [Some(&self.http), self.etcd.as_ref(), self.redis.as_ref(), self.kafka.as_ref()].into_iter().flatten()
+    }
+}
+
+async fn bind(
+    address: &str,
+    certificates: &Option<DoorCertificates>,
+    protocols: &'static [&'static [u8]],
+    connections_max: usize,
+) -> Result<Port, ServerError> {
+    let tls = certificates.as_ref().map(|files| DoorTls::load(files, protocols)).transpose()?;
+    let resolved = resolve(address).await?;
+    let listener = TcpListener::bind(resolved).await.map_err(|source| ServerError::bind(resolved, source))?;
+    Port::new(listener, tls, connections_max)
+        .map_err(|source| ServerError::Address { address: address.to_owned(), source })
+}
+
+/// The first address of a `host:port`.
+pub(crate) async fn resolve(address: &str) -> Result<SocketAddr, ServerError> {
+    let failed = |source| ServerError::Address { address: address.to_owned(), source };
+    let mut found = lookup_host(address).await.map_err(failed)?;
+    found.next().ok_or_else(|| failed(io::Error::from(io::ErrorKind::NotFound)))
+}

@@ -1,0 +1,69 @@
+//! Recovers a node, its log and its store from a locked data directory. It blocks while it reads them.
+
+use std::sync::Arc;
+
+use host::run::{Clock, RecoveredNode};
+use node::{Node, NodeConfig, Roster};
+use storage::{
+    Files, Identity, OwnDisk, PeerRecords, Store, StoreOptions,
+    wal::{Wal, WalOptions},
+};
+
+use types::DiskId;
+
+use crate::{config::ServerConfig, error::ServerError};
+
+/// Opens everything in an order that finds mistakes early: the directory's identity, the log, the store, and
+/// whether these match.
+pub(crate) fn recover(
+    config: &ServerConfig,
+    files: Arc<dyn Files>,
+    clock: Clock,
+) -> Result<RecoveredNode, ServerError> {
+    let data_dir = || config.data_dir.display().to_string();
+    let identity = Identity { cluster: config.cluster_id()?, node: config.node_id() };
+    Identity::load_or_create(&*files, &identity)
+        .map_err(|source| ServerError::Identity { data_dir: data_dir(), source })?;
+    let disk_error = |source: storage::OwnDiskError| ServerError::Disk { data_dir: data_dir(), source };
+    let recorded = OwnDisk::load(&*files, &config.member_ids()).map_err(disk_error)?;
+    let limits = config.limits.limits();
+    let options = WalOptions {
+        segment_bytes: limits.segment_bytes,
+        entry_reserve_bytes: config.limits.entry_reserve_bytes(),
+        boot_nonce: getrandom::u64().map_err(ServerError::Entropy)?,
+    };
+    let (wal, recovered) = Wal::open(files.clone(), &identity, options)
+        .map_err(|source| ServerError::Log { data_dir: data_dir(), source })?;
+    if let Some(torn) = &recovered.truncated {
+        tracing::warn!(
+            file = torn.file,
+            offset = torn.offset,
+            bytes = torn.bytes,
+            "the last write to the log was interrupted before it was acknowledged, and is truncated"
+        );
+    }
+    let store = Store::open(files.clone(), StoreOptions { cache_bytes: limits.store_cache_bytes })
+        .map_err(|source| ServerError::Store { data_dir: data_dir(), source })?;
+    let has_data = !recovered.groups.is_empty() || !store.groups().is_empty();
+    let mut fresh = [0; 16];
+    getrandom::fill(&mut fresh).map_err(ServerError::Entropy)?;
+    let boot = getrandom::u64().map_err(ServerError::Entropy)?;
+    let own =
+        OwnDisk::start(&*files, recorded, &config.member_ids(), DiskId(fresh), boot).map_err(disk_error)?;
+    let records = PeerRecords::load(&*files).map_err(|error| disk_error(error.into()))?;
+    let address = config.peer_address().map(str::to_owned);
+    let roster = Roster::new(identity.node, own, address, records, has_data, config.first_election);
+    let mut node_config = NodeConfig::new(
+        identity.cluster,
+        identity.node,
+        config.member_ids(),
+        getrandom::u64().map_err(ServerError::Entropy)?,
+    );
+    node_config.keyspaces.clone_from(&config.keyspaces);
+    node_config.timing = config.timing.timing();
+    node_config.limits = limits;
+    node_config.lanes = config.limits.lanes();
+    let node = Node::recover(clock.now(), node_config, recovered, store)
+        .map_err(|source| ServerError::Recover { data_dir: data_dir(), source })?;
+    Ok(RecoveredNode { node, wal, roster, files, clock })
+}

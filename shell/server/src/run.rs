@@ -1,0 +1,258 @@
+//! Starts the parts of a server, and stops them in order.
+//!
+//! The parts start in an order that finds mistakes early: the data directory's lock, the ports, the identity of the
+//! data, the log, the store, the node, its peers. HTTP responds with `UNAVAILABLE` until the node runs.
+
+use std::{collections::BTreeMap, future::Future, net::SocketAddr, sync::Arc, time::Duration};
+
+use api_http::HttpOptions;
+use api_kafka::{KafkaMetrics, KafkaOptions};
+use api_redis::{Arrivals, Channels, RedisOptions};
+use gateway::{
+    Gateway, GatewayOptions,
+    connections::Port,
+    credentials::{self, Credentials},
+    descriptors,
+    sites::Sites,
+    tls::{DoorTls, NO_PROTOCOLS},
+};
+use host::{
+    disk::DataDir,
+    metrics::Metrics,
+    peer::{PeerListener, PeerTransport},
+    run::{Clock, Host, HostOptions, PeerNetwork, guard},
+    tls::PeerTls,
+};
+use tokio::task::{JoinSet, spawn_blocking};
+use types::{ClusterId, NodeId};
+
+use crate::{
+    allocator,
+    config::{ClientCertificates, ConfigError, Member, RedisDoor, ServerConfig},
+    error::ServerError,
+    ports::{Ports, resolve},
+    recover::recover,
+};
+
+/// A running server. It may not know a leader yet; `/readyz` reports when it does.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ready {
+    /// Id of this node.
+    pub node: NodeId,
+    /// Id of the cluster.
+    pub cluster: ClusterId,
+    /// Id of this process.
+    pub pid: u32,
+    /// Address of the HTTP API.
+    pub http: SocketAddr,
+    /// Address of the etcd API, if it is on.
+    pub etcd: Option<SocketAddr>,
+    /// Address of the Redis API, if it is on.
+    pub redis: Option<SocketAddr>,
+    /// Address of the Kafka API, if it is on.
+    pub kafka: Option<SocketAddr>,
+    /// Address for peers, if there are any.
+    pub peer: Option<SocketAddr>,
+}
+
+/// Runs a server until `shutdown` completes, then stops it in order. `ready` is called once it serves. It needs a
+/// tokio runtime with time and I/O enabled.
+///
+/// A disk failure or a broken invariant ends the process with [`EXIT_DISK`] or [`EXIT_BROKEN_INVARIANT`], since
+/// continuing could break a guarantee.
+///
+/// # Errors
+/// If the server cannot start. Each error names the next step.
+pub async fn run(
+    config: ServerConfig,
+    shutdown: impl Future<Output = ()>,
+    ready: impl FnOnce(Ready),
+) -> Result<(), ServerError> {
+    config.check()?;
+    if let Err(error) = config.check_client_authorities(ClientCertificates::Required) {
+        tracing::warn!("{error}");
+    }
+    allocator::avoid_huge_pages();
+    descriptors::raise_limit();
+    let clock = Clock::start();
+    let data_dir = DataDir::open(&config.data_dir)?;
+    let tls = load_tls(&config)?;
+    let ports = Ports::bind(&config).await?;
+    warn_of_addresses(&config, ports.http.address());
+    let brokers = config.kafka.as_ref().zip(ports.kafka.as_ref());
+    let brokers =
+        brokers.map(|(kafka, port)| config.kafka_brokers(kafka, port.address().port())).transpose()?;
+    let peer_listener = match (&tls, config.peer_listen_address()) {
+        (Some(_), Some(address)) => Some(PeerListener::bind(resolve(address).await?).await?),
+        _ => None,
+    };
+    let tokens = config.http_tokens()?;
+    let password = config.redis.as_ref().map(RedisDoor::secrets).transpose()?.flatten();
+    let sources = [credentials::source(&tls)]
+        .into_iter()
+        .chain(ports.all().map(|port| credentials::source(port.tls())))
+        .chain([credentials::source(&tokens), credentials::source(&password)]);
+    let credentials = Credentials::new(sources.flatten().collect());
+    // These tasks end with the server.
+    let mut background = JoinSet::new();
+    background.spawn(credentials::keep(credentials.clone()));
+    let metrics = Arc::new(Metrics::default());
+    // Every node has these metrics, so that dashboards need not know which nodes serve the API.
+    let kafka_metrics = metrics.register(KafkaMetrics::register);
+    let gateway = Gateway::new(gateway_options(&config)?, metrics.clone(), credentials);
+
+    let http = ports.http.address();
+    let [etcd, redis, kafka] =
+        [&ports.etcd, &ports.redis, &ports.kafka].map(|port| port.as_ref().map(Port::address));
+    let options = HttpOptions { tokens, zone: config.zone().map(str::to_owned) };
+    let mut apis = vec![api_http::serve(ports.http, gateway.clone(), options)];
+    if let Some(port) = ports.etcd {
+        let progress_every = Duration::from_millis(config.etcd_progress_ms);
+        apis.push(api_etcd::serve(port, gateway.clone(), config.etcd_keyspace.clone(), progress_every));
+    }
+    let channels = Arc::new(Channels::default());
+    if let Some((port, redis)) = ports.redis.zip(config.redis.as_ref()) {
+        let options =
+            RedisOptions { databases: redis.keyspaces()?, password, may_degrade: redis.provisional };
+        apis.push(api_redis::serve(port, gateway.clone(), options, channels.clone()));
+    }
+
+    let recovered = {
+        let (config, files) = (config.clone(), data_dir.files());
+        spawn_blocking(move || guard("recovery", || recover(&config, files, clock)))
+    };
+    let recovered = recovered.await.expect("recovery does not panic, it ends the process")?;
+    let host = Host::start(recovered, host_options(&config, tls.zip(peer_listener), &channels)?, metrics);
+    if let Some(transport) = host.transport() {
+        channels.connect(transport.handle(), others(&config).map(|member| NodeId(member.node)).collect());
+    }
+    let node = gateway.open(&host);
+    background.spawn(gateway.clone().compact_streams(node.clone()));
+    // Kafka's clients wait at the port until the node runs.
+    if let (Some(port), Some(config), Some(brokers)) = (ports.kafka, config.kafka.clone(), brokers) {
+        apis.push(api_kafka::serve(
+            port,
+            gateway,
+            node,
+            KafkaOptions { config, brokers, metrics: kafka_metrics },
+        ));
+    }
+    let peer = host.transport().map(PeerTransport::address);
+    let (node, cluster, pid) = (config.node_id(), config.cluster_id()?, std::process::id());
+    ready(Ready { node, cluster, pid, http, etcd, redis, kafka, peer });
+
+    shutdown.await;
+    tracing::info!("shutting down");
+    host.prepare_stop().await;
+    for api in apis {
+        api.stop().await;
+    }
+    host.stop().await;
+    Ok(())
+}
+
+fn warn_of_addresses(config: &ServerConfig, http_address: SocketAddr) {
+    if !http_address.ip().is_loopback() && config.http_is_open() {
+        tracing::warn!(%http_address, "the HTTP API is open to the whole network: it requires neither a certificate nor a token");
+    }
+    if config.allowed_hosts.is_none() && (config.http_is_open() || config.etcd.is_some()) {
+        tracing::warn!(
+            "`allowed_hosts` is not set: a web page that uses DNS rebinding can send requests from a browser that \
+             reaches this node; list the host names that clients use, or [] to allow only IP addresses"
+        );
+    }
+    let unannounced = config.unannounced();
+    if !unannounced.is_empty() {
+        tracing::warn!(
+            nodes = ?unannounced,
+            "these members have no `etcd` address in the configuration, so clients that use the member list as endpoints cannot find them"
+        );
+    }
+}
+
+fn gateway_options(config: &ServerConfig) -> Result<GatewayOptions, ConfigError> {
+    Ok(GatewayOptions {
+        node: config.node_id(),
+        cluster: config.cluster_id()?,
+        members: config.announced(),
+        sites: Sites::new(config.allowed_hosts.as_deref()),
+        data_dir: config.data_dir.clone(),
+        etcd_tls: config.etcd_tls.is_some(),
+        disk_free_bytes_min: config.limits.limits().disk_free_bytes_min,
+        memory_reserve_bytes: config.limits.memory_reserve_bytes(),
+    })
+}
+
+fn host_options(
+    config: &ServerConfig,
+    peers: Option<(PeerTls, PeerListener)>,
+    channels: &Arc<Channels>,
+) -> Result<HostOptions, ConfigError> {
+    let cluster = config.cluster_id()?;
+    let peers = peers.map(|(tls, listener)| {
+        let addresses =
+            others(config).filter_map(|member| Some((NodeId(member.node), member.peer.clone()?))).collect();
+        let arrivals = Arrivals::to(channels.clone());
+        let published = Arc::new(move |published| arrivals.push(published));
+        PeerNetwork { cluster, listener, tls, addresses, compress: config.compress, published }
+    });
+    Ok(HostOptions {
+        node: config.node_id(),
+        members: config.member_ids(),
+        pending_requests_max: config.limits.limits().pending_requests_max,
+        lanes: config.limits.lanes(),
+        tick: Duration::from_millis(config.timing.timing().tick_ms),
+        peers,
+    })
+}
+
+/// Checks whether a server could start with this configuration: its values, the files that it names, and the
+/// addresses to listen on. It starts nothing, opens no port and does not read the data directory, so it can run
+/// beside the server.
+///
+/// # Errors
+/// The first mistake, with its key, file or address.
+pub async fn check(config: &ServerConfig) -> Result<(), ServerError> {
+    config.check()?;
+    config.check_client_authorities(ClientCertificates::Required)?;
+    if config.data_dir.exists() && !config.data_dir.is_dir() {
+        let reason =
+            format!("{} is not a directory; name a directory, or a new path", config.data_dir.display());
+        return Err(ConfigError::Value { key: "data_dir", reason }.into());
+    }
+    load_tls(config)?;
+    let redis = config.redis.as_ref();
+    redis.map(RedisDoor::password).transpose()?;
+    config.http_tokens()?;
+    let doors = [&config.http_tls, &config.etcd_tls, &redis.and_then(|redis| redis.tls.clone())];
+    for files in doors.into_iter().chain(config.kafka.iter().map(|kafka| &kafka.tls)).flatten() {
+        DoorTls::load(files, NO_PROTOCOLS)?;
+    }
+    let peer = config.peer_listen_address().filter(|_| config.has_peers());
+    let listens = [
+        ("http", Some(config.http.as_str())),
+        ("etcd", config.etcd.as_deref()),
+        ("redis.listen", redis.map(|redis| redis.listen.as_str())),
+        ("kafka.listen", config.kafka.as_ref().map(|kafka| kafka.listen.as_str())),
+        ("peer_listen", peer),
+    ];
+    let mut taken = BTreeMap::new();
+    for (key, address) in listens.into_iter().filter_map(|(key, address)| Some((key, address?))) {
+        let address = resolve(address).await?;
+        if let Some(other) = taken.insert(address, key).filter(|_| address.port() != 0) {
+            let reason = format!("`{other}` already uses {address}; choose another port");
+            return Err(ConfigError::Value { key, reason }.into());
+        }
+    }
+    Ok(())
+}
+
+fn load_tls(config: &ServerConfig) -> Result<Option<PeerTls>, ServerError> {
+    let Some(files) = config.tls.as_ref().filter(|_| config.has_peers()) else { return Ok(None) };
+    let (cluster, node) = (config.cluster_id()?, config.node_id());
+    Ok(Some(PeerTls::load(&files.authority, &files.certificate, &files.key, cluster, node)?))
+}
+
+fn others(config: &ServerConfig) -> impl Iterator<Item = &Member> {
+    config.members.iter().filter(|member| member.node != config.node)
+}

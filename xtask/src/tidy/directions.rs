@@ -1,0 +1,191 @@
+//! Checks the directions of dependencies: between the crates of the server, and between the modules of a crate.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use super::SourceFile;
+
+/// The crates of the server, each with the others that it may depend on. An API cannot name the host, so the gateway
+/// is its only way to the node. Each API also has only its own protocol.
+const ALLOWED: [(&str, &[&str]); 9] = [
+    ("etcd", &[]),
+    ("redis", &[]),
+    ("host", &[]),
+    ("gateway", &["host"]),
+    ("api-http", &["gateway"]),
+    ("api-etcd", &["gateway", "etcd"]),
+    ("api-redis", &["gateway", "redis"]),
+    ("api-kafka", &["gateway"]),
+    ("server", &["host", "gateway", "api-http", "api-etcd", "api-redis", "api-kafka"]),
+];
+
+/// Crates whose top-level modules must not import each other in a circle.
+const LAYERED: [&str; 4] = ["core/node", "shell/host", "shell/gateway", "shell/server"];
+
+/// Checks the dependencies in the output of `cargo metadata`. Development dependencies do not count.
+pub fn check_crates(metadata: &Value) -> Vec<String> {
+    let mut findings = Vec::new();
+    for (name, allowed) in ALLOWED {
+        let mut packages = metadata["packages"].as_array().into_iter().flatten();
+        let Some(package) = packages.find(|package| package["name"] == name && package["source"].is_null())
+        else {
+            findings.push(format!("the crate {name} does not exist; correct the list in {}", file!()));
+            continue;
+        };
+        let dependencies = package["dependencies"].as_array().into_iter().flatten();
+        for other in
+            dependencies.filter(|other| other["kind"].is_null()).filter_map(|other| other["name"].as_str())
+        {
+            if ALLOWED.iter().any(|(part, _)| *part == other) && !allowed.contains(&other) {
+                findings.push(format!("the crate {name} may not depend on {other}: see ARCHITECTURE.md"));
+            }
+        }
+    }
+    findings
+}
+
+/// Checks the crates of [`LAYERED`] for circles of imports. Tests and comments do not count.
+pub fn check_modules(files: &[SourceFile]) -> Vec<String> {
+    let circles = LAYERED.iter().filter_map(|folder| Some((folder, circle(&imports(files, folder))?)));
+    circles
+        .map(|(folder, circle)| format!("{folder}: modules import each other: {}", circle.join(" -> ")))
+        .collect()
+}
+
+/// The top-level modules of a crate, each with the others that it names.
+fn imports(files: &[SourceFile], folder: &str) -> BTreeMap<String, BTreeSet<String>> {
+    let sources = files.iter().filter(|file| file.is_rust() && !file.is_test());
+    let sources =
+        sources.filter_map(|file| Some((file.path.strip_prefix(folder)?.strip_prefix("/src/")?, code(file))));
+    let (root, modules): (Vec<_>, Vec<_>) = sources.partition(|(path, _)| *path == "lib.rs");
+    // An item that the crate's root exports belongs to the module that it comes from.
+    let mut homes = BTreeMap::new();
+    for statement in
+        root.iter().flat_map(|(_, code)| code.split(';')).filter_map(|text| text.split_once("use "))
+    {
+        let mut names = words(statement.1).filter(|word| *word != "crate");
+        let Some(module) = names.next() else { continue };
+        homes.extend(names.map(|name| (name, module)));
+    }
+    let module_of = |path: &str| words(path).next().unwrap_or_default().to_owned();
+    let mut imports: BTreeMap<_, _> =
+        modules.iter().map(|(path, _)| (module_of(path), BTreeSet::new())).collect();
+    for (path, code) in &modules {
+        let own = module_of(path);
+        // As many `super`s as the module is deep lead to the root too.
+        let to_root = "super::".repeat(path.trim_end_matches("/mod.rs").split('/').count());
+        let code = code.replace(&to_root, "crate::");
+        let named = code.split("crate::").skip(1).flat_map(first_segments);
+        let named =
+            named.filter_map(
+                |name| if imports.contains_key(name) { Some(name) } else { homes.get(name).copied() },
+            );
+        let others: Vec<String> = named.filter(|other| *other != own).map(str::to_owned).collect();
+        imports.entry(own).or_default().extend(others);
+    }
+    imports
+}
+
+/// A file's text without its comments and its module of tests.
+fn code(file: &SourceFile) -> String {
+    let text = file.text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+    text.lines().filter_map(|line| line.split("//").next()).collect::<Vec<_>>().join("\n")
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|word| !word.is_empty())
+}
+
+/// The first name of the path at the start of `text`, or that of each path in a list such as `{a::B, c::{D, E}}`.
+fn first_segments(text: &str) -> Vec<&str> {
+    if !text.starts_with('{') {
+        return words(text).take(1).collect();
+    }
+    let (mut names, mut depth) = (Vec::new(), 0);
+    for (at, c) in text.char_indices() {
+        depth += i32::from(c == '{') - i32::from(c == '}');
+        match (c, depth) {
+            (_, 0) => break,
+            ('{' | ',', 1) if !text[at + 1..].trim_start().starts_with('}') => {
+                names.extend(words(&text[at..]).next())
+            }
+            _ => {}
+        }
+    }
+    names
+}
+
+/// A circle in the graph, with its first module repeated at the end.
+fn circle(imports: &BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>> {
+    // Modules that import none of the remaining ones are removed. Each module that stays then leads into a circle.
+    let mut remaining: BTreeSet<&String> = imports.keys().collect();
+    let next = |module: &String, remaining: &BTreeSet<&String>| {
+        imports[module].iter().find(|other| remaining.contains(other))
+    };
+    while let Some(leaf) = remaining.iter().copied().find(|module| next(module, &remaining).is_none()) {
+        remaining.remove(leaf);
+    }
+    let mut path = vec![(*remaining.first()?).clone()];
+    loop {
+        let module = next(path.last()?, &remaining)?;
+        let seen = path.iter().position(|earlier| earlier == module);
+        path.push(module.clone());
+        if let Some(start) = seen {
+            return Some(path.split_off(start));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_api_may_reach_neither_the_host_nor_another_api() {
+        let findings = |dependency: Value| {
+            let packages = ALLOWED.map(|(name, _)| {
+                let own = if name == "api-redis" { vec![dependency.clone()] } else { Vec::new() };
+                json!({"name": name, "dependencies": own})
+            });
+            check_crates(&json!({"packages": packages})).len()
+        };
+        for (name, expected) in
+            [("gateway", 0), ("tokio", 0), ("host", 1), ("api-http", 1), ("etcd", 1), ("server", 1)]
+        {
+            assert_eq!(findings(json!({"name": name})), expected, "{name}");
+        }
+        assert_eq!(findings(json!({"name": "server", "kind": "dev"})), 0);
+    }
+
+    #[test]
+    fn a_circle_is_found_in_every_spelling() {
+        let findings = |path: &str, text: &str| {
+            let files =
+                [("lib.rs", "pub use a::{First, Other};"), ("a.rs", "use crate::b::Second;"), (path, text)];
+            check_modules(
+                &files.map(|(path, text)| SourceFile {
+                    path: format!("core/node/src/{path}"),
+                    text: text.into(),
+                }),
+            )
+        };
+        for (path, text) in [
+            ("b.rs", "use crate::{c::{X, Y}, a::First};"),
+            ("b.rs", "fn f() -> crate::Other {}"),
+            ("b/mod.rs", "use super::a;"),
+            ("b/inner.rs", "use super::super::First;"),
+        ] {
+            assert_eq!(findings(path, text), ["core/node: modules import each other: a -> b -> a"], "{text}");
+        }
+        for (path, text) in [
+            ("b.rs", "/// See [`crate::a`].\nuse crate::{c::{X, a},};"),
+            ("b.rs", "#[cfg(test)]\nmod tests {\n use crate::a; }"),
+            ("b/inner.rs", "use super::a;"),
+        ] {
+            assert_eq!(findings(path, text), [""; 0], "{text}");
+        }
+    }
+}
