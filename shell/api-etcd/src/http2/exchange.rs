@@ -15,7 +15,8 @@ use h2::{Reason, RecvStream, SendStream, server::SendResponse};
 use hyper::body::Frame;
 use tonic::Status;
 
-/// Bytes that a response may add to h2's queue between two checks of the flow control. Most responses are shorter.
+/// Bytes that a response may add to h2's queue between two checks of the flow control. Most responses are shorter,
+/// and so avoid the locks of a check.
 const UNCHECKED_BYTES_MAX: usize = 2 * 1024;
 
 /// The body of a request. Its trailers are ignored, since gRPC requests have none.

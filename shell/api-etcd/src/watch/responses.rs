@@ -1,4 +1,6 @@
 //! The finished responses of a stream, as gRPC messages.
+//!
+//! They are framed here, because tonic's encoder needs a buffer of 8 KiB for each stream and a future for each event.
 
 use std::io::Write;
 

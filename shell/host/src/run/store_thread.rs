@@ -22,7 +22,8 @@ use crate::metrics::Metrics;
 const NO_SPACE_PAUSE: Duration = Duration::from_millis(200);
 /// Interval for checking whether the node's thread has released the data of the last checkpoint.
 const LET_GO_EVERY: Duration = Duration::from_millis(100);
-/// Niceness of the thread, from 0 to 19.
+/// Niceness of the thread, from 0 to 19. With a much lower priority, checkpoints would fall behind on a busy machine,
+/// and the node would reject writes.
 #[cfg(target_os = "linux")]
 const STORE_PRIORITY: i32 = 5;
 
