@@ -86,6 +86,7 @@ step_chaos() {
 
 step seeds "200 simulated seeds, on the build of the tests" sim
 step_seeds() {
+    # So few seeds reach the rare marks only by chance. The step `sim` requires the marks.
     target/ci/sim --scenarios verify/sim/scenarios/fast --seeds 0..120
     target/ci/sim --scenarios verify/sim/scenarios/degrade --seeds 0..30
     target/ci/sim --scenarios verify/sim/scenarios/streams --seeds 0..35
