@@ -1,10 +1,11 @@
 //! Batches: many requests in one. Each gets the same response as if it were sent alone.
 
-use std::{collections::BTreeMap, convert::Infallible};
+use std::convert::Infallible;
 
 use axum::{
     Extension, Json, Router,
     body::Body,
+    handler::Handler,
     http::{Extensions, HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, header},
     response::{IntoResponse, Response},
 };
@@ -12,19 +13,21 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use futures_util::{StreamExt, stream};
 use gateway::{Caller, connections::Stopped};
 use http_body_util::BodyExt;
-use serde::{Deserialize, Serialize};
+use quorate_api::{
+    batch::{Batch, BatchAnswer, BatchMethod, BatchPart, BatchRequest, REQUESTS_MAX},
+    strict::Object,
+};
 use serde_json::Value;
 use tokio::time::Instant;
 use tower::Service;
 use types::{ErrorCode, Problem, SessionToken};
 
-use super::{
-    HttpProblem, RequestState, body, options, params, path, receipt,
-    txn::{Object, given},
+use super::{HttpProblem, RequestState, body, options, params, path, receipt};
+use crate::route::{
+    Content, Route,
+    parameters::{CLIENT, DEADLINE, SESSION},
 };
 
-/// Maximum number of requests in one batch.
-pub(super) const REQUESTS_MAX: usize = 128;
 /// Largest document, in bytes.
 const DOCUMENT_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Total size of the responses at which no further request is started.
@@ -36,69 +39,38 @@ const INHERITED: [HeaderName; 3] = [options::SESSION, options::CLIENT, options::
 
 /// The routes that a batch may use.
 #[derive(Clone)]
-pub(super) struct Parts(pub(super) Router);
+struct BatchRouter(Router);
 
 /// The batch's deadline, for requests that may wait beyond their own time limit.
 #[derive(Clone, Copy)]
 pub(super) struct Deadline(pub(super) Instant);
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Document {
-    requests: Vec<Object<Part>>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Part {
-    method: PartMethod,
-    path: String,
-    #[serde(default)]
-    headers: BTreeMap<String, String>,
-    #[serde(default, deserialize_with = "given")]
-    json: Option<Value>,
-    #[serde(default, deserialize_with = "given")]
-    text: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    base64: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "UPPERCASE")]
-enum PartMethod {
-    Get,
-    Head,
-    Put,
-    Post,
-    Patch,
-    Delete,
-}
-
-#[derive(Serialize)]
-struct Answers {
-    answers: Vec<Answer>,
-    calls_saved: u64,
-}
-
-/// A response. Its body is in one of the last three fields.
-#[derive(Default, Serialize)]
-struct Answer {
-    status: u16,
-    headers: BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    receipt: Option<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    json: Option<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    text: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    base64: Option<String>,
+/// The route of batches, whose requests the router `parts` serves.
+pub(super) fn routes(parts: Router) -> Vec<Route> {
+    let summary = "Send many independent requests in one HTTP request; they run concurrently";
+    vec![
+        Route::new(
+            Method::POST,
+            "/v1/batch",
+            post.layer(Extension(BatchRouter(parts))),
+            "sendBatch",
+            summary,
+        )
+        .parameters(&[SESSION, CLIENT, DEADLINE])
+        .body(Content::json::<Batch>(""))
+        .response(
+            200,
+            Content::json::<BatchAnswer>("A response to each request, in the order of the requests."),
+        )
+        .errors(&[400, 429])
+        .not_in_batches(),
+    ]
 }
 
 /// `POST /v1/batch`.
-pub(super) async fn post(
+async fn post(
     state: RequestState,
-    Extension(Parts(parts)): Extension<Parts>,
+    Extension(BatchRouter(parts)): Extension<BatchRouter>,
     Extension(client): Extension<Caller>,
     extensions: Extensions,
     uri: Uri,
@@ -120,7 +92,7 @@ pub(super) async fn post(
     let mut under_way = stream::FuturesOrdered::new();
     loop {
         while under_way.len() < AT_ONCE
-            && let Some(Object(part)) = requests.next()
+            && let Some(part) = requests.next()
         {
             let parts = (bytes < ANSWERS_BYTES_MAX).then(|| parts.clone());
             under_way.push_back(answer(parts, part, (&headers, &client, &stopped), deadline));
@@ -134,20 +106,20 @@ pub(super) async fn post(
         answers.push(answer);
     }
     state.calls_saved("batch", calls_saved);
-    let mut response = Json(Answers { answers, calls_saved }).into_response();
+    let mut response = Json(BatchAnswer { answers, calls_saved }).into_response();
     if let Ok(session) = HeaderValue::try_from(session.to_string()) {
         response.headers_mut().insert(options::SESSION, session);
     }
     Ok(response)
 }
 
-fn parse(document: &[u8]) -> Result<Vec<Object<Part>>, HttpProblem> {
+fn parse(document: &[u8]) -> Result<Vec<BatchRequest>, HttpProblem> {
     let refused = |reason: String| {
         let next_step = "correct it, then send it again; docs/reference/http-api.md shows batches";
         HttpProblem::invalid(reason, next_step)
     };
     let mut json = serde_json::Deserializer::from_slice(document);
-    let Object(Document { requests }) = serde_path_to_error::deserialize(&mut json)
+    let Object(Batch { requests }) = serde_path_to_error::deserialize(&mut json)
         .map_err(|error| refused(format!("{}: {}", error.path(), error.inner())))?;
     json.end().map_err(|error| refused(error.to_string()))?;
     if requests.is_empty() || requests.len() > REQUESTS_MAX {
@@ -159,11 +131,11 @@ fn parse(document: &[u8]) -> Result<Vec<Object<Part>>, HttpProblem> {
 /// Runs one request, or none if the limit on responses is reached. Returns the length of the body too.
 async fn answer(
     parts: Option<Router>,
-    part: Part,
+    part: BatchRequest,
     (headers, client, stopped): (&HeaderMap, &Caller, &Stopped),
     deadline: Instant,
-) -> (Answer, usize) {
-    let asked = match (parts, request(part, headers, deadline)) {
+) -> (BatchPart, usize) {
+    let response = match (parts, request(part, headers, deadline)) {
         (_, Err(problem)) => problem.into_response(),
         (None, Ok(_)) => full().into_response(),
         (Some(mut parts), Ok(mut request)) => {
@@ -173,9 +145,9 @@ async fn answer(
             answered.unwrap_or_else(|never| match never {})
         }
     };
-    let (head, body) = asked.into_parts();
+    let (head, body) = response.into_parts();
     let body = body.collect().await.map(http_body_util::Collected::to_bytes).unwrap_or_default();
-    let mut answer = Answer { status: head.status.as_u16(), ..Answer::default() };
+    let mut answer = BatchPart { status: head.status.as_u16(), ..BatchPart::default() };
     for (name, value) in &head.headers {
         match value.to_str() {
             Ok(value) if *name == receipt::RECEIPT => answer.receipt = serde_json::from_str(value).ok(),
@@ -201,7 +173,7 @@ async fn answer(
 }
 
 /// The request of a part. Its time limit is the rest of the batch's, or a shorter one of its own.
-fn request(part: Part, from: &HeaderMap, deadline: Instant) -> Result<Request<Body>, HttpProblem> {
+fn request(part: BatchRequest, from: &HeaderMap, deadline: Instant) -> Result<Request<Body>, HttpProblem> {
     let invalid = |reason: String| HttpProblem::invalid(reason, "correct this request, then send it again");
     let body = match (part.json, part.text, part.base64) {
         (None, None, None) => Vec::new(),
@@ -217,7 +189,7 @@ fn request(part: Part, from: &HeaderMap, deadline: Instant) -> Result<Request<Bo
         return Err(invalid("a batch cannot contain watches or batches".to_owned()));
     }
     let mut request = Request::new(Body::from(body));
-    (*request.uri_mut(), *request.method_mut()) = (uri, part.method.into());
+    (*request.uri_mut(), *request.method_mut()) = (uri, method(part.method));
     request.extensions_mut().insert(Deadline(deadline));
     let headers = request.headers_mut();
     for name in INHERITED {
@@ -239,23 +211,22 @@ fn request(part: Part, from: &HeaderMap, deadline: Instant) -> Result<Request<Bo
     Ok(request)
 }
 
-impl From<PartMethod> for Method {
-    fn from(method: PartMethod) -> Method {
-        match method {
-            PartMethod::Get => Method::GET,
-            PartMethod::Head => Method::HEAD,
-            PartMethod::Put => Method::PUT,
-            PartMethod::Post => Method::POST,
-            PartMethod::Patch => Method::PATCH,
-            PartMethod::Delete => Method::DELETE,
-        }
+fn method(method: BatchMethod) -> Method {
+    match method {
+        BatchMethod::Get => Method::GET,
+        BatchMethod::Head => Method::HEAD,
+        BatchMethod::Put => Method::PUT,
+        BatchMethod::Post => Method::POST,
+        BatchMethod::Patch => Method::PATCH,
+        BatchMethod::Delete => Method::DELETE,
     }
 }
 
 fn full() -> HttpProblem {
     Problem::not_applied(
         ErrorCode::Overloaded,
-        format!("the previous responses of the batch reached the limit of {ANSWERS_BYTES_MAX} bytes; this request was not executed"),
+        format!("the previous responses of the batch reached the limit of {ANSWERS_BYTES_MAX} bytes; this request was \
+             not executed"),
         "send it in another batch",
     )
     .into()

@@ -12,8 +12,8 @@ use axum::{
 };
 use futures_util::{Stream, StreamExt, stream};
 use gateway::{NodeHandle, connections::Stopped};
+use quorate_api::watch::MajorityRestored;
 use serde::Serialize;
-use serde_json::json;
 use tokio::time::{sleep, timeout};
 use types::{ErrorCode, Problem, Receipt};
 
@@ -139,8 +139,8 @@ impl Notices {
         };
         self.is_degraded = degraded.is_some();
         Ok(match degraded {
-            Some(degraded) => frame("degraded", None, &degraded),
-            None => frame("restored", None, &json!({})),
+            Some(degraded) => frame("degraded", None, &receipt::degraded(degraded)),
+            None => frame("restored", None, &MajorityRestored {}),
         })
     }
 

@@ -5,52 +5,86 @@ use std::time::Duration;
 use axum::{
     body::Body,
     extract,
-    http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Uri, header, request::Parts},
+    http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header, request::Parts},
     response::Response,
 };
 use gateway::{NodeHandle, unexpected};
 use keyspace::{Command, IdempotencyKey, Outcome, Query, QueryAnswer, lease::refusal};
-use node::{Op, Options, Reply, ReplyBody, Request, is_unconditional};
-use serde::Serialize;
-use serde_json::json;
+use node::{Op, Options, Reply, ReplyBody, Request, degrade::Accepted, is_unconditional};
+use quorate_api::keys::{AcceptedAnswer, DeleteAnswer, ProvisionalAck, PutAnswer};
 use tokio::time::Instant;
 use types::{ErrorCode, Problem, Receipt, contract::Ack, limits::VALUE_BYTES_MAX};
 use values::Refusal;
 
 use super::{
-    HttpProblem, RequestState, body, conditions, idempotency, leases, options, params, past, path,
-    provisional, receipt,
+    HttpProblem, RequestState, body, conditions, idempotency, leases, options, params, past, path, receipt,
+};
+use crate::route::{
+    Content, Parameter, READ_ERRORS, Route, WRITE_ERRORS,
+    parameters::{
+        ACK_OF_KEY, CLIENT, COPIES, DEADLINE, FENCE, IDEMPOTENCY_KEY, IF_MATCH, IF_NONE_MATCH, KEY, KEYSPACE,
+        READ, RECONCILE, REQUEST_ID, REVISION, SESSION, any_or, lease_id,
+    },
 };
 
 const CREATE_REVISION: HeaderName = HeaderName::from_static("quorate-create-revision");
 const MOD_REVISION: HeaderName = HeaderName::from_static("quorate-mod-revision");
 const VERSION: HeaderName = HeaderName::from_static("quorate-version");
 
-#[derive(Serialize)]
-struct PutAnswer<'a> {
-    revision: u64,
-    create_revision: u64,
-    version: u64,
-    receipt: &'a Receipt,
-}
+const LEASE: Parameter = Parameter::query(
+    "lease",
+    lease_id,
+    "ID of a lease to bind the key to. By default, the key has no lease.",
+);
 
-#[derive(Serialize)]
-struct DeleteAnswer {
-    revision: u64,
-    existed: bool,
-    receipt: Receipt,
-}
+const IF_CHANGED: Parameter = Parameter::header(
+    "If-None-Match",
+    || any_or(&format!("^{ENTITY_TAG}(, *{ENTITY_TAG})*$")),
+    "With a list of revisions, the response is 304 if the key's current revision is in the list. With `*`, the \
+     response is 304 if the key exists.",
+);
+const ENTITY_TAG: &str = "(W/)?\"[1-9][0-9]{0,17}\"";
 
-/// Response to a write that is not committed yet, and whose effect is unknown.
-#[derive(Serialize)]
-struct AcceptedAnswer {
-    revision: Option<u64>,
-    receipt: Receipt,
-}
-
-fn accepted(receipt: Receipt) -> Response {
-    let answer = AcceptedAnswer { revision: None, receipt: receipt.clone() };
-    receipt::json(StatusCode::ACCEPTED, answer, &receipt)
+pub(super) fn routes() -> Vec<Route> {
+    let path = "/v1/keyspaces/{keyspace}/keys/{*key}";
+    let read = |method, id, summary, found: Content| {
+        let unchanged = "The key has not changed: its revision matches the `If-None-Match` header.";
+        Route::new(method, path, get, id, summary)
+            .parameters(&[KEYSPACE, KEY, READ, COPIES, REVISION, SESSION, IF_CHANGED, DEADLINE])
+            .response(200, found.with_key_headers())
+            .response(304, Content::empty(unchanged).with_key_headers())
+            .errors(READ_ERRORS)
+            .errors(&[410])
+    };
+    let uncommitted = "The write was accepted, but is not committed yet. Either `ack` is `none` or `leader`, or the \
+        node accepted the write provisionally, without a majority.";
+    let delete_summary = "Delete a key; deleting a key that does not exist is not an error";
+    let routes = [
+        read(Method::GET, "getKey", "Read a key", Content::bytes("The value.")),
+        read(
+            Method::HEAD,
+            "headKey",
+            "Read a key's metadata without its value",
+            Content::empty("The key exists."),
+        ),
+        Route::new(Method::PUT, path, put, "putKey", "Write a key")
+            .parameters(&[KEYSPACE, KEY, ACK_OF_KEY, LEASE, SESSION, FENCE, IF_MATCH, IF_NONE_MATCH])
+            .parameters(&[IDEMPOTENCY_KEY, CLIENT, REQUEST_ID, RECONCILE, DEADLINE])
+            .optional_body(Content::bytes(
+                "The value: any bytes, up to 1.5 MiB. Without a body, the value is empty.",
+            ))
+            .response(200, Content::json::<PutAnswer>("The key was changed."))
+            .response(201, Content::json::<PutAnswer>("The key was created."))
+            .response(202, Content::json::<AcceptedAnswer>(uncommitted))
+            .errors(WRITE_ERRORS),
+        Route::new(Method::DELETE, path, delete, "deleteKey", delete_summary)
+            .parameters(&[KEYSPACE, KEY, ACK_OF_KEY, SESSION, FENCE, IF_MATCH])
+            .parameters(&[IDEMPOTENCY_KEY, CLIENT, REQUEST_ID, RECONCILE, DEADLINE])
+            .response(200, Content::json::<DeleteAnswer>("The key does not exist any more."))
+            .response(202, Content::json::<AcceptedAnswer>(uncommitted))
+            .errors(WRITE_ERRORS),
+    ];
+    routes.map(Route::may_end_empty).into()
 }
 
 /// `GET` and `HEAD`.
@@ -116,8 +150,8 @@ pub(super) async fn put(state: RequestState, request: extract::Request) -> Resul
             receipt::insert_etag(response.headers_mut(), revision);
             Ok(response)
         }
-        ReplyBody::Provisional(write) => Ok(provisional::accepted(&write, json!({}), &receipt)),
-        ReplyBody::Accepted => Ok(accepted(receipt)),
+        ReplyBody::Provisional(write) => Ok(accepted(uncommitted(Some(&write), &receipt), &receipt)),
+        ReplyBody::Accepted => Ok(accepted(uncommitted(None, &receipt), &receipt)),
         body => Err(refused(body, receipt)),
     }
 }
@@ -138,15 +172,44 @@ pub(super) async fn delete(
         write(&state.node()?, keyspace, idempotency_key, command, 0, options, time_limit).await?;
     match body {
         ReplyBody::Outcome(Outcome::Deleted { revision, existed }) => {
-            let answer = DeleteAnswer { revision, existed, receipt: receipt.clone() };
+            let answer = DeleteAnswer { revision, existed, receipt: receipt::in_body(&receipt) };
             Ok(receipt::json(StatusCode::OK, answer, &receipt))
         }
         ReplyBody::Provisional(write) => {
-            Ok(provisional::accepted(&write, json!({"existed": write.existed}), &receipt))
+            let answer =
+                AcceptedAnswer { existed: Some(write.existed), ..uncommitted(Some(&write), &receipt) };
+            Ok(accepted(answer, &receipt))
         }
-        ReplyBody::Accepted => Ok(accepted(receipt)),
+        ReplyBody::Accepted => Ok(accepted(uncommitted(None, &receipt), &receipt)),
         body => Err(refused(body, receipt)),
     }
+}
+
+/// The body for a write that is not committed yet, and that may be provisional.
+pub(super) fn uncommitted(write: Option<&Accepted>, receipt: &Receipt) -> AcceptedAnswer {
+    let provisional = write.map(|write| ProvisionalAck {
+        id: write.id.to_string(),
+        disks: write.disks.iter().map(|node| node.0).collect(),
+    });
+    AcceptedAnswer {
+        revision: (),
+        provisional,
+        existed: None,
+        answers: None,
+        receipt: receipt::in_body(receipt),
+    }
+}
+
+/// The response to a write that is not committed yet. A provisional write's `Location` shows its outcome.
+pub(super) fn accepted(answer: AcceptedAnswer, receipt: &Receipt) -> Response {
+    let mut response = receipt::json(StatusCode::ACCEPTED, &answer, receipt);
+    if let Some(ProvisionalAck { id, .. }) = answer.provisional
+        && let Ok(location) =
+            HeaderValue::try_from(format!("/v1/keyspaces/{}/provisional/{id}", receipt.keyspace))
+    {
+        response.headers_mut().insert(header::LOCATION, location);
+    }
+    response
 }
 
 /// Error for a write that had no effect, which is known only after it was applied.
@@ -240,7 +303,8 @@ fn conflict(current: u64, receipt: Receipt) -> HttpProblem {
 
 fn over_quota(bytes: u64, quota_bytes: u64, receipt: Receipt) -> HttpProblem {
     let message = format!(
-        "the write exceeds the quota: {bytes} bytes of keys and values are stored, and the limit is {quota_bytes} (in each shard)"
+        "the write exceeds the quota: {bytes} bytes of keys and values are stored, and the limit is \
+         {quota_bytes} (in each shard)"
     );
     let next_step =
         "delete keys, or write a smaller value: writes that make the keyspace smaller are always accepted";

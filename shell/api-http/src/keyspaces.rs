@@ -2,75 +2,84 @@
 
 use axum::{
     body::Body,
-    http::{HeaderMap, StatusCode, Uri},
+    http::{HeaderMap, Method, StatusCode, Uri},
     response::Response,
 };
 use gateway::unexpected;
 use node::{Altered, CatalogAnswer, CatalogOp, KeyspaceInfo, Reply, ReplyBody, Request};
-use serde::Serialize;
+use quorate_api::keyspaces::{
+    self as api, Keyspace, KeyspaceAltered, KeyspaceCreated, KeyspaceDeleted, KeyspaceDetails, Keyspaces,
+};
 use tokio::time::Instant;
 use types::{Contract, ErrorCode, Receipt, contract::Explanation};
 
 use super::{HttpProblem, RequestState, body, conditions, idempotency, options, params, path, receipt};
+use crate::route::{
+    Content, Parameter, READ_ERRORS, Route, WRITE_ERRORS,
+    parameters::{DEADLINE, IF_MATCH, KEYSPACE, READ, SESSION},
+};
 
-#[derive(Serialize)]
-struct Keyspace {
-    name: String,
-    group: u64,
-    version: u64,
-    contract: Contract,
-}
+const READ_OF_CATALOG: Parameter = READ
+    .described("With `eventual`, this node responds from its own replica, without contacting a majority.");
 
-#[derive(Serialize)]
-struct Shown {
-    #[serde(flatten)]
-    keyspace: Keyspace,
-    explanation: Explanation,
-    receipt: Receipt,
-}
+const IF_VERSION: Parameter = IF_MATCH.described(
+    "With `*`, the request is applied only if the keyspace exists. With a version such as `\"2\"`, the request is \
+     applied only if the keyspace's contract has that version.",
+);
 
-#[derive(Serialize)]
-struct Created {
-    #[serde(flatten)]
-    keyspace: Keyspace,
-    created: bool,
-    receipt: Receipt,
-}
-
-#[derive(Serialize)]
-struct AlteredBody {
-    #[serde(flatten)]
-    keyspace: Keyspace,
-    changes: Vec<String>,
-    receipt: Receipt,
-}
-
-#[derive(Serialize)]
-struct Deleted {
-    #[serde(flatten)]
-    keyspace: Keyspace,
-    receipt: Receipt,
-}
-
-#[derive(Serialize)]
-struct Listed {
-    keyspaces: Vec<Keyspace>,
-    receipt: Receipt,
-}
-
-impl From<KeyspaceInfo> for Keyspace {
-    fn from(info: KeyspaceInfo) -> Keyspace {
-        let KeyspaceInfo { name, group, version, contract } = info;
-        Keyspace { name, group: group.0, version, contract }
-    }
+pub(super) fn routes() -> Vec<Route> {
+    let path = "/v1/keyspaces/{keyspace}";
+    let change = |route: Route| {
+        route.parameters(&[KEYSPACE, IF_VERSION, DEADLINE]).errors(WRITE_ERRORS).errors(&[409])
+    };
+    let list_summary = "List all keyspaces with their contracts. By default, this read is linearizable";
+    let show_summary = "Show a keyspace's contract, and explain how the keyspace behaves under failures";
+    let create_summary = "Create a keyspace, unless it already exists with the same contract. With the header \
+        `If-Match`, the request instead replaces the contract of an existing keyspace";
+    let contract = "The contract. Omitted fields get their default values. If the request has no body, all fields get \
+        their default values.";
+    let alter_summary = "Change fields of a keyspace's contract while the keyspace is in use";
+    let altered = "The contract was changed, and the new contract is in effect on this node.";
+    let deleted = "The keyspace was deleted. The body describes the keyspace as it was before the deletion.";
+    vec![
+        Route::new(Method::GET, "/v1/keyspaces", list, "listKeyspaces", list_summary)
+            .parameters(&[READ_OF_CATALOG, SESSION, DEADLINE])
+            .response(200, Content::json::<Keyspaces>("All keyspaces, sorted by name."))
+            .errors(&[400, 429, 500, 503, 504]),
+        Route::new(Method::GET, path, show, "getKeyspace", show_summary)
+            .parameters(&[KEYSPACE, READ_OF_CATALOG, SESSION, DEADLINE])
+            .response(200, Content::json::<KeyspaceDetails>("The keyspace."))
+            .errors(READ_ERRORS),
+        change(Route::new(Method::PUT, path, create, "createKeyspace", create_summary))
+            .optional_body(Content::json::<api::Contract>(contract))
+            .response(
+                200,
+                Content::json::<KeyspaceCreated>("The keyspace existed already, and has this contract."),
+            )
+            .response(
+                201,
+                Content::json::<KeyspaceCreated>("The keyspace was created, and can be used on this node."),
+            ),
+        change(Route::new(Method::PATCH, path, alter, "alterKeyspace", alter_summary))
+            .body(Content::json::<api::Contract>("The fields to change; null unsets a field."))
+            .response(200, Content::json::<KeyspaceAltered>(altered)),
+        change(Route::new(
+            Method::DELETE,
+            path,
+            delete,
+            "deleteKeyspace",
+            "Delete a keyspace with all its data",
+        ))
+        .response(200, Content::json::<KeyspaceDeleted>(deleted)),
+    ]
 }
 
 /// `GET /v1/keyspaces`.
 pub(super) async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let (answer, receipt) = read(&state, String::new(), CatalogOp::List, &uri, &headers).await?;
     let CatalogAnswer::Listed(found) = answer else { return Err(unexpected().into()) };
-    let keyspaces = found.into_iter().map(Keyspace::from).collect();
-    let body = Listed { keyspaces, receipt: receipt.clone() };
+    let keyspaces = found.into_iter().map(described).collect();
+    let body = Keyspaces { keyspaces, receipt: receipt::in_body(&receipt) };
     Ok(receipt::json(StatusCode::OK, body, &receipt))
 }
 
@@ -79,8 +88,9 @@ pub(super) async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> R
     let (answer, receipt) =
         read(&state, path::keyspace_alone(&uri)?, CatalogOp::Show, &uri, &headers).await?;
     let CatalogAnswer::Shown(found) = answer else { return Err(unexpected().into()) };
-    let explanation = found.contract.explain(receipt.acks.of);
-    let body = Shown { keyspace: found.into(), explanation, receipt: receipt.clone() };
+    let explanation = explained(found.contract.explain(receipt.acks.of));
+    let body =
+        KeyspaceDetails { keyspace: described(found), explanation, receipt: receipt::in_body(&receipt) };
     Ok(receipt::json(StatusCode::OK, body, &receipt))
 }
 
@@ -120,7 +130,8 @@ pub(super) async fn create(
         _ => return Err(unexpected().into()),
     };
     let status = if created { StatusCode::CREATED } else { StatusCode::OK };
-    let body = Created { keyspace: keyspace.into(), created, receipt: receipt.clone() };
+    let body =
+        KeyspaceCreated { keyspace: described(keyspace), created, receipt: receipt::in_body(&receipt) };
     Ok(receipt::json(status, body, &receipt))
 }
 
@@ -145,7 +156,8 @@ pub(super) async fn alter(
     let op = CatalogOp::Alter { to: Altered::But(changes), version };
     let (answer, receipt) = ask(&state, name, op, time_limit).await?;
     let CatalogAnswer::Altered { keyspace, changes } = answer else { return Err(unexpected().into()) };
-    let body = AlteredBody { keyspace: keyspace.into(), changes, receipt: receipt.clone() };
+    let body =
+        KeyspaceAltered { keyspace: described(keyspace), changes, receipt: receipt::in_body(&receipt) };
     Ok(receipt::json(StatusCode::OK, body, &receipt))
 }
 
@@ -162,7 +174,7 @@ pub(super) async fn delete(
     let op = CatalogOp::Delete { version };
     let (answer, receipt) = ask(&state, name, op, params::time_limit(&headers)?).await?;
     let CatalogAnswer::Deleted(keyspace) = answer else { return Err(unexpected().into()) };
-    let body = Deleted { keyspace: keyspace.into(), receipt: receipt.clone() };
+    let body = KeyspaceDeleted { keyspace: described(keyspace), receipt: receipt::in_body(&receipt) };
     Ok(receipt::json(StatusCode::OK, body, &receipt))
 }
 
@@ -219,5 +231,68 @@ fn catalog_answer(Reply { body, receipt }: Reply) -> Result<(CatalogAnswer, Rece
     match body {
         ReplyBody::Catalog(answer) => Ok((answer, receipt)),
         _ => Err(unexpected().into()),
+    }
+}
+
+fn described(KeyspaceInfo { name, group, version, contract }: KeyspaceInfo) -> Keyspace {
+    Keyspace { name, group: group.0, version, contract: settings(contract) }
+}
+
+/// The settings of a contract that are set.
+fn settings(contract: Contract) -> api::Contract {
+    api::Contract {
+        replication: Some(contract.replication.to_string()),
+        on_partition: Some(contract.on_partition.to_string()),
+        replicas: contract.replicas.map(Some),
+        ack: Some(contract.ack.to_string()),
+        read: Some(contract.read.to_string()),
+        lease_reads: Some(contract.lease_reads),
+        values: Some(contract.values.to_string()),
+        shards: Some(contract.shards),
+        quota_bytes: contract.quota_bytes.map(Some),
+        requests_per_s: contract.requests_per_s.map(Some),
+        idempotency_ttl_s: Some(contract.idempotency_ttl_s),
+        history_ttl_s: Some(contract.history_ttl_s),
+        degrade_after_ms: contract.degrade_after_ms.map(Some),
+        reconcile: contract.reconcile.map(|rule| rule.to_string()),
+        at_least: contract.at_least.map(Some),
+    }
+}
+
+fn explained(explanation: Explanation) -> api::Explanation {
+    api::Explanation {
+        replicas: explanation.replicas,
+        majority: explanation.majority,
+        failures_survived: explanation.failures_survived,
+        failures_survived_with_one_slow: explanation.failures_survived_with_one_slow,
+        one_failure: explanation.one_failure,
+        two_failures: explanation.two_failures,
+        partition: explanation.partition,
+        slow_node: explanation.slow_node,
+        notes: explanation.notes,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::contract::{OnPartition, Read};
+
+    use super::*;
+
+    /// Requests are parsed as the core's contract, so a response must be the same JSON.
+    #[test]
+    fn a_contract_in_a_response_is_the_json_of_the_cores_contract() {
+        let full = Contract {
+            on_partition: OnPartition::Degrade,
+            read: Read::Bounded(1_500),
+            quota_bytes: Some(1),
+            requests_per_s: Some(2),
+            at_least: Some(4),
+            ..Contract::default()
+        };
+        for contract in [Contract::default(), full.resolved(3)] {
+            let shared = serde_json::to_string(&settings(contract)).unwrap();
+            assert_eq!(shared, serde_json::to_string(&contract).unwrap());
+        }
     }
 }

@@ -2,88 +2,72 @@
 
 use axum::{
     body::Body,
-    http::{HeaderMap, StatusCode, Uri},
+    http::{HeaderMap, Method, StatusCode, Uri},
     response::Response,
 };
-use base64::{Engine, engine::general_purpose::STANDARD};
 use gateway::unexpected;
 use keyspace::{
     Command, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, LeaseRecord, Outcome, Query, QueryAnswer,
     lease::lease_not_found,
 };
 use node::{Op, Options, Reply, ReplyBody, Request};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use quorate_api::leases::{
+    self as api, LeaseDetails, LeaseGrant, LeaseGranted, LeaseRenewal, LeaseRevoked, LeaseSummary, LeasedKey,
+    Leases,
+};
+use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 use types::{LeaseId, Receipt, limits::RANGE_ITEMS_MAX};
 
-use super::{
-    HttpProblem, RequestState, body, idempotency, keys, options, params, path, receipt,
-    txn::{given, whole},
+use super::{HttpProblem, RequestState, body, idempotency, keys, options, params, path, receipt};
+use crate::route::{
+    Content, Parameter, READ_ERRORS, Route, WRITE_ERRORS,
+    parameters::{AFTER, DEADLINE, KEYSPACE, LIMIT, OF_READ, OF_WRITE, SESSION, SHARD, lease_id},
 };
 
 /// Largest document of a request about leases, in bytes; it has a few short fields.
 const DOCUMENT_BYTES_MAX: usize = 64 * 1024;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Grant {
-    #[serde(deserialize_with = "whole")]
-    ttl_ms: u64,
-    #[serde(default, deserialize_with = "given")]
-    id: Option<LeaseId>,
-    #[serde(default)]
-    beside: String,
-}
+const LEASE: Parameter = Parameter::path("lease", lease_id, "ID of the lease, in hexadecimal.");
+const AFTER_LEASE: Parameter = Parameter { schema: lease_id, ..AFTER };
 
-#[derive(Serialize)]
-struct Granted {
-    id: LeaseId,
-    ttl_ms: u64,
-    receipt: Receipt,
-}
-
-#[derive(Serialize)]
-struct Kept {
-    id: LeaseId,
-    ttl_ms: u64,
-    remaining_ms: u64,
-    receipt: Receipt,
-}
-
-#[derive(Serialize)]
-struct Shown {
-    id: LeaseId,
-    ttl_ms: u64,
-    remaining_ms: u64,
-    keys: Vec<Key>,
-    receipt: Receipt,
-}
-
-#[derive(Serialize)]
-struct Key {
-    key: String,
-    key_base64: String,
-}
-
-#[derive(Serialize)]
-struct Listed {
-    leases: Vec<ListedLease>,
-    next: Option<LeaseId>,
-    receipt: Receipt,
-}
-
-#[derive(Serialize)]
-struct ListedLease {
-    id: LeaseId,
-    ttl_ms: u64,
-    keys: u64,
-}
-
-#[derive(Serialize)]
-struct Revoked {
-    id: LeaseId,
-    keys: u64,
-    receipt: Receipt,
+pub(super) fn routes() -> Vec<Route> {
+    let (all, one) = ("/v1/keyspaces/{keyspace}/leases", "/v1/keyspaces/{keyspace}/leases/{lease}");
+    let grant_summary = "Grant a lease. When the lease ends, the keys that are bound to it are deleted";
+    let granted = "The lease was granted. The client should measure the lease's time to live from the moment when it \
+        sent the request.";
+    let revoke_summary = "Revoke a lease, and delete all its keys atomically, in a single revision";
+    let renew_path = "/v1/keyspaces/{keyspace}/leases/{lease}/keepalive";
+    let renew_summary = "Renew a lease for its full time to live. The renewal is not written to the Raft log";
+    let renewed = "The lease stays valid for at least `remaining_ms`, measured from the moment when the client sent \
+        the request.";
+    vec![
+        Route::new(Method::GET, all, list, "listLeases", "List the leases of a shard, sorted by ID")
+            .parameters(&[KEYSPACE, SHARD, AFTER_LEASE, LIMIT.described("Maximum number of leases.")])
+            .parameters(OF_READ)
+            .response(200, Content::json::<Leases>("A page of leases."))
+            .errors(READ_ERRORS),
+        Route::new(Method::POST, all, grant, "grantLease", grant_summary)
+            .parameters(&[KEYSPACE])
+            .parameters(OF_WRITE)
+            .body(Content::json::<LeaseGrant>(""))
+            .response(201, Content::json::<LeaseGranted>(granted))
+            .errors(WRITE_ERRORS)
+            .errors(&[409]),
+        Route::new(Method::GET, one, show, "getLease", "Show a lease, its remaining time and its keys")
+            .parameters(&[KEYSPACE, LEASE, SESSION, DEADLINE])
+            .response(200, Content::json::<LeaseDetails>("The lease."))
+            .errors(READ_ERRORS),
+        Route::new(Method::DELETE, one, revoke, "revokeLease", revoke_summary)
+            .parameters(&[KEYSPACE, LEASE])
+            .parameters(OF_WRITE)
+            .response(200, Content::json::<LeaseRevoked>("The lease was revoked."))
+            .errors(WRITE_ERRORS),
+        Route::new(Method::POST, renew_path, keep_alive, "keepLeaseAlive", renew_summary)
+            .parameters(&[KEYSPACE, LEASE, SESSION, DEADLINE])
+            .response(200, Content::json::<LeaseRenewal>(renewed))
+            .errors(READ_ERRORS),
+    ]
 }
 
 /// `POST /v1/keyspaces/{keyspace}/leases`.
@@ -98,8 +82,8 @@ pub(super) async fn grant(
     let key = idempotency::key(&headers)?;
     let options = keys::write_options(&uri, &headers)?;
     let bytes = body::read(&state, &headers, body, deadline, DOCUMENT_BYTES_MAX).await?.bytes;
-    let Grant { ttl_ms, id, beside } = document(&bytes)?;
-    let command = LeaseCommand::Grant { id, ttl_ms, beside: beside.into_bytes() };
+    let LeaseGrant { ttl_ms, id, beside } = document(&bytes)?;
+    let command = LeaseCommand::Grant { id: id.map(of_body), ttl_ms, beside: beside.into_bytes() };
     let left = deadline.saturating_duration_since(Instant::now());
     let node = state.node()?;
     let Reply { body, receipt } =
@@ -107,7 +91,8 @@ pub(super) async fn grant(
     let ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Granted { id, ttl_ms, .. })) = body else {
         return Err(keys::refused(body, receipt));
     };
-    Ok(receipt::json(StatusCode::CREATED, Granted { id, ttl_ms, receipt: receipt.clone() }, &receipt))
+    let granted = LeaseGranted { id: in_body(id), ttl_ms, receipt: receipt::in_body(&receipt) };
+    Ok(receipt::json(StatusCode::CREATED, granted, &receipt))
 }
 
 /// `POST /v1/keyspaces/{keyspace}/leases/{lease}/keepalive`.
@@ -118,21 +103,22 @@ pub(super) async fn keep_alive(
 ) -> Result<Response, HttpProblem> {
     idempotency::none(&headers, "keeping alive is idempotent by itself", "omit the header")?;
     let (keyspace, id) = lease(&uri, "/keepalive")?;
-    let (_, lease, remaining_ms, _, receipt) =
+    let LiveLease { ttl_ms, remaining_ms, receipt, .. } =
         ask(&state, &uri, &headers, keyspace, LeaseQuery::KeepAlive { id }).await?;
-    let kept = Kept { id, ttl_ms: lease.ttl_ms, remaining_ms, receipt: receipt.clone() };
-    Ok(receipt::json(StatusCode::OK, kept, &receipt))
+    let renewal = LeaseRenewal { id: in_body(id), ttl_ms, remaining_ms, receipt: receipt::in_body(&receipt) };
+    Ok(receipt::json(StatusCode::OK, renewal, &receipt))
 }
 
 /// `GET /v1/keyspaces/{keyspace}/leases/{lease}`.
 pub(super) async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let (keyspace, id) = lease(&uri, "")?;
-    let (id, lease, remaining_ms, keys, receipt) =
+    let LiveLease { ttl_ms, remaining_ms, keys, receipt } =
         ask(&state, &uri, &headers, keyspace, LeaseQuery::Show { id }).await?;
-    let key = |key: Vec<u8>| Key { key: path::encode(&key), key_base64: STANDARD.encode(&key) };
+    let key = |key: Vec<u8>| LeasedKey { key_encoded: path::encode(&key), key: key.into() };
     let keys = keys.into_iter().map(key).collect();
-    let shown = Shown { id, ttl_ms: lease.ttl_ms, remaining_ms, keys, receipt: receipt.clone() };
-    Ok(receipt::json(StatusCode::OK, shown, &receipt))
+    let details =
+        LeaseDetails { id: in_body(id), ttl_ms, remaining_ms, keys, receipt: receipt::in_body(&receipt) };
+    Ok(receipt::json(StatusCode::OK, details, &receipt))
 }
 
 /// `DELETE /v1/keyspaces/{keyspace}/leases/{lease}`.
@@ -150,7 +136,8 @@ pub(super) async fn revoke(
     let ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Ended { id, keys, .. })) = body else {
         return Err(keys::refused(body, receipt));
     };
-    Ok(receipt::json(StatusCode::OK, Revoked { id, keys, receipt: receipt.clone() }, &receipt))
+    let revoked = LeaseRevoked { id: in_body(id), keys, receipt: receipt::in_body(&receipt) };
+    Ok(receipt::json(StatusCode::OK, revoked, &receipt))
 }
 
 /// `GET /v1/keyspaces/{keyspace}/leases`.
@@ -169,14 +156,23 @@ pub(super) async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> R
     let ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::List { leases, more, .. })) = body else {
         return Err(unexpected().into());
     };
-    let next = leases.last().map(|(id, _)| *id).filter(|_| more);
-    let listed =
-        |(id, lease): (LeaseId, LeaseRecord)| ListedLease { id, ttl_ms: lease.ttl_ms, keys: lease.keys };
+    let next = leases.last().map(|(id, _)| in_body(*id)).filter(|_| more);
+    let listed = |(id, lease): (LeaseId, LeaseRecord)| LeaseSummary {
+        id: in_body(id),
+        ttl_ms: lease.ttl_ms,
+        keys: lease.keys,
+    };
     let leases = leases.into_iter().map(listed).collect();
-    Ok(receipt::json(StatusCode::OK, Listed { leases, next, receipt: receipt.clone() }, &receipt))
+    Ok(receipt::json(StatusCode::OK, Leases { leases, next, receipt: receipt::in_body(&receipt) }, &receipt))
 }
 
-type Asked = (LeaseId, LeaseRecord, u64, Vec<Vec<u8>>, Receipt);
+/// The leader's response about a lease that exists.
+struct LiveLease {
+    ttl_ms: u64,
+    remaining_ms: u64,
+    keys: Vec<Vec<u8>>,
+    receipt: Receipt,
+}
 
 /// Sends the leader a request about a lease that must exist.
 async fn ask(
@@ -185,7 +181,7 @@ async fn ask(
     headers: &HeaderMap,
     keyspace: String,
     query: LeaseQuery,
-) -> Result<Asked, HttpProblem> {
+) -> Result<LiveLease, HttpProblem> {
     let time_limit = params::time_limit(headers)?;
     params::Query::of(uri)?.end("none")?;
     let options = Options { session: options::session(headers)?, ..Options::default() };
@@ -195,7 +191,9 @@ async fn ask(
         ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease {
             id, lease, remaining_ms, keys, ..
         })) => match lease.zip(remaining_ms) {
-            Some((lease, remaining_ms)) => Ok((id, lease, remaining_ms, keys, receipt)),
+            Some((lease, remaining_ms)) => {
+                Ok(LiveLease { ttl_ms: lease.ttl_ms, remaining_ms, keys, receipt })
+            }
             None => Err(HttpProblem::from(lease_not_found(id)).with_receipt(receipt)),
         },
         _ => Err(unexpected().into()),
@@ -220,6 +218,16 @@ fn not_a_lease() -> HttpProblem {
     )
 }
 
+/// A lease as a field of a body.
+pub(super) fn in_body(id: LeaseId) -> api::LeaseId {
+    api::LeaseId(id.0)
+}
+
+/// The lease in a field of a body.
+pub(super) fn of_body(id: api::LeaseId) -> LeaseId {
+    LeaseId(id.0)
+}
+
 /// A lease in the query.
 pub(super) fn parsed(query: &mut params::Query, name: &str) -> Result<Option<LeaseId>, HttpProblem> {
     let Some(text) = query.bytes(name) else { return Ok(None) };
@@ -239,4 +247,21 @@ pub(super) fn document<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, HttpProbl
     let parsed = serde_path_to_error::deserialize(&mut json).map_err(|error| refused(error.to_string()))?;
     json.end().map_err(|error| refused(error.to_string()))?;
     Ok(parsed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bodies_and_paths_spell_a_lease_alike() {
+        let valid = ["1", "abc", "4000000000000123", "7fffffffffffffff"];
+        let invalid = ["", "0", "01", "A", "+1", "-1", "0x1", "8000000000000000", "11111111111111111", " 1"];
+        for text in valid.into_iter().chain(invalid) {
+            let in_path = text.parse::<LeaseId>().map(in_body).map_err(|error| error.to_string());
+            assert_eq!(in_path.is_ok(), valid.contains(&text), "{text:?}");
+            assert_eq!(text.parse::<api::LeaseId>().map_err(|error| error.to_string()), in_path, "{text:?}");
+            assert!(in_path.into_iter().all(|id| id.to_string() == text), "{text:?}");
+        }
+    }
 }

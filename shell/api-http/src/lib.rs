@@ -1,5 +1,13 @@
 //! The HTTP API: translates requests into commands and queries, and responses into status codes, headers and JSON.
 //! It decides nothing. See `docs/reference/http-api.md`.
+//!
+//! To add a route:
+//!
+//! 1. Add the types of its bodies to `shell/api-types`, with a doc comment on each field.
+//! 2. Write its handler, and declare a `Route` in the function `routes` of the handler's module. A new module is listed
+//!    in `routes` below. The router and the OpenAPI document are both built from these declarations.
+//! 3. Add a method to the Rust client.
+//! 4. Run this crate's tests with `UPDATE=1`, which writes `docs/reference/api.md`.
 
 mod admin;
 mod admission;
@@ -33,6 +41,7 @@ mod pipeline;
 mod problem;
 mod provisional;
 mod receipt;
+mod route;
 mod server;
 mod state;
 mod status;
@@ -46,7 +55,7 @@ mod watch;
 use std::sync::Arc;
 
 use axum::{
-    Extension, Router,
+    Router,
     http::{Method, StatusCode, Uri},
     routing::{get, post, put},
 };
@@ -54,50 +63,46 @@ use tower::layer::layer_fn;
 
 use layers::{Guarded, Measured};
 use problem::HttpProblem;
+use route::Route;
 use state::{HttpApi, RequestState};
 
 pub use explain::explain;
 pub use server::serve;
 pub use state::HttpOptions;
 
-/// All routes. They are the same as in the OpenAPI document.
+/// All routes. The router `parts` serves the requests inside a batch.
+fn routes(parts: Router) -> impl Iterator<Item = Route> {
+    let modules = [
+        batch::routes(parts),
+        keys::routes(),
+        keyspaces::routes(),
+        leases::routes(),
+        list::routes(),
+        locks::routes(),
+        past::routes(),
+        pipeline::routes(),
+        txn::routes(),
+        values::routes(),
+        watch::routes(),
+    ];
+    modules.into_iter().flatten()
+}
+
 fn router(state: Arc<HttpApi>) -> Router {
-    let (parts, guarding) = (parts(), state.clone());
-    let whole = parts
-        .clone()
-        .route("/v1/keyspaces/{keyspace}/watch", get(watch::watch))
+    let parts = route::router(routes(Router::new()).filter(|route| route.is_batchable)).merge(undeclared());
+    let guarding = state.clone();
+    let whole = route::router(routes(served(parts, &state)))
+        .merge(undeclared())
         .route("/v1/keyspaces/{keyspace}/outcomes", get(provisional::watch_outcomes))
         .route("/v1/keyspaces/{keyspace}/backup", get(backup::read))
         .route("/v1/keyspaces/{keyspace}/restore", post(backup::restore))
-        .route("/v1/batch", post(batch::post).layer(Extension(batch::Parts(served(parts, &state)))))
         .layer(layer_fn(move |route| Guarded(route, guarding.clone())));
     served(whole, &state)
 }
 
 /// The routes whose responses end by themselves.
-fn parts() -> Router {
-    let key = get(keys::get).put(keys::put).delete(keys::delete);
-    let keyspace =
-        get(keyspaces::show).put(keyspaces::create).patch(keyspaces::alter).delete(keyspaces::delete);
-    let lock = get(locks::show).post(locks::acquire).delete(locks::release);
-    let election = get(locks::observe).post(locks::acquire).put(locks::put_value).delete(locks::release);
-    let value = get(values::get).post(values::post);
+fn undeclared() -> Router {
     Router::new()
-        .route("/v1/keyspaces", get(keyspaces::list))
-        .route("/v1/keyspaces/{keyspace}", keyspace)
-        .route("/v1/keyspaces/{keyspace}/keys", get(list::list))
-        .route("/v1/keyspaces/{keyspace}/keys/", key.clone())
-        .route("/v1/keyspaces/{keyspace}/keys/{*key}", key)
-        .route("/v1/keyspaces/{keyspace}/values/", value.clone())
-        .route("/v1/keyspaces/{keyspace}/values/{*key}", value)
-        .route("/v1/keyspaces/{keyspace}/txn", post(txn::post))
-        .route("/v1/keyspaces/{keyspace}/pipeline", post(pipeline::post))
-        .route("/v1/keyspaces/{keyspace}/compact", post(past::compact))
-        .route("/v1/keyspaces/{keyspace}/leases", get(leases::list).post(leases::grant))
-        .route("/v1/keyspaces/{keyspace}/leases/{lease}", get(leases::show).delete(leases::revoke))
-        .route("/v1/keyspaces/{keyspace}/leases/{lease}/keepalive", post(leases::keep_alive))
-        .route("/v1/keyspaces/{keyspace}/locks/{*name}", lock)
-        .route("/v1/keyspaces/{keyspace}/elections/{*name}", election)
         .route("/v1/keyspaces/{keyspace}/hash", get(admin::hash))
         .route("/v1/keyspaces/{keyspace}/rebuild", post(admin::rebuild))
         .route("/v1/keyspaces/{keyspace}/conflicts", get(conflicts::list))

@@ -1,41 +1,37 @@
 //! Lists keys by range or prefix, in pages.
 
 use axum::{
-    http::{HeaderMap, StatusCode, Uri},
+    http::{HeaderMap, Method, StatusCode, Uri},
     response::Response,
 };
-use base64::{Engine, engine::general_purpose::STANDARD};
 use gateway::unexpected;
 use keyspace::{Item, KeyRange, Query, QueryAnswer};
 use node::{Reply, ReplyBody, Request};
-use serde::Serialize;
-use types::{
-    Receipt,
-    limits::{RANGE_BYTES_MAX, RANGE_ITEMS_MAX},
-};
+use quorate_api::keys::{self as api, Page};
+use types::limits::{RANGE_BYTES_MAX, RANGE_ITEMS_MAX};
 
 use super::{HttpProblem, RequestState, options, params, past, path, receipt};
+use crate::route::{
+    Content, Parameter, READ_ERRORS, Route,
+    parameters::{CURSOR, DEADLINE, END, KEYSPACE, LIMIT, PREFIX, READ, REVISION, SESSION, START, flag},
+};
 
 const PARAMETERS: &str = "prefix, start, end, limit, cursor, values, read, revision";
 
-#[derive(Serialize)]
-struct Page {
-    items: Vec<Listed>,
-    next: Option<String>,
-    receipt: Receipt,
-}
+const VALUES: Parameter = Parameter::query("values", flag, "Include the values.");
 
-/// A key in the response of a listing.
-#[derive(Serialize)]
-pub(super) struct Listed {
-    key: String,
-    key_base64: String,
-    create_revision: u64,
-    mod_revision: u64,
-    version: u64,
-    value_bytes: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    value_base64: Option<String>,
+pub(super) fn routes() -> Vec<Route> {
+    let summary =
+        "List keys in order, one page at a time. The filters `prefix`, `start` and `end` can be combined";
+    vec![
+        Route::new(Method::GET, "/v1/keyspaces/{keyspace}/keys", list, "listKeys", summary)
+            .parameters(&[
+                KEYSPACE, PREFIX, START, END, LIMIT, CURSOR, VALUES, READ, REVISION, SESSION, DEADLINE,
+            ])
+            .response(200, Content::json::<Page>("A page of keys."))
+            .errors(READ_ERRORS)
+            .errors(&[410]),
+    ]
 }
 
 /// `GET` of a keyspace's keys.
@@ -58,19 +54,19 @@ pub(super) async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> R
         return Err(unexpected().into());
     };
     let items = items.into_iter().map(|item| listed(item, values)).collect();
-    let page = Page { items, next: next.map(|key| hex(&key)), receipt: receipt.clone() };
+    let page = Page { items, next: next.map(|key| hex(&key)), receipt: receipt::in_body(&receipt) };
     Ok(receipt::json(StatusCode::OK, page, &receipt))
 }
 
-pub(super) fn listed(item: Item, values: bool) -> Listed {
-    Listed {
-        key: path::encode(&item.key),
-        key_base64: STANDARD.encode(&item.key),
+pub(super) fn listed(item: Item, values: bool) -> api::Item {
+    api::Item {
+        key_encoded: path::encode(&item.key),
+        key: item.key.into(),
         create_revision: item.row.create_revision,
         mod_revision: item.row.mod_revision,
         version: item.row.version,
         value_bytes: item.value_bytes,
-        value_base64: values.then(|| STANDARD.encode(&item.row.value)),
+        value: values.then(|| item.row.value.into()),
     }
 }
 

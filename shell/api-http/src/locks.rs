@@ -5,22 +5,26 @@ use std::time::Duration;
 
 use axum::{
     body::Body,
-    http::{Extensions, HeaderMap, StatusCode, Uri},
+    http::{Extensions, HeaderMap, Method, StatusCode, Uri},
     response::Response,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use gateway::{connections::Stopped, unexpected};
-use keyspace::{LeaseAnswer, LeaseQuery, LockHolder, LockWait, Outcome, Query, QueryAnswer, Txn, TxnOutcome};
+use keyspace::{LeaseAnswer, LeaseQuery, LockWait, Outcome, Query, QueryAnswer, Txn, TxnOutcome};
 use node::{Acquire, Acquired, Op, Options, Reply, ReplyBody, Request, Under, leave, proclaim};
-use serde::{Deserialize, Deserializer, Serialize};
+use quorate_api::locks::{LockAcquire, LockGrant, LockHolder, LockReleased, LockState, Proclaim, Proclaimed};
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
-use types::{ErrorCode, LeaseId, Problem, Receipt, limits::VALUE_BYTES_MAX};
+use types::{ErrorCode, Problem, Receipt, limits::VALUE_BYTES_MAX};
 
 use super::{
     HttpProblem, RequestState, body, fence, idempotency, keys,
-    leases::{document, parsed},
+    leases::{self, document, parsed},
     options, params, path, receipt,
-    txn::{given, whole},
+};
+use crate::route::{
+    Content, Parameter, READ_ERRORS, Route, WRITE_ERRORS,
+    parameters::{ACK, DEADLINE, FENCE, KEYSPACE, OF_READ, OF_WRITE, SESSION, lease_id},
 };
 
 /// Largest document, in bytes: the largest value in base64, with space for the JSON around it.
@@ -29,75 +33,102 @@ const DOCUMENT_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
 /// needs more.
 const STOP_GRACE: Duration = Duration::from_millis(500);
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Asked {
-    #[serde(default, deserialize_with = "given")]
-    lease: Option<LeaseId>,
-    #[serde(default, deserialize_with = "some_whole")]
-    ttl_ms: Option<u64>,
-    #[serde(default, deserialize_with = "given")]
-    value: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    value_base64: Option<String>,
-    #[serde(default)]
-    keep_place: bool,
+const NAME: Parameter = Parameter::path(
+    "name",
+    || json!({"type": "string", "minLength": 1, "example": "job"}),
+    "Name of the lock or election: 1 to 1024 bytes, percent-encoded. A `/` does not need to be encoded. In a keyspace \
+     with several shards, the name must contain a hash tag in braces, such as `{order-17}` in `{order-17}/lock`. The \
+     tag selects the shard.",
+);
+
+const LEASE: Parameter = Parameter::query(
+    "lease",
+    lease_id,
+    "ID of the lease that the client uses to hold the lock or to wait for the lock.",
+);
+
+const TOKEN: Parameter = Parameter::query(
+    "token",
+    revision_or_zero,
+    "The client's fencing token, as the lock's holder or as a waiter. The request is applied only if the token \
+     matches.",
+);
+
+const KNOWN_TOKEN: Parameter = Parameter::query(
+    "known_token",
+    revision_or_zero,
+    "Fencing token of the last leader that the client saw, or 0 if the client saw no leader. Send this parameter \
+     together with `known_mod_revision`. The request then waits until the leader or the leader's value changes.",
+);
+
+const KNOWN_REVISION: Parameter = Parameter::query(
+    "known_mod_revision",
+    revision_or_zero,
+    "The `mod_revision` of the last leader that the client saw, or 0 if the client saw no leader. Send this parameter \
+     together with `known_token`.",
+);
+
+fn revision_or_zero() -> Value {
+    json!({"type": "integer", "minimum": 0, "maximum": i64::MAX})
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Proclaimed {
-    lease: LeaseId,
-    #[serde(deserialize_with = "whole")]
-    token: u64,
-    #[serde(default, deserialize_with = "given")]
-    value: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    value_base64: Option<String>,
+pub(super) fn routes() -> Vec<Route> {
+    let (lock, election) =
+        ("/v1/keyspaces/{keyspace}/locks/{*name}", "/v1/keyspaces/{keyspace}/elections/{*name}");
+    let show_summary = "Show a lock's holder and the number of waiting clients";
+    let acquire_summary = "Acquire a lock: wait in a queue until the lock is granted, or until the deadline";
+    let observe_summary =
+        "Show the election's leader, or wait until the leader or the leader's value changes";
+    let campaign_summary = "Become a candidate in the election. The request waits in a queue until this candidate \
+        becomes the leader, or until the deadline passes";
+    let proclaim_summary = "Set the value that a candidate publishes in the election. The candidate can be the leader, \
+        or can still be waiting in the queue";
+    vec![
+        Route::new(Method::GET, lock, show, "getLock", show_summary)
+            .parameters(&[KEYSPACE, NAME])
+            .parameters(OF_READ)
+            .response(200, Content::json::<LockState>("The lock."))
+            .errors(READ_ERRORS),
+        acquire_route(lock, "acquireLock", acquire_summary),
+        release_route(lock, "releaseLock", "Release a lock, or leave its queue"),
+        Route::new(Method::GET, election, observe, "observeElection", observe_summary)
+            .parameters(&[KEYSPACE, NAME, KNOWN_TOKEN, KNOWN_REVISION])
+            .parameters(OF_READ)
+            .response(200, Content::json::<LockState>("The leader."))
+            .errors(READ_ERRORS)
+            .errors(&[422]),
+        acquire_route(election, "campaign", campaign_summary),
+        Route::new(Method::PUT, election, put_value, "proclaim", proclaim_summary)
+            .parameters(&[KEYSPACE, NAME])
+            .parameters(OF_WRITE)
+            .body(Content::json::<Proclaim>(""))
+            .response(200, Content::json::<Proclaimed>("The value is set."))
+            .errors(WRITE_ERRORS),
+        release_route(
+            election,
+            "resign",
+            "Resign as the election's leader, or leave the queue of candidates",
+        ),
+    ]
 }
 
-fn some_whole<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
-    whole(deserializer).map(Some)
+fn acquire_route(path: &'static str, id: &'static str, summary: &'static str) -> Route {
+    Route::new(Method::POST, path, acquire, id, summary)
+        .parameters(&[KEYSPACE, NAME, ACK, SESSION, FENCE, DEADLINE])
+        .body(Content::json::<LockAcquire>(""))
+        .response(200, Content::json::<LockGrant>("The client holds the lock, or leads the election."))
+        .errors(WRITE_ERRORS)
+        .errors(&[409])
 }
 
-#[derive(Serialize)]
-struct AcquiredLock {
-    name: String,
-    lease: LeaseId,
-    token: u64,
-    fence: String,
-    receipt: Receipt,
-}
-
-#[derive(Serialize)]
-struct Shown {
-    name: String,
-    holder: Option<Holder>,
-    waiters: u64,
-    receipt: Receipt,
-}
-
-#[derive(Serialize)]
-struct Holder {
-    lease: LeaseId,
-    token: u64,
-    mod_revision: u64,
-    value_base64: String,
-}
-
-#[derive(Serialize)]
-struct Released {
-    name: String,
-    released: bool,
-    receipt: Receipt,
-}
-
-#[derive(Serialize)]
-struct Written {
-    name: String,
-    token: u64,
-    mod_revision: u64,
-    receipt: Receipt,
+fn release_route(path: &'static str, id: &'static str, summary: &'static str) -> Route {
+    let released =
+        "The client with this lease is no longer the lock's holder, and is no longer in the queue.";
+    Route::new(Method::DELETE, path, release, id, summary)
+        .parameters(&[KEYSPACE, NAME, LEASE.required(), TOKEN])
+        .parameters(OF_WRITE)
+        .response(200, Content::json::<LockReleased>(released))
+        .errors(WRITE_ERRORS)
 }
 
 /// `POST /v1/keyspaces/{keyspace}/locks/{name}` and `.../elections/{name}`: waits until the lock is acquired.
@@ -117,9 +148,9 @@ pub(super) async fn acquire(
     )?;
     let options = keys::write_options(&uri, &headers)?;
     let bytes = body::read(&state, &headers, body, deadline, DOCUMENT_BYTES_MAX).await?.bytes;
-    let Asked { lease, ttl_ms, value, value_base64, keep_place } = document(&bytes)?;
+    let LockAcquire { lease, ttl_ms, value, value_base64, keep_place } = document(&bytes)?;
     let under = match (lease, ttl_ms) {
-        (Some(lease), None) => Under::Lease(lease),
+        (Some(lease), None) => Under::Lease(leases::of_body(lease)),
         (None, Some(ttl_ms)) => Under::Ttl(ttl_ms),
         _ => {
             return Err(HttpProblem::invalid(
@@ -143,9 +174,10 @@ pub(super) async fn acquire(
     let ReplyBody::Acquired(Acquired { lease, token }) = body else {
         return Err(keys::refused(body, receipt));
     };
-    let (fence, receipt_body) = (fence::text(&name, token), receipt.clone());
-    let held = AcquiredLock { name: path::encode(&name), lease, token, fence, receipt: receipt_body };
-    Ok(receipt::json(StatusCode::OK, held, &receipt))
+    let (lease, fence) = (leases::in_body(lease), fence::text(&name, token));
+    let grant =
+        LockGrant { name: path::encode(&name), lease, token, fence, receipt: receipt::in_body(&receipt) };
+    Ok(receipt::json(StatusCode::OK, grant, &receipt))
 }
 
 /// `GET /v1/keyspaces/{keyspace}/locks/{name}`.
@@ -208,14 +240,14 @@ async fn look(
     let ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lock { holder, waiters, .. })) = body else {
         return Err(unexpected().into());
     };
-    let holder = holder.map(|holder: LockHolder| Holder {
-        lease: holder.lease,
+    let holder = holder.map(|holder| LockHolder {
+        lease: leases::in_body(holder.lease),
         token: holder.token,
         mod_revision: holder.mod_revision,
-        value_base64: STANDARD.encode(&holder.value),
+        value: holder.value.into(),
     });
-    let shown = Shown { name: path::encode(&name), holder, waiters, receipt: receipt.clone() };
-    Ok(receipt::json(StatusCode::OK, shown, &receipt))
+    let body = LockState { name: path::encode(&name), holder, waiters, receipt: receipt::in_body(&receipt) };
+    Ok(receipt::json(StatusCode::OK, body, &receipt))
 }
 
 /// `DELETE /v1/keyspaces/{keyspace}/locks/{name}` and `.../elections/{name}`.
@@ -234,7 +266,7 @@ pub(super) async fn release(
     query.end("lease, token, ack")?;
     let txn = leave(&name, lease, token);
     let (released, _, receipt) = run(&state, &headers, keyspace, txn, options).await?;
-    let body = Released { name: path::encode(&name), released, receipt: receipt.clone() };
+    let body = LockReleased { name: path::encode(&name), released, receipt: receipt::in_body(&receipt) };
     Ok(receipt::json(StatusCode::OK, body, &receipt))
 }
 
@@ -249,8 +281,9 @@ pub(super) async fn put_value(
     let deadline = Instant::now() + params::time_limit(&headers)?;
     let options = keys::write_options(&uri, &headers)?;
     let bytes = body::read(&state, &headers, body, deadline, DOCUMENT_BYTES_MAX).await?.bytes;
-    let Proclaimed { lease, token, value, value_base64 } = document(&bytes)?;
-    let txn = proclaim(&name, lease, token, value_of(value, value_base64)?.unwrap_or_default());
+    let Proclaim { lease, token, value, value_base64 } = document(&bytes)?;
+    let txn =
+        proclaim(&name, leases::of_body(lease), token, value_of(value, value_base64)?.unwrap_or_default());
     let (written, mod_revision, receipt) = run(&state, &headers, keyspace, txn, options).await?;
     if !written {
         let message = format!("no candidate has lease {lease} and token {token}");
@@ -258,7 +291,8 @@ pub(super) async fn put_value(
         let problem = Problem::not_applied(ErrorCode::Fenced, message, next_step);
         return Err(HttpProblem::from(problem).with_receipt(receipt));
     }
-    let body = Written { name: path::encode(&name), token, mod_revision, receipt: receipt.clone() };
+    let body =
+        Proclaimed { name: path::encode(&name), token, mod_revision, receipt: receipt::in_body(&receipt) };
     Ok(receipt::json(StatusCode::OK, body, &receipt))
 }
 

@@ -2,16 +2,20 @@
 
 use axum::{
     body::Body,
-    http::{HeaderMap, StatusCode, Uri},
+    http::{HeaderMap, Method, StatusCode, Uri},
     response::Response,
 };
 use keyspace::{Command, Outcome, Query, QueryAnswer, history::NotReadable};
 use node::{Op, Reply, ReplyBody, Request};
-use serde::{Deserialize, Serialize};
+use quorate_api::keys::{Compacted, Compaction};
 use tokio::time::Instant;
 use types::{ErrorCode, Problem, Receipt};
 
 use super::{HttpProblem, RequestState, body, idempotency, keys, options, params, path, receipt};
+use crate::route::{
+    Content, Route, WRITE_ERRORS,
+    parameters::{KEYSPACE, OF_WRITE},
+};
 
 /// Largest document, in bytes; it has two numbers.
 const DOCUMENT_BYTES_MAX: usize = 1_024;
@@ -51,19 +55,18 @@ fn ahead(asked: u64, revision: u64) -> HttpProblem {
     .with_status(StatusCode::NOT_FOUND)
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Document {
-    revision: u64,
-    #[serde(default)]
-    shard: Option<u32>,
-}
-
-#[derive(Serialize)]
-struct Compacted {
-    revision: u64,
-    oldest_revision: u64,
-    receipt: Receipt,
+pub(super) fn routes() -> Vec<Route> {
+    let summary = "Remove the keyspace's history up to a given revision. Afterwards, the removed revisions cannot be \
+        watched or read";
+    let compacted = "The history was compacted, either by this request or by an earlier request.";
+    vec![
+        Route::new(Method::POST, "/v1/keyspaces/{keyspace}/compact", compact, "compactHistory", summary)
+            .parameters(&[KEYSPACE])
+            .parameters(OF_WRITE)
+            .body(Content::json::<Compaction>(""))
+            .response(200, Content::json::<Compacted>(compacted))
+            .errors(WRITE_ERRORS),
+    ]
 }
 
 /// `POST /v1/keyspaces/{keyspace}/compact`.
@@ -81,7 +84,7 @@ pub(super) async fn compact(
     let idempotency_key = idempotency::key(&headers)?;
     let node = state.node()?;
     let document = body::read(&state, &headers, body, deadline, DOCUMENT_BYTES_MAX).await?;
-    let Document { revision, shard } = serde_json::from_slice(&document.bytes).map_err(|error| {
+    let Compaction { revision, shard } = serde_json::from_slice(&document.bytes).map_err(|error| {
         let step =
             "send a JSON object such as {\"revision\": 17}; in a keyspace with several shards, add \"shard\"";
         HttpProblem::invalid(format!("the compaction is invalid: {error}"), step)
@@ -104,7 +107,7 @@ pub(super) async fn compact(
         }
         ReplyBody::Outcome(Outcome::Compacted { revision, floor, .. }) => {
             let oldest_revision = floor.saturating_add(1);
-            let body = Compacted { revision, oldest_revision, receipt: receipt.clone() };
+            let body = Compacted { revision, oldest_revision, receipt: receipt::in_body(&receipt) };
             Ok(receipt::json(StatusCode::OK, body, &receipt))
         }
         body => Err(keys::refused(body, receipt)),

@@ -4,8 +4,10 @@ use axum::{
     http::{HeaderName, HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use serde::Serialize;
-use serde_json::Value;
+use quorate_api::{
+    problem as api,
+    provisional::{Difference, Found},
+};
 use types::{Applied, ErrorCode, Problem, Receipt};
 
 use super::receipt;
@@ -18,37 +20,11 @@ const RETRY_AFTER_MS: HeaderName = HeaderName::from_static("quorate-retry-after-
 pub(super) struct HttpProblem {
     status: StatusCode,
     problem: Problem,
-    basis: Option<Box<Basis>>,
+    /// Receipt of the response that the error is based on.
+    receipt: Option<Box<Receipt>>,
+    /// A difference that cannot be undone, and the current version of its key.
+    difference: Option<Box<(Difference, Option<Found>)>>,
     under_key: bool,
-}
-
-/// The response that an error is based on.
-#[derive(Debug, Serialize)]
-struct Basis {
-    receipt: Receipt,
-    /// An object with further fields of the error, or null.
-    #[serde(flatten)]
-    fields: Value,
-}
-
-#[derive(Serialize)]
-struct Body<'a> {
-    r#type: String,
-    title: &'static str,
-    status: u16,
-    detail: &'a str,
-    code: ErrorCode,
-    applied: Applied,
-    retry_safe: bool,
-    next_step: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    current_revision: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    oldest_revision: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    retry_after_ms: Option<u64>,
-    #[serde(flatten)]
-    basis: Option<&'a Basis>,
 }
 
 impl HttpProblem {
@@ -64,12 +40,12 @@ impl HttpProblem {
 
     /// The error with the receipt of the response that it is based on.
     pub(super) fn with_receipt(self, receipt: Receipt) -> HttpProblem {
-        self.with_receipt_and(receipt, Value::Null)
+        HttpProblem { receipt: Some(Box::new(receipt)), ..self }
     }
 
-    /// Like [`HttpProblem::with_receipt`], with the fields of an object besides.
-    pub(super) fn with_receipt_and(self, receipt: Receipt, fields: Value) -> HttpProblem {
-        HttpProblem { basis: Some(Box::new(Basis { receipt, fields })), ..self }
+    /// The error with the difference that cannot be undone, and the current version of its key.
+    pub(super) fn with_difference(self, difference: Difference, current: Option<Found>) -> HttpProblem {
+        HttpProblem { difference: Some(Box::new((difference, current))), ..self }
     }
 
     /// Marks the error as that of a write with an idempotency key, which is always safe to send again.
@@ -80,7 +56,13 @@ impl HttpProblem {
 
 impl From<Problem> for HttpProblem {
     fn from(problem: Problem) -> HttpProblem {
-        HttpProblem { status: status(problem.code), problem, basis: None, under_key: false }
+        HttpProblem {
+            status: status(problem.code),
+            problem,
+            receipt: None,
+            difference: None,
+            under_key: false,
+        }
     }
 }
 
@@ -93,19 +75,26 @@ impl HttpProblem {
     /// The problem details as JSON.
     pub(super) fn json(&self) -> Vec<u8> {
         let problem = &self.problem;
-        let body = Body {
+        let (difference, current) = self.difference.as_deref().cloned().unzip();
+        let body = api::Problem {
             r#type: format!("/errors/{}", problem.code),
-            title: title(problem.code),
+            title: title(problem.code).to_owned(),
             status: self.status.as_u16(),
-            detail: &problem.message,
-            code: problem.code,
-            applied: problem.applied,
+            detail: problem.message.clone(),
+            code: problem.code.name().to_owned(),
+            applied: match problem.applied {
+                Applied::NotApplied => api::Applied::NotApplied,
+                Applied::Applied => api::Applied::Applied,
+                Applied::Unknown => api::Applied::Unknown,
+            },
             retry_safe: problem.retry_safe() || self.under_key,
-            next_step: &problem.next_step,
+            next_step: problem.next_step.clone(),
             current_revision: problem.current_revision,
             oldest_revision: problem.oldest_revision,
             retry_after_ms: problem.retry_after_ms,
-            basis: self.basis.as_deref(),
+            receipt: self.receipt.as_deref().map(receipt::in_body),
+            current,
+            difference,
         };
         serde_json::to_vec(&body).expect("a problem is plain data")
     }
@@ -130,8 +119,8 @@ impl IntoResponse for HttpProblem {
         if let Some(revision @ 1..) = problem.current_revision {
             headers.insert(header::ETAG, receipt::etag(revision));
         }
-        if let Some(basis) = &self.basis {
-            receipt::insert(headers, &basis.receipt);
+        if let Some(receipt) = &self.receipt {
+            receipt::insert(headers, receipt);
         }
         response
     }

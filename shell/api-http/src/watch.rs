@@ -8,10 +8,9 @@ use std::{sync::Arc, time::Duration};
 
 use axum::{
     extract::Extension,
-    http::{HeaderMap, Uri},
+    http::{HeaderMap, Method, Uri},
     response::Response,
 };
-use base64::{Engine, engine::general_purpose::STANDARD};
 use futures_util::stream;
 use gateway::connections::Stopped;
 use keyspace::{
@@ -19,14 +18,22 @@ use keyspace::{
     history::{KeyEvent, Revision, Version},
 };
 use node::{WatchEvent, WatchRequest};
-use serde::Serialize;
+use quorate_api::{
+    keys::Version as KeyVersion,
+    watch::{self as api, Change, KeyEventKind, WatchProgress, WatchStart},
+};
+use serde_json::json;
 use tokio::time::timeout;
-use types::{Receipt, limits::WATCH_BUFFER_BYTES_MAX};
+use types::limits::WATCH_BUFFER_BYTES_MAX;
 
 use super::{
     HttpProblem, RequestState,
     events::{self, EventStream, Frames, LAST_EVENT_ID, frame, stopping},
-    list, options, params, path,
+    list, options, params, path, receipt,
+};
+use crate::route::{
+    Content, Parameter, Route,
+    parameters::{END, FOR_MS, KEYSPACE, PREFIX, SESSION, SHARD, START, flag, positive},
 };
 
 /// Time for which the response's headers wait for the watch to begin, so that a rejected watch gets an error
@@ -34,41 +41,58 @@ use super::{
 const BEGIN_TIMEOUT: Duration = Duration::from_millis(500);
 const PARAMETERS: &str = "key, or prefix, start and end; from_revision, prev, shard, for_ms";
 
-#[derive(Serialize)]
-struct Started<'a> {
-    from_revision: u64,
-    receipt: &'a Receipt,
-}
+const KEY: Parameter = Parameter::query(
+    "key",
+    || json!({"type": "string", "minLength": 1}),
+    "Watch only this key. This parameter cannot be combined with `prefix`, `start` or `end`.",
+);
 
-#[derive(Serialize)]
-struct Changes {
-    revision: u64,
-    events: Vec<Change>,
-}
+const FROM: Parameter = Parameter::query(
+    "from_revision",
+    positive,
+    "First revision to receive; default: the node's last applied revision plus one.",
+);
 
-#[derive(Serialize)]
-struct Change {
-    r#type: &'static str,
-    key: String,
-    key_base64: String,
-    #[serde(flatten)]
-    version: Option<Shown>,
-    prev_revision: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    prev: Option<Shown>,
-}
+const PREV: Parameter =
+    Parameter::query("prev", flag, "Include the key's previous version with each change.");
 
-#[derive(Serialize)]
-struct Shown {
-    create_revision: u64,
-    mod_revision: u64,
-    version: u64,
-    value_base64: String,
-}
+const OF_SHARD: Parameter = SHARD.described(
+    "Shard to watch. This parameter is required to watch a key range in a keyspace with several shards.",
+);
 
-#[derive(Serialize)]
-struct Progress {
-    revision: u64,
+const LAST_REVISION: Parameter = Parameter::header(
+    "Last-Event-ID",
+    || json!({"type": "string", "pattern": "^[0-9]{1,18}$"}),
+    "ID of the last event that the client received, which is a revision. The watch continues after that revision, and \
+     `from_revision` is ignored.",
+);
+
+pub(super) fn routes() -> Vec<Route> {
+    let summary = "Stream every change to the selected keys in order, as server-sent events. The ID of each event is \
+        a revision";
+    let events = "Events: `started`, then `changes` (all changes of one revision) and `progress` (everything up to a \
+        revision was sent), `degraded` and `restored` (the node serves without a majority, or no longer does), and at \
+        the end `error` with a problem. Comments keep a quiet connection open.";
+    vec![
+        Route::new(Method::GET, "/v1/keyspaces/{keyspace}/watch", watch, "watchKeys", summary)
+            .description(events)
+            .parameters(&[
+                KEYSPACE,
+                KEY,
+                PREFIX,
+                START,
+                END,
+                FROM,
+                PREV,
+                OF_SHARD,
+                FOR_MS,
+                SESSION,
+                LAST_REVISION,
+            ])
+            .response(200, Content::events("The stream."))
+            .errors(&[400, 404, 410, 429, 503])
+            .not_in_batches(),
+    ]
 }
 
 /// `GET`.
@@ -147,32 +171,32 @@ fn framed(event: WatchEvent) -> Frames {
     let id = |revision: u64| Some(revision.to_string());
     Ok(match event {
         WatchEvent::Started { from, receipt } => {
-            frame("started", id(from.saturating_sub(1)), &Started { from_revision: from, receipt: &receipt })
+            let start = WatchStart { from_revision: from, receipt: receipt::in_body(&receipt) };
+            frame("started", id(from.saturating_sub(1)), &start)
         }
         WatchEvent::Changed(changes) => {
             let Revision { revision, events, .. } = Arc::unwrap_or_clone(changes);
             let events = events.into_iter().map(change).collect();
-            frame("changes", id(revision), &Changes { revision, events })
+            frame("changes", id(revision), &Change { revision, events })
         }
         WatchEvent::Progress(revision) | WatchEvent::Reached(revision) => {
-            frame("progress", id(revision), &Progress { revision })
+            frame("progress", id(revision), &WatchProgress { revision })
         }
         WatchEvent::Ended(problem) => return Err(problem),
     })
 }
 
-fn change(event: KeyEvent) -> Change {
-    Change {
-        r#type: if event.put.is_some() { "put" } else { "delete" },
-        key: path::encode(&event.key),
-        key_base64: STANDARD.encode(&event.key),
-        version: event.put.map(shown),
+fn change(event: KeyEvent) -> api::KeyEvent {
+    api::KeyEvent {
+        kind: if event.put.is_some() { KeyEventKind::Put } else { KeyEventKind::Delete },
+        key_encoded: path::encode(&event.key),
+        key: event.key.into(),
+        now: event.put.map(version),
         prev_revision: event.prev_revision,
-        prev: event.prev.map(shown),
+        before: event.prev.map(version),
     }
 }
 
-fn shown(version: Version) -> Shown {
-    let Version { create_revision, mod_revision, version, value, .. } = version;
-    Shown { create_revision, mod_revision, version, value_base64: STANDARD.encode(value) }
+fn version(Version { create_revision, mod_revision, version, value, .. }: Version) -> KeyVersion {
+    KeyVersion { create_revision, mod_revision, version, value: value.into() }
 }

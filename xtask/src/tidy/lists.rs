@@ -32,7 +32,7 @@ const LISTS: [List; 4] = [
             part("shell/client/src/receipt.rs", "pub struct Receipt {", "\n}", "\n    pub *: "),
             part("clients/python/src/quorate/_receipt.py", "class Receipt:", "    def parse", "\n    *: "),
             part("clients/python/src/quorate/_receipt.py", "return cls(", "", "\n            *="),
-            part("shell/api-http/src/openapi/schemas.rs", "fn receipt() ", "\n}", "\"*\","),
+            part("shell/api-types/src/receipt.rs", "pub struct Receipt {", "\n}", "\n    pub *: "),
             part("verify/check/src/receipt.rs", "pub struct Receipt {", "\n}", "\n    pub *: "),
             part("docs/reference/http-api.md", "\n## Receipts", "\n## ", "`*`"),
             part("docs/reference/history-format.md", "[`Quorate-Receipt`]", "\n\n", "`*`"),
@@ -44,7 +44,7 @@ const LISTS: [List; 4] = [
         source: part("core/types/src/contract/mod.rs", "pub struct Contract {", "\n}", "\n    pub *: "),
         copies: &[
             part("core/types/src/contract/parse.rs", "fn set(", "\n    }\n", "\"*\" => "),
-            part("shell/api-http/src/openapi/schemas.rs", "fn contract() ", "\n}", "\"*\","),
+            part("shell/api-types/src/keyspaces.rs", "pub struct Contract {", "\n}", "\n    pub *: "),
             part("shell/cli/src/args/keyspace.rs", "pub struct Fields {", "\n}", "\n    pub *: "),
             part("docs/concepts/contracts.md", "\n## Fields", "\n## ", "\n| `*` | "),
         ],

@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, fmt::Write as _, fs};
 
 use serde_json::{Map, Value};
 
-use super::parameters::TRACE_PARENT;
+use crate::route::parameters::TRACE_PARENT;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/api.md");
 

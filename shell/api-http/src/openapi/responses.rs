@@ -1,91 +1,56 @@
-//! OpenAPI description of the responses.
+//! OpenAPI description of the responses: their headers, and the meaning of each error status.
 
-use serde_json::{Map, Value, json};
+use quorate_api::problem::Problem;
+use schemars::SchemaGenerator;
+use serde_json::{Value, json};
 
-/// JSON response with a named schema.
-pub(super) fn answer(description: &str, schema: &str) -> Value {
-    let mut answer = json!({
-        "description": description,
-        "content": {"application/json": {"schema": {"$ref": format!("#/components/schemas/{schema}")}}},
-    });
-    let with_receipt =
-        ["PutAnswer", "DeleteAnswer", "AcceptedAnswer", "Page", "TxnAnswer", "Compacted", "Conflicts"];
-    let named = ["Keyspace", "Lost", "Lease", "Lock", "Proclaimed", "OperatedAnswer", "ValueAnswer"];
-    if with_receipt.contains(&schema) || named.iter().any(|name| schema.starts_with(name)) {
-        answer["headers"] = receipt_headers();
+use super::Schemas;
+use crate::route::{Content, ResponseHeaders};
+
+/// A response that is not a problem.
+pub(super) fn response(content: &Content, schemas: &mut Schemas) -> Value {
+    let mut response = json!({"description": content.description});
+    for (media_type, schema) in &content.media {
+        response["content"][media_type]["schema"] = schemas.of_response(*schema);
     }
-    answer
+    response["headers"] = match content.headers {
+        ResponseHeaders::OfBody
+            if schemas.has_receipt(&response["content"]["application/json"]["schema"]) =>
+        {
+            receipt_headers()
+        }
+        ResponseHeaders::OfBody => return response,
+        ResponseHeaders::OfKey => key_headers(),
+        ResponseHeaders::OfEvents => json!({"Quorate-Receipt": {
+            "description": "The receipt of the first event; absent if that event comes later than the response's head.",
+            "required": false,
+            "schema": {"type": "string"},
+        }}),
+    };
+    response
 }
 
-/// Response with plain text of the given content type.
-pub(super) fn text(description: &str, kind: &str) -> Value {
-    json!({"description": description, "content": {kind: {"schema": {"type": "string"}}}})
-}
-
-/// Response with any JSON object.
-pub(super) fn json_object(description: &str) -> Value {
-    json!({"description": description, "content": {"application/json": {"schema": {"type": "object"}}}})
-}
-
-/// Response with a key's value.
-pub(super) fn value() -> Value {
-    json!({
-        "description": "The value.",
-        "headers": key_headers(),
-        "content": {"application/octet-stream": {"schema": {"type": "string", "format": "binary"}}},
-    })
-}
-
-/// Response about a key, without its value.
-pub(super) fn value_head() -> Value {
-    json!({"description": "The key exists.", "headers": key_headers()})
-}
-
-/// Response with a stream of server-sent events.
-pub(super) fn events(description: &str) -> Value {
-    json!({
-        "description": description,
-        "headers": {
-            "Quorate-Receipt": {
-                "description": "The receipt of the first event; absent if that event comes later than the response's head.",
-                "required": false,
-                "schema": {"type": "string"},
-            },
-        },
-        "content": {"text/event-stream": {"schema": {}}},
-    })
-}
-
-/// Response to a client that already has the current version.
-pub(super) fn not_modified() -> Value {
-    json!({"description": "The key has not changed: its revision matches the `If-None-Match` \
-        header.", "headers": key_headers()})
-}
-
-/// Errors by status.
-pub(super) fn problems(statuses: &[&str]) -> Map<String, Value> {
-    statuses.iter().map(|status| ((*status).to_owned(), problem(status))).collect()
-}
-
-fn problem(status: &str) -> Value {
+/// The problem with this status.
+pub(super) fn problem(status: u16, schemas: &mut Schemas) -> Value {
     let (codes, description) = match status {
-        "400" => ("INVALID_ARGUMENT, UNSUPPORTED_VERSION", "The request is invalid, or exceeds a limit."),
-        "401" => (
+        400 => ("INVALID_ARGUMENT, UNSUPPORTED_VERSION", "The request is invalid, or exceeds a limit."),
+        401 => (
             "UNAUTHENTICATED",
             "The node requires the header `Authorization: Bearer TOKEN`, and the token is missing or unknown. \
              Nothing was applied.",
         ),
-        "404" => (
-            "KEY_NOT_FOUND, KEYSPACE_NOT_FOUND, LEASE_NOT_FOUND, STREAM_NOT_FOUND, GROUP_NOT_FOUND, INVALID_ARGUMENT",
+        404 => (
+            "KEY_NOT_FOUND, KEYSPACE_NOT_FOUND, LEASE_NOT_FOUND, STREAM_NOT_FOUND, GROUP_NOT_FOUND, \
+             INVALID_ARGUMENT",
             "The requested key, keyspace, lease, stream, consumer group, entry in the list of differences, \
              or URL path does not exist.",
         ),
-        "405" => (
+        405 => (
             "INVALID_ARGUMENT",
             "The path does not support this method. The `Allow` header lists the supported methods.",
         ),
-        "408" => ("DEADLINE_EXCEEDED", "The body did not arrive by the deadline. Nothing was applied."),
-        "409" => (
+        408 => ("DEADLINE_EXCEEDED", "The body did not arrive by the deadline. Nothing was applied."),
+        409 => (
             "CONFLICT, UNSUPPORTED_VERSION",
             "The request conflicts with the current state, and nothing was applied. There are several \
              possible causes. The keyspace or stream already exists with a different contract. A consumer \
@@ -94,35 +59,35 @@ fn problem(status: &str) -> Value {
              amount. A provisional write still waits for reconciliation or for a client's decision. A \
              member runs a release that does not support the cluster version.",
         ),
-        "410" => (
+        410 => (
             "COMPACTED",
             "The requested revision has been compacted, or the requested offset is lower than the \
              partition's first remaining offset.",
         ),
-        "412" => (
+        412 => (
             "CONFLICT, FENCED",
             "The request's condition, such as `If-Match`, does not hold, or the fencing token is stale. \
              Nothing was applied.",
         ),
-        "413" => ("INVALID_ARGUMENT", "The body is too large. Nothing was applied."),
-        "422" => (
+        413 => ("INVALID_ARGUMENT", "The body is too large. Nothing was applied."),
+        422 => (
             "IDEMPOTENCY_KEY_REUSED, INVALID_ARGUMENT",
             "Either the idempotency key was already used for a different request, or the contract was \
              rejected. A contract is rejected if it is inconsistent, if this release does not support it, \
              or if it changes an immutable field. Nothing was applied.",
         ),
-        "429" => ("OVERLOADED", "The node or the keyspace has reached a limit. Nothing was applied."),
-        "500" => ("CORRUPT", "Data on this node's disk failed its checksum."),
-        "503" => (
+        429 => ("OVERLOADED", "The node or the keyspace has reached a limit. Nothing was applied."),
+        500 => ("CORRUPT", "Data on this node's disk failed its checksum."),
+        503 => (
             "NO_QUORUM, NOT_LEADER, TOO_STALE, UNAVAILABLE",
             "The node cannot serve the request now. The field `applied` says whether the request was \
              applied.",
         ),
-        "504" => (
+        504 => (
             "DEADLINE_EXCEEDED",
             "The deadline passed. The field `applied` says whether the request was applied.",
         ),
-        "507" => (
+        507 => (
             "NO_SPACE, QUOTA_EXCEEDED",
             "The disk is too full, or the keyspace has reached its quota. Nothing was applied.",
         ),
@@ -130,17 +95,18 @@ fn problem(status: &str) -> Value {
     };
     let mut headers = json!({"Quorate-Error": header("Error")});
     match status {
-        "405" => headers["Allow"] = header("Allow"),
-        "429" | "503" => {
+        405 => headers["Allow"] = header("Allow"),
+        429 | 503 => {
             headers["Retry-After"] = header("RetryAfter");
             headers["Quorate-Retry-After-Ms"] = header("RetryAfterMs");
         }
         _ => {}
     }
+    let schema = schemas.of_response(SchemaGenerator::subschema_for::<Problem>);
     json!({
         "description": format!("{description} Codes: {codes}."),
         "headers": headers,
-        "content": {"application/problem+json": {"schema": {"$ref": "#/components/schemas/Problem"}}},
+        "content": {"application/problem+json": {"schema": schema}},
     })
 }
 
@@ -148,7 +114,7 @@ fn header(name: &str) -> Value {
     json!({"$ref": format!("#/components/headers/{name}")})
 }
 
-pub(super) fn receipt_headers() -> Value {
+fn receipt_headers() -> Value {
     json!({
         "Quorate-Receipt": header("Receipt"),
         "Quorate-Revision": header("ReadRevision"),
@@ -169,16 +135,22 @@ fn key_headers() -> Value {
 pub(super) fn headers() -> Value {
     let number = json!({"type": "integer", "minimum": 0});
     let text = json!({"type": "string"});
+    let revision =
+        "The key's creation revision, modification revision or version, as the header's name says.";
+    let session = "Session token, which records what the session has seen. Send it with the next request.";
     json!({
-        "Receipt": {"description": "The response's receipt, as JSON.", "required": true, "schema": text},
-        "ReadRevision": {"description": "Revision that the response reflects, if there is one.", "required": false, "schema": number},
-        "Revision": {"description": "The key's creation revision, modification revision or version, as the \
-            header's name says.", "required": true, "schema": number},
-        "Session": {"description": "Session token, which records what the session has seen. Send it with the next request.", "required": true, "schema": text},
-        "EntityTag": {"description": "Modification revision of the key, in quotes, if it has one.", "required": false, "schema": text},
-        "Error": {"description": "Error code.", "required": true, "schema": text},
-        "Allow": {"description": "Methods that the path supports.", "required": true, "schema": text},
-        "RetryAfter": {"description": "Seconds to wait before a retry.", "required": true, "schema": number},
-        "RetryAfterMs": {"description": "Milliseconds to wait before a retry.", "required": true, "schema": number},
+        "Receipt": described(true, &text, "The response's receipt, as JSON."),
+        "ReadRevision": described(false, &number, "Revision that the response reflects, if there is one."),
+        "Revision": described(true, &number, revision),
+        "Session": described(true, &text, session),
+        "EntityTag": described(false, &text, "Modification revision of the key, in quotes, if it has one."),
+        "Error": described(true, &text, "Error code."),
+        "Allow": described(true, &text, "Methods that the path supports."),
+        "RetryAfter": described(true, &number, "Seconds to wait before a retry."),
+        "RetryAfterMs": described(true, &number, "Milliseconds to wait before a retry."),
     })
+}
+
+fn described(required: bool, schema: &Value, description: &str) -> Value {
+    json!({"description": description, "required": required, "schema": schema})
 }

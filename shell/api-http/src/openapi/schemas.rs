@@ -1,352 +1,214 @@
-//! OpenAPI description of the JSON in bodies.
+//! Schemas of bodies, derived from their types by the rules that the crate `quorate-api` lists.
 
-use serde_json::{Value, json};
+use quorate_api::limits as stated;
+use schemars::{Schema, SchemaGenerator, generate::SchemaSettings, transform::transform_subschemas};
+use serde_json::{Map, Value, json};
 use types::{
-    ErrorCode, Guarantee,
+    ErrorCode,
     contract::{Ack, OnPartition, Reconcile, Replication, Values},
+    limits,
 };
 
-use super::{provisional::or_null, replicas, txn, values, watch};
+use crate::route::parameters::words;
 
-/// All named schemas.
-pub(super) fn all() -> Value {
-    json!({
-        "Problem": problem(),
-        "Receipt": receipt(),
-        "PutAnswer": object(&[
-            ("revision", number()),
-            ("create_revision", number()),
-            ("version", number()),
-            ("receipt", reference("Receipt")),
-        ]),
-        "LostWrites": object(&[
-            ("items", list(json!({"type": "object", "required": ["kind", "id", "keyspace", "group"]}))),
-            ("next", nullable("string")),
-            ("receipt", reference("Receipt")),
-        ]),
-        "LostAcknowledged": object(&[("acknowledged", number()), ("receipt", reference("Receipt"))]),
-        "DeleteAnswer": object(&[
-            ("revision", number()),
-            ("existed", boolean()),
-            ("receipt", reference("Receipt")),
-        ]),
-        "Page": object(&[
-            ("items", list(reference("Item"))),
-            ("next", nullable("string")),
-            ("receipt", reference("Receipt")),
-        ]),
-        "Item": optional(object(&[
-            ("key", text()),
-            ("key_base64", text()),
-            ("create_revision", number()),
-            ("mod_revision", number()),
-            ("version", number()),
-            ("value_bytes", number()),
-        ]), &[("value_base64", text())]),
-        "Contract": contract(),
-        "Keyspaces": object(&[("keyspaces", list(reference("Keyspace"))), ("receipt", reference("Receipt"))]),
-        "Keyspace": object(&keyspace()),
-        "KeyspaceCreated": object(
-            &[&keyspace()[..], &[("created", boolean()), ("receipt", reference("Receipt"))]].concat(),
-        ),
-        "KeyspaceAltered": object(
-            &[&keyspace()[..], &[("changes", list(text())), ("receipt", reference("Receipt"))]].concat(),
-        ),
-        "KeyspaceDeleted": object(&[&keyspace()[..], &[("receipt", reference("Receipt"))]].concat()),
-        "KeyspaceShown": object(
-            &[&keyspace()[..], &[("explanation", reference("Explanation")), ("receipt", reference("Receipt"))]].concat(),
-        ),
-        "Explanation": object(&[
-            ("replicas", number()),
-            ("majority", number()),
-            ("failures_survived", number()),
-            ("failures_survived_with_one_slow", number()),
-            ("one_failure", text()),
-            ("two_failures", text()),
-            ("partition", text()),
-            ("slow_node", text()),
-            ("notes", list(text())),
-        ]),
-        "Txn": txn::document(),
-        "TxnCompare": txn::compare(),
-        "TxnOp": txn::op(),
-        "TxnAnswer": txn::answer(),
-        "TxnResponse": txn::response(),
-        "TxnItem": txn::item(),
-        "Compaction": watch::compaction(),
-        "Compacted": watch::compacted(),
-        "Bytes": values::bytes(),
-        "Operations": values::operations(),
-        "Operation": values::operation(),
-        "OperatedAnswer": values::operated(),
-        "ValueAnswer": values::answer(),
-        "Hash": optional(object(&[
-            ("keyspace", text()),
-            ("shard", number()),
-            ("applied_index", number()),
-            ("revision", number()),
-            ("state_hash", hash()),
-            ("compared", replicas::compared()),
-        ]), &[("verified", reference("Verified"))]),
-        "Verified": object(&[
-            ("applied_index", number()),
-            ("expected_hash", hash()),
-            ("computed_hash", hash()),
-            ("matches", nullable("boolean")),
-        ]),
-        "Health": object(&[("alive", boolean())]),
-        "Readiness": object(&[("ready", boolean()), ("reasons", list(text())), ("warnings", list(text()))]),
-        "Status": status(),
-        "Group": group(),
-        "Replica": object(&[
-            ("node", number()),
-            ("matched_index", number()),
-            ("lag_entries", number()),
-            ("lag_ms", number()),
-            ("state", json!({"enum": ["probe", "replicate", "snapshot"]})),
-            ("recent_active", boolean()),
-        ]),
-        "Peer": object(&[
-            ("node", number()),
-            ("silent_ms", nullable("integer")),
-            ("phi", nullable("number")),
-            ("suspected", boolean()),
-            ("log_sync_us", nullable("integer")),
-        ]),
-        "Log": object(&[
-            ("sync_us", nullable("integer")),
-            ("hand_overs", number()),
-            ("last_hand_over_ms", nullable("integer")),
-        ]),
-        "Member": object(&[
-            ("node", number()),
-            ("peer", nullable("string")),
-            ("http", nullable("string")),
-            ("zone", nullable("string")),
-        ]),
-    })
+const COMPONENTS: &str = "#/components/schemas/";
+
+// The crate of the bodies is published alone, so it has its own copies of the limits.
+const _: () = {
+    assert!(stated::RANGE_ITEMS_MAX == limits::RANGE_ITEMS_MAX);
+    assert!(stated::TXN_OPS_MAX == limits::TXN_OPS_MAX);
+    assert!(stated::SHARDS_MAX == limits::SHARDS_MAX);
+    assert!(stated::LEASE_TTL_MS_MIN == limits::LEASE_TTL_MS_MIN);
+    assert!(stated::LEASE_TTL_MS_MAX == limits::LEASE_TTL_MS_MAX);
+    assert!(stated::LOCK_QUEUE_COUNT_MAX == limits::LOCK_QUEUE_COUNT_MAX);
+    assert!(stated::OPERATIONS_MAX == values::OPERATIONS_MAX);
+};
+
+/// The words of fields that are plain strings in their types, because the core lists the words: component, field and
+/// schema.
+fn word_fields() -> Vec<(&'static str, &'static str, Value)> {
+    vec![
+        ("Problem", "code", words(ErrorCode::ALL, ErrorCode::name)),
+        ("Contract", "replication", words(Replication::ALL, Replication::name)),
+        ("Contract", "on_partition", words(OnPartition::ALL, OnPartition::name)),
+        ("Contract", "ack", words(Ack::ALL, Ack::name)),
+        ("Contract", "values", words(Values::ALL, Values::name)),
+        ("Contract", "reconcile", words(Reconcile::ALL, Reconcile::name)),
+        ("ValueAnswer", "kind", words(Values::ALL, Values::name)),
+    ]
 }
 
-fn keyspace() -> [(&'static str, Value); 4] {
-    [("name", text()), ("group", number()), ("version", number()), ("contract", reference("Contract"))]
+/// The named schemas that the bodies of a document refer to.
+pub(super) struct Schemas {
+    /// Describes what the server accepts.
+    requests: SchemaGenerator,
+    /// Describes what the server sends.
+    responses: SchemaGenerator,
 }
 
-fn contract() -> Value {
-    fn words<T: Copy>(all: &[T], name: fn(T) -> &'static str) -> Value {
-        json!({"enum": all.iter().map(|word| name(*word)).collect::<Vec<_>>()})
+impl Schemas {
+    pub(super) fn new() -> Schemas {
+        let settings =
+            SchemaSettings::draft2020_12().with(|settings| settings.definitions_path = COMPONENTS.into());
+        Schemas {
+            requests: settings.clone().for_deserialize().into_generator(),
+            responses: settings.for_serialize().into_generator(),
+        }
     }
-    /// Largest whole number that every JSON parser reads exactly (RFC 8259, section 6).
-    const EXACT_MAX: u64 = (1 << 53) - 1;
-    fn most(max: u64, nullable: bool) -> Value {
-        let kind = if nullable { json!(["integer", "null"]) } else { json!("integer") };
-        json!({"type": kind, "minimum": 0, "maximum": max})
+
+    /// The schema of a request's body.
+    pub(super) fn of_request(&mut self, schema: fn(&mut SchemaGenerator) -> Schema) -> Value {
+        normalized(schema(&mut self.requests).to_value())
     }
-    let fields = [
-        ("replication", words(Replication::ALL, Replication::name)),
-        ("on_partition", words(OnPartition::ALL, OnPartition::name)),
-        ("replicas", most(u32::MAX.into(), true)),
-        ("ack", words(Ack::ALL, Ack::name)),
-        (
-            "read",
-            json!({"type": "string", "pattern": "^(strong|causal|eventual|bounded\\([0-9]{1,9}m?s\\))$"}),
-        ),
-        ("lease_reads", boolean()),
-        ("values", words(Values::ALL, Values::name)),
-        ("shards", most(u32::MAX.into(), false)),
-        ("quota_bytes", most(EXACT_MAX, true)),
-        ("requests_per_s", most(u32::MAX.into(), true)),
-        ("idempotency_ttl_s", most(EXACT_MAX, false)),
-        ("history_ttl_s", most(EXACT_MAX, false)),
-        ("degrade_after_ms", most(EXACT_MAX, true)),
-        ("reconcile", words(Reconcile::ALL, Reconcile::name)),
-        ("at_least", most(EXACT_MAX, true)),
-    ];
-    optional(object(&[]), &fields)
-}
 
-fn problem() -> Value {
-    let required = object(&[
-        ("type", json!({"type": "string", "format": "uri-reference"})),
-        ("title", text()),
-        ("status", number()),
-        ("detail", text()),
-        ("code", json!({"enum": ErrorCode::ALL.iter().map(|code| code.name()).collect::<Vec<_>>()})),
-        ("applied", json!({"enum": ["not_applied", "applied", "unknown"]})),
-        ("retry_safe", boolean()),
-        ("next_step", text()),
-    ]);
-    optional(
-        required,
-        &[
-            ("current_revision", number()),
-            ("oldest_revision", number()),
-            ("retry_after_ms", number()),
-            ("difference", reference("Difference")),
-            ("current", or_null("KeyVersion")),
-            ("receipt", reference("Receipt")),
-        ],
-    )
-}
-
-fn receipt() -> Value {
-    let guarantee = json!({"enum": Guarantee::ALL.map(Guarantee::name)});
-    let required = object(&[
-        ("keyspace", text()),
-        ("requested", guarantee.clone()),
-        ("delivered", guarantee),
-        ("session", text()),
-        ("hlc", json!({"type": "string", "pattern": "^[0-9]+\\.[0-9]{5}$"})),
-        ("degraded", or_null("Degraded")),
-        ("revision", nullable("integer")),
-        ("staleness_ms", nullable("integer")),
-        (
-            "acks",
-            object(&[("required", number()), ("got", number()), ("of", number()), ("durable", number())]),
-        ),
-        ("served_by", number()),
-        ("role", role()),
-        ("term", number()),
-        ("attempts", number()),
-        ("deduplicated", boolean()),
-    ]);
-    let read_lease = object(&[("left_ms", number()), ("clock_drift_percent_max", number())]);
-    optional(
-        required,
-        &[
-            ("shards", number()),
-            ("siblings", number()),
-            ("read_lease", read_lease),
-            ("pending", number()),
-            ("hint", text()),
-            ("stream", reference("StreamPosition")),
-        ],
-    )
-}
-
-fn status() -> Value {
-    object(&[
-        ("node", number()),
-        ("pid", number()),
-        ("version", text()),
-        ("cluster", text()),
-        ("uptime_ms", number()),
-        ("http", text()),
-        ("ready", boolean()),
-        ("healthy", boolean()),
-        ("role", json!({"enum": ["leader", "follower", "candidate", null]})),
-        ("term", nullable("integer")),
-        ("leader", nullable("integer")),
-        ("commit_index", nullable("integer")),
-        ("applied_index", nullable("integer")),
-        ("pending_requests", number()),
-        ("disk_has_space", boolean()),
-        ("disk", disk()),
-        ("warnings", list(text())),
-        ("hlc", text()),
-        ("hlc_refused", number()),
-        ("timing", timing()),
-        ("members", list(reference("Member"))),
-        ("peers", list(reference("Peer"))),
-        ("log", reference("Log")),
-        ("groups", list(reference("Group"))),
-        ("leaderless", list(replicas::leaderless())),
-        ("paxos", list(replicas::paxos())),
-    ])
-}
-
-pub(super) fn defragmented() -> Value {
-    object(&[("before_bytes", number()), ("after_bytes", number())])
-}
-
-fn disk() -> Value {
-    object(&[
-        ("free_bytes", nullable("integer")),
-        ("required_bytes", number()),
-        ("room", json!({"enum": ["nothing", "freeing", "following", "everything"]})),
-        ("state_file_bytes", number()),
-        ("shrink_lacks_bytes", nullable("integer")),
-    ])
-}
-
-fn timing() -> Value {
-    object(&[
-        ("tick_ms", number()),
-        ("heartbeat_ticks", number()),
-        ("election_ticks", number()),
-        ("no_quorum_after_ms", number()),
-    ])
-}
-
-fn group() -> Value {
-    let required = object(&[
-        ("group", number()),
-        ("keyspace", text()),
-        ("shard", number()),
-        ("role", role()),
-        ("term", number()),
-        ("leader", nullable("integer")),
-        ("commit_index", number()),
-        ("applied_index", number()),
-        ("last_index", number()),
-        ("first_index", number()),
-        ("revision", number()),
-        ("state_hash", hash()),
-        ("keys", number()),
-        ("bytes", number()),
-        ("quota_bytes", nullable("integer")),
-        ("staleness_ms", nullable("integer")),
-        ("compared", replicas::compared()),
-        ("differs_at_index", nullable("integer")),
-        ("rebuilding", boolean()),
-        ("replicas", list(reference("Replica"))),
-    ]);
-    optional(required, &[("provisional", reference("ProvisionalStatus"))])
-}
-
-/// An object with exactly these fields, all required.
-pub(super) fn object(fields: &[(&str, Value)]) -> Value {
-    let names: Vec<&str> = fields.iter().map(|(name, _)| *name).collect();
-    let properties: serde_json::Map<String, Value> =
-        fields.iter().map(|(name, schema)| ((*name).to_owned(), schema.clone())).collect();
-    json!({"type": "object", "additionalProperties": false, "required": names, "properties": properties})
-}
-
-/// Adds optional fields to an object.
-pub(super) fn optional(mut object: Value, fields: &[(&str, Value)]) -> Value {
-    for (name, schema) in fields {
-        object["properties"][*name] = schema.clone();
+    /// The schema of a response's body.
+    pub(super) fn of_response(&mut self, schema: fn(&mut SchemaGenerator) -> Schema) -> Value {
+        normalized(schema(&mut self.responses).to_value())
     }
-    object
+
+    /// Whether this schema of a response refers to a body that always has a receipt.
+    pub(super) fn has_receipt(&self, schema: &Value) -> bool {
+        let name = schema["$ref"].as_str().and_then(|reference| reference.strip_prefix(COMPONENTS));
+        name.and_then(|name| self.responses.definitions().get(name))
+            .is_some_and(|body| is_required(body, "receipt"))
+    }
+
+    /// All named schemas. A type of both requests and responses has the request's schema, which allows more.
+    pub(super) fn into_components(mut self) -> Value {
+        let all =
+            self.responses.take_definitions(false).into_iter().chain(self.requests.take_definitions(false));
+        let mut components: Value = all.map(|(name, schema)| (name, normalized(schema))).collect();
+        for (name, field, words) in word_fields() {
+            components[name]["properties"][field]["enum"] = words["enum"].clone();
+        }
+        components
+    }
 }
 
-pub(super) fn reference(name: &str) -> Value {
-    json!({"$ref": format!("#/components/schemas/{name}")})
+fn normalized(mut schema: Value) -> Value {
+    if let Ok(schema) = (&mut schema).try_into() {
+        normalize(schema);
+    }
+    schema
 }
 
-pub(super) fn list(items: Value) -> Value {
-    json!({"type": "array", "items": items})
+/// Applies the rules of the bodies to a derived schema, and removes what describes only the Rust type.
+fn normalize(schema: &mut Schema) {
+    transform_subschemas(&mut normalize, schema);
+    let required = json!({"required": schema.get("required")});
+    let Some(keywords) = schema.as_object_mut() else { return };
+    if let Some(Value::String(description)) = keywords.get_mut("description") {
+        *description = description.split_whitespace().collect::<Vec<_>>().join(" ");
+    }
+    // The default of a field is worth stating only if it is not the type's empty value.
+    if keywords.get("default").is_some_and(|default| default.as_u64().is_none_or(|number| number == 0)) {
+        keywords.remove("default");
+    }
+    // Formats such as `uint32` are not standard. Tools need `int64` only for the largest negative bound.
+    let is_signed_64 = keywords.get("minimum").is_some_and(|minimum| *minimum == i64::MIN);
+    let format = keywords.get("format").and_then(Value::as_str).unwrap_or_default();
+    if ["int", "uint", "float", "double"].iter().any(|number| format.starts_with(number)) && !is_signed_64 {
+        keywords.remove("format");
+    }
+    merge_words(keywords);
+    if keywords.get("type").is_some_and(|kind| kind == "object") || keywords.contains_key("properties") {
+        keywords.entry("additionalProperties").or_insert(false.into());
+    }
+    for (name, field) in keywords.get_mut("properties").and_then(Value::as_object_mut).into_iter().flatten() {
+        if let Some(field) = field.as_object_mut()
+            && field.remove("nullable").is_none()
+            && !is_required(&required, name)
+        {
+            remove_null(field);
+        }
+    }
 }
 
-pub(super) fn number() -> Value {
-    json!({"type": "integer", "minimum": 0})
+fn is_required(object: &Value, field: &str) -> bool {
+    object["required"].as_array().is_some_and(|required| required.iter().any(|name| name == field))
 }
 
-pub(super) fn text() -> Value {
-    json!({"type": "string"})
+/// Replaces alternatives that are all words, or null, by one list.
+fn merge_words(keywords: &mut Map<String, Value>) {
+    let words = |alternative: &Value| match (alternative.get("const"), alternative["enum"].as_array()) {
+        (Some(word), _) => Some(vec![word.clone()]),
+        (None, Some(words)) => Some(words.clone()),
+        (None, None) => (alternative["type"] == "null").then(|| vec![Value::Null]),
+    };
+    for keyword in ["oneOf", "anyOf"] {
+        let alternatives = keywords.get(keyword).and_then(Value::as_array);
+        if let Some(all) = alternatives.and_then(|all| all.iter().map(words).collect::<Option<Vec<_>>>()) {
+            keywords.remove(keyword);
+            keywords.insert("enum".to_owned(), all.concat().into());
+        }
+    }
 }
 
-pub(super) fn boolean() -> Value {
-    json!({"type": "boolean"})
+/// Removes null from the values that a schema allows.
+fn remove_null(keywords: &mut Map<String, Value>) {
+    if let Some(Value::Array(words)) = keywords.get_mut("enum") {
+        words.retain(|word| !word.is_null());
+    }
+    if let Some(kind) = keywords.get_mut("type")
+        && kind[1] == "null"
+    {
+        *kind = kind[0].take();
+    }
+    if keywords.get("anyOf").is_some_and(|alternatives| alternatives[1]["type"] == "null")
+        && let Some(Value::Object(other)) = keywords.remove("anyOf").map(|mut all| all[0].take())
+    {
+        for (keyword, value) in other {
+            keywords.entry(keyword).or_insert(value);
+        }
+    }
 }
 
-pub(super) fn nullable(kind: &str) -> Value {
-    json!({"type": [kind, "null"]})
-}
+#[cfg(test)]
+mod tests {
+    use schemars::JsonSchema;
+    use serde::Serialize;
 
-pub(super) fn hash() -> Value {
-    json!({"type": "string", "pattern": "^[0-9a-f]{32}$"})
-}
+    use super::*;
 
-fn role() -> Value {
-    json!({"enum": ["leader", "follower", "candidate"]})
+    #[derive(JsonSchema, Serialize)]
+    #[schemars(inline)]
+    enum Colour {
+        /// The first word.
+        Red,
+        /// The second word.
+        Blue,
+    }
+
+    #[derive(JsonSchema, Serialize)]
+    #[schemars(inline)]
+    struct Sample {
+        /// A description
+        /// of two lines.
+        present: Option<Colour>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        optional: Option<Colour>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        count: Option<u64>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        #[schemars(extend("nullable" = true))]
+        both: Option<Option<bool>>,
+    }
+
+    #[test]
+    fn a_field_of_a_response_is_null_or_absent_as_the_type_serializes_it() {
+        let expected = json!({
+            "type": "object",
+            "additionalProperties": false,
+            "required": ["present"],
+            "properties": {
+                "present": {"description": "A description of two lines.", "enum": [Colour::Red, Colour::Blue, null]},
+                "optional": {"enum": ["Red", "Blue"]},
+                "count": {"type": "integer", "minimum": 0},
+                "both": {"type": ["boolean", "null"]},
+            },
+        });
+        assert_eq!(Schemas::new().of_response(SchemaGenerator::subschema_for::<Sample>), expected);
+        let sample = Sample { present: None, optional: None, count: None, both: Some(None) };
+        assert_eq!(json!(sample), json!({"present": null, "both": null}));
+    }
 }

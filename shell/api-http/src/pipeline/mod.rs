@@ -6,26 +6,24 @@ mod program;
 use axum::{
     Json,
     body::Body,
-    http::{HeaderMap, HeaderValue, Uri},
+    http::{HeaderMap, HeaderValue, Method, Uri},
     response::{IntoResponse, Response},
 };
 use futures_util::{StreamExt, stream};
 use gateway::{NodeHandle, unexpected};
 use keyspace::{Item, Query, QueryAnswer};
 use node::{Op, Options, Reply, ReplyBody, Request};
-use serde::Serialize;
+use quorate_api::pipeline::{KEYS_MAX, Pipeline, PipelineAnswer, PipelineRead};
 use storage::Row;
 use tokio::time::Instant;
 use types::{ErrorCode, Receipt};
 
-use super::{
-    HttpProblem, RequestState, body,
-    list::{Listed, listed},
-    options, params, path,
+use super::{HttpProblem, RequestState, body, list::listed, options, params, path, receipt};
+use crate::route::{
+    Content, READ_ERRORS, Route,
+    parameters::{COPIES, DEADLINE, KEYSPACE, READ, SESSION},
 };
 use program::Program;
-
-pub(super) use program::{DEPTH_MAX, KEYS_MAX};
 
 /// Largest document, in bytes.
 const DOCUMENT_BYTES_MAX: usize = 1024 * 1024;
@@ -36,26 +34,23 @@ const READS_MAX: usize = 4 * KEYS_MAX;
 /// Concurrent reads. They bound the values in memory beyond those of the response.
 const READS_AT_ONCE: usize = 32;
 
-#[derive(Serialize)]
-struct Answer {
-    steps: Vec<Vec<Read>>,
-    calls_saved: u64,
-    next: Option<serde_json::Value>,
-}
-
-/// The result for one key, without a value if the key does not exist.
-#[derive(Serialize)]
-struct Read {
-    #[serde(flatten)]
-    item: Listed,
-    receipt: Receipt,
-}
-
 /// A key that was read.
-struct Found {
+struct KeyRead {
     item: Item,
     exists: bool,
     receipt: Receipt,
+}
+
+pub(super) fn routes() -> Vec<Route> {
+    let summary = "Read a chain of keys in one round trip. The node reads the given keys, finds the names of further \
+        keys in their values, and then reads those keys too";
+    vec![
+        Route::new(Method::POST, "/v1/keyspaces/{keyspace}/pipeline", post, "runPipeline", summary)
+            .parameters(&[KEYSPACE, READ, COPIES, SESSION, DEADLINE])
+            .body(Content::json::<Pipeline>(""))
+            .response(200, Content::json::<PipelineAnswer>("The keys that each step read."))
+            .errors(READ_ERRORS),
+    ]
 }
 
 /// `POST /v1/keyspaces/{keyspace}/pipeline`.
@@ -95,12 +90,15 @@ pub(super) async fn post(
         // values finds the key.
         found.iter().for_each(|found| options.session.join(&found.receipt.session));
         program.advance(found.iter().map(|found| &found.item.row.value[..]))?;
-        let read = |Found { item, exists, receipt }| Read { item: listed(item, exists), receipt };
+        let read = |KeyRead { item, exists, receipt }| PipelineRead {
+            item: listed(item, exists),
+            receipt: receipt::in_body(&receipt),
+        };
         steps.push(found.into_iter().map(read).collect());
     }
     let calls_saved = reads as u64 - 1;
     state.calls_saved("pipeline", calls_saved);
-    let mut response = Json(Answer { steps, calls_saved, next: program.rest() }).into_response();
+    let mut response = Json(PipelineAnswer { steps, calls_saved, next: program.rest() }).into_response();
     if let Ok(session) = HeaderValue::try_from(options.session.to_string()) {
         response.headers_mut().insert(options::SESSION, session);
     }
@@ -115,7 +113,7 @@ async fn read(
     options: &Options,
     deadline: Instant,
     bytes_max: usize,
-) -> Result<Option<Vec<Found>>, HttpProblem> {
+) -> Result<Option<Vec<KeyRead>>, HttpProblem> {
     let one = async |key: &Vec<u8>| {
         let op = Op::Query(Query::Get { key: key.clone() });
         let request = Request { keyspace: keyspace.to_owned(), op, options: options.clone() };
@@ -127,7 +125,7 @@ async fn read(
         let exists = row.is_some();
         let row = row.unwrap_or_else(absent);
         let value_bytes = row.value.len() as u64;
-        Ok::<_, HttpProblem>(Found { item: Item { key: key.clone(), row, value_bytes }, exists, receipt })
+        Ok::<_, HttpProblem>(KeyRead { item: Item { key: key.clone(), row, value_bytes }, exists, receipt })
     };
     let mut reads = stream::iter(keys).map(one).buffered(READS_AT_ONCE);
     let (mut found, mut bytes) = (Vec::new(), 0);

@@ -2,54 +2,22 @@
 
 use std::collections::BTreeSet;
 
-use base64::{Engine, engine::general_purpose::STANDARD};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use quorate_api::{
+    binary::Text,
+    pipeline::{DEPTH_MAX, FollowRule, KEYS_MAX, Pipeline},
+    strict::Object,
+};
+use serde_json::Value;
 use types::limits::KEY_BYTES_MAX;
 
-use crate::{
-    HttpProblem,
-    txn::{Object, whole},
-    values::Text,
-};
-
-/// Maximum number of keys in one step. With the size of their values it bounds the memory of a response.
-pub(crate) const KEYS_MAX: usize = 1_024;
-/// Maximum number of steps after the first, including repetitions, since each waits for the previous one.
-pub(crate) const DEPTH_MAX: u32 = 64;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Document {
-    get: Vec<Text>,
-    #[serde(default)]
-    follow: Vec<Object<Follow>>,
-}
-
-/// Rule by which a value names keys: the text at `pointer`, or the whole value, between `prefix` and `suffix`.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Follow {
-    #[serde(default)]
-    pointer: String,
-    #[serde(default)]
-    prefix: String,
-    #[serde(default)]
-    suffix: String,
-    #[serde(default = "once", deserialize_with = "whole")]
-    times: u32,
-}
-
-fn once() -> u32 {
-    1
-}
+use crate::HttpProblem;
 
 /// The remaining steps of a pipeline.
 #[derive(Debug)]
 pub(super) struct Program {
     /// Keys to read next, without duplicates.
     pub(super) keys: Vec<Vec<u8>>,
-    follow: Vec<Follow>,
+    follow: Vec<FollowRule>,
     /// Keys that the first rule of `follow` has named. If the rule repeats, also its first keys, so that cycles end.
     seen: BTreeSet<Vec<u8>>,
 }
@@ -58,15 +26,15 @@ impl Program {
     /// Parses the document.
     pub(super) fn parse(document: &[u8]) -> Result<Program, HttpProblem> {
         let mut json = serde_json::Deserializer::from_slice(document);
-        let Object(parsed): Object<Document> =
+        let Object(parsed): Object<Pipeline> =
             serde_path_to_error::deserialize(&mut json).map_err(|error| {
                 let path = error.path().to_string();
                 refused(&path, &error.inner().to_string())
             })?;
         json.end().map_err(|error| refused(".", &error.to_string()))?;
-        let follow: Vec<Follow> = parsed.follow.into_iter().map(|Object(follow)| follow).collect();
+        let follow = parsed.follow;
         let mut depth = 0_u32;
-        for (number, Follow { pointer, times, .. }) in follow.iter().enumerate() {
+        for (number, FollowRule { pointer, times, .. }) in follow.iter().enumerate() {
             if !pointer.is_empty() && !pointer.starts_with('/') {
                 return Err(refused(
                     &format!("follow[{number}].pointer"),
@@ -98,7 +66,9 @@ impl Program {
             self.seen.extend(read);
         }
         // Each key is built only when it is needed, since a long prefix multiplies the size of the names.
-        for key in values.flat_map(|value| follow.names(value)).filter_map(|name| follow.key(&name)) {
+        for key in
+            values.flat_map(|value| names(&follow.pointer, value)).filter_map(|name| key(follow, &name))
+        {
             if self.seen.insert(key.clone()) {
                 self.keys.push(key);
             }
@@ -115,47 +85,36 @@ impl Program {
     }
 
     /// The document for the remaining steps; `None` if there are none.
-    pub(super) fn rest(&self) -> Option<Value> {
-        let follow = |Follow { pointer, prefix, suffix, times }: &Follow| json!({"pointer": pointer, "prefix": prefix, "suffix": suffix, "times": times});
-        let key = |key: &Vec<u8>| match std::str::from_utf8(key) {
-            Ok(text) => json!(text),
-            Err(_) => json!({"base64": STANDARD.encode(key)}),
-        };
-        (!self.keys.is_empty()).then(|| {
-            json!({
-                "get": self.keys.iter().map(key).collect::<Vec<_>>(),
-                "follow": self.follow.iter().map(follow).collect::<Vec<_>>(),
-            })
-        })
+    pub(super) fn rest(&self) -> Option<Pipeline> {
+        let get: Vec<Text> = self.keys.iter().cloned().map(Text).collect();
+        (!get.is_empty()).then(|| Pipeline { get, follow: self.follow.clone() })
     }
 }
 
-impl Follow {
-    /// The distinct names in a value. There are none if the value is not JSON, or has nothing at the pointer.
-    fn names(&self, value: &[u8]) -> Vec<Vec<u8>> {
-        if self.pointer.is_empty() {
-            return vec![value.to_vec()];
-        }
-        let Ok(document) = serde_json::from_slice::<Value>(value) else { return Vec::new() };
-        let mut found = vec![&document];
-        for segment in self.pointer.split('/').skip(1) {
-            found = found.into_iter().flat_map(|value| inside(value, segment)).collect();
-        }
-        let text = |value: &Value| match value {
-            Value::String(text) => Some(text.clone().into_bytes()),
-            Value::Number(number) => Some(number.to_string().into_bytes()),
-            _ => None,
-        };
-        let mut seen = BTreeSet::new();
-        found.into_iter().filter_map(text).filter(|name| seen.insert(name.clone())).collect()
+/// The distinct names in a value. There are none if the value is not JSON, or has nothing at the pointer.
+fn names(pointer: &str, value: &[u8]) -> Vec<Vec<u8>> {
+    if pointer.is_empty() {
+        return vec![value.to_vec()];
     }
+    let Ok(document) = serde_json::from_slice::<Value>(value) else { return Vec::new() };
+    let mut found = vec![&document];
+    for segment in pointer.split('/').skip(1) {
+        found = found.into_iter().flat_map(|value| inside(value, segment)).collect();
+    }
+    let text = |value: &Value| match value {
+        Value::String(text) => Some(text.clone().into_bytes()),
+        Value::Number(number) => Some(number.to_string().into_bytes()),
+        _ => None,
+    };
+    let mut seen = BTreeSet::new();
+    found.into_iter().filter_map(text).filter(|name| seen.insert(name.clone())).collect()
+}
 
-    /// The key for a name; `None` if the name is empty, or too long for a key.
-    fn key(&self, name: &[u8]) -> Option<Vec<u8>> {
-        let length = self.prefix.len() + name.len() + self.suffix.len();
-        let fits = !name.is_empty() && length <= KEY_BYTES_MAX;
-        fits.then(|| [self.prefix.as_bytes(), name, self.suffix.as_bytes()].concat())
-    }
+/// The key for a name; `None` if the name is empty, or too long for a key.
+fn key(rule: &FollowRule, name: &[u8]) -> Option<Vec<u8>> {
+    let length = rule.prefix.len() + name.len() + rule.suffix.len();
+    let fits = !name.is_empty() && length <= KEY_BYTES_MAX;
+    fits.then(|| [rule.prefix.as_bytes(), name, rule.suffix.as_bytes()].concat())
 }
 
 /// One segment of a JSON pointer (RFC 6901); `*` selects every element or field.
@@ -179,6 +138,8 @@ fn refused(path: &str, reason: &str) -> HttpProblem {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     fn next(document: &Value, values: &[&str]) -> Program {
@@ -215,11 +176,11 @@ mod tests {
     fn the_remainder_is_a_document_that_resumes_the_program() {
         let list = json!({"get": ["a"], "follow": [{"times": 3}, {"pointer": "/x"}]});
         let program = next(&list, &["b"]);
-        let rest = program.rest().unwrap();
+        let rest = json!(program.rest().unwrap());
         assert_eq!((&rest["get"], &rest["follow"][0]["times"]), (&json!(["b"]), &json!(2)));
         let mut resumed = Program::parse(rest.to_string().as_bytes()).unwrap();
         resumed.advance([&b"c\xff"[..]].into_iter()).unwrap();
-        assert_eq!(resumed.rest().unwrap()["get"], json!([{"base64": "Y/8="}]));
+        assert_eq!(json!(resumed.rest())["get"], json!([{"base64": "Y/8="}]));
         assert_eq!(next(&json!({"get": ["a"]}), &["b"]).rest(), None);
     }
 

@@ -235,8 +235,12 @@ async fn changed(call: &Call, difference: &Difference, receipt: Receipt) -> Resu
     let next_step = "write the value that the key should have, then acknowledge the difference";
     let mut problem = Problem::not_applied(ErrorCode::Conflict, message, next_step);
     problem.current_revision = Some(revision);
-    let fields = json!({"difference": listed, "current": current});
-    Ok(HttpProblem::from(problem).with_status(StatusCode::CONFLICT).with_receipt_and(receipt, fields))
+    let (listed, current) =
+        serde_json::from_value(json!([listed, current])).map_err(|_| gateway::unexpected())?;
+    Ok(HttpProblem::from(problem)
+        .with_status(StatusCode::CONFLICT)
+        .with_receipt(receipt)
+        .with_difference(listed, current))
 }
 
 /// The beginning of a value's JSON, without the control characters that JSON allows.

@@ -58,13 +58,6 @@ struct NewHeader {
 }
 
 impl NewRecordJson {
-    /// The stream and the record of a transaction's operation at `path`.
-    pub(crate) fn with_stream(mut self, path: &str) -> Result<(String, NewRecord), HttpProblem> {
-        let stream =
-            self.stream.take().ok_or_else(|| invalid_field(&format!("{path}.stream"), "it is missing"))?;
-        Ok((stream, self.record(path)?))
-    }
-
     pub(super) fn record(self, path: &str) -> Result<NewRecord, HttpProblem> {
         let invalid = |field: &str, reason: &str| Err(invalid_field(&format!("{path}.{field}"), reason));
         if self.stream.is_some() {
@@ -92,6 +85,15 @@ impl NewRecordJson {
             deliver_at_ms: self.deliver_at_ms.map(Whole::get),
         })
     }
+}
+
+/// The record at `path` of a transaction.
+pub(crate) fn new_record(
+    record: quorate_api::streams::NewRecord,
+    path: &str,
+) -> Result<NewRecord, HttpProblem> {
+    let record = serde_json::from_value::<NewRecordJson>(serde_json::json!(record));
+    record.map_err(|error| invalid_field(path, error))?.record(path)
 }
 
 fn nullable(

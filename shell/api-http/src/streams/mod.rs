@@ -15,7 +15,7 @@ use axum::{
 
 pub(super) use call::refused;
 pub(super) use delivery::LEASE_MS_DEFAULT;
-pub(super) use json::{NewRecordJson, Whole};
+pub(super) use json::new_record;
 pub(super) use read::{RECORDS_DEFAULT, RECORDS_MAX, WAIT_MS_MAX};
 
 pub(super) fn routes() -> Router {

@@ -3,23 +3,44 @@
 mod answer;
 mod request;
 
-pub(super) use request::{Object, bytes, given, invalid_field, parse_object, whole};
+pub(super) use quorate_api::strict::{Object, given, whole};
+pub(super) use request::{bytes, invalid_field, parse_object};
 
 use axum::{
     body::Body,
-    http::{HeaderMap, StatusCode, Uri},
+    http::{HeaderMap, Method, StatusCode, Uri},
     response::Response,
 };
 use gateway::unexpected;
 use keyspace::{Command, Outcome, QueryAnswer, TxnOutcome};
 use node::{Op, Options, Reply, ReplyBody, Request};
+use quorate_api::txn::{Txn, TxnAnswer};
 use tokio::time::Instant;
 use types::{ErrorCode, Problem};
 
 use super::{HttpProblem, RequestState, body, idempotency, keys, options, params, path, receipt, streams};
+use crate::route::{
+    Content, Route, WRITE_ERRORS,
+    parameters::{KEYSPACE, OF_WRITE, READ},
+};
 
 /// Largest document, in bytes: the largest transaction in base64, with space for the JSON around it.
 const DOCUMENT_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+pub(super) fn routes() -> Vec<Route> {
+    let summary = "Run an atomic transaction. The transaction checks conditions on keys, and then applies one of two \
+        lists of operations, depending on the result";
+    let applied = "The transaction applied all operations of one branch, either `then` or `else`.";
+    vec![
+        Route::new(Method::POST, "/v1/keyspaces/{keyspace}/txn", post, "runTransaction", summary)
+            .parameters(&[KEYSPACE, READ])
+            .parameters(OF_WRITE)
+            .body(Content::json::<Txn>(""))
+            .response(200, Content::json::<TxnAnswer>(applied))
+            .errors(WRITE_ERRORS)
+            .errors(&[409, 410]),
+    ]
+}
 
 /// `POST`.
 pub(super) async fn post(
@@ -30,9 +51,9 @@ pub(super) async fn post(
 ) -> Result<Response, HttpProblem> {
     let keyspace = path::keyspace(&uri)?;
     let mut query = params::Query::of(&uri)?;
-    let mut asked = options::of_read(&mut query, &headers)?;
+    let mut options = options::of_read(&mut query, &headers)?;
     let Options { ack, fence, .. } = options::of_write(&mut query, &headers)?;
-    (asked.ack, asked.fence) = (ack, fence);
+    (options.ack, options.fence) = (ack, fence);
     query.end("read, ack")?;
     let deadline = Instant::now() + params::time_limit(&headers)?;
     let idempotency_key = idempotency::key(&headers)?;
@@ -48,13 +69,13 @@ pub(super) async fn post(
         (Some(key), Op::Command(command)) => Op::Once(key, command),
         // A fenced transaction is rejected while another client has the lock, even if it only reads. So it runs as
         // a command.
-        (None, Op::Query(_)) if asked.fence.is_some() => Op::Command(Command::Txn(txn.clone())),
+        (None, Op::Query(_)) if options.fence.is_some() => Op::Command(Command::Txn(txn.clone())),
         // A transaction that only reads is safe to repeat.
         (_, op) => op,
     };
     let under_key = matches!(op, Op::Once(..));
     let time_limit = deadline.saturating_duration_since(Instant::now());
-    let request = Request { keyspace, op, options: asked };
+    let request = Request { keyspace, op, options };
     let answered = node.request_with_room(request, document.bytes.len(), time_limit).await;
     let Reply { body, receipt } = answered.map_err(|problem| match under_key {
         true => HttpProblem::from(problem).under_key(),
@@ -72,8 +93,8 @@ pub(super) async fn post(
     };
     match outcome {
         TxnOutcome::Done { revision, succeeded, results } => {
-            let answer = answer::of(&txn, revision, succeeded, results, receipt.clone())
-                .and_then(|answer| answer.with_streams(on_streams.branch(succeeded), appended));
+            let answer = answer::of(&txn, revision, succeeded, results, &receipt)
+                .and_then(|answer| answer::with_streams(answer, on_streams.branch(succeeded), appended));
             Ok(receipt::json(StatusCode::OK, answer.ok_or_else(unexpected)?, &receipt))
         }
         TxnOutcome::Refused { refusal, .. } => {

@@ -1,38 +1,28 @@
-//! Operations, their results and reads of typed values, as JSON. Bytes are a string if they are valid UTF-8, otherwise
-//! `{"base64": "..."}`.
+//! Operations, their results and reads of typed values, as JSON.
 
-use base64::{Engine, engine::general_purpose::STANDARD};
 use keyspace::ValueRow;
+use quorate_api::{
+    binary::Text,
+    values::{
+        Content, CounterSum, MapField, OperationResult, PageStart, ScoredMember, Sibling, ValueAnswer,
+        ValuePart,
+    },
+};
 use serde_json::{Value as Json, json};
 use types::Receipt;
-use values::{Answer, Body, Context, Counter, Field, Kind, Operation, Shown, Stamp, Value, codec};
+use values::{Answer, Body, Context, Counter, Field, Kind, Operation, Score, Shown, Stamp, Value, codec};
 
-/// The response to operations.
-pub(super) fn operated(numbers: [u64; 3], answers: &[Answer], receipt: &Receipt) -> Json {
-    let [revision, create_revision, version] = numbers;
-    let answers: Vec<Json> = answers.iter().map(answer).collect();
-    json!({
-        "revision": revision,
-        "create_revision": create_revision,
-        "version": version,
-        "answers": answers,
-        "receipt": receipt,
-    })
-}
+use crate::receipt;
 
-/// The results of provisional operations on this side's value.
-pub(super) fn previewed(answers: &[Answer]) -> Json {
-    json!({"answers": answers.iter().map(answer).collect::<Json>()})
-}
-
-/// An operation in the form in which clients send it.
+/// An operation in the form in which clients send it. Other APIs have some operations that this API does not accept.
 pub(crate) fn operation(step: &Operation) -> Json {
+    let text = |bytes: &[u8]| Text::from(bytes);
     let fields = match step {
         Operation::Assign { value } => json!({"value": text(value)}),
         Operation::Add { by } => json!({"by": by}),
         Operation::Reset | Operation::Persist => json!({}),
         Operation::Insert { members } | Operation::Remove { members } => {
-            json!({"members": members.iter().map(|member| text(member)).collect::<Json>()})
+            json!({"members": members.iter().map(|member| text(member)).collect::<Vec<_>>()})
         }
         Operation::Put { field, value } | Operation::SetField { field, value } => {
             json!({"field": text(field), "value": text(value)})
@@ -42,7 +32,7 @@ pub(crate) fn operation(step: &Operation) -> Json {
         Operation::Within { field, operation: inner } => {
             json!({"field": text(field), "operation": operation(inner)})
         }
-        Operation::Score { member, score } => scored(member, score.get()),
+        Operation::Score { member, score } => json!(scored(member, *score)),
         Operation::AddScore { member, by } => json!({"member": text(member), "by": by.get()}),
         Operation::Replace { read, value: Some(value) } => {
             return json!({"set": {"value": text(value), "context": read.to_string()}});
@@ -57,93 +47,108 @@ pub(crate) fn operation(step: &Operation) -> Json {
 /// A stored value of a keyspace with this kind of values. A register is stored as its bytes.
 pub(crate) fn stored(bytes: &[u8], kind: Kind) -> Json {
     let typed = (kind != Kind::Register).then(|| codec::decode_value(bytes).ok()).flatten();
-    typed.map_or_else(|| text(bytes), |value| whole(&value))
+    typed.map_or_else(|| Content::Register(Some(bytes.into())), |value| content(&value)).into()
 }
 
-fn answer(answer: &Answer) -> Json {
-    match answer {
-        Answer::Assigned { existed } => json!({"existed": existed}),
-        Answer::Count { value } => json!({"value": value}),
-        Answer::Inserted { members } => json!({"added": members}),
-        Answer::Removed { members } => json!({"removed": members}),
-        Answer::Scored { score, existed } => json!({"score": score.get(), "existed": existed}),
+/// The results of operations.
+pub(super) fn results(answers: &[Answer]) -> Vec<OperationResult> {
+    answers.iter().map(result).collect()
+}
+
+fn result(answer: &Answer) -> OperationResult {
+    let none = OperationResult::default();
+    match *answer {
+        Answer::Assigned { existed } => OperationResult { existed: Some(existed), ..none },
+        Answer::Count { value } => OperationResult { value: Some(value), ..none },
+        Answer::Inserted { members } => OperationResult { added: Some(members), ..none },
+        Answer::Removed { members } => OperationResult { removed: Some(members), ..none },
+        Answer::Scored { score, existed } => {
+            OperationResult { score: Some(score.get()), existed: Some(existed), ..none }
+        }
         Answer::Beside { siblings, written } => {
-            json!({"siblings": siblings, "context": written.map(|write| Context::of(write).to_string())})
+            let context = written.map(|write| Context::of(write).to_string());
+            OperationResult { siblings: Some(siblings), context: Some(context), ..none }
         }
     }
 }
 
 /// The response to a read; `None` if the value has no such part.
-pub(super) fn shown(row: &ValueRow, receipt: &Receipt) -> Option<Json> {
-    let mut json = match &row.shown {
+pub(super) fn of_read(row: &ValueRow, receipt: &Receipt) -> Option<ValueAnswer> {
+    let none = ValuePart::default();
+    let part = match &row.shown {
         Shown::Value(value) => {
-            let mut json = json!({"kind": value.kind().name(), "value": whole(value)});
-            if let Body::Siblings(siblings) = value.body() {
-                json["context"] = siblings.context().to_string().into();
-            }
-            json
+            let context = match value.body() {
+                Body::Siblings(siblings) => Some(siblings.context().to_string()),
+                _ => None,
+            };
+            let kind = Some(value.kind().name().to_owned());
+            ValuePart { kind, value: Some(content(value).into()), context, ..none }
         }
-        Shown::Member { present, score, rank } => {
-            json!({"present": present, "score": score.map(|score| score.get()), "rank": rank})
-        }
-        Shown::Members { members, total, next } => json!({
-            "members": members.iter().map(|member| text(member)).collect::<Vec<_>>(),
-            "total": total,
-            "next": next.as_deref().map(text),
-        }),
-        Shown::Scores { scores, total, next } => json!({
-            "scores": scores.iter().map(|(member, score)| scored(member, score.get())).collect::<Vec<_>>(),
-            "total": total,
-            "next": next,
-        }),
-        Shown::Expiry { at_ms } => json!({"expires_ms": at_ms}),
+        Shown::Member { present, score, rank } => ValuePart {
+            present: Some(*present),
+            score: Some(score.map(Score::get)),
+            rank: Some(*rank),
+            ..none
+        },
+        Shown::Members { members, total, next } => ValuePart {
+            members: Some(members.iter().cloned().map(Text).collect()),
+            total: Some(*total),
+            next: Some(next.clone().map(Text).map(PageStart::Member)),
+            ..none
+        },
+        Shown::Scores { scores, total, next } => ValuePart {
+            scores: Some(scores.iter().map(|(member, score)| scored(member, *score)).collect()),
+            total: Some(*total),
+            next: Some(next.map(PageStart::Skip)),
+            ..none
+        },
+        Shown::Expiry { at_ms } => ValuePart { expires_ms: Some(*at_ms), ..none },
         Shown::NotOf { .. } => return None,
     };
-    json["create_revision"] = row.create_revision.into();
-    json["mod_revision"] = row.mod_revision.into();
-    json["version"] = row.version.into();
-    json["receipt"] = json!(receipt);
-    Some(json)
+    let ValueRow { create_revision, mod_revision, version, .. } = *row;
+    Some(ValueAnswer { part, create_revision, mod_revision, version, receipt: receipt::in_body(receipt) })
 }
 
-fn whole(value: &Value) -> Json {
+fn content(value: &Value) -> Content {
     match value.body() {
-        Body::Register(register) => json!(register.get().map(text)),
-        Body::Counter(counter) => count(counter),
-        Body::Set(set) => set.members_from(b"").map(text).collect(),
-        Body::Map(map) => map.fields().flat_map(|(name, field)| fields(name, field)).collect(),
-        Body::SortedSet(set) => {
-            set.by_score().into_iter().map(|(member, score)| scored(member, score.get())).collect()
-        }
+        Body::Register(register) => Content::Register(register.get().map(Text::from)),
+        Body::Counter(counter) => sum(counter),
+        Body::Set(set) => Content::Set(set.members_from(b"").map(Text::from).collect()),
+        Body::Map(map) => Content::Map(map.fields().flat_map(|(name, field)| fields(name, field)).collect()),
+        Body::SortedSet(set) => Content::SortedSet(
+            set.by_score().into_iter().map(|(member, score)| scored(member, score)).collect(),
+        ),
         Body::Siblings(siblings) => {
-            let sibling = |(write, value): (Stamp, &[u8])| json!({"value": text(value), "written_ms": write.at.wall_ms()});
-            siblings.values().into_iter().map(sibling).collect()
+            let sibling = |(write, value): (Stamp, &[u8])| Sibling {
+                value: value.into(),
+                written_ms: write.at.wall_ms(),
+            };
+            Content::Siblings(siblings.values().into_iter().map(sibling).collect())
         }
     }
 }
 
 /// Contents of a field by kind. There is usually only one.
-fn fields(name: &[u8], field: &Field) -> Vec<Json> {
-    let register = field.register.as_ref().map(|register| ("register", json!(register.get().map(text))));
-    let counter = field.counter.as_ref().map(|counter| ("counter", count(counter)));
-    let set = field.set.as_ref().map(|set| ("set", set.members_from(b"").map(text).collect()));
-    let all = register.into_iter().chain(counter).chain(set);
-    all.map(|(kind, value)| json!({"field": text(name), "kind": kind, "value": value})).collect()
+fn fields(name: &[u8], field: &Field) -> Vec<MapField> {
+    let register = field.register.as_ref().map(|register| Content::Register(register.get().map(Text::from)));
+    let counter = field.counter.as_ref().map(sum);
+    let set = field.set.as_ref().map(|set| Content::Set(set.members_from(b"").map(Text::from).collect()));
+    let with_kind = |(kind, content): (Kind, Option<Content>)| {
+        Some(MapField { field: name.into(), kind: kind.name().to_owned(), value: content?.into() })
+    };
+    [(Kind::Register, register), (Kind::Counter, counter), (Kind::Set, set)]
+        .into_iter()
+        .filter_map(with_kind)
+        .collect()
 }
 
-/// A sum that does not fit 64 bits is a string, since few JSON parsers support such numbers.
-fn count(counter: &Counter) -> Json {
+fn sum(counter: &Counter) -> Content {
     let sum = counter.get();
-    i64::try_from(sum).map_or_else(|_| json!(sum.to_string()), Json::from)
+    Content::Counter(
+        i64::try_from(sum).map_or_else(|_| CounterSum::Digits(sum.to_string()), CounterSum::Number),
+    )
 }
 
-fn scored(member: &[u8], score: f64) -> Json {
-    json!({"member": text(member), "score": score})
-}
-
-pub(crate) fn text(bytes: &[u8]) -> Json {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => text.into(),
-        Err(_) => json!({"base64": STANDARD.encode(bytes)}),
-    }
+fn scored(member: &[u8], score: Score) -> ScoredMember {
+    ScoredMember { member: member.into(), score: score.get() }
 }

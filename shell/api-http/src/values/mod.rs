@@ -4,29 +4,64 @@ mod answer;
 mod part;
 mod request;
 
-pub(super) use answer::{operation, stored, text};
-pub(super) use request::Text;
+pub(super) use answer::{operation, stored};
 
 use axum::{
     body::Body,
-    http::{HeaderMap, HeaderValue, StatusCode, Uri, header},
+    http::{HeaderMap, HeaderValue, Method, StatusCode, Uri, header},
     response::Response,
 };
 use gateway::unexpected;
 use keyspace::{Command, Outcome, Query, QueryAnswer};
 use node::{Op, Reply, ReplyBody, Request};
+use quorate_api::{
+    keys::AcceptedAnswer,
+    values::{OperatedAnswer, Operations, ValueAnswer},
+};
 use tokio::time::Instant;
 use types::{ErrorCode, Problem, limits::VALUE_BYTES_MAX};
 use values::Operation;
 
-use super::{
-    HttpProblem, RequestState, body, conditions, idempotency, keys, options, params, path, provisional,
-    receipt,
+use super::{HttpProblem, RequestState, body, conditions, idempotency, keys, options, params, path, receipt};
+use crate::route::{
+    Content, READ_ERRORS, Route, WRITE_ERRORS,
+    parameters::{
+        ACK_OF_KEY, CLIENT, COPIES, DEADLINE, FENCE, IDEMPOTENCY_KEY, IF_MATCH, IF_NONE_MATCH, KEY, KEYSPACE,
+        READ, RECONCILE, REQUEST_ID, SESSION,
+    },
 };
 
 /// Largest document, in bytes: the members that operations may have, in base64, with space for the JSON around
 /// them.
 const DOCUMENT_BYTES_MAX: usize = 2 * 1024 * 1024;
+
+pub(super) fn routes() -> Vec<Route> {
+    let path = "/v1/keyspaces/{keyspace}/values/{*key}";
+    let read_summary = "Read all or part of a typed value, such as a counter, set or map";
+    let write_summary = "Apply a list of operations to a typed value, such as a counter, set or map. The operations \
+        are applied in order and atomically, in a single revision";
+    let uncommitted = "The write is not committed yet. For example, the node may have accepted the write \
+        provisionally, without a majority.";
+    vec![
+        Route::new(Method::GET, path, get, "getValue", read_summary)
+            .parameters(&[KEYSPACE, KEY])
+            .parameters(part::SELECTORS)
+            .parameters(&[READ, COPIES, SESSION, DEADLINE])
+            .response(200, Content::json::<ValueAnswer>("The requested part."))
+            .errors(READ_ERRORS)
+            .may_end_empty(),
+        Route::new(Method::POST, path, post, "operateOnValue", write_summary)
+            .parameters(&[KEYSPACE, KEY, ACK_OF_KEY, SESSION, FENCE, IF_MATCH, IF_NONE_MATCH])
+            .parameters(&[IDEMPOTENCY_KEY, CLIENT, REQUEST_ID, RECONCILE, DEADLINE])
+            .body(Content::json::<Operations>(""))
+            .response(200, Content::json::<OperatedAnswer>("The value was changed."))
+            .response(201, Content::json::<OperatedAnswer>("The value was created."))
+            .response(202, Content::json::<AcceptedAnswer>(uncommitted))
+            .errors(WRITE_ERRORS)
+            .errors(&[409])
+            .may_end_empty(),
+    ]
+}
 
 /// `POST`.
 pub(super) async fn post(
@@ -53,13 +88,23 @@ pub(super) async fn post(
     match body {
         ReplyBody::Outcome(Outcome::Operated { revision, create_revision, version, answers }) => {
             let status = if version == 1 { StatusCode::CREATED } else { StatusCode::OK };
-            let answer = answer::operated([revision, create_revision, version], &answers, &receipt);
+            let answer = OperatedAnswer {
+                revision,
+                create_revision,
+                version,
+                answers: answer::results(&answers),
+                receipt: receipt::in_body(&receipt),
+            };
             let mut response = receipt::json(status, answer, &receipt);
             receipt::insert_etag(response.headers_mut(), revision);
             Ok(response)
         }
         ReplyBody::Provisional(write) => {
-            Ok(provisional::accepted(&write, answer::previewed(&write.answers), &receipt))
+            let answers = Some(answer::results(&write.answers));
+            Ok(keys::accepted(
+                AcceptedAnswer { answers, ..keys::uncommitted(Some(&write), &receipt) },
+                &receipt,
+            ))
         }
         body => Err(keys::refused(body, receipt)),
     }
@@ -81,7 +126,7 @@ pub(super) async fn get(state: RequestState, uri: Uri, headers: HeaderMap) -> Re
         return Err(unexpected().into());
     };
     let Some(row) = row else { return Err(keys::missing(&named, receipt)) };
-    let Some(answer) = answer::shown(&row, &receipt) else {
+    let Some(answer) = answer::of_read(&row, &receipt) else {
         let problem = Problem::not_applied(
             ErrorCode::InvalidArgument,
             "the key's value does not have this part",
@@ -93,4 +138,9 @@ pub(super) async fn get(state: RequestState, uri: Uri, headers: HeaderMap) -> Re
     receipt::insert_etag(response.headers_mut(), row.mod_revision);
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
     Ok(response)
+}
+
+/// Bytes as JSON.
+pub(super) fn text(bytes: &[u8]) -> serde_json::Value {
+    serde_json::json!(quorate_api::binary::Text::from(bytes))
 }

@@ -1,13 +1,43 @@
 //! The part of a value that the query selects.
 
+use serde_json::json;
 use types::limits::RANGE_ITEMS_MAX;
 use values::{Part, Score};
 
+use crate::route::{
+    Parameter,
+    parameters::{number, text},
+};
 use crate::{HttpProblem, params::Query};
 
 /// All parameters, for error messages.
-pub(super) const PARAMETERS: &str = "part (whole, member, members, field, scores or expiry), and of the part: member; start, limit; field; min, max, skip, \
-     limit, descending; read, copies";
+pub(super) const PARAMETERS: &str = "part (whole, member, members, field, scores or expiry), and of the part: member; \
+    start, limit; field; min, max, skip, limit, descending; read, copies";
+
+/// The parameters that select a part.
+pub(super) const SELECTORS: &[Parameter] = &[
+    Parameter::query(
+        "part",
+        || json!({"enum": ["whole", "member", "members", "field", "scores", "expiry"]}),
+        "Part of the value to return; default: `whole`.",
+    ),
+    Parameter::query("member", text, "With `part=member`: the member to look up."),
+    Parameter::query("field", text, "With `part=field`: the map field to return."),
+    Parameter::query("start", text, "With `part=members`: the member at which the page starts."),
+    Parameter::query(
+        "limit",
+        || json!({"type": "integer", "minimum": 1, "maximum": RANGE_ITEMS_MAX}),
+        "With `part=members` or `part=scores`: the maximum number of items.",
+    ),
+    Parameter::query("min", || json!({"type": "number"}), "With `part=scores`: the lowest score to return."),
+    Parameter::query("max", || json!({"type": "number"}), "With `part=scores`: the highest score to return."),
+    Parameter::query("skip", number, "With `part=scores`: the number of items to skip."),
+    Parameter::query(
+        "descending",
+        || json!({"type": "boolean"}),
+        "With `part=scores`: return the highest score first.",
+    ),
+];
 
 /// The selected part. Parameters of other parts stay in the query, which rejects them.
 pub(super) fn of(query: &mut Query) -> Result<Part, HttpProblem> {

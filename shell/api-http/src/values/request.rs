@@ -1,207 +1,68 @@
 //! The JSON document of operations. An error names the path of the unknown or invalid field.
 
-use base64::{Engine, engine::general_purpose::STANDARD};
-use serde::{Deserialize, Deserializer, de::Error};
+use quorate_api::{
+    strict::Object,
+    values::{self as api, FieldOperation, Members, Operations},
+};
 use values::{Context, Operation, Score};
 
-use crate::{
-    HttpProblem,
-    txn::{Object, whole},
-};
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Document {
-    operations: Vec<Step>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Step {
-    Set(Object<Assign>),
-    Unset(Object<Unset>),
-    Increment(Object<Add>),
-    Reset(Object<Nothing>),
-    Add(Object<Members>),
-    Remove(Object<Members>),
-    Put(Object<Put>),
-    RemoveField(Object<Field>),
-    Within(Object<Within>),
-    Score(Object<Scored>),
-    IncrementScore(Object<MoreScore>),
-    Expire(Object<Expire>),
-    Persist(Object<Nothing>),
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Assign {
-    value: Text,
-    #[serde(default, deserialize_with = "read_before")]
-    context: Option<Context>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Unset {
-    #[serde(deserialize_with = "read_before")]
-    context: Option<Context>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Expire {
-    ttl_ms: u64,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Add {
-    #[serde(deserialize_with = "whole")]
-    by: i64,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Nothing {}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Members {
-    members: Vec<Text>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Put {
-    field: Text,
-    value: Text,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Field {
-    field: Text,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Within {
-    field: Text,
-    operation: Inner,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Inner {
-    Increment(Object<Add>),
-    Reset(Object<Nothing>),
-    Add(Object<Members>),
-    Remove(Object<Members>),
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Scored {
-    member: Text,
-    #[serde(deserialize_with = "finite")]
-    score: Score,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct MoreScore {
-    member: Text,
-    #[serde(deserialize_with = "finite")]
-    by: Score,
-}
-
-fn finite<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Score, D::Error> {
-    Score::new(f64::deserialize(deserializer)?).map_err(D::Error::custom)
-}
-
-/// The context that an earlier read returned.
-fn read_before<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Context>, D::Error> {
-    String::deserialize(deserializer)?.parse().map(Some).map_err(D::Error::custom)
-}
-
-/// Bytes as a string, or as `{"base64": "..."}`.
-#[derive(Debug)]
-pub(crate) struct Text(pub(crate) Vec<u8>);
-
-impl<'de> Deserialize<'de> for Text {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Text, D::Error> {
-        #[derive(Deserialize)]
-        #[serde(deny_unknown_fields)]
-        struct InBase64 {
-            base64: String,
-        }
-        #[derive(Deserialize)]
-        #[serde(untagged, expecting = "expected text, or an object with `base64`")]
-        enum Either {
-            Plain(String),
-            Encoded(Object<InBase64>),
-        }
-        match Either::deserialize(deserializer)? {
-            Either::Plain(text) => Ok(Text(text.into_bytes())),
-            Either::Encoded(Object(InBase64 { base64 })) => {
-                let bytes = STANDARD.decode(base64);
-                bytes.map(Text).map_err(|error| D::Error::custom(format!("it is not base64: {error}")))
-            }
-        }
-    }
-}
+use crate::HttpProblem;
 
 /// Parses the document.
 pub(super) fn parse(document: &[u8]) -> Result<Vec<Operation>, HttpProblem> {
     let mut json = serde_json::Deserializer::from_slice(document);
-    let Object(parsed): Object<Document> = serde_path_to_error::deserialize(&mut json).map_err(|error| {
-        let path = error.path().to_string();
-        refused(&path, error.inner().to_string())
-    })?;
+    let Object(parsed): Object<Operations> =
+        serde_path_to_error::deserialize(&mut json).map_err(|error| {
+            let path = error.path().to_string();
+            refused(&path, error.inner().to_string())
+        })?;
     json.end().map_err(|error| refused(".", error.to_string()))?;
-    Ok(parsed.operations.into_iter().map(operation).collect())
+    parsed.operations.into_iter().enumerate().map(|(number, step)| operation(number, step)).collect()
 }
 
-fn operation(step: Step) -> Operation {
-    match step {
-        Step::Set(Object(Assign { value, context: None })) => Operation::Assign { value: value.0 },
-        Step::Set(Object(Assign { value, context: Some(read) })) => {
-            Operation::Replace { read, value: Some(value.0) }
+fn operation(number: usize, step: api::Operation) -> Result<Operation, HttpProblem> {
+    let invalid = |field: &str, reason: String| refused(&format!("operations[{number}].{field}"), reason);
+    let context =
+        |field, text: String| text.parse::<Context>().map_err(|error| invalid(field, error.to_string()));
+    let score = |field, number| Score::new(number).map_err(|error| invalid(field, error.to_string()));
+    Ok(match step {
+        api::Operation::Set(set) => match set.context {
+            None => Operation::Assign { value: set.value.0 },
+            Some(read) => {
+                Operation::Replace { read: context("set.context", read)?, value: Some(set.value.0) }
+            }
+        },
+        api::Operation::Unset(unset) => {
+            Operation::Replace { read: context("unset.context", unset.context)?, value: None }
         }
-        Step::Unset(Object(Unset { context })) => {
-            Operation::Replace { read: context.unwrap_or_default(), value: None }
-        }
-        Step::Put(Object(Put { field, value })) => Operation::Put { field: field.0, value: value.0 },
-        Step::RemoveField(Object(Field { field })) => Operation::RemoveField { field: field.0 },
-        Step::Within(Object(Within { field, operation })) => {
-            let operation = match operation {
-                Inner::Increment(add) => increment(&add),
-                Inner::Reset(_) => Operation::Reset,
-                Inner::Add(members) => Operation::Insert { members: all(members) },
-                Inner::Remove(members) => Operation::Remove { members: all(members) },
+        api::Operation::Put(put) => Operation::Put { field: put.field.0, value: put.value.0 },
+        api::Operation::RemoveField(removal) => Operation::RemoveField { field: removal.field.0 },
+        api::Operation::Within(within) => {
+            let operation = match within.operation {
+                FieldOperation::Increment(increment) => Operation::Add { by: increment.by },
+                FieldOperation::Reset(_) => Operation::Reset,
+                FieldOperation::Add(members) => Operation::Insert { members: all(members) },
+                FieldOperation::Remove(members) => Operation::Remove { members: all(members) },
             };
-            Operation::Within { field: field.0, operation: Box::new(operation) }
+            Operation::Within { field: within.field.0, operation: Box::new(operation) }
         }
-        Step::Score(Object(Scored { member, score })) => Operation::Score { member: member.0, score },
-        Step::IncrementScore(Object(MoreScore { member, by })) => {
-            Operation::AddScore { member: member.0, by }
+        api::Operation::Score(new) => {
+            Operation::Score { member: new.member.0, score: score("score.score", new.score)? }
         }
-        Step::Expire(Object(Expire { ttl_ms })) => Operation::Expire { ttl_ms },
-        Step::Persist(_) => Operation::Persist,
-        Step::Increment(add) => increment(&add),
-        Step::Reset(_) => Operation::Reset,
-        Step::Add(members) => Operation::Insert { members: all(members) },
-        Step::Remove(members) => Operation::Remove { members: all(members) },
-    }
+        api::Operation::IncrementScore(increment) => {
+            Operation::AddScore { member: increment.member.0, by: score("increment_score.by", increment.by)? }
+        }
+        api::Operation::Expire(expiry) => Operation::Expire { ttl_ms: expiry.ttl_ms },
+        api::Operation::Persist(_) => Operation::Persist,
+        api::Operation::Increment(increment) => Operation::Add { by: increment.by },
+        api::Operation::Reset(_) => Operation::Reset,
+        api::Operation::Add(members) => Operation::Insert { members: all(members) },
+        api::Operation::Remove(members) => Operation::Remove { members: all(members) },
+    })
 }
 
-fn increment(add: &Object<Add>) -> Operation {
-    Operation::Add { by: add.0.by }
-}
-
-fn all(members: Object<Members>) -> Vec<Vec<u8>> {
-    members.0.members.into_iter().map(|member| member.0).collect()
+fn all(members: Members) -> Vec<Vec<u8>> {
+    members.members.into_iter().map(|member| member.0).collect()
 }
 
 fn refused(path: &str, reason: String) -> HttpProblem {
@@ -221,8 +82,11 @@ mod tests {
         let document = br#"{"operations": [
             {"increment": {"by": -2}}, {"reset": {}}, {"add": {"members": ["a", {"base64": "/w=="}]}},
             {"within": {"field": "tags", "operation": {"remove": {"members": ["x"]}}}},
-            {"score": {"member": "m", "score": 1}}, {"set": {"value": "v"}}, {"set": {"value": "v", "context": "3:1,3:4"}},
-            {"unset": {"context": "3:4"}}, {"expire": {"ttl_ms": 500}}, {"persist": {}}]}"#;
+            {"score": {"member": "m", "score": 1}}, {"set": {"value": "v"}},
+            {"set": {"value": "v", "context": "3:1,3:4"}},
+            {"unset": {"context": "3:4"}}, {"expire": {"ttl_ms": 500}}, {"persist": {}},
+            {"put": {"field": "f", "value": "v"}}, {"remove_field": {"field": "f"}},
+            {"increment_score": {"member": "m", "by": 0.5}}]}"#;
         let read = |text: &str| text.parse().unwrap();
         let expected = vec![
             Operation::Add { by: -2 },
@@ -238,8 +102,14 @@ mod tests {
             Operation::Replace { read: read("3:4"), value: None },
             Operation::Expire { ttl_ms: 500 },
             Operation::Persist,
+            Operation::Put { field: b"f".to_vec(), value: b"v".to_vec() },
+            Operation::RemoveField { field: b"f".to_vec() },
+            Operation::AddScore { member: b"m".to_vec(), by: Score::new(0.5).unwrap() },
         ];
         assert_eq!(parse(document).unwrap(), expected);
+        // Responses about provisional writes show operations in the same form.
+        let shown: Vec<_> = expected.iter().map(crate::values::operation).collect();
+        assert_eq!(parse(serde_json::json!({"operations": shown}).to_string().as_bytes()).unwrap(), expected);
     }
 
     #[test]

@@ -1,10 +1,14 @@
 //! Separates the compares and operations on streams from those on keys.
 
-use serde::Deserialize;
-use stream::{OffsetCompare, Partition, Relation, TxnPart, TxnStep};
+use quorate_api::{
+    streams as records,
+    strict::integer,
+    txn::{self as api, GroupPartition, NumberOrText, TxnCommitOffset, TxnCompare},
+};
+use stream::{NewRecord, OffsetCompare, Partition, Relation, TxnPart, TxnStep};
 
-use super::{Comparison, Condition, NumberOrText, integer, invalid_field};
-use crate::{HttpProblem, streams::Whole};
+use super::invalid_field;
+use crate::{HttpProblem, streams::new_record};
 
 /// The part of a transaction that concerns streams.
 #[derive(Debug, Default)]
@@ -34,62 +38,46 @@ impl StreamPart {
     }
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct CommittedOffset {
-    group: String,
-    stream: String,
-    partition: Whole<u32>,
-}
-
-impl CommittedOffset {
-    pub(super) fn compare(self, condition: Condition, path: &str) -> Result<OffsetCompare, HttpProblem> {
-        let Condition {
-            key,
-            key_base64,
-            range_end,
-            range_end_base64,
-            prefix,
-            prefix_base64,
-            value_base64,
-            ..
-        } = condition;
-        let of_keys = [key, key_base64, range_end, range_end_base64, prefix, prefix_base64, value_base64];
-        if condition.target.is_some() || of_keys.iter().any(Option::is_some) {
-            return Err(invalid_field(path, "committed_offset goes only with result and value"));
-        }
-        let value = match condition.value {
-            Some(NumberOrText::Number(number)) => integer(&number),
-            _ => None,
-        };
-        let value = value
-            .ok_or_else(|| invalid_field(&format!("{path}.value"), "it must be a whole number from 0"))?;
-        let relation = match condition.result {
-            Comparison::Equal => Relation::Equal,
-            Comparison::NotEqual => Relation::NotEqual,
-            Comparison::Greater => Relation::Greater,
-            Comparison::Less => Relation::Less,
-        };
-        Ok(OffsetCompare {
-            group: self.group,
-            at: Partition::new(self.stream, self.partition.get()),
-            relation,
-            value,
-        })
+/// The compare of a committed offset.
+pub(super) fn compare(
+    offset: GroupPartition,
+    condition: TxnCompare,
+    path: &str,
+) -> Result<OffsetCompare, HttpProblem> {
+    let TxnCompare {
+        key, key_base64, range_end, range_end_base64, prefix, prefix_base64, value_base64, ..
+    } = condition;
+    let of_keys = [key, key_base64, range_end, range_end_base64, prefix, prefix_base64, value_base64];
+    if condition.target.is_some() || of_keys.iter().any(Option::is_some) {
+        return Err(invalid_field(path, "committed_offset goes only with result and value"));
     }
+    let value = match condition.value {
+        Some(NumberOrText::Number(number)) => integer(&number),
+        _ => None,
+    };
+    let value =
+        value.ok_or_else(|| invalid_field(&format!("{path}.value"), "it must be a whole number from 0"))?;
+    let relation = match condition.result {
+        api::Relation::Equal => Relation::Equal,
+        api::Relation::NotEqual => Relation::NotEqual,
+        api::Relation::Greater => Relation::Greater,
+        api::Relation::Less => Relation::Less,
+    };
+    Ok(OffsetCompare {
+        group: offset.group,
+        at: Partition::new(offset.stream, offset.partition),
+        relation,
+        value,
+    })
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct CommitOffset {
-    group: String,
-    stream: String,
-    partition: Whole<u32>,
-    next: Whole<u64>,
+/// The stream and the record of the append at `path`.
+pub(super) fn append(mut record: records::NewRecord, path: &str) -> Result<(String, NewRecord), HttpProblem> {
+    let stream =
+        record.stream.take().ok_or_else(|| invalid_field(&format!("{path}.stream"), "it is missing"))?;
+    Ok((stream, new_record(record, path)?))
 }
 
-impl From<CommitOffset> for TxnStep {
-    fn from(CommitOffset { group, stream, partition, next }: CommitOffset) -> TxnStep {
-        TxnStep::CommitOffset { group, at: Partition::new(stream, partition.get()), next: next.get() }
-    }
+pub(super) fn commit(TxnCommitOffset { group, stream, partition, next }: TxnCommitOffset) -> TxnStep {
+    TxnStep::CommitOffset { group, at: Partition::new(stream, partition), next }
 }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use stream::limits::{APPEND_RECORDS_MAX, LEASE_MS_MAX, STREAM_PARTITIONS_MAX};
 
 use crate::{
-    openapi::schemas::{boolean, list, nullable, number, object, optional, reference, text},
+    openapi::hand_built::schemas::{boolean, list, nullable, number, object, optional, reference, text},
     streams::{LEASE_MS_DEFAULT, RECORDS_DEFAULT, RECORDS_MAX, WAIT_MS_MAX},
 };
 
@@ -91,7 +91,7 @@ fn page_of(name: &'static str, schema: &str) -> Value {
     answer(&[field(name, list(reference(schema)), "The items of the page."), ("next", nullable("string"))])
 }
 
-pub(in crate::openapi) fn schemas() -> Vec<Field> {
+pub(in crate::openapi::hand_built) fn schemas() -> Vec<Field> {
     [of_streams(), of_records(), of_groups(), of_deliveries()].concat()
 }
 
@@ -485,7 +485,7 @@ fn of_deliveries() -> Vec<Field> {
 }
 
 /// The compare of a committed offset, with the field `result` of all compares.
-pub(in crate::openapi) fn offset_compare(result: Field) -> Value {
+pub(in crate::openapi::hand_built) fn offset_compare(result: Field) -> Value {
     object(&[
         ("committed_offset", object(&[("group", text()), stream(), numbered()])),
         result,
@@ -493,13 +493,13 @@ pub(in crate::openapi) fn offset_compare(result: Field) -> Value {
     ])
 }
 
-pub(in crate::openapi) fn txn_ops() -> [Field; 2] {
+pub(in crate::openapi::hand_built) fn txn_ops() -> [Field; 2] {
     [
         ("append", new_record(&[stream()])),
         ("commit_offset", object(&[("group", text()), stream(), numbered(), ("next", number())])),
     ]
 }
 
-pub(in crate::openapi) fn txn_responses() -> [Field; 2] {
+pub(in crate::openapi::hand_built) fn txn_responses() -> [Field; 2] {
     [("append", object(&appended())), ("commit_offset", object(&[]))]
 }

@@ -6,7 +6,7 @@ use super::parameters::{CLIENT, COPIES, DEADLINE, KEYSPACE, READ, SESSION};
 use super::responses;
 use super::schemas::{list, number, object, optional, reference, text};
 use super::with;
-use crate::{
+use quorate_api::{
     batch::REQUESTS_MAX,
     pipeline::{DEPTH_MAX, KEYS_MAX},
 };

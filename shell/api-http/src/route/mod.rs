@@ -1,0 +1,132 @@
+//! The declaration of a route. The router and the OpenAPI document are both built from these declarations, so a route
+//! cannot be served without being described.
+
+mod content;
+pub(crate) mod parameters;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::{
+    Router,
+    handler::Handler,
+    http::Method,
+    routing::{MethodFilter, MethodRouter},
+};
+
+pub(crate) use content::{Content, ResponseHeaders};
+pub(crate) use parameters::Parameter;
+
+/// Error statuses of most reads in a keyspace.
+pub(crate) const READ_ERRORS: &[u16] = &[400, 404, 429, 500, 503, 504];
+/// Error statuses of most writes in a keyspace.
+pub(crate) const WRITE_ERRORS: &[u16] = &[400, 404, 412, 422, 429, 500, 503, 504, 507];
+
+/// One method of one path, with its handler and its description.
+pub(crate) struct Route {
+    pub(crate) method: Method,
+    /// The path in axum's syntax: `{*name}` matches the rest of the path.
+    pub(crate) path: &'static str,
+    pub(crate) operation_id: &'static str,
+    pub(crate) summary: &'static str,
+    pub(crate) description: Option<&'static str>,
+    pub(crate) parameters: Vec<Parameter>,
+    pub(crate) body: Option<RequestBody>,
+    pub(crate) responses: Vec<(u16, Content)>,
+    pub(crate) errors: BTreeSet<u16>,
+    pub(crate) is_batchable: bool,
+    may_end_empty: bool,
+    add_handler: Box<dyn Fn(MethodRouter) -> MethodRouter>,
+}
+
+/// The body of a route's requests.
+pub(crate) struct RequestBody {
+    pub(crate) content: Content,
+    pub(crate) is_required: bool,
+}
+
+impl Route {
+    /// A route without parameters and responses. The summary is a sentence without its last full stop. A route with
+    /// the method `GET` also serves `HEAD`.
+    pub(crate) fn new<H: Handler<T, ()>, T: 'static>(
+        method: Method,
+        path: &'static str,
+        handler: H,
+        operation_id: &'static str,
+        summary: &'static str,
+    ) -> Route {
+        let filter = MethodFilter::try_from(method.clone()).expect("routes have standard methods");
+        Route {
+            method,
+            path,
+            operation_id,
+            summary,
+            description: None,
+            parameters: Vec::new(),
+            body: None,
+            responses: Vec::new(),
+            errors: BTreeSet::from([405]),
+            is_batchable: true,
+            may_end_empty: false,
+            add_handler: Box::new(move |methods| methods.on(filter, handler.clone())),
+        }
+    }
+
+    /// Adds text that follows the summary.
+    pub(crate) fn description(self, description: &'static str) -> Route {
+        Route { description: Some(description), ..self }
+    }
+
+    /// Adds parameters of the path, the query or the headers.
+    pub(crate) fn parameters(mut self, parameters: &[Parameter]) -> Route {
+        self.parameters.extend_from_slice(parameters);
+        self
+    }
+
+    /// Adds a body that requests must have, and the errors of reading a body.
+    pub(crate) fn body(self, content: Content) -> Route {
+        Route { body: Some(RequestBody { content, is_required: true }), ..self }.errors(BODY_ERRORS)
+    }
+
+    /// Adds a body that requests may have, and the errors of reading a body.
+    pub(crate) fn optional_body(self, content: Content) -> Route {
+        Route { body: Some(RequestBody { content, is_required: false }), ..self }.errors(BODY_ERRORS)
+    }
+
+    /// Adds a response that is not a problem.
+    pub(crate) fn response(mut self, status: u16, content: Content) -> Route {
+        self.responses.push((status, content));
+        self
+    }
+
+    /// Adds statuses of problems. The statuses 401 and 405 are implied.
+    pub(crate) fn errors(mut self, statuses: &[u16]) -> Route {
+        self.errors.extend(statuses);
+        self
+    }
+
+    /// Excludes the route from batches, for example because its response does not end by itself.
+    pub(crate) fn not_in_batches(self) -> Route {
+        Route { is_batchable: false, ..self }
+    }
+
+    /// Also serves the path with an empty last parameter, so that the handler can reject an empty key precisely.
+    pub(crate) fn may_end_empty(self) -> Route {
+        Route { may_end_empty: true, ..self }
+    }
+}
+
+/// Statuses for a body that is too slow or too large.
+const BODY_ERRORS: &[u16] = &[408, 413];
+
+/// The router that serves these routes.
+pub(crate) fn router(routes: impl IntoIterator<Item = Route>) -> Router {
+    let mut paths: BTreeMap<&str, MethodRouter> = BTreeMap::new();
+    for route in routes {
+        let empty = route.path.rsplit_once("{*").filter(|_| route.may_end_empty).map(|(empty, _)| empty);
+        for path in empty.into_iter().chain([route.path]) {
+            let methods = paths.remove(path).unwrap_or_default();
+            paths.insert(path, (route.add_handler)(methods));
+        }
+    }
+    paths.into_iter().fold(Router::new(), |router, (path, methods)| router.route(path, methods))
+}
