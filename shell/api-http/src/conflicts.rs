@@ -1,35 +1,35 @@
 //! The list of superseded writes of a leaderless keyspace, which reads do not return.
 
 use axum::{
-    http::{HeaderMap, StatusCode, Uri},
+    http::{HeaderMap, Method, Uri},
     response::Response,
 };
-use base64::{Engine, prelude::BASE64_STANDARD};
 use gateway::unexpected;
 use node::{
     Op, Options, Reply, ReplyBody, Request,
     leaderless::{SupersededPage, SupersededWrite},
 };
-use serde::Serialize;
-use serde_json::{Value, json};
-use types::Receipt;
+use quorate_api::conflicts::{Conflict, Conflicts, LATER_WINS, WriteOrigin};
 
 use super::{HttpProblem, RequestState, list::hex, params, path, receipt};
+use crate::route::{
+    Content, READ_ERRORS, Route,
+    parameters::{CURSOR, DEADLINE, KEYSPACE},
+};
 
-/// Name of the rule that superseded the writes: a read returns the later of concurrent assignments, by the nodes'
-/// hybrid clocks.
-pub(super) const LATER_WINS: &str = "later_wins";
-
-#[derive(Serialize)]
-struct Listed {
-    items: Vec<Value>,
-    dropped: u64,
-    next: Option<String>,
-    receipt: Receipt,
+pub(super) fn routes() -> Vec<Route> {
+    let summary = "List the superseded writes of a leaderless keyspace. A write is superseded when a concurrent write \
+        has a later timestamp";
+    vec![
+        Route::new(Method::GET, "/v1/keyspaces/{keyspace}/conflicts", list, "listConflicts", summary)
+            .parameters(&[KEYSPACE, CURSOR, DEADLINE])
+            .response(200, Content::json::<Conflicts>("A page of the list."))
+            .errors(READ_ERRORS),
+    ]
 }
 
 /// `GET /v1/keyspaces/{keyspace}/conflicts`.
-pub(super) async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
+async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let keyspace = path::keyspace(&uri)?;
     let time_limit = params::time_limit(&headers)?;
     let mut query = params::Query::of(&uri)?;
@@ -40,26 +40,20 @@ pub(super) async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> R
     let ReplyBody::Superseded(SupersededPage { writes, next, dropped }) = body else {
         return Err(unexpected().into());
     };
-    let body = Listed {
-        items: writes.iter().map(shown).collect(),
-        dropped,
-        next: next.as_deref().map(hex),
-        receipt: receipt.clone(),
-    };
-    Ok(receipt::json(StatusCode::OK, body, &receipt))
+    let (items, next) = (writes.into_iter().map(conflict).collect(), next.as_deref().map(hex));
+    Ok(receipt::ok(&receipt, |receipt| Conflicts { items, dropped, next, receipt }))
 }
 
-fn shown(SupersededWrite { write, node, by_node }: &SupersededWrite) -> Value {
-    json!({
-        "key": path::encode(&write.key),
-        "key_base64": BASE64_STANDARD.encode(&write.key),
-        "part": write.part.as_deref().map(path::encode),
-        "value_base64": BASE64_STANDARD.encode(&write.value),
-        "value_bytes": write.value_bytes,
-        "value_xxh3_128": format!("{:032x}", write.digest),
-        "wall_ms": write.write.at.wall_ms(),
-        "node": node.map(|node| node.0),
-        "rule": LATER_WINS,
-        "by": {"wall_ms": write.by.at.wall_ms(), "node": by_node.map(|node| node.0)},
-    })
+fn conflict(SupersededWrite { write, node, by_node }: SupersededWrite) -> Conflict {
+    Conflict {
+        key: path::encode(&write.key),
+        key_bytes: write.key.into(),
+        part: write.part.as_deref().map(path::encode),
+        value: write.value.into(),
+        value_bytes: write.value_bytes,
+        value_xxh3_128: format!("{:032x}", write.digest),
+        origin: WriteOrigin { wall_ms: write.write.at.wall_ms(), node: node.map(|node| node.0) },
+        rule: LATER_WINS.to_owned(),
+        by: WriteOrigin { wall_ms: write.by.at.wall_ms(), node: by_node.map(|node| node.0) },
+    }
 }

@@ -2,24 +2,33 @@
 //! state file to the file system.
 
 use axum::Json;
+use axum::http::Method;
 use node::{DiskStatus, Room};
-use serde::Serialize;
+use quorate_api::status::{self as api, Defragmented};
 use types::{ErrorCode, Problem};
 
 use super::{HttpProblem, RequestState};
+use crate::route::{Content, Route};
 
 /// Multiple of the space that writes need, below which the server warns.
 const SCARCE_TIMES: u64 = 2;
 const MIB: u64 = 1024 * 1024;
 
-#[derive(Serialize)]
-pub(super) struct Defragmented {
-    before_bytes: u64,
-    after_bytes: u64,
+pub(super) fn routes() -> Vec<Route> {
+    let summary = "Defragment this node's state file, which stores the keys and values. The file's unused space is \
+        returned to the file system";
+    vec![
+        Route::new(Method::POST, "/v1/defragment", defragment, "defragment", summary)
+            .response(
+                200,
+                Content::json::<Defragmented>("The state file's length before and after defragmentation."),
+            )
+            .errors(&[429, 503, 504, 507]),
+    ]
 }
 
 /// `POST /v1/defragment`.
-pub(super) async fn defragment(state: RequestState) -> Result<Json<Defragmented>, HttpProblem> {
+async fn defragment(state: RequestState) -> Result<Json<Defragmented>, HttpProblem> {
     let shrunk = state.node()?.shrink().await?;
     if let Some(lacks) = shrunk.lacks_room {
         let problem = Problem::not_applied(
@@ -33,6 +42,23 @@ pub(super) async fn defragment(state: RequestState) -> Result<Json<Defragmented>
         return Err(problem.into());
     }
     Ok(Json(Defragmented { before_bytes: shrunk.before_bytes, after_bytes: shrunk.after_bytes }))
+}
+
+/// The disk's status as a field of a body.
+pub(super) fn in_body(status: DiskStatus) -> api::DiskStatus {
+    let DiskStatus { free_bytes, required_bytes, room, state_file_bytes, shrink_lacks_bytes } = status;
+    api::DiskStatus {
+        free_bytes,
+        required_bytes,
+        room: match room {
+            Room::Nothing => api::SpaceLevel::Nothing,
+            Room::Freeing => api::SpaceLevel::Freeing,
+            Room::Following => api::SpaceLevel::Following,
+            Room::Everything => api::SpaceLevel::Everything,
+        },
+        state_file_bytes,
+        shrink_lacks_bytes,
+    }
 }
 
 /// Warning for an operator if disk space is short, or soon will be.

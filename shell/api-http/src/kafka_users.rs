@@ -1,41 +1,67 @@
 //! The users of the Kafka API. Kafka's own requests cannot create the first user, since they need one.
 
 use axum::{
-    Json, Router,
+    Json,
     body::Body,
-    http::{HeaderMap, Uri},
-    routing::{get, put},
+    http::{HeaderMap, Method, Uri},
 };
 use gateway::{kafka_users as users, streams::off_runtime};
-use kafka::sasl::Password;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use kafka::sasl::{Password, USER_BYTES_MAX};
+use quorate_api::kafka_users::{KafkaPassword, KafkaUser, KafkaUserChanged, KafkaUsers, PASSWORD_CHARS_MAX};
+use serde_json::json;
 use tokio::time::Instant;
 
 use super::{HttpProblem, RequestState, body, params, path};
+use crate::route::{Content, Parameter, Route};
 
-/// Longest password, in characters.
-pub(super) const PASSWORD_CHARS_MAX: usize = 1_024;
 /// Enough for the longest password with every character escaped.
 const BODY_BYTES_MAX: usize = 16 * 1024;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewPassword {
-    password: String,
+const USER: Parameter = Parameter::path(
+    "user",
+    || json!({"type": "string", "minLength": 1}),
+    "Name of the user: at most 255 bytes, without control characters.",
+);
+const _: () = assert!(USER_BYTES_MAX == 255, "the description of the parameter states the limit");
+
+pub(super) fn routes() -> Vec<Route> {
+    let path = "/v1/kafka/users/{user}";
+    let changing = |route: Route| {
+        route
+            .parameters(&[USER])
+            .response(
+                200,
+                Content::json::<KafkaUserChanged>("The change was made, and applies to new connections."),
+            )
+            .errors(&[400, 404, 412, 413, 422, 429, 503, 504, 507])
+    };
+    let set_summary = "Add a user of the Kafka API, or replace the user's password";
+    vec![
+        Route::new(Method::GET, "/v1/kafka/users", list, "listKafkaUsers", "List the users of the Kafka API")
+            .response(200, Content::json::<KafkaUsers>("All users."))
+            .errors(&[429, 503, 504]),
+        changing(Route::new(Method::PUT, path, set, "putKafkaUser", set_summary)).body(Content::json::<
+            KafkaPassword,
+        >(
+            "The password."
+        )),
+        changing(Route::new(
+            Method::DELETE,
+            path,
+            remove,
+            "deleteKafkaUser",
+            "Remove a user of the Kafka API",
+        )),
+    ]
 }
 
-pub(super) fn routes() -> Router {
-    Router::new().route("/v1/kafka/users", get(list)).route("/v1/kafka/users/{user}", put(set).delete(remove))
-}
-
-async fn list(state: RequestState) -> Result<Json<Value>, HttpProblem> {
+async fn list(state: RequestState) -> Result<Json<KafkaUsers>, HttpProblem> {
     let users = users::read(&state.node()?).await?;
     let listed = users.names().map(|name| {
-        let mechanisms: Vec<_> = users.credentials(name).map(|(scram, _)| scram.name()).collect();
-        json!({"name": name, "mechanisms": mechanisms})
+        let mechanisms = users.credentials(name).map(|(scram, _)| scram.name().to_owned()).collect();
+        KafkaUser { name: name.to_owned(), mechanisms }
     });
-    Ok(Json(json!({"users": listed.collect::<Vec<_>>()})))
+    Ok(Json(KafkaUsers { users: listed.collect() }))
 }
 
 async fn set(
@@ -43,7 +69,7 @@ async fn set(
     uri: Uri,
     headers: HeaderMap,
     body: Body,
-) -> Result<Json<Value>, HttpProblem> {
+) -> Result<Json<KafkaUserChanged>, HttpProblem> {
     let (name, deadline) = (name(&uri)?, Instant::now() + params::time_limit(&headers)?);
     let password = password(&body::read(&state, &headers, body, deadline, BODY_BYTES_MAX).await?.bytes)?;
     let salt = users::entropy()?;
@@ -56,13 +82,13 @@ async fn set(
     let existed = stored.await?.map_err(|failure| {
         HttpProblem::invalid(failure.to_string(), "correct the name, or remove another user")
     })?;
-    Ok(Json(json!({"name": name, "existed": existed})))
+    Ok(Json(KafkaUserChanged { name, existed }))
 }
 
-async fn remove(state: RequestState, uri: Uri) -> Result<Json<Value>, HttpProblem> {
+async fn remove(state: RequestState, uri: Uri) -> Result<Json<KafkaUserChanged>, HttpProblem> {
     let name = name(&uri)?;
     let existed = users::change(&state.node()?, |users| users.remove(&name)).await?;
-    Ok(Json(json!({"name": name, "existed": existed})))
+    Ok(Json(KafkaUserChanged { name, existed }))
 }
 
 fn name(uri: &Uri) -> Result<String, HttpProblem> {
@@ -74,7 +100,7 @@ fn name(uri: &Uri) -> Result<String, HttpProblem> {
 fn password(body: &[u8]) -> Result<String, HttpProblem> {
     let is_object = body.trim_ascii_start().starts_with(b"{");
     match serde_json::from_slice(body) {
-        Ok(NewPassword { password })
+        Ok(KafkaPassword { password })
             if is_object && (1..=PASSWORD_CHARS_MAX).contains(&password.chars().count()) =>
         {
             Ok(password)

@@ -187,10 +187,7 @@ pub(super) async fn delete(
 
 /// The body for a write that is not committed yet, and that may be provisional.
 pub(super) fn uncommitted(write: Option<&Accepted>, receipt: &Receipt) -> AcceptedAnswer {
-    let provisional = write.map(|write| ProvisionalAck {
-        id: write.id.to_string(),
-        disks: write.disks.iter().map(|node| node.0).collect(),
-    });
+    let provisional = write.map(provisional);
     AcceptedAnswer {
         revision: (),
         provisional,
@@ -200,13 +197,25 @@ pub(super) fn uncommitted(write: Option<&Accepted>, receipt: &Receipt) -> Accept
     }
 }
 
-/// The response to a write that is not committed yet. A provisional write's `Location` shows its outcome.
+/// A provisional write as a field of a body.
+pub(super) fn provisional(write: &Accepted) -> ProvisionalAck {
+    ProvisionalAck { id: write.id.to_string(), disks: write.disks.iter().map(|node| node.0).collect() }
+}
+
+/// The response to a write that is not committed yet.
 pub(super) fn accepted(answer: AcceptedAnswer, receipt: &Receipt) -> Response {
-    let mut response = receipt::json(StatusCode::ACCEPTED, &answer, receipt);
-    if let Some(ProvisionalAck { id, .. }) = answer.provisional
-        && let Ok(location) =
-            HeaderValue::try_from(format!("/v1/keyspaces/{}/provisional/{id}", receipt.keyspace))
-    {
+    located(&answer, answer.provisional.as_ref(), receipt)
+}
+
+/// A response with the status 202. A provisional write's `Location` shows its outcome.
+pub(super) fn located(
+    body: &impl serde::Serialize,
+    write: Option<&ProvisionalAck>,
+    receipt: &Receipt,
+) -> Response {
+    let mut response = receipt::json(StatusCode::ACCEPTED, body, receipt);
+    let location = write.map(|write| format!("/v1/keyspaces/{}/provisional/{}", receipt.keyspace, write.id));
+    if let Some(Ok(location)) = location.map(HeaderValue::try_from) {
         response.headers_mut().insert(header::LOCATION, location);
     }
     response

@@ -41,6 +41,7 @@ mod pipeline;
 mod problem;
 mod provisional;
 mod receipt;
+mod replicas;
 mod route;
 mod server;
 mod state;
@@ -57,7 +58,6 @@ use std::sync::Arc;
 use axum::{
     Router,
     http::{Method, StatusCode, Uri},
-    routing::{get, post, put},
 };
 use tower::layer::layer_fn;
 
@@ -73,15 +73,28 @@ pub use state::HttpOptions;
 /// All routes. The router `parts` serves the requests inside a batch.
 fn routes(parts: Router) -> impl Iterator<Item = Route> {
     let modules = [
+        admin::routes(),
+        backup::routes(),
         batch::routes(parts),
+        conflicts::routes(),
+        disk_space::routes(),
+        kafka_users::routes(),
         keys::routes(),
         keyspaces::routes(),
         leases::routes(),
+        ledger::routes(),
         list::routes(),
         locks::routes(),
+        lost::routes(),
+        nodes::routes(),
         past::routes(),
         pipeline::routes(),
+        provisional::routes(),
+        replicas::routes(),
+        status::routes(),
+        streams::routes(),
         txn::routes(),
+        upgrade::routes(),
         values::routes(),
         watch::routes(),
     ];
@@ -89,40 +102,11 @@ fn routes(parts: Router) -> impl Iterator<Item = Route> {
 }
 
 fn router(state: Arc<HttpApi>) -> Router {
-    let parts = route::router(routes(Router::new()).filter(|route| route.is_batchable)).merge(undeclared());
+    let parts = route::router(routes(Router::new()).filter(|route| route.is_batchable));
     let guarding = state.clone();
     let whole = route::router(routes(served(parts, &state)))
-        .merge(undeclared())
-        .route("/v1/keyspaces/{keyspace}/outcomes", get(provisional::watch_outcomes))
-        .route("/v1/keyspaces/{keyspace}/backup", get(backup::read))
-        .route("/v1/keyspaces/{keyspace}/restore", post(backup::restore))
         .layer(layer_fn(move |route| Guarded(route, guarding.clone())));
     served(whole, &state)
-}
-
-/// The routes whose responses end by themselves.
-fn undeclared() -> Router {
-    Router::new()
-        .route("/v1/keyspaces/{keyspace}/hash", get(admin::hash))
-        .route("/v1/keyspaces/{keyspace}/rebuild", post(admin::rebuild))
-        .route("/v1/keyspaces/{keyspace}/conflicts", get(conflicts::list))
-        .merge(provisional::routes())
-        .merge(kafka_users::routes())
-        .merge(streams::routes())
-        .route("/v1/lost-writes", get(lost::list).delete(lost::acknowledge))
-        .route("/v1/status", get(status::status))
-        .route("/v1/upgrade", get(upgrade::show))
-        .route("/v1/upgrade/finalize", post(upgrade::finalize))
-        .route("/v1/upgrade/hold", put(upgrade::hold).delete(upgrade::release))
-        .route("/v1/nodes", get(nodes::list))
-        .route("/v1/nodes/{node}/replace", post(nodes::replace))
-        .route("/v1/defragment", post(disk_space::defragment))
-        .route("/v1/ledger", get(ledger::show))
-        .route("/v1/openapi.json", get(admin::openapi))
-        .route("/errors/{code}", get(admin::error_page))
-        .route("/healthz", get(admin::healthz))
-        .route("/readyz", get(admin::readyz))
-        .route("/metrics", get(admin::metrics))
 }
 
 fn served(routes: Router, state: &Arc<HttpApi>) -> Router {

@@ -1,52 +1,63 @@
 //! The list of lost writes: acknowledged early, and not in the history after a failover.
 
 use axum::{
-    http::{HeaderMap, StatusCode, Uri},
+    http::{HeaderMap, Method, Uri},
     response::Response,
 };
-use base64::{Engine, prelude::BASE64_STANDARD};
 use gateway::unexpected;
 use node::{
     Op, Reply, ReplyBody, Request,
     lost_writes::{LostAnswer, LostItem, LostOp},
 };
-use serde::Serialize;
-use serde_json::{Value, json};
+use quorate_api::lost_writes::{self as api, Loss, LostAcknowledged, LostWrites};
+use serde_json::json;
 use types::Receipt;
 
 use super::{HttpProblem, RequestState, idempotency, params, path, receipt};
+use crate::route::{
+    Content, Parameter, Route,
+    parameters::{AFTER, DEADLINE},
+};
 
-#[derive(Serialize)]
-struct Listed {
-    items: Vec<Value>,
-    next: Option<String>,
-    receipt: Receipt,
-}
+/// Pattern of an item's ID.
+const ID: &str = "^(bound-[0-9]{1,9}-[0-9]{1,9}|(write|more)-[0-9]{1,9}-[0-9]{1,9}-[0-9]{1,9})$";
 
-#[derive(Serialize)]
-struct Acknowledged {
-    acknowledged: u64,
-    receipt: Receipt,
+const AFTER_ID: Parameter = Parameter { schema: || json!({"type": "string", "pattern": ID}), ..AFTER };
+const IDS: Parameter =
+    Parameter::query("ids", AFTER_ID.schema, "IDs of the items, separated by commas; 128 at most.")
+        .required();
+
+pub(super) fn routes() -> Vec<Route> {
+    let path = "/v1/lost-writes";
+    let list_summary = "List lost writes: writes that were acknowledged before being committed, and then lost in a \
+        failover";
+    let remove_summary = "Remove items from the list of lost writes";
+    vec![
+        Route::new(Method::GET, path, list, "listLostWrites", list_summary)
+            .parameters(&[AFTER_ID, DEADLINE])
+            .response(200, Content::json::<LostWrites>("A page of the list."))
+            .errors(&[400, 422, 429, 500, 503, 504]),
+        Route::new(Method::DELETE, path, acknowledge, "acknowledgeLostWrites", remove_summary)
+            .parameters(&[IDS, DEADLINE])
+            .response(200, Content::json::<LostAcknowledged>("The items were removed."))
+            .errors(&[400, 422, 429, 500, 503, 504, 507]),
+    ]
 }
 
 /// `GET /v1/lost-writes`.
-pub(super) async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
+async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let mut query = params::Query::of(&uri)?;
     let after = query.bytes("after").map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     query.end("after")?;
     let (answer, receipt) = ask(&state, &headers, LostOp::List { after }).await?;
     let LostAnswer::Listed { items, more } = answer else { return Err(unexpected().into()) };
     let next = items.last().filter(|_| more).map(LostItem::id);
-    let body = Listed { items: items.iter().map(shown).collect(), next, receipt: receipt.clone() };
-    Ok(receipt::json(StatusCode::OK, body, &receipt))
+    let items = items.into_iter().map(in_body).collect();
+    Ok(receipt::ok(&receipt, |receipt| LostWrites { items, next, receipt }))
 }
 
 /// `DELETE /v1/lost-writes`.
-pub(super) async fn acknowledge(
-    state: RequestState,
-    uri: Uri,
-    headers: HeaderMap,
-) -> Result<Response, HttpProblem> {
+async fn acknowledge(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     idempotency::none(&headers, "acknowledging is idempotent by itself", "omit the header")?;
     let mut query = params::Query::of(&uri)?;
     let ids = query.bytes("ids").unwrap_or_default();
@@ -55,8 +66,7 @@ pub(super) async fn acknowledge(
     let ids = ids.split(',').filter(|id| !id.is_empty()).map(str::to_owned).collect();
     let (answer, receipt) = ask(&state, &headers, LostOp::Acknowledge { ids }).await?;
     let LostAnswer::Acknowledged(acknowledged) = answer else { return Err(unexpected().into()) };
-    let body = Acknowledged { acknowledged, receipt: receipt.clone() };
-    Ok(receipt::json(StatusCode::OK, body, &receipt))
+    Ok(receipt::ok(&receipt, |receipt| LostAcknowledged { acknowledged, receipt }))
 }
 
 async fn ask(
@@ -73,45 +83,40 @@ async fn ask(
     }
 }
 
-fn shown(item: &LostItem) -> Value {
+fn in_body(item: LostItem) -> api::LostItem {
     let id = item.id();
-    match item {
-        LostItem::Write(at) => json!({
-            "kind": "write",
-            "id": id,
-            "keyspace": at.keyspace,
-            "group": at.group.0,
-            "key": path::encode(&at.key),
-            "key_base64": BASE64_STANDARD.encode(&at.key),
-            "operation": if at.deletes { "delete" } else { "put" },
-            "term": at.term,
-            "index": at.index,
-            "leader": at.leader.0,
-            "wall_ms": at.wall_ms,
-            "client": at.client,
-            "request_id": at.request_id,
-            "acknowledged": if at.acknowledged { "yes" } else { "perhaps" },
-            "state": if at.decided { "lost" } else { "undecided" },
-        }),
-        LostItem::Bound(at) => json!({
-            "kind": "bound",
-            "id": id,
-            "keyspace": at.keyspace,
-            "group": at.group.0,
-            "before_term": at.term,
-            "after_index": at.after_index,
-            "nodes": at.nodes.iter().map(|node| node.0).collect::<Vec<_>>(),
-            "since_wall_ms": at.since_wall_ms,
-            "elected_wall_ms": at.elected_wall_ms,
-        }),
-        LostItem::More(at) => json!({
-            "kind": "more",
-            "id": id,
-            "keyspace": at.keyspace,
-            "group": at.group.0,
-            "term": at.term,
-            "leader": at.leader.0,
-            "writes": at.writes,
-        }),
-    }
+    let (keyspace, group, loss) = match item {
+        LostItem::Write(write) => {
+            let loss = Loss::Write {
+                key: path::encode(&write.key),
+                key_bytes: write.key.into(),
+                operation: if write.deletes { "delete" } else { "put" }.to_owned(),
+                term: write.term,
+                index: write.index,
+                leader: write.leader.0,
+                wall_ms: write.wall_ms,
+                client: write.client,
+                request_id: write.request_id,
+                acknowledged: if write.acknowledged { "yes" } else { "perhaps" }.to_owned(),
+                state: if write.decided { "lost" } else { "undecided" }.to_owned(),
+            };
+            (write.keyspace, write.group, loss)
+        }
+        LostItem::Bound(bound) => {
+            let loss = Loss::Bound {
+                before_term: bound.term,
+                after_index: bound.after_index,
+                nodes: bound.nodes.iter().map(|node| node.0).collect(),
+                since_wall_ms: bound.since_wall_ms,
+                elected_wall_ms: bound.elected_wall_ms,
+            };
+            (bound.keyspace, bound.group, loss)
+        }
+        LostItem::More(more) => (
+            more.keyspace,
+            more.group,
+            Loss::More { term: more.term, leader: more.leader.0, writes: more.writes },
+        ),
+    };
+    api::LostItem { id, keyspace, group: group.0, loss }
 }

@@ -99,6 +99,11 @@ pub(super) fn json(status: StatusCode, body: impl Serialize, receipt: &Receipt) 
     response
 }
 
+/// A response with the status 200, and with its receipt both in the headers and in the JSON body.
+pub(super) fn ok<T: Serialize>(receipt: &Receipt, body: impl FnOnce(api::Receipt) -> T) -> Response {
+    json(StatusCode::OK, body(in_body(receipt)), receipt)
+}
+
 /// A key's modification revision as an entity tag.
 pub(super) fn etag(revision: u64) -> HeaderValue {
     HeaderValue::try_from(format!("\"{revision}\"")).expect("digits may be in a header")

@@ -1,100 +1,97 @@
 //! Status of this node, and of the cluster as it sees it.
 
 use axum::Json;
+use axum::http::Method;
 use gateway::{
     KEYSPACE_DEFAULT,
     member::{Member, reachable},
 };
-use node::{
-    DiskStatus, GroupStatus, LeaderlessStatus, NodeStatus, PaxosStatus, slow_log::LogStatus,
-    suspicion::PeerStatus,
-};
-use serde::Serialize;
-use types::{Hlc, NodeId, Role, Timing};
+use node::{GroupStatus, NodeStatus, slow_log::LogStatus, suspicion::PeerStatus};
+use quorate_api::status::{self as api, Status};
+use types::{NodeId, Timing};
 
 use super::{HttpProblem, RequestState, disk_space};
+use crate::{
+    replicas,
+    route::{Content, Route},
+};
 
-#[derive(Serialize)]
-pub(super) struct Status {
-    node: NodeId,
-    pid: u32,
-    version: &'static str,
-    cluster: String,
-    uptime_ms: u64,
-    http: String,
-    ready: bool,
-    healthy: bool,
-    role: Option<Role>,
-    term: Option<u64>,
-    leader: Option<NodeId>,
-    commit_index: Option<u64>,
-    applied_index: Option<u64>,
-    pending_requests: u64,
-    disk_has_space: bool,
-    disk: DiskStatus,
-    warnings: Vec<String>,
-    hlc: Hlc,
-    hlc_refused: u64,
-    timing: Timing,
-    members: Vec<Listed>,
-    peers: Vec<PeerStatus>,
-    log: LogStatus,
-    groups: Vec<GroupStatus>,
-    leaderless: Vec<LeaderlessStatus>,
-    paxos: Vec<PaxosStatus>,
-}
-
-#[derive(Serialize)]
-struct Listed {
-    node: NodeId,
-    peer: Option<String>,
-    http: Option<String>,
-    zone: Option<String>,
+pub(super) fn routes() -> Vec<Route> {
+    let summary = "Show this node's view of itself and the cluster";
+    vec![
+        Route::new(Method::GET, "/v1/status", status, "getStatus", summary)
+            .response(200, Content::json::<Status>("This node's view of the current state."))
+            .errors(&[429, 503]),
+    ]
 }
 
 /// `GET /v1/status`.
-pub(super) async fn status(state: RequestState) -> Result<Json<Status>, HttpProblem> {
+async fn status(state: RequestState) -> Result<Json<Status>, HttpProblem> {
     let status = state.node()?.status().await?;
-    let ready = not_ready(&status).is_empty();
-    let group = status.groups.iter().find(|group| group.keyspace == KEYSPACE_DEFAULT);
+    let (ready, warnings) = (not_ready(&status).is_empty(), warnings(&state, Some(&status)));
+    let NodeStatus {
+        node,
+        members,
+        timing,
+        groups,
+        leaderless,
+        paxos,
+        pending_requests,
+        disk_has_space,
+        disk,
+        hlc,
+        hlc_refused,
+        peers,
+        log,
+        lost_writes: _,
+        upgrade: _,
+        decided_anew: _,
+    } = status;
+    let Timing { tick_ms, heartbeat_ticks, election_ticks, no_quorum_after_ms } = timing;
+    let LogStatus { sync_us, hand_overs, last_hand_over_ms } = log;
+    let group = groups.iter().find(|group| group.keyspace == KEYSPACE_DEFAULT);
     let own = |id: NodeId| state.members().iter().find(move |member| member.node == id.0);
     Ok(Json(Status {
-        node: state.node_id(),
+        node: node.0,
         pid: std::process::id(),
-        version: env!("CARGO_PKG_VERSION"),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
         cluster: state.cluster().to_string(),
         uptime_ms: state.uptime_ms(),
         http: state.http().to_string(),
         ready,
-        healthy: ready && status.disk_has_space,
-        role: group.map(|group| group.role),
+        healthy: ready && disk_has_space,
+        role: group.map(|group| group.role.name().to_owned()),
         term: group.map(|group| group.term),
-        leader: group.and_then(|group| group.leader),
+        leader: group.and_then(|group| group.leader).map(|leader| leader.0),
         commit_index: group.map(|group| group.commit_index),
         applied_index: group.map(|group| group.applied_index),
-        pending_requests: status.pending_requests,
-        disk_has_space: status.disk_has_space,
-        disk: status.disk,
-        warnings: warnings(&state, Some(&status)),
-        hlc: status.hlc,
-        hlc_refused: status.hlc_refused,
-        timing: status.timing,
-        members: status.members.iter().map(|id| listed(*id, own(*id), &state)).collect(),
-        peers: status.peers,
-        log: status.log,
-        groups: status.groups,
-        leaderless: status.leaderless,
-        paxos: status.paxos,
+        pending_requests,
+        disk_has_space,
+        disk: disk_space::in_body(disk),
+        warnings,
+        hlc: hlc.to_string(),
+        hlc_refused,
+        timing: api::Timing { tick_ms, heartbeat_ticks, election_ticks, no_quorum_after_ms },
+        members: members.into_iter().map(|id| listed(id, own(id), &state)).collect(),
+        peers: peers.into_iter().map(peer).collect(),
+        log: api::LogStatus { sync_us, hand_overs, last_hand_over_ms },
+        groups: groups.into_iter().map(replicas::group).collect(),
+        leaderless: leaderless.into_iter().map(replicas::leaderless).collect(),
+        paxos: paxos.into_iter().map(replicas::paxos).collect(),
     }))
 }
 
-fn listed(node: NodeId, member: Option<&Member>, state: &RequestState) -> Listed {
+fn peer(PeerStatus { node, silent_ms, phi, suspected, log_sync_us }: PeerStatus) -> api::PeerStatus {
+    api::PeerStatus { node: node.0, silent_ms, phi: phi.map(|phi| phi.as_f64()), suspected, log_sync_us }
+}
+
+fn listed(node: NodeId, member: Option<&Member>, state: &RequestState) -> api::Member {
     let here = || {
         let peer = member.and_then(|member| member.peer.as_deref());
         reachable(&state.http().to_string(), peer).filter(|_| node == state.node_id())
     };
-    Listed {
-        node,
+    api::Member {
+        node: node.0,
         peer: member.and_then(|member| member.peer.clone()),
         http: member.and_then(|member| member.http.clone()).or_else(here),
         zone: member.and_then(|member| member.zone.clone()),
@@ -129,7 +126,8 @@ fn differences(group: &GroupStatus) -> Option<String> {
 fn differs(group: &GroupStatus) -> Option<String> {
     let (keyspace, index) = (&group.keyspace, group.differs_at_index?);
     Some(format!(
-        "this node's replica of {keyspace} differs from the majority (found at index {index}), and serves no reads until it is rebuilt"
+        "this node's replica of {keyspace} differs from the majority (found at index {index}), and serves no reads \
+         until it is rebuilt"
     ))
 }
 

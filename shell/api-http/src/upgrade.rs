@@ -2,39 +2,63 @@
 
 use axum::{
     Json,
-    http::{HeaderMap, StatusCode},
+    http::{HeaderMap, Method, StatusCode},
     response::Response,
 };
+use node::MemberRelease;
 use node::{CatalogOp, Op, Request, UpgradeOp, UpgradeStatus};
-use serde::Serialize;
-use types::{ErrorCode, Receipt};
+use quorate_api::upgrade::{self as api, UpgradeChanged};
+use types::ErrorCode;
 
 use super::{HttpProblem, RequestState, idempotency, params, receipt};
+use crate::route::{Content, Route, parameters::DEADLINE};
 
-#[derive(Serialize)]
-struct Changed {
-    #[serde(flatten)]
-    upgrade: UpgradeStatus,
-    receipt: Receipt,
+pub(super) fn routes() -> Vec<Route> {
+    let changing = |route: Route| {
+        route
+            .parameters(&[DEADLINE])
+            .response(200, Content::json::<UpgradeChanged>("The change was made."))
+            .errors(&[400, 409, 422, 429, 500, 503, 504, 507])
+    };
+    let show_summary = "Show this node's view of the upgrade state: the cluster version, the software release of each \
+        member, and any pending upgrade";
+    let finalize_summary = "Finalize an upgrade: raise the cluster version to the newest version that this node \
+        supports. Afterwards, nodes that run an earlier release cannot start";
+    let hold_summary = "Suspend automatic finalization of the pending upgrade";
+    let release_summary = "Resume automatic finalization of the pending upgrade";
+    vec![
+        Route::new(Method::GET, "/v1/upgrade", show, "getUpgrade", show_summary)
+            .response(200, Content::json::<api::UpgradeStatus>("This node's view of the current state."))
+            .errors(&[429, 503]),
+        changing(Route::new(
+            Method::POST,
+            "/v1/upgrade/finalize",
+            finalize,
+            "finalizeUpgrade",
+            finalize_summary,
+        )),
+        changing(Route::new(Method::PUT, "/v1/upgrade/hold", hold, "holdUpgrade", hold_summary)),
+        changing(Route::new(Method::DELETE, "/v1/upgrade/hold", release, "releaseUpgrade", release_summary)),
+    ]
 }
 
 /// `GET /v1/upgrade`: the status of an upgrade, as this node knows it.
-pub(super) async fn show(state: RequestState) -> Result<Json<UpgradeStatus>, HttpProblem> {
-    Ok(Json(state.accepted_node()?.status().await?.upgrade))
+async fn show(state: RequestState) -> Result<Json<api::UpgradeStatus>, HttpProblem> {
+    Ok(Json(in_body(state.accepted_node()?.status().await?.upgrade)))
 }
 
 /// `POST /v1/upgrade/finalize`.
-pub(super) async fn finalize(state: RequestState, headers: HeaderMap) -> Result<Response, HttpProblem> {
+async fn finalize(state: RequestState, headers: HeaderMap) -> Result<Response, HttpProblem> {
     change(&state, &headers, UpgradeOp::Finalize).await
 }
 
 /// `PUT /v1/upgrade/hold`.
-pub(super) async fn hold(state: RequestState, headers: HeaderMap) -> Result<Response, HttpProblem> {
+async fn hold(state: RequestState, headers: HeaderMap) -> Result<Response, HttpProblem> {
     change(&state, &headers, UpgradeOp::Hold(true)).await
 }
 
 /// `DELETE /v1/upgrade/hold`.
-pub(super) async fn release(state: RequestState, headers: HeaderMap) -> Result<Response, HttpProblem> {
+async fn release(state: RequestState, headers: HeaderMap) -> Result<Response, HttpProblem> {
     change(&state, &headers, UpgradeOp::Hold(false)).await
 }
 
@@ -50,7 +74,22 @@ async fn change(state: &RequestState, headers: &HeaderMap, op: UpgradeOp) -> Res
         }
         _ => problem.into(),
     })?;
-    let upgrade = node.status().await?.upgrade;
-    let body = Changed { upgrade, receipt: reply.receipt.clone() };
-    Ok(receipt::json(StatusCode::OK, body, &reply.receipt))
+    let upgrade = in_body(node.status().await?.upgrade);
+    Ok(receipt::ok(&reply.receipt, |receipt| UpgradeChanged { upgrade, receipt }))
+}
+
+fn in_body(status: UpgradeStatus) -> api::UpgradeStatus {
+    let UpgradeStatus { cluster_version, newest_version, held, finalizes_in_s, members } = status;
+    api::UpgradeStatus {
+        cluster_version,
+        newest_version,
+        held,
+        finalizes_in_s,
+        members: members.into_iter().map(member).collect(),
+    }
+}
+
+fn member(status: MemberRelease) -> api::MemberRelease {
+    let MemberRelease { node, newest_version, release, silent_ms } = status;
+    api::MemberRelease { node: node.0, newest_version, release, silent_ms }
 }

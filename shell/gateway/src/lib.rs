@@ -31,7 +31,7 @@ pub use host::{
     metrics,
     peer::PeerHandle,
     replica::ReplicaView,
-    run::{Decisions, Lead, MemberState, Members, NodeView, Scrub},
+    run::{Decisions, Lead, MemberState, Members, NodeView, Participation, Scrub},
 };
 // Only a `NodeHandle` creates these.
 pub use host::run::{WatchHandle, WatchSet};

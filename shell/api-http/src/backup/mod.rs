@@ -5,4 +5,4 @@ mod routes;
 mod source;
 mod target;
 
-pub(crate) use routes::{read, restore};
+pub(crate) use routes::routes;

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use axum::{
     Json,
     body::Body,
-    http::{HeaderMap, StatusCode, Uri, header},
+    http::{HeaderMap, Method, StatusCode, Uri, header},
     response::{IntoResponse, Response},
 };
 use backup::{CONTENT_BYTES_MAX, Sections};
-use serde::Serialize;
+use quorate_api::backup::SectionRestored;
+use serde_json::json;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use types::{ErrorCode, Problem};
@@ -19,19 +20,58 @@ use super::{
     source,
     target::{self, Target},
 };
+use crate::route::{
+    Content, Parameter, READ_ERRORS, Route, WRITE_ERRORS,
+    parameters::{DEADLINE, KEYSPACE, SHARD},
+};
 use crate::{HttpProblem, RequestState, body, idempotency, params, path, state::BACKUPS_MAX};
 
 /// Length of a backup's id in bytes.
 const ID_BYTES_MAX: usize = 32;
 
-#[derive(Serialize)]
-pub(crate) struct Restored {
-    records: u64,
-    skipped: Vec<String>,
+const BACKUP: Parameter = Parameter::query(
+    "backup",
+    || json!({"type": "string", "pattern": format!("^([0-9a-f]{{2}}){{1,{ID_BYTES_MAX}}}$")}),
+    "ID of the backup, in hexadecimal.",
+)
+.required();
+
+const REPLACE: Parameter = Parameter::query(
+    "replace",
+    || json!({"type": "boolean"}),
+    "Whether to replace existing users of the etcd API.",
+);
+
+pub(crate) fn routes() -> Vec<Route> {
+    let read_summary = "Back up one shard at a single revision. The response consists of sections of a backup file. \
+        The command `quorate backup` assembles these sections into the file";
+    let sections = "The sections of the backup file. Only the first section must arrive by the request's deadline. If \
+        the connection breaks, the backup is incomplete.";
+    let restore_summary = "Restore one section of a backup file into an empty keyspace. The command `quorate restore` \
+        sends this request for each section of the file";
+    vec![
+        Route::new(Method::GET, "/v1/keyspaces/{keyspace}/backup", read, "backupShard", read_summary)
+            .parameters(&[KEYSPACE, SHARD, DEADLINE])
+            .response(200, Content::bytes(sections))
+            .errors(READ_ERRORS)
+            .not_in_batches(),
+        Route::new(
+            Method::POST,
+            "/v1/keyspaces/{keyspace}/restore",
+            restore,
+            "restoreSection",
+            restore_summary,
+        )
+        .parameters(&[KEYSPACE, BACKUP, REPLACE, SHARD, DEADLINE])
+        .body(Content::bytes("One section, exactly as it is stored in the backup file."))
+        .response(200, Content::json::<SectionRestored>("The records were restored."))
+        .errors(WRITE_ERRORS)
+        .not_in_batches(),
+    ]
 }
 
 /// `GET /v1/keyspaces/{keyspace}/backup`: one shard, from this node's checkpoint.
-pub(crate) async fn read(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
+async fn read(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let keyspace = path::keyspace(&uri)?;
     let time_limit = params::time_limit(&headers)?;
     let mut query = params::Query::of(&uri)?;
@@ -51,12 +91,12 @@ pub(crate) async fn read(state: RequestState, uri: Uri, headers: HeaderMap) -> R
 }
 
 /// `POST /v1/keyspaces/{keyspace}/restore`: restores the records of one section.
-pub(crate) async fn restore(
+async fn restore(
     state: RequestState,
     uri: Uri,
     headers: HeaderMap,
     body: Body,
-) -> Result<Json<Restored>, HttpProblem> {
+) -> Result<Json<SectionRestored>, HttpProblem> {
     idempotency::none(&headers, "a section may be sent twice", "omit the header")?;
     let keyspace = path::keyspace(&uri)?;
     let deadline = Instant::now() + params::time_limit(&headers)?;
@@ -83,5 +123,5 @@ pub(crate) async fn restore(
     let target = Target { node: &node, keyspace, shard, backup: crate::list::hex(&id), replace, deadline };
     let mut skipped = Vec::new();
     let records = target::take(&target, &found.section, &mut skipped).await?;
-    Ok(Json(Restored { records, skipped }))
+    Ok(Json(SectionRestored { records, skipped }))
 }

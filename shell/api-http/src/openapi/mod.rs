@@ -1,7 +1,6 @@
 //! The API's description, OpenAPI 3.1, derived from the routes and the types of their bodies. It is complete, so that
 //! tools can test the server against it.
 
-mod hand_built;
 #[cfg(test)]
 mod reference;
 mod responses;
@@ -27,7 +26,7 @@ pub(crate) fn document() -> Value {
         item["parameters"] = shared.map(parameter).collect();
         item[route.method.as_str().to_lowercase()] = operation(&route, &mut schemas);
     }
-    hand_built::complete(json!({
+    json!({
         "openapi": "3.1.0",
         "info": {
             "title": "Quorate",
@@ -50,7 +49,7 @@ pub(crate) fn document() -> Value {
                     token.",
             }},
         },
-    }))
+    })
 }
 
 fn operation(route: &Route, schemas: &mut Schemas) -> Value {

@@ -1,93 +1,121 @@
-//! Provisional writes, outcomes and differences as JSON.
+//! Provisional writes, outcomes and differences in bodies.
 
 use keyspace::{
     Command,
     provisional::{Decision, Difference, Found, ProvisionalCommand, ProvisionalId, Verdict, Write},
 };
 use node::degrade::WriteState;
-use serde_json::{Value, json};
+use quorate_api::{
+    provisional::{self as api, Absent, Content, Outcome, Report, State},
+    receipt::Receipt,
+};
 use types::contract::Values;
 
-use crate::values::{operation, stored, text};
-
-/// Outcomes of writes without a decision in this node's replica.
-pub(crate) const UNDECIDED: [&str; 3] = ["pending", "expired", "unknown"];
-/// Kinds of provisional writes.
-pub(crate) const OPS: [&str; 5] = ["put", "delete", "operate", "spend", "release"];
+use crate::values::{operation, stored};
 
 /// The outcome of a decided write.
-pub(super) fn outcome(decision: &Decision) -> Value {
-    let (reason, revision) = match decision.verdict {
-        Verdict::Refused(reason) => (Some(reason.name()), None),
-        Verdict::Held => (None, None),
-        _ => (None, Some(decision.revision)),
+pub(super) fn outcome(decision: &Decision) -> Outcome {
+    let (state, reason) = match decision.verdict {
+        Verdict::Applied | Verdict::AppliedOver => (State::Applied, None),
+        Verdict::Merged => (State::Merged, None),
+        Verdict::Repeated => (State::Repeated, None),
+        Verdict::Held => (State::Held, None),
+        Verdict::Refused(reason) => (State::Refused, Some(reason.name().to_owned())),
     };
-    json!({
-        "id": decision.id.to_string(),
-        "outcome": decision.verdict.name(),
-        "reason": reason,
-        "revision": revision,
-        "shard": decision.id.shard,
-        "number": decision.number,
-    })
+    Outcome {
+        id: decision.id.to_string(),
+        state,
+        reason,
+        revision: state.has_effect().then_some(decision.revision),
+        shard: decision.id.shard,
+        number: Some(decision.number),
+    }
 }
 
 /// The outcome of any write, with its difference and the nodes that may hold it.
-pub(super) fn state(id: ProvisionalId, state: &WriteState, kind: Values) -> Value {
-    let [pending, expired, unknown] = UNDECIDED;
-    let undecided = |outcome| {
-        json!({
-            "id": id.to_string(), "outcome": outcome, "reason": null, "revision": null, "shard": id.shard, "number": null,
-        })
+pub(super) fn report(id: ProvisionalId, state: &WriteState, kind: Values, receipt: Receipt) -> Report {
+    let undecided = |state| Outcome {
+        id: id.to_string(),
+        state,
+        reason: None,
+        revision: None,
+        shard: id.shard,
+        number: None,
     };
-    let (mut json, listed, absent) = match state {
+    let (outcome, listed, nodes) = match state {
         WriteState::Decided(decision, listed) => (outcome(decision), listed.as_deref(), &[][..]),
-        WriteState::Pending => (undecided(pending), None, &[][..]),
-        WriteState::Expired => (undecided(expired), None, &[][..]),
-        WriteState::Unknown(absent) => (undecided(unknown), None, &absent[..]),
+        WriteState::Pending => (undecided(State::Pending), None, &[][..]),
+        WriteState::Expired => (undecided(State::Expired), None, &[][..]),
+        WriteState::Unknown(nodes) => (undecided(State::Unknown), None, &nodes[..]),
     };
-    json["difference"] = listed.map(|listed| difference(listed, kind)).into();
-    json["absent"] = json!(absent);
-    json
+    Report {
+        outcome,
+        difference: listed.map(|listed| difference(listed, kind)),
+        absent: absent(nodes),
+        receipt,
+    }
+}
+
+pub(super) fn absent(nodes: &[node::degrade::Absent]) -> Vec<Absent> {
+    nodes.iter().map(|&node::degrade::Absent { node, since_ms }| Absent { node: node.0, since_ms }).collect()
 }
 
 /// A difference in a keyspace with this kind of values.
-pub(super) fn difference(difference: &Difference, kind: Values) -> Value {
-    let mut json = outcome(&difference.decision);
-    json["write"] = write(&difference.write);
-    json["found"] = version(difference.found.as_ref(), kind);
-    json
+pub(super) fn difference(difference: &Difference, kind: Values) -> api::Difference {
+    api::Difference {
+        outcome: outcome(&difference.decision),
+        write: write(&difference.write),
+        found: difference.found.as_ref().map(|found| version(found, kind)),
+    }
 }
 
-/// A version of a key; null if the key does not exist.
-pub(super) fn version(found: Option<&Found>, kind: Values) -> Value {
-    let Some(Found { revision, value_bytes, value, .. }) = found else { return Value::Null };
-    json!({"revision": revision, "value_bytes": value_bytes, "value": value.as_ref().map(|value| stored(value, kind))})
+/// A version of a key.
+pub(super) fn version(found: &Found, kind: Values) -> api::Found {
+    let value = found.value.as_ref().map(|value| stored(value, kind));
+    api::Found { revision: found.revision, value_bytes: found.value_bytes, value }
 }
 
-pub(super) fn write(write: &Write) -> Value {
-    let mut json = change(write);
-    json["id"] = write.id.to_string().into();
-    json["key"] = text(write.key());
-    json["node"] = write.id.node.0.into();
-    json["time_ms"] = write.time.wall_ms().into();
-    json["client"] = write.client.as_str().into();
-    json["request_id"] = write.request_id.as_str().into();
-    json["base_revision"] = write.base.key_revision.into();
-    json
+pub(super) fn write(write: &Write) -> api::Write {
+    api::Write {
+        id: write.id.to_string(),
+        key: write.key().to_vec().into(),
+        content: content(write),
+        node: write.id.node.0,
+        time_ms: write.time.wall_ms(),
+        client: write.client.clone(),
+        request_id: write.request_id.clone(),
+        base_revision: write.base.key_revision,
+    }
 }
 
 /// The kind of a write, with its value, operations or amount.
-pub(super) fn change(write: &Write) -> Value {
-    let [put, delete, operate, spend, release] = OPS;
-    let amount = write.draw.map(|draw| draw.amount);
+fn content(write: &Write) -> Content {
+    let amount = write.draw.map_or(0, |draw| draw.amount);
     match &write.command {
-        Command::Put { value, .. } => json!({"op": put, "value": text(value)}),
+        Command::Put { value, .. } => Content::Put { value: value.clone().into() },
         Command::Operate { operations, .. } => {
-            json!({"op": operate, "operations": operations.iter().map(operation).collect::<Value>()})
+            Content::Operate { operations: operations.iter().map(operation).collect() }
         }
-        Command::Provisional(ProvisionalCommand::Spend { .. }) => json!({"op": spend, "amount": amount}),
-        Command::Provisional(_) => json!({"op": release, "amount": amount}),
-        _ => json!({"op": delete}),
+        Command::Provisional(ProvisionalCommand::Spend { .. }) => Content::Spend { amount },
+        Command::Provisional(_) => Content::Release { amount },
+        _ => Content::Delete,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn the_schema_of_an_outcome_lists_the_cores_reasons() {
+        let reasons = Verdict::ALL.into_iter().filter_map(|verdict| match verdict {
+            Verdict::Refused(reason) => Some(json!(reason.name())),
+            _ => None,
+        });
+        let document = crate::openapi::document();
+        let listed = &document["components"]["schemas"]["Difference"]["properties"]["reason"]["enum"];
+        assert_eq!(*listed, reasons.chain([Value::Null]).collect::<Value>());
     }
 }

@@ -15,11 +15,12 @@ use node::{
     Op, Options, Reply, ReplyBody, Request,
     degrade::{Lookup, LookupAnswer, WriteState},
 };
+use quorate_api::strict::Object;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 use types::{Contract, ErrorCode, Problem, Receipt};
 
-use crate::{HttpProblem, RequestState, body, keys, options, params, path, txn::Object};
+use crate::{HttpProblem, RequestState, body, keys, options, params, path};
 
 /// Largest document, in bytes; it has one short field.
 const DOCUMENT_BYTES_MAX: usize = 1_024;

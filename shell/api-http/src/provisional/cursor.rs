@@ -2,10 +2,17 @@
 
 use std::fmt;
 
+use serde_json::{Value, json};
+
 use crate::HttpProblem;
 
 /// The cursor with which a client requests the oldest decision that is kept. No response contains it.
 pub(super) const OLDEST: &[u8] = b"0";
+
+/// Schema of a parameter that is a cursor.
+pub(super) fn schema() -> Value {
+    json!({"type": "string", "pattern": r"^(0|d[0-9]+(\.[0-9]+)*)$"})
+}
 
 /// For each shard, the number of the last decision that the client has. The text is like `d17.0.4`.
 #[derive(Debug)]

@@ -1,7 +1,7 @@
 //! The list of differences: provisional writes that were not simply applied. Clients undo or acknowledge them.
 
 use axum::{
-    http::{HeaderMap, StatusCode, Uri},
+    http::{HeaderMap, Method, StatusCode, Uri},
     response::Response,
 };
 use gateway::unexpected;
@@ -13,23 +13,66 @@ use node::{
     Op, Reply, ReplyBody,
     degrade::{Lookup, LookupAnswer, WriteState},
 };
+use quorate_api::{
+    binary::Text,
+    provisional::{self as api, Acknowledged, Differences, UndoAnswer, Undone},
+};
 use serde_json::{Value, json};
 use types::{ErrorCode, Problem, Receipt};
 
 use super::{
-    answer,
+    AFTER_CURSOR, ID, answer,
     call::{Call, id_in, receipt_of_all},
-    cursor::{Cursor, OLDEST},
-    ok,
+    changing,
+    cursor::{self, Cursor, OLDEST},
+    reading,
     writes::{is_full, wrong_state},
 };
-use crate::{HttpProblem, RequestState, idempotency, keys, options, params, values::text};
+use crate::route::{Content, Parameter, Route, parameters::KEYSPACE};
+use crate::{HttpProblem, RequestState, idempotency, keys, options, params, receipt};
 
 /// Longest excerpt of a value in an error message, in characters.
 const EXCERPT_CHARS: usize = 120;
 
+const THROUGH: Parameter = Parameter::query(
+    "through",
+    cursor::schema,
+    "Remove only the differences up to this cursor. Copy the cursor from the `through` field of a response that lists \
+     differences.",
+);
+
+pub(super) fn routes() -> Vec<Route> {
+    let path = "/v1/keyspaces/{keyspace}/differences";
+    let summary = "List the keyspace's differences. During a network partition, a node can accept provisional writes \
+        without a majority, and the leader reconciles these writes later. A difference is a provisional write that \
+        the leader refused, held for a client's decision, merged, or applied over another writer's value";
+    let list = Route::new(Method::GET, path, list, "listDifferences", summary);
+    let summary = "Clear the list of differences (provisional writes that met a conflict or were refused). Writes \
+        that still wait for a client's decision stay in the list";
+    let remove_all = Route::new(Method::DELETE, path, acknowledge_all, "acknowledgeDifferences", summary);
+    let path = "/v1/keyspaces/{keyspace}/differences/{id}";
+    let summary = "Remove one entry from the list of differences (provisional writes that met a conflict or were \
+        refused)";
+    let remove_one = Route::new(Method::DELETE, path, acknowledge, "acknowledgeDifference", summary);
+    let removed = "The number of removed differences.";
+    let path = "/v1/keyspaces/{keyspace}/differences/{id}/undo";
+    let summary = "Reverse the leader's decision about a provisional write (a write that a node accepted without a \
+        majority). The write must be in the list of differences. If the write took effect, the request restores the \
+        previous value. If the write was refused, the request applies the write. The request fails if the key has \
+        changed since the leader's decision";
+    let undo = Route::new(Method::POST, path, undo, "undoDifference", summary);
+    let undone = "The reconciliation was undone, and the write was removed from the list of differences.";
+    vec![
+        reading(list, &[KEYSPACE, AFTER_CURSOR])
+            .response(200, Content::json::<Differences>("A page of the list.")),
+        changing(remove_all, &[KEYSPACE, THROUGH]).response(200, Content::json::<Acknowledged>(removed)),
+        changing(remove_one, &[KEYSPACE, ID]).response(200, Content::json::<Acknowledged>(removed)),
+        changing(undo, &[KEYSPACE, ID]).response(200, Content::json::<UndoAnswer>(undone)).errors(&[410]),
+    ]
+}
+
 /// `GET differences`. A page ends with the shard in which it reaches the limits of a listing.
-pub(super) async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
+async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let mut query = params::Query::of(&uri)?;
     let after = query.bytes("after");
     query.end("after")?;
@@ -58,24 +101,20 @@ pub(super) async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> R
         receipts.push(receipt);
     }
     let through = cursor.to_string();
-    let fields = json!({
-        "differences": page,
-        "next": has_more.then_some(&through),
-        "through": through,
-        "total": total,
-        "held": held,
-        "pending": pending,
-        "absent": away,
-    });
-    Ok(ok(fields, &receipt_of_all(receipts)?))
+    Ok(receipt::ok(&receipt_of_all(receipts)?, |receipt| Differences {
+        differences: page,
+        next: has_more.then(|| through.clone()),
+        through,
+        total,
+        held,
+        pending,
+        absent: answer::absent(&away),
+        receipt,
+    }))
 }
 
 /// `DELETE differences`.
-pub(super) async fn acknowledge_all(
-    state: RequestState,
-    uri: Uri,
-    headers: HeaderMap,
-) -> Result<Response, HttpProblem> {
+async fn acknowledge_all(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let mut query = params::Query::of(&uri)?;
     let through = query.bytes("through");
     let mut call = Call::new(&state, &uri, &headers, options::of_write(&mut query, &headers)?)?;
@@ -98,7 +137,7 @@ pub(super) async fn acknowledge_all(
             _ => interrupted(problem.code(), acknowledged).into(),
         })?);
     }
-    Ok(ok(json!({"acknowledged": acknowledged}), &receipt_of_all(receipts)?))
+    Ok(receipt::ok(&receipt_of_all(receipts)?, |receipt| Acknowledged { acknowledged, receipt }))
 }
 
 fn interrupted(code: ErrorCode, acknowledged: u64) -> Problem {
@@ -107,11 +146,7 @@ fn interrupted(code: ErrorCode, acknowledged: u64) -> Problem {
 }
 
 /// `DELETE differences/{id}`. A repetition succeeds, and counts 0.
-pub(super) async fn acknowledge(
-    state: RequestState,
-    uri: Uri,
-    headers: HeaderMap,
-) -> Result<Response, HttpProblem> {
+async fn acknowledge(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let id = id_in(&uri, "differences/")?;
     idempotency::key(&headers)?;
     let mut call = Call::new(&state, &uri, &headers, keys::write_options(&uri, &headers)?)?;
@@ -125,7 +160,7 @@ pub(super) async fn acknowledge(
         }
         (_, receipt) => receipt,
     };
-    Ok(ok(json!({"acknowledged": acknowledged}), &receipt))
+    Ok(receipt::ok(&receipt, |receipt| Acknowledged { acknowledged, receipt }))
 }
 
 /// Acknowledges the differences in a range of decisions. `count` includes those before a failure.
@@ -168,7 +203,7 @@ async fn final_state(call: &mut Call, id: ProvisionalId) -> Result<(WriteState, 
 }
 
 /// `POST differences/{id}/undo`.
-pub(super) async fn undo(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
+async fn undo(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let id = id_in(&uri, "differences/")?;
     let idempotency_key = idempotency::key(&headers)?;
     let mut call = Call::new(&state, &uri, &headers, keys::write_options(&uri, &headers)?)?;
@@ -190,10 +225,10 @@ pub(super) async fn undo(state: RequestState, uri: Uri, headers: HeaderMap) -> R
             | Outcome::Deleted { revision, .. }
             | Outcome::Operated { revision, .. },
             _,
-        ) => Ok(ok(
-            json!({"key": listed.map(|listed| text(listed.write.key())), "revision": revision}),
-            &receipt,
-        )),
+        ) => {
+            let key = listed.map(|listed| Text::from(listed.write.key()));
+            Ok(receipt::ok(&receipt, |receipt| UndoAnswer { key, undone: Undone { revision, receipt } }))
+        }
         (Outcome::Provisional { outcome: ProvisionalOutcome::ValueCompacted, .. }, _) => {
             let problem = Problem::not_applied(
                 ErrorCode::Compacted,
@@ -220,27 +255,24 @@ async fn changed(call: &Call, difference: &Difference, receipt: Receipt) -> Resu
         value: Some(row.value),
         lease: row.lease,
     });
-    let (listed, current) = (answer::difference(difference, kind), answer::version(current.as_ref(), kind));
-    let version = |version: &Value| match version {
-        Value::Null => "no key".to_owned(),
-        _ => format!("{} at revision {}", excerpt(&version["value"]), version["revision"]),
+    let (listed, current) =
+        (answer::difference(difference, kind), current.map(|current| answer::version(&current, kind)));
+    let version = |version: &Option<api::Found>| match version {
+        None => "no key".to_owned(),
+        Some(found) => format!("{} at revision {}", excerpt(&json!(found.value)), found.revision),
     };
-    let change = answer::change(&difference.write);
+    let change = json!(listed.write.content);
     let message = format!(
         "the key has changed since reconciliation; provisional: {}, found: {}, current: {}",
         excerpt(change.get("value").unwrap_or(&change)),
-        version(&listed["found"]),
+        version(&listed.found),
         version(&current),
     );
     let next_step = "write the value that the key should have, then acknowledge the difference";
     let mut problem = Problem::not_applied(ErrorCode::Conflict, message, next_step);
     problem.current_revision = Some(revision);
-    let (listed, current) =
-        serde_json::from_value(json!([listed, current])).map_err(|_| gateway::unexpected())?;
-    Ok(HttpProblem::from(problem)
-        .with_status(StatusCode::CONFLICT)
-        .with_receipt(receipt)
-        .with_difference(listed, current))
+    let problem = HttpProblem::from(problem).with_status(StatusCode::CONFLICT);
+    Ok(problem.with_receipt(receipt).with_difference(listed, current))
 }
 
 /// The beginning of a value's JSON, without the control characters that JSON allows.

@@ -1,7 +1,7 @@
 //! Routes of keyspaces with `on_partition = degrade`: provisional writes, their outcomes, differences and
 //! reservations. Their reads come from this node's replica, and need no majority.
 
-pub(super) mod answer;
+mod answer;
 mod call;
 mod cursor;
 mod differences;
@@ -9,52 +9,39 @@ mod outcomes;
 mod reservations;
 mod writes;
 
-use axum::{
-    Router,
-    http::{HeaderValue, StatusCode, header},
-    response::Response,
-    routing::{delete, get, post},
+use serde_json::json;
+
+use crate::route::{
+    Parameter, READ_ERRORS, Route, WRITE_ERRORS,
+    parameters::{DEADLINE, OF_WRITE, SESSION},
 };
-use node::degrade::Accepted;
-use serde_json::{Value, json};
-use types::Receipt;
 
-use super::receipt;
+const ID: Parameter = Parameter::path(
+    "id",
+    || {
+        let pattern = "^p-[0-9]+-[0-9]+-[0-9A-Fa-f]{12,16}-[0-9]+$";
+        json!({"type": "string", "pattern": pattern, "example": "p-2-0-9f3a2c10b7e4-17"})
+    },
+    "ID of the provisional write.",
+);
 
-pub(super) use outcomes::watch as watch_outcomes;
+const AFTER_CURSOR: Parameter = Parameter::query(
+    "after",
+    cursor::schema,
+    "Continue after this cursor, which comes from an earlier response. Send `0` to start at the beginning.",
+);
 
-/// The routes whose responses end by themselves.
-pub(super) fn routes() -> Router {
-    let reservation = get(reservations::show).post(reservations::change);
-    Router::new()
-        .route("/v1/keyspaces/{keyspace}/provisional", get(writes::list))
-        .route("/v1/keyspaces/{keyspace}/provisional/{id}", get(writes::show))
-        .route("/v1/keyspaces/{keyspace}/provisional/{id}/decision", post(writes::decide))
-        .route(
-            "/v1/keyspaces/{keyspace}/differences",
-            get(differences::list).delete(differences::acknowledge_all),
-        )
-        .route("/v1/keyspaces/{keyspace}/differences/{id}", delete(differences::acknowledge))
-        .route("/v1/keyspaces/{keyspace}/differences/{id}/undo", post(differences::undo))
-        .route("/v1/keyspaces/{keyspace}/reservations/", reservation.clone())
-        .route("/v1/keyspaces/{keyspace}/reservations/{*key}", reservation)
+pub(super) fn routes() -> Vec<Route> {
+    let modules = [writes::routes(), outcomes::routes(), differences::routes(), reservations::routes()];
+    modules.into_iter().flatten().collect()
 }
 
-/// The response to a write that was accepted provisionally. `results` is an object with the route's own fields.
-pub(super) fn accepted(write: &Accepted, mut results: Value, receipt: &Receipt) -> Response {
-    results["provisional"] = json!({"id": write.id.to_string(), "disks": write.disks});
-    results["revision"] = Value::Null;
-    let mut response = ok(results, receipt);
-    *response.status_mut() = StatusCode::ACCEPTED;
-    let location = format!("/v1/keyspaces/{}/provisional/{}", receipt.keyspace, write.id);
-    if let Ok(location) = HeaderValue::try_from(location) {
-        response.headers_mut().insert(header::LOCATION, location);
-    }
-    response
+/// Adds these parameters, and the parameters and errors of every lookup.
+fn reading(route: Route, parameters: &[Parameter]) -> Route {
+    route.parameters(parameters).parameters(&[SESSION, DEADLINE]).errors(READ_ERRORS)
 }
 
-/// A response with the fields of an object, and the receipt.
-fn ok(mut fields: Value, receipt: &Receipt) -> Response {
-    fields["receipt"] = json!(receipt);
-    receipt::json(StatusCode::OK, fields, receipt)
+/// Adds these parameters, and the parameters and errors of every change.
+fn changing(route: Route, parameters: &[Parameter]) -> Route {
+    route.parameters(parameters).parameters(OF_WRITE).errors(WRITE_ERRORS).errors(&[409])
 }

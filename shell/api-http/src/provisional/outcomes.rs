@@ -3,20 +3,26 @@
 
 use axum::{
     extract::Extension,
-    http::{HeaderMap, Uri},
+    http::{HeaderMap, Method, Uri},
     response::Response,
 };
 use futures_util::stream;
 use gateway::{Decisions, connections::Stopped, unexpected};
 use keyspace::provisional::{Decision, OUTCOMES_MAX};
 use node::degrade::{Lookup, LookupAnswer};
-use serde_json::json;
+use quorate_api::provisional::OutcomesStarted;
 use types::{ErrorCode, Problem, Receipt};
 
 use super::{
-    answer,
+    AFTER_CURSOR, answer,
     call::{Call, receipt_of_all},
-    cursor::{Cursor, OLDEST},
+    cursor::{self, Cursor, OLDEST},
+    reading,
+};
+use crate::receipt;
+use crate::route::{
+    Content, Parameter, Route,
+    parameters::{FOR_MS, KEYSPACE},
 };
 use crate::{
     HttpProblem, RequestState,
@@ -24,8 +30,27 @@ use crate::{
     params,
 };
 
+const LAST_CURSOR: Parameter = Parameter::header(
+    "Last-Event-ID",
+    cursor::schema,
+    "ID of the last event that the client received. This header overrides `after`.",
+);
+
+pub(super) fn routes() -> Vec<Route> {
+    let summary = "Stream the outcomes of provisional writes (writes that a node accepted without a majority) as \
+        server-sent events. By default, only new outcomes are sent";
+    let watch = Route::new(Method::GET, "/v1/keyspaces/{keyspace}/outcomes", watch, "watchOutcomes", summary);
+    let events =
+        "A stream of events with the types `started`, `outcome`, `degraded`, `restored` and `error`.";
+    vec![
+        reading(watch, &[KEYSPACE, AFTER_CURSOR, FOR_MS, LAST_CURSOR])
+            .response(200, Content::events(events))
+            .not_in_batches(),
+    ]
+}
+
 /// `GET outcomes`.
-pub(crate) async fn watch(
+async fn watch(
     state: RequestState,
     Extension(stopped): Extension<Stopped>,
     uri: Uri,
@@ -54,7 +79,11 @@ pub(crate) async fn watch(
         receipts.push(receipt);
     }
     let (id, receipt) = (cursor.to_string(), receipt_of_all(receipts)?);
-    let started = frame("started", Some(id.clone()), &json!({"cursor": id, "receipt": receipt}));
+    let started = frame(
+        "started",
+        Some(id.clone()),
+        &OutcomesStarted { cursor: id, receipt: receipt::in_body(&receipt) },
+    );
     let decisions = call.node.degradation().decisions();
     let feed = Feed { call, decisions, cursor, shard: 0, has_more: false, may_skip: after == Some(OLDEST) };
     let outcomes = stream::unfold(feed, async |mut feed| Some((feed.next().await, feed)));

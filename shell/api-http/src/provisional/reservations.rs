@@ -2,7 +2,7 @@
 
 use axum::{
     body::Body,
-    http::{HeaderMap, Uri},
+    http::{HeaderMap, Method, Uri},
     response::Response,
 };
 use gateway::unexpected;
@@ -14,51 +14,58 @@ use node::{
     Reply, ReplyBody,
     degrade::{Lookup, LookupAnswer},
 };
-use serde::Deserialize;
-use serde_json::{Value, json};
+use quorate_api::provisional::{DrawAnswer, Drawn, Holder, ReservationChange, Reservations, Reserved};
 use types::{ErrorCode, Problem};
 
-use super::{accepted, call::Call, ok};
-use crate::{
-    HttpProblem, RequestState, idempotency, keys, params, path,
-    txn::{given, whole},
+use super::{call::Call, changing, reading};
+use crate::route::{
+    Content, Route,
+    parameters::{CLIENT, KEY, KEYSPACE, REQUEST_ID},
 };
+use crate::{HttpProblem, RequestState, idempotency, keys, params, path, receipt};
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Document {
-    #[serde(default, deserialize_with = "given")]
-    reserve: Option<Amount>,
-    #[serde(default, deserialize_with = "given")]
-    spend: Option<Amount>,
-    #[serde(default, deserialize_with = "given")]
-    release: Option<bool>,
+pub(super) fn routes() -> Vec<Route> {
+    let path = "/v1/keyspaces/{keyspace}/reservations/{*key}";
+    let summary = "List a counter's reservations. A reservation is a part of the counter's value that is set aside \
+        for one node. That node can spend the reserved amount without a majority";
+    let show = Route::new(Method::GET, path, show, "getReservations", summary);
+    let summary = "Change this node's reservation: a part of a counter's value that the node can spend without a \
+        majority. The request reserves an amount, spends part of the reserved amount, or releases the unspent amount \
+        back to the counter";
+    let change = Route::new(Method::POST, path, change, "changeReservation", summary);
+    let drawn = "The amount was spent or released, and this change is stored on this node's disk. The change is \
+        final: it cannot be refused later.";
+    vec![
+        reading(show, &[KEYSPACE, KEY])
+            .response(200, Content::json::<Reservations>("The reservations."))
+            .may_end_empty(),
+        changing(change, &[KEYSPACE, KEY, CLIENT, REQUEST_ID])
+            .body(Content::json::<ReservationChange>(""))
+            .response(200, Content::json::<Reserved>("The amount is reserved."))
+            .response(202, Content::json::<DrawAnswer>(drawn))
+            .may_end_empty(),
+    ]
 }
-
-#[derive(Deserialize)]
-struct Amount(#[serde(deserialize_with = "whole")] u64);
 
 fn counter(uri: &Uri) -> Result<Vec<u8>, HttpProblem> {
     path::decode(path::rest(uri, "reservations/").unwrap_or_default())
 }
 
 /// `GET reservations/{key}`.
-pub(super) async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
+async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     params::Query::of(&uri)?.end("none; a '?' that belongs to the key is %3F")?;
     let call = Call::reading(&state, &uri, &headers)?;
     let (answer, receipt) = call.look_up(Lookup::Reservations { key: counter(&uri)? }).await?;
     let LookupAnswer::Reservations { reservations, available } = answer else {
         return Err(unexpected().into());
     };
-    let reservations: Value = reservations
-        .iter()
-        .map(|part| json!({"node": part.holder.node, "remaining": part.remaining}))
-        .collect();
-    Ok(ok(json!({"reservations": reservations, "available": available}), &receipt))
+    let holders =
+        reservations.iter().map(|part| Holder { node: part.holder.node.0, remaining: part.remaining });
+    Ok(receipt::ok(&receipt, |receipt| Reservations { holders: holders.collect(), available, receipt }))
 }
 
 /// `POST reservations/{key}`.
-pub(super) async fn change(
+async fn change(
     state: RequestState,
     uri: Uri,
     headers: HeaderMap,
@@ -67,10 +74,10 @@ pub(super) async fn change(
     const FORM: &str = r#"send one of {"reserve": 40}, {"spend": 3} and {"release": true}"#;
     let (key, idempotency_key) = (counter(&uri)?, idempotency::key(&headers)?);
     let mut call = Call::new(&state, &uri, &headers, keys::write_options(&uri, &headers)?)?;
-    let Document { reserve, spend, release } = call.document(&state, &headers, body, FORM).await?;
+    let ReservationChange { reserve, spend, release } = call.document(&state, &headers, body, FORM).await?;
     let command = match (reserve, spend, release) {
-        (Some(Amount(amount)), None, None) => ProvisionalCommand::Reserve { key, amount, holder: None },
-        (None, Some(Amount(amount)), None) => ProvisionalCommand::Spend { key, amount },
+        (Some(amount), None, None) => ProvisionalCommand::Reserve { key, amount, holder: None },
+        (None, Some(amount), None) => ProvisionalCommand::Spend { key, amount },
         (None, None, Some(true)) => ProvisionalCommand::Release { key },
         _ => return Err(HttpProblem::invalid("the document must name exactly one action", FORM)),
     };
@@ -78,18 +85,24 @@ pub(super) async fn change(
     match body {
         ReplyBody::Provisional(write) => {
             let (amount, remaining) = write.drawn.ok_or_else(unexpected)?;
-            Ok(accepted(
-                &write,
-                json!({"reserved": true, "amount": amount, "remaining": remaining}),
-                &receipt,
-            ))
+            let drawn = Drawn {
+                amount,
+                remaining,
+                write: keys::provisional(&write),
+                receipt: receipt::in_body(&receipt),
+            };
+            let answer = DrawAnswer { drawn, reserved: true, revision: () };
+            Ok(keys::located(&answer, Some(&answer.drawn.write), &receipt))
         }
         ReplyBody::Outcome(Outcome::Provisional {
             revision,
             outcome: ProvisionalOutcome::Reserved { remaining },
-        }) => {
-            Ok(ok(json!({"node": state.node_id(), "remaining": remaining, "revision": revision}), &receipt))
-        }
+        }) => Ok(receipt::ok(&receipt, |receipt| Reserved {
+            node: state.node_id().0,
+            remaining,
+            revision,
+            receipt,
+        })),
         ReplyBody::Outcome(Outcome::Provisional {
             outcome: ProvisionalOutcome::TooManyReservations, ..
         }) => {

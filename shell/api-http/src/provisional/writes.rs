@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use axum::{
     body::Body,
-    http::{Extensions, HeaderMap, StatusCode, Uri},
+    http::{Extensions, HeaderMap, Method, StatusCode, Uri},
     response::Response,
 };
 use gateway::{connections::Stopped, unexpected};
@@ -16,8 +16,8 @@ use node::{
     Reply, ReplyBody,
     degrade::{Lookup, LookupAnswer, WriteState},
 };
-use serde::Deserialize;
-use serde_json::{Value, json};
+use quorate_api::provisional::{DecisionAnswer, DecisionRequest, Pending, Report};
+use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 use types::{
     ErrorCode, Problem, Receipt,
@@ -25,20 +25,50 @@ use types::{
 };
 
 use super::{
-    answer,
+    ID, answer,
     call::{Call, id_in, receipt_of_all},
-    ok,
+    changing, reading,
+};
+use crate::receipt;
+use crate::route::{
+    Content, Parameter, Route,
+    parameters::{AFTER, KEYSPACE},
 };
 use crate::{HttpProblem, RequestState, batch, idempotency, keys, params};
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Document {
-    decision: String,
+const AFTER_ID: Parameter = Parameter { schema: ID.schema, ..AFTER };
+
+const WAIT: Parameter = Parameter::query(
+    "wait",
+    || json!({"type": "string", "pattern": "^[0-9]+m?s$", "example": "50ms"}),
+    "Maximum time to wait, such as `500ms`. The request waits only while the outcome is `pending` or `unknown`. The \
+     limit is `60s`.",
+);
+
+pub(super) fn routes() -> Vec<Route> {
+    let path = "/v1/keyspaces/{keyspace}/provisional";
+    let summary = "List this node's pending provisional writes. A provisional write is a write that a node accepted \
+        without a majority. The write is pending until the node learns its outcome";
+    let list = Route::new(Method::GET, path, list, "listProvisionalWrites", summary);
+    let path = "/v1/keyspaces/{keyspace}/provisional/{id}";
+    let summary = "Show what this node knows about the outcome of a provisional write (a write that a node accepted \
+        without a majority)";
+    let show = Route::new(Method::GET, path, show, "getOutcome", summary);
+    let path = "/v1/keyspaces/{keyspace}/provisional/{id}/decision";
+    let summary = "Apply or refuse a held write: a provisional write that waits for a client's decision because of a \
+        conflict. If the write already has a final outcome, the request changes nothing";
+    let decide = Route::new(Method::POST, path, decide, "decideHeldWrite", summary);
+    vec![
+        reading(list, &[KEYSPACE, AFTER_ID]).response(200, Content::json::<Pending>("A page of the list.")),
+        reading(show, &[KEYSPACE, ID, WAIT]).response(200, Content::json::<Report>("The write's state.")),
+        changing(decide, &[KEYSPACE, ID])
+            .body(Content::json::<DecisionRequest>(""))
+            .response(200, Content::json::<DecisionAnswer>("The write's final outcome.")),
+    ]
 }
 
 /// `GET provisional`. A page ends with the shard in which it reaches the limits of a listing.
-pub(super) async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
+async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let mut query = params::Query::of(&uri)?;
     let after = query.bytes("after").map(|text| String::from_utf8_lossy(&text).parse::<ProvisionalId>());
     let mut after = after.transpose()?;
@@ -58,8 +88,8 @@ pub(super) async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> R
             break;
         }
     }
-    let pending: Value = page.iter().map(answer::write).collect();
-    Ok(ok(json!({"pending": pending, "next": next}), &receipt_of_all(receipts)?))
+    let writes = page.iter().map(answer::write).collect();
+    Ok(receipt::ok(&receipt_of_all(receipts)?, |receipt| Pending { writes, next, receipt }))
 }
 
 /// Whether a page of this size is full, so that no items of the next shard are added.
@@ -68,7 +98,7 @@ pub(super) fn is_full(items: usize, bytes: usize) -> bool {
 }
 
 /// `GET provisional/{id}`.
-pub(super) async fn show(
+async fn show(
     state: RequestState,
     extensions: Extensions,
     uri: Uri,
@@ -85,7 +115,7 @@ pub(super) async fn show(
     loop {
         let (write, receipt) = call.state_of(id).await?;
         if matches!(write, WriteState::Decided(..) | WriteState::Expired) || Instant::now() >= until {
-            return Ok(ok(answer::state(id, &write, kind), &receipt));
+            return Ok(receipt::ok(&receipt, |receipt| answer::report(id, &write, kind, receipt)));
         }
         tokio::select! {
             () = decisions.changed() => {}
@@ -97,7 +127,7 @@ pub(super) async fn show(
 }
 
 /// `POST provisional/{id}/decision`.
-pub(super) async fn decide(
+async fn decide(
     state: RequestState,
     uri: Uri,
     headers: HeaderMap,
@@ -108,10 +138,10 @@ pub(super) async fn decide(
     // A write keeps its first final outcome, so the request needs no record under its key.
     idempotency::key(&headers)?;
     let mut call = Call::new(&state, &uri, &headers, keys::write_options(&uri, &headers)?)?;
-    let Document { decision } = call.document(&state, &headers, body, FORM).await?;
+    let DecisionRequest { decision } = call.document(&state, &headers, body, FORM).await?;
     let apply = match decision.as_str() {
-        "apply" => true,
-        "refuse" => false,
+        DecisionRequest::APPLY => true,
+        DecisionRequest::REFUSE => false,
         _ => return Err(HttpProblem::invalid(format!("unknown decision {decision:?}"), FORM)),
     };
     let decided = call.command(None, ProvisionalCommand::Decide { id, apply }).await;
@@ -120,7 +150,10 @@ pub(super) async fn decide(
         ReplyBody::Outcome(Outcome::Provisional {
             outcome: ProvisionalOutcome::Decided(decision) | ProvisionalOutcome::Stays(decision),
             ..
-        }) => Ok(ok(answer::outcome(&decision), &receipt)),
+        }) => Ok(receipt::ok(&receipt, |receipt| DecisionAnswer {
+            outcome: answer::outcome(&decision),
+            receipt,
+        })),
         ReplyBody::Outcome(Outcome::Provisional { .. }) => {
             Err(wrong_state(id, &call.state_of(id).await?.0, receipt))
         }

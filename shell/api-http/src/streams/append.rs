@@ -4,40 +4,67 @@ use std::mem;
 
 use axum::{
     body::Body,
-    http::{HeaderMap, HeaderName},
+    http::{HeaderMap, HeaderName, Method},
     response::Response,
 };
 use bytes::Bytes;
 use gateway::unexpected;
-use serde::Deserialize;
-use serde_json::json;
+use quorate_api::streams::{AppendRequest, Appended, AppendedAll, Position};
 use stream::{
-    Appended, Change, Changed, NewRecord,
+    Change, Changed, NewRecord,
     limits::{APPEND_RECORDS_MAX, BATCH_BYTES_MAX},
 };
 use types::Receipt;
 
 use super::{
+    PARTITION, STREAM,
     call::{Call, WithQuery},
-    json::{NewRecordJson, Position, respond},
+    changing,
+    json::{append_position, new_record, respond_at},
 };
-use crate::{
-    HttpProblem, path,
-    txn::{self, Object},
+use crate::route::{
+    Content, Parameter, Route,
+    parameters::{KEYSPACE, number, text},
 };
+use crate::{HttpProblem, path, txn};
 
 const RECORD_KEY: HeaderName = HeaderName::from_static("quorate-record-key");
 /// Largest document, in bytes: the largest batch in base64, with space for the JSON around it.
 const DOCUMENT_BYTES_MAX: usize = BATCH_BYTES_MAX * 3 / 2;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Document {
-    records: Vec<Object<NewRecordJson>>,
+const TO_PARTITION: Parameter = PARTITION.described(
+    "Partition to append the record to. By default, the hash of the record's key selects the partition. A record \
+     without a key goes to an arbitrary partition.",
+);
+
+const DELIVER_AT_MS: Parameter = Parameter::query(
+    "deliver_at_ms",
+    number,
+    "Delay the append until this time, in milliseconds since 1970.",
+);
+
+const KEY: Parameter =
+    Parameter::header("Quorate-Record-Key", text, "The record's key, percent-encoded; default: none.");
+
+pub(super) fn routes() -> Vec<Route> {
+    let path = "/v1/keyspaces/{keyspace}/streams/{stream}/records";
+    let one = Route::new(Method::POST, path, one, "appendRecord", "Append one record");
+    let value =
+        "The record's value, which can be any bytes. The stream's `batch_bytes_max` setting limits the size.";
+    let path = "/v1/keyspaces/{keyspace}/streams/{stream}/records/batch";
+    let many = Route::new(Method::POST, path, many, "appendRecords", "Append several records atomically");
+    vec![
+        changing(one, &[KEYSPACE, STREAM, TO_PARTITION, DELIVER_AT_MS, KEY])
+            .optional_body(Content::bytes(value))
+            .response(200, Content::json::<Appended>("The record is committed.")),
+        changing(many, &[KEYSPACE, STREAM])
+            .body(Content::json::<AppendRequest>(""))
+            .response(200, Content::json::<AppendedAll>("All records are committed.")),
+    ]
 }
 
 /// `POST streams/{stream}/records`.
-pub(super) async fn one(WithQuery(call, mut query): WithQuery, body: Body) -> Result<Response, HttpProblem> {
+async fn one(WithQuery(call, mut query): WithQuery, body: Body) -> Result<Response, HttpProblem> {
     let (partition, deliver_at_ms) = (query.partition()?, query.known("deliver_at_ms")?);
     query.end("partition, deliver_at_ms, ack")?;
     let key = key(call.headers())?;
@@ -45,31 +72,32 @@ pub(super) async fn one(WithQuery(call, mut query): WithQuery, body: Body) -> Re
     let (bytes, value) = (body.bytes.len(), Some(mem::take(&mut body.bytes).into()));
     let record = NewRecord { partition, key, value, deliver_at_ms, ..NewRecord::default() };
     let (appended, receipt) = append(&call, vec![record], bytes).await?;
-    Ok(respond(
-        appended.first().ok_or_else(unexpected)?,
-        &receipt,
-        Some(Position::of_append(call.name(), &appended)),
-    ))
+    let &stream::Appended { partition, offset } = appended.first().ok_or_else(unexpected)?;
+    let position = append_position(call.name(), &appended);
+    Ok(respond_at(position, &receipt, |receipt| Appended { partition, offset, receipt }))
 }
 
 /// `POST streams/{stream}/records/batch`.
-pub(super) async fn many(call: Call, body: Body) -> Result<Response, HttpProblem> {
+async fn many(call: Call, body: Body) -> Result<Response, HttpProblem> {
     let body = call.body(body, DOCUMENT_BYTES_MAX).await?;
-    let Document { records } = txn::parse_object(&body.bytes)?;
+    let AppendRequest { records } = txn::parse_object(&body.bytes)?;
     if !(1..=APPEND_RECORDS_MAX).contains(&records.len()) {
         return Err(txn::invalid_field("records", format!("there must be 1 to {APPEND_RECORDS_MAX}")));
     }
     let records = records.into_iter().enumerate();
-    let records = records.map(|(number, Object(record))| record.record(&format!("records[{number}]")));
+    let records = records.map(|(number, record)| new_record(record, &format!("records[{number}]")));
     let (appended, receipt) = append(&call, records.collect::<Result<_, _>>()?, body.bytes.len()).await?;
-    Ok(respond(json!({"records": appended}), &receipt, Some(Position::of_append(call.name(), &appended))))
+    let position = append_position(call.name(), &appended);
+    let records =
+        appended.into_iter().map(|stream::Appended { partition, offset }| Position { partition, offset });
+    Ok(respond_at(position, &receipt, |receipt| AppendedAll { records: records.collect(), receipt }))
 }
 
 async fn append(
     call: &Call,
     records: Vec<NewRecord>,
     bytes: usize,
-) -> Result<(Vec<Appended>, Receipt), HttpProblem> {
+) -> Result<(Vec<stream::Appended>, Receipt), HttpProblem> {
     match call.change(Change::Append { stream: call.name(), records }, bytes).await? {
         (Changed::Appended(appended), receipt) => Ok((appended, receipt)),
         _ => Err(unexpected().into()),

@@ -1,54 +1,95 @@
 //! Streams and their contracts: list, show, create, alter, delete and trim. A contract's entity tag is its version.
 
-use axum::{body::Body, http::StatusCode, response::Response};
+use axum::{
+    body::Body,
+    http::{Method, StatusCode},
+    response::Response,
+};
 use gateway::unexpected;
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use quorate_api::streams::{
+    self as api, Confirmed, StreamChanged, StreamPage, StreamState, StreamSummary, TrimRequest, Trimmed,
+};
+use serde_json::{Value, json};
 use stream::{
     Answer, Bounds, Change, Changed, Contract, Partition, Query, Refusal, Stream, consume::Streams,
 };
 use types::{ErrorCode, Problem, Receipt};
 
 use super::{
+    STREAM,
     call::{self, Call, DOCUMENT_BYTES_MAX, WithQuery, refused},
-    json::{Whole, respond},
+    changing,
+    json::confirmed,
+    reading,
+};
+use crate::route::{
+    Content, Parameter, Route,
+    parameters::{AFTER, IF_MATCH, KEYSPACE},
 };
 use crate::{HttpProblem, conditions, receipt, txn};
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Trim {
-    partition: Whole<u32>,
-    before: Whole<u64>,
+const IF_VERSION: Parameter =
+    IF_MATCH.described("Apply the request only if the stream's contract has this version (`\"2\"`).");
+
+pub(super) fn routes() -> Vec<Route> {
+    let path = "/v1/keyspaces/{keyspace}/streams";
+    let list = Route::new(Method::GET, path, list, "listStreams", "List streams with their contracts");
+    let path = "/v1/keyspaces/{keyspace}/streams/{stream}";
+    let summary = "Show a stream's contract, and the offsets and size of each partition";
+    let show = Route::new(Method::GET, path, show, "getStream", summary);
+    let summary = "Create a stream, unless it already exists with the same contract";
+    let create = Route::new(Method::PUT, path, create, "createStream", summary);
+    let alter = Route::new(Method::PATCH, path, alter, "alterStream", "Change fields of a stream's contract");
+    let summary = "Delete a stream with its records and committed offsets";
+    let delete = Route::new(Method::DELETE, path, delete, "deleteStream", summary);
+    let path = "/v1/keyspaces/{keyspace}/streams/{stream}/trim";
+    let trim = Route::new(Method::POST, path, trim, "trimStream", "Remove the oldest records of a partition");
+    vec![
+        reading(list, &[KEYSPACE, AFTER])
+            .response(200, Content::json::<StreamPage>("A page of the list, sorted by name.")),
+        reading(show, &[KEYSPACE, STREAM]).response(200, Content::json::<StreamState>("The stream.")),
+        changing(create, &[KEYSPACE, STREAM])
+            .optional_body(Content::json::<api::Contract>(""))
+            .response(200, Content::json::<StreamChanged>("The stream existed already."))
+            .response(201, Content::json::<StreamChanged>("The stream was created.")),
+        changing(alter, &[KEYSPACE, STREAM, IF_VERSION])
+            .body(Content::json::<api::Contract>(""))
+            .response(200, Content::json::<StreamChanged>("The stream has this contract.")),
+        changing(delete, &[KEYSPACE, STREAM, IF_VERSION])
+            .response(200, Content::json::<Confirmed>("The stream was deleted.")),
+        changing(trim, &[KEYSPACE, STREAM])
+            .body(Content::json::<TrimRequest>(""))
+            .response(200, Content::json::<Trimmed>("The records are removed.")),
+    ]
 }
 
 /// `GET streams`.
-pub(super) async fn list(WithQuery(call, query): WithQuery) -> Result<Response, HttpProblem> {
+async fn list(WithQuery(call, query): WithQuery) -> Result<Response, HttpProblem> {
     let access = call.streams()?;
     let Answer::Streams { streams, more } =
         access.query(Query::Streams { after: call::after(query)? }).await?
     else {
         return Err(unexpected().into());
     };
-    let next = streams.last().filter(|_| more).map(|last| &last.name);
-    Ok(respond(json!({"streams": streams, "next": next}), &access.receipt()?, None))
+    let next = streams.last().filter(|_| more).map(|last| last.name.clone());
+    let streams = streams.into_iter().map(summary).collect();
+    Ok(receipt::ok(&access.receipt()?, |receipt| StreamPage { streams, next, receipt }))
 }
 
 /// `GET streams/{stream}`.
-pub(super) async fn show(call: Call) -> Result<Response, HttpProblem> {
+async fn show(call: Call) -> Result<Response, HttpProblem> {
     let (stream, partitions, receipt) = look_up(&call).await?;
-    let partitions = partitions.into_iter().enumerate().map(|(partition, Bounds { start, stable, end, bytes })| {
-        json!({"partition": partition, "start": start, "stable": stable, "high_watermark": end, "bytes": bytes})
+    let partitions = (0..).zip(partitions).map(|(partition, Bounds { start, stable, end, bytes })| {
+        api::Bounds { partition, start, stable, high_watermark: end, bytes }
     });
-    let mut fields = json!(stream);
-    fields["partitions"] = partitions.collect();
-    let mut response = respond(fields, &receipt, None);
-    receipt::insert_etag(response.headers_mut(), stream.version);
+    let (version, stream, partitions) = (stream.version, summary(stream), partitions.collect());
+    let mut response = receipt::ok(&receipt, |receipt| StreamState { stream, partitions, receipt });
+    receipt::insert_etag(response.headers_mut(), version);
     Ok(response)
 }
 
 /// `PUT streams/{stream}`.
-pub(super) async fn create(call: Call, body: Body) -> Result<Response, HttpProblem> {
+async fn create(call: Call, body: Body) -> Result<Response, HttpProblem> {
     if conditions::of_contract(call.headers())?.is_some() {
         return Err(HttpProblem::invalid(
             "PUT only creates a stream, so it has no If-Match",
@@ -62,7 +103,7 @@ pub(super) async fn create(call: Call, body: Body) -> Result<Response, HttpProbl
         .await?
     {
         (Ok(Changed::Stream(stream)), receipt) => {
-            let mut response = respond(stream, &receipt, None);
+            let mut response = changed(*stream, &receipt);
             *response.status_mut() = StatusCode::CREATED;
             Ok(response)
         }
@@ -70,7 +111,7 @@ pub(super) async fn create(call: Call, body: Body) -> Result<Response, HttpProbl
         (Err(Refusal::Exists(name)), _) => {
             let (stream, _, receipt) = look_up(&call.strong()).await?;
             if stream.contract == contract {
-                return Ok(respond(stream, &receipt, None));
+                return Ok(changed(stream, &receipt));
             }
             let message = format!("stream {name:?} exists with another contract");
             let problem =
@@ -82,38 +123,37 @@ pub(super) async fn create(call: Call, body: Body) -> Result<Response, HttpProbl
 }
 
 /// `PATCH streams/{stream}`.
-pub(super) async fn alter(call: Call, body: Body) -> Result<Response, HttpProblem> {
+async fn alter(call: Call, body: Body) -> Result<Response, HttpProblem> {
     let call = call.strong();
     let expected = conditions::of_contract(call.headers())?.flatten();
     let changes = call.document(body).await?;
     let (stream, _, receipt) = look_up(&call).await?;
-    let (contract, version) = (patched(&stream.contract, changes)?, expected.unwrap_or(stream.version));
+    let (contract, version) = (patched(&stream.contract, &changes)?, expected.unwrap_or(stream.version));
     if contract == stream.contract && version == stream.version {
-        return Ok(respond(stream, &receipt, None));
+        return Ok(changed(stream, &receipt));
     }
     let change = Change::Alter { stream: stream.name, id: stream.id, version, contract: Box::new(contract) };
     let (Changed::Stream(stream), receipt) = call.change(change, 0).await? else {
         return Err(unexpected().into());
     };
-    Ok(respond(stream, &receipt, None))
+    Ok(changed(*stream, &receipt))
 }
 
 /// `DELETE streams/{stream}`.
-pub(super) async fn delete(call: Call) -> Result<Response, HttpProblem> {
+async fn delete(call: Call) -> Result<Response, HttpProblem> {
     let version = conditions::of_contract(call.headers())?.flatten();
     let (_, receipt) = call.change(Change::Delete { stream: call.name(), version }, 0).await?;
-    Ok(respond((), &receipt, None))
+    Ok(confirmed(&receipt))
 }
 
 /// `POST streams/{stream}/trim`.
-pub(super) async fn trim(call: Call, body: Body) -> Result<Response, HttpProblem> {
-    let Trim { partition, before } = call.document(body).await?;
-    let change =
-        Change::Trim { at: Partition::new(call.name(), partition.get()), before: Some(before.get()) };
+async fn trim(call: Call, body: Body) -> Result<Response, HttpProblem> {
+    let TrimRequest { partition, before } = call.document(body).await?;
+    let change = Change::Trim { at: Partition::new(call.name(), partition), before: Some(before) };
     let (Changed::Trimmed { start }, receipt) = call.change(change, 0).await? else {
         return Err(unexpected().into());
     };
-    Ok(respond(json!({"start": start}), &receipt, None))
+    Ok(receipt::ok(&receipt, |receipt| Trimmed { start, receipt }))
 }
 
 async fn look_up(call: &Call) -> Result<(Stream, Vec<Bounds>, Receipt), Problem> {
@@ -124,10 +164,19 @@ async fn look_up(call: &Call) -> Result<(Stream, Vec<Bounds>, Receipt), Problem>
     }
 }
 
-fn patched(contract: &Contract, changes: Map<String, Value>) -> Result<Contract, HttpProblem> {
+fn changed(stream: Stream, receipt: &Receipt) -> Response {
+    receipt::ok(receipt, |receipt| StreamChanged { stream: summary(stream), receipt })
+}
+
+fn summary(Stream { name, id, version, contract }: Stream) -> StreamSummary {
+    let Value::Object(fields) = json!(contract) else { unreachable!("a struct is an object") };
+    StreamSummary { name, id, version, contract: fields.into_iter().collect() }
+}
+
+fn patched(contract: &Contract, changes: &api::Contract) -> Result<Contract, HttpProblem> {
     let mut fields = json!(contract);
-    for (name, value) in changes {
-        fields[name] = value;
+    for (name, value) in changes.fields() {
+        fields[name] = value.clone();
     }
     parse(fields.to_string().as_bytes())
 }
@@ -138,4 +187,35 @@ fn parse(document: &[u8]) -> Result<Contract, HttpProblem> {
         |refusal| HttpProblem::from(Problem::from(refusal)).with_status(StatusCode::UNPROCESSABLE_ENTITY);
     contract.validate().map_err(impossible)?;
     Ok(contract)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The server parses and shows the core's contract, so the schema must have the same fields and words.
+    #[test]
+    fn the_schema_of_a_contract_describes_the_cores_contract() {
+        let document = crate::openapi::document();
+        let fields = document["components"]["schemas"]["StreamContract"]["properties"].as_object().unwrap();
+        let defaults = json!(Contract::default());
+        assert_eq!(Vec::from_iter(fields.keys()), Vec::from_iter(defaults.as_object().unwrap().keys()));
+        let parsed = |name: &str, value: Value| serde_json::from_value::<Contract>(json!({name: value}));
+        let mut enums = 0;
+        for (name, field) in fields {
+            let is_nullable = field["type"][1] == "null";
+            assert_eq!(parsed(name, Value::Null).is_ok(), is_nullable, "{name}");
+            let (words, unknown) = match field.get("items") {
+                Some(items) => (&items["enum"], json!(["?"])),
+                None => (&field["enum"], json!("?")),
+            };
+            let Some(words) = words.as_array() else { continue };
+            // serde's error lists the words that it expects, between backticks.
+            let error = parsed(name, unknown).unwrap_err().to_string();
+            let expected: Vec<&str> = error.split('`').skip(3).step_by(2).collect();
+            assert_eq!(Vec::from_iter(words.iter().filter_map(Value::as_str)), expected, "{name}");
+            enums += 1;
+        }
+        assert_eq!(enums, 4);
+    }
 }

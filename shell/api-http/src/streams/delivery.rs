@@ -1,78 +1,53 @@
 //! Polls and commits by the members of a native group.
 
+use axum::http::Method;
 use axum::{body::Body, response::Response};
-use serde::{Deserialize, Serialize};
+use quorate_api::streams::{
+    self as api, CommitRequest, Confirmed, LEASE_MS_DEFAULT, PollAnswer, PollRequest,
+};
 use stream::{
     Change, Delivery, Partition,
-    consume::{self, Claim, Poll, Polled},
+    consume::{self, Poll, Polled},
     limits::LEASE_MS_MAX,
 };
 use types::{Applied, Problem};
 
 use super::{
+    CHANGE_ERRORS, GROUP,
     call::Call,
-    json::{Position, RecordJson, Whole, respond},
+    changing,
+    json::{confirmed, page_position, records, respond_at, unknown_position},
     read,
+};
+use crate::route::{
+    Content, Route, WRITE_ERRORS,
+    parameters::{ACK, DEADLINE, KEYSPACE, SESSION},
 };
 use crate::{HttpProblem, idempotency, txn::invalid_field};
 
-/// Lease of a poll that states none, in milliseconds.
-pub(crate) const LEASE_MS_DEFAULT: u64 = 30_000;
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct PollJson {
-    member: String,
-    stream: String,
-    max: Option<Whole<u64>>,
-    wait_ms: Option<Whole<u64>>,
-    lease_ms: Option<Whole<u64>>,
-}
-
-#[derive(Serialize)]
-struct PolledJson {
-    stream: String,
-    delivery: Delivery,
-    more: bool,
-    #[serde(flatten)]
-    claim: ClaimJson,
-}
-
-#[derive(Default, Serialize)]
-struct ClaimJson {
-    partition: Option<u32>,
-    attempt: Option<u32>,
-    token: Option<u64>,
-    committed: Option<u64>,
-    next: Option<u64>,
-    records: Vec<RecordJson>,
-}
-
-impl From<Claim> for ClaimJson {
-    fn from(claim: Claim) -> ClaimJson {
-        ClaimJson {
-            partition: Some(claim.partition),
-            attempt: Some(claim.attempt),
-            token: Some(claim.token),
-            committed: Some(claim.committed),
-            next: Some(claim.page.next),
-            records: RecordJson::all(claim.partition, claim.page),
-        }
-    }
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct CommitJson {
-    stream: String,
-    partition: Whole<u32>,
-    token: Whole<u64>,
-    next: Option<Whole<u64>>,
-    retry_in_ms: Option<Whole<u64>>,
+pub(super) fn routes() -> Vec<Route> {
+    let path = "/v1/keyspaces/{keyspace}/groups/{group}/poll";
+    let summary = "Get the next records of one partition. The consumer also gets a lease on that partition";
+    let poll = Route::new(Method::POST, path, poll, "pollGroup", summary);
+    let polled = "Records of one partition; the list is empty if no records were available.";
+    let path = "/v1/keyspaces/{keyspace}/groups/{group}/commit";
+    let summary = "Mark the records that a poll returned as processed by committing the group's offset, or release \
+        these records for redelivery. The request can also renew the consumer's lease on the partition";
+    let commit = Route::new(Method::POST, path, commit, "commitGroup", summary);
+    vec![
+        poll.parameters(&[KEYSPACE, GROUP, ACK, SESSION, DEADLINE])
+            .body(Content::json::<PollRequest>(""))
+            .response(200, Content::json::<PollAnswer>(polled))
+            .errors(WRITE_ERRORS)
+            .errors(CHANGE_ERRORS),
+        changing(commit, &[KEYSPACE, GROUP])
+            .body(Content::json::<CommitRequest>(""))
+            .response(200, Content::json::<Confirmed>("The request was applied.")),
+    ]
 }
 
 /// `POST groups/{group}/poll`.
-pub(super) async fn poll(call: Call, body: Body) -> Result<Response, HttpProblem> {
+async fn poll(call: Call, body: Body) -> Result<Response, HttpProblem> {
     idempotency::none(call.headers(), "each poll is a delivery of its own", "omit the header")?;
     if call.is_fenced() {
         return Err(HttpProblem::invalid(
@@ -80,9 +55,9 @@ pub(super) async fn poll(call: Call, body: Body) -> Result<Response, HttpProblem
             "send the fence with the commit",
         ));
     }
-    let PollJson { member, stream, max, wait_ms, lease_ms } = call.document(body).await?;
-    let wanted = read::wanted(max.map(Whole::get), wait_ms.map(Whole::get))?;
-    let lease_ms @ 1..=LEASE_MS_MAX = lease_ms.map_or(LEASE_MS_DEFAULT, Whole::get) else {
+    let PollRequest { member, stream, max, wait_ms, lease_ms } = call.document(body).await?;
+    let wanted = read::wanted(max, wait_ms)?;
+    let lease_ms @ 1..=LEASE_MS_MAX = lease_ms.unwrap_or(LEASE_MS_DEFAULT) else {
         return Err(invalid_field("lease_ms", format!("it must be within 1 to {LEASE_MS_MAX}")));
     };
     let call = call.strong().waiting(wanted.wait_ms);
@@ -95,29 +70,38 @@ pub(super) async fn poll(call: Call, body: Body) -> Result<Response, HttpProblem
         }
     };
     let position = match &claim {
-        Some(claim) => Position::of_page(poll.stream.clone(), claim.partition, &claim.page),
-        None => Position::unknown(poll.stream.clone()),
+        Some(claim) => page_position(poll.stream.clone(), claim.partition, &claim.page),
+        None => unknown_position(poll.stream.clone()),
     };
-    let polled = PolledJson {
+    Ok(respond_at(position, &access.receipt()?, |receipt| PollAnswer {
         stream: poll.stream,
-        delivery,
+        delivery: match delivery {
+            Delivery::AtMostOnce => api::Delivery::AtMostOnce,
+            Delivery::AtLeastOnce => api::Delivery::AtLeastOnce,
+            Delivery::ExactlyOnce => api::Delivery::ExactlyOnce,
+        },
         more,
-        claim: claim.map(ClaimJson::from).unwrap_or_default(),
-    };
-    Ok(respond(polled, &access.receipt()?, Some(position)))
+        partition: claim.as_ref().map(|claim| claim.partition),
+        attempt: claim.as_ref().map(|claim| claim.attempt),
+        token: claim.as_ref().map(|claim| claim.token),
+        committed: claim.as_ref().map(|claim| claim.committed),
+        next: claim.as_ref().map(|claim| claim.page.next),
+        records: claim.map_or_else(Vec::new, |claim| records(claim.partition, claim.page).collect()),
+        receipt,
+    }))
 }
 
 /// `POST groups/{group}/commit`.
-pub(super) async fn commit(call: Call, body: Body) -> Result<Response, HttpProblem> {
-    let CommitJson { stream, partition, token, next, retry_in_ms } = call.document(body).await?;
+async fn commit(call: Call, body: Body) -> Result<Response, HttpProblem> {
+    let CommitRequest { stream, partition, token, next, retry_in_ms } = call.document(body).await?;
     let change = Change::Settle {
         group: call.name(),
-        at: Partition::new(stream, partition.get()),
-        token: token.get(),
-        next: next.map(Whole::get),
-        retry_in_ms: retry_in_ms.map(Whole::get),
+        at: Partition::new(stream, partition),
+        token,
+        next,
+        retry_in_ms,
     };
     // The token makes a repetition safe, as an idempotency key does.
     let (_, receipt) = call.change(change, 0).await.map_err(HttpProblem::under_key)?;
-    Ok(respond((), &receipt, None))
+    Ok(confirmed(&receipt))
 }

@@ -1,88 +1,105 @@
 //! Consumer groups of all APIs: list, show with lag, set offsets, and delete.
 
+use axum::http::Method;
 use axum::{body::Body, response::Response};
 use gateway::{streams::age_ms, unexpected};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use quorate_api::streams::{self as api, Confirmed, GroupPage, GroupState, Progress, ResetRequest};
 use stream::{Answer, Change, GroupOffset, GroupSummary, Partition, Query, consume::Streams};
 
 use super::{
+    GROUP,
     call::{self, Call, WithQuery},
-    json::{Whole, respond},
+    changing,
+    json::confirmed,
+    reading,
 };
-use crate::{HttpProblem, txn::Object};
+use crate::route::{
+    Content, Route,
+    parameters::{AFTER, KEYSPACE},
+};
+use crate::{HttpProblem, receipt};
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Reset {
-    offsets: Vec<Object<Offset>>,
-    #[serde(default)]
-    backwards: bool,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Offset {
-    stream: String,
-    partition: Whole<u32>,
-    next: Whole<u64>,
+pub(super) fn routes() -> Vec<Route> {
+    let path = "/v1/keyspaces/{keyspace}/groups";
+    let list = Route::new(Method::GET, path, list, "listGroups", "List consumer groups");
+    let path = "/v1/keyspaces/{keyspace}/groups/{group}";
+    let show =
+        Route::new(Method::GET, path, show, "getGroup", "Show a consumer group's committed offsets and lag");
+    let summary = "Delete a consumer group and its committed offsets";
+    let delete = Route::new(Method::DELETE, path, delete, "deleteGroup", summary);
+    let path = "/v1/keyspaces/{keyspace}/groups/{group}/offsets";
+    let summary = "Set a consumer group's committed offsets. The request also ends the leases that the group's \
+        consumers hold on the affected partitions";
+    let reset = Route::new(Method::PUT, path, reset, "setOffsets", summary);
+    vec![
+        reading(list, &[KEYSPACE, AFTER])
+            .response(200, Content::json::<GroupPage>("A page of the list, sorted by name.")),
+        reading(show, &[KEYSPACE, GROUP]).response(200, Content::json::<GroupState>("The group.")),
+        changing(delete, &[KEYSPACE, GROUP])
+            .response(200, Content::json::<Confirmed>("The group was deleted.")),
+        changing(reset, &[KEYSPACE, GROUP])
+            .body(Content::json::<ResetRequest>(""))
+            .response(200, Content::json::<Confirmed>("All offsets are set.")),
+    ]
 }
 
 /// `GET groups`.
-pub(super) async fn list(WithQuery(call, query): WithQuery) -> Result<Response, HttpProblem> {
+async fn list(WithQuery(call, query): WithQuery) -> Result<Response, HttpProblem> {
     let access = call.streams()?;
     let Answer::Groups { groups, more } = access.query(Query::Groups { after: call::after(query)? }).await?
     else {
         return Err(unexpected().into());
     };
-    let next = groups.last().filter(|_| more).map(|(name, _)| name);
-    let groups: Value = groups.iter().map(|(name, summary)| group(name, summary)).collect();
-    Ok(respond(json!({"groups": groups, "next": next}), &access.receipt()?, None))
+    let next = groups.last().filter(|_| more).map(|(name, _)| name.clone());
+    let groups = groups.into_iter().map(|(name, summary)| group(name, summary)).collect();
+    Ok(receipt::ok(&access.receipt()?, |receipt| GroupPage { groups, next, receipt }))
 }
 
 /// `GET groups/{group}`.
-pub(super) async fn show(call: Call) -> Result<Response, HttpProblem> {
+async fn show(call: Call) -> Result<Response, HttpProblem> {
     let (access, name) = (call.streams()?, call.name());
     let Answer::Group { summary, .. } = access.query(Query::Group { group: name.clone() }).await? else {
         return Err(unexpected().into());
     };
-    let mut fields = group(&name, &summary);
-    fields["partitions"] = access.offsets(&name).await?.into_iter().map(progress).collect();
-    Ok(respond(fields, &access.receipt()?, None))
+    let partitions = access.offsets(&name).await?.into_iter().map(progress).collect();
+    Ok(receipt::ok(&access.receipt()?, |receipt| GroupState {
+        group: group(name, summary),
+        partitions,
+        receipt,
+    }))
 }
 
 /// `PUT groups/{group}/offsets`.
-pub(super) async fn reset(call: Call, body: Body) -> Result<Response, HttpProblem> {
-    let Reset { offsets, backwards } = call.document(body).await?;
-    let offsets =
-        offsets.into_iter().map(|Object(to)| (Partition::new(to.stream, to.partition.get()), to.next.get()));
+async fn reset(call: Call, body: Body) -> Result<Response, HttpProblem> {
+    let ResetRequest { offsets, backwards } = call.document(body).await?;
+    let offsets = offsets.into_iter().map(|to| (Partition::new(to.stream, to.partition), to.next));
     let change = Change::Reset { group: call.name(), offsets: offsets.collect(), backwards };
     let (_, receipt) = call.change(change, 0).await?;
-    Ok(respond((), &receipt, None))
+    Ok(confirmed(&receipt))
 }
 
 /// `DELETE groups/{group}`.
-pub(super) async fn delete(call: Call) -> Result<Response, HttpProblem> {
+async fn delete(call: Call) -> Result<Response, HttpProblem> {
     let (_, receipt) = call.change(Change::DeleteGroup { group: call.name() }, 0).await?;
-    Ok(respond((), &receipt, None))
+    Ok(confirmed(&receipt))
 }
 
-fn group(name: &str, summary: &GroupSummary) -> Value {
-    let kind = if summary.kind.is_empty() { "native" } else { &summary.kind };
-    json!({"name": name, "kind": kind, "generation": summary.generation, "members": summary.members})
+fn group(name: String, summary: GroupSummary) -> api::GroupSummary {
+    let kind = if summary.kind.is_empty() { "native".to_owned() } else { summary.kind };
+    api::GroupSummary { name, kind, generation: summary.generation, members: summary.members }
 }
 
-fn progress(offset: GroupOffset) -> Value {
-    json!({
-        "stream": offset.at.stream,
-        "partition": offset.at.partition,
-        "committed": offset.committed.map(|committed| committed.next),
-        "start": offset.bounds.start,
-        "high_watermark": offset.bounds.end,
-        "lag": offset.lag,
-        "lag_ms": age_ms(offset.oldest_ms),
-        "owner": offset.owner,
-        "attempts": offset.attempts,
-        "committed_at_ms": offset.committed_ms,
-    })
+fn progress(offset: GroupOffset) -> Progress {
+    Progress {
+        stream: offset.at.stream,
+        partition: offset.at.partition,
+        committed: offset.committed.map(|committed| committed.next),
+        start: offset.bounds.start,
+        high_watermark: offset.bounds.end,
+        lag: offset.lag,
+        lag_ms: Some(age_ms(offset.oldest_ms)),
+        owner: offset.owner,
+        attempts: offset.attempts,
+        committed_at_ms: offset.committed_ms,
+    }
 }

@@ -1,10 +1,13 @@
-//! Records and receipts as JSON.
+//! Records and their positions in bodies.
 
 use axum::{http::StatusCode, response::Response};
-use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use gateway::streams::age_ms;
-use serde::{Deserialize, Serialize};
+use quorate_api::{
+    receipt::{self as receipts, StreamReceipt},
+    streams::{self as api, Confirmed},
+};
+use serde::Serialize;
 use stream::{
     NewRecord,
     batch::{HEADERS_MAX, Record},
@@ -14,86 +17,47 @@ use types::Receipt;
 
 use crate::{
     HttpProblem, receipt,
-    txn::{self, Object, given, invalid_field, whole},
+    txn::{self, invalid_field},
 };
 
-/// A whole number, as [`whole`] reads it.
-#[derive(Clone, Copy, Deserialize)]
-#[serde(transparent, bound = "T: TryFrom<i128>")]
-pub(crate) struct Whole<T>(#[serde(deserialize_with = "whole")] T);
-
-impl<T> Whole<T> {
-    pub(crate) fn get(self) -> T {
-        self.0
+/// The record at `path` of a request's body.
+pub(crate) fn new_record(record: api::NewRecord, path: &str) -> Result<NewRecord, HttpProblem> {
+    let api::NewRecord {
+        stream,
+        key,
+        key_base64,
+        value,
+        value_base64,
+        headers,
+        partition,
+        timestamp_ms,
+        deliver_at_ms,
+    } = record;
+    let invalid = |field: &str, reason: &str| Err(invalid_field(&format!("{path}.{field}"), reason));
+    if stream.is_some() {
+        return invalid("stream", "the path names the stream; a transaction can append to several");
     }
-}
-
-/// A record to append.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct NewRecordJson {
-    /// Only in a transaction.
-    #[serde(default, deserialize_with = "given")]
-    stream: Option<String>,
-    key: Option<String>,
-    key_base64: Option<String>,
-    #[serde(default, deserialize_with = "given")]
-    value: Option<Option<String>>,
-    #[serde(default, deserialize_with = "given")]
-    value_base64: Option<Option<String>>,
-    #[serde(default)]
-    headers: Vec<Object<NewHeader>>,
-    partition: Option<Whole<u32>>,
-    timestamp_ms: Option<Whole<u64>>,
-    deliver_at_ms: Option<Whole<u64>>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NewHeader {
-    name: Option<String>,
-    name_base64: Option<String>,
-    value: Option<String>,
-    value_base64: Option<String>,
-}
-
-impl NewRecordJson {
-    pub(super) fn record(self, path: &str) -> Result<NewRecord, HttpProblem> {
-        let invalid = |field: &str, reason: &str| Err(invalid_field(&format!("{path}.{field}"), reason));
-        if self.stream.is_some() {
-            return invalid("stream", "the path names the stream; a transaction can append to several");
-        }
-        // A forgotten value must not delete its key.
-        if self.value.is_none() && self.value_base64.is_none() {
-            return invalid("value", "it is missing; null is a tombstone");
-        }
-        if self.headers.len() > HEADERS_MAX {
-            return invalid("headers", &format!("there are more than {HEADERS_MAX}"));
-        }
-        let headers = self.headers.into_iter().enumerate().map(|(number, Object(header))| {
-            let path = format!("{path}.headers[{number}]");
-            let name = String::from_utf8(txn::bytes((header.name, header.name_base64), &path, "name")?)
-                .map_err(|_| invalid_field(&path, "its name is not UTF-8, which Kafka's clients need"))?;
-            Ok((name.into(), nullable((header.value, header.value_base64), &path, "value")?))
-        });
-        Ok(NewRecord {
-            partition: self.partition.map(Whole::get),
-            key: nullable((self.key, self.key_base64), path, "key")?,
-            value: nullable((self.value.flatten(), self.value_base64.flatten()), path, "value")?,
-            headers: headers.collect::<Result<_, HttpProblem>>()?,
-            timestamp_ms: self.timestamp_ms.map(Whole::get),
-            deliver_at_ms: self.deliver_at_ms.map(Whole::get),
-        })
+    // A forgotten value must not delete its key.
+    if value.is_none() && value_base64.is_none() {
+        return invalid("value", "it is missing; null is a tombstone");
     }
-}
-
-/// The record at `path` of a transaction.
-pub(crate) fn new_record(
-    record: quorate_api::streams::NewRecord,
-    path: &str,
-) -> Result<NewRecord, HttpProblem> {
-    let record = serde_json::from_value::<NewRecordJson>(serde_json::json!(record));
-    record.map_err(|error| invalid_field(path, error))?.record(path)
+    if headers.len() > HEADERS_MAX {
+        return invalid("headers", &format!("there are more than {HEADERS_MAX}"));
+    }
+    let headers = headers.into_iter().enumerate().map(|(number, header)| {
+        let path = format!("{path}.headers[{number}]");
+        let name = String::from_utf8(txn::bytes((header.name, header.name_base64), &path, "name")?)
+            .map_err(|_| invalid_field(&path, "its name is not UTF-8, which Kafka's clients need"))?;
+        Ok((name.into(), nullable((header.value, header.value_base64), &path, "value")?))
+    });
+    Ok(NewRecord {
+        partition,
+        key: nullable((key, key_base64), path, "key")?,
+        value: nullable((value.flatten(), value_base64.flatten()), path, "value")?,
+        headers: headers.collect::<Result<_, HttpProblem>>()?,
+        timestamp_ms,
+        deliver_at_ms,
+    })
 }
 
 fn nullable(
@@ -107,102 +71,58 @@ fn nullable(
     }
 }
 
-/// A record that was read.
-#[derive(Serialize)]
-pub(super) struct RecordJson {
-    partition: u32,
-    offset: u64,
-    timestamp_ms: i64,
-    key_base64: Option<String>,
-    value_base64: Option<String>,
-    headers: Vec<HeaderJson>,
+/// The records of a partition's page. Their bytes are not copied.
+pub(super) fn records(partition: u32, page: Page) -> impl Iterator<Item = api::Record> {
+    page.records.into_iter().map(move |Record { offset, timestamp_ms, key, value, headers }| {
+        let headers = headers.into_iter().map(|(name, value)| api::Header { name, value }).collect();
+        api::Record { partition, offset, timestamp_ms, key, value, headers }
+    })
 }
 
-#[derive(Serialize)]
-struct HeaderJson {
-    name_base64: String,
-    value_base64: Option<String>,
+pub(super) fn unknown_position(name: String) -> StreamReceipt {
+    StreamReceipt { name, ..StreamReceipt::default() }
 }
 
-impl RecordJson {
-    pub(super) fn new(partition: u32, record: Record) -> RecordJson {
-        let base64 = |bytes: Bytes| STANDARD.encode(bytes);
-        let headers = record.headers.into_iter();
-        RecordJson {
-            partition,
-            offset: record.offset,
-            timestamp_ms: record.timestamp_ms,
-            key_base64: record.key.map(base64),
-            value_base64: record.value.map(base64),
-            headers: headers
-                .map(|(name, value)| HeaderJson {
-                    name_base64: base64(name),
-                    value_base64: value.map(base64),
-                })
-                .collect(),
-        }
+/// The position of an append. It is known only if all records went to one partition.
+pub(super) fn append_position(name: String, appended: &[stream::Appended]) -> StreamReceipt {
+    let first = appended.first().map(|first| first.partition);
+    if appended.iter().any(|record| Some(record.partition) != first) {
+        return unknown_position(name);
     }
-
-    pub(super) fn all(partition: u32, page: Page) -> Vec<RecordJson> {
-        page.records.into_iter().map(|record| RecordJson::new(partition, record)).collect()
+    let offsets = || appended.iter().filter_map(|record| record.offset);
+    let next = offsets().max().map(|last| last + 1);
+    StreamReceipt {
+        name,
+        partition: first,
+        offset: offsets().min(),
+        next,
+        high_watermark: next,
+        lag_ms: None,
     }
 }
 
-/// The field `stream` of a receipt.
-#[derive(Default, Serialize)]
-pub(super) struct Position {
-    name: String,
-    partition: Option<u32>,
-    offset: Option<u64>,
-    next: Option<u64>,
-    high_watermark: Option<u64>,
-    lag_ms: Option<u64>,
-}
-
-impl Position {
-    pub(super) fn unknown(name: String) -> Position {
-        Position { name, ..Position::default() }
-    }
-
-    /// Returns the position of an append. It is known only if all records went to one partition.
-    pub(super) fn of_append(name: String, appended: &[stream::Appended]) -> Position {
-        let first = appended.first().map(|first| first.partition);
-        if appended.iter().any(|record| Some(record.partition) != first) {
-            return Position::unknown(name);
-        }
-        let offsets = || appended.iter().filter_map(|record| record.offset);
-        let next = offsets().max().map(|last| last + 1);
-        Position { name, partition: first, offset: offsets().min(), next, high_watermark: next, lag_ms: None }
-    }
-
-    pub(super) fn of_page(name: String, partition: u32, page: &Page) -> Position {
-        Position {
-            name,
-            partition: Some(partition),
-            offset: page.records.first().map(|first| first.offset),
-            next: Some(page.next),
-            high_watermark: Some(page.bounds.end),
-            lag_ms: Some(age_ms(page.appended_ms)),
-        }
+pub(super) fn page_position(name: String, partition: u32, page: &Page) -> StreamReceipt {
+    StreamReceipt {
+        name,
+        partition: Some(partition),
+        offset: page.records.first().map(|first| first.offset),
+        next: Some(page.next),
+        high_watermark: Some(page.bounds.end),
+        lag_ms: Some(age_ms(page.appended_ms)),
     }
 }
 
-#[derive(Serialize)]
-struct Body<'a, T> {
-    #[serde(flatten)]
-    fields: T,
-    receipt: StreamReceipt<'a>,
+/// A response whose body has the receipt with the position of its records.
+pub(super) fn respond_at<T: Serialize>(
+    position: StreamReceipt,
+    receipt: &Receipt,
+    body: impl FnOnce(receipts::Receipt) -> T,
+) -> Response {
+    let in_body = receipts::Receipt { stream: Some(Box::new(position)), ..receipt::in_body(receipt) };
+    receipt::json(StatusCode::OK, body(in_body), receipt)
 }
 
-#[derive(Serialize)]
-struct StreamReceipt<'a> {
-    #[serde(flatten)]
-    receipt: &'a Receipt,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    stream: Option<Position>,
-}
-
-/// A response with the fields of an object and the receipt.
-pub(super) fn respond(fields: impl Serialize, receipt: &Receipt, stream: Option<Position>) -> Response {
-    receipt::json(StatusCode::OK, Body { fields, receipt: StreamReceipt { receipt, stream } }, receipt)
+/// The response to a change without a result.
+pub(super) fn confirmed(receipt: &Receipt) -> Response {
+    receipt::ok(receipt, |receipt| Confirmed { receipt })
 }

@@ -8,28 +8,57 @@ mod groups;
 mod json;
 mod read;
 
-use axum::{
-    Router,
-    routing::{get, post, put},
-};
+use serde_json::json;
+use stream::limits;
 
 pub(super) use call::refused;
-pub(super) use delivery::LEASE_MS_DEFAULT;
 pub(super) use json::new_record;
-pub(super) use read::{RECORDS_DEFAULT, RECORDS_MAX, WAIT_MS_MAX};
 
-pub(super) fn routes() -> Router {
-    let stream =
-        get(contracts::show).put(contracts::create).patch(contracts::alter).delete(contracts::delete);
-    Router::new()
-        .route("/v1/keyspaces/{keyspace}/streams", get(contracts::list))
-        .route("/v1/keyspaces/{keyspace}/streams/{stream}", stream)
-        .route("/v1/keyspaces/{keyspace}/streams/{stream}/trim", post(contracts::trim))
-        .route("/v1/keyspaces/{keyspace}/streams/{stream}/records", get(read::get).post(append::one))
-        .route("/v1/keyspaces/{keyspace}/streams/{stream}/records/batch", post(append::many))
-        .route("/v1/keyspaces/{keyspace}/groups", get(groups::list))
-        .route("/v1/keyspaces/{keyspace}/groups/{group}", get(groups::show).delete(groups::delete))
-        .route("/v1/keyspaces/{keyspace}/groups/{group}/offsets", put(groups::reset))
-        .route("/v1/keyspaces/{keyspace}/groups/{group}/poll", post(delivery::poll))
-        .route("/v1/keyspaces/{keyspace}/groups/{group}/commit", post(delivery::commit))
+use crate::route::{
+    Parameter, READ_ERRORS, Route, WRITE_ERRORS,
+    parameters::{OF_READ, OF_WRITE},
+};
+
+// The crate of the bodies is published alone, so it has its own copies of the limits.
+const _: () = {
+    assert!(quorate_api::streams::STREAM_PARTITIONS_MAX == limits::STREAM_PARTITIONS_MAX);
+    assert!(quorate_api::streams::APPEND_RECORDS_MAX == limits::APPEND_RECORDS_MAX);
+    assert!(quorate_api::streams::LEASE_MS_MAX == limits::LEASE_MS_MAX);
+};
+
+const STREAM: Parameter = Parameter::path(
+    "stream",
+    || json!({"type": "string", "minLength": 1, "example": "orders"}),
+    "Name of the stream.",
+);
+
+const GROUP: Parameter = Parameter::path(
+    "group",
+    || json!({"type": "string", "minLength": 1, "example": "billing"}),
+    "Name of the group, percent-encoded.",
+);
+
+const PARTITION: Parameter = Parameter::query(
+    "partition",
+    || json!({"type": "integer", "minimum": 0, "maximum": limits::STREAM_PARTITIONS_MAX - 1}),
+    "Partition to read; default: 0.",
+);
+
+/// Error statuses that changes of streams and groups have besides those of other writes.
+const CHANGE_ERRORS: &[u16] = &[408, 409, 410, 413];
+
+pub(super) fn routes() -> Vec<Route> {
+    let modules =
+        [contracts::routes(), read::routes(), append::routes(), groups::routes(), delivery::routes()];
+    modules.into_iter().flatten().collect()
+}
+
+/// Adds these parameters, and the parameters and errors of every read.
+fn reading(route: Route, parameters: &[Parameter]) -> Route {
+    route.parameters(parameters).parameters(OF_READ).errors(READ_ERRORS)
+}
+
+/// Adds these parameters, and the parameters and errors of every change.
+fn changing(route: Route, parameters: &[Parameter]) -> Route {
+    route.parameters(parameters).parameters(OF_WRITE).errors(WRITE_ERRORS).errors(CHANGE_ERRORS)
 }

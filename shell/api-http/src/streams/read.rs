@@ -1,12 +1,12 @@
 //! Reads a partition: one page, or all pages as server-sent events.
 
 use axum::{
-    http::{HeaderMap, header},
+    http::{HeaderMap, Method, header},
     response::Response,
 };
 use futures_util::stream::try_unfold;
 use gateway::{streams::NodeStreams, unexpected};
-use serde::Serialize;
+use quorate_api::streams::{RECORDS_DEFAULT, RECORDS_MAX, ReadStarted, Records, WAIT_MS_MAX};
 use serde_json::json;
 use stream::{
     Answer, Bounds, Partition, Query, Refusal,
@@ -15,8 +15,15 @@ use stream::{
 use types::{ErrorCode, Problem};
 
 use super::{
+    PARTITION, STREAM,
     call::WithQuery,
-    json::{Position, RecordJson, respond},
+    json::{page_position, records, respond_at},
+    reading,
+};
+use crate::receipt;
+use crate::route::{
+    Content, Parameter, Route,
+    parameters::{FOR_MS, KEYSPACE},
 };
 use crate::{
     HttpProblem,
@@ -24,12 +31,6 @@ use crate::{
     params,
 };
 
-/// Default maximum number of records in a page.
-pub(crate) const RECORDS_DEFAULT: u64 = 100;
-/// Maximum number of records in a page.
-pub(crate) const RECORDS_MAX: u64 = 10_000;
-/// Longest wait for records, in milliseconds.
-pub(crate) const WAIT_MS_MAX: u64 = 60_000;
 /// Size at which a page ends, in decoded bytes.
 const PAGE_BYTES: usize = 1024 * 1024;
 /// The pages of server-sent events. A fetch whose client has disconnected stays in the node for this wait.
@@ -43,16 +44,49 @@ enum Start {
     Time(i64),
 }
 
-#[derive(Serialize)]
-struct PageJson {
-    stream_id: u64,
-    next: u64,
-    high_watermark: u64,
-    records: Vec<RecordJson>,
+const FROM: Parameter = Parameter::query(
+    "from",
+    || json!({"type": "string", "pattern": "^(earliest|latest|(time:)?[0-9]+)$"}),
+    "Position at which to start reading: an offset, `earliest` (the default), `latest`, or `time:MS`. With `time:MS`, \
+     the read starts at the first record whose timestamp is at least `MS`.",
+);
+
+const MAX: Parameter = Parameter::query(
+    "max",
+    || json!({"type": "integer", "minimum": 1, "maximum": RECORDS_MAX, "default": RECORDS_DEFAULT}),
+    "Maximum number of records; a page may have fewer.",
+);
+
+const WAIT_MS: Parameter = Parameter::query(
+    "wait_ms",
+    || json!({"type": "integer", "minimum": 0, "maximum": WAIT_MS_MAX}),
+    "Maximum time to wait for a record, in milliseconds. The request's deadline is extended by this time.",
+);
+
+const EVENTS_FOR_MS: Parameter = FOR_MS
+    .described("End the stream of server-sent events after this time, in milliseconds; default: never.");
+
+const LAST_OFFSET: Parameter = Parameter::header(
+    "Last-Event-ID",
+    || json!({"type": "string", "pattern": "^(-1|[0-9]+)$"}),
+    "ID of the last event that the client received, which is a record's offset. The read continues after that offset, \
+     and `from` is ignored.",
+);
+
+pub(super) fn routes() -> Vec<Route> {
+    let path = "/v1/keyspaces/{keyspace}/streams/{stream}/records";
+    let route = Route::new(Method::GET, path, get, "readRecords", "Read committed records of a partition");
+    let page = "A page of records. With `Accept: text/event-stream`, the response is a `started` event followed by a \
+        `record` event for each record.";
+    vec![
+        reading(route, &[KEYSPACE, STREAM, PARTITION, FROM, MAX, WAIT_MS, EVENTS_FOR_MS, LAST_OFFSET])
+            .response(200, Content::json::<Records>(page).or_events())
+            .errors(&[410]),
+    ]
 }
 
 /// `GET streams/{stream}/records`.
-pub(super) async fn get(WithQuery(call, mut query): WithQuery) -> Result<Response, HttpProblem> {
+async fn get(WithQuery(call, mut query): WithQuery) -> Result<Response, HttpProblem> {
     let at = Partition::new(call.name(), query.partition()?.unwrap_or(0));
     let start = query.bytes("from").map_or(Ok(Start::Earliest), |text| start(&text))?;
     let start = resumed(call.headers())?.map_or(start, Start::Offset);
@@ -68,7 +102,7 @@ pub(super) async fn get(WithQuery(call, mut query): WithQuery) -> Result<Respons
         let started = frame(
             "started",
             Some((i128::from(from) - 1).to_string()),
-            &json!({"from": from, "receipt": receipt}),
+            &ReadStarted { from, receipt: receipt::in_body(&receipt) },
         );
         let tail = Tail { access: access.until(None), at, id: page.id, next: page.next };
         let first = started + &tail.frames(page);
@@ -80,14 +114,14 @@ pub(super) async fn get(WithQuery(call, mut query): WithQuery) -> Result<Respons
         page = first_page(&access, &at, start, wanted) => page?,
         problem = call.stopped() => return Err(problem.into()),
     };
-    let position = Position::of_page(at.stream, at.partition, &page);
-    let page = PageJson {
+    let position = page_position(at.stream, at.partition, &page);
+    Ok(respond_at(position, &access.receipt()?, |receipt| Records {
         stream_id: page.id,
         next: page.next,
         high_watermark: page.bounds.end,
-        records: RecordJson::all(at.partition, page),
-    };
-    Ok(respond(page, &access.receipt()?, Some(position)))
+        records: records(at.partition, page).collect(),
+        receipt,
+    }))
 }
 
 /// The limits of a page, from the request's `max` and `wait_ms`.
@@ -161,11 +195,8 @@ impl Tail {
     }
 
     fn frames(&self, page: Page) -> String {
-        let records = page.records.into_iter();
-        records
-            .map(|record| {
-                frame("record", Some(record.offset.to_string()), &RecordJson::new(self.at.partition, record))
-            })
+        records(self.at.partition, page)
+            .map(|record| frame("record", Some(record.offset.to_string()), &record))
             .collect()
     }
 }

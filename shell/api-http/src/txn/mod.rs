@@ -3,7 +3,6 @@
 mod answer;
 mod request;
 
-pub(super) use quorate_api::strict::{Object, given, whole};
 pub(super) use request::{bytes, invalid_field, parse_object};
 
 use axum::{

@@ -139,8 +139,3 @@ pub(super) async fn get(state: RequestState, uri: Uri, headers: HeaderMap) -> Re
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
     Ok(response)
 }
-
-/// Bytes as JSON.
-pub(super) fn text(bytes: &[u8]) -> serde_json::Value {
-    serde_json::json!(quorate_api::binary::Text::from(bytes))
-}

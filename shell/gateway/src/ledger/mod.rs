@@ -10,8 +10,6 @@ mod repeats;
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
-
 pub(crate) use counted::CountedRead;
 pub(crate) use repeats::Read;
 
@@ -50,29 +48,44 @@ struct Account {
 }
 
 /// Contents of a ledger, for display.
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub struct LedgerReport {
-    clients: Vec<Client>,
-    clients_max: usize,
-    forgotten: u64,
+    /// The clients, those with the most repetitions first.
+    pub clients: Vec<ClientReport>,
+    /// Maximum number of clients that are remembered.
+    pub clients_max: usize,
+    /// Number of clients that were evicted at that limit.
+    pub forgotten: u64,
 }
 
-#[derive(Debug, Serialize)]
-struct Client {
-    client: String,
-    reads: u64,
-    repeated_reads: u64,
-    chained_reads: u64,
-    chain_longest: u64,
-    calls_saved: u64,
-    most_repeated: Vec<Repeated>,
+/// Statistics of one client.
+#[derive(Debug)]
+pub struct ClientReport {
+    /// Name of the client.
+    pub client: String,
+    /// Number of reads.
+    pub reads: u64,
+    /// Number of reads with the same result as a recent read.
+    pub repeated_reads: u64,
+    /// Number of reads of a key that the previous response named.
+    pub chained_reads: u64,
+    /// Number of reads in the longest chain.
+    pub chain_longest: u64,
+    /// Number of requests that batches and pipelines saved.
+    pub calls_saved: u64,
+    /// The reads that were repeated most often.
+    pub most_repeated: Vec<RepeatReport>,
 }
 
-#[derive(Debug, Serialize)]
-struct Repeated {
-    read: String,
-    times: u64,
-    in_ms: u64,
+/// A read that a client repeated with the same result.
+#[derive(Debug)]
+pub struct RepeatReport {
+    /// Name of the read.
+    pub read: String,
+    /// Number of times that the client sent it.
+    pub times: u64,
+    /// Time since the first of these reads, in milliseconds.
+    pub in_ms: u64,
 }
 
 impl Ledger {
@@ -113,12 +126,12 @@ impl Ledger {
 
     /// All known clients, those with the most repetitions first.
     pub(crate) fn show(&self, now_ms: u64) -> LedgerReport {
-        let repeated = |read: &repeats::Repeated| Repeated {
+        let repeated = |read: &repeats::Repeated| RepeatReport {
             read: read.name.clone(),
             times: read.times,
             in_ms: now_ms - read.since_ms,
         };
-        let shown = |(client, account): (&String, &Account)| Client {
+        let shown = |(client, account): (&String, &Account)| ClientReport {
             client: client.clone(),
             reads: account.reads,
             repeated_reads: account.repeated,
@@ -127,7 +140,7 @@ impl Ledger {
             calls_saved: account.calls_saved,
             most_repeated: account.repeats.most(now_ms, SHOWN_MAX).into_iter().map(repeated).collect(),
         };
-        let mut clients: Vec<Client> = self.accounts.iter().map(shown).collect();
+        let mut clients: Vec<ClientReport> = self.accounts.iter().map(shown).collect();
         clients.sort_by_key(|client| std::cmp::Reverse(client.repeated_reads + client.chained_reads));
         LedgerReport { clients, clients_max: CLIENTS_MAX, forgotten: self.forgotten }
     }
@@ -162,12 +175,9 @@ mod tests {
         let hints: Vec<_> = (0..40).map(|at| ledger.read(at, "agent", read(7), None)).collect();
         assert_eq!(hints.iter().position(Option::is_some), Some(REPEATS_HINTED as usize - 1));
         assert!(hints[39].as_ref().unwrap().starts_with("read 40 times within 10 s without a change"));
-        let shown = serde_json::to_value(ledger.show(40)).unwrap();
-        assert_eq!(
-            (&shown["clients"][0]["reads"], &shown["clients"][0]["repeated_reads"]),
-            (&40.into(), &39.into())
-        );
-        assert_eq!(shown["clients"][0]["most_repeated"][0]["times"], 40);
+        let client = &ledger.show(40).clients[0];
+        assert_eq!((client.reads, client.repeated_reads), (40, 39));
+        assert_eq!(client.most_repeated[0].times, 40);
     }
 
     #[test]

@@ -31,7 +31,7 @@ pub use degradation::{Decisions, Degradation};
 pub use inbox::Scrub;
 pub use leadership::{Lead, Leadership};
 pub use link::NodeLink;
-pub use members::{MemberState, Members, replace_disk};
+pub use members::{MemberState, Members, Participation, replace_disk};
 pub use start::{Host, HostOptions, PeerNetwork, RecoveredNode};
 pub use stop::{EXIT_BROKEN_INVARIANT, EXIT_DISK, guard};
 pub use view::NodeView;

@@ -20,7 +20,6 @@ use node::{
     Input, Mismatch, Standing,
     roster::{PeerDisk, Replacement, Report, Unmet},
 };
-use serde::Serialize;
 use tokio::{
     sync::{OnceCell, Semaphore, oneshot},
     task::spawn_blocking,
@@ -70,25 +69,30 @@ impl std::fmt::Debug for Links {
 }
 
 /// A member, as this node knows it.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug)]
 pub struct MemberState {
     /// The member's node number.
     pub node: NodeId,
-    state: State,
+    /// Whether the member takes part.
+    pub state: Participation,
     /// Reason why the member does not take part.
-    reason: Option<String>,
-    disk: Option<DiskId>,
+    pub reason: Option<String>,
+    /// ID of the member's data directory.
+    pub disk: Option<DiskId>,
     /// Number of starts on the member's disk.
-    starts: Option<u64>,
-    release: Option<String>,
-    cluster_version: Option<u32>,
+    pub starts: Option<u64>,
+    /// Release that the member runs.
+    pub release: Option<String>,
+    /// The cluster's version, as the member knows it.
+    pub cluster_version: Option<u32>,
     /// The address at which the member said that peers reach it.
     pub peer: Option<String>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-enum State {
+/// Whether a member takes part in the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Participation {
+    /// The node takes part.
     Active,
     /// A new node that waits for the others.
     Waiting,
@@ -148,9 +152,9 @@ impl Members {
         self.disks.read(|roster| MemberState {
             node: self.node,
             state: match roster.standing() {
-                Standing::Member => State::Active,
-                Standing::Waiting => State::Waiting,
-                Standing::Refused => State::Refused,
+                Standing::Member => Participation::Active,
+                Standing::Waiting => Participation::Waiting,
+                Standing::Refused => Participation::Refused,
             },
             reason: roster.refusal(),
             disk: Some(roster.starts().disk()),
@@ -171,9 +175,9 @@ impl Members {
         MemberState {
             node,
             state: match (&mismatch, connected) {
-                (Some(Mismatch::Silent { .. }) | None, false) => State::Down,
-                (Some(_), _) => State::Refused,
-                (None, true) => State::Active,
+                (Some(Mismatch::Silent { .. }) | None, false) => Participation::Down,
+                (Some(_), _) => Participation::Refused,
+                (None, true) => Participation::Active,
             },
             reason: mismatch.as_ref().map(ToString::to_string),
             disk: start.map(|start| start.disk),
