@@ -11,6 +11,7 @@ use super::STREAM_PARTITIONS_MAX;
 /// Fields of a stream's contract. A field that is not set has its default in a new stream, and keeps its value in an
 /// altered stream. The cluster validates the fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
 #[must_use]
 pub struct Contract(Map<String, Value>);
 
