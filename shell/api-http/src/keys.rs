@@ -88,7 +88,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// `GET` and `HEAD`.
-pub(super) async fn get(state: RequestState, request: extract::Request) -> Result<Response, HttpProblem> {
+async fn get(state: RequestState, request: extract::Request) -> Result<Response, HttpProblem> {
     // An extractor for the headers would copy them.
     let (Parts { uri, headers, .. }, _) = request.into_parts();
     let (keyspace, key) = path::key(&uri)?;
@@ -124,7 +124,7 @@ pub(super) async fn get(state: RequestState, request: extract::Request) -> Resul
 }
 
 /// `PUT`.
-pub(super) async fn put(state: RequestState, request: extract::Request) -> Result<Response, HttpProblem> {
+async fn put(state: RequestState, request: extract::Request) -> Result<Response, HttpProblem> {
     let (Parts { uri, headers, .. }, body) = request.into_parts();
     let (keyspace, key) = path::key(&uri)?;
     let deadline = Instant::now() + params::time_limit(&headers)?;
@@ -157,11 +157,7 @@ pub(super) async fn put(state: RequestState, request: extract::Request) -> Resul
 }
 
 /// `DELETE`.
-pub(super) async fn delete(
-    state: RequestState,
-    uri: Uri,
-    headers: HeaderMap,
-) -> Result<Response, HttpProblem> {
+async fn delete(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let (keyspace, key) = path::key(&uri)?;
     let idempotency_key = idempotency::key(&headers)?;
     let options = key_write_options(&uri, &headers)?;

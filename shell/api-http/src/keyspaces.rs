@@ -75,7 +75,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// `GET /v1/keyspaces`.
-pub(super) async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
+async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let (answer, receipt) = read(&state, String::new(), CatalogOp::List, &uri, &headers).await?;
     let CatalogAnswer::Listed(found) = answer else { return Err(unexpected().into()) };
     let keyspaces = found.into_iter().map(described).collect();
@@ -84,7 +84,7 @@ pub(super) async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> R
 }
 
 /// `GET /v1/keyspaces/{keyspace}`.
-pub(super) async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
+async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let (answer, receipt) =
         read(&state, path::keyspace_alone(&uri)?, CatalogOp::Show, &uri, &headers).await?;
     let CatalogAnswer::Shown(found) = answer else { return Err(unexpected().into()) };
@@ -106,7 +106,7 @@ fn no_key(headers: &HeaderMap) -> Result<(), HttpProblem> {
 }
 
 /// `PUT /v1/keyspaces/{keyspace}`.
-pub(super) async fn create(
+async fn create(
     state: RequestState,
     uri: Uri,
     headers: HeaderMap,
@@ -136,7 +136,7 @@ pub(super) async fn create(
 }
 
 /// `PATCH /v1/keyspaces/{keyspace}`.
-pub(super) async fn alter(
+async fn alter(
     state: RequestState,
     uri: Uri,
     headers: HeaderMap,
@@ -162,11 +162,7 @@ pub(super) async fn alter(
 }
 
 /// `DELETE /v1/keyspaces/{keyspace}`.
-pub(super) async fn delete(
-    state: RequestState,
-    uri: Uri,
-    headers: HeaderMap,
-) -> Result<Response, HttpProblem> {
+async fn delete(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     params::Query::of(&uri)?.end("none")?;
     no_key(&headers)?;
     let name = path::keyspace_alone(&uri)?;

@@ -71,7 +71,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// `POST /v1/keyspaces/{keyspace}/leases`.
-pub(super) async fn grant(
+async fn grant(
     state: RequestState,
     uri: Uri,
     headers: HeaderMap,
@@ -96,11 +96,7 @@ pub(super) async fn grant(
 }
 
 /// `POST /v1/keyspaces/{keyspace}/leases/{lease}/keepalive`.
-pub(super) async fn keep_alive(
-    state: RequestState,
-    uri: Uri,
-    headers: HeaderMap,
-) -> Result<Response, HttpProblem> {
+async fn keep_alive(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     idempotency::none(&headers, "keeping alive is idempotent by itself", "omit the header")?;
     let (keyspace, id) = lease(&uri, "/keepalive")?;
     let LiveLease { ttl_ms, remaining_ms, receipt, .. } =
@@ -110,7 +106,7 @@ pub(super) async fn keep_alive(
 }
 
 /// `GET /v1/keyspaces/{keyspace}/leases/{lease}`.
-pub(super) async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
+async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let (keyspace, id) = lease(&uri, "")?;
     let LiveLease { ttl_ms, remaining_ms, keys, receipt } =
         ask(&state, &uri, &headers, keyspace, LeaseQuery::Show { id }).await?;
@@ -122,11 +118,7 @@ pub(super) async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> R
 }
 
 /// `DELETE /v1/keyspaces/{keyspace}/leases/{lease}`.
-pub(super) async fn revoke(
-    state: RequestState,
-    uri: Uri,
-    headers: HeaderMap,
-) -> Result<Response, HttpProblem> {
+async fn revoke(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let (keyspace, id) = lease(&uri, "")?;
     let key = idempotency::key(&headers)?;
     let options = keys::write_options(&uri, &headers)?;
@@ -141,7 +133,7 @@ pub(super) async fn revoke(
 }
 
 /// `GET /v1/keyspaces/{keyspace}/leases`.
-pub(super) async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
+async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let keyspace = path::keyspace(&uri)?;
     let mut query = params::Query::of(&uri)?;
     let limit = query.number("limit", RANGE_ITEMS_MAX)?;

@@ -35,7 +35,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// `GET` of a keyspace's keys.
-pub(super) async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
+async fn list(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let keyspace = path::keyspace(&uri)?;
     let time_limit = params::time_limit(&headers)?;
     let mut query = params::Query::of(&uri)?;

@@ -132,7 +132,7 @@ fn release_route(path: &'static str, id: &'static str, summary: &'static str) ->
 }
 
 /// `POST /v1/keyspaces/{keyspace}/locks/{name}` and `.../elections/{name}`: waits until the lock is acquired.
-pub(super) async fn acquire(
+async fn acquire(
     state: RequestState,
     extensions: Extensions,
     uri: Uri,
@@ -181,7 +181,7 @@ pub(super) async fn acquire(
 }
 
 /// `GET /v1/keyspaces/{keyspace}/locks/{name}`.
-pub(super) async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
+async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let mut query = params::Query::of(&uri)?;
     let options = options::of_read(&mut query, &headers)?;
     query.end("read")?;
@@ -190,7 +190,7 @@ pub(super) async fn show(state: RequestState, uri: Uri, headers: HeaderMap) -> R
 
 /// `GET /v1/keyspaces/{keyspace}/elections/{name}`. With the last known leader in the query, it waits for another
 /// one.
-pub(super) async fn observe(
+async fn observe(
     state: RequestState,
     extensions: Extensions,
     uri: Uri,
@@ -251,11 +251,7 @@ async fn look(
 }
 
 /// `DELETE /v1/keyspaces/{keyspace}/locks/{name}` and `.../elections/{name}`.
-pub(super) async fn release(
-    state: RequestState,
-    uri: Uri,
-    headers: HeaderMap,
-) -> Result<Response, HttpProblem> {
+async fn release(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let (keyspace, name) = path::lock(&uri)?;
     let mut query = params::Query::of(&uri)?;
     let lease = parsed(&mut query, "lease")?.ok_or_else(|| {
@@ -271,7 +267,7 @@ pub(super) async fn release(
 }
 
 /// `PUT /v1/keyspaces/{keyspace}/elections/{name}`.
-pub(super) async fn put_value(
+async fn put_value(
     state: RequestState,
     uri: Uri,
     headers: HeaderMap,

@@ -70,7 +70,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// `POST /v1/keyspaces/{keyspace}/compact`.
-pub(super) async fn compact(
+async fn compact(
     state: RequestState,
     uri: Uri,
     headers: HeaderMap,

@@ -96,7 +96,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// `GET`.
-pub(super) async fn watch(
+async fn watch(
     state: RequestState,
     Extension(stopped): Extension<Stopped>,
     uri: Uri,

@@ -102,7 +102,8 @@ pub struct Item {
     /// Length of the value, in bytes.
     #[serde(default)]
     pub value_bytes: u64,
-    /// The value's bytes, in base64. The field is absent if only keys were requested.
+    /// The value's bytes, in base64. The field is absent if only keys were requested, or if a pipeline did not
+    /// find the key.
     #[serde(
         rename = "value_base64",
         default,

@@ -54,7 +54,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// `POST /v1/keyspaces/{keyspace}/pipeline`.
-pub(super) async fn post(
+async fn post(
     state: RequestState,
     uri: Uri,
     headers: HeaderMap,

@@ -42,7 +42,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// `POST`.
-pub(super) async fn post(
+async fn post(
     state: RequestState,
     uri: Uri,
     headers: HeaderMap,

@@ -18,6 +18,7 @@ use quorate_api::{
     keys::AcceptedAnswer,
     values::{OperatedAnswer, Operations, ValueAnswer},
 };
+use serde::Serialize;
 use tokio::time::Instant;
 use types::{ErrorCode, Problem, limits::VALUE_BYTES_MAX};
 use values::Operation;
@@ -64,7 +65,7 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 /// `POST`.
-pub(super) async fn post(
+async fn post(
     state: RequestState,
     uri: Uri,
     headers: HeaderMap,
@@ -95,7 +96,7 @@ pub(super) async fn post(
                 answers: answer::results(&answers),
                 receipt: receipt::in_body(&receipt),
             };
-            let mut response = receipt::json(status, answer, &receipt);
+            let mut response = receipt::json(status, sorted(answer), &receipt);
             receipt::insert_etag(response.headers_mut(), revision);
             Ok(response)
         }
@@ -110,8 +111,13 @@ pub(super) async fn post(
     }
 }
 
+/// A body with its fields in alphabetical order, in which every release sends the responses about typed values.
+fn sorted(body: impl Serialize) -> serde_json::Value {
+    serde_json::to_value(body).expect("a response is plain data")
+}
+
 /// `GET`.
-pub(super) async fn get(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
+async fn get(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Response, HttpProblem> {
     let (keyspace, key) = path::value_key(&uri)?;
     let time_limit = params::time_limit(&headers)?;
     let mut query = params::Query::of(&uri)?;
@@ -134,7 +140,7 @@ pub(super) async fn get(state: RequestState, uri: Uri, headers: HeaderMap) -> Re
         );
         return Err(HttpProblem::from(problem).with_receipt(receipt));
     };
-    let mut response = receipt::json(StatusCode::OK, answer, &receipt);
+    let mut response = receipt::json(StatusCode::OK, sorted(answer), &receipt);
     receipt::insert_etag(response.headers_mut(), row.mod_revision);
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("private, no-cache"));
     Ok(response)

@@ -45,6 +45,13 @@ pub(super) fn compare(schema: &mut Schema) {
     replace(schema, alternatives);
 }
 
+/// States that an enum's variants exclude each other. schemars omits this if the enum has an untagged variant.
+pub(super) fn exclusive(schema: &mut Schema) {
+    if let Some(variants) = schema.remove("anyOf") {
+        schema.insert("oneOf".to_owned(), variants);
+    }
+}
+
 /// A record that names its stream.
 pub(super) fn append(generator: &mut SchemaGenerator) -> Schema {
     let mut record = NewRecord::json_schema(generator).to_value();

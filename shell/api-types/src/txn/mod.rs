@@ -70,6 +70,7 @@ pub struct TxnCompare {
     pub target: Option<CompareTarget>,
     /// Compares a consumer group's committed offset instead of keys.
     #[serde(default, deserialize_with = "given_object", skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "GroupPartition")]
     pub committed_offset: Option<GroupPartition>,
     /// The required relation between the target and the value.
     pub result: Relation,
@@ -338,6 +339,7 @@ pub struct TxnAnswer {
 /// Result of one operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
+#[schemars(transform = forms::exclusive)]
 pub enum TxnResponse {
     /// Result of a put.
     Put {
