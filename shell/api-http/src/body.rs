@@ -19,11 +19,11 @@ use super::{HttpProblem, RequestState};
 /// Largest body that is read while memory is short.
 const SMALL_BYTES: usize = 64 * 1024;
 
-/// A value, with its reserved memory.
+/// A whole body, with its reserved memory.
 #[derive(Debug)]
-pub(super) struct Value<'a> {
+pub(super) struct BufferedBody<'a> {
     pub(super) bytes: Vec<u8>,
-    room: SemaphorePermit<'a>,
+    memory: SemaphorePermit<'a>,
 }
 
 /// Reads the whole body, of at most `bytes_max` bytes, before the deadline.
@@ -33,7 +33,7 @@ pub(super) async fn read<'a>(
     body: Body,
     deadline: Instant,
     bytes_max: usize,
-) -> Result<Value<'a>, HttpProblem> {
+) -> Result<BufferedBody<'a>, HttpProblem> {
     let stated = headers.get(header::CONTENT_LENGTH);
     let stated = stated.and_then(|length| length.to_str().ok()?.parse().ok()).unwrap_or(0);
     let read = timeout_at(deadline, collect(state, body, stated, bytes_max)).await;
@@ -46,15 +46,15 @@ async fn collect(
     mut body: Body,
     stated: usize,
     bytes_max: usize,
-) -> Result<Value<'_>, HttpProblem> {
-    let mut value = Value { bytes: Vec::new(), room: reserve(state, 0)? };
+) -> Result<BufferedBody<'_>, HttpProblem> {
+    let mut value = BufferedBody { bytes: Vec::new(), memory: reserve(state, 0)? };
     while let Some(data) = next(&mut body).await? {
         if let Err(problem) = check_length(state, value.bytes.len() + data.len(), bytes_max) {
             drop(value);
             discard(body, bytes_max).await;
             return Err(problem);
         }
-        value.room.merge(reserve(state, data.len())?);
+        value.memory.merge(reserve(state, data.len())?);
         if value.bytes.is_empty() {
             value.bytes.reserve_exact(stated.clamp(data.len(), bytes_max));
         }

@@ -43,7 +43,7 @@ pub(super) fn of_contract(headers: &HeaderMap) -> Result<Option<Option<u64>>, Ht
 
 /// Revisions that a reader has cached.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Known {
+pub(super) enum CachedRevisions {
     /// None.
     Nothing,
     /// Any revision.
@@ -52,28 +52,28 @@ pub(super) enum Known {
     Revisions(Vec<u64>),
 }
 
-impl Known {
+impl CachedRevisions {
     /// Whether the reader has this revision.
     pub(super) fn has(&self, revision: u64) -> bool {
         match self {
-            Known::Nothing => false,
-            Known::Any => true,
-            Known::Revisions(revisions) => revisions.contains(&revision),
+            CachedRevisions::Nothing => false,
+            CachedRevisions::Any => true,
+            CachedRevisions::Revisions(revisions) => revisions.contains(&revision),
         }
     }
 }
 
 /// Revisions that the client of a GET has: `*`, or weak or strong entity tags.
-pub(super) fn of_get(headers: &HeaderMap) -> Result<Known, HttpProblem> {
+pub(super) fn of_get(headers: &HeaderMap) -> Result<CachedRevisions, HttpProblem> {
     refuse(headers, &header::IF_MATCH, "GET")?;
-    let Some(text) = single(headers, &header::IF_NONE_MATCH)? else { return Ok(Known::Nothing) };
+    let Some(text) = single(headers, &header::IF_NONE_MATCH)? else { return Ok(CachedRevisions::Nothing) };
     if text == "*" {
-        return Ok(Known::Any);
+        return Ok(CachedRevisions::Any);
     }
     let tags = text.split(',').map(|tag| tag.trim().trim_start_matches("W/"));
     let revisions: Option<Vec<u64>> = tags.map(revision).collect();
     let wanted = "`*`, or revisions in quotes, as in \"7\"";
-    revisions.map(Known::Revisions).ok_or_else(|| malformed(&header::IF_NONE_MATCH, wanted))
+    revisions.map(CachedRevisions::Revisions).ok_or_else(|| malformed(&header::IF_NONE_MATCH, wanted))
 }
 
 fn matching(text: &str) -> Result<Expect, HttpProblem> {
@@ -173,7 +173,7 @@ mod tests {
 
     #[test]
     fn readers_tell_what_they_have() {
-        assert_eq!(of_get(&HeaderMap::new()).unwrap(), Known::Nothing);
+        assert_eq!(of_get(&HeaderMap::new()).unwrap(), CachedRevisions::Nothing);
         let known = |text| of_get(&headers(&[("if-none-match", text)])).unwrap();
         assert!(known("*").has(5));
         assert!(known("\"5\"").has(5) && !known("\"5\"").has(6));

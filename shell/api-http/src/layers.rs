@@ -1,4 +1,4 @@
-//! The two layers around every handler: [`Measured`] outside, [`Guarded`] inside.
+//! The two layers around every handler: [`MeasuredRoute`] outside, [`GuardedRoute`] inside.
 //!
 //! axum clones everything inside a layer for each request, once for each layer, and twice for a function as middleware.
 //! Further checks therefore belong in one of these two.
@@ -31,9 +31,9 @@ const ZONE: HeaderName = HeaderName::from_static("quorate-zone");
 
 /// A route that rejects requests which web browsers send on behalf of other sites, and those without a valid token.
 #[derive(Clone)]
-pub(super) struct Guarded(pub Route, pub Arc<HttpApi>);
+pub(super) struct GuardedRoute(pub Route, pub Arc<HttpApi>);
 
-impl Service<Request> for Guarded {
+impl Service<Request> for GuardedRoute {
     type Response = Response;
     type Error = Infallible;
     type Future = Either<RouteFuture<Infallible>, Ready<Result<Response, Infallible>>>;
@@ -43,7 +43,7 @@ impl Service<Request> for Guarded {
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        let Guarded(route, api) = self;
+        let GuardedRoute(route, api) = self;
         match check(api, &request) {
             Ok(()) => Either::Left(route.call(request)),
             Err(problem) => Either::Right(ready(Ok(problem.into_response()))),
@@ -59,9 +59,9 @@ fn check(api: &HttpApi, request: &Request) -> Result<(), HttpProblem> {
 
 /// A route that knows the caller and runs in the trace of its request, and whose responses are counted.
 #[derive(Clone)]
-pub(super) struct Measured(pub Route, pub Arc<HttpApi>);
+pub(super) struct MeasuredRoute(pub Route, pub Arc<HttpApi>);
 
-impl Service<Request> for Measured {
+impl Service<Request> for MeasuredRoute {
     type Response = Response;
     type Error = Infallible;
     type Future = BoxFuture<'static, Result<Response, Infallible>>;

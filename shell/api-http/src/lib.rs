@@ -61,7 +61,7 @@ use axum::{
 };
 use tower::layer::layer_fn;
 
-use layers::{Guarded, Measured};
+use layers::{GuardedRoute, MeasuredRoute};
 use problem::HttpProblem;
 use route::Route;
 use state::{HttpApi, RequestState};
@@ -105,7 +105,7 @@ fn router(state: Arc<HttpApi>) -> Router {
     let parts = route::router(routes(Router::new()).filter(|route| route.is_batchable));
     let guarding = state.clone();
     let whole = route::router(routes(served(parts, &state)))
-        .layer(layer_fn(move |route| Guarded(route, guarding.clone())));
+        .layer(layer_fn(move |route| GuardedRoute(route, guarding.clone())));
     served(whole, &state)
 }
 
@@ -114,7 +114,7 @@ fn served(routes: Router, state: &Arc<HttpApi>) -> Router {
     routes
         .fallback(no_route)
         .method_not_allowed_fallback(no_method)
-        .layer(layer_fn(move |route| Measured(route, measuring.clone())))
+        .layer(layer_fn(move |route| MeasuredRoute(route, measuring.clone())))
 }
 
 async fn no_route(uri: Uri) -> HttpProblem {

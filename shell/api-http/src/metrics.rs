@@ -23,13 +23,13 @@ struct ResponseLabels {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Routed {
+struct RouteLabels {
     method: &'static str,
     route: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Saved {
+struct SavingLabels {
     by: &'static str,
 }
 
@@ -37,8 +37,8 @@ struct Saved {
 #[derive(Debug)]
 pub(crate) struct HttpMetrics {
     requests: Family<ResponseLabels, Counter>,
-    seconds: Family<Routed, Histogram, fn() -> Histogram>,
-    saved: Family<Saved, Counter>,
+    seconds: Family<RouteLabels, Histogram, fn() -> Histogram>,
+    saved: Family<SavingLabels, Counter>,
     pub(crate) connections: Gauge,
 }
 
@@ -64,16 +64,16 @@ impl HttpMetrics {
     /// Records a response. `route` is the route's pattern, or `other`.
     pub(crate) fn answered(&self, method: &Method, route: String, status: StatusCode, time: Duration) {
         let method = method_name(method);
-        let routed = Routed { method, route };
-        self.seconds.get_or_create(&routed).observe(time.as_secs_f64());
+        let labels = RouteLabels { method, route };
+        self.seconds.get_or_create(&labels).observe(time.as_secs_f64());
         self.requests
-            .get_or_create(&ResponseLabels { method, route: routed.route, status: status.as_u16() })
+            .get_or_create(&ResponseLabels { method, route: labels.route, status: status.as_u16() })
             .inc();
     }
 
     /// Records calls that a batch or a pipeline saved.
     pub(crate) fn calls_saved(&self, by: &'static str, calls: u64) {
-        self.saved.get_or_create(&Saved { by }).inc_by(calls);
+        self.saved.get_or_create(&SavingLabels { by }).inc_by(calls);
     }
 }
 

@@ -22,16 +22,16 @@ const BUFFER_BYTES_MAX: usize = 128 * 1024;
 /// Serves the HTTP API on this port.
 pub fn serve(port: Port, gateway: Gateway, options: HttpOptions) -> Server {
     let api = Arc::new(HttpApi::new(gateway, port.address(), options));
-    Server::start(port, |_| Http { app: router(api.clone()), api })
+    Server::start(port, |_| HttpProtocol { app: router(api.clone()), api })
 }
 
 #[derive(Clone)]
-struct Http {
+struct HttpProtocol {
     app: Router,
     api: Arc<HttpApi>,
 }
 
-impl Protocol for Http {
+impl Protocol for HttpProtocol {
     const DOOR: &'static str = "HTTP";
     const WRITE_TIMEOUT_MS: u32 = 10_000;
 

@@ -101,7 +101,11 @@ impl Call {
         Call { deadline: self.deadline + Duration::from_millis(wait_ms), ..self }
     }
 
-    pub(super) async fn body(&self, body: Body, bytes_max: usize) -> Result<body::Value<'_>, HttpProblem> {
+    pub(super) async fn body(
+        &self,
+        body: Body,
+        bytes_max: usize,
+    ) -> Result<body::BufferedBody<'_>, HttpProblem> {
         body::read(&self.state, &self.headers, body, self.deadline, bytes_max).await
     }
 
