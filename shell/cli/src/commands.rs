@@ -16,7 +16,9 @@ use serde_json::json;
 use types::limits::{RANGE_ITEMS_MAX, VALUE_BYTES_MAX};
 
 use crate::{
-    args::{Change, Cli, Completions, Connection, Delete, Explain, Get, List, Put, Reading, Writing},
+    args::{
+        Change, Cli, Completions, Connection, Delete, Explain, Get, List, Put, ReadOptions, WriteOptions,
+    },
     client::{
         Answer, CallError, Condition, ListedItem, Repeat,
         api::{Keyspace, PageRequest, encode},
@@ -43,7 +45,7 @@ pub async fn put(args: Put, json: bool) -> Result<(), Failure> {
 }
 
 /// The keyspace with the options of a read.
-pub fn read_from(connection: &Connection, asked: &Reading) -> Result<Keyspace, Failure> {
+pub fn read_from(connection: &Connection, asked: &ReadOptions) -> Result<Keyspace, Failure> {
     Ok(connection
         .keyspace()?
         .reading(asked.read)
@@ -52,7 +54,7 @@ pub fn read_from(connection: &Connection, asked: &Reading) -> Result<Keyspace, F
 }
 
 /// The keyspace with the options of a write.
-pub fn written(connection: &Connection, asked: &Writing) -> Result<Keyspace, Failure> {
+pub fn written(connection: &Connection, asked: &WriteOptions) -> Result<Keyspace, Failure> {
     let keyspace = connection.keyspace()?.acknowledging(asked.ack).in_session(asked.session.as_ref());
     Ok(keyspace.fenced(asked.fence.as_deref()))
 }

@@ -19,7 +19,7 @@ use types::{
 };
 
 use crate::{
-    args::{Alter, Apply, Create, DeleteKeyspace, KeyspaceCommand, Named},
+    args::{Alter, Apply, Create, DeleteKeyspace, KeyspaceCommand, NamedKeyspace},
     client::{Answer, AttemptError, Client, Repeat, Request, api::encode},
     failure::{Exit, Failure, note},
     output::say,
@@ -64,7 +64,7 @@ async fn create(args: &Create, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn show(args: &Named, json: bool) -> Result<(), Failure> {
+async fn show(args: &NamedKeyspace, json: bool) -> Result<(), Failure> {
     let path = format!("/{}", encode(args.name.as_bytes()));
     let mut found = get_or_local(&args.connection.client()?, &path, json).await?;
     let mut state = None;

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use types::LeaseId;
 
 use crate::{
-    args::{Connection, Grant, LeaseCommand, Leases, OfLease},
+    args::{Connection, Grant, LeaseCommand, Leases, NamedLease},
     client::{Repeat, api::encode},
     failure::Failure,
     keyspaces::{self, contract_of},
@@ -48,7 +48,7 @@ async fn grant(args: &Grant, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn keep_alive(args: &OfLease, json: bool) -> Result<(), Failure> {
+async fn keep_alive(args: &NamedLease, json: bool) -> Result<(), Failure> {
     let path = path(&args.connection.keyspace, Some(args.lease)) + "/keepalive";
     let answer = args.connection.client()?.ask(Method::POST, path, None, Repeat::Read).await?;
     if json {
@@ -59,7 +59,7 @@ async fn keep_alive(args: &OfLease, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn revoke(args: &OfLease, json: bool) -> Result<(), Failure> {
+async fn revoke(args: &NamedLease, json: bool) -> Result<(), Failure> {
     let path = path(&args.connection.keyspace, Some(args.lease));
     let answer = args.connection.client()?.ask(Method::DELETE, path, None, Repeat::Once).await?;
     if json {
@@ -70,7 +70,7 @@ async fn revoke(args: &OfLease, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn show(args: &OfLease, json: bool) -> Result<(), Failure> {
+async fn show(args: &NamedLease, json: bool) -> Result<(), Failure> {
     let path = path(&args.connection.keyspace, Some(args.lease));
     let answer = args.connection.client()?.ask(Method::GET, path, None, Repeat::Read).await?;
     if json {

@@ -19,7 +19,7 @@ use tokio::{
 use types::LeaseId;
 
 use crate::{
-    args::{Campaign, Connection, ElectionCommand, Lock, Observe, Proclaim, Resign, Running, bytes_of},
+    args::{Campaign, Connection, ElectionCommand, Lock, LockedCommand, Observe, Proclaim, Resign, bytes_of},
     client::{AttemptError, Client, Repeat, api::encode},
     failure::{Exit, Failure},
     leases::{path, text},
@@ -81,7 +81,7 @@ impl LockTarget {
 
 async fn run(
     held: LockTarget,
-    running: &Running,
+    running: &LockedCommand,
     connection: &Connection,
     json: bool,
 ) -> Result<(), Failure> {
@@ -94,7 +94,7 @@ async fn run(
         .parse()
         .map_err(|_| Failure::error("the response has no lease").next("use nodes of the same release"))?;
     let (lost, watched) = watch::channel(false);
-    let alive = Alive {
+    let alive = LeaseRenewal {
         client: client.clone(),
         path: path(&connection.keyspace, Some(id)),
         ttl: Duration::from_millis(running.ttl_ms),
@@ -117,7 +117,7 @@ async fn run(
 async fn hold(
     held: &LockTarget,
     lease: LeaseId,
-    running: &Running,
+    running: &LockedCommand,
     connection: &Connection,
     mut lost: watch::Receiver<bool>,
     json: bool,
@@ -151,7 +151,7 @@ async fn hold(
 async fn acquire(
     held: &LockTarget,
     lease: LeaseId,
-    running: &Running,
+    running: &LockedCommand,
     connection: &Connection,
 ) -> Result<Value, Failure> {
     let deadline = running.wait_ms.map(|wait_ms| Instant::now() + Duration::from_millis(wait_ms));
@@ -195,7 +195,7 @@ async fn acquire(
 /// Waits for the command's end, or ends the command once the lock is lost. Returns the exit code.
 async fn watch_command(
     mut child: Child,
-    running: &Running,
+    running: &LockedCommand,
     mut lost: watch::Receiver<bool>,
     mut terminate: unix::Signal,
 ) -> Result<i32, Failure> {
@@ -244,7 +244,7 @@ async fn until_lost(lost: &mut watch::Receiver<bool>) {
 }
 
 /// A lease, with the task that keeps it alive.
-struct Alive {
+struct LeaseRenewal {
     client: Client,
     path: String,
     ttl: Duration,
@@ -252,7 +252,7 @@ struct Alive {
     until: Instant,
 }
 
-impl Alive {
+impl LeaseRenewal {
     /// Sends keep-alives until the lease may have expired, then reports the loss.
     async fn keep(mut self, lost: watch::Sender<bool>) {
         let pause = self.ttl / KEEP_ALIVES_PER_TTL;

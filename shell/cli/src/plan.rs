@@ -189,7 +189,7 @@ fn suspects(status: &Value, node: NodeId) -> bool {
 
 /// A group, as its leader describes it.
 #[derive(Debug)]
-struct Led {
+struct LedGroup {
     keyspace: String,
     term: u64,
     leader: NodeId,
@@ -197,8 +197,8 @@ struct Led {
 }
 
 /// Returns each group with an answering leader; of several leaders, the one of the highest term.
-fn led_groups(statuses: &[Value]) -> BTreeMap<u64, Led> {
-    let mut led: BTreeMap<u64, Led> = BTreeMap::new();
+fn led_groups(statuses: &[Value]) -> BTreeMap<u64, LedGroup> {
+    let mut led: BTreeMap<u64, LedGroup> = BTreeMap::new();
     for status in statuses {
         let Some(leader) = status["node"].as_u64().map(NodeId) else { continue };
         for group in status["groups"].as_array().into_iter().flatten() {
@@ -211,7 +211,7 @@ fn led_groups(statuses: &[Value]) -> BTreeMap<u64, Led> {
             let silent = silent.filter_map(|replica| replica["node"].as_u64()).map(NodeId);
             let silent = silent.filter(|node| *node != leader).collect();
             let keyspace = group["keyspace"].as_str().unwrap_or_default().to_owned();
-            led.insert(id, Led { keyspace, term, leader, silent });
+            led.insert(id, LedGroup { keyspace, term, leader, silent });
         }
     }
     led

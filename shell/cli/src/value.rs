@@ -8,7 +8,7 @@ use serde_json::{Value as Json, json};
 use crate::{
     args::{
         bytes_of,
-        value::{Changing, Looking, ValueCommand},
+        value::{ValueChangeOptions, ValueCommand, ValueReadOptions},
     },
     client::{Condition, api::encode},
     commands,
@@ -112,12 +112,17 @@ pub async fn run(command: ValueCommand, json: bool) -> Result<(), Failure> {
     }
 }
 
-async fn change(key: &[u8], operation: Json, args: &Changing, json: bool) -> Result<(), Failure> {
+async fn change(key: &[u8], operation: Json, args: &ValueChangeOptions, json: bool) -> Result<(), Failure> {
     change_all(key, vec![operation], args, json).await
 }
 
 /// Applies all operations in one change, and prints the result of the first.
-async fn change_all(key: &[u8], operations: Vec<Json>, args: &Changing, json: bool) -> Result<(), Failure> {
+async fn change_all(
+    key: &[u8],
+    operations: Vec<Json>,
+    args: &ValueChangeOptions,
+    json: bool,
+) -> Result<(), Failure> {
     let condition = Condition::of(args.if_revision, args.if_absent);
     let (keyspace, repeat) = commands::changed(&args.change)?;
     let document = json!({"operations": operations}).to_string();
@@ -165,7 +170,7 @@ fn done(operation: &Json, answer: &Json, at: &str) -> String {
     }
 }
 
-async fn show(key: &[u8], part: &str, args: &Looking, json: bool) -> Result<(), Failure> {
+async fn show(key: &[u8], part: &str, args: &ValueReadOptions, json: bool) -> Result<(), Failure> {
     let keyspace = commands::read_from(&args.connection, &args.reading)?;
     let answer = keyspace.value(key, part).await?;
     let mut body: Json = serde_json::from_slice(&answer.body)

@@ -12,8 +12,8 @@ use crate::{
 };
 
 /// Function that parses a response. The error is for people.
-pub(crate) type Parse<T> = fn(&Answer) -> Result<T, String>;
-pub(crate) type Sent<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
+pub(crate) type Parser<T> = fn(&Answer) -> Result<T, String>;
+pub(crate) type CallFuture<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
 
 /// Consistency level of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,12 +69,12 @@ impl Ack {
 pub struct ReadCall<T> {
     pub(crate) client: Client,
     pub(crate) outgoing: Outgoing,
-    parse: Parse<T>,
+    parse: Parser<T>,
     coalesce: bool,
 }
 
 impl<T> ReadCall<T> {
-    pub(crate) fn new(client: Client, outgoing: Outgoing, parse: Parse<T>) -> ReadCall<T> {
+    pub(crate) fn new(client: Client, outgoing: Outgoing, parse: Parser<T>) -> ReadCall<T> {
         ReadCall { client, outgoing, parse, coalesce: false }
     }
 
@@ -126,9 +126,9 @@ impl ReadCall<Page> {
 
 impl<T: Send + 'static> IntoFuture for ReadCall<T> {
     type Output = Result<T, Error>;
-    type IntoFuture = Sent<T>;
+    type IntoFuture = CallFuture<T>;
 
-    fn into_future(self) -> Sent<T> {
+    fn into_future(self) -> CallFuture<T> {
         let ReadCall { client, outgoing, parse, coalesce } = self;
         Box::pin(async move {
             let answer =
@@ -148,13 +148,13 @@ impl<T: Send + 'static> IntoFuture for ReadCall<T> {
 pub struct WriteCall<T> {
     client: Client,
     outgoing: Outgoing,
-    parse: Parse<T>,
+    parse: Parser<T>,
     /// An error in the call's arguments, which is returned when the call is awaited.
     refused: Option<Error>,
 }
 
 impl<T> WriteCall<T> {
-    pub(crate) fn new(client: Client, outgoing: Outgoing, parse: Parse<T>) -> WriteCall<T> {
+    pub(crate) fn new(client: Client, outgoing: Outgoing, parse: Parser<T>) -> WriteCall<T> {
         WriteCall { client, outgoing, parse, refused: None }
     }
 
@@ -252,9 +252,9 @@ impl WriteCall<Deleted> {
 
 impl<T: Send + 'static> IntoFuture for WriteCall<T> {
     type Output = Result<T, Error>;
-    type IntoFuture = Sent<T>;
+    type IntoFuture = CallFuture<T>;
 
-    fn into_future(self) -> Sent<T> {
+    fn into_future(self) -> CallFuture<T> {
         Box::pin(async move {
             let key = self.outgoing.idempotency_key.clone();
             match self.or_provisional().await? {

@@ -17,8 +17,8 @@ use tokio::{sync::Notify, time::Instant};
 
 use crate::{
     Applied, Code, Created, Error, Keyspace, Leaderless, Receipt, Session, TraceContext, WriteCall, answers,
-    coalesced::Shared as SharedReads,
-    gathered::Write,
+    coalesced::SharedReads,
+    gathered::BatchedWrite,
     outgoing::{Class, Outgoing, encode},
     policy::{Attempt, BreakerState, Call, Counters, Gather, Policies, Repeat, Settings, Step, nodes::Event},
     wire::{AttemptError, Endpoint, Reply, Request, Transport},
@@ -32,23 +32,23 @@ const ZONE_HEADER: HeaderName = HeaderName::from_static("quorate-zone");
 type Headers = Vec<(HeaderName, HeaderValue)>;
 
 /// Number of keyspaces with their own bulkheads. Further ones share the last one's.
-const ROOMS_MAX: usize = 256;
+const KEYSPACE_QUEUES_MAX: usize = 256;
 
 /// A client of a cluster. It is cheap to clone, and clones share connections, policies and the session. Name
 /// several nodes: any of them can serve requests, and a call that fails at one is sent to another.
 #[derive(Clone)]
 pub struct Client {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<ClientState>,
     trace: Option<TraceContext>,
 }
 
-pub(crate) struct Shared {
+pub(crate) struct ClientState {
     pub(crate) transport: Transport,
     pub(crate) endpoints: Vec<Endpoint>,
     /// Start of the time scale that the policies use.
     began: Instant,
     policies: Mutex<Policies>,
-    rooms: Mutex<BTreeMap<String, Arc<Rooms>>>,
+    queues: Mutex<BTreeMap<String, Arc<KeyspaceQueues>>>,
     session: Arc<Mutex<Session>>,
     /// The zone of this process.
     zone: OnceLock<String>,
@@ -61,16 +61,16 @@ pub(crate) struct Shared {
 }
 
 /// State that the calls of one keyspace share.
-pub(crate) struct Rooms {
+pub(crate) struct KeyspaceQueues {
     /// Bulkheads, one for each class of calls.
-    rooms: [Room; 5],
+    bulkheads: [BulkheadQueue; 5],
     /// Small writes that are being batched.
-    pub(crate) writes: Mutex<Gather<Write>>,
+    pub(crate) writes: Mutex<Gather<BatchedWrite>>,
 }
 
 /// A bulkhead, with a notification for each call that leaves it. The newest waiting call is notified: after a pause
 /// it has the most time left, so the cluster does not work on requests that are given up soon.
-pub(crate) struct Room {
+pub(crate) struct BulkheadQueue {
     number: usize,
     left: Notify,
 }
@@ -177,12 +177,12 @@ impl Client {
                 "check the operating system",
             )
         })?;
-        let shared = Shared {
+        let shared = ClientState {
             transport,
             began: Instant::now(),
             policies: Mutex::new(Policies::new(settings, endpoints.len(), 0)),
             endpoints,
-            rooms: Mutex::default(),
+            queues: Mutex::default(),
             session: Arc::default(),
             zone: OnceLock::new(),
             reads: Mutex::default(),
@@ -358,9 +358,9 @@ impl Client {
         outgoing: &Outgoing,
         send: impl Fn(Attempt, Headers) -> F,
     ) -> Result<T, Error> {
-        let rooms = self.shared.rooms(&outgoing.keyspace);
-        let room = &rooms.rooms[outgoing.class as usize];
-        let mut running = Running::begin(&self.shared, room, outgoing);
+        let queues = self.shared.queues(&outgoing.keyspace);
+        let bulkhead = &queues.bulkheads[outgoing.class as usize];
+        let mut running = RunningCall::begin(&self.shared, bulkhead, outgoing);
         let trace = self.trace();
         let mut attempts = FuturesUnordered::new();
         let (mut queued, mut maybe_applied) = (false, false);
@@ -369,7 +369,7 @@ impl Client {
             if std::mem::replace(&mut queued, matches!(step, Step::Queue(_))) && !queued {
                 // A notification can be lost if several calls leave at once, so each call that enters notifies the
                 // next.
-                room.left.notify_last();
+                bulkhead.left.notify_last();
             }
             let until = match step {
                 Step::Send(attempt) => {
@@ -403,7 +403,7 @@ impl Client {
                     }
                 },
                 () = tokio::time::sleep_until(self.shared.began + until) => {}
-                () = room.left.notified(), if queued => {}
+                () = bulkhead.left.notified(), if queued => {}
             }
         }
     }
@@ -460,21 +460,21 @@ impl std::fmt::Debug for Client {
     }
 }
 
-impl Shared {
-    pub(crate) fn rooms(&self, keyspace: &str) -> Arc<Rooms> {
-        let mut rooms = lock(&self.rooms);
-        if let Some(known) = rooms.get(keyspace) {
+impl ClientState {
+    pub(crate) fn queues(&self, keyspace: &str) -> Arc<KeyspaceQueues> {
+        let mut queues = lock(&self.queues);
+        if let Some(known) = queues.get(keyspace) {
             return Arc::clone(known);
         }
-        if rooms.len() == ROOMS_MAX {
-            return Arc::clone(rooms.last_key_value().expect("there are some").1);
+        if queues.len() == KEYSPACE_QUEUES_MAX {
+            return Arc::clone(queues.last_key_value().expect("there are some").1);
         }
         let mut policies = lock(&self.policies);
-        let made = Arc::new(Rooms {
-            rooms: [(); 5].map(|()| Room { number: policies.add_room(), left: Notify::new() }),
+        let made = Arc::new(KeyspaceQueues {
+            bulkheads: [(); 5].map(|()| BulkheadQueue { number: policies.add_room(), left: Notify::new() }),
             writes: Mutex::new(Gather::new(policies.settings().gather.unwrap_or_default())),
         });
-        rooms.insert(keyspace.to_owned(), Arc::clone(&made));
+        queues.insert(keyspace.to_owned(), Arc::clone(&made));
         made
     }
 
@@ -494,21 +494,21 @@ impl Shared {
 }
 
 /// A running call. When it is dropped for any reason, it releases its share of the policies.
-struct Running<'a> {
-    shared: &'a Shared,
-    room: &'a Room,
+struct RunningCall<'a> {
+    shared: &'a ClientState,
+    bulkhead: &'a BulkheadQueue,
     call: Call<Error>,
 }
 
-impl<'a> Running<'a> {
-    fn begin(shared: &'a Shared, room: &'a Room, outgoing: &Outgoing) -> Running<'a> {
+impl<'a> RunningCall<'a> {
+    fn begin(shared: &'a ClientState, bulkhead: &'a BulkheadQueue, outgoing: &Outgoing) -> RunningCall<'a> {
         let mut policies = lock(&shared.policies);
         let deadline = outgoing.deadline.unwrap_or(policies.settings().deadline);
         let now = shared.began.elapsed();
-        let call =
-            Call::new(&mut policies, now, deadline, outgoing.repeat(), room.number).after(outgoing.earlier);
+        let call = Call::new(&mut policies, now, deadline, outgoing.repeat(), bulkhead.number)
+            .after(outgoing.earlier);
         let call = if let Some(patience) = outgoing.patience { call.patient(patience) } else { call };
-        Running { shared, room, call }
+        RunningCall { shared, bulkhead, call }
     }
 
     fn with<T>(&mut self, step: impl FnOnce(&mut Call<Error>, &mut Policies, Duration) -> T) -> T {
@@ -538,9 +538,9 @@ impl<'a> Running<'a> {
     }
 }
 
-impl Drop for Running<'_> {
+impl Drop for RunningCall<'_> {
     fn drop(&mut self) {
         self.with(|call, policies, now| call.close(policies, now));
-        self.room.left.notify_last();
+        self.bulkhead.left.notify_last();
     }
 }

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Reads in progress by address, with the callers that wait for each.
-pub(crate) type Shared = Coalesce<String, oneshot::Sender<Result<Answer, Error>>>;
+pub(crate) type SharedReads = Coalesce<String, oneshot::Sender<Result<Answer, Error>>>;
 
 /// Reads with these options need not be strong, so they may share earlier requests.
 const WEAK: [&str; 3] = ["read=causal", "read=bounded", "read=eventual"];

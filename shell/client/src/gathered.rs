@@ -24,7 +24,7 @@ use crate::{
 
 /// A write that waits for its result.
 #[derive(Debug)]
-pub(crate) struct Write {
+pub(crate) struct BatchedWrite {
     client: Client,
     outgoing: Outgoing,
     trace: TraceContext,
@@ -69,10 +69,10 @@ impl Client {
         let (answer, receiver) = oneshot::channel();
         let keyspace = outgoing.keyspace.clone();
         let (trace, deadline) = (self.trace(), self.now() + time);
-        let write = Write { client: self.clone(), outgoing, trace, deadline, answer };
-        let rooms = self.shared.rooms(&keyspace);
+        let write = BatchedWrite { client: self.clone(), outgoing, trace, deadline, answer };
+        let queues = self.shared.queues(&keyspace);
         let (sent, due_at) = {
-            let mut writes = lock(&rooms.writes);
+            let mut writes = lock(&queues.writes);
             let is_first = writes.due_at().is_none();
             let sent = writes.join(self.now(), write);
             (sent, writes.due_at().filter(|_| is_first))
@@ -82,7 +82,7 @@ impl Client {
             let (client, keyspace) = (self.clone(), keyspace.clone());
             tokio::spawn(async move {
                 tokio::time::sleep(due_at.saturating_sub(client.now())).await;
-                let sent = lock(&client.shared.rooms(&keyspace).writes).on_time(client.now());
+                let sent = lock(&client.shared.queues(&keyspace).writes).on_time(client.now());
                 client.send_all(&keyspace, sent);
             });
         }
@@ -98,7 +98,7 @@ impl Client {
     }
 
     /// Sends these writes in one request, and then those that were collected meanwhile.
-    fn send_all(&self, keyspace: &str, mut writes: Vec<Write>) {
+    fn send_all(&self, keyspace: &str, mut writes: Vec<BatchedWrite>) {
         if writes.is_empty() {
             return;
         }
@@ -106,17 +106,17 @@ impl Client {
         tokio::spawn(async move {
             while !writes.is_empty() {
                 client.send_together(&keyspace, writes).await;
-                writes = lock(&client.shared.rooms(&keyspace).writes).on_answer();
+                writes = lock(&client.shared.queues(&keyspace).writes).on_answer();
             }
         });
     }
 
-    async fn send_together(&self, keyspace: &str, mut writes: Vec<Write>) {
+    async fn send_together(&self, keyspace: &str, mut writes: Vec<BatchedWrite>) {
         if writes.len() == 1 {
             return writes.remove(0).send_alone().await;
         }
         let mut together = Outgoing::new(keyspace, Class::Write, Method::POST, "/v1/batch".to_owned())
-            .json(&json!({"requests": writes.iter().map(Write::part).collect::<Value>()}));
+            .json(&json!({"requests": writes.iter().map(BatchedWrite::part).collect::<Value>()}));
         together.repeatable = true;
         let deadline = writes.iter().map(|write| write.deadline).max().unwrap_or_default();
         together.deadline = Some(deadline.saturating_sub(self.now()));
@@ -145,7 +145,7 @@ impl Client {
     }
 }
 
-impl Write {
+impl BatchedWrite {
     /// The write as a part of a batch.
     fn part(&self) -> Value {
         let request = self.outgoing.request();

@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::{
     Cached, Client, Counter, Deleted, Entry, LockRequest, Map, Page, ReadCall, Set, SortedSet, WatchRequest,
     WatchedCache, WriteCall, Written, answers,
-    calls::Parse,
+    calls::Parser,
     lease::Lease,
     outgoing::{Class, Outgoing, encode},
     policy::{CacheSettings, WatchedSettings},
@@ -148,7 +148,7 @@ impl Keyspace {
         Ok(Keyspace { fence: Some(HeaderValue::from_str(fence).map_err(invalid)?), ..self.clone() })
     }
 
-    pub(crate) fn post<T>(&self, what: &str, document: &serde_json::Value, parse: Parse<T>) -> WriteCall<T> {
+    pub(crate) fn post<T>(&self, what: &str, document: &serde_json::Value, parse: Parser<T>) -> WriteCall<T> {
         self.change(Method::POST, what, Some(document), parse)
     }
 
@@ -157,7 +157,7 @@ impl Keyspace {
         method: Method,
         what: &str,
         document: Option<&serde_json::Value>,
-        parse: Parse<T>,
+        parse: Parser<T>,
     ) -> WriteCall<T> {
         let outgoing = document.into_iter().fold(self.outgoing(Class::Write, method, what), Outgoing::json);
         WriteCall::new(self.client.clone(), outgoing, parse)
@@ -177,7 +177,7 @@ impl Keyspace {
         &self,
         key: &str,
         operation: serde_json::Value,
-        parse: Parse<T>,
+        parse: Parser<T>,
     ) -> WriteCall<T> {
         self.post(&format!("values/{key}"), &json!({ "operations": [operation] }), parse)
     }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::{
     Error, Keyspace, ReadCall, Receipt, WriteCall, answers,
-    calls::Parse,
+    calls::Parser,
     client::Answer,
     outgoing::{Class, encode},
     provisional::Reservation,
@@ -42,21 +42,21 @@ pub enum Field {
 
 /// Key of a typed value, with the methods that all kinds share.
 #[derive(Clone, Debug)]
-struct Place {
+struct ValueKey {
     keyspace: Keyspace,
     key: String,
 }
 
-impl Place {
-    fn new(keyspace: Keyspace, key: &[u8]) -> Place {
-        Place { keyspace, key: encode(key) }
+impl ValueKey {
+    fn new(keyspace: Keyspace, key: &[u8]) -> ValueKey {
+        ValueKey { keyspace, key: encode(key) }
     }
 
-    fn operate<T>(&self, operation: Value, parse: Parse<Valued<T>>) -> WriteCall<Valued<T>> {
+    fn operate<T>(&self, operation: Value, parse: Parser<Valued<T>>) -> WriteCall<Valued<T>> {
         self.keyspace.operate(&self.key, operation, parse)
     }
 
-    fn read<T>(&self, part: &str, parse: Parse<Valued<T>>) -> ReadCall<Valued<T>> {
+    fn read<T>(&self, part: &str, parse: Parser<Valued<T>>) -> ReadCall<Valued<T>> {
         let mut outgoing = self.keyspace.outgoing(Class::Read, Method::GET, &format!("values/{}", self.key));
         outgoing.ask("part", part);
         outgoing.absent_is_answer = true;
@@ -113,11 +113,11 @@ fn valued<T>(said: &Value, revision: &str, value: Option<T>) -> Result<Valued<T>
 
 /// A counter.
 #[derive(Clone, Debug)]
-pub struct Counter(Place);
+pub struct Counter(ValueKey);
 
 impl Counter {
     pub(crate) fn new(keyspace: Keyspace, key: &[u8]) -> Counter {
-        Counter(Place::new(keyspace, key))
+        Counter(ValueKey::new(keyspace, key))
     }
 
     /// Adds to the counter, and returns the new number.
@@ -142,11 +142,11 @@ impl Counter {
 
 /// A set.
 #[derive(Clone, Debug)]
-pub struct Set(Place);
+pub struct Set(ValueKey);
 
 impl Set {
     pub(crate) fn new(keyspace: Keyspace, key: &[u8]) -> Set {
-        Set(Place::new(keyspace, key))
+        Set(ValueKey::new(keyspace, key))
     }
 
     /// Adds members, and returns the number of new ones.
@@ -169,11 +169,11 @@ impl Set {
 
 /// A map of fields, each with bytes, a counter or a set.
 #[derive(Clone, Debug)]
-pub struct Map(Place);
+pub struct Map(ValueKey);
 
 impl Map {
     pub(crate) fn new(keyspace: Keyspace, key: &[u8]) -> Map {
-        Map(Place::new(keyspace, key))
+        Map(ValueKey::new(keyspace, key))
     }
 
     /// Sets a field, and returns whether it existed.
@@ -215,11 +215,11 @@ fn parse_fields(said: &Value) -> Option<BTreeMap<Bytes, Field>> {
 
 /// A sorted set: members ordered by their scores.
 #[derive(Clone, Debug)]
-pub struct SortedSet(Place);
+pub struct SortedSet(ValueKey);
 
 impl SortedSet {
     pub(crate) fn new(keyspace: Keyspace, key: &[u8]) -> SortedSet {
-        SortedSet(Place::new(keyspace, key))
+        SortedSet(ValueKey::new(keyspace, key))
     }
 
     /// Sets a member's score, and returns it.

@@ -143,7 +143,7 @@ impl WatchRequest {
         let degraded = Arc::default();
         let listener =
             Listener { client, outgoing, follow, leave, notifications, degraded: Arc::clone(&degraded) };
-        let task = Abort(tokio::spawn(listener.run()).abort_handle());
+        let task = AbortOnDrop(tokio::spawn(listener.run()).abort_handle());
         match heard.recv().await {
             Some(Ok(Notification::Started { next, receipt })) => {
                 Ok(Watch { heard, next, receipt, degraded, _task: task, over: false })
@@ -176,7 +176,7 @@ pub struct Watch {
     next: u64,
     receipt: Option<Box<Receipt>>,
     degraded: Arc<Mutex<Option<Degraded>>>,
-    _task: Abort,
+    _task: AbortOnDrop,
     over: bool,
 }
 
@@ -264,9 +264,9 @@ impl Stream for Watch {
 
 /// Aborts a task when its owner is dropped.
 #[derive(Debug)]
-pub(crate) struct Abort(pub AbortHandle);
+pub(crate) struct AbortOnDrop(pub AbortHandle);
 
-impl Drop for Abort {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.abort();
     }

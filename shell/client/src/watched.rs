@@ -15,7 +15,7 @@ use crate::{
     Applied, Error, Keyspace, Read, Version, Watch, WatchRequest,
     client::lock,
     policy::{Watched, WatchedSettings},
-    watch::{Abort, Notification},
+    watch::{AbortOnDrop, Notification},
 };
 
 /// Time after which a watch that has not caught up with a strong read continues at another node. In a busy keyspace
@@ -37,7 +37,7 @@ pub struct WatchedCache {
     state: State,
     leave: Arc<Notify>,
     refreshing: Arc<AtomicBool>,
-    _task: Arc<Abort>,
+    _task: Arc<AbortOnDrop>,
 }
 
 /// The current or an earlier content of a key.
@@ -76,7 +76,7 @@ impl WatchedCache {
             state,
             leave,
             refreshing: Arc::default(),
-            _task: Arc::new(Abort(task)),
+            _task: Arc::new(AbortOnDrop(task)),
         })
     }
 

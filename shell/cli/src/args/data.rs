@@ -92,7 +92,7 @@ pub struct Change {
     pub reconcile: Option<String>,
     /// Options of the write.
     #[command(flatten)]
-    pub writing: Writing,
+    pub writing: WriteOptions,
     /// Also print the receipt
     #[arg(long)]
     pub receipt: bool,
@@ -103,7 +103,7 @@ pub struct Change {
 
 /// Options by which a read deviates from its keyspace's contract.
 #[derive(Clone, Debug, Args)]
-pub struct Reading {
+pub struct ReadOptions {
     /// Consistency level of the read: strong, causal, bounded(5s), bounded(200ms) or eventual [default: the
     /// contract's]
     #[arg(long, value_name = "LEVEL")]
@@ -119,7 +119,7 @@ pub struct Reading {
 
 /// Options by which a write deviates from its keyspace's contract.
 #[derive(Clone, Debug, Args)]
-pub struct Writing {
+pub struct WriteOptions {
     /// Condition for the acknowledgement: none, leader, quorum or all [default: the contract's]
     #[arg(long, value_name = "WHEN")]
     pub ack: Option<Ack>,
@@ -164,7 +164,7 @@ pub struct Get {
     pub revision: Option<u64>,
     /// Options of the read.
     #[command(flatten)]
-    pub reading: Reading,
+    pub reading: ReadOptions,
     /// Also print the receipt, on standard error
     #[arg(long)]
     pub receipt: bool,
@@ -220,7 +220,7 @@ pub struct List {
     pub revision: Option<u64>,
     /// Options of the read.
     #[command(flatten)]
-    pub reading: Reading,
+    pub reading: ReadOptions,
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,

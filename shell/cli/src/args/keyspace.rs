@@ -31,9 +31,9 @@ If the keyspace exists with an equal contract, the command succeeds, so it can b
 Exit code 4 if it exists with another contract. docs/concepts/contracts.md describes the fields.")]
     Create(Create),
     /// Show a keyspace's contract, and its behaviour under failures.
-    Show(Named),
+    Show(NamedKeyspace),
     /// List all keyspaces with their contracts.
-    List(Listed),
+    List(ListKeyspaces),
     /// Change a keyspace's contract while it serves.
     #[command(after_help = "\
 Examples:
@@ -119,7 +119,7 @@ pub struct Create {
 
 /// A keyspace.
 #[derive(Clone, Debug, Args)]
-pub struct Named {
+pub struct NamedKeyspace {
     /// Its name
     pub name: String,
     /// Connection to the cluster.
@@ -129,7 +129,7 @@ pub struct Named {
 
 /// All keyspaces.
 #[derive(Clone, Debug, Args)]
-pub struct Listed {
+pub struct ListKeyspaces {
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,

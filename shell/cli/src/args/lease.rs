@@ -8,7 +8,7 @@ use types::{
     limits::{LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN},
 };
 
-use super::{Connection, Writing};
+use super::{Connection, WriteOptions};
 
 /// `quorate lease`.
 #[derive(Clone, Debug, Args)]
@@ -36,13 +36,13 @@ Examples:
   quorate lease keep-alive 4000000000000123
 
 Exit code 3 if the lease does not exist.")]
-    KeepAlive(OfLease),
+    KeepAlive(NamedLease),
     /// End a lease, and remove its keys.
     #[command(after_help = "Examples:\n  quorate lease revoke 4000000000000123")]
-    Revoke(OfLease),
+    Revoke(NamedLease),
     /// Show a lease: its remaining time, and its keys.
     #[command(after_help = "Examples:\n  quorate lease show 4000000000000123")]
-    Show(OfLease),
+    Show(NamedLease),
     /// List all leases of a keyspace, or of one of its shards.
     #[command(
         after_help = "Examples:\n  quorate lease list\n  quorate lease list --json | jq -r '.leases[].id'"
@@ -69,7 +69,7 @@ pub struct Grant {
 
 /// Arguments for one lease.
 #[derive(Clone, Debug, Args)]
-pub struct OfLease {
+pub struct NamedLease {
     /// The lease, in hexadecimal
     pub lease: LeaseId,
     /// Connection to the cluster.
@@ -90,7 +90,7 @@ pub struct Leases {
 
 /// The command that runs under a lock, and how it ends.
 #[derive(Clone, Debug, Args)]
-pub struct Running {
+pub struct LockedCommand {
     /// Time to live of the lock's lease, in milliseconds; it is renewed three times in that time
     #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1_000..=LEASE_TTL_MS_MAX))]
     pub ttl_ms: u64,
@@ -127,7 +127,7 @@ pub struct Lock {
     pub name: OsString,
     /// The command that runs under the lock.
     #[command(flatten)]
-    pub running: Running,
+    pub running: LockedCommand,
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,
@@ -178,7 +178,7 @@ pub struct Campaign {
     pub value: String,
     /// The command that runs while it leads.
     #[command(flatten)]
-    pub running: Running,
+    pub running: LockedCommand,
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,
@@ -201,7 +201,7 @@ pub struct Proclaim {
     pub token: u64,
     /// Options of the write.
     #[command(flatten)]
-    pub writing: Writing,
+    pub writing: WriteOptions,
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,

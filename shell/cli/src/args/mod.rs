@@ -36,13 +36,13 @@ pub use cluster::{
 };
 pub use conflicts::Conflicts;
 pub use connection::{Connection, DEV_HTTP_PORT, dev_endpoint};
-pub use data::{Change, Delete, Export, Get, Import, List, Put, Reading, Writing};
+pub use data::{Change, Delete, Export, Get, Import, List, Put, ReadOptions, WriteOptions};
 pub use kafka::{KafkaArgs, KafkaCommand, KafkaUserCommand};
-pub use keyspace::{Alter, Apply, Create, DeleteKeyspace, KeyspaceArgs, KeyspaceCommand, Named};
+pub use keyspace::{Alter, Apply, Create, DeleteKeyspace, KeyspaceArgs, KeyspaceCommand, NamedKeyspace};
 pub use leading::behind_command;
 pub use lease::{
-    Campaign, ElectionArgs, ElectionCommand, Grant, LeaseArgs, LeaseCommand, Leases, Lock, Observe, OfLease,
-    Proclaim, Resign, Running,
+    Campaign, ElectionArgs, ElectionCommand, Grant, LeaseArgs, LeaseCommand, Leases, Lock, LockedCommand,
+    NamedLease, Observe, Proclaim, Resign,
 };
 pub use lost::LostWrites;
 pub use mcp::Mcp;

@@ -130,7 +130,7 @@ alone. Exit code 4 if the counter or the reservation has too little.";
 
 /// One node's reservation of a counter.
 #[derive(Clone, Debug, Args)]
-pub struct OfReservation {
+pub struct NamedReservation {
     /// The counter.
     #[command(flatten)]
     pub key: KeyArg,
@@ -153,12 +153,12 @@ pub struct Amount {
     pub amount: u64,
     /// The reservation.
     #[command(flatten)]
-    pub of: OfReservation,
+    pub of: NamedReservation,
 }
 
 /// `quorate value reservations`.
 #[derive(Clone, Debug, Args)]
-pub struct OfCounter {
+pub struct NamedCounter {
     /// The counter.
     #[command(flatten)]
     pub key: KeyArg,

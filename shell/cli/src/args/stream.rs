@@ -54,7 +54,7 @@ Fields that are not named keep their values. After partitions are added, a key m
 partition, so its new records have no order relative to its old records.")]
     Alter(Alter),
     /// Show a stream's contract, and the offsets and sizes of its partitions.
-    Show(Named),
+    Show(NamedStream),
     /// List the keyspace's streams.
     List(Connection),
     /// Delete a stream with all its records.
@@ -96,7 +96,7 @@ All offsets change together. Stop the group's Kafka consumers first; other membe
 
 /// A stream.
 #[derive(Clone, Debug, Args)]
-pub struct Named {
+pub struct NamedStream {
     /// Name of the stream: 1 to 249 of A-Z, a-z, 0-9, `.`, `_` and `-`
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub stream: String,
@@ -124,7 +124,7 @@ pub struct Create {
     pub fields: Fields,
     /// The stream.
     #[command(flatten, next_help_heading = None)]
-    pub named: Named,
+    pub named: NamedStream,
 }
 
 /// `quorate stream alter`.
@@ -138,7 +138,7 @@ pub struct Alter {
     pub fields: Fields,
     /// The stream.
     #[command(flatten, next_help_heading = None)]
-    pub named: Named,
+    pub named: NamedStream,
 }
 
 /// `quorate stream delete`.
@@ -152,7 +152,7 @@ pub struct Delete {
     pub if_version: Option<u64>,
     /// The stream.
     #[command(flatten)]
-    pub named: Named,
+    pub named: NamedStream,
 }
 
 /// `quorate stream delete-group`.
@@ -177,7 +177,7 @@ pub struct Trim {
     pub partition: Option<u32>,
     /// The stream.
     #[command(flatten)]
-    pub named: Named,
+    pub named: NamedStream,
 }
 
 /// `quorate stream reset`.
@@ -200,7 +200,7 @@ pub struct Reset {
     pub dry_run: bool,
     /// The stream.
     #[command(flatten)]
-    pub named: Named,
+    pub named: NamedStream,
 }
 
 /// `quorate stream put`.
@@ -260,7 +260,7 @@ pub struct Put {
     pub receipt: bool,
     /// The stream.
     #[command(flatten)]
-    pub named: Named,
+    pub named: NamedStream,
     /// The value; `-` reads it from standard input
     #[arg(help_heading = None, allow_negative_numbers = true)]
     pub value: Option<OsString>,
@@ -308,7 +308,7 @@ pub struct Read {
     pub member: Option<String>,
     /// The stream.
     #[command(flatten)]
-    pub named: Named,
+    pub named: NamedStream,
 }
 
 /// Fields of a stream's contract.

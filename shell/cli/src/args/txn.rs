@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::{Connection, Reading, Writing, data::idempotency_key};
+use super::{Connection, ReadOptions, WriteOptions, data::idempotency_key};
 
 /// `quorate txn`.
 #[derive(Clone, Debug, Args)]
@@ -35,7 +35,7 @@ pub struct Txn {
     pub idempotency_key: Option<String>,
     /// Options of the write.
     #[command(flatten)]
-    pub writing: Writing,
+    pub writing: WriteOptions,
     /// Also print the receipt
     #[arg(long)]
     pub receipt: bool,
@@ -59,7 +59,7 @@ pub struct Pipeline {
     pub file: PathBuf,
     /// Options of the reads.
     #[command(flatten)]
-    pub reading: Reading,
+    pub reading: ReadOptions,
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,

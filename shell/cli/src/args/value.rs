@@ -6,9 +6,9 @@ use clap::{Args, Subcommand};
 use types::limits::LEASE_TTL_MS_MAX;
 
 use super::{
-    Connection, Reading,
+    Connection, ReadOptions,
     data::{Change, KeyArg},
-    provisional::{Amount, OfCounter, OfReservation, RESERVATION_HELP},
+    provisional::{Amount, NamedCounter, NamedReservation, RESERVATION_HELP},
 };
 
 /// `quorate value`.
@@ -53,9 +53,9 @@ pub enum ValueCommand {
     Spend(Amount),
     /// Return the rest of a node's reservation to its counter.
     #[command(after_help = RESERVATION_HELP)]
-    Release(OfReservation),
+    Release(NamedReservation),
     /// Print each node's reservation of a counter, before spends that are not reconciled yet.
-    Reservations(OfCounter),
+    Reservations(NamedCounter),
     /// Add members to a set.
     Add(Members),
     /// Remove members of a set or sorted set.
@@ -83,14 +83,14 @@ pub enum ValueCommand {
     /// Delete a key after a time, in a leaderless keyspace.
     Expire(Expire),
     /// Remove a key's expiry.
-    Persist(OfKey),
+    Persist(Persist),
     /// Print a key's expiry in milliseconds since 1970, or `never`.
     Expiry(Show),
 }
 
 /// Options of every change.
 #[derive(Clone, Debug, Args)]
-pub struct Changing {
+pub struct ValueChangeOptions {
     /// Change the value only if the key's modification revision is this
     #[arg(long, value_name = "REVISION", conflicts_with = "if_absent")]
     pub if_revision: Option<u64>,
@@ -104,10 +104,10 @@ pub struct Changing {
 
 /// Options of every read.
 #[derive(Clone, Debug, Args)]
-pub struct Looking {
+pub struct ValueReadOptions {
     /// Options of the read.
     #[command(flatten)]
-    pub reading: Reading,
+    pub reading: ReadOptions,
     /// Also print the receipt, on standard error
     #[arg(long)]
     pub receipt: bool,
@@ -124,7 +124,7 @@ pub struct Show {
     pub key: KeyArg,
     /// Options of the read.
     #[command(flatten)]
-    pub looking: Looking,
+    pub looking: ValueReadOptions,
 }
 
 /// `quorate value incr`.
@@ -141,7 +141,7 @@ pub struct Incr {
     pub field: Option<OsString>,
     /// Options of the change.
     #[command(flatten)]
-    pub changing: Changing,
+    pub changing: ValueChangeOptions,
 }
 
 /// `quorate value reset`.
@@ -155,7 +155,7 @@ pub struct Reset {
     pub field: Option<OsString>,
     /// Options of the change.
     #[command(flatten)]
-    pub changing: Changing,
+    pub changing: ValueChangeOptions,
 }
 
 /// `quorate value add` and `remove`.
@@ -172,7 +172,7 @@ pub struct Members {
     pub field: Option<OsString>,
     /// Options of the change.
     #[command(flatten)]
-    pub changing: Changing,
+    pub changing: ValueChangeOptions,
 }
 
 /// `quorate value members`.
@@ -189,7 +189,7 @@ pub struct Page {
     pub limit: u32,
     /// Options of the read.
     #[command(flatten)]
-    pub looking: Looking,
+    pub looking: ValueReadOptions,
 }
 
 /// `quorate value member`.
@@ -203,7 +203,7 @@ pub struct Member {
     pub member: OsString,
     /// Options of the read.
     #[command(flatten)]
-    pub looking: Looking,
+    pub looking: ValueReadOptions,
 }
 
 /// `quorate value put-field`.
@@ -220,7 +220,7 @@ pub struct PutField {
     pub value: OsString,
     /// Options of the change.
     #[command(flatten)]
-    pub changing: Changing,
+    pub changing: ValueChangeOptions,
 }
 
 /// `quorate value field`.
@@ -234,7 +234,7 @@ pub struct Field {
     pub field: OsString,
     /// Options of the read.
     #[command(flatten)]
-    pub looking: Looking,
+    pub looking: ValueReadOptions,
 }
 
 /// `quorate value remove-field`.
@@ -248,7 +248,7 @@ pub struct RemoveField {
     pub field: OsString,
     /// Options of the change.
     #[command(flatten)]
-    pub changing: Changing,
+    pub changing: ValueChangeOptions,
 }
 
 /// `quorate value set`.
@@ -269,7 +269,7 @@ pub struct Set {
     pub ttl_ms: Option<u64>,
     /// Options of the change.
     #[command(flatten)]
-    pub changing: Changing,
+    pub changing: ValueChangeOptions,
 }
 
 /// `quorate value expire`.
@@ -283,18 +283,18 @@ pub struct Expire {
     pub ttl_ms: u64,
     /// Options of the change.
     #[command(flatten)]
-    pub changing: Changing,
+    pub changing: ValueChangeOptions,
 }
 
 /// `quorate value persist`.
 #[derive(Clone, Debug, Args)]
-pub struct OfKey {
+pub struct Persist {
     /// The key.
     #[command(flatten)]
     pub key: KeyArg,
     /// Options of the change.
     #[command(flatten)]
-    pub changing: Changing,
+    pub changing: ValueChangeOptions,
 }
 
 /// `quorate value unset`.
@@ -308,7 +308,7 @@ pub struct Unset {
     pub context: String,
     /// Options of the change.
     #[command(flatten)]
-    pub changing: Changing,
+    pub changing: ValueChangeOptions,
 }
 
 /// `quorate value zadd`.
@@ -325,7 +325,7 @@ pub struct Zadd {
     pub score: f64,
     /// Options of the change.
     #[command(flatten)]
-    pub changing: Changing,
+    pub changing: ValueChangeOptions,
 }
 
 /// `quorate value zincr`.
@@ -342,7 +342,7 @@ pub struct Zincr {
     pub by: f64,
     /// Options of the change.
     #[command(flatten)]
-    pub changing: Changing,
+    pub changing: ValueChangeOptions,
 }
 
 /// `quorate value zrange`.
@@ -368,5 +368,5 @@ pub struct Zrange {
     pub reverse: bool,
     /// Options of the read.
     #[command(flatten)]
-    pub looking: Looking,
+    pub looking: ValueReadOptions,
 }

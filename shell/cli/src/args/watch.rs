@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::Args;
 use types::SessionToken;
 
-use super::{Connection, Writing, data::idempotency_key};
+use super::{Connection, WriteOptions, data::idempotency_key};
 
 /// `quorate watch`.
 #[derive(Clone, Debug, Args)]
@@ -82,7 +82,7 @@ pub struct Compact {
     pub idempotency_key: Option<String>,
     /// Options of the write.
     #[command(flatten)]
-    pub writing: Writing,
+    pub writing: WriteOptions,
     /// Also print the receipt
     #[arg(long)]
     pub receipt: bool,

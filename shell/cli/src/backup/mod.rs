@@ -21,11 +21,11 @@ use crate::{
     client::{Client, Repeat, Request},
     failure::Failure,
     output::say,
-    streams::Omitted,
+    streams::OmittedStreams,
     tree::progress::Progress,
 };
 use output::Output;
-use parts::Parts;
+use parts::ShardCopier;
 
 pub use restore::run as restore;
 
@@ -34,7 +34,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A keyspace of the cluster.
 #[derive(Clone, Debug)]
-pub struct Known {
+pub struct ExistingKeyspace {
     /// Name of the keyspace.
     pub name: String,
     /// Contract of the keyspace.
@@ -45,7 +45,7 @@ pub struct Known {
 ///
 /// # Errors
 /// If the cluster does not respond.
-pub async fn keyspaces(client: &Client) -> Result<(Vec<Known>, u32), Failure> {
+pub async fn keyspaces(client: &Client) -> Result<(Vec<ExistingKeyspace>, u32), Failure> {
     let path = "/v1/keyspaces".to_owned();
     let request = Request { method: Method::GET, path, headers: Vec::new(), body: Default::default() };
     let answer = client.call(&request, Repeat::Read).await?;
@@ -56,7 +56,7 @@ pub async fn keyspaces(client: &Client) -> Result<(Vec<Known>, u32), Failure> {
             Failure::error(format!("the contract of keyspace {} is invalid: {error}", keyspace["name"]))
                 .next("use a binary of the cluster's release")
         })?;
-        Ok(Known { name: keyspace["name"].as_str().unwrap_or_default().to_owned(), contract })
+        Ok(ExistingKeyspace { name: keyspace["name"].as_str().unwrap_or_default().to_owned(), contract })
     });
     Ok((known.collect::<Result<_, Failure>>()?, nodes))
 }
@@ -84,7 +84,7 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
             return Err(Failure::error(format!("keyspace {only:?} does not exist")).next(list));
         }
     }
-    let omitted = Omitted::of(&client, known.iter().map(|keyspace| &*keyspace.name)).await?;
+    let omitted = OmittedStreams::of(&client, known.iter().map(|keyspace| &*keyspace.name)).await?;
     let mut output = Output::create(&args.file)?;
     let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
     let id = std::iter::repeat_with(|| fastrand::u8(..)).take(16).collect();
@@ -92,7 +92,7 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
     output.begin(&Section::of(Kind::Start, &start))?;
     let progress = Progress::counting("backup", "keys", None, json);
     let mut contents = Contents::default();
-    let mut parts = Parts::new(&client, &progress).await;
+    let mut parts = ShardCopier::new(&client, &progress).await;
     for keyspace in &known {
         for shard in 0..keyspace.contract.shards {
             if keyspace.contract.replication == Replication::Paxos {

@@ -30,7 +30,7 @@ const BEGIN_MS: u64 = 60_000;
 const SILENCE_MAX: Duration = Duration::from_secs(90);
 
 /// Copies shards from the nodes.
-pub struct Parts<'a> {
+pub struct ShardCopier<'a> {
     client: &'a Client,
     progress: &'a Progress,
     /// The given endpoints, then the other nodes that these know.
@@ -38,27 +38,27 @@ pub struct Parts<'a> {
 }
 
 /// Reason why a node did not send a shard completely.
-enum Broken {
+enum ShardError {
     /// The node failed, so another one may succeed.
     Node(AttemptError),
     /// The output failed, so no other node can help.
     Here(Failure),
 }
 
-impl From<Failure> for Broken {
-    fn from(failure: Failure) -> Broken {
-        Broken::Here(failure)
+impl From<Failure> for ShardError {
+    fn from(failure: Failure) -> ShardError {
+        ShardError::Here(failure)
     }
 }
 
-fn lost(reason: impl Into<String>) -> Broken {
-    Broken::Node(AttemptError::Lost { reason: reason.into() })
+fn lost(reason: impl Into<String>) -> ShardError {
+    ShardError::Node(AttemptError::Lost { reason: reason.into() })
 }
 
-impl<'a> Parts<'a> {
+impl<'a> ShardCopier<'a> {
     /// Copies from the nodes of a client, and from those that they know, since a single node may have no replica of
     /// a keyspace.
-    pub async fn new(client: &'a Client, progress: &'a Progress) -> Parts<'a> {
+    pub async fn new(client: &'a Client, progress: &'a Progress) -> ShardCopier<'a> {
         let mut endpoints = client.endpoints().to_vec();
         for endpoint in client.endpoints() {
             let Ok(status) = status_once(client, endpoint).await else { continue };
@@ -73,7 +73,7 @@ impl<'a> Parts<'a> {
             }
             break;
         }
-        Parts { client, progress, endpoints }
+        ShardCopier { client, progress, endpoints }
     }
 
     /// Writes a shard from any node that has it. That node is asked first for the next shard.
@@ -96,8 +96,8 @@ impl<'a> Parts<'a> {
                     self.endpoints.rotate_left(place);
                     return Ok(());
                 }
-                Err(Broken::Here(failure)) => return Err(failure),
-                Err(Broken::Node(error)) => error,
+                Err(ShardError::Here(failure)) => return Err(failure),
+                Err(ShardError::Node(error)) => error,
             };
             at += 1;
             let may_resume = output.rewind(&mark)?;
@@ -140,8 +140,8 @@ impl<'a> Parts<'a> {
                     continue;
                 }
                 Ok(_) => {}
-                Err(Broken::Here(failure)) => return Err(failure),
-                Err(Broken::Node(error)) => last = Some(failed(error, endpoint, 1)),
+                Err(ShardError::Here(failure)) => return Err(failure),
+                Err(ShardError::Node(error)) => last = Some(failed(error, endpoint, 1)),
             }
             keys = known;
             contents.clone_from(&before);
@@ -167,11 +167,11 @@ impl<'a> Parts<'a> {
         output: &mut Output,
         contents: &mut Contents,
         mut known: Option<&mut BTreeSet<u128>>,
-    ) -> Result<Shard, Broken> {
+    ) -> Result<Shard, ShardError> {
         let path = format!("/v1/keyspaces/{}/backup?shard={shard}", encode(keyspace.as_bytes()));
         let headers = [(HeaderName::from_static("quorate-timeout-ms"), HeaderValue::from(BEGIN_MS))];
         let wait = Duration::from_millis(BEGIN_MS) + Duration::from_secs(5);
-        let mut body = self.client.open(endpoint, &path, &headers, wait).await.map_err(Broken::Node)?;
+        let mut body = self.client.open(endpoint, &path, &headers, wait).await.map_err(ShardError::Node)?;
         let (mut sections, mut head, mut sum) = (Sections::of_part(), None, ShardEnd::default());
         loop {
             let frame = match timeout(SILENCE_MAX, body.frame()).await {
@@ -210,7 +210,7 @@ impl<'a> Parts<'a> {
         }
     }
 
-    fn take(&self, found: Found, output: &mut Output, contents: &mut Contents) -> Result<(), Broken> {
+    fn take(&self, found: Found, output: &mut Output, contents: &mut Contents) -> Result<(), ShardError> {
         contents.take(&found).map_err(|damage| lost(damage.to_string()))?;
         if found.section.kind() == Kind::Rows {
             self.progress.add_paths(found.section.records::<Row>().count() as u64);

@@ -17,7 +17,7 @@ use crate::{args::Restore, failure::Failure, output::say, tree::progress::Progre
 const AT_ONCE: usize = 8;
 
 /// A keyspace that is being restored, with its progress.
-struct Chosen<'a> {
+struct KeyspaceRestore<'a> {
     content: &'a KeyspaceContent,
     /// Its name in the target cluster.
     name: String,
@@ -26,14 +26,14 @@ struct Chosen<'a> {
     skipped: Vec<String>,
 }
 
-impl Chosen<'_> {
+impl KeyspaceRestore<'_> {
     fn all_keys(&self) -> u64 {
         self.content.shards.iter().map(|shard| shard.keys).sum()
     }
 }
 
 /// Result of one section of rows.
-struct Sent {
+struct SectionResult {
     /// Position of its keyspace among the chosen keyspaces.
     place: usize,
     /// Number of its keys, including the skipped keys.
@@ -61,7 +61,7 @@ pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
     let wanted: Vec<_> = chosen.iter().map(|chosen| (chosen.content, chosen.name.as_str())).collect();
     target.prepare(&wanted).await?;
     let progress =
-        Progress::counting("restore", "keys", Some(chosen.iter().map(Chosen::all_keys).sum()), json);
+        Progress::counting("restore", "keys", Some(chosen.iter().map(KeyspaceRestore::all_keys).sum()), json);
     let sent = tokio::select! {
         sent = send(input.rewound()?, &target, &mut chosen, args.name.is_none(), &progress) => sent,
         _ = signal::ctrl_c() => Err(Failure::error("interrupted")),
@@ -100,12 +100,12 @@ pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-fn choose<'a>(contents: &'a Contents, args: &Restore) -> Result<Vec<Chosen<'a>>, Failure> {
+fn choose<'a>(contents: &'a Contents, args: &Restore) -> Result<Vec<KeyspaceRestore<'a>>, Failure> {
     let only = &args.connection.keyspace;
     let wanted = contents.keyspaces.iter().filter(|content| only.is_empty() || content.name == *only);
     let named = |content: &'a KeyspaceContent| {
         let name = args.name.clone().unwrap_or_else(|| content.name.clone());
-        Chosen { content, name, keys: 0, skipped: Vec::new() }
+        KeyspaceRestore { content, name, keys: 0, skipped: Vec::new() }
     };
     let chosen: Vec<_> = wanted.map(named).collect();
     if chosen.is_empty() {
@@ -120,12 +120,12 @@ fn choose<'a>(contents: &'a Contents, args: &Restore) -> Result<Vec<Chosen<'a>>,
 async fn send(
     mut input: Input,
     target: &Target,
-    chosen: &mut [Chosen<'_>],
+    chosen: &mut [KeyspaceRestore<'_>],
     users: bool,
     progress: &Progress,
 ) -> Result<Vec<String>, Failure> {
     let (mut at, mut notes) = (None, Vec::new());
-    let mut under_way = JoinSet::<Result<Sent, Failure>>::new();
+    let mut under_way = JoinSet::<Result<SectionResult, Failure>>::new();
     loop {
         let found = input.take()?;
         let kind = found.as_ref().map(|found| found.section.kind());
@@ -133,7 +133,7 @@ async fn send(
         while under_way.len() >= AT_ONCE || kind != Some(Kind::Rows) && !under_way.is_empty() {
             let done =
                 under_way.join_next().await.expect("some are under way").expect("sending does not panic");
-            let Sent { place, keys, skipped } = done?;
+            let SectionResult { place, keys, skipped } = done?;
             chosen[place].keys += keys.saturating_sub(skipped.len() as u64);
             chosen[place].skipped.extend(skipped);
             progress.add_paths(keys);
@@ -155,7 +155,7 @@ async fn send(
                 let keys = found.section.records::<Row>().count() as u64;
                 let (target, name) = (target.clone(), name.clone());
                 under_way.spawn(async move {
-                    Ok(Sent { place, keys, skipped: target.rows(&name, shard, found.bytes).await? })
+                    Ok(SectionResult { place, keys, skipped: target.rows(&name, shard, found.bytes).await? })
                 });
             }
             _ => target.section(name, shard, found.bytes).await?,
@@ -164,7 +164,7 @@ async fn send(
 }
 
 /// Adds the progress so far to a failure.
-fn stopped(failure: Failure, chosen: &[Chosen<'_>]) -> Failure {
+fn stopped(failure: Failure, chosen: &[KeyspaceRestore<'_>]) -> Failure {
     let states = chosen.iter().map(|chosen| match (chosen.keys, chosen.all_keys()) {
         (keys, all) if keys < all => format!("{} has at least {keys} of {all} keys", chosen.name),
         _ => format!("{} has all keys", chosen.name),

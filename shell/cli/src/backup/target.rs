@@ -14,14 +14,14 @@ use tokio::{
 };
 use types::{Contract, ErrorCode, limits::RANGE_ITEMS_MAX};
 
-use super::{Known, foreign, keyspaces};
+use super::{ExistingKeyspace, foreign, keyspaces};
 use crate::{
     client::{
         Answer, CallError, Client, Keyspace, Repeat, Request,
         api::{PageRequest, encode},
     },
     failure::Failure,
-    streams::Omitted,
+    streams::OmittedStreams,
     upgrade,
 };
 
@@ -86,7 +86,9 @@ impl Target {
         for (content, name) in wanted {
             let contract = fitted(content, nodes);
             match found(name) {
-                Some(Known { contract: old, .. }) if !self.replace && *old == contract.resolved(nodes) => {
+                Some(ExistingKeyspace { contract: old, .. })
+                    if !self.replace && *old == contract.resolved(nodes) =>
+                {
                     continue;
                 }
                 Some(_) if !self.delete(name).await? => match fixed(content, name) {
@@ -157,7 +159,7 @@ impl Target {
     /// Fails if the keyspace has streams. A keyspace without keys is created anew if its contract differs, which would
     /// delete its streams.
     async fn check_no_streams(&self, name: &str) -> Result<(), Failure> {
-        if Omitted::of(&self.client, [name]).await?.is_empty() {
+        if OmittedStreams::of(&self.client, [name]).await?.is_empty() {
             return Ok(());
         }
         let message = format!(

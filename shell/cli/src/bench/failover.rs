@@ -18,7 +18,7 @@ use tokio::{
 use crate::{
     args::{Failover, PEER_PORT_OFFSET, dev_endpoint},
     client::{Client, Condition, Endpoint, Keyspace, Repeat},
-    dev::{Apis, Event, Layout, Ports, Supervisor, What},
+    dev::{Apis, Event, EventKind, Layout, Ports, Supervisor},
     failure::{Exit, Failure},
     output::say,
     status::{self, Overview},
@@ -113,7 +113,7 @@ async fn whole(
     let until = Instant::now() + WHOLE_WITHIN;
     loop {
         while let Ok(event) = events.try_recv() {
-            if let (What::GaveUp { .. }, Some(line)) = (&event.what, event.line()) {
+            if let (EventKind::GaveUp { .. }, Some(line)) = (&event.what, event.line()) {
                 return Err(Failure::error(line));
             }
         }

@@ -52,7 +52,7 @@ pub struct Run {
 
 /// Results of a measurement.
 #[derive(Debug)]
-pub struct Measured {
+pub struct Measurement {
     /// Latencies of successful requests, in microseconds.
     pub latency_us: Histogram<u64>,
     /// Requests that failed.
@@ -63,10 +63,10 @@ pub struct Measured {
     pub elapsed: Duration,
 }
 
-impl Measured {
-    fn new() -> Measured {
+impl Measurement {
+    fn new() -> Measurement {
         let latency_us = Histogram::new_with_bounds(1, LATENCY_US_MAX, DIGITS).expect("valid bounds");
-        Measured { latency_us, errors: 0, first_error: None, elapsed: Duration::ZERO }
+        Measurement { latency_us, errors: 0, first_error: None, elapsed: Duration::ZERO }
     }
 
     /// Number of successful requests.
@@ -92,7 +92,7 @@ impl Measured {
         }
     }
 
-    fn add(&mut self, other: Measured) {
+    fn add(&mut self, other: Measurement) {
         self.latency_us.add(&other.latency_us).expect("equal bounds");
         self.errors += other.errors;
         self.first_error = self.first_error.take().or(other.first_error);
@@ -142,7 +142,7 @@ impl Load {
     }
 
     /// Runs a measurement.
-    pub async fn run(&self, run: Run) -> Measured {
+    pub async fn run(&self, run: Run) -> Measurement {
         let start = Instant::now();
         let tickets = run.rate.map(|rate| tickets(start, rate, run.seconds));
         let mut workers = JoinSet::new();
@@ -159,7 +159,7 @@ impl Load {
                 }
             }
         }
-        let mut measured = Measured::new();
+        let mut measured = Measurement::new();
         while let Some(part) = workers.join_next().await {
             measured.add(part.expect("a client does not panic"));
         }
@@ -167,8 +167,8 @@ impl Load {
         measured
     }
 
-    async fn closed_loop(self, operation: Operation, client: usize, until: Instant) -> Measured {
-        let mut measured = Measured::new();
+    async fn closed_loop(self, operation: Operation, client: usize, until: Instant) -> Measurement {
+        let mut measured = Measurement::new();
         while Instant::now() < until {
             let from = Instant::now();
             let result = self.request(operation, client, fastrand::usize(..self.keys.len())).await;
@@ -177,8 +177,8 @@ impl Load {
         measured
     }
 
-    async fn open_loop(self, operation: Operation, client: usize, schedule: Schedule) -> Measured {
-        let mut measured = Measured::new();
+    async fn open_loop(self, operation: Operation, client: usize, schedule: Schedule) -> Measurement {
+        let mut measured = Measurement::new();
         // Closed when all requests of the run have been handed out.
         while let Ok(ticket) = schedule.tickets.acquire().await {
             ticket.forget();
@@ -271,7 +271,7 @@ mod tests {
 
     #[test]
     fn measurements_add_up() {
-        let (mut a, mut b) = (Measured::new(), Measured::new());
+        let (mut a, mut b) = (Measurement::new(), Measurement::new());
         a.record(Instant::now(), Ok(()));
         b.record(Instant::now() - Duration::from_secs(2), Ok(()));
         a.add(b);

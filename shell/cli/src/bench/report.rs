@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::load::{Measured, Operation};
+use super::load::{Measurement, Operation};
 
 /// The percentiles shown, in percent.
 const PERCENTILES: [f64; 4] = [50.0, 90.0, 99.0, 99.9];
@@ -17,9 +17,9 @@ pub struct Report {
     /// Requests per second of the fixed-rate run.
     pub rate: f64,
     /// The closed-loop run.
-    pub closed: Measured,
+    pub closed: Measurement,
     /// The fixed-rate run.
-    pub open: Measured,
+    pub open: Measurement,
 }
 
 impl Report {

@@ -7,7 +7,7 @@ use serde_json::json;
 
 /// Result of a node's process.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ended {
+pub struct ProcessExit {
     /// Exit code, if it exited.
     pub code: Option<i32>,
     /// Signal number, if one killed it.
@@ -18,7 +18,7 @@ pub struct Ended {
 
 /// Kinds of events.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum What {
+pub enum EventKind {
     /// Its process was started.
     Starting,
     /// The node serves requests.
@@ -29,7 +29,7 @@ pub enum What {
     /// The process ended unexpectedly.
     Exited {
         /// Result of the process.
-        ended: Ended,
+        ended: ProcessExit,
         /// Time until the restart; `None` if there is none.
         restart_in: Option<Duration>,
     },
@@ -56,7 +56,7 @@ pub struct Event {
     /// Its configuration file, with which `quorate server` can start it manually.
     pub config: PathBuf,
     /// The event.
-    pub what: What,
+    pub what: EventKind,
 }
 
 const GREEN: Style = AnsiColor::Green.on_default().bold();
@@ -74,15 +74,15 @@ impl Event {
             "config": self.config.display().to_string(),
         });
         match &self.what {
-            What::Ready { restarts } => json["restarts"] = json!(restarts),
-            What::Exited { ended, restart_in } => {
+            EventKind::Ready { restarts } => json["restarts"] = json!(restarts),
+            EventKind::Exited { ended, restart_in } => {
                 json["code"] = json!(ended.code);
                 json["signal"] = json!(ended.signal);
                 json["error"] = json!(ended.last_words);
                 json["restart_in_ms"] = json!(restart_in.map(|delay| delay.as_millis() as u64));
             }
-            What::GaveUp { failures } => json["failures"] = json!(failures),
-            What::Starting | What::Stopping | What::Stopped => {}
+            EventKind::GaveUp { failures } => json["failures"] = json!(failures),
+            EventKind::Starting | EventKind::Stopping | EventKind::Stopped => {}
         }
         json
     }
@@ -90,12 +90,12 @@ impl Event {
     /// The event's name in JSON.
     pub fn name(&self) -> &'static str {
         match self.what {
-            What::Starting => "starting",
-            What::Ready { .. } => "ready",
-            What::Exited { .. } => "exited",
-            What::GaveUp { .. } => "gave_up",
-            What::Stopping => "stopping",
-            What::Stopped => "stopped",
+            EventKind::Starting => "starting",
+            EventKind::Ready { .. } => "ready",
+            EventKind::Exited { .. } => "exited",
+            EventKind::GaveUp { .. } => "gave_up",
+            EventKind::Stopping => "stopping",
+            EventKind::Stopped => "stopped",
         }
     }
 
@@ -105,13 +105,13 @@ impl Event {
         let node = self.node;
         let pid = self.pid.map(|pid| format!(" {DIM}(pid {pid}){DIM:#}")).unwrap_or_default();
         match &self.what {
-            What::Ready { restarts: 0 } => {
+            EventKind::Ready { restarts: 0 } => {
                 Some(format!("node {node} is {GREEN}ready{GREEN:#} on http://{}{pid}", self.http))
             }
-            What::Ready { .. } => {
+            EventKind::Ready { .. } => {
                 Some(format!("node {node} is {GREEN}ready{GREEN:#} again on http://{}{pid}", self.http))
             }
-            What::Exited { ended, restart_in } => {
+            EventKind::Exited { ended, restart_in } => {
                 let then = match restart_in {
                     Some(delay) if *delay < Duration::from_millis(500) => "starting it again".to_owned(),
                     Some(delay) => format!("starting it again in {:.1} s", delay.as_secs_f64()),
@@ -121,13 +121,13 @@ impl Event {
                 let words: String = words.lines().map(|line| format!("\n    {line}")).collect();
                 Some(format!("node {node} {RED}died{RED:#}: {}{pid}; {then}{words}", ended.how()))
             }
-            What::GaveUp { failures } => Some(format!(
+            EventKind::GaveUp { failures } => Some(format!(
                 "node {node} {RED}cannot start{RED:#}: it failed {failures} times in a row, and is not restarted; \
                  the other nodes continue; to try again: {}",
                 self.command()
             )),
-            What::Stopped => Some(format!("node {node} stopped")),
-            What::Starting | What::Stopping => None,
+            EventKind::Stopped => Some(format!("node {node} stopped")),
+            EventKind::Starting | EventKind::Stopping => None,
         }
     }
 }
@@ -139,7 +139,7 @@ impl Event {
     }
 }
 
-impl Ended {
+impl ProcessExit {
     fn how(&self) -> String {
         match (self.code, self.signal) {
             (_, Some(9)) => "killed (SIGKILL)".to_owned(),
@@ -158,14 +158,14 @@ mod tests {
 
     #[test]
     fn every_event_has_the_four_fields() {
-        let ended = Ended { code: None, signal: Some(9), last_words: None };
+        let ended = ProcessExit { code: None, signal: Some(9), last_words: None };
         for what in [
-            What::Starting,
-            What::Ready { restarts: 1 },
-            What::Exited { ended, restart_in: Some(Duration::from_millis(100)) },
-            What::GaveUp { failures: 5 },
-            What::Stopping,
-            What::Stopped,
+            EventKind::Starting,
+            EventKind::Ready { restarts: 1 },
+            EventKind::Exited { ended, restart_in: Some(Duration::from_millis(100)) },
+            EventKind::GaveUp { failures: 5 },
+            EventKind::Stopping,
+            EventKind::Stopped,
         ] {
             let event = Event {
                 node: 1,

@@ -12,7 +12,7 @@ mod process;
 mod supervisor;
 
 pub use apis::Apis;
-pub use events::{Event, What};
+pub use events::{Event, EventKind};
 pub use layout::Layout;
 pub use ports::Ports;
 pub use supervisor::Supervisor;
@@ -60,7 +60,7 @@ pub async fn run(args: Dev, json: bool) -> Result<(), Failure> {
         // The channel closes when the last node's task has ended.
         let Some(event) = event else { break };
         show(&event, json);
-        if matches!(event.what, What::Ready { .. })
+        if matches!(event.what, EventKind::Ready { .. })
             && unsettled.remove(&event.node)
             && unsettled.is_empty()
             && !json

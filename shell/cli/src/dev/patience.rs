@@ -33,12 +33,12 @@ pub enum Decision {
 
 /// History of one node's deaths.
 #[derive(Debug, Default)]
-pub struct Patience {
+pub struct RestartPolicy {
     early_deaths: u32,
     failed_starts: u32,
 }
 
-impl Patience {
+impl RestartPolicy {
     /// Records a death, and decides about a restart. Only a process that exits by itself before it is ready counts
     /// as a failed start. A process that is killed is always restarted.
     pub fn on_death(&mut self, death: Death) -> Decision {
@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn five_failed_starts_in_a_row_are_enough() {
-        let mut patience = Patience::default();
+        let mut patience = RestartPolicy::default();
         let decisions: Vec<_> = (0..5).map(|_| patience.on_death(death(0, false, true))).collect();
         let pauses = [100, 200, 400, 800].map(|ms| Decision::RestartAfter(Duration::from_millis(ms)));
         assert_eq!(decisions[..4], pauses);
@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn being_killed_is_never_a_reason_to_give_up() {
-        let mut patience = Patience::default();
+        let mut patience = RestartPolicy::default();
         for _ in 0..100 {
             let decision = patience.on_death(death(0, false, false));
             assert!(matches!(decision, Decision::RestartAfter(pause) if pause <= PAUSE_MAX));
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn a_long_life_starts_a_new_count() {
-        let mut patience = Patience::default();
+        let mut patience = RestartPolicy::default();
         for _ in 0..4 {
             patience.on_death(death(0, true, false));
         }

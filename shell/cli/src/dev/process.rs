@@ -14,7 +14,7 @@ use tokio::{
     process::{Child, ChildStdin, ChildStdout, Command},
 };
 
-use super::events::Ended;
+use super::events::ProcessExit;
 
 /// Size above which a log is started again when its node starts.
 const LOG_BYTES_MAX: u64 = 16 * 1024 * 1024;
@@ -71,7 +71,7 @@ impl NodeProcess {
     ///
     /// # Errors
     /// If the operating system cannot report it.
-    pub async fn ended(&mut self) -> io::Result<Ended> {
+    pub async fn ended(&mut self) -> io::Result<ProcessExit> {
         let status = self.child.wait().await?;
         Ok(self.describe(status))
     }
@@ -85,11 +85,11 @@ impl NodeProcess {
         }
     }
 
-    fn describe(&self, status: ExitStatus) -> Ended {
+    fn describe(&self, status: ExitStatus) -> ProcessExit {
         let failed = status.code().is_some_and(|code| code != 0);
         let last_words = failed.then(|| last_words(&self.log, self.log_start).ok()).flatten();
         let last_words = last_words.filter(|words| !words.is_empty());
-        Ended { code: status.code(), signal: status.signal(), last_words }
+        ProcessExit { code: status.code(), signal: status.signal(), last_words }
     }
 }
 

@@ -22,9 +22,9 @@ use tokio::{
 
 use super::{
     apis::Apis,
-    events::{Ended, Event, What},
+    events::{Event, EventKind, ProcessExit},
     layout::Layout,
-    patience::{Death, Decision, FAILED_STARTS_MAX, Patience},
+    patience::{Death, Decision, FAILED_STARTS_MAX, RestartPolicy},
     ports::Ports,
     process::{NodeProcess, ready},
 };
@@ -52,7 +52,7 @@ pub struct Supervisor {
 }
 
 /// State of one node's task.
-struct Keeper {
+struct NodeTask {
     node: u16,
     ports: Ports,
     config: PathBuf,
@@ -85,7 +85,7 @@ impl Supervisor {
             write_config(&layout, ports, node, apis, &config)?;
             let (log, pid) = (layout.log_file(node), Arc::new(AtomicU32::new(0)));
             let (order, events) = (orders.clone(), events.clone());
-            keepers.push(Keeper { node, ports, config, log, restart, order, events, pid });
+            keepers.push(NodeTask { node, ports, config, log, restart, order, events, pid });
         }
         let pids = keepers.iter().map(|keeper| Arc::clone(&keeper.pid)).collect();
         let mut nodes = JoinSet::new();
@@ -136,9 +136,9 @@ impl Supervisor {
     }
 }
 
-impl Keeper {
+impl NodeTask {
     async fn keep(mut self) {
-        let mut patience = Patience::default();
+        let mut patience = RestartPolicy::default();
         let mut restarts = 0;
         loop {
             let started = Instant::now();
@@ -155,11 +155,11 @@ impl Keeper {
                 Decision::RestartAfter(pause) if self.restart => Some(pause),
                 _ => None,
             };
-            self.tell(What::Exited { ended, restart_in: pause });
+            self.tell(EventKind::Exited { ended, restart_in: pause });
             self.pid.store(0, Ordering::Release);
             let Some(pause) = pause else {
                 if self.restart {
-                    self.tell(What::GaveUp { failures: FAILED_STARTS_MAX });
+                    self.tell(EventKind::GaveUp { failures: FAILED_STARTS_MAX });
                 }
                 return;
             };
@@ -173,16 +173,16 @@ impl Keeper {
 
     /// Waits until the process ends. Returns its result, and whether it had been ready; `None` if it was ordered to
     /// stop.
-    async fn watch(&mut self, mut process: NodeProcess, restarts: u32) -> Option<(Ended, bool)> {
+    async fn watch(&mut self, mut process: NodeProcess, restarts: u32) -> Option<(ProcessExit, bool)> {
         self.pid.store(process.pid(), Ordering::Release);
-        self.tell(What::Starting);
+        self.tell(EventKind::Starting);
         let mut was_ready = false;
         let mut serves = pin!(ready(process.take_stdout()));
         loop {
             tokio::select! {
                 () = &mut serves, if !was_ready => {
                     was_ready = true;
-                    self.tell(What::Ready { restarts });
+                    self.tell(EventKind::Ready { restarts });
                 }
                 ended = process.ended() => {
                     return Some((ended.unwrap_or_else(|error| not_started(&error)), was_ready));
@@ -190,9 +190,9 @@ impl Keeper {
                 () = wait_for_order(&mut self.order, Order::Stop) => break,
             }
         }
-        self.tell(What::Stopping);
+        self.tell(EventKind::Stopping);
         self.end(&mut process).await;
-        self.tell(What::Stopped);
+        self.tell(EventKind::Stopped);
         self.pid.store(0, Ordering::Release);
         None
     }
@@ -208,7 +208,7 @@ impl Keeper {
         let _ = process.ended().await;
     }
 
-    fn tell(&self, what: What) {
+    fn tell(&self, what: EventKind) {
         let pid = Some(self.pid.load(Ordering::Acquire)).filter(|pid| *pid != 0);
         // The events have no receiver once the command has ended.
         let (http, config) = (self.ports.http(self.node), self.config.clone());
@@ -222,8 +222,12 @@ async fn wait_for_order(orders: &mut watch::Receiver<Order>, at_least: Order) {
     let _ = orders.wait_for(|order| *order >= at_least).await;
 }
 
-fn not_started(error: &io::Error) -> Ended {
-    Ended { code: None, signal: None, last_words: Some(format!("the process cannot be started: {error}")) }
+fn not_started(error: &io::Error) -> ProcessExit {
+    ProcessExit {
+        code: None,
+        signal: None,
+        last_words: Some(format!("the process cannot be started: {error}")),
+    }
 }
 
 fn write_config(layout: &Layout, ports: Ports, node: u16, apis: &Apis, path: &Path) -> Result<(), Failure> {

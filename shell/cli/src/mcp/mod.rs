@@ -4,7 +4,7 @@
 //! A process serves one agent, and limits its calls and bytes. The tools use the cluster's HTTP API like any
 //! client.
 
-mod asked;
+mod arguments;
 mod budget;
 mod cluster;
 mod streams;

@@ -9,12 +9,13 @@ use quorate::{
 use serde_json::{Value, json};
 
 use super::{
-    asked::{Append, Lag, ListStreams, Position, ReadStream},
+    arguments::{Append, Lag, ListStreams, Position, ReadStream},
     tools::{PAGE_MAX, WAIT_MS_MAX, text_or_base64, without_nulls},
 };
 
-pub async fn list(keyspace: Keyspace, asked: &ListStreams) -> Result<Value, Error> {
-    let (streams, next) = shortened(keyspace.streams(asked.cursor.as_deref()).await?, |stream| &stream.name);
+pub async fn list(keyspace: Keyspace, arguments: &ListStreams) -> Result<Value, Error> {
+    let (streams, next) =
+        shortened(keyspace.streams(arguments.cursor.as_deref()).await?, |stream| &stream.name);
     let streams = streams.iter().map(|stream| {
         let field = |name| stream.contract.get(name);
         json!({"name": stream.name, "partitions": field("partitions"), "delivery": field("delivery")})
@@ -22,17 +23,19 @@ pub async fn list(keyspace: Keyspace, asked: &ListStreams) -> Result<Value, Erro
     Ok(json!({"streams": streams.collect::<Value>(), "next": next}))
 }
 
-pub async fn read(keyspace: Keyspace, asked: &ReadStream) -> Result<Value, Error> {
-    let from = match &asked.from {
+pub async fn read(keyspace: Keyspace, arguments: &ReadStream) -> Result<Value, Error> {
+    let from = match &arguments.from {
         None => Start::Earliest,
         Some(Position::Offset(offset)) => Start::Offset(*offset),
         Some(Position::Named(text)) => text.parse()?,
     };
-    let fetch =
-        keyspace.stream(&asked.stream).fetch(asked.partition, from).max(asked.limit.clamp(1, PAGE_MAX));
-    let page = fetch.wait(Duration::from_millis(asked.wait_ms.min(WAIT_MS_MAX))).await?;
+    let fetch = keyspace
+        .stream(&arguments.stream)
+        .fetch(arguments.partition, from)
+        .max(arguments.limit.clamp(1, PAGE_MAX));
+    let page = fetch.wait(Duration::from_millis(arguments.wait_ms.min(WAIT_MS_MAX))).await?;
     Ok(json!({
-        "partition": asked.partition,
+        "partition": arguments.partition,
         "records": page.records.iter().map(shown).collect::<Value>(),
         "next": page.next,
         "high_watermark": page.high_watermark,
@@ -40,13 +43,13 @@ pub async fn read(keyspace: Keyspace, asked: &ReadStream) -> Result<Value, Error
     }))
 }
 
-pub async fn append(keyspace: Keyspace, asked: &Append, idempotency_key: &str) -> Result<Value, Error> {
-    let records = asked.records.iter().map(|record| match &record.key {
+pub async fn append(keyspace: Keyspace, arguments: &Append, idempotency_key: &str) -> Result<Value, Error> {
+    let records = arguments.records.iter().map(|record| match &record.key {
         Some(key) => NewRecord::new(&record.value).key(key),
         None => NewRecord::new(&record.value),
     });
     let appended =
-        keyspace.stream(&asked.stream).append_all(records).idempotency_key(idempotency_key).await?;
+        keyspace.stream(&arguments.stream).append_all(records).idempotency_key(idempotency_key).await?;
     Ok(json!({
         "records": appended.records,
         "idempotency_key": idempotency_key,
@@ -55,9 +58,10 @@ pub async fn append(keyspace: Keyspace, asked: &Append, idempotency_key: &str) -
     }))
 }
 
-pub async fn lag(keyspace: Keyspace, asked: &Lag) -> Result<Value, Error> {
-    let Some(group) = &asked.group else {
-        let (groups, next) = shortened(keyspace.groups(asked.cursor.as_deref()).await?, |group| &group.name);
+pub async fn lag(keyspace: Keyspace, arguments: &Lag) -> Result<Value, Error> {
+    let Some(group) = &arguments.group else {
+        let (groups, next) =
+            shortened(keyspace.groups(arguments.cursor.as_deref()).await?, |group| &group.name);
         return Ok(json!({"groups": groups, "next": next}));
     };
     let mut state = keyspace.group(group).describe().await?;

@@ -17,7 +17,7 @@ use rmcp::{
 use serde_json::{Value, json};
 
 use super::{
-    asked::{
+    arguments::{
         Append, Differences, Explain, Lag, List, ListStreams, Outcome, Read, ReadMany, ReadStream, Watch,
         Write,
     },
@@ -114,14 +114,15 @@ impl Tools {
 impl Tools {
     /// Read one key.
     #[tool(annotations(read_only_hint = true))]
-    async fn read(&self, Parameters(asked): Parameters<Read>) -> ToolResult {
+    async fn read(&self, Parameters(arguments): Parameters<Read>) -> ToolResult {
         self.within_budget(async {
-            let document = json!({"get": [asked.key]});
-            let answer = self.pipeline(asked.keyspace.as_deref(), asked.read.as_deref(), &document).await?;
+            let document = json!({"get": [arguments.key]});
+            let answer =
+                self.pipeline(arguments.keyspace.as_deref(), arguments.read.as_deref(), &document).await?;
             let read = &answer["steps"][0][0];
             let mut response = shown(read);
             response["hint"] = read["receipt"]["hint"].clone();
-            if asked.receipt {
+            if arguments.receipt {
                 response["receipt"] = read["receipt"].clone();
             }
             Ok(without_nulls(response))
@@ -132,10 +133,11 @@ impl Tools {
     /// Read many keys, then the keys named in their values, step by step, in one call. If the result is too long
     /// for one response, left_to_read contains the request for the rest.
     #[tool(annotations(read_only_hint = true))]
-    async fn read_many(&self, Parameters(asked): Parameters<ReadMany>) -> ToolResult {
+    async fn read_many(&self, Parameters(arguments): Parameters<ReadMany>) -> ToolResult {
         self.within_budget(async {
-            let document = json!({"get": asked.keys, "follow": asked.follow});
-            let answer = self.pipeline(asked.keyspace.as_deref(), asked.read.as_deref(), &document).await?;
+            let document = json!({"get": arguments.keys, "follow": arguments.follow});
+            let answer =
+                self.pipeline(arguments.keyspace.as_deref(), arguments.read.as_deref(), &document).await?;
             let step = |step: &Value| -> Value {
                 step.as_array().into_iter().flatten().map(|read| without_nulls(shown(read))).collect()
             };
@@ -151,12 +153,12 @@ impl Tools {
 
     /// List keys in order, one page at a time, without their values.
     #[tool(annotations(read_only_hint = true))]
-    async fn list(&self, Parameters(asked): Parameters<List>) -> ToolResult {
+    async fn list(&self, Parameters(arguments): Parameters<List>) -> ToolResult {
         self.within_budget(async {
-            let (limit, prefix) = (asked.limit.clamp(1, PAGE_MAX), encode(asked.prefix.as_bytes()));
+            let (limit, prefix) = (arguments.limit.clamp(1, PAGE_MAX), encode(arguments.prefix.as_bytes()));
             let mut path =
-                format!("{}/keys?prefix={prefix}&limit={limit}", self.path(asked.keyspace.as_deref()));
-            if let Some(cursor) = &asked.cursor {
+                format!("{}/keys?prefix={prefix}&limit={limit}", self.path(arguments.keyspace.as_deref()));
+            if let Some(cursor) = &arguments.cursor {
                 path += &format!("&cursor={}", encode(cursor.as_bytes()));
             }
             let answer = self.cluster.ask(Method::GET, path, Vec::new(), String::new(), Repeat::Read).await?;
@@ -182,23 +184,23 @@ impl Tools {
     /// response contains the changes of one or more revisions, or none if the time is over, and next_revision, from
     /// which to continue without a gap.
     #[tool(annotations(read_only_hint = true))]
-    async fn watch(&self, Parameters(asked): Parameters<Watch>) -> ToolResult {
+    async fn watch(&self, Parameters(arguments): Parameters<Watch>) -> ToolResult {
         self.within_budget(async {
-            let (name, watched) = match (&asked.key, &asked.prefix) {
+            let (name, watched) = match (&arguments.key, &arguments.prefix) {
                 (Some(key), None) => ("key", key),
                 (None, Some(prefix)) => ("prefix", prefix),
                 _ => return Err("name either a key or a prefix".to_owned()),
             };
-            let wait_ms = asked.wait_ms.clamp(1, WAIT_MS_MAX);
+            let wait_ms = arguments.wait_ms.clamp(1, WAIT_MS_MAX);
             let mut path = format!(
                 "{}/watch?{name}={}&for_ms={wait_ms}",
-                self.path(asked.keyspace.as_deref()),
+                self.path(arguments.keyspace.as_deref()),
                 encode(watched.as_bytes())
             );
-            if let Some(shard) = asked.shard {
+            if let Some(shard) = arguments.shard {
                 path += &format!("&shard={shard}");
             }
-            if let Some(from) = asked.from_revision {
+            if let Some(from) = arguments.from_revision {
                 path += &format!("&from_revision={from}");
             }
             let mut answer = self.cluster.changes(&path, Duration::from_millis(wait_ms)).await?;
@@ -218,15 +220,15 @@ impl Tools {
     /// Set or remove a key. An answered change is durable on a majority of the nodes, unless the response says that it
     /// is provisional. A change sent several times with the same idempotency_key is applied once.
     #[tool(annotations(destructive_hint = true, idempotent_hint = true))]
-    async fn write(&self, Parameters(asked): Parameters<Write>) -> ToolResult {
-        let name = self.begin_change(asked.idempotency_key)?;
+    async fn write(&self, Parameters(arguments): Parameters<Write>) -> ToolResult {
+        let name = self.begin_change(arguments.idempotency_key)?;
         self.within_budget(async {
             let quoted = format!("\"{}\"", name.replace('\\', "\\\\").replace('"', "\\\""));
             let quoted = HeaderValue::try_from(quoted).map_err(|_| "an idempotency_key must be printable ASCII")?;
             let mut headers = vec![(HeaderName::from_static("idempotency-key"), quoted)];
-            match asked.if_revision {
+            match arguments.if_revision {
                 None => {}
-                Some(0) if asked.value.is_none() => {
+                Some(0) if arguments.value.is_none() => {
                     return Err("not done: a key that must not exist cannot be removed".to_owned());
                 }
                 Some(0) => headers.push((header::IF_NONE_MATCH, HeaderValue::from_static("*"))),
@@ -235,10 +237,10 @@ impl Tools {
                     headers.push((header::IF_MATCH, tag));
                 }
             }
-            let ack = asked.ack.map(|ack| format!("?ack={}", encode(ack.as_bytes()))).unwrap_or_default();
-            let path = format!("{}/keys/{}{ack}", self.path(asked.keyspace.as_deref()), encode(asked.key.as_bytes()));
-            let method = if asked.value.is_some() { Method::PUT } else { Method::DELETE };
-            let body = asked.value.unwrap_or_default();
+            let ack = arguments.ack.map(|ack| format!("?ack={}", encode(ack.as_bytes()))).unwrap_or_default();
+            let path = format!("{}/keys/{}{ack}", self.path(arguments.keyspace.as_deref()), encode(arguments.key.as_bytes()));
+            let method = if arguments.value.is_some() { Method::PUT } else { Method::DELETE };
+            let body = arguments.value.unwrap_or_default();
             let answer = self.cluster.ask(method, path, headers, body, Repeat::Keyed).await;
             let answer = answer.map_err(|error| format!("{error} [idempotency_key: {name}]"))?;
             let said: Value = serde_json::from_slice(&answer.body).map_err(|error| error.to_string())?;
@@ -260,11 +262,11 @@ impl Tools {
     /// If it met another writer's value, difference contains both values. The outcome stays the same if an
     /// operator undoes that difference later, so read the key for its current value.
     #[tool(annotations(read_only_hint = true))]
-    async fn outcome(&self, Parameters(asked): Parameters<Outcome>) -> ToolResult {
+    async fn outcome(&self, Parameters(arguments): Parameters<Outcome>) -> ToolResult {
         self.within_budget(async {
-            let keyspace = asked.keyspace.as_deref().unwrap_or(&self.keyspace);
-            let wait = Duration::from_millis(asked.wait_ms.min(WAIT_MS_MAX));
-            let report = self.cluster.outcome(keyspace, &asked.id, wait).await?;
+            let keyspace = arguments.keyspace.as_deref().unwrap_or(&self.keyspace);
+            let wait = Duration::from_millis(arguments.wait_ms.min(WAIT_MS_MAX));
+            let report = self.cluster.outcome(keyspace, &arguments.id, wait).await?;
             let outcome = &report.outcome;
             let is_known = outcome.state.has_effect() || outcome.state == State::Refused;
             Ok(without_nulls(json!({
@@ -281,11 +283,14 @@ impl Tools {
     /// List provisional writes that were refused, held, merged, or applied over another value, one page at a time.
     /// Each has excerpts of both values; outcome returns them whole.
     #[tool(annotations(read_only_hint = true))]
-    async fn differences(&self, Parameters(asked): Parameters<Differences>) -> ToolResult {
+    async fn differences(&self, Parameters(arguments): Parameters<Differences>) -> ToolResult {
         self.within_budget(async {
-            let after = asked.cursor.map(|cursor| format!("?after={}", encode(cursor.as_bytes())));
-            let path =
-                format!("{}/differences{}", self.path(asked.keyspace.as_deref()), after.unwrap_or_default());
+            let after = arguments.cursor.map(|cursor| format!("?after={}", encode(cursor.as_bytes())));
+            let path = format!(
+                "{}/differences{}",
+                self.path(arguments.keyspace.as_deref()),
+                after.unwrap_or_default()
+            );
             let answer = self.cluster.ask(Method::GET, path, Vec::new(), String::new(), Repeat::Read).await?;
             let page: quorate::provisional::Differences =
                 serde_json::from_slice(&answer.body).map_err(|error| error.to_string())?;
@@ -304,26 +309,26 @@ impl Tools {
 
     /// List streams with their numbers of partitions, one page at a time.
     #[tool(annotations(read_only_hint = true))]
-    async fn list_streams(&self, Parameters(asked): Parameters<ListStreams>) -> ToolResult {
-        let work = streams::list(self.handle(asked.keyspace.as_deref()), &asked);
+    async fn list_streams(&self, Parameters(arguments): Parameters<ListStreams>) -> ToolResult {
+        let work = streams::list(self.handle(arguments.keyspace.as_deref()), &arguments);
         self.within_budget(self.cluster.run(Repeat::Read, work)).await
     }
 
     /// Read the records of one partition of a stream in order, or wait for new records. Pass next as from to continue
     /// without a gap. Reading removes no records, and moves no consumer group.
     #[tool(annotations(read_only_hint = true))]
-    async fn read_stream(&self, Parameters(asked): Parameters<ReadStream>) -> ToolResult {
-        let work = streams::read(self.handle(asked.keyspace.as_deref()), &asked);
+    async fn read_stream(&self, Parameters(arguments): Parameters<ReadStream>) -> ToolResult {
+        let work = streams::read(self.handle(arguments.keyspace.as_deref()), &arguments);
         self.within_budget(self.cluster.run(Repeat::Read, work)).await
     }
 
     /// Append records to a stream: all of them or none, durable on a majority of the nodes. Records sent several times
     /// with the same idempotency_key are appended once.
     #[tool(annotations(destructive_hint = false))]
-    async fn append(&self, Parameters(asked): Parameters<Append>) -> ToolResult {
-        let name = self.begin_change(asked.idempotency_key.clone())?;
+    async fn append(&self, Parameters(arguments): Parameters<Append>) -> ToolResult {
+        let name = self.begin_change(arguments.idempotency_key.clone())?;
         self.within_budget(async {
-            let work = streams::append(self.handle(asked.keyspace.as_deref()), &asked, &name);
+            let work = streams::append(self.handle(arguments.keyspace.as_deref()), &arguments, &name);
             let appended = self.cluster.run(Repeat::Keyed, work).await;
             appended.map_err(|error| format!("{error} [idempotency_key: {name}]"))
         })
@@ -333,15 +338,15 @@ impl Tools {
     /// Show how far a consumer group is behind, in records and milliseconds: in total, and for the 200 partitions with
     /// the most lag. Without a group, list the groups.
     #[tool(annotations(read_only_hint = true))]
-    async fn lag(&self, Parameters(asked): Parameters<Lag>) -> ToolResult {
-        let work = streams::lag(self.handle(asked.keyspace.as_deref()), &asked);
+    async fn lag(&self, Parameters(arguments): Parameters<Lag>) -> ToolResult {
+        let work = streams::lag(self.handle(arguments.keyspace.as_deref()), &arguments);
         self.within_budget(self.cluster.run(Repeat::Read, work)).await
     }
 
     /// Explain in plain words what a receipt guarantees, or what an error code means and what to do about it.
     #[tool(annotations(read_only_hint = true))]
-    async fn explain(&self, Parameters(asked): Parameters<Explain>) -> ToolResult {
-        match (&asked.receipt, &asked.code) {
+    async fn explain(&self, Parameters(arguments): Parameters<Explain>) -> ToolResult {
+        match (&arguments.receipt, &arguments.code) {
             (Some(receipt), None) => words::receipt(receipt),
             (None, Some(code)) => words::error(code),
             _ => Err("give either a receipt or a code".to_owned()),

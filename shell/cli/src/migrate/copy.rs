@@ -15,22 +15,22 @@ use crate::{
 };
 
 /// Reason why a pass ended early.
-pub enum Ended {
+pub enum PassError {
     /// The source has compacted the pass's revision: the pass must start again at a newer revision.
     Compacted,
     /// The migration cannot continue.
     Failed(Failure),
 }
 
-impl From<Failure> for Ended {
-    fn from(failure: Failure) -> Ended {
-        Ended::Failed(failure)
+impl From<Failure> for PassError {
+    fn from(failure: Failure) -> PassError {
+        PassError::Failed(failure)
     }
 }
 
 /// Totals of one side of a pass.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Side {
+pub struct SideTotals {
     pub keys: u64,
     pub bytes: u64,
     /// Hash of all keys, values and leases in key order.
@@ -40,9 +40,9 @@ pub struct Side {
 /// Result of a pass over both sides.
 #[derive(Clone, Copy, Debug)]
 pub struct Pass {
-    pub source: Side,
+    pub source: SideTotals,
     /// The target before the pass changed it.
-    pub target: Side,
+    pub target: SideTotals,
     pub differences: u64,
 }
 
@@ -73,7 +73,7 @@ pub async fn pass(
     keys: &Keys,
     revision: i64,
     report: &Report,
-) -> Result<Pass, Ended> {
+) -> Result<Pass, PassError> {
     let mut ours = Pages::of(to, keys, 0);
     let mut theirs = Pages::of(source, keys, revision);
     let (mut source_sum, mut target_sum, mut differences) = (Sum::default(), Sum::default(), 0);
@@ -110,16 +110,16 @@ pub async fn pass(
     Ok(Pass { source: source_sum.side(), target: target_sum.side(), differences })
 }
 
-fn refused_by_source(refused: &Status) -> Ended {
+fn refused_by_source(refused: &Status) -> PassError {
     match refused.message().contains("revision has been compacted") {
-        true => Ended::Compacted,
-        false => Ended::Failed(failed(SOURCE, refused)),
+        true => PassError::Compacted,
+        false => PassError::Failed(failed(SOURCE, refused)),
     }
 }
 
 #[derive(Default)]
 struct Sum {
-    side: Side,
+    side: SideTotals,
     hash: Xxh3,
 }
 
@@ -134,7 +134,7 @@ impl Sum {
         self.hash.update(&kv.value);
     }
 
-    fn side(&self) -> Side {
-        Side { hash: self.hash.digest(), ..self.side }
+    fn side(&self) -> SideTotals {
+        SideTotals { hash: self.hash.digest(), ..self.side }
     }
 }

@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
 use super::{
-    copy::Ended,
+    copy::PassError,
     pages::Keys,
     report::Report,
     target::{SOURCE, Target},
@@ -29,19 +29,19 @@ use crate::{
 const TELL_EVERY: Duration = Duration::from_millis(200);
 
 /// The condition for cutting over: a signal, or a time without changes.
-pub struct Until {
+pub struct CutoverTrigger {
     interrupt: Signal,
     terminate: Signal,
     idle: Option<Duration>,
 }
 
-impl Until {
+impl CutoverTrigger {
     /// Cuts over at a signal received from now on, or, with `idle`, once nothing has changed for that time.
     ///
     /// # Errors
     /// If the process cannot listen to signals.
-    pub fn new(idle: Option<Duration>) -> Result<Until, Failure> {
-        Ok(Until {
+    pub fn new(idle: Option<Duration>) -> Result<CutoverTrigger, Failure> {
+        Ok(CutoverTrigger {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
             idle,
@@ -67,9 +67,9 @@ pub async fn follow(
     target: &mut Target,
     keys: &Keys,
     after: i64,
-    until: &mut Until,
+    until: &mut CutoverTrigger,
     report: &Report,
-) -> Result<u64, Ended> {
+) -> Result<u64, PassError> {
     let (requests, mut watch) = begin(source, keys, after).await?;
     let (mut changes, mut revision) = (0, after);
     let mut last_change = Instant::now();
@@ -104,7 +104,7 @@ async fn begin(
     source: &Etcd,
     keys: &Keys,
     after: i64,
-) -> Result<(mpsc::Sender<WatchRequest>, Streaming<WatchResponse>), Ended> {
+) -> Result<(mpsc::Sender<WatchRequest>, Streaming<WatchResponse>), PassError> {
     let (sender, requests) = mpsc::channel(1);
     let create = WatchCreateRequest {
         key: keys.start.clone(),
@@ -120,12 +120,12 @@ async fn begin(
     Ok((sender, watch))
 }
 
-fn refuse_canceled(answer: &WatchResponse) -> Result<(), Ended> {
+fn refuse_canceled(answer: &WatchResponse) -> Result<(), PassError> {
     if !answer.canceled {
         return Ok(());
     }
     if answer.compact_revision > 0 {
-        return Err(Ended::Compacted);
+        return Err(PassError::Compacted);
     }
     Err(Failure::error(format!("etcd ended the watch: {}", answer.cancel_reason)).into())
 }

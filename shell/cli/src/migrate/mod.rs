@@ -21,8 +21,8 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use self::{
-    copy::{Ended, Pass},
-    follow::Until,
+    copy::{Pass, PassError},
+    follow::CutoverTrigger,
     pages::Keys,
     report::Report,
     target::{SOURCE, TARGET, Target},
@@ -47,7 +47,7 @@ const KEEP_ALIVE_AGAIN: Duration = Duration::from_millis(500);
 /// If a side does not answer or rejects a request, the keyspace has keys already, or both sides cannot be made
 /// equal.
 pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
-    let mut until = Until::new(args.until_idle_s.map(Duration::from_secs))?;
+    let mut until = CutoverTrigger::new(args.until_idle_s.map(Duration::from_secs))?;
     let prefix = bytes_of(&args.prefix);
     let keys = Keys::of_prefix(&prefix);
     let (source, to) = tokio::select! {
@@ -91,7 +91,7 @@ struct Migration {
 }
 
 impl Migration {
-    async fn run(mut self, until: &mut Until, at_once: bool) -> Result<(), Failure> {
+    async fn run(mut self, until: &mut CutoverTrigger, at_once: bool) -> Result<(), Failure> {
         let mut followed = 0;
         if !at_once {
             followed = self.copy_and_follow(until).await?;
@@ -132,7 +132,7 @@ impl Migration {
 
     /// Copies the source, then follows its changes until it is time to cut over. Returns the number of changes
     /// followed.
-    async fn copy_and_follow(&mut self, until: &mut Until) -> Result<u64, Failure> {
+    async fn copy_and_follow(&mut self, until: &mut CutoverTrigger) -> Result<u64, Failure> {
         let mut followed = 0;
         for _ in 0..COMPACTED_MAX {
             let (revision, count) = copy::newest(&self.source, &self.keys).await?;
@@ -143,8 +143,8 @@ impl Migration {
             };
             match copied {
                 Ok(_) => {}
-                Err(Ended::Compacted) => continue,
-                Err(Ended::Failed(failure)) => return Err(failure),
+                Err(PassError::Compacted) => continue,
+                Err(PassError::Failed(failure)) => return Err(failure),
             }
             let words = format!(
                 "copied; following etcd from revision {revision} on: when its writers have stopped, press Ctrl-C to cut over"
@@ -153,8 +153,8 @@ impl Migration {
             let Migration { source, target, keys, report, .. } = self;
             match follow::follow(source, target, keys, revision, until, report).await {
                 Ok(changes) => return Ok(followed + changes),
-                Err(Ended::Compacted) => followed += 1,
-                Err(Ended::Failed(failure)) => return Err(failure),
+                Err(PassError::Compacted) => followed += 1,
+                Err(PassError::Failed(failure)) => return Err(failure),
             }
         }
         Err(compacted())
@@ -176,8 +176,8 @@ impl Migration {
                         return Ok((revision, pass));
                     }
                     Ok(_) => passes += 1,
-                    Err(Ended::Compacted) => break,
-                    Err(Ended::Failed(failure)) => return Err(failure),
+                    Err(PassError::Compacted) => break,
+                    Err(PassError::Failed(failure)) => return Err(failure),
                 }
                 if passes >= PASSES_MAX {
                     return Err(Failure::error("etcd and the keyspace still differ after repeated copies")
@@ -190,7 +190,7 @@ impl Migration {
         Err(compacted())
     }
 
-    async fn pass(&mut self, revision: i64) -> Result<Pass, Ended> {
+    async fn pass(&mut self, revision: i64) -> Result<Pass, PassError> {
         let Migration { source, to, target, keys, report, .. } = self;
         copy::pass(source, to, target, keys, revision, report).await
     }

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{Context, notices, words};
 use crate::{
-    args::provisional::{Amount, OfCounter, OfReservation},
+    args::provisional::{Amount, NamedCounter, NamedReservation},
     client::{AttemptError, Repeat, api::encode},
     failure::{Exit, Failure, note},
     output::say,
@@ -45,7 +45,7 @@ pub async fn spend(Amount { amount, of }: Amount, json: bool) -> Result<(), Fail
 }
 
 /// Runs `quorate value release`.
-pub async fn release(of: OfReservation, json: bool) -> Result<(), Failure> {
+pub async fn release(of: NamedReservation, json: bool) -> Result<(), Failure> {
     change(&of, json, Reservation::release, |done| {
         let acks = done.receipt.acks;
         let later = if acks.durable > acks.of / 2 {
@@ -60,7 +60,7 @@ pub async fn release(of: OfReservation, json: bool) -> Result<(), Failure> {
 
 /// Sends one change to the node of a reservation, and prints its result.
 async fn change<T: Serialize + Send + 'static>(
-    of: &OfReservation,
+    of: &NamedReservation,
     json: bool,
     call: impl FnOnce(&Reservation) -> WriteCall<T>,
     describe: impl FnOnce(&T) -> String,
@@ -93,7 +93,7 @@ async fn change<T: Serialize + Send + 'static>(
 }
 
 /// Runs `quorate value reservations`.
-pub async fn list(OfCounter { key, connection }: OfCounter, json: bool) -> Result<(), Failure> {
+pub async fn list(NamedCounter { key, connection }: NamedCounter, json: bool) -> Result<(), Failure> {
     let path = format!(
         "/v1/keyspaces/{}/reservations/{}",
         encode(connection.keyspace.as_bytes()),

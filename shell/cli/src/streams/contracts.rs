@@ -3,11 +3,11 @@
 use quorate::{Keyspace, streams::Contract};
 use serde_json::{Value, json};
 
-use super::{Remote, print};
+use super::{CommandKeyspace, print};
 use crate::{
     args::{
         Connection,
-        stream::{Alter, Create, Delete, Named, Trim},
+        stream::{Alter, Create, Delete, NamedStream, Trim},
     },
     failure::{Failure, note},
     keyspaces::confirm,
@@ -16,7 +16,7 @@ use crate::{
 };
 
 pub async fn create(args: &Create, json: bool) -> Result<(), Failure> {
-    let (remote, stream) = Remote::with_stream(&args.named)?;
+    let (remote, stream) = CommandKeyspace::with_stream(&args.named)?;
     let contract = args.fields.contract();
     let result = remote.change(stream.create(&contract)).await?;
     note_unused_retention(&contract, &result.stream.contract, json);
@@ -34,7 +34,7 @@ pub async fn alter(args: &Alter, json: bool) -> Result<(), Failure> {
     if changes == Contract::new() {
         return Err(Failure::usage("no change is given").next("`quorate stream alter --help` shows examples"));
     }
-    let (remote, stream) = Remote::with_stream(&args.named)?;
+    let (remote, stream) = CommandKeyspace::with_stream(&args.named)?;
     let result = remote.change(stream.alter(&changes, args.if_version)).await?;
     note_unused_retention(&changes, &result.stream.contract, json);
     let text = format!("altered stream {}, contract version {}", result.stream.name, result.stream.version);
@@ -42,8 +42,8 @@ pub async fn alter(args: &Alter, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-pub async fn show(args: &Named, json: bool) -> Result<(), Failure> {
-    let (remote, stream) = Remote::with_stream(args)?;
+pub async fn show(args: &NamedStream, json: bool) -> Result<(), Failure> {
+    let (remote, stream) = CommandKeyspace::with_stream(args)?;
     let state = remote.read(stream.describe()).await?;
     let mut text = format!("stream {}, contract version {}\n\n", state.stream.name, state.stream.version);
     for (field, value) in state.stream.contract.fields() {
@@ -65,7 +65,7 @@ pub async fn show(args: &Named, json: bool) -> Result<(), Failure> {
 }
 
 pub async fn list(connection: &Connection, json: bool) -> Result<(), Failure> {
-    let streams = Remote::of(connection)?.list(Keyspace::streams).await?;
+    let streams = CommandKeyspace::of(connection)?.list(Keyspace::streams).await?;
     let rows = streams.iter().map(|stream| {
         let field = |name| setting(stream.contract.get(name));
         [stream.name.clone(), field("partitions"), field("delivery"), field("cleanup"), field("retention_s")]
@@ -80,14 +80,14 @@ pub async fn delete(args: &Delete, json: bool) -> Result<(), Failure> {
     if !args.yes {
         confirm("stream", name, "records")?;
     }
-    let (remote, stream) = Remote::with_stream(&args.named)?;
+    let (remote, stream) = CommandKeyspace::with_stream(&args.named)?;
     let result = remote.change(stream.delete(args.if_version)).await?;
     print::result(json, &result, format!("deleted stream {name} with all its records"));
     Ok(())
 }
 
 pub async fn trim(args: &Trim, json: bool) -> Result<(), Failure> {
-    let (remote, stream) = Remote::with_stream(&args.named)?;
+    let (remote, stream) = CommandKeyspace::with_stream(&args.named)?;
     let partition = remote.one_partition(&stream, args.partition).await?;
     let result = remote.change(stream.trim(partition, args.before)).await?;
     print::result(json, &result, format!("partition {partition} starts at offset {}", result.start));

@@ -8,7 +8,7 @@ use quorate::{
 };
 use serde_json::{Value, json};
 
-use super::{Remote, print};
+use super::{CommandKeyspace, print};
 use crate::{
     args::{
         Connection,
@@ -22,7 +22,7 @@ use crate::{
 };
 
 pub async fn list(connection: &Connection, json: bool) -> Result<(), Failure> {
-    let remote = Remote::of(connection)?;
+    let remote = CommandKeyspace::of(connection)?;
     let (mut documents, mut rows) = (Vec::new(), Vec::new());
     for group in remote.list(Keyspace::groups).await? {
         // The group may have been deleted after it was listed.
@@ -41,7 +41,7 @@ pub async fn list(connection: &Connection, json: bool) -> Result<(), Failure> {
 }
 
 pub async fn lag(args: &NamedGroup, json: bool) -> Result<(), Failure> {
-    let remote = Remote::of(&args.connection)?;
+    let remote = CommandKeyspace::of(&args.connection)?;
     let state = remote.read(remote.keyspace.group(&args.group).describe()).await?;
     let rows = state.partitions.iter().map(|progress| {
         [
@@ -63,7 +63,7 @@ pub async fn lag(args: &NamedGroup, json: bool) -> Result<(), Failure> {
 }
 
 pub async fn reset(args: &Reset, json: bool) -> Result<(), Failure> {
-    let (remote, stream) = Remote::with_stream(&args.named)?;
+    let (remote, stream) = CommandKeyspace::with_stream(&args.named)?;
     let offsets = resolve(&remote, &stream, args).await?;
     let (group, name) = (remote.keyspace.group(&args.group), &args.named.stream);
     let state = remote.group_state(&group).await?;
@@ -101,14 +101,18 @@ pub async fn delete(args: &DeleteGroup, json: bool) -> Result<(), Failure> {
     if !args.yes {
         confirm("group", name, "offsets")?;
     }
-    let remote = Remote::of(&args.named.connection)?;
+    let remote = CommandKeyspace::of(&args.named.connection)?;
     let result = remote.change(remote.keyspace.group(name).delete()).await?;
     print::result(json, &result, format!("deleted group {} with all its offsets", readable(name.as_bytes())));
     Ok(())
 }
 
 /// The partitions of a reset, each with the offset that `--to` stands for.
-async fn resolve(remote: &Remote, stream: &Stream, args: &Reset) -> Result<Vec<(u32, u64)>, Failure> {
+async fn resolve(
+    remote: &CommandKeyspace,
+    stream: &Stream,
+    args: &Reset,
+) -> Result<Vec<(u32, u64)>, Failure> {
     if let Start::Offset(offset) = args.to {
         return Ok(vec![(remote.one_partition(stream, args.partition).await?, offset)]);
     }
@@ -129,7 +133,7 @@ async fn resolve(remote: &Remote, stream: &Stream, args: &Reset) -> Result<Vec<(
 
 /// Fails a dry run if the node would reject the reset. An open Kafka transaction is not visible here.
 async fn check(
-    remote: &Remote,
+    remote: &CommandKeyspace,
     stream: &Stream,
     args: &Reset,
     group: Option<&GroupState>,

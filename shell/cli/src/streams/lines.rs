@@ -33,7 +33,7 @@ impl Line {
 
 /// Settings of [`Chunks`].
 #[derive(Debug)]
-pub struct Splitting {
+pub struct ChunkSettings {
     pub from_line: u64,
     /// Text between key and value; not empty.
     pub separator: Option<String>,
@@ -48,14 +48,14 @@ pub struct Splitting {
 /// An iterator of chunks. An error follows the chunk with the lines before it.
 pub struct Chunks<R> {
     input: BufReader<R>,
-    splitting: Splitting,
+    splitting: ChunkSettings,
     lines_read: u64,
     /// The line or error that ended the previous chunk.
     held: Option<Result<Line, String>>,
 }
 
 impl<R: Read> Chunks<R> {
-    pub fn new(input: R, splitting: Splitting) -> Chunks<R> {
+    pub fn new(input: R, splitting: ChunkSettings) -> Chunks<R> {
         Chunks { input: BufReader::with_capacity(BUFFER_BYTES, input), splitting, lines_read: 0, held: None }
     }
 
@@ -126,11 +126,17 @@ impl<R: Read> Iterator for Chunks<R> {
 mod tests {
     use super::*;
 
-    fn splitting() -> Splitting {
-        Splitting { from_line: 1, separator: None, batch_bytes_max: 100, overhead_bytes: 10, eager: false }
+    fn splitting() -> ChunkSettings {
+        ChunkSettings {
+            from_line: 1,
+            separator: None,
+            batch_bytes_max: 100,
+            overhead_bytes: 10,
+            eager: false,
+        }
     }
 
-    fn numbers(input: impl Read, splitting: Splitting) -> Vec<Vec<u64>> {
+    fn numbers(input: impl Read, splitting: ChunkSettings) -> Vec<Vec<u64>> {
         Chunks::new(input, splitting)
             .map(|chunk| chunk.unwrap().iter().map(|line| line.number).collect())
             .collect()
@@ -141,14 +147,14 @@ mod tests {
         let input = b"a\nb\nc\n\nd\ne\nf\ng".as_slice();
         let whole = numbers(input, splitting());
         assert_eq!(whole, [vec![1, 2, 3], vec![5, 6, 7], vec![8]]);
-        assert_eq!(numbers(input, Splitting { from_line: 4, ..splitting() }), whole[1..]);
+        assert_eq!(numbers(input, ChunkSettings { from_line: 4, ..splitting() }), whole[1..]);
     }
 
     #[test]
     fn only_an_eager_splitter_depends_on_the_arrival_of_bytes() {
         let slow = || b"a\n\nb".chain(b"b\nc\n".as_slice());
         assert_eq!(numbers(slow(), splitting()), [[1, 3, 4]]);
-        assert_eq!(numbers(slow(), Splitting { eager: true, ..splitting() }), [vec![1], vec![3, 4]]);
+        assert_eq!(numbers(slow(), ChunkSettings { eager: true, ..splitting() }), [vec![1], vec![3, 4]]);
     }
 
     #[test]

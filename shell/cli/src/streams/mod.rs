@@ -8,7 +8,7 @@ mod print;
 mod put;
 mod read;
 
-pub use omitted::Omitted;
+pub use omitted::OmittedStreams;
 
 use quorate::{
     Applied, Keyspace, ReadCall,
@@ -18,7 +18,7 @@ use quorate::{
 use crate::{
     args::{
         Connection,
-        stream::{Named, StreamCommand},
+        stream::{NamedStream, StreamCommand},
     },
     client::{Client, Repeat},
     failure::{Exit, Failure},
@@ -46,22 +46,22 @@ pub async fn run(command: StreamCommand, json: bool) -> Result<(), Failure> {
 }
 
 /// The keyspace of a command. Its methods run calls of the library, and convert their errors.
-struct Remote {
+struct CommandKeyspace {
     client: Client,
     keyspace: Keyspace,
 }
 
-impl Remote {
-    fn new(client: Client, keyspace: &str) -> Remote {
-        Remote { keyspace: client.library().keyspace(keyspace), client }
+impl CommandKeyspace {
+    fn new(client: Client, keyspace: &str) -> CommandKeyspace {
+        CommandKeyspace { keyspace: client.library().keyspace(keyspace), client }
     }
 
-    fn of(connection: &Connection) -> Result<Remote, Failure> {
-        Ok(Remote::new(connection.client()?, &connection.keyspace))
+    fn of(connection: &Connection) -> Result<CommandKeyspace, Failure> {
+        Ok(CommandKeyspace::new(connection.client()?, &connection.keyspace))
     }
 
-    fn with_stream(named: &Named) -> Result<(Remote, Stream), Failure> {
-        let remote = Remote::of(&named.connection)?;
+    fn with_stream(named: &NamedStream) -> Result<(CommandKeyspace, Stream), Failure> {
+        let remote = CommandKeyspace::of(&named.connection)?;
         let stream = remote.keyspace.stream(&named.stream);
         Ok((remote, stream))
     }

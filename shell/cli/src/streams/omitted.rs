@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate::Keyspace;
 use serde::Serialize;
 
-use super::Remote;
+use super::CommandKeyspace;
 use crate::{
     client::Client,
     failure::{Failure, note},
@@ -17,17 +17,20 @@ const NAMES_MAX: usize = 20;
 
 /// Names of streams, by keyspace. Keyspaces without streams have no entry.
 #[derive(Debug, Serialize)]
-pub struct Omitted(BTreeMap<String, Vec<String>>);
+pub struct OmittedStreams(BTreeMap<String, Vec<String>>);
 
-impl Omitted {
+impl OmittedStreams {
     /// Lists the streams of these keyspaces.
     ///
     /// # Errors
     /// If the cluster does not respond.
-    pub async fn of(client: &Client, keyspaces: impl IntoIterator<Item = &str>) -> Result<Omitted, Failure> {
+    pub async fn of(
+        client: &Client,
+        keyspaces: impl IntoIterator<Item = &str>,
+    ) -> Result<OmittedStreams, Failure> {
         let mut found = BTreeMap::<_, Vec<_>>::new();
         for keyspace in keyspaces {
-            let streams = match Remote::new(client.clone(), keyspace).list(Keyspace::streams).await {
+            let streams = match CommandKeyspace::new(client.clone(), keyspace).list(Keyspace::streams).await {
                 // The keyspace's contract, or the cluster's version, allows no streams.
                 Err(failure)
                     if matches!(
@@ -43,7 +46,7 @@ impl Omitted {
                 found.entry(keyspace.to_owned()).or_default().push(stream.name);
             }
         }
-        Ok(Omitted(found))
+        Ok(OmittedStreams(found))
     }
 
     /// Whether the keyspaces have no streams.

@@ -25,8 +25,8 @@ use tokio::{
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
-    Remote,
-    lines::{Chunks, Line, Splitting},
+    CommandKeyspace,
+    lines::{ChunkSettings, Chunks, Line},
     print,
 };
 use crate::{
@@ -38,7 +38,7 @@ use crate::{
 const FRAMING_BYTES_MAX: usize = 32;
 
 pub async fn run(args: &Put, json: bool) -> Result<(), Failure> {
-    let mut remote = Remote::of(&args.named.connection)?;
+    let mut remote = CommandKeyspace::of(&args.named.connection)?;
     if let Some(fence) = &args.fence {
         remote.keyspace = remote.keyspace.fenced(fence).map_err(|error| Failure::usage(error.detail()))?;
     }
@@ -56,7 +56,7 @@ pub async fn run(args: &Put, json: bool) -> Result<(), Failure> {
 
 struct Producer<'a> {
     args: &'a Put,
-    remote: Remote,
+    remote: CommandKeyspace,
     stream: Stream,
     idempotency_key: String,
     deliver_at_ms: Option<u64>,
@@ -161,7 +161,7 @@ impl Producer<'_> {
         let contract = self.remote.read(self.stream.describe()).await?.stream.contract;
         let Put { key, header, .. } = self.args;
         let headers = header.iter().map(|(name, value)| FRAMING_BYTES_MAX + name.len() + value.len());
-        let splitting = Splitting {
+        let splitting = ChunkSettings {
             from_line: self.args.from_line,
             separator: self.args.key_separator.clone(),
             batch_bytes_max: contract

@@ -7,7 +7,7 @@ use serde_json::json;
 use tokio::{task, time::timeout};
 use types::contract::Read as Level;
 
-use super::{Remote, print::Format};
+use super::{CommandKeyspace, print::Format};
 use crate::{
     args::stream::Read,
     failure::{Failure, note},
@@ -24,7 +24,7 @@ const LEASE: Duration = Duration::from_secs(15);
 const POLL_RECORDS_MAX: u64 = 1_000;
 
 pub async fn run(args: &Read, json: bool) -> Result<(), Failure> {
-    let (remote, stream) = Remote::with_stream(&args.named)?;
+    let (remote, stream) = CommandKeyspace::with_stream(&args.named)?;
     let format = Format::of(json, args.values);
     let Some(group) = &args.group else { return from_position(&remote, &stream, args, format).await };
     // A poll would count an attempt, and lease records that this command cannot commit.
@@ -35,11 +35,16 @@ pub async fn run(args: &Read, json: bool) -> Result<(), Failure> {
     }
     let connection = &args.named.connection;
     let patience = if args.follow { PATIENCE.max(connection.timeout()) } else { connection.timeout() };
-    let remote = Remote::new(connection.client_within(patience)?, &connection.keyspace);
+    let remote = CommandKeyspace::new(connection.client_within(patience)?, &connection.keyspace);
     Member { group: remote.keyspace.group(group), remote, format }.consume(args).await
 }
 
-async fn from_position(remote: &Remote, stream: &Stream, args: &Read, format: Format) -> Result<(), Failure> {
+async fn from_position(
+    remote: &CommandKeyspace,
+    stream: &Stream,
+    args: &Read,
+    format: Format,
+) -> Result<(), Failure> {
     let mut request = match args.follow {
         true => stream.follow(args.from).patience(PATIENCE),
         false => stream.read(args.from).patience(Duration::ZERO),
@@ -82,7 +87,7 @@ fn note_open_transactions(partitions: &[Bounds], only: Option<u32>) {
 
 /// A member of a consumer group that prints its records.
 struct Member {
-    remote: Remote,
+    remote: CommandKeyspace,
     group: Group,
     format: Format,
 }

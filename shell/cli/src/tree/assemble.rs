@@ -12,7 +12,7 @@ use super::{
     keys::{self, Piece, split},
     place::{NewFile, Place, PlaceError},
     stale::MODE_DEFAULT,
-    walk::Refused,
+    walk::RefusedPath,
 };
 
 /// The JSON content of the `split` key of a file.
@@ -33,7 +33,7 @@ impl SplitNote {
 
 /// Totals of an export.
 #[derive(Debug, Default)]
-pub struct Written {
+pub struct ExportTotals {
     /// Number of regular files.
     pub files: u64,
     /// Number of symbolic links.
@@ -43,11 +43,11 @@ pub struct Written {
     /// Number of bytes in all files.
     pub bytes: u64,
     /// Paths and keys that could not be exported.
-    pub refused: Vec<Refused>,
+    pub refused: Vec<RefusedPath>,
 }
 
 /// The path that is being assembled from its keys.
-struct Current {
+struct PartialPath {
     path: Vec<u8>,
     /// Place of the path below the directory; it differs from the path if no file system can have the path.
     location: Vec<u8>,
@@ -63,38 +63,38 @@ struct Current {
 /// Takes keys in order and writes the files, links and directories that they represent.
 pub struct Assembler {
     place: Place,
-    current: Option<Current>,
-    written: Written,
+    current: Option<PartialPath>,
+    written: ExportTotals,
 }
 
 /// Reason why one path cannot be exported, or why the whole export must stop.
-enum Trouble {
+enum ExportError {
     Path(String),
     Disk(io::Error),
 }
 
-impl From<&str> for Trouble {
-    fn from(reason: &str) -> Trouble {
-        Trouble::Path(reason.to_owned())
+impl From<&str> for ExportError {
+    fn from(reason: &str) -> ExportError {
+        ExportError::Path(reason.to_owned())
     }
 }
 
-impl From<io::Error> for Trouble {
-    fn from(error: io::Error) -> Trouble {
+impl From<io::Error> for ExportError {
+    fn from(error: io::Error) -> ExportError {
         match error.kind() {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::ReadOnlyFilesystem => {
-                Trouble::Disk(error)
+                ExportError::Disk(error)
             }
-            _ => Trouble::Path(error.to_string()),
+            _ => ExportError::Path(error.to_string()),
         }
     }
 }
 
-impl From<PlaceError> for Trouble {
-    fn from(error: PlaceError) -> Trouble {
+impl From<PlaceError> for ExportError {
+    fn from(error: PlaceError) -> ExportError {
         match error {
             PlaceError::Io(error) => error.into(),
-            other => Trouble::Path(other.to_string()),
+            other => ExportError::Path(other.to_string()),
         }
     }
 }
@@ -102,7 +102,7 @@ impl From<PlaceError> for Trouble {
 impl Assembler {
     /// Creates an assembler that writes below `place`.
     pub fn new(place: Place) -> Assembler {
-        Assembler { place, current: None, written: Written::default() }
+        Assembler { place, current: None, written: ExportTotals::default() }
     }
 
     /// Takes the next key, without its prefix, and its value.
@@ -113,7 +113,7 @@ impl Assembler {
         let (path, piece) = split(key);
         if self.current.as_ref().is_none_or(|current| current.path != path) {
             self.finish_current()?;
-            self.current = Some(Current::new(path));
+            self.current = Some(PartialPath::new(path));
         }
         let current = self.current.as_mut().expect("set above");
         if current.failed {
@@ -129,7 +129,7 @@ impl Assembler {
     ///
     /// # Errors
     /// As for [`Assembler::accept`].
-    pub fn finish(mut self) -> io::Result<Written> {
+    pub fn finish(mut self) -> io::Result<ExportTotals> {
         self.finish_current()?;
         Ok(self.written)
     }
@@ -153,23 +153,23 @@ impl Assembler {
     }
 
     /// Lists the current path as refused, and removes its incomplete file.
-    fn fail(&mut self, trouble: Trouble) -> io::Result<()> {
+    fn fail(&mut self, trouble: ExportError) -> io::Result<()> {
         let current = self.current.as_mut().expect("a path is being assembled");
         current.failed = true;
         current.file = None;
         match trouble {
-            Trouble::Disk(error) => Err(error),
-            Trouble::Path(reason) => {
-                self.written.refused.push(Refused { path: current.path.clone(), reason });
+            ExportError::Disk(error) => Err(error),
+            ExportError::Path(reason) => {
+                self.written.refused.push(RefusedPath { path: current.path.clone(), reason });
                 Ok(())
             }
         }
     }
 }
 
-impl Current {
-    fn new(path: &[u8]) -> Current {
-        Current {
+impl PartialPath {
+    fn new(path: &[u8]) -> PartialPath {
+        PartialPath {
             path: path.to_vec(),
             location: keys::location(path),
             file: None,
@@ -187,8 +187,8 @@ impl Current {
         piece: Piece,
         value: &[u8],
         place: &mut Place,
-        written: &mut Written,
-    ) -> Result<(), Trouble> {
+        written: &mut ExportTotals,
+    ) -> Result<(), ExportError> {
         match piece {
             Piece::Dir | Piece::Link if self.file.is_some() => {
                 return Err("it is both a file and something else".into());
@@ -203,7 +203,7 @@ impl Current {
                 self.append(value)?;
             }
             Piece::Part(number) if number != self.parts + 1 => {
-                return Err(Trouble::Path(format!("part {} is missing", self.parts + 1)));
+                return Err(ExportError::Path(format!("part {} is missing", self.parts + 1)));
             }
             Piece::Part(number) => {
                 self.parts = number;
@@ -251,7 +251,7 @@ impl Current {
     }
 
     /// Completes the file, if the path is one. Returns whether it was.
-    fn complete(&mut self) -> Result<bool, Trouble> {
+    fn complete(&mut self) -> Result<bool, ExportError> {
         let Some(file) = self.file.take() else { return Ok(false) };
         match &self.note {
             None if self.parts > 0 => return Err("its import did not finish: run the import again".into()),
@@ -274,7 +274,7 @@ mod tests {
     use super::*;
     use crate::tree::walk::{Kind, walk};
 
-    fn assemble(keys: &[(&str, &[u8])]) -> (tempfile::TempDir, Written) {
+    fn assemble(keys: &[(&str, &[u8])]) -> (tempfile::TempDir, ExportTotals) {
         let dir = tempfile::tempdir().expect("temporary directory");
         let mut assembler = Assembler::new(Place::open(dir.path()).expect("opened"));
         for (key, value) in keys {

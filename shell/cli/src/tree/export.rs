@@ -27,7 +27,7 @@ use crate::{
     failure::{Failure, note},
     keyspaces,
     output::say,
-    streams::Omitted,
+    streams::OmittedStreams,
 };
 
 /// Runs `quorate export`.
@@ -50,7 +50,7 @@ pub async fn run(args: Export, json: bool) -> Result<(), Failure> {
     check_empty(&dir, args.force)?;
     let keyspace = args.connection.keyspace()?.undegraded();
     let prefix = crate::args::bytes_of(&args.prefix);
-    let omitted = Omitted::of(keyspace.client(), [&*args.connection.keyspace]).await?;
+    let omitted = OmittedStreams::of(keyspace.client(), [&*args.connection.keyspace]).await?;
     if !json {
         note_typed_values(keyspace.client(), &args.connection.keyspace).await;
     }

@@ -30,7 +30,7 @@ use super::{
     keys::{self, PARTS_MAX, Piece},
     progress::Progress,
     stale::{self, MODE_DEFAULT, Verdict},
-    walk::{Kind, Refused, Tree, walk},
+    walk::{Kind, RefusedPath, Tree, walk},
 };
 use crate::{
     args::Import,
@@ -66,7 +66,7 @@ struct Job {
     files: AtomicU64,
     links: AtomicU64,
     empty_directories: AtomicU64,
-    refused: Mutex<Vec<Refused>>,
+    refused: Mutex<Vec<RefusedPath>>,
 }
 
 /// Reason why a path was not imported.
@@ -335,7 +335,7 @@ impl Job {
     }
 
     fn refuse(&self, path: &[u8], reason: String) {
-        self.refused.lock().expect("not poisoned").push(Refused { path: path.to_vec(), reason });
+        self.refused.lock().expect("not poisoned").push(RefusedPath { path: path.to_vec(), reason });
     }
 
     fn stalled(&self, error: CallError) -> Failure {
@@ -390,17 +390,17 @@ impl Job {
 }
 
 /// Formats a refused path as JSON.
-pub(super) fn refused_json(refused: &Refused) -> serde_json::Value {
+pub(super) fn refused_json(refused: &RefusedPath) -> serde_json::Value {
     json!({ "path": keys::readable(&refused.path), "reason": refused.reason })
 }
 
 /// Prints the refused paths. Returns a failure if there are any.
-pub(super) fn refusal(done: &str, refused: &[Refused], json: bool) -> Result<(), Failure> {
+pub(super) fn refusal(done: &str, refused: &[RefusedPath], json: bool) -> Result<(), Failure> {
     if refused.is_empty() {
         return Ok(());
     }
     if !json {
-        for Refused { path, reason } in refused.iter().take(REFUSED_SHOWN_MAX) {
+        for RefusedPath { path, reason } in refused.iter().take(REFUSED_SHOWN_MAX) {
             eprintln!("  not {done}: {}: {reason}", keys::readable(path));
         }
         if refused.len() > REFUSED_SHOWN_MAX {

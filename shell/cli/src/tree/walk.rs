@@ -29,7 +29,7 @@ pub enum Kind {
 
 /// A path that cannot be imported, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refused {
+pub struct RefusedPath {
     /// Path below the root.
     pub path: Vec<u8>,
     /// Explanation for people.
@@ -44,7 +44,7 @@ pub struct Tree {
     /// Place below the root of each path that a file system cannot have.
     pub locations: BTreeMap<Vec<u8>, Vec<u8>>,
     /// Paths that cannot be imported.
-    pub refused: Vec<Refused>,
+    pub refused: Vec<RefusedPath>,
 }
 
 /// Walks `root`, and follows `root` itself if it is a link. No other link is followed.
@@ -65,7 +65,7 @@ pub fn walk(root: &Path) -> io::Result<Tree> {
                 tree.entries.insert(path.clone(), Kind::Dir);
                 look_at(&mut tree, &mut waiting, &path, entries);
             }
-            Err(error) => tree.refused.push(Refused { path, reason: error.to_string() }),
+            Err(error) => tree.refused.push(RefusedPath { path, reason: error.to_string() }),
         }
     }
     tree.name_paths();
@@ -88,7 +88,7 @@ impl Tree {
                 _ if matches!(kind, Kind::Dir | Kind::EmptyDir) => {}
                 _ => {
                     let reason = "no export gives a file there such a name".to_owned();
-                    self.refused.push(Refused { path: location, reason });
+                    self.refused.push(RefusedPath { path: location, reason });
                 }
             }
         }
@@ -120,7 +120,7 @@ fn look_at(tree: &mut Tree, waiting: &mut Vec<(Vec<u8>, PathBuf)>, above: &[u8],
         };
         match kind {
             Ok(kind) => drop(tree.entries.insert(path, kind)),
-            Err(reason) => tree.refused.push(Refused { path, reason }),
+            Err(reason) => tree.refused.push(RefusedPath { path, reason }),
         }
     }
 }

@@ -6,7 +6,7 @@ mod world;
 
 use plot::Line;
 use quorate::Settings;
-use world::{Clients, Plan, Seen, Trouble, run};
+use world::{Clients, Plan, SimulationResults, TemporaryFault, run};
 
 /// Length of the plot. One more second is simulated, so that the last calls can end.
 const SECONDS: usize = 60;
@@ -16,14 +16,14 @@ fn main() -> std::io::Result<()> {
         seed: 1,
         clients,
         settings: Settings::default(),
-        trouble: Trouble::Slow(10),
+        trouble: TemporaryFault::Slow(10),
         load_percent: 70,
         from: 10,
         to: 15,
         seconds: SECONDS + 1,
     };
     let (naive, defaults) = (run(plan(Clients::Naive)), run(plan(Clients::Policies)));
-    let shares = |seen: &Seen| -> Vec<f64> {
+    let shares = |seen: &SimulationResults| -> Vec<f64> {
         seen.seconds[..SECONDS]
             .iter()
             .map(|second| f64::from(second.prompt) / f64::from(second.calls.max(1)))
@@ -31,7 +31,7 @@ fn main() -> std::io::Result<()> {
     };
     println!("second  naive  defaults   requests per call");
     for (second, (one, other)) in shares(&naive).into_iter().zip(shares(&defaults)).enumerate() {
-        let per_call = |seen: &Seen| {
+        let per_call = |seen: &SimulationResults| {
             f64::from(seen.seconds[second].requests) / f64::from(seen.seconds[second].calls.max(1))
         };
         let (one, other) = (one * 100.0, other * 100.0);
@@ -54,13 +54,14 @@ fn one_bad_node() {
     (unhedged.hedge, unguarded.hedge) = (None, None);
     (unguarded.breaker.count_min, unguarded.breaker.failed_in_a_row) = (usize::MAX, usize::MAX);
     unguarded.outlier.count_min = u32::MAX;
-    let (stumbles, hangs) = (Trouble::Stumbling(400, 2_000), Trouble::Stumbling(60_000, 60_000));
+    let (stumbles, hangs) =
+        (TemporaryFault::Stumbling(400, 2_000), TemporaryFault::Stumbling(60_000, 60_000));
     println!(
         "\n| one of three nodes | answered within 1 s | p99 of reads | p99.9 | requests per call |\n|---|---|---|---|---|"
     );
     for (name, trouble, settings) in [
-        ("cannot be reached; no breakers", Trouble::OneDown, unguarded),
-        ("cannot be reached; defaults", Trouble::OneDown, defaults),
+        ("cannot be reached; no breakers", TemporaryFault::OneDown, unguarded),
+        ("cannot be reached; defaults", TemporaryFault::OneDown, defaults),
         ("stands still for 400 ms every 2 s; no hedges", stumbles, unhedged),
         ("stands still for 400 ms every 2 s; defaults", stumbles, defaults),
         ("stands still; no hedges, no breakers", hangs, unguarded),
@@ -82,7 +83,9 @@ fn one_bad_node() {
 
 fn no_node() {
     println!("\n| all nodes, for a minute | requests per call |\n|---|---|");
-    for (name, trouble) in [("cannot be reached", Trouble::AllDown), ("do not answer", Trouble::Silent)] {
+    for (name, trouble) in
+        [("cannot be reached", TemporaryFault::AllDown), ("do not answer", TemporaryFault::Silent)]
+    {
         let (clients, settings) = (Clients::Policies, Settings::default());
         let plan =
             Plan { seed: 1, clients, settings, trouble, load_percent: 70, from: 0, to: 60, seconds: 60 };

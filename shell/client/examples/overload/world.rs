@@ -29,7 +29,7 @@ pub enum Clients {
 
 /// A temporary fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trouble {
+pub enum TemporaryFault {
     /// All nodes are slower by this factor.
     Slow(u32),
     /// All nodes accept requests, and never respond.
@@ -52,7 +52,7 @@ pub struct Plan {
     /// Settings of the policies.
     pub settings: Settings,
     /// The fault.
-    pub trouble: Trouble,
+    pub trouble: TemporaryFault,
     /// Load in percent of the nodes' capacity.
     pub load_percent: u32,
     /// Second at which the fault begins.
@@ -76,7 +76,7 @@ pub struct Second {
 
 /// Results of a simulation.
 #[derive(Clone, Debug)]
-pub struct Seen {
+pub struct SimulationResults {
     /// Results of each second.
     pub seconds: Vec<Second>,
     /// Latency of each successful read.
@@ -114,7 +114,7 @@ struct Request {
     deadline: Duration,
 }
 
-struct Live {
+struct RunningCall {
     client: usize,
     began: Duration,
     /// The real policies' state; `None` for a naive client.
@@ -133,12 +133,12 @@ struct World {
     queues: Vec<VecDeque<Request>>,
     policies: Vec<Policies>,
     waiting: BTreeMap<(usize, usize), VecDeque<u64>>,
-    calls: BTreeMap<u64, Live>,
+    calls: BTreeMap<u64, RunningCall>,
     begun: u64,
-    seen: Seen,
+    seen: SimulationResults,
 }
 
-impl Seen {
+impl SimulationResults {
     /// Latency that this share of the successful reads did not exceed.
     pub fn read_took(&self, share: f64) -> Duration {
         let mut took = self.took.clone();
@@ -154,10 +154,13 @@ impl Seen {
 }
 
 /// Runs a simulation. Equal plans give equal results.
-pub fn run(plan: Plan) -> Seen {
+pub fn run(plan: Plan) -> SimulationResults {
     let policies = vec![Policies::new(plan.settings, NODES, ROOMS); CLIENTS];
-    let seen =
-        Seen { seconds: vec![Second::default(); plan.seconds], took: Vec::new(), openings: BTreeMap::new() };
+    let seen = SimulationResults {
+        seconds: vec![Second::default(); plan.seconds],
+        took: Vec::new(),
+        openings: BTreeMap::new(),
+    };
     let mut world = World {
         plan,
         dice: Rng::with_seed(plan.seed),
@@ -192,14 +195,14 @@ impl World {
         &mut self.seen.seconds[self.now.as_secs() as usize]
     }
 
-    fn trouble(&self) -> Option<Trouble> {
+    fn trouble(&self) -> Option<TemporaryFault> {
         let second = self.now.as_secs() as usize;
         (self.plan.from..self.plan.to).contains(&second).then_some(self.plan.trouble)
     }
 
     /// Remaining time for which the node is paused.
     fn remaining_pause(&self, node: usize) -> Duration {
-        let Some(Trouble::Stumbling(for_ms, every_ms)) = self.trouble().filter(|_| node == 0) else {
+        let Some(TemporaryFault::Stumbling(for_ms, every_ms)) = self.trouble().filter(|_| node == 0) else {
             return Duration::ZERO;
         };
         let since = (self.now - Duration::from_secs(self.plan.from as u64)).as_millis() as u64 % every_ms;
@@ -221,7 +224,7 @@ impl World {
             Event::Served { node } => {
                 let served = self.queues[node].pop_front().expect("it was served");
                 // A silent node drops everything.
-                if self.trouble() != Some(Trouble::Silent) {
+                if self.trouble() != Some(TemporaryFault::Silent) {
                     self.schedule(
                         Duration::ZERO,
                         Event::Answer { call: served.call, attempt: served.attempt },
@@ -260,7 +263,8 @@ impl World {
             let deadline = policies.settings().deadline;
             Call::new(policies, self.now, deadline, repeat, room)
         });
-        self.calls.insert(self.begun, Live { client, began: self.now, call, room, attempts: 0, turn: 0 });
+        self.calls
+            .insert(self.begun, RunningCall { client, began: self.now, call, room, attempts: 0, turn: 0 });
         self.proceed(self.begun);
     }
 
@@ -297,8 +301,8 @@ impl World {
         self.second().requests += 1;
         let full = self.queues[node].len() >= QUEUE_MAX;
         let gone = match self.trouble() {
-            Some(Trouble::AllDown) => true,
-            Some(Trouble::OneDown) => node == 0,
+            Some(TemporaryFault::AllDown) => true,
+            Some(TemporaryFault::OneDown) => node == 0,
             _ => false,
         };
         if full || gone {
@@ -318,7 +322,8 @@ impl World {
             self.queues[node].pop_front();
         }
         if !self.queues[node].is_empty() {
-            let times = if let Some(Trouble::Slow(times)) = self.trouble() { f64::from(times) } else { 1.0 };
+            let times =
+                if let Some(TemporaryFault::Slow(times)) = self.trouble() { f64::from(times) } else { 1.0 };
             let takes = self.remaining_pause(node) + self.pause(CAPACITY / times);
             self.schedule(takes, Event::Served { node });
         }

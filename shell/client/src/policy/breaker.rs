@@ -66,7 +66,7 @@ pub struct BreakerPermit {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct ResultSample {
     at: Duration,
     failed: bool,
     slow: bool,
@@ -79,7 +79,7 @@ pub struct Breaker {
     state: BreakerState,
     /// Number of changes of state.
     epoch: u64,
-    seen: VecDeque<Seen>,
+    seen: VecDeque<ResultSample>,
     open_until: Duration,
     probing: u32,
     succeeded: u32,
@@ -149,7 +149,7 @@ impl Breaker {
                 if self.seen.len() == self.settings.count.max(1) {
                     self.seen.pop_front();
                 }
-                self.seen.push_back(Seen { at: now, failed, slow });
+                self.seen.push_back(ResultSample { at: now, failed, slow });
                 if self.is_bad(now) {
                     self.open(now);
                 }
@@ -177,7 +177,8 @@ impl Breaker {
         let window = self.settings.window;
         self.seen.retain(|seen| seen.at + window >= now);
         let count = self.seen.len();
-        let share = |bad: &dyn Fn(&Seen) -> bool| self.seen.iter().filter(|seen| bad(seen)).count() * 100;
+        let share =
+            |bad: &dyn Fn(&ResultSample) -> bool| self.seen.iter().filter(|seen| bad(seen)).count() * 100;
         let in_a_row = self.seen.iter().rev().take_while(|seen| seen.failed).count();
         in_a_row >= self.settings.failed_in_a_row
             || count >= self.settings.count_min

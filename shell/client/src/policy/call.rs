@@ -74,7 +74,7 @@ struct Flight {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum BulkheadPosition {
     Outside,
     Waiting,
     Inside,
@@ -85,7 +85,7 @@ enum Place {
 pub struct Call<E> {
     repeat: Repeat,
     room: usize,
-    place: Place,
+    place: BulkheadPosition,
     deadline: Duration,
     /// Longest wait at one node, for a call that waits for an event.
     patience: Option<Duration>,
@@ -117,7 +117,7 @@ impl<E> Call<E> {
         Call {
             repeat,
             room,
-            place: Place::Outside,
+            place: BulkheadPosition::Outside,
             deadline: now + deadline,
             patience: None,
             attempts: 0,
@@ -154,9 +154,9 @@ impl<E> Call<E> {
             }
             return self.end(policies, now, Reason::DeadlinePassed);
         }
-        if self.place != Place::Inside && !self.enter(policies) {
+        if self.place != BulkheadPosition::Inside && !self.enter(policies) {
             return match self.place {
-                Place::Waiting => Step::Queue(self.deadline),
+                BulkheadPosition::Waiting => Step::Queue(self.deadline),
                 _ => self.end(policies, now, Reason::CrowdedOut),
             };
         }
@@ -244,10 +244,10 @@ impl<E> Call<E> {
     /// Ends the call, also if its caller no longer waits. A second call has no effect.
     pub fn close(&mut self, policies: &mut Policies, now: Duration) {
         self.abandon(policies, now);
-        match std::mem::replace(&mut self.place, Place::Outside) {
-            Place::Inside => policies.rooms[self.room].bulkhead.leave(),
-            Place::Waiting => policies.rooms[self.room].waiting -= 1,
-            Place::Outside => {}
+        match std::mem::replace(&mut self.place, BulkheadPosition::Outside) {
+            BulkheadPosition::Inside => policies.rooms[self.room].bulkhead.leave(),
+            BulkheadPosition::Waiting => policies.rooms[self.room].waiting -= 1,
+            BulkheadPosition::Outside => {}
         }
         self.given_up = true;
     }
@@ -264,13 +264,13 @@ impl<E> Call<E> {
         let settings = policies.settings.bulkhead;
         let room = &mut policies.rooms[self.room];
         if room.bulkhead.enter() {
-            room.waiting -= u32::from(self.place == Place::Waiting);
-            self.place = Place::Inside;
+            room.waiting -= u32::from(self.place == BulkheadPosition::Waiting);
+            self.place = BulkheadPosition::Inside;
             return true;
         }
-        if self.place == Place::Outside && room.waiting < settings.waiting_max {
+        if self.place == BulkheadPosition::Outside && room.waiting < settings.waiting_max {
             room.waiting += 1;
-            self.place = Place::Waiting;
+            self.place = BulkheadPosition::Waiting;
             policies.counters.queued += 1;
         }
         false

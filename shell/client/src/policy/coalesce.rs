@@ -8,11 +8,11 @@ use std::collections::BTreeMap;
 /// Shares requests between identical reads. `W` is a waiting caller.
 #[derive(Clone, Debug)]
 pub struct Coalesce<K, W> {
-    reads: BTreeMap<K, Shared<W>>,
+    reads: BTreeMap<K, ReadWaiters<W>>,
 }
 
 #[derive(Clone, Debug)]
-struct Shared<W> {
+struct ReadWaiters<W> {
     waiting: Vec<W>,
     gathering: Vec<W>,
 }
@@ -35,7 +35,7 @@ impl<K: Ord, W> Coalesce<K, W> {
             }
             return false;
         }
-        self.reads.insert(key, Shared { waiting: vec![waiter], gathering: Vec::new() });
+        self.reads.insert(key, ReadWaiters { waiting: vec![waiter], gathering: Vec::new() });
         true
     }
 

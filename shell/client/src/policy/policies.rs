@@ -103,20 +103,20 @@ pub struct Policies {
     pub(super) retries: RetryBudget,
     pub(super) hedges: RetryBudget,
     pub(super) hedge: Option<Hedge>,
-    pub(super) rooms: Vec<Room>,
+    pub(super) rooms: Vec<QueuedBulkhead>,
     pub(crate) counters: Counters,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Room {
+pub(super) struct QueuedBulkhead {
     pub bulkhead: Bulkhead,
     /// Number of waiting calls.
     pub waiting: u32,
 }
 
-impl Room {
-    fn new(settings: BulkheadSettings) -> Room {
-        Room { bulkhead: Bulkhead::new(settings), waiting: 0 }
+impl QueuedBulkhead {
+    fn new(settings: BulkheadSettings) -> QueuedBulkhead {
+        QueuedBulkhead { bulkhead: Bulkhead::new(settings), waiting: 0 }
     }
 }
 
@@ -132,7 +132,7 @@ impl Policies {
             rooms: Vec::new(),
             counters: Counters::default(),
         };
-        policies.rooms.resize_with(rooms, || Room::new(settings.bulkhead));
+        policies.rooms.resize_with(rooms, || QueuedBulkhead::new(settings.bulkhead));
         policies
     }
 
@@ -146,7 +146,7 @@ impl Policies {
 
     /// Adds a bulkhead, and returns its number.
     pub fn add_room(&mut self) -> usize {
-        self.rooms.push(Room::new(self.settings.bulkhead));
+        self.rooms.push(QueuedBulkhead::new(self.settings.bulkhead));
         self.rooms.len() - 1
     }
 

@@ -50,13 +50,13 @@ struct Slot<V> {
     /// Revision after which the watch delivers all changes of this key.
     since: u64,
     /// `None` until the value is known.
-    known: Option<Known<V>>,
+    known: Option<CachedValue<V>>,
     bytes: usize,
     used: u64,
 }
 
 #[derive(Clone, Debug)]
-struct Known<V> {
+struct CachedValue<V> {
     value: V,
     /// Revision at which the value was valid.
     revision: u64,
@@ -130,7 +130,7 @@ impl<V: Clone> Watched<V> {
             // older result may miss a change that the watch delivered before it tracked this key.
             let is_newest = slot.known.as_ref().is_none_or(|known| revision >= known.revision);
             if revision >= slot.since && is_newest {
-                slot.known = Some(Known { value, revision, began: Some(began) });
+                slot.known = Some(CachedValue { value, revision, began: Some(began) });
                 self.resize(key, bytes);
             }
         }
@@ -146,7 +146,7 @@ impl<V: Clone> Watched<V> {
     pub fn on_change(&mut self, key: &[u8], revision: u64, value: V, bytes: usize) {
         let Some(slot) = self.slots.get_mut(key) else { return };
         if slot.known.as_ref().is_none_or(|known| revision > known.revision) {
-            slot.known = Some(Known { value, revision, began: None });
+            slot.known = Some(CachedValue { value, revision, began: None });
             self.resize(key, bytes);
         }
     }

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Delivery, Group, Record};
-use crate::{Error, Receipt, WriteCall, answers, calls::Sent, client::Answer};
+use crate::{Error, Receipt, WriteCall, answers, calls::CallFuture, client::Answer};
 
 /// A poll, which is sent when it is awaited.
 #[must_use = "nothing is sent before it is awaited"]
@@ -49,9 +49,9 @@ impl PollRequest {
 
 impl IntoFuture for PollRequest {
     type Output = Result<Polled, Error>;
-    type IntoFuture = Sent<Polled>;
+    type IntoFuture = CallFuture<Polled>;
 
-    fn into_future(mut self) -> Sent<Polled> {
+    fn into_future(mut self) -> CallFuture<Polled> {
         self.document["wait_ms"] = milliseconds(self.wait).into();
         let mut outgoing = self.group.poll_request(&self.document);
         let client = self.group.keyspace.client;

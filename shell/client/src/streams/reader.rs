@@ -11,7 +11,7 @@ use std::{
 use tokio::task::JoinSet;
 
 use super::{Records, Start, Stream, StreamState};
-use crate::{Applied, Code, Error, Read, ReadCall, calls::Sent, policy::Follow};
+use crate::{Applied, Code, Error, Read, ReadCall, calls::CallFuture, policy::Follow};
 
 /// Maximum number of concurrent fetches of a reader, and so of the pages in its memory.
 const FETCHES_MAX: usize = 16;
@@ -102,9 +102,9 @@ impl ReaderRequest {
 
 impl IntoFuture for ReaderRequest {
     type Output = Result<Reader, Error>;
-    type IntoFuture = Sent<Reader>;
+    type IntoFuture = CallFuture<Reader>;
 
-    fn into_future(self) -> Sent<Reader> {
+    fn into_future(self) -> CallFuture<Reader> {
         Box::pin(self.begin())
     }
 }

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     Keyspace, ReadCall, WriteCall, answers,
-    calls::Parse,
+    calls::Parser,
     client::Answer,
     outgoing::{Class, encode},
 };
@@ -105,7 +105,11 @@ impl Stream {
         ReaderRequest::new(self.clone(), from, true)
     }
 
-    fn post_records<T>(&self, records: impl IntoIterator<Item = NewRecord>, parse: Parse<T>) -> WriteCall<T> {
+    fn post_records<T>(
+        &self,
+        records: impl IntoIterator<Item = NewRecord>,
+        parse: Parser<T>,
+    ) -> WriteCall<T> {
         let records: Value = records.into_iter().map(|record| record.0).collect();
         let document = Value::from_iter([("records", records)]);
         self.keyspace.post(&format!("{}/records/batch", self.path), &document, parse)

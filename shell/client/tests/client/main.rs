@@ -10,12 +10,12 @@ mod overload;
 mod policies;
 #[path = "../../../server/tests/server/ports/mod.rs"]
 mod ports;
+mod proxy;
 mod streams;
 #[path = "../../../server/tests/server/support/mod.rs"]
 mod support;
 mod tls;
 mod watch;
 mod watched;
-mod way;
 #[path = "../../examples/overload/world.rs"]
 mod world;

@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use quorate::{Settings, policy::BreakerSettings};
 
-use crate::world::{Clients, Plan, Second, Seen, Trouble, run};
+use crate::world::{Clients, Plan, Second, SimulationResults, TemporaryFault, run};
 
 const SEEDS: u64 = 100;
 const FROM: usize = 5;
 const TO: usize = 10;
 
-fn seen(seed: u64, clients: Clients, trouble: Trouble, seconds: usize) -> Seen {
+fn seen(seed: u64, clients: Clients, trouble: TemporaryFault, seconds: usize) -> SimulationResults {
     let settings = Settings::default();
     run(Plan { seed, clients, settings, trouble, load_percent: 70, from: FROM, to: TO, seconds })
 }
 
 /// Percentage of the calls in these seconds that succeeded within a second.
-fn prompt_percent(seen: &Seen, seconds: std::ops::Range<usize>) -> u32 {
+fn prompt_percent(seen: &SimulationResults, seconds: std::ops::Range<usize>) -> u32 {
     let seconds = &seen.seconds[seconds];
     let prompt: u32 = seconds.iter().map(|second| second.prompt).sum();
     prompt * 100 / seconds.iter().map(|second| second.calls).sum::<u32>()
@@ -29,7 +29,7 @@ fn prompt_percent(seen: &Seen, seconds: std::ops::Range<usize>) -> u32 {
 #[test]
 fn naive_retries_keep_an_overload_alive() {
     for seed in 0..20 {
-        let seen = seen(seed, Clients::Naive, Trouble::Slow(10), TO + 32);
+        let seen = seen(seed, Clients::Naive, TemporaryFault::Slow(10), TO + 32);
         assert!(prompt_percent(&seen, 0..FROM) >= 99, "seed {seed}: well before");
         let later = prompt_percent(&seen, TO + 20..TO + 30);
         assert!(later < 20, "seed {seed}: {later} % are answered");
@@ -39,7 +39,7 @@ fn naive_retries_keep_an_overload_alive() {
 #[test]
 fn with_the_defaults_it_is_over_within_seconds() {
     for seed in 0..SEEDS {
-        let seen = seen(seed, Clients::Policies, Trouble::Slow(10), TO + 8);
+        let seen = seen(seed, Clients::Policies, TemporaryFault::Slow(10), TO + 8);
         let later = prompt_percent(&seen, TO + 5..TO + 7);
         assert!(later >= 95, "seed {seed}: {later} % are answered");
     }
@@ -50,7 +50,7 @@ fn with_the_defaults_it_is_over_within_seconds() {
 #[test]
 fn an_outage_is_not_made_worse_and_breakers_do_not_flap() {
     for seed in 0..SEEDS {
-        let trouble = [Trouble::AllDown, Trouble::Silent][seed as usize % 2];
+        let trouble = [TemporaryFault::AllDown, TemporaryFault::Silent][seed as usize % 2];
         let seen = seen(seed, Clients::Policies, trouble, TO + 3);
         let during = &seen.seconds[FROM..TO];
         let sum_of = |of: fn(&Second) -> u32| during.iter().map(of).sum::<u32>();
@@ -76,7 +76,7 @@ fn hedges_cut_the_tail() {
     let (mut slow, mut fast) = (Duration::ZERO, Duration::ZERO);
     for seed in 0..20 {
         let see = |settings| {
-            let (clients, trouble) = (Clients::Policies, Trouble::Stumbling(400, 2_000));
+            let (clients, trouble) = (Clients::Policies, TemporaryFault::Stumbling(400, 2_000));
             run(Plan { seed, clients, settings, trouble, load_percent: 20, from: FROM, to: 30, seconds: 31 })
         };
         slow += see(without).read_took(0.999);
@@ -93,7 +93,7 @@ fn hedges_cut_the_tail() {
 fn a_bad_node_is_left_alone() {
     for seed in 0..20 {
         let (clients, settings, from) = (Clients::Policies, Settings::default(), FROM);
-        for trouble in [Trouble::OneDown, Trouble::Stumbling(20_000, 60_000)] {
+        for trouble in [TemporaryFault::OneDown, TemporaryFault::Stumbling(20_000, 60_000)] {
             let seen =
                 run(Plan { seed, clients, settings, trouble, load_percent: 40, from, to: 25, seconds: 26 });
             let percent = prompt_percent(&seen, from..25);

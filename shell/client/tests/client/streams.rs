@@ -9,7 +9,7 @@ use quorate::{
     txn::{self, Done},
 };
 
-use crate::{nodes::cluster, support::Running, way::Way};
+use crate::{nodes::cluster, proxy::Proxy, support::Running};
 
 const RECORDS: u32 = 60;
 /// Time limit of the whole test.
@@ -110,7 +110,7 @@ async fn a_reader_follows_many_and_new_partitions(shop: &Keyspace) {
 async fn a_failover_neither_loses_nor_repeats(mut nodes: Vec<Running>) {
     let mut ways = Vec::new();
     for node in &nodes {
-        ways.push(Way::to(node.http()).await);
+        ways.push(Proxy::to(node.http()).await);
     }
     let client = Client::new(ways.iter().map(|way| &way.url)).unwrap();
     let stream = client.keyspace("default").stream("numbers");
@@ -132,7 +132,7 @@ async fn a_failover_neither_loses_nor_repeats(mut nodes: Vec<Running>) {
                 assert_eq!(record.text(), Some(&*number.to_string()));
                 *number += 2;
                 if *number % 20 == 0 {
-                    ways.iter().for_each(Way::cut);
+                    ways.iter().for_each(Proxy::cut);
                 }
             }
         }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use futures_util::TryStreamExt;
 use quorate::{Client, Code, Settings, policy::WatchedSettings, txn};
 
-use crate::{nodes::cluster, way::Way};
+use crate::{nodes::cluster, proxy::Proxy};
 
 const WRITES: usize = 300;
 /// Time limit for events that happen by themselves.
@@ -17,7 +17,7 @@ async fn a_watch_misses_and_repeats_nothing_while_nodes_go() {
     let (mut nodes, writer) = cluster(directory.path()).await;
     let mut ways = Vec::new();
     for node in &nodes {
-        ways.push(Way::to(node.http()).await);
+        ways.push(Proxy::to(node.http()).await);
     }
     let watcher = Client::new(ways.iter().map(|way| &way.url)).unwrap().keyspace("default");
     let shop = writer.keyspace("default");
@@ -41,7 +41,7 @@ async fn a_watch_misses_and_repeats_nothing_while_nodes_go() {
         assert_eq!(texts, [number.to_string(), number.to_string()], "revision {}", change.revision);
         assert_eq!(watch.next_revision(), change.revision + 1);
         if number % 20 == 10 {
-            ways.iter().for_each(Way::cut);
+            ways.iter().for_each(Proxy::cut);
         }
         if number == WRITES / 2 {
             // The node that serves the watch stops permanently.
@@ -98,7 +98,7 @@ async fn a_watched_cache_is_fresh_or_says_that_it_is_not() {
     let (nodes, writer) = cluster(directory.path()).await;
     let mut ways = Vec::new();
     for node in &nodes {
-        ways.push(Way::to(node.http()).await);
+        ways.push(Proxy::to(node.http()).await);
     }
     let mut settings = Settings::default();
     settings.deadline = Duration::from_secs(1);

@@ -25,7 +25,7 @@ use tonic::{Status, transport::Channel};
 use super::{
     cluster::{connect, failed},
     plan::Plan,
-    streams::{Kept, Round, Watcher, write_rounds},
+    streams::{RenewedLease, Round, Watcher, write_rounds},
     tally::{Tally, Window},
     usage::Usage,
 };
@@ -37,11 +37,11 @@ const OUTAGE_RATE: f64 = 100.0;
 const OUTAGE_MAX: usize = 4_096;
 
 /// Results that the clients of one thread share.
-pub type Tallied = Rc<RefCell<Tally>>;
+pub type SharedTally = Rc<RefCell<Tally>>;
 
 /// Results of one measurement.
 #[derive(Debug)]
-pub struct Measured {
+pub struct Measurement {
     /// The workload.
     pub workload: Workload,
     /// Number of concurrent clients.
@@ -58,14 +58,14 @@ pub struct Measured {
 ///
 /// # Errors
 /// If the clients cannot start.
-pub fn measure(plan: &Arc<Plan>, workload: Workload, clients: u32) -> Result<Measured, Failure> {
+pub fn measure(plan: &Arc<Plan>, workload: Workload, clients: u32) -> Result<Measurement, Failure> {
     let threads = if workload == Workload::Outage { 1 } else { plan.threads.min(clients) };
     let ready = Arc::new(Barrier::new(threads as usize + 1));
     let next = Arc::new(AtomicU32::new(0));
     let mut workers = Vec::new();
     for thread in 0..threads {
         let runtime = Builder::new_current_thread().enable_all().build()?;
-        let part = Part {
+        let part = ThreadLoad {
             plan: Arc::clone(plan),
             workload,
             thread,
@@ -97,7 +97,7 @@ pub fn measure(plan: &Arc<Plan>, workload: Workload, clients: u32) -> Result<Mea
         tally.add(part?);
     }
     let servers = after.0.ok().filter(|_| !plan.server_pids.is_empty()).map(|after| after - before.0);
-    Ok(Measured { workload, clients, tally, servers, own: after.1 - before.1 })
+    Ok(Measurement { workload, clients, tally, servers, own: after.1 - before.1 })
 }
 
 /// The number of `count` that belongs to this thread.
@@ -106,7 +106,7 @@ fn share(count: u32, threads: u32, thread: u32) -> u32 {
 }
 
 /// The work of one thread.
-struct Part {
+struct ThreadLoad {
     plan: Arc<Plan>,
     workload: Workload,
     thread: u32,
@@ -121,11 +121,11 @@ struct Part {
 /// Prepared clients, before they start.
 enum Clients {
     Requests(Vec<Channel>),
-    KeepAlives(Vec<Kept>),
+    KeepAlives(Vec<RenewedLease>),
     Watchers(Vec<Channel>, Vec<Watcher>),
 }
 
-impl Part {
+impl ThreadLoad {
     fn run(self, runtime: Runtime, ready: &Barrier) -> Result<Tally, Failure> {
         let part = Rc::new(self);
         LocalSet::new().block_on(&runtime, async move {
@@ -157,7 +157,7 @@ impl Part {
             Workload::LeaseKeepAlive => {
                 let mut kept = Vec::new();
                 for channel in each {
-                    kept.push(Kept::open(channel).await.map_err(failed)?);
+                    kept.push(RenewedLease::open(channel).await.map_err(failed)?);
                 }
                 Ok(Clients::KeepAlives(kept))
             }
@@ -172,7 +172,7 @@ impl Part {
         }
     }
 
-    async fn work(self: Rc<Self>, clients: Clients, window: Window, tally: &Tallied) {
+    async fn work(self: Rc<Self>, clients: Clients, window: Window, tally: &SharedTally) {
         let mut working = JoinSet::new();
         match clients {
             Clients::Requests(channels) if self.workload == Workload::Outage => {
@@ -204,7 +204,7 @@ impl Part {
 
     /// Sends each request when the last one has its response, but not before it is due. A late request includes the
     /// delay of the previous one.
-    async fn closed_loop(self: Rc<Self>, mut kv: KvClient<Channel>, window: Window, tally: Tallied) {
+    async fn closed_loop(self: Rc<Self>, mut kv: KvClient<Channel>, window: Window, tally: SharedTally) {
         let every = self.every.filter(|_| self.workload != Workload::Fill);
         let mut due = Instant::now() + every.unwrap_or_default().mul_f64(fastrand::f64());
         while window.is_open() {
@@ -251,7 +251,7 @@ impl Part {
         }
     }
 
-    async fn at_a_fixed_rate(&self, channels: &[Channel], window: Window, tally: &Tallied) {
+    async fn at_a_fixed_rate(&self, channels: &[Channel], window: Window, tally: &SharedTally) {
         let mut due = interval(Duration::from_secs_f64(1.0 / self.plan.rate.unwrap_or(OUTAGE_RATE)));
         due.set_missed_tick_behavior(MissedTickBehavior::Burst);
         let mut turns = channels.iter().cycle();

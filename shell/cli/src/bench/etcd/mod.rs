@@ -13,7 +13,7 @@ mod usage;
 
 use std::{sync::Arc, time::Duration};
 
-use drive::{Measured, measure};
+use drive::{Measurement, measure};
 use plan::Plan;
 use serde_json::json;
 use tokio::task::spawn_blocking;
@@ -103,7 +103,7 @@ fn tls(connection: &Connection, endpoints: &[Endpoint]) -> Result<Option<Tls>, F
     }
 }
 
-async fn measure_all(args: &Bench, plan: &Arc<Plan>, json: bool) -> Result<Vec<Measured>, Failure> {
+async fn measure_all(args: &Bench, plan: &Arc<Plan>, json: bool) -> Result<Vec<Measurement>, Failure> {
     let workloads =
         if args.etcd.workload.is_empty() { Workload::DEFAULT.to_vec() } else { args.etcd.workload.clone() };
     if workloads.iter().any(|workload| reads(*workload)) {
@@ -136,7 +136,7 @@ fn reads(workload: Workload) -> bool {
     matches!(workload, Workload::Range | Workload::SerializableRange | Workload::Mixed | Workload::Txn)
 }
 
-async fn one(plan: &Arc<Plan>, workload: Workload, clients: u32) -> Result<Measured, Failure> {
+async fn one(plan: &Arc<Plan>, workload: Workload, clients: u32) -> Result<Measurement, Failure> {
     let plan = Arc::clone(plan);
     let measured = spawn_blocking(move || measure(&plan, workload, clients)).await;
     let measured = measured.map_err(|error| Failure::error(error.to_string()))??;

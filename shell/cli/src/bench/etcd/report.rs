@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::drive::Measured;
+use super::drive::Measurement;
 
 const MIB: f64 = 1_048_576.0;
 
@@ -27,7 +27,7 @@ pub fn header() -> String {
 }
 
 /// Results of a measurement as one line of text.
-pub fn line(measured: &Measured) -> String {
+pub fn line(measured: &Measurement) -> String {
     let tally = &measured.tally;
     let percentile = |p| ms(tally.latency_us.value_at_percentile(p));
     let servers = match &measured.servers {
@@ -55,7 +55,7 @@ pub fn line(measured: &Measured) -> String {
 }
 
 /// Results of a measurement as JSON.
-pub fn json(measured: &Measured) -> Value {
+pub fn json(measured: &Measurement) -> Value {
     let tally = &measured.tally;
     let percentile = |p| ms(tally.latency_us.value_at_percentile(p));
     let servers = measured.servers.map(|servers| {
@@ -88,7 +88,7 @@ pub fn json(measured: &Measured) -> Value {
     })
 }
 
-fn per_million(measured: &Measured, spent: f64) -> f64 {
+fn per_million(measured: &Measurement, spent: f64) -> f64 {
     spent / (measured.tally.done().max(1) as f64) * 1e6
 }
 

@@ -9,7 +9,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming, transport::Channel};
 
-use super::{drive::Tallied, plan::Plan, tally::Window};
+use super::{drive::SharedTally, plan::Plan, tally::Window};
 
 /// Time to live of the leases, which is longer than any measurement even without keep-alives.
 const LEASE_TTL_SECONDS: i64 = 86_400;
@@ -18,30 +18,30 @@ const REQUESTS_MAX: usize = 1;
 
 /// A lease, with the stream that keeps it alive.
 #[derive(Debug)]
-pub struct Kept {
+pub struct RenewedLease {
     channel: Channel,
     id: i64,
     ask: mpsc::Sender<pb::LeaseKeepAliveRequest>,
     answers: Streaming<pb::LeaseKeepAliveResponse>,
 }
 
-impl Kept {
+impl RenewedLease {
     /// Grants a lease, and opens the stream. etcd sends the stream's header with its first response, so a request
     /// is sent.
-    pub async fn open(channel: Channel) -> Result<Kept, Status> {
+    pub async fn open(channel: Channel) -> Result<RenewedLease, Status> {
         let mut client = LeaseClient::new(channel.clone());
         let grant = pb::LeaseGrantRequest { ttl: LEASE_TTL_SECONDS, id: 0 };
         let id = client.lease_grant(grant).await?.into_inner().id;
         let (ask, asked) = mpsc::channel(REQUESTS_MAX);
         ask.try_send(pb::LeaseKeepAliveRequest { id }).expect("it is empty");
         let answers = client.lease_keep_alive(ReceiverStream::new(asked)).await?.into_inner();
-        let mut kept = Kept { channel, id, ask, answers };
+        let mut kept = RenewedLease { channel, id, ask, answers };
         kept.answered().await?;
         Ok(kept)
     }
 
     /// Renews the lease until the window closes, then revokes it.
-    pub async fn run(mut self, window: Window, tally: Tallied) {
+    pub async fn run(mut self, window: Window, tally: SharedTally) {
         while window.is_open() {
             let begun = Instant::now();
             let result = self.keep_alive().await;
@@ -114,7 +114,7 @@ impl Watcher {
     }
 
     /// Counts events until the stream ends or the task is dropped.
-    pub async fn run(mut self, round: Rc<Round>, tally: Tallied) {
+    pub async fn run(mut self, round: Rc<Round>, tally: SharedTally) {
         loop {
             let result = match self.answers.message().await {
                 Ok(Some(answer)) if answer.events.is_empty() => continue,
@@ -141,7 +141,7 @@ pub async fn write_rounds(
     channel: Channel,
     key: u32,
     watchers: usize,
-    (round, window, tally): (Rc<Round>, Window, Tallied),
+    (round, window, tally): (Rc<Round>, Window, SharedTally),
 ) {
     let mut kv = KvClient::new(channel);
     while window.is_open() {

@@ -15,15 +15,15 @@ use tokio::{
 };
 
 /// A proxy to a node. A client cannot distinguish a cut connection from the node's death.
-pub struct Way {
+pub struct Proxy {
     pub url: String,
     connections: Arc<Mutex<JoinSet<()>>>,
     closed: Arc<AtomicBool>,
 }
 
-impl Way {
+impl Proxy {
     /// A proxy to this node.
-    pub async fn to(node: SocketAddr) -> Way {
+    pub async fn to(node: SocketAddr) -> Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let connections = Arc::new(Mutex::new(JoinSet::new()));
@@ -41,7 +41,7 @@ impl Way {
                 });
             }
         });
-        Way { url, connections, closed }
+        Proxy { url, connections, closed }
     }
 
     /// Closes all connections immediately, with all data in transit.
