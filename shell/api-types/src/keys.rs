@@ -131,6 +131,13 @@ pub struct Version {
     pub value: Bytes,
 }
 
+impl Version {
+    /// A version from the body and the headers of a read of its key.
+    pub fn new(value: Bytes, create_revision: u64, mod_revision: u64, version: u64) -> Version {
+        Version { create_revision, mod_revision, version, value }
+    }
+}
+
 /// Request to remove the oldest revisions from a keyspace's history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]

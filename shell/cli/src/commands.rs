@@ -11,23 +11,27 @@ use std::{
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use clap::CommandFactory;
-use quorate::Applied;
-use serde_json::json;
-use types::limits::{RANGE_ITEMS_MAX, VALUE_BYTES_MAX};
+use http::{HeaderName, HeaderValue};
+use quorate::{Applied, Condition, Item, Keyspace, ReadCall, Receipt, Response, WriteCall, wire::encode};
+use serde_json::{Value, json};
+use types::{
+    SessionToken,
+    limits::{RANGE_ITEMS_MAX, VALUE_BYTES_MAX},
+};
 
 use crate::{
     args::{
         Change, Cli, Completions, Connection, Delete, Explain, Get, List, Put, ReadOptions, WriteOptions,
     },
-    client::{
-        Answer, CallError, Condition, ListedItem, Repeat,
-        api::{Keyspace, PageRequest, encode},
-    },
+    client::Call,
     failure::{Exit, Failure},
-    output::say,
+    output::{say, verbatim, verbatim_items},
     provisional::notices,
     tree::keys::readable,
 };
+
+/// Header with a session token.
+pub const SESSION: HeaderName = HeaderName::from_static("quorate-session");
 
 /// `quorate put`.
 ///
@@ -35,53 +39,85 @@ use crate::{
 /// If the value cannot be read, or the cluster rejects the write.
 pub async fn put(args: Put, json: bool) -> Result<(), Failure> {
     let value = read_value(args.value.as_deref(), args.file.as_deref())?;
-    let condition = Condition::of(args.if_revision, args.if_absent);
     let key = args.key.bytes();
-    let (keyspace, repeat) = changed(&args.change)?;
-    let keyspace = keyspace.leased(args.lease);
-    let answer = keyspace.put(&key, value, condition, repeat).await;
-    let answer = answer.map_err(|error| failure(error, args.change.idempotency_key.is_some()))?;
-    print_change("written", &key, &answer, &args.change, json)
+    let written = change(&args.change, condition(args.if_revision, args.if_absent), |keyspace| {
+        args.lease.into_iter().fold(keyspace.put(&key, value), |call, lease| call.lease(&lease.to_string()))
+    })
+    .await?;
+    let revision = written.receipt.revision.or(written.revision.filter(|revision| *revision > 0));
+    let result =
+        ChangeResult { verb: "written", key: &key, revision, has_revisions: written.revision != Some(0) };
+    print_change(&result, &written, &args.change, json)
 }
 
-/// The keyspace with the options of a read.
-pub fn read_from(connection: &Connection, asked: &ReadOptions) -> Result<Keyspace, Failure> {
-    Ok(connection
-        .keyspace()?
-        .reading(asked.read)
-        .with_copies(asked.copies)
-        .in_session(asked.session.as_ref()))
+/// The condition of a command's flags.
+pub fn condition(if_revision: Option<u64>, if_absent: bool) -> Option<Condition> {
+    if if_absent { Some(Condition::Absent) } else { if_revision.map(Condition::Matches) }
 }
 
-/// The keyspace with the options of a write.
-pub fn written(connection: &Connection, asked: &WriteOptions) -> Result<Keyspace, Failure> {
-    let keyspace = connection.keyspace()?.acknowledging(asked.ack).in_session(asked.session.as_ref());
-    Ok(keyspace.fenced(asked.fence.as_deref()))
-}
-
-/// The keyspace with the options of a change, and the rule for retries.
-pub fn changed(asked: &Change) -> Result<(Keyspace, Repeat), Failure> {
-    let keyspace = written(&asked.connection, &asked.writing)?.reconciling(asked.reconcile.as_deref());
-    Ok(under_key(keyspace, asked.idempotency_key.as_deref()))
-}
-
-/// The keyspace with an idempotency key, if there is one. A change with a key may always be repeated.
-pub fn under_key(keyspace: Keyspace, key: Option<&str>) -> (Keyspace, Repeat) {
-    match key {
-        Some(key) => (keyspace.under_key(key), Repeat::Keyed),
-        None => (keyspace, Repeat::Once),
+/// Adds the options of a read to a call.
+pub fn with_options<T>(mut call: ReadCall<T>, options: &ReadOptions) -> ReadCall<T> {
+    if let Some(level) = options.read {
+        call = call.parameter("read", level.to_string());
+    }
+    if let Some(copies) = options.copies {
+        call = call.parameter("copies", copies.to_string());
+    }
+    match session(options.session.as_ref()) {
+        Some(token) => call.header(SESSION, token),
+        None => call,
     }
 }
 
-/// The failure of a change. With an idempotency key the user need not find out whether the change was applied.
-pub fn failure(error: CallError, under_key: bool) -> Failure {
-    let failure = Failure::from(error);
-    match failure.applied {
-        Some(Applied::Unknown) if under_key => {
+fn session(token: Option<&SessionToken>) -> Option<HeaderValue> {
+    HeaderValue::try_from(token?.to_string()).ok()
+}
+
+/// Sends a write with the options of its command. Only a write with an idempotency key is repeated after an unknown
+/// outcome, unless the call itself is repeatable.
+///
+/// # Errors
+/// If the cluster rejects the write, or does not respond.
+pub async fn write<T>(
+    connection: &Connection,
+    options: &WriteOptions,
+    idempotency_key: Option<&str>,
+    call: impl FnOnce(&Keyspace) -> WriteCall<T>,
+) -> Result<Response<T>, Failure> {
+    let mut keyspace = connection.keyspace()?;
+    if let Some(fence) = &options.fence {
+        keyspace = keyspace.fenced(fence).map_err(|error| Failure::usage(error.detail()))?;
+    }
+    let mut call = idempotency_key.into_iter().fold(call(&keyspace), WriteCall::idempotency_key);
+    if let Some(ack) = options.ack {
+        // As a parameter, an early acknowledgement keeps the user's idempotency key, so that the node decides.
+        call = call.parameter("ack", ack.to_string());
+    }
+    if let Some(token) = session(options.session.as_ref()) {
+        call = call.header(SESSION, token);
+    }
+    call.send().await.map_err(|error| match Failure::from(error) {
+        failure if failure.applied == Some(Applied::Unknown) && idempotency_key.is_some() => {
             failure.next("send it again with the same --idempotency-key: it is carried out at most once")
         }
-        _ => failure,
-    }
+        failure => failure,
+    })
+}
+
+/// Sends a change of one key, which may become provisional.
+///
+/// # Errors
+/// As for [`write()`].
+pub async fn change<T>(
+    args: &Change,
+    condition: Option<Condition>,
+    call: impl FnOnce(&Keyspace) -> WriteCall<T>,
+) -> Result<Response<T>, Failure> {
+    write(&args.connection, &args.writing, args.idempotency_key.as_deref(), |keyspace| {
+        let call = condition.into_iter().fold(call(keyspace), WriteCall::only_if);
+        args.reconcile.iter().fold(call, |call, rule| call.parameter("reconcile", rule))
+    })
+    .await
 }
 
 /// `quorate delete`.
@@ -89,19 +125,22 @@ pub fn failure(error: CallError, under_key: bool) -> Failure {
 /// # Errors
 /// If the cluster rejects the deletion, or the key does not exist.
 pub async fn delete(args: Delete, json: bool) -> Result<(), Failure> {
-    let condition = args.if_revision.map_or(Condition::Always, Condition::Revision);
     let key = args.key.bytes();
-    let (keyspace, repeat) = changed(&args.change)?;
-    let answer = keyspace.delete(&key, condition, repeat).await;
-    let answer = answer.map_err(|error| failure(error, args.change.idempotency_key.is_some()))?;
-    let body: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+    let deleted =
+        change(&args.change, condition(args.if_revision, false), |keyspace| keyspace.delete(&key)).await?;
     // A provisional deletion is recorded even if this side lacks the key.
-    if body["existed"] == false && notices::accepted(&body).is_none() {
+    if deleted.existed == Some(false) && deleted.provisional().is_none() {
         let message = format!("key {} does not exist; nothing was changed", readable(&key));
         let failure = Failure::new(Exit::NotFound, message).next("check the key, and --keyspace");
         return Err(Failure { code: Some(types::ErrorCode::KeyNotFound.name().to_owned()), ..failure });
     }
-    print_change("deleted", &key, &answer, &args.change, json)
+    let (revision, has_revisions) = (deleted.receipt.revision, deleted.revision != Some(0));
+    print_change(
+        &ChangeResult { verb: "deleted", key: &key, revision, has_revisions },
+        &deleted,
+        &args.change,
+        json,
+    )
 }
 
 /// `quorate get`.
@@ -110,31 +149,32 @@ pub async fn delete(args: Delete, json: bool) -> Result<(), Failure> {
 /// If the key does not exist, the cluster does not respond, or the value cannot be written.
 pub async fn get(args: Get, json: bool) -> Result<(), Failure> {
     let key = args.key.bytes();
-    let answer = read_from(&args.connection, &args.reading)?.at(args.revision).get(&key).await?;
+    let call = args.revision.into_iter().fold(args.connection.keyspace()?.get(&key), ReadCall::at_revision);
+    let answer = with_options(call, &args.reading).send().await?;
     if let Some(path) = &args.output {
-        fs::write(path, &answer.body).map_err(|error| {
+        fs::write(path, answer.body()).map_err(|error| {
             Failure::error(format!("cannot write {}: {error}", path.display())).next("name another --output")
         })?;
     }
     let to_stdout = args.output.is_none();
     if json {
         let mut item = json!({
-            "key": encode(&key).to_string(),
+            "key": encode(&key),
             "key_base64": BASE64_STANDARD.encode(&key),
-            "mod_revision": answer.revision,
-            "value_bytes": answer.body.len(),
-            "receipt": answer.receipt,
+            "mod_revision": (answer.mod_revision > 0).then_some(answer.mod_revision),
+            "value_bytes": answer.body().len(),
+            "receipt": answer.receipt_json(),
         });
         if to_stdout {
-            item["value_base64"] = json!(BASE64_STANDARD.encode(&answer.body));
-            item["value"] = json!(std::str::from_utf8(&answer.body).ok());
+            item["value_base64"] = json!(BASE64_STANDARD.encode(answer.body()));
+            item["value"] = json!(std::str::from_utf8(answer.body()).ok());
         }
         say!("{item}");
         return Ok(());
     }
-    notices::after_reads(&answer.receipt);
+    notices::after_reads([&answer.receipt]);
     if to_stdout {
-        print_value(&answer.body)?;
+        print_value(answer.body())?;
     }
     if args.receipt {
         eprintln!("{}", receipt_lines(&answer));
@@ -147,28 +187,36 @@ pub async fn get(args: Get, json: bool) -> Result<(), Failure> {
 /// # Errors
 /// If the cluster does not respond.
 pub async fn list(args: List, json: bool) -> Result<(), Failure> {
-    let keyspace = read_from(&args.connection, &args.reading)?.at(args.revision);
+    let keyspace = args.connection.keyspace()?;
     let prefix = crate::args::bytes_of(&args.prefix);
     let (mut left, mut cursor) = (args.limit.unwrap_or(u64::MAX), None::<String>);
     let mut out = io::BufWriter::new(io::stdout());
-    let (mut count, mut receipt) = (0_u64, None);
+    let (mut count, mut weakest, mut receipt) = (0_u64, None::<Receipt>, Value::Null);
     // The JSON document begins with the first item, so that a rejected request prints nothing.
     let opening = "{\"items\":[";
     while left > 0 {
         let limit = RANGE_ITEMS_MAX.min(u32::try_from(left).unwrap_or(u32::MAX));
-        let request = PageRequest { prefix: &prefix, limit, cursor: cursor.as_deref(), values: args.values };
-        let page = keyspace.page(request).await?;
+        let call = keyspace.list(&prefix).limit(limit);
+        let call = if args.values { call } else { call.without_values() };
+        let call = cursor.as_deref().into_iter().fold(call, ReadCall::after);
+        let call = args.revision.into_iter().fold(call, ReadCall::at_revision);
+        let page = with_options(call, &args.reading).send().await?;
         left -= (page.items.len() as u64).min(left);
-        for item in &page.items {
-            if json {
-                write!(out, "{}{}", if count == 0 { opening } else { "," }, item.json)?;
-            } else {
-                writeln!(out, "{}", list_line(item))?;
+        if json {
+            for item in verbatim_items(&page, "items") {
+                write!(out, "{}{item}", if count == 0 { opening } else { "," })?;
+                count += 1;
             }
-            count += 1;
+        } else {
+            page.items.iter().try_for_each(|item| writeln!(out, "{}", list_line(item)))?;
         }
-        receipt = notices::weakest(receipt.iter().chain([&page.receipt])).cloned();
-        cursor = page.next;
+        if weakest.as_ref().is_none_or(|known| notices::weakness(known) <= notices::weakness(&page.receipt)) {
+            weakest = Some(page.receipt.clone());
+            if json {
+                receipt = verbatim(&page, "receipt");
+            }
+        }
+        cursor = page.into_result().next;
         if cursor.is_none() {
             break;
         }
@@ -176,15 +224,14 @@ pub async fn list(args: List, json: bool) -> Result<(), Failure> {
     if json {
         writeln!(
             out,
-            "{}],\"count\":{count},\"complete\":{},\"receipt\":{}}}",
+            "{}],\"count\":{count},\"complete\":{},\"receipt\":{receipt}}}",
             if count == 0 { opening } else { "" },
             cursor.is_none(),
-            json!(receipt)
         )?;
     }
     out.flush()?;
     if !json {
-        notices::after_reads(&receipt);
+        notices::after_reads(&weakest);
     }
     Ok(())
 }
@@ -264,21 +311,34 @@ fn read_value(value: Option<&OsStr>, file: Option<&Path>) -> Result<Bytes, Failu
     Ok(bytes.into())
 }
 
+/// The result of a put or a deletion, for output.
+struct ChangeResult<'a> {
+    /// The change as a past participle.
+    verb: &'a str,
+    key: &'a [u8],
+    revision: Option<u64>,
+    /// False in keyspaces without a leader.
+    has_revisions: bool,
+}
+
 /// Prints the result of a change. A provisional change then ends the command with its own exit code.
-fn print_change(done: &str, key: &[u8], answer: &Answer, args: &Change, json: bool) -> Result<(), Failure> {
-    let body: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-    let provisional = notices::accepted(&body);
-    let end = notices::end(provisional.as_ref(), &args.connection.keyspace);
-    let revision =
-        answer.receipt.as_ref().and_then(|receipt| receipt["revision"].as_u64()).or(answer.revision);
+fn print_change<T>(
+    result: &ChangeResult<'_>,
+    answer: &Response<T>,
+    args: &Change,
+    json: bool,
+) -> Result<(), Failure> {
+    let ChangeResult { verb, key, revision, has_revisions } = *result;
+    let provisional = answer.provisional();
+    let end = notices::end(provisional, &args.connection.keyspace);
     if json {
         let mut change = json!({
-            "result": done,
-            "key": encode(key).to_string(),
+            "result": verb,
+            "key": encode(key),
             "key_base64": BASE64_STANDARD.encode(key),
             "revision": revision,
-            "receipt": answer.receipt,
-            "attempts": answer.attempts,
+            "receipt": answer.receipt_json(),
+            "attempts": answer.attempts(),
         });
         if let Some(write) = provisional {
             (change["result"], change["provisional"]) = (json!("provisional"), json!(write));
@@ -288,10 +348,9 @@ fn print_change(done: &str, key: &[u8], answer: &Answer, args: &Change, json: bo
     }
     match (provisional, revision) {
         (Some(write), _) => say!("accepted provisionally as {}", write.id),
-        (None, Some(revision)) => say!("{done} at revision {revision}"),
-        // Keyspaces without a leader have no revisions.
-        (None, None) if body["revision"] == 0 => say!("{done}"),
-        (None, None) => say!("{done}, not yet committed"),
+        (None, Some(revision)) => say!("{verb} at revision {revision}"),
+        (None, None) if !has_revisions => say!("{verb}"),
+        (None, None) => say!("{verb}, not yet committed"),
     }
     if args.receipt {
         say!("{}", receipt_lines(answer));
@@ -299,8 +358,8 @@ fn print_change(done: &str, key: &[u8], answer: &Answer, args: &Change, json: bo
     end
 }
 
-fn receipt_lines(answer: &Answer) -> String {
-    match &answer.receipt {
+fn receipt_lines<T>(answer: &Response<T>) -> String {
+    match answer.receipt_json() {
         Some(receipt) => format!("{receipt:#}"),
         None => "the response has no receipt".to_owned(),
     }
@@ -327,7 +386,7 @@ fn print_value(value: &[u8]) -> io::Result<()> {
     out.flush()
 }
 
-fn list_line(item: &ListedItem) -> String {
+fn list_line(item: &Item) -> String {
     match &item.value {
         Some(value) => format!("{}\t{}", readable(&item.key), readable(value)),
         None => readable(&item.key),

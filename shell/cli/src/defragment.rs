@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::{
     args::Connection,
-    client::{Repeat, Request},
+    client::{Call, only},
     failure::{Exit, Failure},
-    output::{readable_bytes, say},
+    output::{readable_bytes, say, with_fields},
     status::ask_all,
 };
 
@@ -26,26 +26,17 @@ pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     let (mut nodes, mut failed) = (Vec::new(), Vec::new());
     for endpoint in endpoints {
         // The status is checked first, since a node that hangs would otherwise use up the long time limit.
-        let node = client.only(endpoint.clone());
-        if let Err(error) = node.ask(http::Method::GET, "/v1/status".to_owned(), None, Repeat::Read).await {
+        if let Err(error) = only(&client, &endpoint).status().send().await {
             failed.push(error.to_string());
             continue;
         }
-        let request = Request {
-            method: http::Method::POST,
-            path: "/v1/defragment".to_owned(),
-            headers: Vec::new(),
-            body: Default::default(),
-        };
-        match client.attempt(&endpoint, &request, WAIT).await {
+        match client.defragment().response_of(&endpoint, WAIT).await {
             Ok(answer) => {
-                let mut node: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-                let length = |field: &str| readable_bytes(node[field].as_u64().unwrap_or_default());
                 if !json {
-                    say!("{endpoint}: {} before, {} now", length("before_bytes"), length("after_bytes"));
+                    let [before, now] = [answer.before_bytes, answer.after_bytes].map(readable_bytes);
+                    say!("{endpoint}: {before} before, {now} now");
                 }
-                node["http"] = json!(endpoint.to_string());
-                nodes.push(node);
+                nodes.push(with_fields(answer.json(), [("http", json!(endpoint.to_string()))]));
             }
             Err(error) => failed.push(format!("{endpoint}: {error}")),
         }

@@ -6,19 +6,13 @@ use std::{
     path::Path,
 };
 
-use http::Method;
-use quorate::wire::encode;
-use serde_json::json;
-
 use crate::{
     args::{KafkaCommand, KafkaUserCommand},
-    client::Repeat,
+    client::{Call, CallError},
     failure::Failure,
     output::say,
-    status::text,
 };
 
-const USERS: &str = "/v1/kafka/users";
 /// Maximum number of bytes that are read of a password. The server refuses a password that was cut here.
 const LINE_BYTES_MAX: u64 = 8 * 1024;
 
@@ -27,28 +21,26 @@ const LINE_BYTES_MAX: u64 = 8 * 1024;
 /// # Errors
 /// If the password cannot be read, or the cluster does not answer or rejects the request.
 pub async fn run(KafkaCommand::User(command): KafkaCommand, json: bool) -> Result<(), Failure> {
-    let user = |name: &str| format!("{USERS}/{}", encode(name.as_bytes()));
-    let (connection, method, path, body) = match &command {
-        KafkaUserCommand::Add { name, password_file, connection } => (
-            connection,
-            Method::PUT,
-            user(name),
-            Some(json!({"password": password(password_file.as_deref())?})),
-        ),
-        KafkaUserCommand::Remove { name, connection } => (connection, Method::DELETE, user(name), None),
-        KafkaUserCommand::List { connection } => (connection, Method::GET, USERS.to_owned(), None),
-    };
-    // A repetition of each request has the same effect.
-    let answer = connection.client()?.ask(method, path, body, Repeat::Keyed).await?;
-    match (command, answer["existed"] == true) {
-        _ if json => say!("{answer}"),
-        (KafkaUserCommand::Add { name, .. }, false) => say!("added user {name}"),
-        (KafkaUserCommand::Add { name, .. }, true) => say!("replaced the password of user {name}"),
-        (KafkaUserCommand::Remove { name, .. }, true) => say!("removed user {name}"),
-        (KafkaUserCommand::Remove { name, .. }, false) => say!("user {name} does not exist"),
-        (KafkaUserCommand::List { .. }, _) => {
-            for user in answer["users"].as_array().into_iter().flatten() {
-                say!("{}", text(&user["name"]));
+    match command {
+        KafkaUserCommand::Add { name, password_file, connection } => {
+            let password = password(password_file.as_deref())?;
+            match connection.client()?.set_kafka_user(&name, &password).send().await? {
+                answer if json => say!("{}", answer.json()),
+                answer if answer.existed => say!("replaced the password of user {name}"),
+                _ => say!("added user {name}"),
+            }
+        }
+        KafkaUserCommand::Remove { name, connection } => {
+            match connection.client()?.remove_kafka_user(&name).send().await? {
+                answer if json => say!("{}", answer.json()),
+                answer if answer.existed => say!("removed user {name}"),
+                _ => say!("user {name} does not exist"),
+            }
+        }
+        KafkaUserCommand::List { connection } => {
+            match connection.client()?.kafka_users().send().await.map_err(CallError::with_outcome)? {
+                answer if json => say!("{}", answer.json()),
+                answer => answer.users.iter().for_each(|user| say!("{}", user.name)),
             }
         }
     }

@@ -7,11 +7,13 @@ use std::{
     path::Path,
 };
 
-use bytes::Bytes;
 use comfy_table::{Table, presets};
-use http::{HeaderValue, Method, header};
-use quorate::Applied;
-use serde::Deserialize;
+use quorate::{
+    Applied, Client, Condition, Read, ReadCall, Receipt, Response, WriteCall,
+    api::keyspaces::{KeyspaceCreated, Keyspaces},
+    wire::AttemptError,
+};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use types::{
     Contract,
@@ -20,9 +22,9 @@ use types::{
 
 use crate::{
     args::{Alter, Apply, Create, DeleteKeyspace, KeyspaceCommand, NamedKeyspace},
-    client::{Answer, AttemptError, Client, Repeat, Request, api::encode},
+    client::Call,
     failure::{Exit, Failure, note},
-    output::say,
+    output::{say, with_fields},
     provisional::state,
     status,
 };
@@ -53,10 +55,9 @@ async fn create(args: &Create, json: bool) -> Result<(), Failure> {
     contract_of(&args.fields.json())?;
     let client = args.connection.client()?;
     let answer = put(&client, &args.name, &args.fields.json()).await?;
-    let created = &body_of(&answer)?["created"];
     if json {
-        say!("{}", String::from_utf8_lossy(&answer.body));
-    } else if created == true {
+        say!("{}", String::from_utf8_lossy(answer.body()));
+    } else if answer.created {
         say!("created keyspace {}", args.name);
     } else {
         say!("keyspace {} already exists with an equal contract", args.name);
@@ -65,40 +66,46 @@ async fn create(args: &Create, json: bool) -> Result<(), Failure> {
 }
 
 async fn show(args: &NamedKeyspace, json: bool) -> Result<(), Failure> {
-    let path = format!("/{}", encode(args.name.as_bytes()));
-    let mut found = get_or_local(&args.connection.client()?, &path, json).await?;
-    let mut state = None;
-    if found["contract"]["on_partition"] == OnPartition::Degrade.name() {
+    let keyspace = args.connection.client()?.keyspace(&args.name);
+    let found = get_or_local(|| keyspace.describe(), |found| &found.receipt, json).await?;
+    let (mut document, mut state) = (found.json(), None);
+    if found.keyspace.contract.on_partition.as_deref() == Some(OnPartition::Degrade.name()) {
         let (_, statuses) = status::ask_all(&args.connection).await?;
-        state = state::of(statuses.iter().flatten()).remove(&args.name);
-        found["state"] = json!(state);
+        state = state::of(status::statuses(&statuses)).remove(&args.name);
+        document = with_fields(document, [("state", json!(state))]);
     }
     if json {
-        say!("{found}");
+        say!("{document}");
         return Ok(());
     }
-    let contract = contract_of(&found["contract"])?;
-    say!("keyspace {}, contract version {}, group {}\n", args.name, found["version"], found["group"]);
+    let contract = contract_of(&found.keyspace.contract)?;
+    say!(
+        "keyspace {}, contract version {}, group {}\n",
+        args.name,
+        found.keyspace.version,
+        found.keyspace.group
+    );
     for (field, value) in contract.fields() {
         say!("  {field:<18} {}", value.as_deref().unwrap_or("none"));
     }
-    let said = &found["explanation"];
-    let (survived, slow) = (&said["failures_survived"], &said["failures_survived_with_one_slow"]);
+    let explanation = &found.explanation;
     say!(
-        "\nfault budget   {survived} of {} replicas may fail; {slow} while another is slow",
-        said["replicas"]
+        "\nfault budget   {} of {} replicas may fail; {} while another is slow",
+        explanation.failures_survived,
+        explanation.replicas,
+        explanation.failures_survived_with_one_slow
     );
     let lines = [
-        ("one failure", "one_failure"),
-        ("two failures", "two_failures"),
-        ("a partition", "partition"),
-        ("a slow node", "slow_node"),
+        ("one failure", &explanation.one_failure),
+        ("two failures", &explanation.two_failures),
+        ("a partition", &explanation.partition),
+        ("a slow node", &explanation.slow_node),
     ];
-    for (title, field) in lines {
-        say!("{title:<14} {}", said[field].as_str().unwrap_or_default());
+    for (title, text) in lines {
+        say!("{title:<14} {text}");
     }
-    for note in said["notes"].as_array().into_iter().flatten() {
-        say!("note           {}", note.as_str().unwrap_or_default());
+    for note in &explanation.notes {
+        say!("note           {note}");
     }
     if let Some(lines) = state.map(|state| state.lines(&args.name)) {
         if lines.is_empty() {
@@ -110,25 +117,25 @@ async fn show(args: &NamedKeyspace, json: bool) -> Result<(), Failure> {
 }
 
 async fn list(client: &Client, json: bool) -> Result<(), Failure> {
-    let found = get_or_local(client, "", json).await?;
+    let found = listed(client, json).await?;
     if json {
-        say!("{found}");
+        say!("{}", found.json());
         return Ok(());
     }
     let mut table = Table::new();
     table.load_preset(presets::NOTHING);
     table.set_header(["NAME", "REPLICATION", "ON PARTITION", "REPLICAS", "ACK", "READ", "VERSION", "GROUP"]);
-    for keyspace in found["keyspaces"].as_array().into_iter().flatten() {
-        let contract = contract_of(&keyspace["contract"])?;
+    for keyspace in &found.keyspaces {
+        let contract = contract_of(&keyspace.contract)?;
         table.add_row([
-            keyspace["name"].as_str().unwrap_or_default().to_owned(),
+            keyspace.name.clone(),
             contract.replication.to_string(),
             contract.on_partition.to_string(),
             contract.replicas.map_or_else(String::new, |replicas| replicas.to_string()),
             contract.ack.to_string(),
             contract.read.to_string(),
-            keyspace["version"].to_string(),
-            keyspace["group"].to_string(),
+            keyspace.version.to_string(),
+            keyspace.group.to_string(),
         ]);
     }
     say!("{table}");
@@ -146,19 +153,21 @@ async fn alter(args: &Alter, json: bool) -> Result<(), Failure> {
             Failure::usage("no change is given").next("`quorate keyspace alter --help` shows examples")
         );
     }
-    let client = args.connection.client()?;
-    let body = Bytes::from(given.to_string());
-    let found = change(&client, Method::PATCH, &args.name, body, args.if_version).await?;
+    let found = change(args.connection.client()?.keyspace(&args.name).alter(&given), args.if_version).await?;
     if json {
-        say!("{found}");
+        say!("{}", found.json());
         return Ok(());
     }
-    let changes: Vec<&str> =
-        found["changes"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
+    let changes = &found.changes;
     if changes.is_empty() {
-        say!("nothing to change: contract version {}", found["version"]);
+        say!("nothing to change: contract version {}", found.keyspace.version);
     } else {
-        say!("altered keyspace {}, contract version {}: {}", args.name, found["version"], changes.join(", "));
+        say!(
+            "altered keyspace {}, contract version {}: {}",
+            args.name,
+            found.keyspace.version,
+            changes.join(", ")
+        );
     }
     Ok(())
 }
@@ -167,10 +176,10 @@ async fn delete(args: &DeleteKeyspace, json: bool) -> Result<(), Failure> {
     if !args.yes {
         confirm("keyspace", &args.name, "data")?;
     }
-    let client = args.connection.client()?;
-    let found = change(&client, Method::DELETE, &args.name, Bytes::new(), args.if_version).await?;
+    let found =
+        change(args.connection.client()?.keyspace(&args.name).delete_keyspace(), args.if_version).await?;
     if json {
-        say!("{found}");
+        say!("{}", found.json());
     } else {
         say!("deleted keyspace {} with all its data", args.name);
     }
@@ -199,21 +208,8 @@ pub fn confirm(kind: &str, name: &str, content: &str) -> Result<(), Failure> {
 }
 
 /// Sends a change of an existing keyspace, in one attempt with the whole time limit.
-async fn change(
-    client: &Client,
-    method: Method,
-    name: &str,
-    body: Bytes,
-    version: Option<u64>,
-) -> Result<Value, Failure> {
-    let path = format!("/v1/keyspaces/{}", encode(name.as_bytes()));
-    let condition = version.map(|version| {
-        let tag =
-            HeaderValue::from_str(&format!("\"{version}\"")).expect("digits in quotes are a header's value");
-        (header::IF_MATCH, tag)
-    });
-    let headers = condition.into_iter().collect();
-    body_of(&client.call(&Request { method, path, headers, body }, Repeat::Once).await?)
+async fn change<T>(call: WriteCall<T>, version: Option<u64>) -> Result<Response<T>, Failure> {
+    Ok(version.map(Condition::Matches).into_iter().fold(call, WriteCall::only_if).send().await?)
 }
 
 /// The difference between a contracts file and the cluster: the work of `quorate apply`.
@@ -230,17 +226,15 @@ struct Difference {
 }
 
 impl Difference {
-    fn of(file: &ContractsFile, found: &Value) -> Result<Difference, Failure> {
-        let nodes = found["receipt"]["acks"]["of"].as_u64().and_then(|nodes| u32::try_from(nodes).ok());
+    fn of(file: &ContractsFile, found: &Keyspaces) -> Result<Difference, Failure> {
+        let nodes = found.receipt.acks.of;
         let mut existing = BTreeMap::new();
-        for keyspace in found["keyspaces"].as_array().into_iter().flatten() {
-            let name = keyspace["name"].as_str().unwrap_or_default();
-            let version = keyspace["version"].as_u64().unwrap_or_default();
-            existing.insert(name, (version, contract_of(&keyspace["contract"])?));
+        for keyspace in &found.keyspaces {
+            existing.insert(keyspace.name.as_str(), (keyspace.version, contract_of(&keyspace.contract)?));
         }
         let mut difference = Difference::default();
         for (name, contract) in &file.keyspaces {
-            let wanted = contract.resolved(nodes.unwrap_or(1));
+            let wanted = contract.resolved(nodes);
             match existing.get(name.as_str()) {
                 None => difference.create.push((name.clone(), wanted)),
                 Some((_, existing)) if *existing == wanted => difference.unchanged += 1,
@@ -298,14 +292,13 @@ impl Difference {
 }
 
 /// Rejects a name or contract that the cluster would reject, so that no part of an invalid file is applied.
-fn check(name: &str, contract: &Contract, nodes: Option<u32>) -> Result<(), Failure> {
+fn check(name: &str, contract: &Contract, nodes: u32) -> Result<(), Failure> {
     let invalid = |reason: &str, next_step: String| Failure {
         code: Some(types::ErrorCode::InvalidArgument.name().to_owned()),
         ..Failure::error(format!("keyspace {name}: {reason}; nothing was applied")).next(next_step)
     };
     types::contract::check_name(name)
         .map_err(|problem| invalid(&problem.message, problem.next_step.to_string()))?;
-    let Some(nodes) = nodes else { return Ok(()) };
     contract.check(nodes).map_err(|refusal| {
         invalid(&refusal.reason, format!("nearest valid contract: {}", refusal.changes.join(", ")))
     })?;
@@ -334,13 +327,12 @@ pub fn read_contracts(path: &Path) -> Result<BTreeMap<String, Contract>, Failure
 /// # Errors
 /// If no node answers with them.
 pub async fn contracts(client: &Client, json: bool) -> Result<BTreeMap<String, Contract>, Failure> {
-    let found = get_or_local(client, "", json).await?;
-    let keyspaces = found["keyspaces"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let named = keyspaces.iter().map(|keyspace| {
-        let name = keyspace["name"].as_str().unwrap_or_default().to_owned();
-        Ok((name, contract_of(&keyspace["contract"])?))
-    });
-    named.collect()
+    let found = listed(client, json).await?;
+    found
+        .keyspaces
+        .iter()
+        .map(|keyspace| Ok((keyspace.name.clone(), contract_of(&keyspace.contract)?)))
+        .collect()
 }
 
 /// Runs `quorate apply`.
@@ -350,7 +342,7 @@ pub async fn contracts(client: &Client, json: bool) -> Result<BTreeMap<String, C
 pub async fn apply(args: &Apply, json: bool) -> Result<(), Failure> {
     let file = ContractsFile { keyspaces: read_contracts(&args.file)? };
     let client = args.connection.client()?;
-    let difference = Difference::of(&file, &get(&client, "").await?)?;
+    let difference = Difference::of(&file, &client.keyspaces().send().await?.into_result())?;
     if json {
         say!("{}", difference.json(args.dry_run));
     } else {
@@ -372,15 +364,14 @@ pub async fn apply(args: &Apply, json: bool) -> Result<(), Failure> {
         Failure { message, ..failure }
     };
     for (name, contract) in &difference.create {
-        put(&client, name, &json!(contract)).await.map_err(|failure| failed(name, done, failure))?;
+        put(&client, name, contract).await.map_err(|failure| failed(name, done, failure))?;
         done += 1;
         if !json {
             say!("created keyspace {name}");
         }
     }
     for (name, version, contract, _) in &difference.alter {
-        let body = Bytes::from(json!(contract).to_string());
-        let altered = change(&client, Method::PUT, name, body, Some(*version)).await;
+        let altered = change(client.keyspace(name).put_contract(contract), Some(*version)).await;
         altered.map_err(|failure| failed(name, done, failure))?;
         done += 1;
         if !json {
@@ -390,34 +381,30 @@ pub async fn apply(args: &Apply, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Reads a contract from its JSON form.
-pub(crate) fn contract_of(json: &Value) -> Result<Contract, Failure> {
-    serde_json::from_value(json.clone()).map_err(|error| {
+/// Converts a contract from flags or from a response.
+pub(crate) fn contract_of(fields: &impl Serialize) -> Result<Contract, Failure> {
+    serde_json::from_value(json!(fields)).map_err(|error| {
         Failure::usage(error.to_string()).next("docs/concepts/contracts.md describes the fields")
     })
 }
 
-fn body_of(answer: &Answer) -> Result<Value, Failure> {
-    serde_json::from_slice(&answer.body)
-        .map_err(|_| Failure::error("the response is not from a Quorate node").next("check the address"))
-}
-
-/// Sends a GET request for a path below `/v1/keyspaces`.
-pub(crate) async fn get(client: &Client, path: &str) -> Result<Value, Failure> {
-    let path = format!("/v1/keyspaces{path}");
-    let request = Request { method: Method::GET, path, headers: Vec::new(), body: Bytes::new() };
-    body_of(&client.call(&request, Repeat::Read).await?)
+async fn listed(client: &Client, json: bool) -> Result<Response<Keyspaces>, Failure> {
+    get_or_local(|| client.keyspaces(), |found| &found.receipt, json).await
 }
 
 /// Reads contracts from a majority, or else from one node's own copy. In JSON the receipt tells the two apart.
-async fn get_or_local(client: &Client, path: &str, json: bool) -> Result<Value, Failure> {
-    let failure = match get(client, path).await {
+async fn get_or_local<T>(
+    call: impl Fn() -> ReadCall<T>,
+    receipt: fn(&T) -> &Receipt,
+    json: bool,
+) -> Result<Response<T>, Failure> {
+    let failure = match call().send().await.map_err(Failure::from) {
         Err(failure) if failure.exit == Exit::Unavailable && failure.code.is_some() => failure,
         found => return found,
     };
-    let found = get(client, &format!("{path}?read=eventual")).await.map_err(|_| failure)?;
+    let found = call().read(Read::Eventual).send().await.map_err(|_| failure)?;
     if !json {
-        let node = &found["receipt"]["served_by"];
+        let node = receipt(&found).served_by;
         note(&format!("no majority answers; the contracts on node {node} may be out of date"), None);
     }
     Ok(found)
@@ -425,11 +412,12 @@ async fn get_or_local(client: &Client, path: &str, json: bool) -> Result<Value, 
 
 /// Sends the request in one attempt with the whole time limit: a new keyspace elects its leader before the
 /// response.
-async fn put(client: &Client, name: &str, contract: &Value) -> Result<Answer, Failure> {
-    let path = format!("/v1/keyspaces/{}", encode(name.as_bytes()));
-    let body = Bytes::from(contract.to_string());
-    let request = Request { method: Method::PUT, path, headers: Vec::new(), body };
-    client.call(&request, Repeat::Once).await.map_err(|error| {
+async fn put(
+    client: &Client,
+    name: &str,
+    contract: &impl Serialize,
+) -> Result<Response<KeyspaceCreated>, Failure> {
+    client.keyspace(name).put_contract(contract).send().await.map_err(|error| {
         let exists = match &error.error {
             AttemptError::Problem(problem) if problem.applied == Applied::Applied => Some(problem.clone()),
             _ => None,

@@ -1,15 +1,14 @@
 //! `quorate lease`: grants, keeps alive, shows, lists and revokes leases.
 
-use http::Method;
-use serde_json::{Value, json};
-use types::LeaseId;
+use quorate::api::leases::LeaseGrant;
+use serde_json::json;
 
 use crate::{
-    args::{Connection, Grant, LeaseCommand, Leases, NamedLease},
-    client::{Repeat, api::encode},
+    args::{Grant, LeaseCommand, Leases, NamedLease},
+    client::Call,
     failure::Failure,
-    keyspaces::{self, contract_of},
-    output::say,
+    keyspaces::contract_of,
+    output::{say, verbatim_items},
 };
 
 /// Runs `quorate lease`.
@@ -26,98 +25,77 @@ pub async fn run(command: LeaseCommand, json: bool) -> Result<(), Failure> {
     }
 }
 
-/// Returns the HTTP path of a keyspace's leases, or of one lease.
-pub fn path(keyspace: &str, lease: Option<LeaseId>) -> String {
-    let leases = format!("/v1/keyspaces/{}/leases", encode(keyspace.as_bytes()));
-    lease.map_or(leases.clone(), |lease| format!("{leases}/{lease}"))
-}
-
 async fn grant(args: &Grant, json: bool) -> Result<(), Failure> {
-    let Connection { keyspace, .. } = &args.connection;
-    let mut body = json!({"ttl_ms": args.ttl_ms, "beside": args.beside});
-    if let Some(id) = args.id {
-        body["id"] = json!(id);
-    }
-    let answer =
-        args.connection.client()?.ask(Method::POST, path(keyspace, None), Some(body), Repeat::Once).await?;
+    let grant = LeaseGrant { ttl_ms: args.ttl_ms, id: args.id, beside: args.beside.clone() };
+    let answer = args.connection.keyspace()?.grant_lease(&grant).send().await?;
     if json {
-        say!("{answer}");
+        say!("{}", answer.json());
     } else {
-        say!("granted lease {}, {} ms from the start of the request", text(&answer["id"]), answer["ttl_ms"]);
+        say!("granted lease {}, {} ms from the start of the request", answer.id, answer.ttl_ms);
     }
     Ok(())
 }
 
 async fn keep_alive(args: &NamedLease, json: bool) -> Result<(), Failure> {
-    let path = path(&args.connection.keyspace, Some(args.lease)) + "/keepalive";
-    let answer = args.connection.client()?.ask(Method::POST, path, None, Repeat::Read).await?;
+    let answer = args.connection.keyspace()?.renew_lease(args.lease).send().await?;
     if json {
-        say!("{answer}");
+        say!("{}", answer.json());
     } else {
-        say!("lease {} lives {} ms from the start of the request", args.lease, answer["remaining_ms"]);
+        say!("lease {} lives {} ms from the start of the request", args.lease, answer.remaining_ms);
     }
     Ok(())
 }
 
 async fn revoke(args: &NamedLease, json: bool) -> Result<(), Failure> {
-    let path = path(&args.connection.keyspace, Some(args.lease));
-    let answer = args.connection.client()?.ask(Method::DELETE, path, None, Repeat::Once).await?;
+    let answer = args.connection.keyspace()?.revoke_lease(args.lease).send().await?;
     if json {
-        say!("{answer}");
+        say!("{}", answer.json());
     } else {
-        say!("revoked lease {}, and removed its keys: {}", args.lease, answer["keys"]);
+        say!("revoked lease {}, and removed its keys: {}", args.lease, answer.keys);
     }
     Ok(())
 }
 
 async fn show(args: &NamedLease, json: bool) -> Result<(), Failure> {
-    let path = path(&args.connection.keyspace, Some(args.lease));
-    let answer = args.connection.client()?.ask(Method::GET, path, None, Repeat::Read).await?;
+    let answer = args.connection.keyspace()?.describe_lease(args.lease).send().await?;
     if json {
-        say!("{answer}");
+        say!("{}", answer.json());
         return Ok(());
     }
-    say!("lease {} of {} ms, {} ms left", args.lease, answer["ttl_ms"], answer["remaining_ms"]);
-    for key in answer["keys"].as_array().into_iter().flatten() {
-        say!("{}", text(&key["key"]));
+    say!("lease {} of {} ms, {} ms left", args.lease, answer.ttl_ms, answer.remaining_ms);
+    for key in &answer.keys {
+        say!("{}", key.key_encoded);
     }
     Ok(())
 }
 
 async fn list(args: &Leases, json: bool) -> Result<(), Failure> {
-    let client = args.connection.client()?;
-    let mut leases: Vec<Value> = Vec::new();
+    let keyspace = args.connection.keyspace()?;
+    let (mut leases, mut documents) = (Vec::new(), Vec::new());
     let shards = match args.shard {
         Some(shard) => shard..=shard,
         None => {
-            let path = format!("/{}", encode(args.connection.keyspace.as_bytes()));
-            let keyspace = keyspaces::get(&client, &path).await?;
-            0..=contract_of(&keyspace["contract"])?.shards.saturating_sub(1)
+            0..=contract_of(&keyspace.describe().send().await?.keyspace.contract)?.shards.saturating_sub(1)
         }
     };
     for shard in shards {
-        let mut after = String::new();
+        let mut after = None;
         loop {
-            let path = format!("{}?shard={shard}{after}", path(&args.connection.keyspace, None));
-            let mut page = client.ask(Method::GET, path, None, Repeat::Read).await?;
-            if let Value::Array(found) = page["leases"].take() {
-                leases.extend(found);
+            let page = keyspace.leases(shard, after).send().await?;
+            documents.extend(verbatim_items(&page, "leases"));
+            after = page.next;
+            leases.extend(page.into_result().leases);
+            if after.is_none() {
+                break;
             }
-            let Some(next) = page["next"].as_str() else { break };
-            after = format!("&after={next}");
         }
     }
     if json {
-        say!("{}", json!({"leases": leases}));
+        say!("{}", json!({"leases": documents}));
         return Ok(());
     }
     for lease in leases {
-        say!("{}\t{} ms\t{} keys", text(&lease["id"]), lease["ttl_ms"], lease["keys"]);
+        say!("{}\t{} ms\t{} keys", lease.id, lease.ttl_ms, lease.keys);
     }
     Ok(())
-}
-
-/// Returns a string field of a response; empty if the field is not a string.
-pub fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
 }

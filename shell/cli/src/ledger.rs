@@ -1,13 +1,13 @@
 //! `quorate ledger`: requests that clients could save, as recorded by each node.
 
 use comfy_table::{Table, presets};
+use quorate::{Response, api::ledger::Ledger, wire::Endpoint};
 use serde_json::{Value, json};
 
 use crate::{
     args::Connection,
-    client::Request,
     failure::{Exit, Failure, note},
-    output::say,
+    output::{say, with_fields},
     status::ask_all,
 };
 
@@ -20,18 +20,8 @@ pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
     let (endpoints, _) = ask_all(connection).await?;
     let (mut nodes, mut failed) = (Vec::new(), Vec::new());
     for endpoint in endpoints {
-        let request = Request {
-            method: http::Method::GET,
-            path: "/v1/ledger".to_owned(),
-            headers: Vec::new(),
-            body: Default::default(),
-        };
-        match client.attempt(&endpoint, &request, connection.timeout()).await {
-            Ok(answer) => {
-                let mut ledger: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-                ledger["http"] = json!(endpoint.to_string());
-                nodes.push(ledger);
-            }
+        match client.ledger().response_of(&endpoint, connection.timeout()).await {
+            Ok(ledger) => nodes.push((endpoint, ledger)),
             Err(error) => failed.push(format!("{endpoint}: {error}")),
         }
     }
@@ -40,7 +30,10 @@ pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
             .next("see which nodes answer with `quorate status`"));
     }
     if json {
-        say!("{}", json!({ "nodes": nodes, "unanswered": failed }));
+        let document = |(endpoint, ledger): &(Endpoint, Response<Ledger>)| {
+            with_fields(ledger.json(), [("http", json!(endpoint.to_string()))])
+        };
+        say!("{}", json!({ "nodes": nodes.iter().map(document).collect::<Value>(), "unanswered": failed }));
     } else {
         say!("{}", table(&nodes));
         failed.iter().for_each(|error| note(&format!("the calls of one node are missing ({error})"), None));
@@ -49,7 +42,7 @@ pub async fn run(connection: &Connection, json: bool) -> Result<(), Failure> {
 }
 
 /// Builds a table with a row for each client at each node.
-fn table(nodes: &[Value]) -> Table {
+fn table(nodes: &[(Endpoint, Response<Ledger>)]) -> Table {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING);
     table.set_header([
@@ -62,23 +55,19 @@ fn table(nodes: &[Value]) -> Table {
         "CALLS SAVED",
         "READ MOST",
     ]);
-    for node in nodes {
-        for client in node["clients"].as_array().into_iter().flatten() {
-            let most = &client["most_repeated"][0];
-            let most = most["read"].as_str().map(|read| {
-                let seconds = most["in_ms"].as_f64().unwrap_or_default() / 1_000.0;
-                format!("{read} ({} times in {seconds:.1} s)", most["times"])
+    for (_, ledger) in nodes {
+        for client in &ledger.clients {
+            let most = client.most_repeated.first().map(|most| {
+                format!("{} ({} times in {:.1} s)", most.read, most.times, most.in_ms as f64 / 1_000.0)
             });
-            let text = |field: &str| client[field].as_str().unwrap_or_default().to_owned();
-            let number = |field: &str| client[field].to_string();
             table.add_row([
-                text("client"),
-                node["node"].to_string(),
-                number("reads"),
-                number("repeated_reads"),
-                number("chained_reads"),
-                number("chain_longest"),
-                number("calls_saved"),
+                client.client.clone(),
+                ledger.node.to_string(),
+                client.reads.to_string(),
+                client.repeated_reads.to_string(),
+                client.chained_reads.to_string(),
+                client.chain_longest.to_string(),
+                client.calls_saved.to_string(),
                 most.unwrap_or_default(),
             ]);
         }

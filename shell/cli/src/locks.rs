@@ -5,24 +5,28 @@
 //! differences, has passed since the last successful keep-alive was *sent*. This process can detect the loss only
 //! while it runs. Late writes are made harmless by the fence that the command's writes carry.
 
-use std::{ffi::OsString, os::unix::process::ExitStatusExt, process::ExitStatus, time::Duration};
+use std::{os::unix::process::ExitStatusExt, process::ExitStatus, time::Duration};
 
-use http::Method;
+use quorate::{
+    Keyspace, Response,
+    api::{
+        leases::{LeaseGrant, LeaseId},
+        locks::{self, LockAcquire, LockGrant},
+    },
+    wire::AttemptError,
+};
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::{Value, json};
 use tokio::{
     process::{Child, Command},
     signal::unix::{self, SignalKind, signal},
     sync::watch,
     time::Instant,
 };
-use types::LeaseId;
 
 use crate::{
     args::{Campaign, Connection, ElectionCommand, Lock, LockedCommand, Observe, Proclaim, Resign, bytes_of},
-    client::{AttemptError, Client, Repeat, api::encode},
+    client::{Call, beginning_at},
     failure::{Exit, Failure},
-    leases::{path, text},
     output::say,
 };
 
@@ -46,7 +50,7 @@ const SIGNALLED: i32 = 128;
 /// # Errors
 /// If the lock is not acquired, or the command cannot be started.
 pub async fn lock(args: Lock, json: bool) -> Result<(), Failure> {
-    let held = LockTarget { kind: "locks", name: bytes_of(&args.name), value: None };
+    let held = LockTarget { name: bytes_of(&args.name), value: None };
     run(held, &args.running, &args.connection, json).await
 }
 
@@ -57,7 +61,7 @@ pub async fn lock(args: Lock, json: bool) -> Result<(), Failure> {
 pub async fn election(command: ElectionCommand, json: bool) -> Result<(), Failure> {
     match command {
         ElectionCommand::Campaign(Campaign { name, value, running, connection }) => {
-            let held = LockTarget { kind: "elections", name: bytes_of(&name), value: Some(value) };
+            let held = LockTarget { name: bytes_of(&name), value: Some(value) };
             run(held, &running, &connection, json).await
         }
         ElectionCommand::Proclaim(args) => proclaim(&args, json).await,
@@ -68,15 +72,9 @@ pub async fn election(command: ElectionCommand, json: bool) -> Result<(), Failur
 
 /// The lock or election to hold.
 struct LockTarget {
-    kind: &'static str,
     name: Vec<u8>,
+    /// The value that a candidate of an election publishes; `None` for a lock.
     value: Option<String>,
-}
-
-impl LockTarget {
-    fn path(&self, keyspace: &str) -> String {
-        format!("/v1/keyspaces/{}/{}/{}", encode(keyspace.as_bytes()), self.kind, encode(&self.name))
-    }
 }
 
 async fn run(
@@ -85,18 +83,16 @@ async fn run(
     connection: &Connection,
     json: bool,
 ) -> Result<(), Failure> {
-    let client = connection.client()?;
-    let body = json!({"ttl_ms": running.ttl_ms, "beside": String::from_utf8_lossy(&held.name)});
+    let keyspace = connection.keyspace()?;
+    let beside = String::from_utf8_lossy(&held.name).into_owned();
+    let grant = LeaseGrant { ttl_ms: running.ttl_ms, id: None, beside };
     let sent = Instant::now();
     // A repeated request may grant a second lease, which expires unused.
-    let lease = client.ask(Method::POST, path(&connection.keyspace, None), Some(body), Repeat::Keyed).await?;
-    let id: LeaseId = text(&lease["id"])
-        .parse()
-        .map_err(|_| Failure::error("the response has no lease").next("use nodes of the same release"))?;
+    let id = keyspace.grant_lease(&grant).repeatable().send().await?.id;
     let (lost, watched) = watch::channel(false);
     let alive = LeaseRenewal {
-        client: client.clone(),
-        path: path(&connection.keyspace, Some(id)),
+        keyspace: keyspace.clone(),
+        id,
         ttl: Duration::from_millis(running.ttl_ms),
         until: until(sent, running.ttl_ms),
     };
@@ -104,8 +100,7 @@ async fn run(
     let done = hold(&held, id, running, connection, watched, json).await;
     keeping.abort();
     // Revoking the lease releases the lock. If that fails, the lock is released when the lease expires.
-    let revoked = client.ask(Method::DELETE, path(&connection.keyspace, Some(id)), None, Repeat::Keyed);
-    if let Err(error) = revoked.await
+    if let Err(error) = keyspace.revoke_lease(id).repeatable().send().await
         && error.code() != Some("LEASE_NOT_FOUND")
     {
         eprintln!("the lock was not released, and is held until its lease ends: {error}");
@@ -130,15 +125,15 @@ async fn hold(
         () = until_lost(&mut lost) => return Err(lost_while_waiting()),
     };
     if json {
-        say!("{acquired}");
+        say!("{}", acquired.json());
     }
     let (program, arguments) = running.command.split_first().expect("clap demands a command");
     let child = Command::new(program)
         .args(arguments)
-        .env("QUORATE_LOCK", OsString::from(text(&acquired["name"])))
+        .env("QUORATE_LOCK", &acquired.name)
         .env("QUORATE_LEASE", lease.to_string())
-        .env("QUORATE_FENCING_TOKEN", acquired["token"].to_string())
-        .env("QUORATE_FENCE", text(&acquired["fence"]))
+        .env("QUORATE_FENCING_TOKEN", acquired.token.to_string())
+        .env("QUORATE_FENCE", &acquired.fence)
         .spawn();
     let child = child.map_err(|error| {
         Failure::error(format!("cannot run {}: {error}", program.to_string_lossy()))
@@ -153,12 +148,14 @@ async fn acquire(
     lease: LeaseId,
     running: &LockedCommand,
     connection: &Connection,
-) -> Result<Value, Failure> {
+) -> Result<Response<LockGrant>, Failure> {
     let deadline = running.wait_ms.map(|wait_ms| Instant::now() + Duration::from_millis(wait_ms));
-    let mut body = json!({"lease": lease, "keep_place": true});
-    if let Some(value) = &held.value {
-        body["value"] = json!(value);
-    }
+    let request = LockAcquire {
+        lease: Some(lease),
+        value: held.value.clone(),
+        keep_place: true,
+        ..LockAcquire::default()
+    };
     // The first wait is short, so that a node that hangs costs little.
     let (mut patience_ms, mut first_endpoint) = (FIRST_WAIT_MS, 0);
     loop {
@@ -166,10 +163,14 @@ async fn acquire(
         // With no time left to wait, one request without waiting is still sent.
         let wait = left.map_or(patience_ms, |left| (left.as_millis() as u64).min(patience_ms));
         let timeout = Duration::from_millis(wait).max(connection.timeout().min(Duration::from_secs(1)));
-        let client = connection.client_within(timeout)?.beginning_at(first_endpoint);
-        let path = held.path(&connection.keyspace);
+        let client = beginning_at(&connection.client_within(timeout)?, first_endpoint);
+        let keyspace = client.keyspace(&connection.keyspace);
+        let call = match held.value {
+            Some(_) => keyspace.campaign(&held.name, &request),
+            None => keyspace.acquire_lock(&held.name, &request),
+        };
         // Repeating the request under the same lease has no further effect.
-        match client.ask(Method::POST, path, Some(body.clone()), Repeat::Once).await {
+        match call.send().await {
             Ok(acquired) => return Ok(acquired),
             Err(error) if error.code() == Some("LEASE_NOT_FOUND") => return Err(lost_while_waiting()),
             Err(error) if error.is_temporary() => {
@@ -245,8 +246,8 @@ async fn until_lost(lost: &mut watch::Receiver<bool>) {
 
 /// A lease, with the task that keeps it alive.
 struct LeaseRenewal {
-    client: Client,
-    path: String,
+    keyspace: Keyspace,
+    id: LeaseId,
     ttl: Duration,
     /// The lease certainly lives until this instant.
     until: Instant,
@@ -262,11 +263,10 @@ impl LeaseRenewal {
                 break;
             }
             let sent = Instant::now();
-            let keepalive =
-                self.client.ask(Method::POST, format!("{}/keepalive", self.path), None, Repeat::Read);
+            let keepalive = self.keyspace.renew_lease(self.id).send();
             match tokio::time::timeout_at(self.until, keepalive).await {
                 Ok(Ok(kept)) => {
-                    self.until = self.until.max(until(sent, kept["remaining_ms"].as_u64().unwrap_or(0)));
+                    self.until = self.until.max(until(sent, kept.remaining_ms));
                 }
                 Ok(Err(error)) if error.code() == Some("LEASE_NOT_FOUND") => break,
                 // The next keep-alive may succeed.
@@ -290,57 +290,39 @@ fn lost_while_waiting() -> Failure {
         .next("run it again, with a longer --ttl-ms if the cluster is slow")
 }
 
-fn election_path(keyspace: &str, name: &[u8]) -> String {
-    LockTarget { kind: "elections", name: name.to_owned(), value: None }.path(keyspace)
-}
-
 async fn proclaim(args: &Proclaim, json: bool) -> Result<(), Failure> {
-    let path = election_path(&args.connection.keyspace, &bytes_of(&args.name));
-    let body = json!({"lease": args.lease, "token": args.token, "value": args.value});
-    let client = args.connection.client()?;
-    let answer = client.ask(Method::PUT, path, Some(body), Repeat::Keyed).await?;
+    let value = Some(args.value.clone());
+    let request = locks::Proclaim { lease: args.lease, token: args.token, value, value_base64: None };
+    let answer = args.connection.keyspace()?.proclaim(bytes_of(&args.name), &request).send().await?;
     if json {
-        say!("{answer}");
+        say!("{}", answer.json());
     } else {
-        say!("proclaimed at revision {}", answer["mod_revision"]);
+        say!("proclaimed at revision {}", answer.mod_revision);
     }
     Ok(())
 }
 
 async fn leader(args: &Observe, json: bool) -> Result<(), Failure> {
-    let mut path = election_path(&args.connection.keyspace, &bytes_of(&args.name));
-    if let (Some(token), Some(revision)) = (args.known_token, args.known_mod_revision) {
-        path += &format!("?known_token={token}&known_mod_revision={revision}");
-    }
-    let answer = args.connection.client()?.ask(Method::GET, path, None, Repeat::Read).await?;
+    let known = args.known_token.zip(args.known_mod_revision);
+    let answer = args.connection.keyspace()?.leader(bytes_of(&args.name), known).send().await?;
     if json {
-        say!("{answer}");
+        say!("{}", answer.json());
         return Ok(());
     }
-    let holder = &answer["holder"];
-    if holder.is_null() {
+    let Some(holder) = &answer.holder else {
         say!("nobody leads");
         return Ok(());
-    }
-    let value = base64::Engine::decode(&base64::prelude::BASE64_STANDARD, text(&holder["value_base64"]));
-    let value = crate::tree::keys::readable(&value.unwrap_or_default());
-    say!(
-        "{value}\ttoken {}, lease {}, {} waiting",
-        holder["token"],
-        text(&holder["lease"]),
-        answer["waiters"]
-    );
+    };
+    let value = crate::tree::keys::readable(&holder.value);
+    say!("{value}\ttoken {}, lease {}, {} waiting", holder.token, holder.lease, answer.waiters);
     Ok(())
 }
 
 async fn resign(args: &Resign, json: bool) -> Result<(), Failure> {
-    let path = election_path(&args.connection.keyspace, &bytes_of(&args.name));
-    let path = format!("{path}?lease={}", args.lease);
-    let client = args.connection.client()?;
-    let answer = client.ask(Method::DELETE, path, None, Repeat::Keyed).await?;
+    let answer = args.connection.keyspace()?.resign(bytes_of(&args.name), args.lease).send().await?;
     if json {
-        say!("{answer}");
-    } else if answer["released"] == true {
+        say!("{}", answer.json());
+    } else if answer.released {
         say!("resigned");
     } else {
         say!("was no candidate");

@@ -1,14 +1,16 @@
 //! `quorate lost-writes`: lists writes that were acknowledged early and did not survive a failover.
 
-use http::Method;
+use quorate::{
+    Client,
+    api::lost_writes::{Loss, LostItem},
+};
 use serde_json::{Value, json};
 
 use crate::{
     args::LostWrites,
-    client::{Client, Repeat, api::encode},
+    client::Call,
     failure::{Failure, note},
-    keyspaces,
-    output::say,
+    output::{say, verbatim_items},
 };
 
 /// Number of items acknowledged in one request.
@@ -22,28 +24,26 @@ pub async fn run(args: LostWrites, json: bool) -> Result<(), Failure> {
     let client = args.connection.client()?;
     let mut items = listed(&client).await?;
     if let Some(keyspace) = args.only.as_deref().or(args.connection.named_keyspace()) {
-        items.retain(|item| item["keyspace"] == keyspace);
+        items.retain(|(item, _)| item.keyspace == keyspace);
         // An empty list for a misspelled name would suggest that nothing was lost.
         if items.is_empty()
-            && let Err(failure) = keyspaces::get(&client, &format!("/{}", encode(keyspace.as_bytes()))).await
+            && let Err(failure) = client.keyspace(keyspace).describe().send().await.map_err(Failure::from)
         {
             note(&failure.message, failure.next_step.as_deref());
         }
     }
+    let (items, documents): (Vec<LostItem>, Vec<Value>) = items.into_iter().unzip();
     match args.acknowledge.as_deref() {
-        None if json => say!("{}", json!({"items": items})),
+        None if json => say!("{}", json!({"items": documents})),
         None => print(&items),
         Some(named) => {
             let chosen: Vec<&str> = match named {
-                "all" => items.iter().filter_map(|item| item["id"].as_str()).collect(),
+                "all" => items.iter().map(|item| item.id.as_str()).collect(),
                 id => vec![id],
             };
             let mut acknowledged = 0;
             for some in chosen.chunks(ACKNOWLEDGED_AT_ONCE) {
-                let path = format!("/v1/lost-writes?ids={}", encode(some.join(",").as_bytes()));
-                // The request is safe to repeat: a repetition finds nothing left to acknowledge.
-                let answer = client.ask(Method::DELETE, path, None, Repeat::Keyed).await?;
-                acknowledged += answer["acknowledged"].as_u64().unwrap_or(0);
+                acknowledged += client.acknowledge_lost_writes(some).send().await?.acknowledged;
             }
             match json {
                 true => say!("{}", json!({"acknowledged": acknowledged})),
@@ -54,52 +54,49 @@ pub async fn run(args: LostWrites, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn listed(client: &Client) -> Result<Vec<Value>, Failure> {
-    let mut items = Vec::new();
-    let mut path = "/v1/lost-writes".to_owned();
+/// All items, each with its JSON as the node sent it.
+async fn listed(client: &Client) -> Result<Vec<(LostItem, Value)>, Failure> {
+    let (mut items, mut after) = (Vec::new(), None);
     loop {
-        let page = client.ask(Method::GET, path, None, Repeat::Read).await?;
-        items.extend(page["items"].as_array().cloned().unwrap_or_default());
-        match page["next"].as_str() {
-            Some(next) => path = format!("/v1/lost-writes?after={}", encode(next.as_bytes())),
-            None => return Ok(items),
+        let page = client.lost_writes(after.as_deref()).send().await?;
+        let documents = verbatim_items(&page, "items");
+        let page = page.into_result();
+        items.extend(page.items.into_iter().zip(documents));
+        after = page.next;
+        if after.is_none() {
+            return Ok(items);
         }
     }
 }
 
-fn print(items: &[Value]) {
+fn print(items: &[LostItem]) {
     if items.is_empty() {
         say!("no writes are listed as lost");
     }
     for item in items {
-        let text = |field: &str| item[field].as_str().unwrap_or_default().to_owned();
-        let (id, keyspace) = (text("id"), text("keyspace"));
-        match item["kind"].as_str() {
-            Some("write") => say!(
-                "{id}  {keyspace}  {} {}  {}, acknowledged: {}, by node {} at {} ms{}",
-                text("operation"),
-                text("key"),
-                text("state"),
-                text("acknowledged"),
-                item["leader"],
-                item["wall_ms"],
-                match (text("client"), text("request_id")) {
-                    (client, request) if client.is_empty() && request.is_empty() => String::new(),
-                    (client, request) => format!(", client {client:?}, request {request:?}"),
-                }
-            ),
-            Some("bound") => say!(
-                "{id}  {keyspace}  nodes {} have not returned: writes that they acknowledged before term {} after index {} may be lost",
-                item["nodes"],
-                item["before_term"],
-                item["after_index"]
-            ),
-            _ => say!(
-                "{id}  {keyspace}  {} more writes of term {} by node {}, not listed individually",
-                item["writes"],
-                item["term"],
-                item["leader"]
-            ),
+        say!("{}  {}  {}", item.id, item.keyspace, describe(&item.loss));
+    }
+}
+
+fn describe(loss: &Loss) -> String {
+    match loss {
+        Loss::Write { operation, key, state, acknowledged, leader, wall_ms, client, request_id, .. } => {
+            let origin = match client.is_empty() && request_id.is_empty() {
+                true => String::new(),
+                false => format!(", client {client:?}, request {request_id:?}"),
+            };
+            format!(
+                "{operation} {key}  {state}, acknowledged: {acknowledged}, by node {leader} at {wall_ms} ms{origin}"
+            )
         }
+        Loss::Bound { nodes, before_term, after_index, .. } => format!(
+            "nodes {} have not returned: writes that they acknowledged before term {before_term} after index \
+             {after_index} may be lost",
+            json!(nodes)
+        ),
+        Loss::More { writes, term, leader } => {
+            format!("{writes} more writes of term {term} by node {leader}, not listed individually")
+        }
+        Loss::Other => "an item that only a newer release knows".to_owned(),
     }
 }

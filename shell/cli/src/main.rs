@@ -11,7 +11,6 @@ mod check;
 mod client;
 mod commands;
 mod conflicts;
-mod copies;
 mod defragment;
 mod dev;
 mod differing;

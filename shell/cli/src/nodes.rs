@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use comfy_table::{Table, presets};
-use http::Method;
-use serde_json::json;
 
 use crate::{
     args::{ListNodes, NodeCommand, ReplaceNode},
-    client::Repeat,
+    client::Call,
     differing,
     failure::Failure,
-    output::say,
+    output::{cell, say},
 };
 
 /// Shortest time limit of a replacement: followers may lag, and registers are decided anew.
@@ -30,36 +28,37 @@ pub async fn run(command: NodeCommand, json: bool) -> Result<(), Failure> {
 }
 
 async fn list(args: ListNodes, json: bool) -> Result<(), Failure> {
-    let path = "/v1/nodes".to_owned();
-    let answer = args.connection.client()?.ask(Method::GET, path, None, Repeat::Read).await?;
+    let answer = args.connection.client()?.nodes().send().await?;
     if json {
-        say!("{answer}");
+        say!("{}", answer.json());
         return Ok(());
     }
-    let nodes = answer["nodes"].as_array().cloned().unwrap_or_default();
     let mut table = Table::new();
     table.load_preset(presets::NOTHING);
     table.set_header(["NODE", "STATE", "DISK", "RELEASE", "ADDRESS"]);
-    for node in &nodes {
-        let text = |field: &str| node[field].as_str().unwrap_or("-").to_owned();
+    for node in &answer.nodes {
         // Eight characters tell disks apart; --json prints the whole ID.
-        let disk: String = text("disk").chars().take(8).collect();
-        table.add_row([node["node"].to_string(), text("state"), disk, text("release"), text("peer")]);
+        let disk: String = cell(node.disk.as_ref()).chars().take(8).collect();
+        table.add_row([
+            node.node.to_string(),
+            node.state.to_string(),
+            disk,
+            cell(node.release.as_ref()),
+            cell(node.peer.as_ref()),
+        ]);
     }
     say!("{table}");
-    for reason in nodes.iter().filter_map(|node| node["reason"].as_str()) {
+    for reason in answer.nodes.iter().filter_map(|node| node.reason.as_ref()) {
         say!("{reason}");
     }
     Ok(())
 }
 
 async fn replace(args: ReplaceNode, json: bool) -> Result<(), Failure> {
-    let body = json!({ "new_disk": args.new_disk });
-    let path = format!("/v1/nodes/{}/replace", args.node);
     let client = args.connection.client_within(args.connection.timeout().max(REPLACE_TIMEOUT))?;
-    let answer = client.ask(Method::POST, path, Some(body), Repeat::Once).await?;
+    let answer = client.replace_disk(args.node).send().await?;
     match json {
-        true => say!("{answer}"),
+        true => say!("{}", answer.json()),
         false => say!("node {} may vote with its new disk, and catches up with the others", args.node),
     }
     Ok(())

@@ -1,10 +1,14 @@
-//! Printing to standard output, whose reader may have closed it.
+//! Printing to standard output, whose reader may have closed it, and the formats that commands share.
 
 use std::{
     fmt::Arguments,
     io::{ErrorKind, Write},
     sync::atomic::{AtomicBool, Ordering},
 };
+
+use quorate::{Receipt, Response};
+use serde::Serialize;
+use serde_json::{Value, json};
 
 static IS_INCOMPLETE: AtomicBool = AtomicBool::new(false);
 
@@ -34,6 +38,62 @@ macro_rules! say {
 }
 
 pub(crate) use say;
+
+/// A field of a response as the node sent it, so that `--json` shows the fields of any release.
+pub fn verbatim<T>(response: &Response<T>, field: &str) -> Value {
+    response.json().get_mut(field).map(Value::take).unwrap_or_default()
+}
+
+/// The elements of an array in a response, like [`verbatim`].
+pub fn verbatim_items<T>(response: &Response<T>, field: &str) -> Vec<Value> {
+    match verbatim(response, field) {
+        Value::Array(items) => items,
+        _ => Vec::new(),
+    }
+}
+
+/// A response as the node sent it, with the call's number of attempts.
+pub fn with_attempts<T>(response: &Response<T>) -> Value {
+    with_fields(response.json(), [("attempts", json!(response.attempts()))])
+}
+
+/// An object with these further fields.
+pub fn with_fields<const N: usize>(mut object: Value, fields: [(&str, Value); N]) -> Value {
+    if let Value::Object(known) = &mut object {
+        known.extend(fields.map(|(name, value)| (name.to_owned(), value)));
+    }
+    object
+}
+
+/// A result of a command about streams or provisional writes, with a [`full_receipt`] if it has a receipt.
+pub fn document(result: &impl Serialize) -> Value {
+    let mut document = json!(result);
+    if let Some(receipt) = document.get_mut("receipt") {
+        add_nulls(receipt);
+    }
+    document
+}
+
+/// A receipt as the commands about streams and provisional writes print it: with nulls for some of the fields that
+/// nodes omit.
+pub fn full_receipt(receipt: &Receipt) -> Value {
+    let mut receipt = json!(receipt);
+    add_nulls(&mut receipt);
+    receipt
+}
+
+fn add_nulls(receipt: &mut Value) {
+    if let Value::Object(fields) = receipt {
+        for field in ["shards", "siblings", "read_lease", "hint"] {
+            fields.entry(field).or_insert(Value::Null);
+        }
+    }
+}
+
+/// Formats an optional value for a table.
+pub fn cell(value: Option<impl ToString>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
 
 /// Formats a number of bytes with a suitable unit.
 pub fn readable_bytes(bytes: u64) -> String {

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use comfy_table::{Table, presets};
-use serde_json::{Value, json};
+use quorate::api::{self, status::Status};
+use serde_json::json;
 use types::{
     Contract, ErrorCode, NodeId, Timing,
     contract::{OnPartition, Replication},
@@ -139,14 +140,13 @@ async fn cluster(args: &args::Plan, json: bool) -> Result<Cluster, Failure> {
 async fn running(connection: &args::Connection, contracts: bool, json: bool) -> Result<Cluster, Failure> {
     let or_describe = "start it, name it with --endpoints, or describe one with --nodes";
     let (_, answers) = status::ask_all(connection).await?;
-    let statuses: Vec<Value> = answers.into_iter().flatten().collect();
+    let statuses: Vec<Status> = answers.into_iter().flatten().map(|report| report.status).collect();
     let Some(any) = statuses.first() else {
         return Err(Failure::new(Exit::Unavailable, "no endpoint answers").next(or_describe));
     };
-    let members = any["members"].as_array().map(Vec::as_slice).unwrap_or_default();
-    let nodes: BTreeSet<NodeId> =
-        members.iter().filter_map(|member| member["node"].as_u64()).map(NodeId).collect();
-    let timing = serde_json::from_value(any["timing"].clone()).unwrap_or_default();
+    let nodes: BTreeSet<NodeId> = any.members.iter().map(|member| NodeId(member.node)).collect();
+    let api::status::Timing { tick_ms, heartbeat_ticks, election_ticks, no_quorum_after_ms } = any.timing;
+    let timing = Timing { tick_ms, heartbeat_ticks, election_ticks, no_quorum_after_ms };
     let contracts = match contracts {
         true => keyspaces::contracts(&connection.client()?, json).await.map_err(|failure| Failure {
             next_step: Some(format!("{or_describe}, and --contracts FILE")),
@@ -171,20 +171,11 @@ async fn running(connection: &args::Connection, contracts: bool, json: bool) -> 
         true => nodes
             .iter()
             .copied()
-            .filter(|node| statuses.iter().all(|status| suspects(status, *node)))
+            .filter(|node| statuses.iter().all(|status| status::suspects(status, node.0)))
             .collect(),
         false => silent.filter(|node| !leads(node)).collect(),
     };
     Ok(Cluster { nodes, contracts, leaders: leaders.into_iter().filter_map(one).collect(), timing, silent })
-}
-
-/// Whether the node with this status believes that another node has failed.
-fn suspects(status: &Value, node: NodeId) -> bool {
-    status["peers"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .any(|peer| peer["node"] == node.0 && peer["suspected"] == true)
 }
 
 /// A group, as its leader describes it.
@@ -197,21 +188,20 @@ struct LedGroup {
 }
 
 /// Returns each group with an answering leader; of several leaders, the one of the highest term.
-fn led_groups(statuses: &[Value]) -> BTreeMap<u64, LedGroup> {
+fn led_groups(statuses: &[Status]) -> BTreeMap<u64, LedGroup> {
     let mut led: BTreeMap<u64, LedGroup> = BTreeMap::new();
     for status in statuses {
-        let Some(leader) = status["node"].as_u64().map(NodeId) else { continue };
-        for group in status["groups"].as_array().into_iter().flatten() {
-            let (Some(id), Some(term)) = (group["group"].as_u64(), group["term"].as_u64()) else { continue };
-            if group["role"] != "leader" || led.get(&id).is_some_and(|known| known.term > term) {
+        let leader = NodeId(status.node);
+        for group in &status.groups {
+            if group.role != "leader" || led.get(&group.group).is_some_and(|known| known.term > group.term) {
                 continue;
             }
-            let replicas = group["replicas"].as_array().into_iter().flatten();
-            let silent = replicas.filter(|replica| replica["recent_active"] == false);
-            let silent = silent.filter_map(|replica| replica["node"].as_u64()).map(NodeId);
-            let silent = silent.filter(|node| *node != leader).collect();
-            let keyspace = group["keyspace"].as_str().unwrap_or_default().to_owned();
-            led.insert(id, LedGroup { keyspace, term, leader, silent });
+            let silent = group.replicas.iter().filter(|replica| !replica.recent_active);
+            let silent = silent.map(|replica| NodeId(replica.node)).filter(|node| *node != leader).collect();
+            led.insert(
+                group.group,
+                LedGroup { keyspace: group.keyspace.clone(), term: group.term, leader, silent },
+            );
         }
     }
     led

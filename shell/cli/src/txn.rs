@@ -7,13 +7,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use serde_json::Value;
 
 use crate::{
     args::Txn,
-    commands::{self, written},
-    failure::{Exit, Failure},
-    output::say,
+    commands,
+    failure::Failure,
+    output::{say, with_attempts},
 };
 
 /// Largest document that is read, in bytes: no node accepts a larger document.
@@ -25,20 +24,14 @@ const DOCUMENT_BYTES_MAX: u64 = 4 * 1024 * 1024;
 /// If the document cannot be read or the cluster rejects it.
 pub async fn run(args: Txn, json: bool) -> Result<(), Failure> {
     let document = read_document(&args.file)?;
-    let under_key = args.idempotency_key.is_some();
-    let keyspace = written(&args.connection, &args.writing)?;
-    let (keyspace, repeat) = commands::under_key(keyspace, args.idempotency_key.as_deref());
-    let answer = keyspace.txn(document, repeat).await;
-    let answer = answer.map_err(|error| commands::failure(error, under_key))?;
-    let mut body: Value = serde_json::from_slice(&answer.body).map_err(|error| {
-        Failure::new(Exit::Error, format!("the answer is not JSON: {error}"))
-            .next("it was applied; read the keys to see what they hold")
-    })?;
+    let call = |keyspace: &quorate::Keyspace| keyspace.transact_json(document);
+    let answer =
+        commands::write(&args.connection, &args.writing, args.idempotency_key.as_deref(), call).await?;
     if json {
-        body["attempts"] = answer.attempts.into();
-        say!("{body}");
+        say!("{}", with_attempts(&answer));
         return Ok(());
     }
+    let mut body = answer.json();
     let receipt = body.as_object_mut().and_then(|fields| fields.remove("receipt"));
     say!("{body:#}");
     if let (true, Some(receipt)) = (args.receipt, receipt) {

@@ -1,15 +1,13 @@
 //! `quorate upgrade`: shows the cluster's version, and finalizes an upgrade.
 
 use comfy_table::{Table, presets};
-use http::Method;
-use serde_json::Value;
+use quorate::{Client, Response, api::upgrade::UpgradeStatus, wire::AttemptError};
 
 use crate::{
     args::UpgradeCommand,
-    client::{AttemptError, CallError, Client, Repeat},
+    client::{Call, CallError, only},
     failure::Failure,
-    output::{readable_seconds, say},
-    status::text,
+    output::{cell, readable_seconds, say},
 };
 
 /// Runs `quorate upgrade`.
@@ -17,21 +15,25 @@ use crate::{
 /// # Errors
 /// If the cluster does not answer or rejects the request.
 pub async fn run(command: UpgradeCommand, json: bool) -> Result<(), Failure> {
-    let (connection, method, path) = match &command {
-        UpgradeCommand::Status(args) => (&args.connection, Method::GET, "/v1/upgrade"),
-        UpgradeCommand::Hold(args) if args.undo => (&args.connection, Method::DELETE, "/v1/upgrade/hold"),
-        UpgradeCommand::Hold(args) => (&args.connection, Method::PUT, "/v1/upgrade/hold"),
-        UpgradeCommand::Finalize(args) => (&args.connection, Method::POST, "/v1/upgrade/finalize"),
+    let changed = match &command {
+        UpgradeCommand::Status(args) => {
+            let upgrade = ask(&args.connection.client()?, Client::upgrade).await?;
+            match json {
+                true => say!("{}", upgrade.json()),
+                false => say!("{}\n{}", members(&upgrade), summary(&upgrade)),
+            }
+            return Ok(());
+        }
+        UpgradeCommand::Hold(args) => {
+            let call = if args.undo { Client::release_upgrade } else { Client::hold_upgrade };
+            ask(&args.connection.client()?, call).await?
+        }
+        UpgradeCommand::Finalize(args) => ask(&args.connection.client()?, Client::finalize_upgrade).await?,
     };
-    let upgrade = ask(&connection.client()?, method, path).await?;
-    if json {
-        say!("{upgrade}");
-        return Ok(());
+    match json {
+        true => say!("{}", changed.json()),
+        false => say!("{}", summary(&changed.upgrade)),
     }
-    if matches!(command, UpgradeCommand::Status(_)) {
-        say!("{}", members(&upgrade));
-    }
-    say!("{}", summary(&upgrade));
     Ok(())
 }
 
@@ -39,16 +41,14 @@ pub async fn run(command: UpgradeCommand, json: bool) -> Result<(), Failure> {
 ///
 /// # Errors
 /// If no node answers, or all run the first release.
-pub async fn ask(client: &Client, method: Method, path: &str) -> Result<Value, Failure> {
-    // Each request is safe to repeat: a repetition has no further effect.
-    let ask = async |client: &Client| client.ask(method.clone(), path.to_owned(), None, Repeat::Keyed).await;
-    let mut answer = ask(client).await;
+pub async fn ask<T, C: Call<T>>(client: &Client, call: fn(&Client) -> C) -> Result<Response<T>, Failure> {
+    let mut answer = call(client).send().await;
     // Nodes of the first release do not know this route. In the middle of an upgrade, other nodes do.
     for endpoint in client.endpoints() {
         if !answer.as_ref().is_err_and(is_unknown) {
             break;
         }
-        answer = ask(&client.only(endpoint.clone())).await;
+        answer = call(&only(client, endpoint)).send().await;
     }
     match answer {
         Ok(upgrade) => Ok(upgrade),
@@ -56,7 +56,7 @@ pub async fn ask(client: &Client, method: Method, path: &str) -> Result<Value, F
             Err(Failure::error("all contacted nodes run the first release, which does not support upgrades")
                 .next("upgrade one node: docs/operating/upgrade.md"))
         }
-        Err(error) => Err(error.into()),
+        Err(error) => Err(error.with_outcome().into()),
     }
 }
 
@@ -65,19 +65,19 @@ fn is_unknown(error: &CallError) -> bool {
     matches!(&error.error, AttemptError::Problem(problem) if problem.detail.starts_with("there is nothing at"))
 }
 
-fn members(upgrade: &Value) -> Table {
+fn members(upgrade: &UpgradeStatus) -> Table {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING);
     table.set_header(["NODE", "RELEASE", "KNOWS VERSION", "REPORTED"]);
-    for member in upgrade["members"].as_array().into_iter().flatten() {
-        let reported = match member["silent_ms"].as_u64() {
+    for member in &upgrade.members {
+        let reported = match member.silent_ms {
             Some(silent_ms) => format!("{} s ago", silent_ms / 1_000),
             None => "not since the contacted node started".to_owned(),
         };
         table.add_row([
-            text(&member["node"]),
-            text(&member["release"]),
-            text(&member["newest_version"]),
+            member.node.to_string(),
+            cell(member.release.as_ref()),
+            cell(member.newest_version),
             reported,
         ]);
     }
@@ -85,14 +85,13 @@ fn members(upgrade: &Value) -> Table {
 }
 
 /// Describes the pending upgrade and the next step.
-fn summary(upgrade: &Value) -> String {
-    let [cluster, newest] =
-        ["cluster_version", "newest_version"].map(|field| upgrade[field].as_u64().unwrap_or(0));
+fn summary(upgrade: &UpgradeStatus) -> String {
+    let (cluster, newest) = (upgrade.cluster_version, upgrade.newest_version);
     if cluster >= newest {
         return format!("the cluster is at version {cluster}; no upgrade is pending");
     }
-    let next = match upgrade["finalizes_in_s"].as_u64() {
-        _ if upgrade["held"] == true => {
+    let next = match upgrade.finalizes_in_s {
+        _ if upgrade.held => {
             "it is held: finalize it with `quorate upgrade finalize`, or release it with `quorate upgrade hold --undo`".to_owned()
         }
         Some(left_s) => format!(
@@ -106,16 +105,18 @@ fn summary(upgrade: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
     fn a_pending_upgrade_is_reported_with_the_next_step() {
-        let upgrade = |cluster: u64, held: bool, left_s: Option<u64>| {
-            summary(
-                &json!({"cluster_version": cluster, "newest_version": 2, "held": held, "finalizes_in_s": left_s}),
-            )
+        let upgrade = |cluster_version: u32, held: bool, finalizes_in_s: Option<u64>| {
+            summary(&UpgradeStatus {
+                cluster_version,
+                newest_version: 2,
+                held,
+                finalizes_in_s,
+                members: Vec::new(),
+            })
         };
         assert_eq!(upgrade(2, false, None), "the cluster is at version 2; no upgrade is pending");
         assert!(upgrade(1, false, Some(84_600)).contains("for another 23 h 30 min;"));

@@ -1,8 +1,16 @@
 //! `quorate value`: applies operations to typed values, and reads them.
 
-use std::{ffi::OsStr, fmt::Write};
+use std::ffi::{OsStr, OsString};
 
-use base64::{Engine, prelude::BASE64_STANDARD};
+use quorate::api::{
+    binary::Text,
+    values::{
+        Assignment, Expiry, FieldAssignment, FieldChange, FieldOperation, FieldRemoval, Increment, MapField,
+        MemberScore, Members, NoArguments, Operation, OperationResult, ScoreIncrement, ScoredMember, Sibling,
+        SiblingRemoval, ValuePart,
+    },
+};
+use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value as Json, json};
 
 use crate::{
@@ -10,10 +18,10 @@ use crate::{
         bytes_of,
         value::{ValueChangeOptions, ValueCommand, ValueReadOptions},
     },
-    client::{Condition, api::encode},
+    client::Call,
     commands,
     failure::{Exit, Failure},
-    output::say,
+    output::{say, verbatim, with_attempts},
     provisional::{notices, reservations},
     tree::keys::readable,
 };
@@ -25,11 +33,12 @@ use crate::{
 pub async fn run(command: ValueCommand, json: bool) -> Result<(), Failure> {
     match command {
         ValueCommand::Incr(args) => {
-            let operation = within(args.field.as_deref(), json!({"increment": {"by": args.by}}));
+            let operation =
+                within(args.field.as_deref(), FieldOperation::Increment(Increment { by: args.by }));
             change(&args.key.bytes(), operation, &args.changing, json).await
         }
         ValueCommand::Reset(args) => {
-            let operation = within(args.field.as_deref(), json!({"reset": {}}));
+            let operation = within(args.field.as_deref(), FieldOperation::Reset(NoArguments {}));
             change(&args.key.bytes(), operation, &args.changing, json).await
         }
         ValueCommand::Reserve(args) => reservations::reserve(args, json).await,
@@ -37,163 +46,172 @@ pub async fn run(command: ValueCommand, json: bool) -> Result<(), Failure> {
         ValueCommand::Release(args) => reservations::release(args, json).await,
         ValueCommand::Reservations(args) => reservations::list(args, json).await,
         ValueCommand::Add(args) => {
-            let operation =
-                within(args.field.as_deref(), json!({"add": {"members": members(&args.members)}}));
+            let operation = within(args.field.as_deref(), FieldOperation::Add(members(&args.members)));
             change(&args.key.bytes(), operation, &args.changing, json).await
         }
         ValueCommand::Remove(args) => {
-            let operation =
-                within(args.field.as_deref(), json!({"remove": {"members": members(&args.members)}}));
+            let operation = within(args.field.as_deref(), FieldOperation::Remove(members(&args.members)));
             change(&args.key.bytes(), operation, &args.changing, json).await
         }
         ValueCommand::PutField(args) => {
-            let operation = json!({"put": {"field": text(&args.field), "value": text(&args.value)}});
+            let operation =
+                Operation::Put(FieldAssignment { field: text(&args.field), value: text(&args.value) });
             change(&args.key.bytes(), operation, &args.changing, json).await
         }
         ValueCommand::RemoveField(args) => {
-            let operation = json!({"remove_field": {"field": text(&args.field)}});
+            let operation = Operation::RemoveField(FieldRemoval { field: text(&args.field) });
             change(&args.key.bytes(), operation, &args.changing, json).await
         }
         ValueCommand::Zadd(args) => {
-            let operation = json!({"score": {"member": text(&args.member), "score": finite(args.score)?}});
+            let operation =
+                Operation::Score(MemberScore { member: text(&args.member), score: finite(args.score)? });
             change(&args.key.bytes(), operation, &args.changing, json).await
         }
         ValueCommand::Zincr(args) => {
-            let operation =
-                json!({"increment_score": {"member": text(&args.member), "by": finite(args.by)?}});
+            let operation = Operation::IncrementScore(ScoreIncrement {
+                member: text(&args.member),
+                by: finite(args.by)?,
+            });
             change(&args.key.bytes(), operation, &args.changing, json).await
         }
         ValueCommand::Set(args) => {
-            let mut operation = json!({"set": {"value": text(&args.value)}});
-            if let Some(context) = &args.context {
-                operation["set"]["context"] = context.as_str().into();
-            }
-            let expire = args.ttl_ms.map(|ttl_ms| json!({"expire": {"ttl_ms": ttl_ms}}));
+            let operation = Operation::Set(Assignment { value: text(&args.value), context: args.context });
+            let expire = args.ttl_ms.map(|ttl_ms| Operation::Expire(Expiry { ttl_ms }));
             let operations = std::iter::once(operation).chain(expire).collect();
             change_all(&args.key.bytes(), operations, &args.changing, json).await
         }
         ValueCommand::Expire(args) => {
-            let operation = json!({"expire": {"ttl_ms": args.ttl_ms}});
+            let operation = Operation::Expire(Expiry { ttl_ms: args.ttl_ms });
             change(&args.key.bytes(), operation, &args.changing, json).await
         }
         ValueCommand::Persist(args) => {
-            change(&args.key.bytes(), json!({"persist": {}}), &args.changing, json).await
+            change(&args.key.bytes(), Operation::Persist(NoArguments {}), &args.changing, json).await
         }
-        ValueCommand::Expiry(args) => show(&args.key.bytes(), "part=expiry", &args.looking, json).await,
+        ValueCommand::Expiry(args) => show(&args.key.bytes(), "expiry", &[], &args.looking, json).await,
         ValueCommand::Unset(args) => {
-            let operation = json!({"unset": {"context": args.context}});
+            let operation = Operation::Unset(SiblingRemoval { context: args.context });
             change(&args.key.bytes(), operation, &args.changing, json).await
         }
-        ValueCommand::Show(args) => show(&args.key.bytes(), "part=whole", &args.looking, json).await,
+        ValueCommand::Show(args) => show(&args.key.bytes(), "whole", &[], &args.looking, json).await,
         ValueCommand::Members(args) => {
             let start = args.start.as_deref().map(bytes_of).unwrap_or_default();
-            let part = format!("part=members&start={}&limit={}", encode(&start), args.limit);
-            show(&args.key.bytes(), &part, &args.looking, json).await
+            let parameters = [("start", start), ("limit", args.limit.to_string().into())];
+            show(&args.key.bytes(), "members", &parameters, &args.looking, json).await
         }
         ValueCommand::Member(args) => {
-            let part = format!("part=member&member={}", encode(&bytes_of(&args.member)));
-            show(&args.key.bytes(), &part, &args.looking, json).await
+            show(&args.key.bytes(), "member", &[("member", bytes_of(&args.member))], &args.looking, json)
+                .await
         }
         ValueCommand::Field(args) => {
-            let part = format!("part=field&field={}", encode(&bytes_of(&args.field)));
-            show(&args.key.bytes(), &part, &args.looking, json).await
+            show(&args.key.bytes(), "field", &[("field", bytes_of(&args.field))], &args.looking, json).await
         }
         ValueCommand::Zrange(args) => {
-            let mut part =
-                format!("part=scores&skip={}&limit={}&descending={}", args.skip, args.limit, args.reverse);
+            let mut parameters = vec![
+                ("skip", args.skip.to_string().into()),
+                ("limit", args.limit.to_string().into()),
+                ("descending", args.reverse.to_string().into()),
+            ];
             for (name, bound) in [("min", args.min), ("max", args.max)] {
                 if let Some(bound) = bound {
-                    let bound = finite(bound)?.to_string();
-                    write!(part, "&{name}={}", encode(bound.as_bytes())).expect("a string takes all");
+                    parameters.push((name, finite(bound)?.to_string().into()));
                 }
             }
-            show(&args.key.bytes(), &part, &args.looking, json).await
+            show(&args.key.bytes(), "scores", &parameters, &args.looking, json).await
         }
     }
 }
 
-async fn change(key: &[u8], operation: Json, args: &ValueChangeOptions, json: bool) -> Result<(), Failure> {
+async fn change(
+    key: &[u8],
+    operation: Operation,
+    args: &ValueChangeOptions,
+    json: bool,
+) -> Result<(), Failure> {
     change_all(key, vec![operation], args, json).await
 }
 
 /// Applies all operations in one change, and prints the result of the first.
 async fn change_all(
     key: &[u8],
-    operations: Vec<Json>,
+    operations: Vec<Operation>,
     args: &ValueChangeOptions,
     json: bool,
 ) -> Result<(), Failure> {
-    let condition = Condition::of(args.if_revision, args.if_absent);
-    let (keyspace, repeat) = commands::changed(&args.change)?;
-    let document = json!({"operations": operations}).to_string();
-    let answer = keyspace.operate(key, document.into(), condition, repeat).await;
-    let answer = answer.map_err(|error| commands::failure(error, args.change.idempotency_key.is_some()))?;
-    let mut body: Json = serde_json::from_slice(&answer.body).map_err(|error| {
-        Failure::new(Exit::Error, format!("the answer is not JSON: {error}"))
-            .next("it was applied; read the value to see what it is")
-    })?;
-    let provisional = notices::accepted(&body);
-    let end = notices::end(provisional.as_ref(), &args.change.connection.keyspace);
+    let condition = commands::condition(args.if_revision, args.if_absent);
+    let answer =
+        commands::change(&args.change, condition, |keyspace| keyspace.operate(key, operations.clone()))
+            .await?;
+    let end = notices::end(answer.provisional(), &args.change.connection.keyspace);
     if json {
-        body["attempts"] = answer.attempts.into();
-        say!("{body}");
+        say!("{}", with_attempts(&answer));
         return end;
     }
-    let at = match provisional {
-        Some(write) => format!(" provisionally as {}", write.id),
+    let at = match (answer.provisional(), answer.revision) {
+        (Some(write), _) => format!(" provisionally as {}", write.id),
         // Keyspaces without a leader have no revisions.
-        None if body["revision"] == 0 => String::new(),
-        None => format!(" at revision {}", body["revision"]),
+        (None, Some(0)) => String::new(),
+        (None, revision) => format!(" at revision {}", json!(revision)),
     };
-    say!("{}", done(&operations[0], &body["answers"][0], &at));
+    say!("{}", done(&operations[0], &answer.results.first().cloned().unwrap_or_default(), &at));
     if args.change.receipt {
-        say!("{:#}", body["receipt"]);
+        say!("{:#}", verbatim(&answer, "receipt"));
     }
     end
 }
 
 /// Describes the result of an operation in a word. The result of an operation on a number is the number alone.
-fn done(operation: &Json, answer: &Json, at: &str) -> String {
-    let is_futile = |name: &str| operation.get(name).is_some() && answer["existed"] == false;
-    let number = |name: &str| answer.get(name).filter(|number| number.is_number());
-    match (number("value"), number("score"), number("added"), number("removed")) {
-        (Some(value), ..) => value.to_string(),
-        (_, Some(score), ..) => score.to_string(),
-        (_, _, Some(added), _) => format!("added {added}{at}"),
-        (_, _, _, Some(removed)) => format!("removed {removed}{at}"),
-        _ if is_futile("expire") => "the key does not exist; no expiry was set".to_owned(),
-        _ if is_futile("persist") => "the key had no expiry".to_owned(),
-        _ if answer["siblings"].as_u64() > Some(1) => {
-            format!("written{at}: the key has {} values", answer["siblings"])
+fn done(operation: &Operation, result: &OperationResult, at: &str) -> String {
+    match (operation, result) {
+        (_, OperationResult { value: Some(value), .. }) => value.to_string(),
+        (_, OperationResult { score: Some(score), .. }) => json!(score).to_string(),
+        (_, OperationResult { added: Some(added), .. }) => format!("added {added}{at}"),
+        (_, OperationResult { removed: Some(removed), .. }) => format!("removed {removed}{at}"),
+        (Operation::Expire(_), OperationResult { existed: Some(false), .. }) => {
+            "the key does not exist; no expiry was set".to_owned()
+        }
+        (Operation::Persist(_), OperationResult { existed: Some(false), .. }) => {
+            "the key had no expiry".to_owned()
+        }
+        (_, OperationResult { siblings: Some(siblings @ 2..), .. }) => {
+            format!("written{at}: the key has {siblings} values")
         }
         _ => format!("written{at}"),
     }
 }
 
-async fn show(key: &[u8], part: &str, args: &ValueReadOptions, json: bool) -> Result<(), Failure> {
-    let keyspace = commands::read_from(&args.connection, &args.reading)?;
-    let answer = keyspace.value(key, part).await?;
-    let mut body: Json = serde_json::from_slice(&answer.body)
-        .map_err(|error| Failure::error(format!("the answer is not JSON: {error}")))?;
-    let missing = match (&body["present"], &body["value"]) {
-        (Json::Bool(false), _) => Some("member"),
-        (_, Json::Array(fields)) if part.starts_with("part=field") && fields.is_empty() => Some("field"),
+/// Reads and prints a part of a value. `parameters` are those of the part in the HTTP API.
+async fn show(
+    key: &[u8],
+    part: &str,
+    parameters: &[(&'static str, Vec<u8>)],
+    args: &ValueReadOptions,
+    json: bool,
+) -> Result<(), Failure> {
+    let call = args.connection.keyspace()?.value(key).parameter("part", part);
+    let call = parameters.iter().fold(call, |call, (name, value)| call.parameter(name, value));
+    let answer = commands::with_options(call, &args.reading).send().await?;
+    let is_field = part == "field";
+    let missing = match (answer.part.present, &answer.part.value) {
+        (Some(false), _) => Some("member"),
+        (_, Some(Json::Array(fields))) if is_field && fields.is_empty() => Some("field"),
         _ => None,
     };
     if json {
-        body["attempts"] = answer.attempts.into();
-        say!("{body}");
+        say!("{}", with_attempts(&answer));
     } else if missing.is_none() {
-        lines(&body, part.starts_with("part=field")).iter().for_each(|line| say!("{line}"));
-        if let Some(context) = body["context"].as_str() {
+        let lines = lines(&answer.part, is_field).map_err(|error| {
+            Failure::error(format!("the value cannot be decoded: {error}")).next("print it with --json")
+        })?;
+        lines.iter().for_each(|line| say!("{line}"));
+        if let Some(context) = &answer.part.context {
             eprintln!("context {context}");
         }
     }
     if !json {
-        notices::after_reads([&body["receipt"]]);
+        notices::after_reads([&answer.receipt]);
     }
     if args.receipt {
-        eprintln!("{:#}", body["receipt"]);
+        eprintln!("{:#}", verbatim(&answer, "receipt"));
     }
     match missing {
         Some(what) => Err(Failure::new(Exit::NotFound, format!("{} has no such {what}", readable(key)))
@@ -202,68 +220,66 @@ async fn show(key: &[u8], part: &str, args: &ValueReadOptions, json: bool) -> Re
     }
 }
 
-/// Formats a value for people: one member, field or number a line.
-fn lines(body: &Json, alone: bool) -> Vec<String> {
-    let scored = |item: &Json| format!("{} {}", plain(&item["member"]), item["score"]);
-    let all = |items: &Json, line: &dyn Fn(&Json) -> String| {
-        items.as_array().map(|items| items.iter().map(line).collect()).unwrap_or_default()
+/// Formats a value for people: one member, field or number a line. `alone` omits the names of fields.
+fn lines(part: &ValuePart, alone: bool) -> serde_json::Result<Vec<String>> {
+    let member = |Text(bytes): &Text| readable(bytes);
+    let scored = |item: &ScoredMember| format!("{} {}", member(&item.member), json!(item.score));
+    if part.present.is_some() {
+        let place = part.score.flatten().map(|score| format!(" {} {}", json!(score), json!(part.rank)));
+        return Ok(vec![format!("yes{}", place.unwrap_or_default())]);
+    }
+    if let Some(at_ms) = part.expires_ms {
+        return Ok(vec![at_ms.map_or("never".into(), |at_ms| at_ms.to_string())]);
+    }
+    if let Some(members) = &part.members {
+        return Ok(members.iter().map(member).collect());
+    }
+    if let Some(scores) = &part.scores {
+        return Ok(scores.iter().map(scored).collect());
+    }
+    let in_field = |field: &MapField| {
+        each(&field.value, member).map_or_else(|_| plain(&field.value), |set| set.join(" "))
     };
-    if body["present"].is_boolean() {
-        let score = &body["score"];
-        let of_set = if score.is_null() { String::new() } else { format!(" {score} {}", body["rank"]) };
-        return vec![format!("yes{of_set}")];
-    }
-    if let Some(at_ms) = body.get("expires_ms") {
-        return vec![at_ms.as_u64().map_or("never".into(), |at_ms| at_ms.to_string())];
-    }
-    if body["members"].is_array() {
-        return all(&body["members"], &plain);
-    }
-    if body["scores"].is_array() {
-        return all(&body["scores"], &scored);
-    }
-    let in_field = |value: &Json| match value {
-        Json::Array(members) => members.iter().map(plain).collect::<Vec<_>>().join(" "),
-        value => plain(value),
-    };
-    match body["kind"].as_str() {
-        Some("set") => all(&body["value"], &plain),
-        Some("sorted_set") => all(&body["value"], &scored),
-        Some("siblings") => all(&body["value"], &|sibling| plain(&sibling["value"])),
-        Some("map") if alone => all(&body["value"], &|field| in_field(&field["value"])),
+    let value = part.value.as_ref().unwrap_or(&Json::Null);
+    match part.kind.as_deref() {
+        Some("set") => each(value, member),
+        Some("sorted_set") => each(value, scored),
+        Some("siblings") => each(value, |sibling: &Sibling| member(&sibling.value)),
+        Some("map") if alone => each(value, in_field),
         Some("map") => {
-            all(&body["value"], &|field| format!("{} {}", plain(&field["field"]), in_field(&field["value"])))
+            each(value, |field: &MapField| format!("{} {}", member(&field.field), in_field(field)))
         }
-        _ => vec![plain(&body["value"])],
+        _ => Ok(vec![plain(value)]),
     }
 }
 
-/// Formats text as it is, and other bytes with escapes.
-fn plain(value: &Json) -> String {
-    let bytes = value["base64"].as_str().and_then(|text| BASE64_STANDARD.decode(text).ok());
-    match (value, bytes) {
-        (Json::String(text), _) => readable(text.as_bytes()),
-        (_, Some(bytes)) => readable(&bytes),
-        (value, None) => value.to_string(),
+/// Formats each element of content that is a list.
+fn each<T: DeserializeOwned>(content: &Json, line: impl Fn(&T) -> String) -> serde_json::Result<Vec<String>> {
+    Ok(Vec::<T>::deserialize(content)?.iter().map(line).collect())
+}
+
+/// Formats a register or a counter: text as it is, and other bytes with escapes.
+fn plain(content: &Json) -> String {
+    Text::deserialize(content).map_or_else(|_| content.to_string(), |Text(bytes)| readable(&bytes))
+}
+
+/// The operation on a field of a map, or without a field on the whole value.
+fn within(field: Option<&OsStr>, operation: FieldOperation) -> Operation {
+    match (field, operation) {
+        (Some(field), operation) => Operation::Within(FieldChange { field: text(field), operation }),
+        (None, FieldOperation::Increment(increment)) => Operation::Increment(increment),
+        (None, FieldOperation::Reset(nothing)) => Operation::Reset(nothing),
+        (None, FieldOperation::Add(members)) => Operation::Add(members),
+        (None, FieldOperation::Remove(members)) => Operation::Remove(members),
     }
 }
 
-fn within(field: Option<&OsStr>, operation: Json) -> Json {
-    match field {
-        Some(field) => json!({"within": {"field": text(field), "operation": operation}}),
-        None => operation,
-    }
+fn members(members: &[OsString]) -> Members {
+    Members { members: members.iter().map(|member| text(member)).collect() }
 }
 
-fn members(members: &[std::ffi::OsString]) -> Vec<Json> {
-    members.iter().map(|member| text(member)).collect()
-}
-
-fn text(argument: &OsStr) -> Json {
-    match argument.to_str() {
-        Some(text) => text.into(),
-        None => json!({"base64": BASE64_STANDARD.encode(bytes_of(argument))}),
-    }
+fn text(argument: &OsStr) -> Text {
+    Text(bytes_of(argument))
 }
 
 fn finite(score: f64) -> Result<f64, Failure> {

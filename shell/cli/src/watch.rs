@@ -6,15 +6,16 @@ use std::{
     time::Duration,
 };
 
-use base64::{Engine, prelude::BASE64_STANDARD};
-use serde_json::{Value, json};
+use quorate::{Change, Keyspace};
+use serde::Deserialize;
+use serde_json::Value;
 
 use crate::{
     args::{Compact, Watch},
-    client::Repeat,
-    commands::{self, written},
+    client::CallError,
+    commands,
     failure::{Failure, note},
-    output::say,
+    output::{say, verbatim, with_attempts},
     provisional::notices,
     tree::keys::readable,
 };
@@ -27,12 +28,12 @@ const NOTICE_INTERVAL: Duration = Duration::from_millis(500);
 /// # Errors
 /// If the watch is rejected permanently, or no node serves it within the time limit of a call.
 pub async fn run(args: Watch, json: bool) -> Result<(), Failure> {
-    let client = args.connection.client()?;
+    let client = args.connection.session_client(args.connection.timeout())?;
     if let Some(session) = &args.session {
         let session = session.to_string().parse();
-        client.library().join_session(&session.expect("the client knows the format of tokens"));
+        client.join_session(&session.expect("the client knows the format of tokens"));
     }
-    let keyspace = client.library().keyspace(&args.connection.keyspace);
+    let keyspace = client.keyspace(&args.connection.keyspace);
     let mut request = match args.keys() {
         ("key", key) => keyspace.watch(key),
         (_, prefix) => keyspace.watch_prefix(prefix),
@@ -46,7 +47,7 @@ pub async fn run(args: Watch, json: bool) -> Result<(), Failure> {
     if let Some(shard) = args.shard {
         request = request.shard(shard);
     }
-    let failed = |error| Failure::from(client.failed(&error, Repeat::Read));
+    let failed = |error| Failure::from(CallError::of_read(&error));
     let mut watch = request.patience(args.connection.timeout()).await.map_err(failed)?;
     let mut left = args.limit.unwrap_or(u64::MAX);
     let mut degraded = None;
@@ -75,16 +76,15 @@ fn print(data: &Value, json: bool) -> io::Result<()> {
         writeln!(out, "{data}")?;
         return out.flush();
     }
-    let bytes =
-        |value: &Value| BASE64_STANDARD.decode(value.as_str().unwrap_or_default()).unwrap_or_default();
-    for event in data["events"].as_array().into_iter().flatten() {
-        let key = readable(&bytes(&event["key_base64"]));
-        let mut line = format!("{}\t{}\t{key}", data["revision"], event["type"].as_str().unwrap_or_default());
-        if event["type"] == "put" {
-            line += &format!("\t{}", readable(&bytes(&event["value_base64"])));
+    let change = Change::deserialize(data)?;
+    for event in &change.events {
+        let kind = if event.now.is_some() { "put" } else { "delete" };
+        let mut line = format!("{}\t{kind}\t{}", change.revision, readable(&event.key));
+        if let Some(now) = &event.now {
+            line += &format!("\t{}", readable(&now.value));
         }
-        if event["prev"].is_object() {
-            line += &format!("\tbefore: {}", readable(&bytes(&event["prev"]["value_base64"])));
+        if let Some(before) = &event.before {
+            line += &format!("\tbefore: {}", readable(&before.value));
         }
         writeln!(out, "{line}")?;
     }
@@ -96,22 +96,16 @@ fn print(data: &Value, json: bool) -> io::Result<()> {
 /// # Errors
 /// If the cluster rejects the request.
 pub async fn compact(args: Compact, json: bool) -> Result<(), Failure> {
-    let under_key = args.idempotency_key.is_some();
-    let keyspace = written(&args.connection, &args.writing)?;
-    // Repeating a compaction has no further effect.
-    let (keyspace, _) = commands::under_key(keyspace, args.idempotency_key.as_deref());
-    let document = json!({"revision": args.revision, "shard": args.shard}).to_string();
-    let answer = keyspace.post("compact", document.into(), Repeat::Keyed).await;
-    let answer = answer.map_err(|error| commands::failure(error, under_key))?;
-    let mut body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+    let call = |keyspace: &Keyspace| keyspace.compact(args.revision, args.shard);
+    let answer =
+        commands::write(&args.connection, &args.writing, args.idempotency_key.as_deref(), call).await?;
     if json {
-        body["attempts"] = answer.attempts.into();
-        say!("{body}");
+        say!("{}", with_attempts(&answer));
         return Ok(());
     }
-    say!("compacted: the oldest revision that can be watched is {}", body["oldest_revision"]);
+    say!("compacted: the oldest revision that can be watched is {}", answer.oldest_revision);
     if args.receipt {
-        say!("{:#}", body["receipt"]);
+        say!("{:#}", verbatim(&answer, "receipt"));
     }
     Ok(())
 }

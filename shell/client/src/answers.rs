@@ -1,8 +1,7 @@
 //! Results of calls: plain values, each with its receipt.
 
-use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
-use serde::{Deserialize, Deserializer, de::DeserializeOwned, de::Error as _};
+use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{Receipt, client::Answer};
 
@@ -84,36 +83,6 @@ pub struct Deleted {
     pub receipt: Receipt,
 }
 
-/// A key with its value.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
-pub struct Item {
-    /// The key.
-    #[serde(rename = "key_base64", deserialize_with = "bytes")]
-    pub key: Bytes,
-    /// The value; `None` if only keys were requested.
-    #[serde(rename = "value_base64", default, deserialize_with = "some_bytes")]
-    pub value: Option<Bytes>,
-    /// Revision at which the key was created.
-    pub create_revision: u64,
-    /// Revision of the last change.
-    pub mod_revision: u64,
-    /// Number of changes since the creation, from 1.
-    pub version: u64,
-}
-
-/// A page of keys in order, read at one moment.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
-pub struct Page {
-    /// The keys.
-    pub items: Vec<Item>,
-    /// Position of the next page, for [`after`](crate::ReadCall::after); `None` after the last page.
-    pub next: Option<String>,
-    /// Guarantees of the response.
-    pub receipt: Receipt,
-}
-
 /// Result of creating a keyspace.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[non_exhaustive]
@@ -133,14 +102,4 @@ pub(crate) fn json<T: DeserializeOwned>(answer: &Answer) -> Result<T, String> {
         Answer::Reply(reply) => serde_json::from_slice(&reply.body).map_err(|error| error.to_string()),
         Answer::Absent(_) => Err("there is no such key".to_owned()),
     }
-}
-
-pub(crate) fn bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
-    let text = String::deserialize(deserializer)?;
-    BASE64_STANDARD.decode(text).map(Bytes::from).map_err(D::Error::custom)
-}
-
-pub(crate) fn some_bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Bytes>, D::Error> {
-    let text = Option::<String>::deserialize(deserializer)?;
-    text.map(|text| BASE64_STANDARD.decode(text).map(Bytes::from).map_err(D::Error::custom)).transpose()
 }

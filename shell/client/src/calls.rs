@@ -2,13 +2,14 @@
 
 use std::{fmt, future::IntoFuture, pin::Pin, time::Duration};
 
-use http::{HeaderValue, header};
+use http::{HeaderName, HeaderValue, Method, header};
 
 use crate::{
-    Applied, Client, Deleted, Error, Page, Written,
+    Applied, Client, Deleted, Error, Page, Response, Written,
     client::Answer,
     outgoing::Outgoing,
-    provisional::{Accepted, Provisional, Reconcile},
+    provisional::{Accepted, Reconcile, undecided_write},
+    wire::{AttemptError, Endpoint},
 };
 
 /// Function that parses a response. The error is for people.
@@ -63,6 +64,17 @@ impl Ack {
     }
 }
 
+/// Condition of a change, on a key's last change or on a contract's version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Condition {
+    /// The key or keyspace does not exist.
+    Absent,
+    /// The key or keyspace exists.
+    Exists,
+    /// The key's last change has this revision, or the contract has this version.
+    Matches(u64),
+}
+
 /// A read, which is sent when it is awaited. Its consistency level is that of the keyspace's contract, or the one
 /// set with [`read`](ReadCall::read).
 #[must_use = "nothing is sent before it is awaited"]
@@ -100,7 +112,36 @@ impl<T> ReadCall<T> {
     /// was sent after it was made, so it may first wait for another one to end. This is useful for keys that many
     /// callers read at once.
     pub fn coalesced(self) -> ReadCall<T> {
-        ReadCall { coalesce: true, ..self }
+        // Reads with a body can differ although their addresses are equal.
+        ReadCall { coalesce: self.outgoing.method == Method::GET, ..self }
+    }
+
+    /// Sets a query parameter of the HTTP API that has no method, or whose value the node should validate.
+    pub fn parameter(mut self, name: &'static str, value: impl AsRef<[u8]>) -> ReadCall<T> {
+        self.outgoing.ask(name, value);
+        self
+    }
+
+    /// Adds a header of the HTTP API. It replaces the client's own session token or trace.
+    pub fn header(mut self, name: HeaderName, value: HeaderValue) -> ReadCall<T> {
+        self.outgoing.headers.push((name, value));
+        self
+    }
+
+    /// Sends the read in a request of its own, and returns the result with its response.
+    ///
+    /// # Errors
+    /// As for an awaited read. A key that does not exist is the error [`Code::KeyNotFound`](crate::Code::KeyNotFound).
+    pub async fn response(self) -> Result<Response<T>, Error> {
+        self.client.response(&self.outgoing, self.parse).await
+    }
+
+    /// Sends the read to one node, once, and waits for at most `wait`.
+    ///
+    /// # Errors
+    /// The failure of the attempt.
+    pub async fn response_of(self, endpoint: &Endpoint, wait: Duration) -> Result<Response<T>, AttemptError> {
+        self.client.response_of(endpoint, &self.outgoing, self.parse, wait).await
     }
 }
 
@@ -147,7 +188,7 @@ impl<T: Send + 'static> IntoFuture for ReadCall<T> {
 #[must_use = "nothing is sent before it is awaited"]
 pub struct WriteCall<T> {
     client: Client,
-    outgoing: Outgoing,
+    pub(crate) outgoing: Outgoing,
     parse: Parser<T>,
     /// An error in the call's arguments, which is returned when the call is awaited.
     refused: Option<Error>,
@@ -202,7 +243,7 @@ impl<T> WriteCall<T> {
             return Err(error);
         }
         let answer = client.write(outgoing).await?;
-        match Provisional::of(&answer).map_err(|error| Error::misread(Applied::Unknown, error))? {
+        match undecided_write(&answer).map_err(|error| Error::misread(Applied::Unknown, error))? {
             Some((write, receipt)) => {
                 Ok(Accepted::Provisional { write, preview: parse(&answer).ok(), receipt: Box::new(receipt) })
             }
@@ -213,18 +254,64 @@ impl<T> WriteCall<T> {
         }
     }
 
-    fn on_condition(mut self, revision: u64) -> WriteCall<T> {
-        if revision > 0 {
-            return self.if_match(revision);
+    /// Applies the write only if this condition holds. Otherwise the call fails with
+    /// [`Code::Conflict`](crate::Code::Conflict).
+    pub fn only_if(self, condition: Condition) -> WriteCall<T> {
+        let any = HeaderValue::from_static("*");
+        match condition {
+            Condition::Absent => self.header(header::IF_NONE_MATCH, any),
+            Condition::Exists => self.header(header::IF_MATCH, any),
+            Condition::Matches(number) => {
+                let tag = HeaderValue::try_from(format!("\"{number}\"")).expect("digits and quotes");
+                self.header(header::IF_MATCH, tag)
+            }
         }
-        self.outgoing.headers.push((header::IF_NONE_MATCH, HeaderValue::from_static("*")));
+    }
+
+    /// Declares that a repetition of the write is harmless. The write is then sent again after an unknown outcome,
+    /// even without an idempotency key.
+    pub fn repeatable(mut self) -> WriteCall<T> {
+        self.outgoing.repeatable = true;
         self
     }
 
-    pub(crate) fn if_match(mut self, version: u64) -> WriteCall<T> {
-        let tag = HeaderValue::try_from(format!("\"{version}\"")).expect("digits and quotes");
-        self.outgoing.headers.push((header::IF_MATCH, tag));
+    /// Sets a query parameter of the HTTP API that has no method, or whose value the node should validate.
+    pub fn parameter(mut self, name: &'static str, value: impl AsRef<[u8]>) -> WriteCall<T> {
+        self.outgoing.ask(name, value);
         self
+    }
+
+    /// Adds a header of the HTTP API. It replaces the client's own session token or trace.
+    pub fn header(mut self, name: HeaderName, value: HeaderValue) -> WriteCall<T> {
+        self.outgoing.headers.push((name, value));
+        self
+    }
+
+    /// Sends the write in a request of its own, and returns the result with its response. A provisional write is no
+    /// error here, so check [`Response::provisional`].
+    ///
+    /// # Errors
+    /// If the write is rejected, or no node responds.
+    pub async fn response(self) -> Result<Response<T>, Error> {
+        if let Some(error) = self.refused {
+            return Err(error);
+        }
+        self.client.response(&self.outgoing, self.parse).await
+    }
+
+    /// Sends the write to one node, once, and waits for at most `wait`.
+    ///
+    /// # Errors
+    /// The failure of the attempt.
+    pub async fn response_of(self, endpoint: &Endpoint, wait: Duration) -> Result<Response<T>, AttemptError> {
+        if let Some(error) = self.refused {
+            return Err(AttemptError::Unsendable { reason: error.detail().to_owned() });
+        }
+        self.client.response_of(endpoint, &self.outgoing, self.parse, wait).await
+    }
+
+    fn on_condition(self, revision: u64) -> WriteCall<T> {
+        self.only_if(if revision > 0 { Condition::Matches(revision) } else { Condition::Absent })
     }
 }
 

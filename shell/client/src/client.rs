@@ -19,17 +19,18 @@ use crate::{
     Applied, Code, Created, Error, Keyspace, Leaderless, Receipt, Session, TraceContext, WriteCall, answers,
     coalesced::SharedReads,
     gathered::BatchedWrite,
-    outgoing::{Class, Outgoing, encode},
+    outgoing::{Class, Outgoing},
     policy::{Attempt, BreakerState, Call, Counters, Gather, Policies, Repeat, Settings, Step, nodes::Event},
     wire::{AttemptError, Endpoint, Reply, Request, Transport},
 };
 
 const SESSION_HEADER: HeaderName = HeaderName::from_static("quorate-session");
 const TRACE_HEADER: HeaderName = HeaderName::from_static("traceparent");
+const NAME_HEADER: HeaderName = HeaderName::from_static("quorate-client");
 const ZONE_HEADER: HeaderName = HeaderName::from_static("quorate-zone");
 
 /// Headers of one request, besides those that all attempts share.
-type Headers = Vec<(HeaderName, HeaderValue)>;
+pub(crate) type Headers = Vec<(HeaderName, HeaderValue)>;
 
 /// Number of keyspaces with their own bulkheads. Further ones share the last one's.
 const KEYSPACE_QUEUES_MAX: usize = 256;
@@ -40,6 +41,9 @@ const KEYSPACE_QUEUES_MAX: usize = 256;
 pub struct Client {
     pub(crate) shared: Arc<ClientState>,
     trace: Option<TraceContext>,
+    /// Whether calls carry only what their caller sets.
+    pub(crate) explicit: bool,
+    name: Option<HeaderValue>,
 }
 
 pub(crate) struct ClientState {
@@ -190,12 +194,12 @@ impl Client {
             keys: format!("{:032x}", u128::from_be_bytes(random)),
             keys_used: AtomicU64::new(0),
         };
-        Ok(Client { shared: Arc::new(shared), trace: None })
+        Ok(Client { shared: Arc::new(shared), trace: None, explicit: false, name: None })
     }
 
     /// A handle on a keyspace that uses Raft or Paxos. Nothing is sent.
     pub fn keyspace(&self, name: &str) -> Keyspace {
-        Keyspace::new(self.clone(), name, true)
+        Keyspace::new(self.clone(), name, !self.explicit)
     }
 
     /// A handle on a leaderless keyspace, in which every node accepts writes, even alone. It has fewer operations.
@@ -216,10 +220,8 @@ impl Client {
     ) -> Result<Created, Error> {
         let fields = contract.into_iter().map(|(field, value)| (field.into(), value.into()));
         let contract = serde_json::Value::Object(fields.collect());
-        let path = format!("/v1/keyspaces/{}", encode(name.as_bytes()));
-        let mut outgoing = Outgoing::new(name, Class::Write, Method::PUT, path).json(&contract);
-        outgoing.repeatable = true;
-        WriteCall::new(self.clone(), outgoing, answers::json).await
+        let outgoing = self.keyspace(name).of_contract(Class::Write, Method::PUT).json(&contract);
+        WriteCall::new(self.clone(), outgoing, answers::json).repeatable().await
     }
 
     /// Sends a request of your own to the HTTP API, and repeats it as often as necessary and as `repeat` allows. It
@@ -264,6 +266,33 @@ impl Client {
         self
     }
 
+    /// The same client for tools whose users control each request. Its calls carry no session token, trace or
+    /// idempotency key unless the caller sets one, and a degraded response starts no search for another node. Responses
+    /// still extend the [session](Client::session).
+    pub fn explicit(&self) -> Client {
+        Client { explicit: true, ..self.clone() }
+    }
+
+    /// The same client under a name, which nodes show in their ledger, and with lost and provisional writes.
+    ///
+    /// # Errors
+    /// If the name has control characters. Nodes accept only letters, digits, `.`, `_` and `-`.
+    pub fn named(&self, name: &str) -> Result<Client, Error> {
+        let invalid =
+            |_| Error::invalid("the name has control characters", "use letters, digits, '.', '_' and '-'");
+        Ok(Client { name: Some(HeaderValue::from_str(name).map_err(invalid)?), ..self.clone() })
+    }
+
+    /// The nodes, in the order in which they were named.
+    pub fn endpoints(&self) -> &[Endpoint] {
+        &self.shared.endpoints
+    }
+
+    /// The connections, which [another client](Client::over) can share.
+    pub fn transport(&self) -> &Transport {
+        &self.shared.transport
+    }
+
     /// Statistics of the policies.
     pub fn counters(&self) -> Counters {
         lock(&self.shared.policies).counters()
@@ -282,7 +311,7 @@ impl Client {
         let mut shared = Client::over(self.shared.transport.clone(), [endpoint], settings)?.shared;
         Arc::get_mut(&mut shared).expect("a new client has no clones").session =
             Arc::clone(&self.shared.session);
-        Ok(Client { shared, trace: self.trace })
+        Ok(Client { shared, ..self.clone() })
     }
 
     pub(crate) fn count(&self, count: impl FnOnce(&mut Counters)) {
@@ -300,7 +329,7 @@ impl Client {
     }
 
     /// The settings of the policies.
-    pub(crate) fn settings(&self) -> Settings {
+    pub fn settings(&self) -> Settings {
         *lock(&self.shared.policies).settings()
     }
 
@@ -353,7 +382,7 @@ impl Client {
     }
 
     /// Makes attempts until one succeeds, or a further one would be useless.
-    async fn drive<T, F: Future<Output = Result<T, AttemptError>>>(
+    pub(crate) async fn drive<T, F: Future<Output = Result<T, AttemptError>>>(
         &self,
         outgoing: &Outgoing,
         send: impl Fn(Attempt, Headers) -> F,
@@ -408,13 +437,22 @@ impl Client {
         }
     }
 
-    /// Headers of every request: its trace and the session.
-    fn headers(&self, trace: TraceContext) -> Headers {
+    pub(crate) fn name_header(&self) -> Option<(HeaderName, HeaderValue)> {
+        self.name.clone().map(|name| (NAME_HEADER, name))
+    }
+
+    /// Headers of every request: its trace, the session and the client's name.
+    pub(crate) fn headers(&self, trace: TraceContext) -> Headers {
+        let name = self.name_header();
+        if self.explicit {
+            return name.into_iter().collect();
+        }
         let session = lock(&self.shared.session).to_string();
         let step = trace.step(fastrand::u64(..)).to_string();
         let said = [(TRACE_HEADER, step), (SESSION_HEADER, session)].into_iter();
         said.filter(|(_, text)| !text.is_empty())
             .filter_map(|(name, text)| Some((name, HeaderValue::try_from(text).ok()?)))
+            .chain(name)
             .collect()
     }
 
@@ -424,33 +462,46 @@ impl Client {
         attempt: Attempt,
         headers: Headers,
     ) -> Result<Answer, AttemptError> {
-        let mut request = outgoing.request();
-        request.headers.extend(headers);
+        match self.exchange(outgoing, attempt, headers).await {
+            Err(AttemptError::Problem(problem))
+                if outgoing.absent_is_answer && Code::from_name(&problem.code) == Code::KeyNotFound =>
+            {
+                Ok(Answer::Absent(problem.typed_receipt()))
+            }
+            result => result.map(Answer::Reply),
+        }
+    }
+
+    /// Sends one request, and learns the node's zone, its degradation and the session from the response.
+    pub(crate) async fn exchange(
+        &self,
+        outgoing: &Outgoing,
+        attempt: Attempt,
+        headers: Headers,
+    ) -> Result<Reply, AttemptError> {
+        let request = outgoing.request_with(headers);
         let endpoint = &self.shared.endpoints[attempt.node];
         let result = self.shared.transport.send(endpoint, &request, attempt.wait).await;
         if let (Ok(reply), Some(zone)) = (&result, self.shared.zone.get()) {
             let far = reply.headers.get(ZONE_HEADER).is_some_and(|of_node| of_node != zone.as_str());
             lock(&self.shared.policies).nodes_mut().set_far(attempt.node, far);
         }
-        self.search_if_degraded(&outgoing.keyspace, &result);
+        if !self.explicit {
+            self.search_if_degraded(&outgoing.keyspace, &result);
+        }
         let seen = match &result {
-            Ok(reply) => reply.headers.get(SESSION_HEADER).and_then(|value| value.to_str().ok()),
+            Ok(reply) => {
+                reply.headers.get(SESSION_HEADER).and_then(|value| value.to_str().ok()?.parse().ok())
+            }
             Err(AttemptError::Problem(problem)) => {
-                problem.receipt.as_ref().and_then(|receipt| receipt["session"].as_str())
+                problem.typed_receipt().and_then(|receipt| receipt.session.parse().ok())
             }
             Err(_) => None,
         };
-        if let Some(seen) = seen.and_then(|text| text.parse().ok()) {
+        if let Some(seen) = seen {
             self.join_session(&seen);
         }
-        match result {
-            Err(AttemptError::Problem(problem))
-                if outgoing.absent_is_answer && Code::from_name(&problem.code) == Code::KeyNotFound =>
-            {
-                Ok(Answer::Absent(problem.receipt.and_then(|receipt| serde_json::from_value(receipt).ok())))
-            }
-            result => result.map(Answer::Reply),
-        }
+        result
     }
 }
 

@@ -4,12 +4,11 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use futures_util::future::join_all;
-use http::Method;
-use serde_json::Value;
 
 use crate::{
     Client,
-    wire::{AttemptError, Reply, Request},
+    api::status::Status,
+    wire::{AttemptError, Reply},
 };
 
 /// Time for which a degraded or silent node is avoided, unless there is no other.
@@ -26,7 +25,7 @@ impl Client {
                 let receipt = reply.headers.get("quorate-receipt").and_then(|receipt| receipt.to_str().ok());
                 receipt.is_some_and(|receipt| receipt.contains("\"degraded\":{"))
             }
-            Err(AttemptError::Problem(problem)) => problem.receipt.as_ref().is_some_and(is_degraded),
+            Err(AttemptError::Problem(problem)) => problem.is_degraded(),
             Err(_) => false,
         };
         if degraded {
@@ -58,9 +57,7 @@ impl Client {
     /// Returns the nodes that know the leaders of a keyspace, and avoids all others. Without such a node, only silent
     /// nodes are avoided: a client on the minority side must not wait for the other side in every call.
     async fn search(&self, keyspace: &str) -> Vec<usize> {
-        let path = "/v1/status".to_owned();
-        let request = Request { method: Method::GET, path, headers: Vec::new(), body: Default::default() };
-        let ask = |endpoint| self.shared.transport.send(endpoint, &request, SEARCH_INTERVAL);
+        let ask = |endpoint| self.status().response_of(endpoint, SEARCH_INTERVAL);
         let statuses = join_all(self.shared.endpoints.iter().map(ask)).await;
         let is_led =
             |node: &usize| statuses[*node].as_ref().is_ok_and(|status| knows_leaders(status, keyspace));
@@ -72,14 +69,7 @@ impl Client {
     }
 }
 
-/// Whether a receipt comes from a degraded node.
-pub(crate) fn is_degraded(receipt: &Value) -> bool {
-    receipt["degraded"].is_object()
-}
-
-fn knows_leaders(status: &Reply, keyspace: &str) -> bool {
-    let status: Value = serde_json::from_slice(&status.body).unwrap_or_default();
-    let groups = status["groups"].as_array().into_iter().flatten();
-    let mut shards = groups.filter(|group| group["keyspace"] == keyspace).peekable();
-    shards.peek().is_some() && shards.all(|shard| shard["leader"].is_u64())
+fn knows_leaders(status: &Status, keyspace: &str) -> bool {
+    let mut shards = status.groups.iter().filter(|group| group.keyspace == keyspace).peekable();
+    shards.peek().is_some() && shards.all(|shard| shard.leader.is_some())
 }

@@ -172,10 +172,10 @@ impl Error {
     pub(crate) fn of_attempt(endpoint: &Endpoint, error: AttemptError) -> Error {
         let applied = error.applied();
         let look = "see which nodes answer with `quorate status`";
-        let attempt = Some((endpoint.clone(), error.clone()));
-        let mut described = match error {
+        let described = match error.clone() {
             AttemptError::Problem(problem) => Error(Box::new(Inner {
                 code: Code::from_name(&problem.code),
+                receipt: problem.typed_receipt(),
                 name: problem.code,
                 applied,
                 detail: problem.detail,
@@ -185,7 +185,6 @@ impl Error {
                 current_revision: problem.current_revision,
                 oldest_revision: problem.oldest_revision,
                 retry_after: problem.retry_after,
-                receipt: problem.receipt.and_then(|receipt| serde_json::from_value(receipt).ok()),
                 trace_id: None,
                 attempt: None,
                 provisional: None,
@@ -204,8 +203,13 @@ impl Error {
                 Error::new(Code::Unavailable, applied, format!("{endpoint}: {error}"), look)
             }
         };
-        described.0.attempt = attempt;
-        described
+        described.of_node(endpoint, error)
+    }
+
+    /// Adds the failed attempt that the error describes.
+    pub(crate) fn of_node(mut self, endpoint: &Endpoint, error: AttemptError) -> Error {
+        self.0.attempt = Some((endpoint.clone(), error));
+        self
     }
 
     pub(crate) fn of_ending(ending: Ending<Error>, idempotency_key: Option<&str>) -> Error {

@@ -1,18 +1,17 @@
 //! Small writes of one client that share a request. Each keeps its own idempotency key, trace, deadline and
 //! outcome. A separate task sends the request, so that no caller's write depends on another caller that gives up.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use http::{HeaderMap, Method, StatusCode, header};
-use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::{sync::oneshot, time::timeout};
 
 use crate::{
     Applied, Client, Code, Error, TraceContext, answers,
+    api::batch::{Batch, BatchAnswer, BatchMethod, BatchPart, BatchRequest},
     client::{Answer, lock},
-    degraded::is_degraded,
     outgoing::{Class, Outgoing},
     policy::{
         GatherSettings, Repeat,
@@ -33,22 +32,6 @@ pub(crate) struct BatchedWrite {
     answer: oneshot::Sender<Result<Answer, Error>>,
 }
 
-/// Result of one write in a batch.
-#[derive(Deserialize)]
-struct Part {
-    status: u16,
-    headers: BTreeMap<String, String>,
-    #[serde(default)]
-    receipt: Option<Value>,
-    #[serde(default)]
-    json: Value,
-}
-
-#[derive(Deserialize)]
-struct Parts {
-    answers: Vec<Part>,
-}
-
 impl Client {
     /// Sends a change. It is batched with others if the settings allow it, and if the change is small and safe to
     /// repeat.
@@ -58,6 +41,7 @@ impl Client {
             let bytes = outgoing.path.len() + outgoing.body.len();
             outgoing.class == Class::Write
                 && outgoing.repeat() == Repeat::Keyed
+                && !outgoing.alone
                 && outgoing.patience.is_none()
                 && bytes <= settings.write_bytes_max
         };
@@ -116,14 +100,14 @@ impl Client {
             return writes.remove(0).send_alone().await;
         }
         let mut together = Outgoing::new(keyspace, Class::Write, Method::POST, "/v1/batch".to_owned())
-            .json(&json!({"requests": writes.iter().map(BatchedWrite::part).collect::<Value>()}));
+            .json(&Batch { requests: writes.iter().map(BatchedWrite::part).collect() });
         together.repeatable = true;
         let deadline = writes.iter().map(|write| write.deadline).max().unwrap_or_default();
         together.deadline = Some(deadline.saturating_sub(self.now()));
         let saved = writes.len() as u64 - 1;
         let answer = self.call_with_earlier(&together).await;
         let parts = answer.and_then(|(answer, earlier)| {
-            let parts: Result<Parts, String> = answers::json(&answer);
+            let parts: Result<BatchAnswer, String> = answers::json(&answer);
             let parts = parts.map_err(|error| Error::misread(Applied::Unknown, error))?.answers;
             let is_whole = parts.len() == writes.len();
             is_whole
@@ -133,7 +117,11 @@ impl Client {
         match parts {
             Ok((parts, earlier)) => {
                 self.count(|counters| counters.calls_saved += saved);
-                if parts.iter().filter_map(|part| part.receipt.as_ref()).any(is_degraded) {
+                if parts
+                    .iter()
+                    .filter_map(|part| part.receipt.as_ref())
+                    .any(|receipt| receipt.degraded.is_some())
+                {
                     self.start_search(keyspace);
                 }
                 for (write, part) in writes.into_iter().zip(parts) {
@@ -147,23 +135,31 @@ impl Client {
 
 impl BatchedWrite {
     /// The write as a part of a batch.
-    fn part(&self) -> Value {
-        let request = self.outgoing.request();
+    fn part(&self) -> BatchRequest {
+        let request = self.outgoing.request_with(self.client.name_header().into_iter().collect());
         let trace = self.trace.step(fastrand::u64(..)).to_string();
-        let headers =
-            request.headers.iter().filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)));
-        let headers: BTreeMap<&str, &str> = headers.chain([("traceparent", trace.as_str())]).collect();
-        let mut part = json!({"method": request.method.as_str(), "path": request.path, "headers": headers});
-        match std::str::from_utf8(&request.body) {
-            Ok("") => {}
-            Ok(text) => part["text"] = text.into(),
-            Err(_) => part["base64"] = BASE64_STANDARD.encode(&request.body).into(),
-        }
-        part
+        let headers = request
+            .headers
+            .iter()
+            .filter_map(|(name, value)| Some((name.to_string(), value.to_str().ok()?.to_owned())));
+        let trace = (!self.client.explicit).then(|| ("traceparent".to_owned(), trace));
+        let (text, base64) = match std::str::from_utf8(&request.body) {
+            Ok("") => (None, None),
+            Ok(text) => (Some(text.to_owned()), None),
+            Err(_) => (None, Some(BASE64_STANDARD.encode(&request.body))),
+        };
+        let method = match request.method {
+            Method::PUT => BatchMethod::Put,
+            Method::PATCH => BatchMethod::Patch,
+            Method::DELETE => BatchMethod::Delete,
+            _ => BatchMethod::Post,
+        };
+        let headers = trace.into_iter().chain(headers).collect();
+        BatchRequest { method, path: request.path, headers, json: None, text, base64 }
     }
 
-    fn on_answer(mut self, part: Part, earlier: Applied) {
-        let error = match part.read() {
+    fn on_answer(mut self, part: BatchPart, earlier: Applied) {
+        let error = match reply_of(part) {
             Ok(reply) => return self.tell(Ok(Answer::Reply(reply))),
             Err(error) => error,
         };
@@ -196,19 +192,18 @@ impl BatchedWrite {
     }
 }
 
-impl Part {
-    /// The result, as if the write had been sent alone.
-    fn read(mut self) -> Result<Reply, AttemptError> {
-        if let (Value::Object(fields), Some(receipt)) = (&mut self.json, self.receipt) {
-            fields.insert("receipt".to_owned(), receipt);
-        }
-        let foreign = AttemptError::Foreign { status: self.status };
-        let status = StatusCode::from_u16(self.status).map_err(|_| foreign.clone())?;
-        if status.is_success() {
-            return Ok(Reply { status, headers: HeaderMap::new(), body: self.json.to_string().into() });
-        }
-        let problem: RemoteProblem = serde_json::from_value(self.json).map_err(|_| foreign)?;
-        let retry_after = self.headers.get(header::RETRY_AFTER.as_str());
-        Err(AttemptError::Problem(Box::new(problem.or_after(retry_after.map(|seconds| &**seconds)))))
+/// The result of a part of a batch, as if its write had been sent alone.
+fn reply_of(part: BatchPart) -> Result<Reply, AttemptError> {
+    let mut body = part.json.unwrap_or_default();
+    if let (Value::Object(fields), Some(receipt)) = (&mut body, part.receipt) {
+        fields.insert("receipt".to_owned(), json!(receipt));
     }
+    let foreign = AttemptError::Foreign { status: part.status };
+    let status = StatusCode::from_u16(part.status).map_err(|_| foreign.clone())?;
+    if status.is_success() {
+        return Ok(Reply { status, headers: HeaderMap::new(), body: body.to_string().into() });
+    }
+    let problem: RemoteProblem = serde_json::from_value(body).map_err(|_| foreign)?;
+    let retry_after = part.headers.get(header::RETRY_AFTER.as_str());
+    Err(AttemptError::Problem(Box::new(problem.or_after(retry_after.map(|seconds| &**seconds)))))
 }

@@ -1,13 +1,14 @@
 //! Handles on keyspaces. If the keyspace's contract does not allow a method, the cluster rejects the call, and the
 //! error names a contract that allows it. [`Leaderless`] omits the methods that no leaderless keyspace has.
 
+use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method};
-use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde::{Serialize, de::DeserializeOwned};
 
 use crate::{
     Cached, Client, Counter, Deleted, Entry, LockRequest, Map, Page, ReadCall, Set, SortedSet, WatchRequest,
     WatchedCache, WriteCall, Written, answers,
+    api::{pipeline::PipelineAnswer, txn::TxnAnswer},
     calls::Parser,
     lease::Lease,
     outgoing::{Class, Outgoing, encode},
@@ -52,8 +53,7 @@ impl Keyspace {
 
     /// Removes a key. It is not an error if the key does not exist.
     pub fn delete(&self, key: impl AsRef<[u8]>) -> WriteCall<Deleted> {
-        let outgoing = self.outgoing(Class::Write, Method::DELETE, &format!("keys/{}", encode(key.as_ref())));
-        WriteCall::new(self.client.clone(), outgoing, answers::json)
+        self.remove(&format!("keys/{}", encode(key.as_ref())))
     }
 
     /// Reads the keys with this prefix, with their values: up to 1000, and the position of the next page.
@@ -84,6 +84,19 @@ impl Keyspace {
     ) -> WriteCall<Transacted> {
         let document = crate::txn::document(when, then, otherwise);
         self.post("txn", &document, answers::json)
+    }
+
+    /// Runs a transaction from the JSON text of a [`Txn`](crate::api::txn::Txn). The node validates the text.
+    pub fn transact_json(&self, document: impl Into<Bytes>) -> WriteCall<TxnAnswer> {
+        let outgoing = self.outgoing(Class::Write, Method::POST, "txn").json_bytes(document.into());
+        WriteCall::new(self.client.clone(), outgoing, answers::json)
+    }
+
+    /// Runs reads that depend on each other, from the JSON text of a [`Pipeline`](crate::api::pipeline::Pipeline). The
+    /// node validates the text.
+    pub fn pipeline_json(&self, document: impl Into<Bytes>) -> ReadCall<PipelineAnswer> {
+        let outgoing = self.outgoing(Class::Read, Method::POST, "pipeline").json_bytes(document.into());
+        ReadCall::new(self.client.clone(), outgoing, answers::json)
     }
 
     /// Requests a lock, which is acquired when this is awaited.
@@ -148,19 +161,22 @@ impl Keyspace {
         Ok(Keyspace { fence: Some(HeaderValue::from_str(fence).map_err(invalid)?), ..self.clone() })
     }
 
-    pub(crate) fn post<T>(&self, what: &str, document: &serde_json::Value, parse: Parser<T>) -> WriteCall<T> {
-        self.change(Method::POST, what, Some(document), parse)
+    pub(crate) fn post<T>(&self, what: &str, document: &impl Serialize, parse: Parser<T>) -> WriteCall<T> {
+        self.change(Method::POST, what, document, parse)
     }
 
     pub(crate) fn change<T>(
         &self,
         method: Method,
         what: &str,
-        document: Option<&serde_json::Value>,
+        document: &impl Serialize,
         parse: Parser<T>,
     ) -> WriteCall<T> {
-        let outgoing = document.into_iter().fold(self.outgoing(Class::Write, method, what), Outgoing::json);
-        WriteCall::new(self.client.clone(), outgoing, parse)
+        WriteCall::new(self.client.clone(), self.outgoing(Class::Write, method, what).json(document), parse)
+    }
+
+    pub(crate) fn remove<T: DeserializeOwned>(&self, what: &str) -> WriteCall<T> {
+        WriteCall::new(self.client.clone(), self.outgoing(Class::Write, Method::DELETE, what), answers::json)
     }
 
     /// Reads a JSON document, or with `after` a further page of a list.
@@ -172,18 +188,13 @@ impl Keyspace {
         ReadCall::new(self.client.clone(), outgoing, answers::json)
     }
 
-    /// Applies operations to a typed value.
-    pub(crate) fn operate<T>(
-        &self,
-        key: &str,
-        operation: serde_json::Value,
-        parse: Parser<T>,
-    ) -> WriteCall<T> {
-        self.post(&format!("values/{key}"), &json!({ "operations": [operation] }), parse)
+    /// The path of the keyspace in the HTTP API.
+    pub(crate) fn path(&self) -> String {
+        format!("/v1/keyspaces/{}", encode(self.name.as_bytes()))
     }
 
     pub(crate) fn outgoing(&self, class: Class, method: Method, what: &str) -> Outgoing {
-        let path = format!("/v1/keyspaces/{}/{what}", encode(self.name.as_bytes()));
+        let path = format!("{}/{what}", self.path());
         let mut outgoing = Outgoing::new(&self.name, class, method, path);
         if class != Class::Read {
             outgoing.idempotency_key = self.keyed.then(|| self.client.new_key());

@@ -9,14 +9,16 @@ use std::{
     time::Duration,
 };
 
-use http::Method;
-use serde_json::{Value, json};
 use tokio::task::AbortHandle;
 
 use crate::{
-    Applied, Code, Error, Keyspace, WriteCall, answers,
+    Code, Error, Keyspace,
+    api::{
+        leases::{LeaseGrant, LeaseId},
+        locks::LockAcquire,
+    },
     client::lock,
-    outgoing::{Class, encode},
+    outgoing::Class,
     policy::call::WAIT_MIN,
 };
 
@@ -31,7 +33,8 @@ const WAIT_MAX: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct Lease {
     keyspace: Keyspace,
-    id: String,
+    id: LeaseId,
+    id_text: String,
     ttl: Duration,
     /// Guaranteed end of the lease on the client's time scale; zero once it is known to have ended.
     lives_until: Arc<Mutex<Duration>>,
@@ -44,23 +47,21 @@ impl Lease {
         ttl: Duration,
         beside: Option<&str>,
     ) -> Result<Lease, Error> {
-        let mut document = json!({"ttl_ms": ttl.as_millis() as u64});
-        if let Some(key) = beside {
-            document["beside"] = key.into();
-        }
+        let grant = LeaseGrant {
+            ttl_ms: ttl.as_millis() as u64,
+            id: None,
+            beside: beside.unwrap_or_default().to_owned(),
+        };
         let sent_at = keyspace.client.now();
-        let granted: Value = keyspace.post("leases", &document, answers::json).await?;
-        let id =
-            granted["id"].as_str().ok_or_else(|| Error::misread(Applied::Applied, "a lease without id"))?;
+        let id = keyspace.grant_lease(&grant).await?.id;
         let lives_until = Arc::new(Mutex::new(sent_at + surely(ttl)));
-        let keeper = tokio::spawn(keep(keyspace.clone(), id.to_owned(), ttl, Arc::clone(&lives_until)));
-        let keeper = keeper.abort_handle();
-        Ok(Lease { keyspace: keyspace.clone(), id: id.to_owned(), ttl, lives_until, keeper })
+        let keeper = tokio::spawn(keep(keyspace.clone(), id, ttl, Arc::clone(&lives_until))).abort_handle();
+        Ok(Lease { keyspace: keyspace.clone(), id, id_text: id.to_string(), ttl, lives_until, keeper })
     }
 
-    /// The lease's id, for [`lease`](WriteCall::lease) of a put.
+    /// The lease's id, for [`lease`](crate::WriteCall::lease) of a put.
     pub fn id(&self) -> &str {
-        &self.id
+        &self.id_text
     }
 
     /// Time for which the lease certainly still exists; zero if it may have ended.
@@ -74,8 +75,7 @@ impl Lease {
     /// [`Code::LeaseNotFound`] if it had already ended. After any other error it expires by itself.
     pub async fn revoke(self) -> Result<(), Error> {
         self.keeper.abort();
-        let outgoing = self.keyspace.outgoing(Class::Write, Method::DELETE, &format!("leases/{}", self.id));
-        let revoked: WriteCall<Value> = WriteCall::new(self.keyspace.client.clone(), outgoing, answers::json);
+        let revoked = self.keyspace.revoke_lease(self.id);
         revoked.deadline(self.ttl.min(self.keyspace.client.settings().deadline)).await.map(drop)
     }
 }
@@ -92,29 +92,29 @@ fn surely(time: Duration) -> Duration {
 
 /// Renews a lease three times in its time to live. It continues even after that time seems to have passed, since
 /// the lease still exists if a node accepts the renewal.
-async fn keep(keyspace: Keyspace, id: String, ttl: Duration, lives_until: Arc<Mutex<Duration>>) {
+async fn keep(keyspace: Keyspace, id: LeaseId, ttl: Duration, lives_until: Arc<Mutex<Duration>>) {
     let mut pause = ttl / 3;
     loop {
         tokio::time::sleep(pause).await;
         let sent_at = keyspace.client.now();
         let patience = lock(&lives_until).saturating_sub(sent_at).max(ttl / 3);
-        let mut outgoing = keyspace.outgoing(Class::Keep, Method::POST, &format!("leases/{id}/keepalive"));
-        (outgoing.idempotency_key, outgoing.repeatable, outgoing.patience) = (None, true, Some(patience / 2));
-        let renewal: WriteCall<Value> = WriteCall::new(keyspace.client.clone(), outgoing, answers::json);
+        let mut renewal = keyspace.renew_lease(id);
+        let outgoing = &mut renewal.outgoing;
+        (outgoing.class, outgoing.repeatable, outgoing.patience) = (Class::Keep, true, Some(patience / 2));
         match renewal.deadline(patience).await {
             Ok(renewed) => {
-                let remaining = Duration::from_millis(renewed["remaining_ms"].as_u64().unwrap_or_default());
+                let remaining = Duration::from_millis(renewed.remaining_ms);
                 let mut until = lock(&lives_until);
                 *until = (*until).max(sent_at + surely(remaining));
                 pause = ttl / 3;
             }
             Err(error) if error.code() == Code::LeaseNotFound => {
                 *lock(&lives_until) = Duration::ZERO;
-                tracing::warn!(target: "quorate", lease = id, "a lease ended");
+                tracing::warn!(target: "quorate", lease = %id, "a lease ended");
                 return;
             }
             Err(error) => {
-                tracing::warn!(target: "quorate", lease = id, %error, "a lease was not renewed");
+                tracing::warn!(target: "quorate", lease = %id, %error, "a lease was not renewed");
                 pause = ttl / 20;
             }
         }
@@ -151,15 +151,19 @@ impl LockRequest {
         let client = &self.keyspace.client;
         let until = client.now() + self.wait;
         let lease = Lease::grant(&self.keyspace, self.ttl, Some(&self.name)).await?;
-        let document = json!({"lease": lease.id(), "keep_place": true});
+        let request = LockAcquire { lease: Some(lease.id), keep_place: true, ..LockAcquire::default() };
         loop {
-            let path = format!("locks/{}", encode(self.name.as_bytes()));
-            let mut outgoing = self.keyspace.outgoing(Class::Wait, Method::POST, &path).json(&document);
-            (outgoing.idempotency_key, outgoing.repeatable, outgoing.patience) = (None, true, Some(WAIT_MAX));
+            let mut acquired = self.keyspace.acquire_lock(&self.name, &request).repeatable();
+            acquired.outgoing.patience = Some(WAIT_MAX);
             let left = until.saturating_sub(client.now()).min(WAIT_MAX);
-            let acquired: WriteCall<Value> = WriteCall::new(client.clone(), outgoing, answers::json);
             match acquired.deadline(left).await {
-                Ok(held) => return Lock::new(&self.keyspace, &held, lease),
+                Ok(grant) => {
+                    return Ok(Lock {
+                        keyspace: self.keyspace.fenced(&grant.fence)?,
+                        token: grant.token,
+                        lease,
+                    });
+                }
                 // Each attempt has its own deadline, but keeps the place in the queue.
                 Err(error) if error.code() == Code::DeadlineExceeded && client.now() + WAIT_MIN < until => {}
                 Err(error) => {
@@ -197,14 +201,6 @@ pub struct Lock {
 }
 
 impl Lock {
-    fn new(keyspace: &Keyspace, held: &Value, lease: Lease) -> Result<Lock, Error> {
-        let (token, fence) = (held["token"].as_u64(), held["fence"].as_str());
-        let (Some(token), Some(fence)) = (token, fence) else {
-            return Err(Error::misread(Applied::Applied, "a lock without token"));
-        };
-        Ok(Lock { keyspace: keyspace.fenced(fence)?, token, lease })
-    }
-
     /// The keyspace for writes under the lock.
     pub fn keyspace(&self) -> &Keyspace {
         &self.keyspace

@@ -3,21 +3,23 @@
 #![doc = include_str!("../README.md")]
 
 mod answers;
-mod applied;
 pub mod blocking;
 mod cached;
 mod calls;
 mod client;
+mod cluster;
 mod coalesced;
+mod coordination;
 mod degraded;
 mod error;
 mod gathered;
 mod keyspace;
+mod keyspace_admin;
 mod lease;
 mod outgoing;
 pub mod policy;
 pub mod provisional;
-mod receipt;
+mod response;
 mod session;
 pub mod streams;
 mod trace;
@@ -27,19 +29,27 @@ mod watch;
 mod watched;
 pub mod wire;
 
-pub use answers::{Created, Deleted, Entry, Item, Page, Written};
-pub use applied::Applied;
+/// The bodies of the HTTP API.
+pub use quorate_api as api;
+
+pub use answers::{Created, Deleted, Entry, Written};
+pub use api::{
+    keys::{Item, Page, Version},
+    problem::Applied,
+    receipt::{Acks, Degraded, Guarantee, ReadLease, Receipt, StreamReceipt},
+    watch::{Change, KeyEvent},
+};
 pub use cached::{Aged, Cached};
-pub use calls::{Ack, Read, ReadCall, WriteCall};
+pub use calls::{Ack, Condition, Read, ReadCall, WriteCall};
 pub use client::Client;
 pub use error::{Code, Error};
 pub use keyspace::{Keyspace, Leaderless};
 pub use lease::{Lease, Lock, LockRequest};
 pub use policy::Settings;
-pub use receipt::{Acks, Degraded, Guarantee, ReadLease, Receipt, StreamReceipt};
+pub use response::Response;
 pub use session::{Session, SessionError};
 pub use trace::{TraceContext, TraceError};
-pub use values::{Counter, Field, Map, Set, SortedSet, Valued};
-pub use watch::{Change, KeyEvent, Version, Watch, WatchRequest};
+pub use values::{Counter, Field, Map, Operated, Set, SortedSet, Valued};
+pub use watch::{Watch, WatchRequest};
 pub use watched::{Kept, WatchedCache};
 pub use wire::{AccessError, Tls, Transport};

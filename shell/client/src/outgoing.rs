@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, Method, header};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use serde::Serialize;
 
 use crate::{Applied, policy::Repeat, wire::Request};
 
@@ -51,6 +52,8 @@ pub(crate) struct Outgoing {
     pub idempotency_key: Option<String>,
     /// Whether a change without an idempotency key has the same effect if it is repeated.
     pub repeatable: bool,
+    /// Whether the change must not be a part of a batch.
+    pub alone: bool,
     /// Whether the absence of the key is a valid result.
     pub absent_is_answer: bool,
     /// Whether the change was applied as a part of an earlier batch.
@@ -71,14 +74,20 @@ impl Outgoing {
             patience: None,
             idempotency_key: None,
             repeatable: false,
+            alone: false,
             absent_is_answer: false,
             earlier: Applied::NotApplied,
         }
     }
 
     /// Sets a JSON document as the body.
-    pub fn json(self, document: &serde_json::Value) -> Outgoing {
-        let mut outgoing = Outgoing { body: document.to_string().into(), ..self };
+    pub fn json(self, document: &impl Serialize) -> Outgoing {
+        self.json_bytes(serde_json::to_vec(document).expect("a request is plain data").into())
+    }
+
+    /// Sets the text of a JSON document as the body.
+    pub fn json_bytes(self, body: Bytes) -> Outgoing {
+        let mut outgoing = Outgoing { body, ..self };
         outgoing.headers.push((header::CONTENT_TYPE, HeaderValue::from_static("application/json")));
         outgoing
     }
@@ -115,6 +124,14 @@ impl Outgoing {
     pub fn address(&self) -> String {
         let query: Vec<String> = self.query.iter().map(|(name, value)| format!("{name}={value}")).collect();
         if query.is_empty() { self.path.clone() } else { format!("{}?{}", self.path, query.join("&")) }
+    }
+
+    /// The request, with each of the client's headers that the call does not set itself.
+    pub fn request_with(&self, of_client: Vec<(HeaderName, HeaderValue)>) -> Request {
+        let mut request = self.request();
+        let is_free = |name: &HeaderName| self.headers.iter().all(|(own, _)| own != name);
+        request.headers.extend(of_client.into_iter().filter(|(name, _)| is_free(name)));
+        request
     }
 
     pub fn request(&self) -> Request {

@@ -14,97 +14,118 @@
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::{
-    Item, Receipt, answers,
+    Item, Receipt,
+    api::{
+        binary::in_base64,
+        txn::{
+            CompareTarget, GroupPartition, NumberOrText, Relation, Txn, TxnCommitOffset, TxnCompare,
+            TxnDelete, TxnGet, TxnIncrement, TxnOp, TxnPut, TxnRange,
+        },
+    },
     streams::{NewRecord, Position},
 };
 
 /// A condition on one key or committed offset.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Compare(Value);
+pub struct Compare(TxnCompare);
 
 /// An operation of a transaction.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Operation(Value);
+pub struct Operation(TxnOp);
 
-pub(crate) fn encoded(bytes: impl AsRef<[u8]>) -> String {
-    BASE64_STANDARD.encode(bytes)
+/// The content of an optional field in base64.
+pub(crate) fn encoded(bytes: impl AsRef<[u8]>) -> Option<String> {
+    Some(BASE64_STANDARD.encode(bytes))
 }
 
-fn compare(key: impl AsRef<[u8]>, target: &str, result: &str, value: u64) -> Compare {
-    Compare(json!({"key_base64": encoded(key), "target": target, "result": result, "value": value}))
+fn of_number(result: Relation, number: u64) -> TxnCompare {
+    TxnCompare { result, value: Some(NumberOrText::Number(number.into())), ..TxnCompare::default() }
+}
+
+fn compare(key: impl AsRef<[u8]>, target: CompareTarget, result: Relation, number: u64) -> Compare {
+    Compare(TxnCompare { key_base64: encoded(key), target: Some(target), ..of_number(result, number) })
 }
 
 /// The key exists.
 pub fn exists(key: impl AsRef<[u8]>) -> Compare {
-    compare(key, "version", "greater", 0)
+    compare(key, CompareTarget::Version, Relation::Greater, 0)
 }
 
 /// The key does not exist.
 pub fn absent(key: impl AsRef<[u8]>) -> Compare {
-    compare(key, "version", "equal", 0)
+    compare(key, CompareTarget::Version, Relation::Equal, 0)
 }
 
 /// The key's last change has this revision; 0: the key does not exist.
 pub fn unchanged(key: impl AsRef<[u8]>, revision: u64) -> Compare {
-    compare(key, "mod_revision", "equal", revision)
+    compare(key, CompareTarget::ModRevision, Relation::Equal, revision)
 }
 
 /// The key has this value.
 pub fn holds(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Compare {
-    let value = encoded(value);
-    Compare(json!({"key_base64": encoded(key), "target": "value", "result": "equal", "value_base64": value}))
+    Compare(TxnCompare {
+        key_base64: encoded(key),
+        target: Some(CompareTarget::Value),
+        result: Relation::Equal,
+        value_base64: encoded(value),
+        ..TxnCompare::default()
+    })
 }
 
 /// The group's committed offset in a partition is `next`. It is 0 before the first commit.
 pub fn committed_offset(group: &str, stream: &str, partition: u32, next: u64) -> Compare {
-    let target = json!({"group": group, "stream": stream, "partition": partition});
-    Compare(json!({"committed_offset": target, "result": "equal", "value": next}))
+    let target = GroupPartition { group: group.to_owned(), stream: stream.to_owned(), partition };
+    Compare(TxnCompare { committed_offset: Some(target), ..of_number(Relation::Equal, next) })
 }
 
 /// Sets a key.
 pub fn put(key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Operation {
-    Operation(json!({"put": {"key_base64": encoded(key), "value_base64": encoded(value)}}))
+    Operation(TxnOp::Put(TxnPut {
+        key_base64: encoded(key),
+        value_base64: encoded(value),
+        ..TxnPut::default()
+    }))
 }
 
 /// Adds to the decimal number in a key. A key that does not exist counts as 0.
 pub fn increment(key: impl AsRef<[u8]>, by: i64) -> Operation {
-    Operation(json!({"increment": {"key_base64": encoded(key), "by": by}}))
+    Operation(TxnOp::Increment(TxnIncrement { key: None, key_base64: encoded(key), by }))
 }
 
 /// Reads a key, after the earlier operations.
 pub fn get(key: impl AsRef<[u8]>) -> Operation {
-    Operation(json!({"get": {"key_base64": encoded(key)}}))
+    Operation(TxnOp::Get(TxnGet { key: None, key_base64: encoded(key) }))
 }
 
 /// Reads the keys with this prefix, up to 1000.
 pub fn list(prefix: impl AsRef<[u8]>) -> Operation {
-    Operation(json!({"range": {"prefix_base64": encoded(prefix)}}))
+    Operation(TxnOp::Range(TxnRange { prefix_base64: encoded(prefix), ..TxnRange::default() }))
 }
 
 /// Removes a key.
 pub fn delete(key: impl AsRef<[u8]>) -> Operation {
-    Operation(json!({"delete": {"key_base64": encoded(key)}}))
+    Operation(TxnOp::Delete(TxnDelete { key_base64: encoded(key), ..TxnDelete::default() }))
 }
 
 /// Removes the keys with this prefix.
 pub fn delete_prefix(prefix: impl AsRef<[u8]>) -> Operation {
-    Operation(json!({"delete": {"prefix_base64": encoded(prefix)}}))
+    Operation(TxnOp::Delete(TxnDelete { prefix_base64: encoded(prefix), ..TxnDelete::default() }))
 }
 
 /// Appends a record to a stream of the same keyspace.
-pub fn append(stream: &str, record: NewRecord) -> Operation {
-    Operation(json!({"append": record.with("stream", stream).0}))
+pub fn append(stream: &str, NewRecord(mut record): NewRecord) -> Operation {
+    record.stream = Some(stream.to_owned());
+    Operation(TxnOp::Append(record))
 }
 
 /// Commits a group's offset. [`Group::transact`](crate::streams::Group::transact) adds this operation and its
 /// condition for a polled batch.
 pub fn commit_offset(group: &str, stream: &str, partition: u32, next: u64) -> Operation {
-    Operation(
-        json!({"commit_offset": {"group": group, "stream": stream, "partition": partition, "next": next}}),
-    )
+    let (group, stream) = (group.to_owned(), stream.to_owned());
+    Operation(TxnOp::CommitOffset(TxnCommitOffset { group, stream, partition, next }))
 }
 
 /// A nested transaction, which cannot use streams. Its conditions are evaluated on the state before the whole
@@ -114,21 +135,19 @@ pub fn nested(
     then: impl IntoIterator<Item = Operation>,
     otherwise: impl IntoIterator<Item = Operation>,
 ) -> Operation {
-    Operation(json!({"txn": document(when, then, otherwise)}))
+    Operation(TxnOp::Txn(document(when, then, otherwise)))
 }
 
 pub(crate) fn document(
     when: impl IntoIterator<Item = Compare>,
     then: impl IntoIterator<Item = Operation>,
     otherwise: impl IntoIterator<Item = Operation>,
-) -> Value {
-    let operations =
-        |operations: &mut dyn Iterator<Item = Operation>| operations.map(|one| one.0).collect::<Value>();
-    json!({
-        "compares": when.into_iter().map(|compare| compare.0).collect::<Value>(),
-        "then": operations(&mut then.into_iter()),
-        "else": operations(&mut otherwise.into_iter()),
-    })
+) -> Txn {
+    Txn {
+        compares: when.into_iter().map(|compare| compare.0).collect(),
+        then: then.into_iter().map(|operation| operation.0).collect(),
+        otherwise: otherwise.into_iter().map(|operation| operation.0).collect(),
+    }
 }
 
 /// Result of a transaction.
@@ -199,7 +218,7 @@ pub enum Done {
 #[non_exhaustive]
 pub struct Found {
     /// The value.
-    #[serde(rename = "value_base64", deserialize_with = "answers::bytes")]
+    #[serde(rename = "value_base64", deserialize_with = "in_base64::deserialize")]
     pub value: Bytes,
     /// Revision of the last change.
     pub mod_revision: u64,

@@ -3,18 +3,67 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
-use http::Method;
-use serde_json::{Value, json};
+use http::StatusCode;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::{
     Error, Keyspace, ReadCall, Receipt, WriteCall, answers,
+    api::{
+        binary::Text,
+        keys::AcceptedAnswer,
+        values::{
+            CounterSum, FieldAssignment, FieldChange, FieldOperation, FieldRemoval, Increment, MapField,
+            MemberScore, Members, OperatedAnswer, Operation, OperationResult, Operations, ScoreIncrement,
+            ScoredMember, ValueAnswer,
+        },
+    },
     calls::Parser,
     client::Answer,
-    outgoing::{Class, encode},
+    outgoing::encode,
     provisional::Reservation,
 };
+
+impl Keyspace {
+    /// Applies several operations of any kind to a typed value, in one change.
+    pub fn operate(&self, key: impl AsRef<[u8]>, operations: Vec<Operation>) -> WriteCall<Operated> {
+        self.post(&path(key.as_ref()), &Operations { operations }, Operated::parse)
+    }
+
+    /// Reads a typed value of any kind. The [parameter](ReadCall::parameter) `part` selects a part of it. The call
+    /// fails with [`Code::KeyNotFound`](crate::Code::KeyNotFound) if the key does not exist.
+    pub fn value(&self, key: impl AsRef<[u8]>) -> ReadCall<ValueAnswer> {
+        self.query(&path(key.as_ref()), None)
+    }
+}
+
+fn path(key: &[u8]) -> String {
+    format!("values/{}", encode(key))
+}
+
+/// Result of [`Keyspace::operate`].
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Operated {
+    /// Revision of the change; `None` if the change is not committed yet.
+    pub revision: Option<u64>,
+    /// A result for each operation, in order. A change that is not committed may have no results.
+    pub results: Vec<OperationResult>,
+    /// Guarantees of the response.
+    pub receipt: Receipt,
+}
+
+impl Operated {
+    fn parse(answer: &Answer) -> Result<Operated, String> {
+        if matches!(answer, Answer::Reply(reply) if reply.status == StatusCode::ACCEPTED) {
+            let AcceptedAnswer { answers, receipt, .. } = answers::json(answer)?;
+            return Ok(Operated { revision: None, results: answers.unwrap_or_default(), receipt });
+        }
+        let OperatedAnswer { revision, answers, receipt, .. } = answers::json(answer)?;
+        Ok(Operated { revision: Some(revision), results: answers, receipt })
+    }
+}
 
 /// Result of a read of a typed value, or of an operation on it.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,55 +93,70 @@ pub enum Field {
 #[derive(Clone, Debug)]
 struct ValueKey {
     keyspace: Keyspace,
-    key: String,
+    key: Vec<u8>,
 }
 
 impl ValueKey {
     fn new(keyspace: Keyspace, key: &[u8]) -> ValueKey {
-        ValueKey { keyspace, key: encode(key) }
+        ValueKey { keyspace, key: key.to_vec() }
     }
 
-    fn operate<T>(&self, operation: Value, parse: Parser<Valued<T>>) -> WriteCall<Valued<T>> {
-        self.keyspace.operate(&self.key, operation, parse)
+    fn operate<T>(&self, operation: Operation, parse: Parser<Valued<T>>) -> WriteCall<Valued<T>> {
+        self.keyspace.post(&path(&self.key), &Operations { operations: vec![operation] }, parse)
     }
 
-    fn read<T>(&self, part: &str, parse: Parser<Valued<T>>) -> ReadCall<Valued<T>> {
-        let mut outgoing = self.keyspace.outgoing(Class::Read, Method::GET, &format!("values/{}", self.key));
-        outgoing.ask("part", part);
+    fn read<T>(&self, parse: Parser<Valued<T>>) -> ReadCall<Valued<T>> {
+        let mut outgoing = self.keyspace.value(&self.key).parameter("part", "whole").outgoing;
         outgoing.absent_is_answer = true;
         ReadCall::new(self.keyspace.client.clone(), outgoing, parse)
     }
-}
 
-pub(crate) fn member(bytes: impl AsRef<[u8]>) -> Value {
-    json!({ "base64": BASE64_STANDARD.encode(bytes) })
-}
-
-fn members<M: AsRef<[u8]>>(all: impl IntoIterator<Item = M>) -> Value {
-    all.into_iter().map(member).collect()
-}
-
-/// Parses a string, or base64 if the bytes are not UTF-8.
-pub(crate) fn parse_member(said: &Value) -> Option<Bytes> {
-    match said {
-        Value::String(text) => Some(Bytes::from(text.clone())),
-        _ => BASE64_STANDARD.decode(said["base64"].as_str()?).ok().map(Bytes::from),
+    fn remove<M: AsRef<[u8]>>(&self, all: impl IntoIterator<Item = M>) -> WriteCall<Valued<u64>> {
+        self.operate(Operation::Remove(members(all)), removed)
     }
 }
 
-/// Parses a number, which is a string beyond 64 bits.
-fn parse_number(said: &Value) -> Option<i128> {
-    said.as_i64().map(i128::from).or_else(|| said.as_str()?.parse().ok())
+fn text(bytes: impl AsRef<[u8]>) -> Text {
+    Text::from(bytes.as_ref())
 }
 
-fn parse_members(said: &Value) -> Option<BTreeSet<Bytes>> {
-    said.as_array()?.iter().map(parse_member).collect()
+fn members<M: AsRef<[u8]>>(all: impl IntoIterator<Item = M>) -> Members {
+    Members { members: all.into_iter().map(text).collect() }
 }
 
-/// The result of the single operation, in the field `name`.
-fn done<T>(answer: &Answer, name: &str, parse: fn(&Value) -> Option<T>) -> Result<Valued<T>, String> {
-    let said: Value = answers::json(answer)?;
-    valued(&said, "revision", parse(&said["answers"][0][name]))
+/// Parses content whose form depends on the kind of its value.
+fn content<T: DeserializeOwned>(value: &Value) -> Option<T> {
+    T::deserialize(value).ok()
+}
+
+fn parse_sum(value: &Value) -> Option<i128> {
+    match content(value)? {
+        CounterSum::Number(number) => Some(number.into()),
+        CounterSum::Digits(digits) => digits.parse().ok(),
+    }
+}
+
+fn parse_members(value: &Value) -> Option<BTreeSet<Bytes>> {
+    Some(content::<Vec<Text>>(value)?.into_iter().map(|Text(member)| member.into()).collect())
+}
+
+/// The selected field of the single operation's result.
+fn done<T>(answer: &Answer, select: fn(&OperationResult) -> Option<T>) -> Result<Valued<T>, String> {
+    let Operated { revision, results, receipt } = Operated::parse(answer)?;
+    let value = results.first().and_then(select).ok_or_else(|| format!("no such result in {results:?}"))?;
+    Ok(Valued { value, revision: revision.unwrap_or(0), receipt })
+}
+
+fn incremented(answer: &Answer) -> Result<Valued<i128>, String> {
+    done(answer, |result| result.value.map(i128::from))
+}
+
+fn removed(answer: &Answer) -> Result<Valued<u64>, String> {
+    done(answer, |result| result.removed.map(u64::from))
+}
+
+fn scored(answer: &Answer) -> Result<Valued<f64>, String> {
+    done(answer, |result| result.score)
 }
 
 /// The result of a read; `absent` if the key does not exist.
@@ -101,14 +165,10 @@ fn found<T>(answer: &Answer, absent: T, parse: fn(&Value) -> Option<T>) -> Resul
         let receipt = receipt.clone().ok_or("a missing key without a receipt")?;
         return Ok(Valued { value: absent, revision: 0, receipt });
     }
-    let said: Value = answers::json(answer)?;
-    valued(&said, "mod_revision", parse(&said))
-}
-
-fn valued<T>(said: &Value, revision: &str, value: Option<T>) -> Result<Valued<T>, String> {
-    let receipt = serde_json::from_value(said["receipt"].clone()).map_err(|error| error.to_string())?;
-    let revision = said[revision].as_u64().or(said.get("provisional").map(|_| 0)).ok_or("no revision")?;
-    Ok(Valued { value: value.ok_or_else(|| format!("no such answer in {said}"))?, revision, receipt })
+    let ValueAnswer { part, mod_revision, receipt, .. } = answers::json(answer)?;
+    let value = part.value.as_ref().and_then(parse);
+    let value = value.ok_or_else(|| format!("the value is a {}", part.kind.unwrap_or_default()))?;
+    Ok(Valued { value, revision: mod_revision, receipt })
 }
 
 /// A counter.
@@ -122,7 +182,7 @@ impl Counter {
 
     /// Adds to the counter, and returns the new number.
     pub fn increment(&self, by: i64) -> WriteCall<Valued<i128>> {
-        self.0.operate(json!({"increment": {"by": by}}), |answer| done(answer, "value", parse_number))
+        self.0.operate(Operation::Increment(Increment { by }), incremented)
     }
 
     /// The counter's reservation at the node with this address, in a keyspace with `on_partition = degrade`. Nothing
@@ -136,7 +196,7 @@ impl Counter {
 
     /// Reads the number; 0 if the key does not exist.
     pub fn get(&self) -> ReadCall<Valued<i128>> {
-        self.0.read("whole", |answer| found(answer, 0, |said| parse_number(&said["value"])))
+        self.0.read(|answer| found(answer, 0, parse_sum))
     }
 }
 
@@ -151,19 +211,19 @@ impl Set {
 
     /// Adds members, and returns the number of new ones.
     pub fn add<M: AsRef<[u8]>>(&self, all: impl IntoIterator<Item = M>) -> WriteCall<Valued<u64>> {
-        self.0
-            .operate(json!({"add": {"members": members(all)}}), |answer| done(answer, "added", Value::as_u64))
+        self.0.operate(Operation::Add(members(all)), |answer| {
+            done(answer, |result| result.added.map(u64::from))
+        })
     }
 
     /// Removes members, and returns the number of those that existed.
     pub fn remove<M: AsRef<[u8]>>(&self, all: impl IntoIterator<Item = M>) -> WriteCall<Valued<u64>> {
-        let operation = json!({"remove": {"members": members(all)}});
-        self.0.operate(operation, |answer| done(answer, "removed", Value::as_u64))
+        self.0.remove(all)
     }
 
     /// Reads all members.
     pub fn get(&self) -> ReadCall<Valued<BTreeSet<Bytes>>> {
-        self.0.read("whole", |answer| found(answer, BTreeSet::new(), |said| parse_members(&said["value"])))
+        self.0.read(|answer| found(answer, BTreeSet::new(), parse_members))
     }
 }
 
@@ -178,39 +238,37 @@ impl Map {
 
     /// Sets a field, and returns whether it existed.
     pub fn put(&self, field: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> WriteCall<Valued<bool>> {
-        let operation = json!({"put": {"field": member(field), "value": member(value)}});
-        self.0.operate(operation, |answer| done(answer, "existed", Value::as_bool))
+        let operation = Operation::Put(FieldAssignment { field: text(field), value: text(value) });
+        self.0.operate(operation, |answer| done(answer, |result| result.existed))
     }
 
     /// Adds to a field that is a counter or does not exist, and returns the new number.
     pub fn increment(&self, field: impl AsRef<[u8]>, by: i64) -> WriteCall<Valued<i128>> {
-        let operation = json!({"within": {"field": member(field), "operation": {"increment": {"by": by}}}});
-        self.0.operate(operation, |answer| done(answer, "value", parse_number))
+        let operation = FieldOperation::Increment(Increment { by });
+        self.0.operate(Operation::Within(FieldChange { field: text(field), operation }), incremented)
     }
 
     /// Removes a field, and returns the number of removed fields: 0 or 1.
     pub fn remove(&self, field: impl AsRef<[u8]>) -> WriteCall<Valued<u64>> {
-        let operation = json!({"remove_field": {"field": member(field)}});
-        self.0.operate(operation, |answer| done(answer, "removed", Value::as_u64))
+        self.0.operate(Operation::RemoveField(FieldRemoval { field: text(field) }), removed)
     }
 
     /// Reads all fields.
     pub fn get(&self) -> ReadCall<Valued<BTreeMap<Bytes, Field>>> {
-        self.0.read("whole", |answer| found(answer, BTreeMap::new(), parse_fields))
+        self.0.read(|answer| found(answer, BTreeMap::new(), parse_fields))
     }
 }
 
-fn parse_fields(said: &Value) -> Option<BTreeMap<Bytes, Field>> {
-    let parse = |said: &Value| {
-        let value = &said["value"];
-        let field = match said["kind"].as_str()? {
-            "counter" => Field::Counter(parse_number(value)?),
-            "set" => Field::Set(parse_members(value)?),
-            _ => Field::Text(parse_member(value)?),
+fn parse_fields(value: &Value) -> Option<BTreeMap<Bytes, Field>> {
+    let parse = |MapField { field: Text(name), kind, value }| {
+        let field = match kind.as_str() {
+            "counter" => Field::Counter(parse_sum(&value)?),
+            "set" => Field::Set(parse_members(&value)?),
+            _ => Field::Text(content::<Text>(&value)?.0.into()),
         };
-        Some((parse_member(&said["field"])?, field))
+        Some((name.into(), field))
     };
-    said["value"].as_array()?.iter().map(parse).collect()
+    content::<Vec<MapField>>(value)?.into_iter().map(parse).collect()
 }
 
 /// A sorted set: members ordered by their scores.
@@ -224,29 +282,26 @@ impl SortedSet {
 
     /// Sets a member's score, and returns it.
     pub fn score(&self, name: impl AsRef<[u8]>, score: f64) -> WriteCall<Valued<f64>> {
-        let operation = json!({"score": {"member": member(name), "score": score}});
-        self.0.operate(operation, |answer| done(answer, "score", Value::as_f64))
+        self.0.operate(Operation::Score(MemberScore { member: text(name), score }), scored)
     }
 
     /// Adds to a member's score, and returns the new one.
     pub fn increment(&self, name: impl AsRef<[u8]>, by: f64) -> WriteCall<Valued<f64>> {
-        let operation = json!({"increment_score": {"member": member(name), "by": by}});
-        self.0.operate(operation, |answer| done(answer, "score", Value::as_f64))
+        self.0.operate(Operation::IncrementScore(ScoreIncrement { member: text(name), by }), scored)
     }
 
     /// Removes members, and returns the number of those that existed.
     pub fn remove<M: AsRef<[u8]>>(&self, all: impl IntoIterator<Item = M>) -> WriteCall<Valued<u64>> {
-        let operation = json!({"remove": {"members": members(all)}});
-        self.0.operate(operation, |answer| done(answer, "removed", Value::as_u64))
+        self.0.remove(all)
     }
 
     /// Reads all members with their scores, in ascending order.
     pub fn get(&self) -> ReadCall<Valued<Vec<(Bytes, f64)>>> {
-        self.0.read("whole", |answer| found(answer, Vec::new(), parse_scores))
+        self.0.read(|answer| found(answer, Vec::new(), parse_scores))
     }
 }
 
-fn parse_scores(said: &Value) -> Option<Vec<(Bytes, f64)>> {
-    let parse = |said: &Value| Some((parse_member(&said["member"])?, said["score"].as_f64()?));
-    said["value"].as_array()?.iter().map(parse).collect()
+fn parse_scores(value: &Value) -> Option<Vec<(Bytes, f64)>> {
+    let scores = content::<Vec<ScoredMember>>(value)?.into_iter();
+    Some(scores.map(|ScoredMember { member: Text(member), score }| (member.into(), score)).collect())
 }

@@ -9,12 +9,10 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures_util::Stream;
 use http::Method;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use serde::Deserialize;
 use serde_json::Value;
 use tokio::{
     sync::{Notify, mpsc},
@@ -23,11 +21,11 @@ use tokio::{
 };
 
 use crate::{
-    Applied, Client, Degraded, Error, Keyspace, Receipt, answers,
+    Applied, Change, Client, Degraded, Error, Keyspace, Receipt,
     client::lock,
     outgoing::{Class, Outgoing},
     policy::Follow,
-    wire::{AttemptError, Event, EventParser},
+    wire::{AttemptError, Endpoint, Event, EventParser},
 };
 
 /// Silence after which a node counts as lost. Nodes send something at least every 5 s.
@@ -41,55 +39,6 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// Maximum number of changes that wait for the caller. Beyond it the node is not read, and keeps the watch's
 /// position.
 const WAITING_MAX: usize = 16;
-
-/// All changes of one revision to the watched keys.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
-pub struct Change {
-    /// The revision.
-    pub revision: u64,
-    /// The events, one for each key.
-    pub events: Vec<KeyEvent>,
-}
-
-/// A change of one key.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
-pub struct KeyEvent {
-    /// The key.
-    #[serde(rename = "key_base64", deserialize_with = "answers::bytes")]
-    pub key: Bytes,
-    /// The new version; `None` if the key was removed.
-    #[serde(flatten)]
-    pub now: Option<Version>,
-    /// Revision of the previous change; 0 if the key did not exist.
-    pub prev_revision: u64,
-    /// The previous version, if [`with_previous`](WatchRequest::with_previous) requested it.
-    #[serde(rename = "prev")]
-    pub before: Option<Version>,
-}
-
-impl KeyEvent {
-    /// The new value, if it exists and is valid UTF-8.
-    pub fn text(&self) -> Option<&str> {
-        std::str::from_utf8(&self.now.as_ref()?.value).ok()
-    }
-}
-
-/// A version of a key.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
-pub struct Version {
-    /// The value.
-    #[serde(rename = "value_base64", deserialize_with = "answers::bytes")]
-    pub value: Bytes,
-    /// Revision at which the key was created.
-    pub create_revision: u64,
-    /// Revision of this version.
-    pub mod_revision: u64,
-    /// Number of changes since the creation, from 1.
-    pub version: u64,
-}
 
 /// A request for a watch, which begins when this is awaited.
 #[must_use = "nothing is sent before it is awaited"]
@@ -134,6 +83,26 @@ impl WatchRequest {
     /// error. The default is 60 s.
     pub fn patience(self, patience: Duration) -> WatchRequest {
         WatchRequest { patience, ..self }
+    }
+
+    /// Begins the watch at one node, once, and returns its events for an [`EventParser`]. `wait` limits the time until
+    /// the watch begins, and the node ends the watch after `duration`.
+    ///
+    /// # Errors
+    /// The failure of the attempt.
+    pub async fn open_at(
+        &self,
+        endpoint: &Endpoint,
+        wait: Duration,
+        duration: Duration,
+    ) -> Result<Incoming, AttemptError> {
+        let mut outgoing = self.outgoing.clone();
+        outgoing.ask("for_ms", duration.as_millis().to_string());
+        if let Some(from) = self.from {
+            outgoing.ask("from_revision", from.to_string());
+        }
+        let headers = self.client.headers(self.client.trace());
+        self.client.transport().open(endpoint, &outgoing.address(), &headers, wait).await
     }
 
     async fn begin(self) -> Result<Watch, Error> {

@@ -133,12 +133,9 @@ impl WatchedCache {
         let revision =
             revision.ok_or_else(|| Error::misread(Applied::NotApplied, "a read without revision"))?;
         let bytes = entry.value.as_ref().map_or(0, |value| value.len());
-        let now = entry.value.map(|value| Version {
-            value,
-            create_revision: entry.create_revision,
-            mod_revision: entry.mod_revision,
-            version: entry.version,
-        });
+        let now = entry
+            .value
+            .map(|value| Version::new(value, entry.create_revision, entry.mod_revision, entry.version));
         let mut state = lock(&self.state);
         state.on_answer(began, key, revision, now.clone(), bytes);
         if state.lag(client.now()) > LAG_MAX {

@@ -29,10 +29,9 @@ const LISTS: [List; 4] = [
         entry: "the field of receipts",
         source: part("core/types/src/receipt.rs", "pub struct Receipt {", "\n}", "\n    pub *: "),
         copies: &[
-            part("shell/client/src/receipt.rs", "pub struct Receipt {", "\n}", "\n    pub *: "),
+            part("shell/api-types/src/receipt.rs", "pub struct Receipt {", "\n}", "\n    pub *: "),
             part("clients/python/src/quorate/_receipt.py", "class Receipt:", "    def parse", "\n    *: "),
             part("clients/python/src/quorate/_receipt.py", "return cls(", "", "\n            *="),
-            part("shell/api-types/src/receipt.rs", "pub struct Receipt {", "\n}", "\n    pub *: "),
             part("verify/check/src/receipt.rs", "pub struct Receipt {", "\n}", "\n    pub *: "),
             part("docs/reference/http-api.md", "\n## Receipts", "\n## ", "`*`"),
             part("docs/reference/history-format.md", "[`Quorate-Receipt`]", "\n\n", "`*`"),

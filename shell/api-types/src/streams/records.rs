@@ -112,6 +112,13 @@ pub struct Appended {
     pub receipt: Receipt,
 }
 
+impl Appended {
+    /// The result of a record that was appended at this position.
+    pub fn new(Position { partition, offset }: Position, receipt: Receipt) -> Appended {
+        Appended { partition, offset, receipt }
+    }
+}
+
 /// Result of appending several records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "RecordsAppended")]

@@ -3,13 +3,13 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
-use quorate::{AccessError, wire::Transport};
+use quorate::{
+    AccessError, Client, Keyspace,
+    wire::{Endpoint, Transport},
+};
 use server::config::KEYSPACE_DEFAULT;
 
-use crate::{
-    client::{Client, Endpoint, Keyspace},
-    failure::Failure,
-};
+use crate::{client, failure::Failure};
 
 /// Default HTTP port of the first node of `quorate dev`.
 pub const DEV_HTTP_PORT: u16 = 7400;
@@ -78,7 +78,8 @@ impl Connection {
         Duration::from_millis(self.timeout_ms)
     }
 
-    /// A client of the cluster.
+    /// A client of the cluster whose requests carry only what the flags set: no session token or idempotency key of its
+    /// own.
     ///
     /// # Errors
     /// If an endpoint is malformed, or a certificate cannot be used.
@@ -91,6 +92,14 @@ impl Connection {
     /// # Errors
     /// As for [`Connection::client`].
     pub fn client_within(&self, timeout: Duration) -> Result<Client, Failure> {
+        Ok(self.session_client(timeout)?.explicit())
+    }
+
+    /// A client with this time limit that keeps a session, and gives each write an idempotency key.
+    ///
+    /// # Errors
+    /// As for [`Connection::client`].
+    pub fn session_client(&self, timeout: Duration) -> Result<Client, Failure> {
         let shown = self.tls_cert.as_deref().zip(self.tls_key.as_deref());
         let transport = Transport::from_files(self.tls_ca.as_deref(), shown, self.token_file.as_deref());
         let transport = transport.map_err(|error| {
@@ -103,7 +112,7 @@ impl Connection {
                 _ => failure,
             }
         })?;
-        Ok(Client::new(transport, self.endpoints()?, timeout))
+        Ok(client::connect(transport, &self.endpoints()?, timeout))
     }
 
     /// The keyspace.
@@ -111,7 +120,7 @@ impl Connection {
     /// # Errors
     /// If an endpoint is malformed.
     pub fn keyspace(&self) -> Result<Keyspace, Failure> {
-        Ok(Keyspace::new(self.client()?, &self.keyspace))
+        Ok(self.client()?.keyspace(&self.keyspace))
     }
 }
 

@@ -3,10 +3,8 @@
 use std::ffi::OsString;
 
 use clap::{Args, Subcommand};
-use types::{
-    LeaseId,
-    limits::{LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN},
-};
+use quorate::api::leases::LeaseId;
+use types::limits::{LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN};
 
 use super::{Connection, WriteOptions};
 

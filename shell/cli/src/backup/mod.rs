@@ -12,16 +12,12 @@ mod target;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ::backup::{Contents, Kind, Section, Start};
-use http::Method;
-use serde_json::{Value, json};
+use quorate::Client;
+use serde_json::json;
 use types::{Contract, contract::Replication};
 
 use crate::{
-    args::Backup,
-    client::{Client, Repeat, Request},
-    failure::Failure,
-    output::say,
-    streams::OmittedStreams,
+    args::Backup, client::Call, failure::Failure, output::say, streams::OmittedStreams,
     tree::progress::Progress,
 };
 use output::Output;
@@ -46,24 +42,15 @@ pub struct ExistingKeyspace {
 /// # Errors
 /// If the cluster does not respond.
 pub async fn keyspaces(client: &Client) -> Result<(Vec<ExistingKeyspace>, u32), Failure> {
-    let path = "/v1/keyspaces".to_owned();
-    let request = Request { method: Method::GET, path, headers: Vec::new(), body: Default::default() };
-    let answer = client.call(&request, Repeat::Read).await?;
-    let found: Value = serde_json::from_slice(&answer.body).map_err(|_| foreign())?;
-    let nodes = found["receipt"]["acks"]["of"].as_u64().ok_or_else(foreign)? as u32;
-    let known = found["keyspaces"].as_array().into_iter().flatten().map(|keyspace| {
-        let contract = serde_json::from_value(keyspace["contract"].clone()).map_err(|error| {
-            Failure::error(format!("the contract of keyspace {} is invalid: {error}", keyspace["name"]))
+    let found = client.keyspaces().send().await?.into_result();
+    let known = found.keyspaces.into_iter().map(|keyspace| {
+        let contract = crate::keyspaces::contract_of(&keyspace.contract).map_err(|failure| {
+            Failure::error(format!("the contract of keyspace {:?} is invalid: {failure}", keyspace.name))
                 .next("use a binary of the cluster's release")
         })?;
-        Ok(ExistingKeyspace { name: keyspace["name"].as_str().unwrap_or_default().to_owned(), contract })
+        Ok(ExistingKeyspace { name: keyspace.name, contract })
     });
-    Ok((known.collect::<Result<_, Failure>>()?, nodes))
-}
-
-/// Failure for a response of another server.
-fn foreign() -> Failure {
-    Failure::error("the response does not belong to this API").next("check the address")
+    Ok((known.collect::<Result<_, Failure>>()?, found.receipt.acks.of))
 }
 
 /// Runs `quorate backup`.

@@ -7,25 +7,22 @@ use std::{
 };
 
 use backup::{Contents, Filling, Found, Kind, Row, Section, Sections, Shard, ShardEnd};
-use http::{HeaderName, HeaderValue};
 use http_body_util::BodyExt;
+use quorate::{
+    Client,
+    wire::{AttemptError, Endpoint},
+};
 use tokio::time::timeout;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{PATIENCE, output::Output};
 use crate::{
-    client::{
-        AttemptError, CallError, Client, Endpoint, Repeat,
-        answer::is_temporary,
-        api::{encode, status_once},
-        pause,
-    },
+    client::{CallError, is_temporary, pause},
     failure::Failure,
+    status,
     tree::progress::Progress,
 };
 
-/// Time in which a node must write the checkpoint from which a shard is read.
-const BEGIN_MS: u64 = 60_000;
 /// Silence after which a connection counts as lost.
 const SILENCE_MAX: Duration = Duration::from_secs(90);
 
@@ -61,11 +58,11 @@ impl<'a> ShardCopier<'a> {
     pub async fn new(client: &'a Client, progress: &'a Progress) -> ShardCopier<'a> {
         let mut endpoints = client.endpoints().to_vec();
         for endpoint in client.endpoints() {
-            let Ok(status) = status_once(client, endpoint).await else { continue };
+            let Ok(report) = status::ask_one(client, endpoint).await else { continue };
             let scheme = if endpoint.is_https() { "https" } else { "http" };
-            let members = status["members"].as_array().into_iter().flatten();
+            let members = report.status.members.iter();
             let named =
-                members.filter_map(|member| format!("{scheme}://{}", member["http"].as_str()?).parse().ok());
+                members.filter_map(|member| format!("{scheme}://{}", member.http.as_ref()?).parse().ok());
             for member in named.collect::<Vec<Endpoint>>() {
                 if !endpoints.iter().any(|known| known.to_string() == member.to_string()) {
                     endpoints.push(member);
@@ -109,7 +106,7 @@ impl<'a> ShardCopier<'a> {
                     .next("run the command again; the incomplete output cannot be restored"));
             }
             if !is_temporary(&error) || at >= self.endpoints.len() && began.elapsed() > PATIENCE {
-                return Err(failed(error, endpoint, at));
+                return Err(CallError::of_read_at(endpoint, error).into());
             }
             if at.is_multiple_of(self.endpoints.len()) {
                 tokio::time::sleep(pause((at / self.endpoints.len()) as u32)).await;
@@ -141,7 +138,9 @@ impl<'a> ShardCopier<'a> {
                 }
                 Ok(_) => {}
                 Err(ShardError::Here(failure)) => return Err(failure),
-                Err(ShardError::Node(error)) => last = Some(failed(error, endpoint, 1)),
+                Err(ShardError::Node(error)) => {
+                    last = Some(Failure::from(CallError::of_read_at(endpoint, error)))
+                }
             }
             keys = known;
             contents.clone_from(&before);
@@ -168,10 +167,8 @@ impl<'a> ShardCopier<'a> {
         contents: &mut Contents,
         mut known: Option<&mut BTreeSet<u128>>,
     ) -> Result<Shard, ShardError> {
-        let path = format!("/v1/keyspaces/{}/backup?shard={shard}", encode(keyspace.as_bytes()));
-        let headers = [(HeaderName::from_static("quorate-timeout-ms"), HeaderValue::from(BEGIN_MS))];
-        let wait = Duration::from_millis(BEGIN_MS) + Duration::from_secs(5);
-        let mut body = self.client.open(endpoint, &path, &headers, wait).await.map_err(ShardError::Node)?;
+        let mut body =
+            self.client.keyspace(keyspace).back_up(endpoint, shard).await.map_err(ShardError::Node)?;
         let (mut sections, mut head, mut sum) = (Sections::of_part(), None, ShardEnd::default());
         loop {
             let frame = match timeout(SILENCE_MAX, body.frame()).await {
@@ -236,9 +233,4 @@ fn without(
     }
     sections.extend(filling.finish());
     Ok(sections)
-}
-
-fn failed(error: AttemptError, endpoint: &Endpoint, attempts: usize) -> Failure {
-    let (endpoint, attempts) = (endpoint.clone(), attempts as u32);
-    CallError { error, endpoint, attempts, maybe_applied: false, repeat: Repeat::Read }.into()
 }

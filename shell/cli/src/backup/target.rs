@@ -4,22 +4,17 @@ use std::time::Duration;
 
 use backup::{End, KeyspaceContent, Kind, Section, Shard};
 use bytes::Bytes;
-use http::{HeaderValue, Method, header};
-use serde::Deserialize;
-use serde_json::Value;
+use quorate::{Client, Condition, api::backup::SectionRestored};
 use server::config::KEYSPACE_DEFAULT;
 use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
 };
-use types::{Contract, ErrorCode, limits::RANGE_ITEMS_MAX};
+use types::{Contract, ErrorCode};
 
-use super::{ExistingKeyspace, foreign, keyspaces};
+use super::{ExistingKeyspace, keyspaces};
 use crate::{
-    client::{
-        Answer, CallError, Client, Keyspace, Repeat, Request,
-        api::{PageRequest, encode},
-    },
+    client::{BulkKeyspace, Call, CallError, for_long_requests, only},
     failure::Failure,
     streams::OmittedStreams,
     upgrade,
@@ -49,7 +44,7 @@ impl Target {
     /// A target for the backup with this id.
     pub fn new(client: Client, id: &[u8], replace: bool) -> Target {
         let id = id.iter().map(|byte| format!("{byte:02x}")).collect();
-        Target { sections: client.for_long_requests(), client, id, replace }
+        Target { sections: for_long_requests(&client), client, id, replace }
     }
 
     /// Creates all keyspaces, each empty and with its contract from the backup. Nothing is changed if one of them
@@ -103,14 +98,13 @@ impl Target {
                 _ => {}
             }
             prepared.push(name);
-            let body = Bytes::from(serde_json::to_vec(&contract).expect("a contract is plain data"));
-            let mut made = self.make(name, &body).await;
+            let mut made = self.make(name, &contract).await;
             // The keyspace exists, and its leaders are being elected. The same request waits for them.
             for _ in 0..LEADER_WAITS {
                 if made.as_ref().err().and_then(CallError::code) != Some("DEADLINE_EXCEEDED") {
                     break;
                 }
-                made = self.make(name, &body).await;
+                made = self.make(name, &contract).await;
             }
             made.map_err(|error| {
                 let failure = Failure::from(error);
@@ -131,17 +125,14 @@ impl Target {
             (content.contract.cluster_version().max(content.contract.restore_version()), name)
         });
         let Some((needed, name)) = needs.max() else { return Ok(()) };
-        let version_in = |upgrade: &Value| upgrade["cluster_version"].as_u64().unwrap_or(0) as u32;
-        let mut version = version_in(&upgrade::ask(&self.client, Method::GET, "/v1/upgrade").await?);
+        let mut version = upgrade::ask(&self.client, Client::upgrade).await?.cluster_version;
         if version < needed {
             // A node that lags reports an old version. The version is never lowered, so the highest report counts.
             sleep(LAG_PAUSE).await;
             for endpoint in self.client.endpoints() {
-                let node = self.client.only(endpoint.clone());
-                if let Ok(Ok(upgrade)) =
-                    timeout(LAG_PAUSE, upgrade::ask(&node, Method::GET, "/v1/upgrade")).await
-                {
-                    version = version.max(version_in(&upgrade));
+                let node = only(&self.client, endpoint);
+                if let Ok(Ok(upgrade)) = timeout(LAG_PAUSE, upgrade::ask(&node, Client::upgrade)).await {
+                    version = version.max(upgrade.cluster_version);
                 }
             }
         }
@@ -170,18 +161,21 @@ impl Target {
     }
 
     /// Creates a keyspace. One that cannot be deleted is altered instead.
-    async fn make(&self, name: &str, contract: &Bytes) -> Result<Answer, CallError> {
-        match self.keyspace(Method::PUT, name, contract.clone(), false).await {
+    async fn make(&self, name: &str, contract: &Contract) -> Result<(), CallError> {
+        let put = || self.client.keyspace(name).put_contract(contract).repeatable();
+        match put().send().await {
             Err(error) if error.code() == Some("CONFLICT") => {
-                self.keyspace(Method::PUT, name, contract.clone(), true).await
+                put().only_if(Condition::Exists).send().await.map(drop)
             }
-            made => made,
+            made => made.map(drop),
         }
     }
 
     /// Deletes a keyspace. Returns false if the nodes' configuration names it, which prevents its deletion.
     async fn delete(&self, name: &str) -> Result<bool, CallError> {
-        match self.keyspace(Method::DELETE, name, Bytes::new(), false).await {
+        match self.client.keyspace(name).delete_keyspace().repeatable().send().await {
+            // An earlier attempt already deleted the keyspace.
+            Err(error) if error.code() == Some("KEYSPACE_NOT_FOUND") => Ok(true),
             Err(error) if error.code() == Some("INVALID_ARGUMENT") => Ok(false),
             deleted => deleted.map(|_| true),
         }
@@ -189,10 +183,9 @@ impl Target {
 
     /// Deletes all keys of a keyspace.
     async fn empty(&self, name: &str) -> Result<(), CallError> {
-        let keyspace = Keyspace::new(self.client.clone(), name).undegraded();
-        let request = PageRequest { prefix: &[], limit: RANGE_ITEMS_MAX, cursor: None, values: false };
+        let keyspace = BulkKeyspace::new(self.client.keyspace(name));
         loop {
-            let keys = keyspace.page(request).await?.items;
+            let keys = keyspace.page(&[], None, false).await?.items;
             if keys.is_empty() {
                 return Ok(());
             }
@@ -205,33 +198,6 @@ impl Target {
                 removing.spawn(async move { keyspace.remove(&item.key).await });
             }
             removing.join_all().await.into_iter().collect::<Result<(), CallError>>()?;
-        }
-    }
-
-    /// Sends a request about a keyspace. `alters` means that it exists.
-    async fn keyspace(
-        &self,
-        method: Method,
-        name: &str,
-        body: Bytes,
-        alters: bool,
-    ) -> Result<Answer, CallError> {
-        let path = format!("/v1/keyspaces/{}", encode(name.as_bytes()));
-        let mut headers = vec![(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))];
-        headers.extend(alters.then(|| (header::IF_MATCH, HeaderValue::from_static("*"))));
-        let request = Request { method: method.clone(), path, headers, body };
-        match self.client.call(&request, Repeat::Keyed).await {
-            // An earlier attempt already deleted the keyspace.
-            Err(error) if method == Method::DELETE && error.code() == Some("KEYSPACE_NOT_FOUND") => {
-                Ok(Answer {
-                    body: Bytes::new(),
-                    receipt: None,
-                    revision: None,
-                    session: None,
-                    attempts: error.attempts,
-                })
-            }
-            answered => answered,
         }
     }
 
@@ -248,14 +214,7 @@ impl Target {
     /// # Errors
     /// As for [`Target::section`].
     pub async fn rows(&self, name: &str, shard: u32, bytes: Bytes) -> Result<Vec<String>, Failure> {
-        #[derive(Deserialize)]
-        struct Restored {
-            #[serde(default)]
-            skipped: Vec<String>,
-        }
-        let answer = self.send(name, shard, bytes).await?;
-        let restored: Restored = serde_json::from_slice(&answer.body).map_err(|_| foreign())?;
-        Ok(restored.skipped)
+        Ok(self.send(name, shard, bytes).await?.skipped)
     }
 
     /// Sends the users of the etcd API. Returns a note if there are other users, which stay.
@@ -282,11 +241,9 @@ impl Target {
         self.section(name, 0, end.encode().into()).await
     }
 
-    async fn send(&self, name: &str, shard: u32, body: Bytes) -> Result<Answer, CallError> {
-        let (name, id, replace) = (encode(name.as_bytes()), &self.id, self.replace);
-        let path = format!("/v1/keyspaces/{name}/restore?backup={id}&shard={shard}&replace={replace}");
-        let headers = vec![(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"))];
-        self.sections.call(&Request { method: Method::POST, path, headers, body }, Repeat::Keyed).await
+    async fn send(&self, name: &str, shard: u32, section: Bytes) -> Result<SectionRestored, CallError> {
+        let call = self.sections.keyspace(name).restore(&self.id, shard, self.replace, section);
+        Ok(call.send().await?.into_result())
     }
 }
 

@@ -5,8 +5,10 @@
 
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use quorate::wire::Transport;
+use quorate::{
+    Client,
+    wire::{Endpoint, Transport},
+};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tokio::{
@@ -17,7 +19,7 @@ use tokio::{
 
 use crate::{
     args::{Failover, PEER_PORT_OFFSET, dev_endpoint},
-    client::{Client, Condition, Endpoint, Keyspace, Repeat},
+    client::{Call, connect},
     dev::{Apis, Event, EventKind, Layout, Ports, Supervisor},
     failure::{Exit, Failure},
     output::say,
@@ -76,21 +78,20 @@ async fn measure(
 ) -> Result<Vec<Duration>, Failure> {
     let endpoints: Vec<_> =
         (0..args.nodes).map(|node| dev_endpoint(supervisor.ports().http(node).port())).collect();
-    let client = Client::new(Transport::new(), endpoints.clone(), WRITE_WITHIN);
+    let client = connect(Transport::new(), &endpoints, WRITE_WITHIN).explicit();
     let mut times = Vec::new();
     for kill in 1..=args.kills {
         let leader = whole(&client, &endpoints, &mut events).await?;
         sleep(Duration::from_millis(fastrand::u64(..JITTER_MS))).await;
         let survivors =
             (0..args.nodes).filter(|node| *node != leader).map(|node| endpoints[usize::from(node)].clone());
-        let survivors = Client::new(Transport::new(), survivors.collect(), WRITE_WITHIN);
-        let survivors = Keyspace::new(survivors, "default");
+        let survivors = connect(Transport::new(), &survivors.collect::<Vec<_>>(), WRITE_WITHIN);
+        let survivors = survivors.explicit().keyspace("default");
         let pid = supervisor.pid(leader).and_then(|pid| Pid::from_raw(pid as i32));
         let pid = pid.ok_or_else(|| Failure::error(format!("node {leader} has no process")))?;
         let killed = Instant::now();
         kill_process(pid, Signal::KILL).map_err(std::io::Error::from)?;
-        let value = Bytes::from(kill.to_string());
-        survivors.put(b"quorate-bench/failover", value, Condition::Always, Repeat::Keyed).await?;
+        survivors.put("quorate-bench/failover", kill.to_string()).repeatable().send().await?;
         let took = killed.elapsed();
         times.push(took);
         let ms = took.as_secs_f64() * 1_000.0;
@@ -117,7 +118,7 @@ async fn whole(
                 return Err(Failure::error(line));
             }
         }
-        let overview = status::overview("default", endpoints, status::ask(client, endpoints).await);
+        let overview = Overview::of("default", endpoints, status::ask(client, endpoints).await);
         if let Some(leader) = whole_under(&overview) {
             return Ok(leader);
         }
@@ -132,8 +133,8 @@ async fn whole(
 fn whole_under(overview: &Overview) -> Option<u16> {
     let leader = overview.leader.filter(|_| overview.quorum)?;
     let up = overview.nodes.iter().all(|node| {
-        let lags = node["lag_entries"].as_u64().unwrap_or(u64::from(node["node"] != json!(leader)));
-        node["healthy"] == true && lags == 0
+        let lags = node.lag.entries.unwrap_or(u64::from(node.node != Some(leader)));
+        node.is_healthy() && lags == 0
     });
     if up { u16::try_from(leader).ok() } else { None }
 }
@@ -186,8 +187,13 @@ mod tests {
 
     #[test]
     fn whole_means_everyone_is_up_and_caught_up() {
-        let node = |node: u64, lag: Option<u64>, healthy: bool| json!({ "node": node, "lag_entries": lag, "healthy": healthy });
-        let overview = |nodes: Vec<serde_json::Value>| Overview { nodes, leader: Some(1), quorum: true };
+        let node = |node: u64, lag: Option<u64>, healthy: bool| {
+            let answers = vec![status::fixtures::report(json!({ "node": node, "healthy": healthy }))];
+            let mut row = Overview::of("default", &[dev_endpoint(PORT_FIRST)], answers).nodes.remove(0);
+            row.lag.entries = lag;
+            row
+        };
+        let overview = |nodes| Overview { nodes, leader: Some(1), quorum: true };
         assert_eq!(whole_under(&overview(vec![node(0, Some(0), true), node(1, None, true)])), Some(1));
         assert_eq!(whole_under(&overview(vec![node(0, Some(3), true), node(1, Some(0), true)])), None);
         assert_eq!(whole_under(&overview(vec![node(0, Some(0), false), node(1, Some(0), true)])), None);

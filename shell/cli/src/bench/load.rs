@@ -15,9 +15,10 @@ use std::{
 
 use bytes::Bytes;
 use hdrhistogram::Histogram;
+use quorate::policy::Repeat;
 use tokio::{sync::Semaphore, task::JoinSet};
 
-use crate::client::{CallError, Condition, Keyspace, Repeat};
+use crate::client::{BulkKeyspace, CallError};
 
 /// Longest recorded latency, in microseconds.
 const LATENCY_US_MAX: u64 = 600_000_000;
@@ -102,7 +103,7 @@ impl Measurement {
 /// Requests of a benchmark. It is cheap to clone.
 #[derive(Clone)]
 pub struct Load {
-    keyspaces: Arc<[Keyspace]>,
+    keyspaces: Arc<[BulkKeyspace]>,
     keys: Arc<[Vec<u8>]>,
     /// Number of keys whose first write was started.
     started: Arc<AtomicUsize>,
@@ -111,7 +112,7 @@ pub struct Load {
 
 impl Load {
     /// A load on these keyspaces in turn, with `keys` different keys.
-    pub fn new(keyspaces: Vec<Keyspace>, prefix: &str, keys: u32, value: Bytes) -> Load {
+    pub fn new(keyspaces: Vec<BulkKeyspace>, prefix: &str, keys: u32, value: Bytes) -> Load {
         let keys = (0..keys).map(|number| format!("{prefix}{number:07}").into_bytes()).collect();
         Load { keyspaces: keyspaces.into(), keys, started: Arc::default(), value }
     }
@@ -133,7 +134,7 @@ impl Load {
     ///
     /// # Errors
     /// The first failure.
-    pub async fn remove_keys(&self, keyspace: &Keyspace) -> Result<(), CallError> {
+    pub async fn remove_keys(&self, keyspace: &BulkKeyspace) -> Result<(), CallError> {
         each(self.keys[..self.started.load(Ordering::Relaxed)].iter().cloned(), |key| {
             let keyspace = keyspace.clone();
             async move { keyspace.remove(&key).await }
@@ -193,10 +194,8 @@ impl Load {
         let keyspace = &self.keyspaces[client % self.keyspaces.len()];
         let key = &self.keys[key];
         match operation {
-            Operation::Write => {
-                keyspace.put(key, self.value.clone(), Condition::Always, Repeat::Once).await.map(drop)
-            }
-            Operation::Read => keyspace.get(key).await.map(drop),
+            Operation::Write => keyspace.put(key, &self.value, Repeat::Once).await,
+            Operation::Read => keyspace.read_key(key).await,
         }
     }
 }

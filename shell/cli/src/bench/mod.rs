@@ -9,15 +9,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use load::{Load, Operation, Run};
+use quorate::{Client, wire::Endpoint};
 use report::Report;
 use serde_json::json;
 
 use crate::{
     args::{Bench, Target},
-    client::{Client, Endpoint, Keyspace},
+    client::{BulkKeyspace, only},
     failure::Failure,
     output::say,
-    status,
+    status::{self, Overview},
 };
 
 /// Share of the measured throughput at which the latency is measured.
@@ -45,10 +46,10 @@ pub async fn run(args: Bench, json: bool) -> Result<(), Failure> {
     let value: Bytes = (0..args.value_bytes).map(|_| fastrand::u8(..)).collect();
     let keyspaces = targets
         .iter()
-        .map(|endpoint| Keyspace::new(client.only(endpoint.clone()), &args.connection.keyspace).undegraded());
+        .map(|endpoint| BulkKeyspace::new(only(&client, endpoint).keyspace(&args.connection.keyspace)));
     let load = Load::new(keyspaces.collect(), &prefix, args.keys, value);
     let result = measure(&args, &load, json).await;
-    let keyspace = args.connection.keyspace()?.undegraded();
+    let keyspace = BulkKeyspace::new(args.connection.keyspace()?);
     if args.keep {
         if !json {
             say!("keys kept below {prefix}");
@@ -117,11 +118,9 @@ async fn targets(args: &Bench, client: &Client) -> Result<(Vec<Endpoint>, String
         let count = up.len();
         return Ok((up, format!("{count} endpoints in turn")));
     }
-    let overview = status::overview(&args.connection.keyspace, &endpoints, answers);
-    let leads = overview
-        .nodes
-        .iter()
-        .position(|node| overview.leader.is_some() && node["node"] == json!(overview.leader));
+    let overview = Overview::of(&args.connection.keyspace, &endpoints, answers);
+    let leads =
+        overview.nodes.iter().position(|node| overview.leader.is_some() && node.node == overview.leader);
     match leads {
         Some(at) => Ok((vec![endpoints[at].clone()], format!("the leader, {}", endpoints[at]))),
         None => Err(Failure::new(crate::failure::Exit::Unavailable, "no endpoint leads")

@@ -1,26 +1,20 @@
-//! Client of the HTTP API for the tools. Each call about keys carries the agent's name.
+//! Access of the tools to the cluster. Each call about keys carries the agent's name.
 
 use std::time::Duration;
 
-use http::{HeaderName, HeaderValue, Method};
+use http::HeaderValue;
 use http_body_util::BodyExt;
 use quorate::{
-    provisional::Report,
-    wire::{Event, EventParser},
+    Change, Client, Keyspace, WatchRequest,
+    wire::{AttemptError, Event, EventParser, RemoteProblem},
 };
+use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{
-    client::{
-        Answer, AttemptError, CallError, Client, Repeat, Request,
-        answer::{RemoteProblem, SESSION},
-    },
-    provisional::notices,
-};
+use super::tools::text_or_base64;
+use crate::{client::CallError, provisional::notices};
 
-/// Header with the name of the client, which nodes show in their ledger.
-const CLIENT: HeaderName = HeaderName::from_static("quorate-client");
 /// Time within which a node must begin a watch.
 const BEGIN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -28,67 +22,39 @@ const BEGIN_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 pub struct Cluster {
     client: Client,
-    agent: HeaderValue,
+    /// The client for calls about keys. Its responses extend the session of `client`, but its requests carry no session
+    /// unless a tool adds it.
+    named: Client,
 }
 
 impl Cluster {
     /// Creates the client. `agent` must be a valid header value.
     pub fn new(client: Client, agent: &str) -> Cluster {
-        let agent = HeaderValue::from_str(agent).expect("the flag takes letters, digits, '.', '_' and '-'");
-        Cluster { client, agent }
+        let named = client.explicit().named(agent).expect("the flag takes letters, digits, '.', '_' and '-'");
+        Cluster { client, named }
     }
 
-    /// Sends a request, and repeats it until a node answers it or rejects it permanently. The agent's session then
-    /// includes the response.
-    pub async fn ask(
-        &self,
-        method: Method,
-        path: String,
-        headers: Vec<(HeaderName, HeaderValue)>,
-        body: String,
-        repeat: Repeat,
-    ) -> Result<Answer, String> {
-        let headers = headers.into_iter().chain([(CLIENT, self.agent.clone())]).collect();
-        let request = Request { method, path, headers, body: body.into() };
-        let answer = self.client.call(&request, repeat).await.map_err(|error| describe_error(&error))?;
-        if let Some(seen) = answer.session.as_ref().and_then(|token| token.to_str().ok()?.parse().ok()) {
-            self.client.library().join_session(&seen);
-        }
-        Ok(answer)
+    /// The token that makes a causal read see the agent's earlier reads and writes.
+    pub fn session(&self) -> Option<HeaderValue> {
+        HeaderValue::try_from(self.client.session().to_string()).ok().filter(|token| !token.is_empty())
     }
 
-    /// The header that makes a causal read see the agent's earlier reads and writes.
-    pub fn session(&self) -> Option<(HeaderName, HeaderValue)> {
-        let token = HeaderValue::try_from(self.client.library().session().to_string()).ok();
-        token.filter(|token| !token.is_empty()).map(|token| (SESSION, token))
+    /// A keyspace for calls about streams and outcomes, which carry the session.
+    pub fn keyspace(&self, name: &str) -> Keyspace {
+        self.client.keyspace(name)
     }
 
-    /// Looks up a provisional write, and waits up to `wait` for its outcome.
-    pub async fn outcome(&self, keyspace: &str, id: &str, wait: Duration) -> Result<Report, String> {
-        self.run(Repeat::Read, self.keyspace(keyspace).wait_for_outcome(id, wait)).await
-    }
-
-    /// A keyspace of the client library.
-    pub fn keyspace(&self, name: &str) -> quorate::Keyspace {
-        self.client.library().keyspace(name)
-    }
-
-    /// Runs calls of the client library, and describes their failure.
-    pub async fn run<T>(
-        &self,
-        repeat: Repeat,
-        calls: impl Future<Output = Result<T, quorate::Error>>,
-    ) -> Result<T, String> {
-        calls.await.map_err(|error| describe_error(&self.client.failed(&error, repeat)))
+    /// A keyspace for calls about keys.
+    pub fn keys(&self, name: &str) -> Keyspace {
+        self.named.keyspace(name)
     }
 
     /// Watches until something changes or the time is over. Returns the changes and the revision to continue from.
-    pub async fn changes(&self, path: &str, wait: Duration) -> Result<Value, String> {
+    pub async fn changes(&self, watch: &WatchRequest, wait: Duration) -> Result<Value, String> {
         let deadline = Instant::now() + wait;
         let mut refused = String::new();
         for endpoint in self.client.endpoints() {
-            let headers = [(CLIENT, self.agent.clone())];
-            let mut body = match self.client.open(endpoint, path, &headers, BEGIN_TIMEOUT).await {
+            let mut body = match watch.open_at(endpoint, BEGIN_TIMEOUT, wait).await {
                 Ok(body) => body,
                 Err(AttemptError::Problem(problem)) => return Err(describe_problem(&problem)),
                 Err(error) => {
@@ -110,7 +76,8 @@ impl Cluster {
                         Event::Progress { revision } => next = Some(revision + 1),
                         Event::Changes { revision, data } => {
                             next = Some(revision + 1);
-                            found.push(data);
+                            found
+                                .push(change(&Change::deserialize(data).map_err(|error| error.to_string())?));
                         }
                         Event::Problem(problem) => return Err(describe_problem(&problem)),
                         Event::Unknown => {}
@@ -128,14 +95,28 @@ impl Cluster {
     }
 }
 
+/// Converts the changes of a revision to the fields that an agent needs.
+fn change(change: &Change) -> Value {
+    let events = change.events.iter().map(|event| {
+        let value = event.now.as_ref().map(|now| text_or_base64(&now.value));
+        json!({"type": event.kind, "key": text_or_base64(&event.key), "value": value})
+    });
+    json!({"revision": change.revision, "events": events.collect::<Value>()})
+}
+
+/// Describes a failed read to the agent.
+pub fn describe_read_error(error: quorate::Error) -> String {
+    describe_error(CallError::of_read(&error))
+}
+
 /// Describes a failed call to the agent, including whether the operation may have been applied.
-fn describe_error(error: &CallError) -> String {
+pub fn describe_error(error: CallError) -> String {
     let cause = match &error.error {
         AttemptError::Problem(problem) => describe_problem(problem),
         _ => error.to_string(),
     };
-    match (error.repeat, error.maybe_applied) {
-        (Repeat::Read, _) => cause,
+    match (error.is_change, error.maybe_applied) {
+        (false, _) => cause,
         (_, true) => {
             format!(
                 "{cause} [applied: unknown; call again with the same idempotency_key: the change is applied only once]"

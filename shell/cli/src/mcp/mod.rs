@@ -22,7 +22,7 @@ use tools::Tools;
 /// # Errors
 /// If an endpoint is malformed, or the agent does not speak the protocol.
 pub async fn run(args: Mcp) -> Result<(), Failure> {
-    let cluster = Cluster::new(args.connection.client()?, &args.agent);
+    let cluster = Cluster::new(args.connection.session_client(args.connection.timeout())?, &args.agent);
     let tools = Tools::new(cluster, &args);
     let broken = |error: &dyn std::fmt::Display| {
         Failure::error(format!("the client does not speak the Model Context Protocol: {error}"))

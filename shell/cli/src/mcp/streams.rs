@@ -12,6 +12,7 @@ use super::{
     arguments::{Append, Lag, ListStreams, Position, ReadStream},
     tools::{PAGE_MAX, WAIT_MS_MAX, text_or_base64, without_nulls},
 };
+use crate::output::full_receipt;
 
 pub async fn list(keyspace: Keyspace, arguments: &ListStreams) -> Result<Value, Error> {
     let (streams, next) =
@@ -54,7 +55,7 @@ pub async fn append(keyspace: Keyspace, arguments: &Append, idempotency_key: &st
         "records": appended.records,
         "idempotency_key": idempotency_key,
         "done_before": appended.receipt.deduplicated,
-        "receipt": appended.receipt,
+        "receipt": full_receipt(&appended.receipt),
     }))
 }
 

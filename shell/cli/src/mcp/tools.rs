@@ -5,9 +5,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-use base64::{Engine, prelude::BASE64_STANDARD};
-use http::{HeaderName, HeaderValue, Method, header};
-use quorate::provisional::State;
+use http::{HeaderName, HeaderValue};
+use quorate::{
+    Condition, Keyspace, ReadCall, Receipt, WriteCall,
+    api::{
+        binary::Text,
+        pipeline::{FollowRule, Pipeline, PipelineAnswer, PipelineRead},
+    },
+    provisional::State,
+};
 use rmcp::{
     ServerHandler,
     handler::server::{router::tool::ToolRouter, wrapper::Parameters},
@@ -18,16 +24,17 @@ use serde_json::{Value, json};
 
 use super::{
     arguments::{
-        Append, Differences, Explain, Lag, List, ListStreams, Outcome, Read, ReadMany, ReadStream, Watch,
-        Write,
+        Append, Differences, Explain, Follow, Lag, List, ListStreams, Outcome, Read, ReadMany, ReadStream,
+        Watch, Write,
     },
     budget::Budget,
-    cluster::Cluster,
+    cluster::{Cluster, describe_error, describe_read_error},
     streams, words,
 };
 use crate::{
     args::Mcp,
-    client::{Repeat, api::encode},
+    client::{Call, CallError},
+    commands::SESSION,
     provisional::{self, notices},
 };
 
@@ -68,11 +75,11 @@ impl Tools {
         }
     }
 
-    fn path(&self, keyspace: Option<&str>) -> String {
-        format!("/v1/keyspaces/{}", encode(keyspace.unwrap_or(&self.keyspace).as_bytes()))
+    fn keys(&self, keyspace: Option<&str>) -> Keyspace {
+        self.cluster.keys(keyspace.unwrap_or(&self.keyspace))
     }
 
-    fn handle(&self, keyspace: Option<&str>) -> quorate::Keyspace {
+    fn handle(&self, keyspace: Option<&str>) -> Keyspace {
         self.cluster.keyspace(keyspace.unwrap_or(&self.keyspace))
     }
 
@@ -99,14 +106,13 @@ impl Tools {
         &self,
         keyspace: Option<&str>,
         read: Option<&str>,
-        document: &Value,
-    ) -> Result<Value, String> {
-        let path = format!("{}/pipeline{}", self.path(keyspace), reading(read));
-        let mut headers = vec![(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))];
-        headers.extend(self.cluster.session().filter(|_| read != Some("eventual")));
-        let answer =
-            self.cluster.ask(Method::POST, path, headers, document.to_string(), Repeat::Read).await?;
-        serde_json::from_slice(&answer.body).map_err(|error| format!("the answer is not JSON: {error}"))
+        pipeline: &Pipeline,
+    ) -> Result<PipelineAnswer, String> {
+        let call = self.keys(keyspace).pipeline_json(json!(pipeline).to_string());
+        let call = read.into_iter().fold(call, |call, level| call.parameter("read", level));
+        let session = self.cluster.session().filter(|_| read != Some("eventual"));
+        let call = session.into_iter().fold(call, |call, token| call.header(SESSION, token));
+        Ok(call.send().await.map_err(describe_error)?.into_result())
     }
 }
 
@@ -116,14 +122,15 @@ impl Tools {
     #[tool(annotations(read_only_hint = true))]
     async fn read(&self, Parameters(arguments): Parameters<Read>) -> ToolResult {
         self.within_budget(async {
-            let document = json!({"get": [arguments.key]});
+            let pipeline = Pipeline { get: vec![Text(arguments.key.into())], follow: Vec::new() };
             let answer =
-                self.pipeline(arguments.keyspace.as_deref(), arguments.read.as_deref(), &document).await?;
-            let read = &answer["steps"][0][0];
+                self.pipeline(arguments.keyspace.as_deref(), arguments.read.as_deref(), &pipeline).await?;
+            let read =
+                answer.steps.iter().flatten().next().ok_or("the response has no result for the key")?;
             let mut response = shown(read);
-            response["hint"] = read["receipt"]["hint"].clone();
+            response["hint"] = json!(read.receipt.hint);
             if arguments.receipt {
-                response["receipt"] = read["receipt"].clone();
+                response["receipt"] = json!(read.receipt);
             }
             Ok(without_nulls(response))
         })
@@ -135,16 +142,19 @@ impl Tools {
     #[tool(annotations(read_only_hint = true))]
     async fn read_many(&self, Parameters(arguments): Parameters<ReadMany>) -> ToolResult {
         self.within_budget(async {
-            let document = json!({"get": arguments.keys, "follow": arguments.follow});
-            let answer =
-                self.pipeline(arguments.keyspace.as_deref(), arguments.read.as_deref(), &document).await?;
-            let step = |step: &Value| -> Value {
-                step.as_array().into_iter().flatten().map(|read| without_nulls(shown(read))).collect()
+            let rule =
+                |Follow { pointer, prefix, suffix, times }| FollowRule { pointer, prefix, suffix, times };
+            let pipeline = Pipeline {
+                get: arguments.keys.into_iter().map(|key| Text(key.into())).collect(),
+                follow: arguments.follow.into_iter().map(rule).collect(),
             };
-            let steps: Vec<Value> = answer["steps"].as_array().into_iter().flatten().map(step).collect();
-            let mut response = json!({"steps": steps, "calls_saved": answer["calls_saved"]});
-            if let Value::Object(next) = &answer["next"] {
-                response["left_to_read"] = json!({"keys": next["get"], "follow": next["follow"]});
+            let answer =
+                self.pipeline(arguments.keyspace.as_deref(), arguments.read.as_deref(), &pipeline).await?;
+            let steps =
+                answer.steps.iter().map(|step| step.iter().map(shown).map(without_nulls).collect::<Value>());
+            let mut response = json!({"steps": steps.collect::<Value>(), "calls_saved": answer.calls_saved});
+            if let Some(next) = &answer.next {
+                response["left_to_read"] = json!({"keys": next.get, "follow": next.follow});
             }
             Ok(response)
         })
@@ -155,24 +165,15 @@ impl Tools {
     #[tool(annotations(read_only_hint = true))]
     async fn list(&self, Parameters(arguments): Parameters<List>) -> ToolResult {
         self.within_budget(async {
-            let (limit, prefix) = (arguments.limit.clamp(1, PAGE_MAX), encode(arguments.prefix.as_bytes()));
-            let mut path =
-                format!("{}/keys?prefix={prefix}&limit={limit}", self.path(arguments.keyspace.as_deref()));
-            if let Some(cursor) = &arguments.cursor {
-                path += &format!("&cursor={}", encode(cursor.as_bytes()));
-            }
-            let answer = self.cluster.ask(Method::GET, path, Vec::new(), String::new(), Repeat::Read).await?;
-            let page: Value = serde_json::from_slice(&answer.body).map_err(|error| error.to_string())?;
-            let items = page["items"].as_array().into_iter().flatten();
-            let item = |item: &Value| {
-                json!({
-                    "key": bytes_as_json(&item["key_base64"]),
-                    "revision": item["mod_revision"],
-                    "value_bytes": item["value_bytes"],
-                })
-            };
-            let mut response = json!({"keys": items.map(item).collect::<Vec<_>>(), "next": page["next"]});
-            if let Some(warning) = notices::of_read(&page["receipt"]) {
+            let call = self.keys(arguments.keyspace.as_deref()).list(&arguments.prefix).without_values();
+            let call = arguments.cursor.as_deref().into_iter().fold(call, ReadCall::after);
+            let page = call.limit(arguments.limit.clamp(1, PAGE_MAX)).send().await.map_err(describe_error)?;
+            let keys = page.items.iter().map(|item| {
+                let key = text_or_base64(&item.key);
+                json!({"key": key, "revision": item.mod_revision, "value_bytes": item.value_bytes})
+            });
+            let mut response = json!({"keys": keys.collect::<Value>(), "next": page.next});
+            if let Some(warning) = notices::of_read(&page.receipt) {
                 response["warning"] = warning.into();
             }
             Ok(response)
@@ -186,33 +187,15 @@ impl Tools {
     #[tool(annotations(read_only_hint = true))]
     async fn watch(&self, Parameters(arguments): Parameters<Watch>) -> ToolResult {
         self.within_budget(async {
-            let (name, watched) = match (&arguments.key, &arguments.prefix) {
-                (Some(key), None) => ("key", key),
-                (None, Some(prefix)) => ("prefix", prefix),
+            let keyspace = self.keys(arguments.keyspace.as_deref());
+            let watch = match (&arguments.key, &arguments.prefix) {
+                (Some(key), None) => keyspace.watch(key),
+                (None, Some(prefix)) => keyspace.watch_prefix(prefix),
                 _ => return Err("name either a key or a prefix".to_owned()),
             };
-            let wait_ms = arguments.wait_ms.clamp(1, WAIT_MS_MAX);
-            let mut path = format!(
-                "{}/watch?{name}={}&for_ms={wait_ms}",
-                self.path(arguments.keyspace.as_deref()),
-                encode(watched.as_bytes())
-            );
-            if let Some(shard) = arguments.shard {
-                path += &format!("&shard={shard}");
-            }
-            if let Some(from) = arguments.from_revision {
-                path += &format!("&from_revision={from}");
-            }
-            let mut answer = self.cluster.changes(&path, Duration::from_millis(wait_ms)).await?;
-            for change in answer["changes"].as_array_mut().into_iter().flatten() {
-                for event in change["events"].as_array_mut().into_iter().flatten() {
-                    *event = json!({
-                        "type": event["type"], "key": bytes_as_json(&event["key_base64"]),
-                        "value": bytes_as_json(&event["value_base64"]),
-                    });
-                }
-            }
-            Ok(answer)
+            let watch = arguments.shard.into_iter().fold(watch, quorate::WatchRequest::shard);
+            let watch = arguments.from_revision.into_iter().fold(watch, quorate::WatchRequest::from_revision);
+            self.cluster.changes(&watch, Duration::from_millis(arguments.wait_ms.clamp(1, WAIT_MS_MAX))).await
         })
         .await
     }
@@ -221,39 +204,19 @@ impl Tools {
     /// is provisional. A change sent several times with the same idempotency_key is applied once.
     #[tool(annotations(destructive_hint = true, idempotent_hint = true))]
     async fn write(&self, Parameters(arguments): Parameters<Write>) -> ToolResult {
-        let name = self.begin_change(arguments.idempotency_key)?;
+        let name = self.begin_change(arguments.idempotency_key.clone())?;
+        let (keyspace, key) = (self.keys(arguments.keyspace.as_deref()), &arguments.key);
         self.within_budget(async {
-            let quoted = format!("\"{}\"", name.replace('\\', "\\\\").replace('"', "\\\""));
-            let quoted = HeaderValue::try_from(quoted).map_err(|_| "an idempotency_key must be printable ASCII")?;
-            let mut headers = vec![(HeaderName::from_static("idempotency-key"), quoted)];
-            match arguments.if_revision {
-                None => {}
-                Some(0) if arguments.value.is_none() => {
-                    return Err("not done: a key that must not exist cannot be removed".to_owned());
+            match &arguments.value {
+                Some(value) => {
+                    change(keyspace.put(key, value), &arguments, &name, |put| (put.revision, &put.receipt))
+                        .await
                 }
-                Some(0) => headers.push((header::IF_NONE_MATCH, HeaderValue::from_static("*"))),
-                Some(revision) => {
-                    let tag = HeaderValue::try_from(format!("\"{revision}\"")).expect("digits and quotes");
-                    headers.push((header::IF_MATCH, tag));
+                None => {
+                    change(keyspace.delete(key), &arguments, &name, |done| (done.revision, &done.receipt))
+                        .await
                 }
             }
-            let ack = arguments.ack.map(|ack| format!("?ack={}", encode(ack.as_bytes()))).unwrap_or_default();
-            let path = format!("{}/keys/{}{ack}", self.path(arguments.keyspace.as_deref()), encode(arguments.key.as_bytes()));
-            let method = if arguments.value.is_some() { Method::PUT } else { Method::DELETE };
-            let body = arguments.value.unwrap_or_default();
-            let answer = self.cluster.ask(method, path, headers, body, Repeat::Keyed).await;
-            let answer = answer.map_err(|error| format!("{error} [idempotency_key: {name}]"))?;
-            let said: Value = serde_json::from_slice(&answer.body).map_err(|error| error.to_string())?;
-            let receipt = &said["receipt"];
-            let mut response = json!({
-                "revision": said["revision"], "idempotency_key": name, "done_before": receipt["deduplicated"], "receipt": receipt,
-            });
-            if let Some(write) = notices::accepted(&said) {
-                let next_step = "Do not repeat it or report it as done; call outcome with provisional.id.";
-                response["warning"] = format!("PROVISIONAL: {}. {next_step}", notices::of_write(&write)).into();
-                response["provisional"] = json!(write);
-            }
-            Ok(response)
         })
         .await
     }
@@ -264,9 +227,9 @@ impl Tools {
     #[tool(annotations(read_only_hint = true))]
     async fn outcome(&self, Parameters(arguments): Parameters<Outcome>) -> ToolResult {
         self.within_budget(async {
-            let keyspace = arguments.keyspace.as_deref().unwrap_or(&self.keyspace);
+            let keyspace = self.handle(arguments.keyspace.as_deref());
             let wait = Duration::from_millis(arguments.wait_ms.min(WAIT_MS_MAX));
-            let report = self.cluster.outcome(keyspace, &arguments.id, wait).await?;
+            let report = keyspace.wait_for_outcome(&arguments.id, wait).await.map_err(describe_read_error)?;
             let outcome = &report.outcome;
             let is_known = outcome.state.has_effect() || outcome.state == State::Refused;
             Ok(without_nulls(json!({
@@ -285,15 +248,9 @@ impl Tools {
     #[tool(annotations(read_only_hint = true))]
     async fn differences(&self, Parameters(arguments): Parameters<Differences>) -> ToolResult {
         self.within_budget(async {
-            let after = arguments.cursor.map(|cursor| format!("?after={}", encode(cursor.as_bytes())));
-            let path = format!(
-                "{}/differences{}",
-                self.path(arguments.keyspace.as_deref()),
-                after.unwrap_or_default()
-            );
-            let answer = self.cluster.ask(Method::GET, path, Vec::new(), String::new(), Repeat::Read).await?;
-            let page: quorate::provisional::Differences =
-                serde_json::from_slice(&answer.body).map_err(|error| error.to_string())?;
+            let keyspace = self.keys(arguments.keyspace.as_deref());
+            let page =
+                keyspace.differences(arguments.cursor.as_deref()).await.map_err(describe_read_error)?;
             Ok(without_nulls(json!({
                 "differences": page.differences.iter().map(provisional::words::difference).collect::<Value>(),
                 "next": page.next,
@@ -301,7 +258,7 @@ impl Tools {
                 "held": page.held,
                 "pending": page.pending,
                 "absent": page.absent.iter().map(provisional::words::absent).collect::<Value>(),
-                "warning": notices::of_read(&json!(page.receipt)),
+                "warning": notices::of_read(&page.receipt),
             })))
         })
         .await
@@ -311,7 +268,7 @@ impl Tools {
     #[tool(annotations(read_only_hint = true))]
     async fn list_streams(&self, Parameters(arguments): Parameters<ListStreams>) -> ToolResult {
         let work = streams::list(self.handle(arguments.keyspace.as_deref()), &arguments);
-        self.within_budget(self.cluster.run(Repeat::Read, work)).await
+        self.within_budget(async { work.await.map_err(describe_read_error) }).await
     }
 
     /// Read the records of one partition of a stream in order, or wait for new records. Pass next as from to continue
@@ -319,7 +276,7 @@ impl Tools {
     #[tool(annotations(read_only_hint = true))]
     async fn read_stream(&self, Parameters(arguments): Parameters<ReadStream>) -> ToolResult {
         let work = streams::read(self.handle(arguments.keyspace.as_deref()), &arguments);
-        self.within_budget(self.cluster.run(Repeat::Read, work)).await
+        self.within_budget(async { work.await.map_err(describe_read_error) }).await
     }
 
     /// Append records to a stream: all of them or none, durable on a majority of the nodes. Records sent several times
@@ -329,8 +286,7 @@ impl Tools {
         let name = self.begin_change(arguments.idempotency_key.clone())?;
         self.within_budget(async {
             let work = streams::append(self.handle(arguments.keyspace.as_deref()), &arguments, &name);
-            let appended = self.cluster.run(Repeat::Keyed, work).await;
-            appended.map_err(|error| format!("{error} [idempotency_key: {name}]"))
+            work.await.map_err(|error| describe_change_error(CallError::of_change(&error), &name))
         })
         .await
     }
@@ -340,7 +296,7 @@ impl Tools {
     #[tool(annotations(read_only_hint = true))]
     async fn lag(&self, Parameters(arguments): Parameters<Lag>) -> ToolResult {
         let work = streams::lag(self.handle(arguments.keyspace.as_deref()), &arguments);
-        self.within_budget(self.cluster.run(Repeat::Read, work)).await
+        self.within_budget(async { work.await.map_err(describe_read_error) }).await
     }
 
     /// Explain in plain words what a receipt guarantees, or what an error code means and what to do about it.
@@ -363,34 +319,60 @@ impl ServerHandler for Tools {
     }
 }
 
-fn reading(read: Option<&str>) -> String {
-    read.map(|read| format!("?read={}", encode(read.as_bytes()))).unwrap_or_default()
+/// Sends the put or deletion of the tool `write` under the idempotency key `name`. `outcome` selects the revision and
+/// the receipt of its result.
+async fn change<T>(
+    call: WriteCall<T>,
+    arguments: &Write,
+    name: &str,
+    outcome: fn(&T) -> (Option<u64>, &Receipt),
+) -> Result<Value, String> {
+    // As a header, the key is validated by the node, whose error states the limits.
+    let quoted = format!("\"{}\"", name.replace('\\', "\\\\").replace('"', "\\\""));
+    let quoted = HeaderValue::try_from(quoted).map_err(|_| "an idempotency_key must be printable ASCII")?;
+    let call = call.header(HeaderName::from_static("idempotency-key"), quoted).repeatable();
+    let call = match arguments.if_revision {
+        None => call,
+        Some(0) if arguments.value.is_none() => {
+            return Err("not done: a key that must not exist cannot be removed".to_owned());
+        }
+        Some(0) => call.only_if(Condition::Absent),
+        Some(revision) => call.only_if(Condition::Matches(revision)),
+    };
+    let answer = arguments.ack.iter().fold(call, |call, ack| call.parameter("ack", ack)).send().await;
+    let answer = answer.map_err(|error| describe_change_error(error, name))?;
+    let (revision, receipt) = outcome(&answer);
+    let mut response = json!({
+        "revision": revision, "idempotency_key": name, "done_before": receipt.deduplicated, "receipt": receipt,
+    });
+    if let Some(write) = answer.provisional() {
+        let next_step = "Do not repeat it or report it as done; call outcome with provisional.id.";
+        response["warning"] = format!("PROVISIONAL: {}. {next_step}", notices::of_write(write)).into();
+        response["provisional"] = json!(write);
+    }
+    Ok(response)
+}
+
+fn describe_change_error(error: CallError, idempotency_key: &str) -> String {
+    format!("{} [idempotency_key: {idempotency_key}]", describe_error(error))
 }
 
 /// Converts a read key to the fields that an agent needs.
-fn shown(read: &Value) -> Value {
-    let exists = read.get("value_base64").is_some();
-    let receipt = &read["receipt"];
+fn shown(PipelineRead { item, receipt }: &PipelineRead) -> Value {
     json!({
-        "key": bytes_as_json(&read["key_base64"]),
-        "exists": exists,
-        "value": if exists { bytes_as_json(&read["value_base64"]) } else { Value::Null },
-        "revision": if exists { read["mod_revision"].clone() } else { Value::Null },
-        "guarantee": receipt["delivered"],
-        "at_most_ms_old": receipt["staleness_ms"],
+        "key": text_or_base64(&item.key),
+        "exists": item.value.is_some(),
+        "value": item.value.as_deref().map(text_or_base64),
+        "revision": item.value.is_some().then_some(item.mod_revision),
+        "guarantee": receipt.delivered,
+        "at_most_ms_old": receipt.staleness_ms,
         "warning": notices::of_read(receipt),
     })
 }
 
-/// Converts base64 to text, or keeps the base64 if the bytes are not UTF-8.
-fn bytes_as_json(base64: &Value) -> Value {
-    let Some(text) = base64.as_str() else { return Value::Null };
-    BASE64_STANDARD.decode(text).map_or(Value::Null, |bytes| text_or_base64(&bytes))
-}
-
 /// Bytes as text, or in base64 if they are not UTF-8.
 pub fn text_or_base64(bytes: &[u8]) -> Value {
-    std::str::from_utf8(bytes).map_or_else(|_| json!({"base64": BASE64_STANDARD.encode(bytes)}), Value::from)
+    json!(Text::from(bytes))
 }
 
 /// An object without its null fields.

@@ -7,7 +7,7 @@ use super::{Context, notices, words};
 use crate::{
     args::provisional::{DifferencesArgs, DifferencesCommand},
     failure::{Failure, note},
-    output::say,
+    output::{document, full_receipt, say},
     tree::keys::readable,
 };
 
@@ -42,7 +42,7 @@ async fn list(context: &Context) -> Result<(), Failure> {
         let mut differences = Vec::new();
         let mut all = each(context, |difference| differences.push(difference)).await?;
         all.differences = differences;
-        say!("{}", json!(all));
+        say!("{}", document(&all));
         return Ok(());
     }
     let all = each(context, |difference| say!("{}", words::difference(&difference))).await?;
@@ -69,7 +69,10 @@ async fn undo(context: &Context, id: &str) -> Result<(), Failure> {
     let listed = context.read(context.keyspace.outcome(id).await)?.difference;
     let undone = context.changed(context.keyspace.undo(id).await)?;
     if context.json {
-        say!("{}", json!({ "revision": undone.revision, "difference": listed, "receipt": undone.receipt }));
+        say!(
+            "{}",
+            json!({ "revision": undone.revision, "difference": listed, "receipt": full_receipt(&undone.receipt) })
+        );
         return Ok(());
     }
     // A replica that lags may not have listed the difference yet.

@@ -7,13 +7,9 @@ pub mod state;
 pub mod words;
 pub mod writes;
 
-use quorate::{Applied, Keyspace};
+use quorate::{Applied, Client, Keyspace};
 
-use crate::{
-    args::Connection,
-    client::{Client, Repeat},
-    failure::Failure,
-};
+use crate::{args::Connection, client::CallError, failure::Failure};
 
 /// The keyspace of a command, and the format of its output.
 struct Context {
@@ -24,12 +20,12 @@ struct Context {
 
 impl Context {
     fn new(connection: &Connection, json: bool) -> Result<Context, Failure> {
-        let client = connection.client()?;
-        Ok(Context { keyspace: client.library().keyspace(&connection.keyspace), client, json })
+        let client = connection.session_client(connection.timeout())?;
+        Ok(Context { keyspace: client.keyspace(&connection.keyspace), client, json })
     }
 
     fn read<T>(&self, result: Result<T, quorate::Error>) -> Result<T, Failure> {
-        result.map_err(|error| self.client.failed(&error, Repeat::Read).into())
+        result.map_err(|error| CallError::of_read(&error).into())
     }
 
     /// Converts the result of a change that takes effect once, however often its command is run.
@@ -39,7 +35,7 @@ impl Context {
 
     /// The failure of a change, with the next step after an unknown outcome.
     fn failed(&self, error: &quorate::Error, if_unknown: &str) -> Failure {
-        let failure = Failure::from(self.client.failed(error, Repeat::Keyed));
+        let failure = Failure::from(CallError::of_change(error));
         if failure.applied == Some(Applied::Unknown) { failure.next(if_unknown) } else { failure }
     }
 

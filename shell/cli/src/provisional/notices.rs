@@ -1,16 +1,9 @@
 //! Notices with which ordinary commands mark provisional writes and degraded reads.
 
 use quorate::{Applied, Code, Degraded, Guarantee, Receipt, provisional::Provisional};
-use serde::Deserialize;
-use serde_json::Value;
 
 use super::words;
 use crate::failure::{Exit, Failure, note};
-
-/// The provisional write in the JSON of a response, if there is one.
-pub fn accepted(body: &Value) -> Option<Provisional> {
-    Provisional::deserialize(&body["provisional"]).ok()
-}
 
 /// Describes the guarantee of a provisional write.
 pub fn of_write(write: &Provisional) -> String {
@@ -40,8 +33,7 @@ pub fn of_degraded(degraded: &Degraded) -> String {
 }
 
 /// Describes the limits of a read that is degraded or lacks the session's provisional writes; `None` for other reads.
-pub fn of_read(receipt: &Value) -> Option<String> {
-    let receipt = Receipt::deserialize(receipt).ok()?;
+pub fn of_read(receipt: &Receipt) -> Option<String> {
     let Some(degraded) = &receipt.degraded else {
         let writes = words::counted(receipt.pending?, "provisional write");
         return Some(format!("the response lacks {writes} of this session, not reconciled yet"));
@@ -57,21 +49,19 @@ pub fn of_read(receipt: &Value) -> Option<String> {
 }
 
 /// Prints one notice on standard error for the reads of a command, if any of them needs one.
-pub fn after_reads<'a>(receipts: impl IntoIterator<Item = &'a Value>) {
-    let Some((receipt, notice)) = weakest(receipts).and_then(|receipt| Some((receipt, of_read(receipt)?)))
-    else {
+pub fn after_reads<'a>(receipts: impl IntoIterator<Item = &'a Receipt>) {
+    let weakest = receipts.into_iter().max_by_key(|receipt| weakness(receipt));
+    let Some((receipt, notice)) = weakest.and_then(|receipt| Some((receipt, of_read(receipt)?))) else {
         return;
     };
-    let list = words::command(receipt["keyspace"].as_str().unwrap_or_default(), "provisional list");
+    let list = words::command(&receipt.keyspace, "provisional list");
     note(
         &notice,
         Some(&format!("--read strong returns current data or fails; {list} shows the pending writes")),
     );
 }
 
-/// The receipt that most needs a notice.
-pub fn weakest<'a>(receipts: impl IntoIterator<Item = &'a Value>) -> Option<&'a Value> {
-    receipts.into_iter().max_by_key(|receipt| {
-        (receipt["delivered"] == "provisional", receipt["degraded"].is_object(), receipt["pending"].as_u64())
-    })
+/// Orders receipts by how much they need a notice.
+pub fn weakness(receipt: &Receipt) -> (bool, bool, Option<u64>) {
+    (receipt.delivered == Guarantee::Provisional, receipt.degraded.is_some(), receipt.pending)
 }

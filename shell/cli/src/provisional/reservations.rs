@@ -1,16 +1,14 @@
 //! `quorate value reserve`, `spend`, `release` and `reservations`.
 
-use http::Method;
-use quorate::{Applied, WriteCall, provisional::Reservation};
+use quorate::{Applied, WriteCall, provisional::Reservation, wire::AttemptError};
 use serde::Serialize;
-use serde_json::json;
 
 use super::{Context, notices, words};
 use crate::{
     args::provisional::{Amount, NamedCounter, NamedReservation},
-    client::{AttemptError, Repeat, api::encode},
+    client::Call,
     failure::{Exit, Failure, note},
-    output::say,
+    output::{document, say},
     status,
 };
 
@@ -88,34 +86,28 @@ async fn change<T: Serialize + Send + 'static>(
             &format!("repeat the command with --idempotency-key {key:?}: it is applied at most once"),
         )
     })?;
-    say!("{}", if json { json!(done).to_string() } else { describe(&done) });
+    say!("{}", if json { document(&done).to_string() } else { describe(&done) });
     Ok(())
 }
 
 /// Runs `quorate value reservations`.
 pub async fn list(NamedCounter { key, connection }: NamedCounter, json: bool) -> Result<(), Failure> {
-    let path = format!(
-        "/v1/keyspaces/{}/reservations/{}",
-        encode(connection.keyspace.as_bytes()),
-        encode(&key.bytes())
-    );
-    let found = connection.client()?.ask(Method::GET, path, None, Repeat::Read).await?;
+    let found = connection.keyspace()?.reservations(key.bytes()).send().await?;
     if json {
-        say!("{found}");
+        say!("{}", found.json());
         return Ok(());
     }
-    let holders = found["reservations"].as_array().map(Vec::as_slice).unwrap_or_default();
-    if holders.is_empty() {
+    if found.holders.is_empty() {
         say!("no node has a reservation");
     }
-    for holder in holders {
-        let (node, remaining, available) = (&holder["node"], &holder["remaining"], &found["available"]);
-        match *node == found["receipt"]["served_by"] && remaining != available {
+    for holder in &found.holders {
+        let (node, remaining, available) = (holder.node, holder.remaining, found.available);
+        match node == found.receipt.served_by && remaining != available {
             true => say!("node {node} holds {remaining}, and can still spend {available}"),
             false => say!("node {node} holds {remaining}"),
         }
     }
-    if let Some(notice) = notices::of_read(&found["receipt"]) {
+    if let Some(notice) = notices::of_read(&found.receipt) {
         note(&notice, None);
     }
     Ok(())

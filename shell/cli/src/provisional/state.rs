@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate::Degraded;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use quorate::{Degraded, api::status::Status};
+use serde::Serialize;
 
 use super::{notices, words};
 
@@ -20,22 +19,20 @@ pub struct KeyspaceState {
 }
 
 /// The state of every keyspace that can have provisional writes.
-pub fn of<'a>(statuses: impl IntoIterator<Item = &'a Value>) -> BTreeMap<String, KeyspaceState> {
+pub fn of<'a>(statuses: impl IntoIterator<Item = &'a Status>) -> BTreeMap<String, KeyspaceState> {
     let mut states = BTreeMap::<String, KeyspaceState>::new();
     // Differences are replicated, so the most advanced replica of each shard counts.
     let mut newest = BTreeMap::new();
-    let number = |value: &Value| value.as_u64().unwrap_or_default();
     for status in statuses {
-        let groups = status["groups"].as_array().into_iter().flatten();
-        for group in groups.filter(|group| group["provisional"].is_object()) {
-            let (name, own) = (group["keyspace"].as_str().unwrap_or_default(), &group["provisional"]);
-            let (state, node) = (states.entry(name.to_owned()).or_default(), number(&status["node"]));
-            state.degraded.extend(Degraded::deserialize(&own["degraded"]).map(|degraded| (node, degraded)));
-            if let pending @ 1.. = number(&own["pending"]) {
-                *state.pending.entry(node).or_default() += pending;
+        for group in &status.groups {
+            let Some(own) = &group.provisional else { continue };
+            let state = states.entry(group.keyspace.clone()).or_default();
+            state.degraded.extend(own.degraded.clone().map(|degraded| (status.node, degraded)));
+            if own.pending > 0 {
+                *state.pending.entry(status.node).or_default() += own.pending;
             }
-            let counts = [&group["applied_index"], &own["differences"], &own["held"]].map(number);
-            let known = newest.entry((name, number(&group["shard"]))).or_insert(counts);
+            let counts = [group.applied_index, own.differences, own.held];
+            let known = newest.entry((&group.keyspace, group.shard)).or_insert(counts);
             *known = counts.max(*known);
         }
     }

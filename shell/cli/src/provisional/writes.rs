@@ -6,7 +6,10 @@ use std::{
     time::Duration,
 };
 
-use quorate::provisional::{Decision, Report, State, Write};
+use quorate::{
+    provisional::{Decision, Report, State, Write},
+    wire::Endpoint,
+};
 use serde_json::json;
 
 use super::{Context, words};
@@ -15,9 +18,9 @@ use crate::{
         Connection,
         provisional::{ProvisionalArgs, ProvisionalCommand},
     },
-    client::Endpoint,
+    client::only,
     failure::{Exit, Failure, note},
-    output::say,
+    output::{document, say},
     status,
     tree::keys::readable,
 };
@@ -48,7 +51,7 @@ async fn show(context: &Context, id: &str, wait: Option<Duration>) -> Result<(),
         report = context.read(context.keyspace.wait_for_outcome(id, wait).await)?;
     }
     match &report.difference {
-        _ if context.json => say!("{}", json!(report)),
+        _ if context.json => say!("{}", document(&report)),
         Some(difference) => say!("{}", words::difference(difference)),
         None => {
             say!("{id}  {}", words::outcome(&report.outcome));
@@ -123,7 +126,7 @@ async fn list(context: &Context, connection: &Connection) -> Result<(), Failure>
 
 /// Adds the pending writes of one endpoint, and returns its node.
 async fn pending_at(context: &Context, endpoint: &Endpoint, writes: &mut Vec<Write>) -> Result<u64, Failure> {
-    let keyspace = context.client.only(endpoint.clone()).library().keyspace(context.keyspace.name());
+    let keyspace = only(&context.client, endpoint).keyspace(context.keyspace.name());
     let mut after = None;
     loop {
         let page = context.read(keyspace.pending(after.as_deref()).await)?;

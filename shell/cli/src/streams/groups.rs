@@ -16,7 +16,7 @@ use crate::{
     },
     failure::{Exit, Failure, note},
     keyspaces::confirm,
-    output::readable_seconds,
+    output::{cell, readable_seconds},
     provisional::words,
     tree::keys::readable,
 };
@@ -177,8 +177,4 @@ fn with_lag(mut document: Value, state: &GroupState) -> Value {
 
 fn behind(lag_ms: Option<u64>) -> String {
     cell(lag_ms.map(|ms| readable_seconds(ms / 1_000)))
-}
-
-fn cell(value: Option<impl ToString>) -> String {
-    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }

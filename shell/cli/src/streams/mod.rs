@@ -10,6 +10,8 @@ mod read;
 
 pub use omitted::OmittedStreams;
 
+use std::time::Duration;
+
 use quorate::{
     Applied, Keyspace, ReadCall,
     streams::{Group, GroupState, Listing, Stream},
@@ -20,7 +22,7 @@ use crate::{
         Connection,
         stream::{NamedStream, StreamCommand},
     },
-    client::{Client, Repeat},
+    client::CallError,
     failure::{Exit, Failure},
 };
 
@@ -47,17 +49,17 @@ pub async fn run(command: StreamCommand, json: bool) -> Result<(), Failure> {
 
 /// The keyspace of a command. Its methods run calls of the library, and convert their errors.
 struct CommandKeyspace {
-    client: Client,
     keyspace: Keyspace,
 }
 
 impl CommandKeyspace {
-    fn new(client: Client, keyspace: &str) -> CommandKeyspace {
-        CommandKeyspace { keyspace: client.library().keyspace(keyspace), client }
+    fn of(connection: &Connection) -> Result<CommandKeyspace, Failure> {
+        CommandKeyspace::within(connection, connection.timeout())
     }
 
-    fn of(connection: &Connection) -> Result<CommandKeyspace, Failure> {
-        Ok(CommandKeyspace::new(connection.client()?, &connection.keyspace))
+    /// The keyspace, with this time limit for its calls.
+    fn within(connection: &Connection, timeout: Duration) -> Result<CommandKeyspace, Failure> {
+        Ok(CommandKeyspace { keyspace: connection.session_client(timeout)?.keyspace(&connection.keyspace) })
     }
 
     fn with_stream(named: &NamedStream) -> Result<(CommandKeyspace, Stream), Failure> {
@@ -67,14 +69,14 @@ impl CommandKeyspace {
     }
 
     async fn read<T>(&self, call: impl IntoFuture<Output = Result<T, quorate::Error>>) -> Result<T, Failure> {
-        call.await.map_err(|error| self.client.failed(&error, Repeat::Read).into())
+        call.await.map_err(|error| CallError::of_read(&error).into())
     }
 
     async fn change<T>(
         &self,
         call: impl IntoFuture<Output = Result<T, quorate::Error>>,
     ) -> Result<T, Failure> {
-        call.await.map_err(|error| match Failure::from(self.client.failed(&error, Repeat::Keyed)) {
+        call.await.map_err(|error| match Failure::from(CallError::of_change(&error)) {
             failure if failure.applied == Some(Applied::Unknown) => {
                 failure.next("run the command again once `quorate status` shows a leader")
             }

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use quorate::Keyspace;
+use quorate::{Client, Keyspace};
 use serde::Serialize;
 
 use super::CommandKeyspace;
 use crate::{
-    client::Client,
     failure::{Failure, note},
     provisional::words::{command, counted},
 };
@@ -30,7 +29,8 @@ impl OmittedStreams {
     ) -> Result<OmittedStreams, Failure> {
         let mut found = BTreeMap::<_, Vec<_>>::new();
         for keyspace in keyspaces {
-            let streams = match CommandKeyspace::new(client.clone(), keyspace).list(Keyspace::streams).await {
+            let remote = CommandKeyspace { keyspace: client.keyspace(keyspace) };
+            let streams = match remote.list(Keyspace::streams).await {
                 // The keyspace's contract, or the cluster's version, allows no streams.
                 Err(failure)
                     if matches!(

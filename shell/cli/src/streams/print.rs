@@ -8,11 +8,14 @@ use quorate::streams::Record;
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::{output::say, tree::keys::readable};
+use crate::{
+    output::{self, say},
+    tree::keys::readable,
+};
 
 /// Prints the result of a command: the document with `--json`, otherwise the text.
 pub fn result(json: bool, document: &impl Serialize, text: String) {
-    say!("{}", if json { json_line(&json!(document)) } else { text });
+    say!("{}", if json { json_line(&output::document(document)) } else { text });
 }
 
 pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {

@@ -30,7 +30,10 @@ use super::{
     print,
 };
 use crate::{
-    args::stream::Put, failure::Failure, output::readable_bytes, provisional::words::counted,
+    args::stream::Put,
+    failure::Failure,
+    output::{full_receipt, readable_bytes},
+    provisional::words::counted,
     tree::progress::Progress,
 };
 
@@ -113,7 +116,7 @@ impl Producer<'_> {
             text += " (by an earlier request with this idempotency key)";
         }
         if self.args.receipt {
-            text += &format!("\n{:#}", json!(appended.receipt));
+            text += &format!("\n{:#}", full_receipt(&appended.receipt));
         }
         print::result(json, &appended, text);
         Ok(())

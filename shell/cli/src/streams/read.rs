@@ -35,7 +35,7 @@ pub async fn run(args: &Read, json: bool) -> Result<(), Failure> {
     }
     let connection = &args.named.connection;
     let patience = if args.follow { PATIENCE.max(connection.timeout()) } else { connection.timeout() };
-    let remote = CommandKeyspace::new(connection.client_within(patience)?, &connection.keyspace);
+    let remote = CommandKeyspace::within(connection, patience)?;
     Member { group: remote.keyspace.group(group), remote, format }.consume(args).await
 }
 

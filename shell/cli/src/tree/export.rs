@@ -7,10 +7,11 @@
 
 use std::{io, path::Path, time::Instant};
 
+use quorate::{Keyspace, Page, Read};
 use serde_json::json;
 use server::config::KEYSPACE_DEFAULT;
 use tokio::task;
-use types::{contract::Values, limits::RANGE_ITEMS_MAX};
+use types::contract::Values;
 
 use super::{
     assemble::Assembler,
@@ -20,12 +21,8 @@ use super::{
 };
 use crate::{
     args::Export,
-    client::{
-        Client,
-        api::{Page, PageRequest, encode},
-    },
+    client::{BulkKeyspace, Call},
     failure::{Failure, note},
-    keyspaces,
     output::say,
     streams::OmittedStreams,
 };
@@ -48,20 +45,19 @@ pub async fn run(args: Export, json: bool) -> Result<(), Failure> {
     let started = Instant::now();
     let dir = args.dir.ok_or_else(|| Failure::usage("name a directory, or --etcd-snapshot FILE"))?;
     check_empty(&dir, args.force)?;
-    let keyspace = args.connection.keyspace()?.undegraded();
+    let client = args.connection.client()?;
+    let keyspace = BulkKeyspace::new(client.keyspace(&args.connection.keyspace));
     let prefix = crate::args::bytes_of(&args.prefix);
-    let omitted = OmittedStreams::of(keyspace.client(), [&*args.connection.keyspace]).await?;
+    let omitted = OmittedStreams::of(&client, [&*args.connection.keyspace]).await?;
     if !json {
-        note_typed_values(keyspace.client(), &args.connection.keyspace).await;
+        note_typed_values(&client.keyspace(&args.connection.keyspace)).await;
     }
     let place = Place::open(&dir).map_err(|error| unwritable(&dir, &error))?;
     let mut assembler = Assembler::new(place);
     let progress = Progress::new("export", None, json);
     let (mut cursor, mut keys) = (None::<String>, 0);
     loop {
-        let request =
-            PageRequest { prefix: &prefix, limit: RANGE_ITEMS_MAX, cursor: cursor.as_deref(), values: true };
-        let page = keyspace.page(request).await?;
+        let page = keyspace.page(&prefix, cursor.as_deref(), true).await?;
         cursor = page.next.clone();
         keys += page.items.len();
         let bytes =
@@ -111,11 +107,11 @@ pub async fn run(args: Export, json: bool) -> Result<(), Failure> {
 }
 
 /// Warns if the keyspace has typed values, whose files an import cannot restore.
-async fn note_typed_values(client: &Client, name: &str) {
+async fn note_typed_values(keyspace: &Keyspace) {
     // The export also works without a majority, and for clients that may not read the contract.
-    let found = keyspaces::get(client, &format!("/{}?read=eventual", encode(name.as_bytes()))).await;
-    let contract = found.and_then(|found| keyspaces::contract_of(&found["contract"]));
-    if contract.is_ok_and(|contract| contract.values != Values::Register) {
+    let Ok(found) = keyspace.describe().read(Read::Eventual).send().await else { return };
+    if found.keyspace.contract.values.as_ref().is_some_and(|values| values != Values::Register.name()) {
+        let name = keyspace.name();
         note(
             &format!(
                 "keyspace {name} has typed values: the files hold their internal encoding, which no import restores"

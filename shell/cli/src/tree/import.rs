@@ -19,10 +19,11 @@ use std::{
 };
 
 use bytes::Bytes;
+use quorate::{Client, policy::Repeat};
 use rustix::fs::OFlags;
 use serde_json::json;
 use tokio::{task, task::JoinSet};
-use types::limits::{KEY_BYTES_MAX, RANGE_ITEMS_MAX};
+use types::limits::KEY_BYTES_MAX;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{
@@ -34,7 +35,7 @@ use super::{
 };
 use crate::{
     args::Import,
-    client::{CallError, Condition, Keyspace, Repeat, api::PageRequest, pause},
+    client::{BulkKeyspace, CallError, pause},
     failure::Failure,
     output::say,
 };
@@ -47,7 +48,8 @@ pub(super) const REFUSED_SHOWN_MAX: usize = 20;
 
 /// State shared by the workers of an import.
 struct Job {
-    keyspace: Keyspace,
+    client: Client,
+    keyspace: BulkKeyspace,
     root: PathBuf,
     prefix: Vec<u8>,
     paths: Vec<(Vec<u8>, Kind)>,
@@ -109,8 +111,10 @@ pub async fn run(args: Import, json: bool) -> Result<(), Failure> {
         Some(entries.values().filter(|kind| **kind != Kind::Dir).count() as u64),
         json,
     );
+    let client = args.connection.client()?;
     let mut job = Job {
-        keyspace: args.connection.keyspace()?.undegraded(),
+        keyspace: BulkKeyspace::new(client.keyspace(&args.connection.keyspace)),
+        client,
         root: args.dir.clone(),
         prefix: crate::args::bytes_of(&args.prefix),
         paths: Vec::new(),
@@ -233,7 +237,7 @@ impl Job {
     async fn put(&self, path: &[u8], piece: Piece, value: Bytes) -> Result<(), PathError> {
         let key = keys::key(&self.prefix, path, piece);
         let bytes = value.len() as u64;
-        self.persist(|| self.keyspace.put(&key, value.clone(), Condition::Always, Repeat::Keyed)).await?;
+        self.persist(|| self.keyspace.put(&key, &value, Repeat::Keyed)).await?;
         self.progress.add_bytes(bytes);
         Ok(())
     }
@@ -310,13 +314,7 @@ impl Job {
     async fn find_stale(&mut self, tree: &BTreeMap<Vec<u8>, Kind>) -> Result<(), CallError> {
         let mut cursor = None::<String>;
         loop {
-            let request = PageRequest {
-                prefix: &self.prefix,
-                limit: RANGE_ITEMS_MAX,
-                cursor: cursor.as_deref(),
-                values: false,
-            };
-            let page = self.persist(|| self.keyspace.page(request)).await?;
+            let page = self.persist(|| self.keyspace.page(&self.prefix, cursor.as_deref(), false)).await?;
             for item in page.items {
                 let Some(rest) = item.key.strip_prefix(&self.prefix[..]) else { continue };
                 let noted = match stale::check(tree, rest) {
@@ -361,7 +359,7 @@ impl Job {
         let links = self.links.load(Ordering::Relaxed);
         let dirs = self.empty_directories.load(Ordering::Relaxed);
         let bytes = self.progress.bytes.load(Ordering::Relaxed);
-        let retries = self.retries.load(Ordering::Relaxed) + self.keyspace.client().retries();
+        let retries = self.retries.load(Ordering::Relaxed) + self.client.counters().retries;
         let seconds = elapsed.as_secs_f64();
         if json {
             let summary = json!({

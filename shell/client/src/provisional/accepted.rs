@@ -1,10 +1,10 @@
 //! The response to a write that a degraded node may have accepted.
 
 use http::StatusCode;
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde::{Deserialize, de::IgnoredAny};
 
-use crate::{Receipt, client::Answer};
+use super::Provisional;
+use crate::{Receipt, api::keys::AcceptedAnswer, client::Answer};
 
 /// Result of a write whose caller handles provisional acceptance.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,29 +24,26 @@ pub enum Accepted<T> {
     },
 }
 
-/// A write that a node accepted without a majority.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Provisional {
-    /// Name of the write within its keyspace, for [`Keyspace::outcome`](crate::Keyspace::outcome).
-    pub id: String,
-    /// Nodes that have the write on disk.
-    pub disks: Vec<u64>,
+/// The fields that tell the responses with status 202 apart.
+#[derive(Deserialize)]
+struct AcceptanceMarks {
+    provisional: Option<IgnoredAny>,
+    #[serde(default)]
+    reserved: bool,
 }
 
-impl Provisional {
-    /// The undecided write of a response, if there is one. Spends and releases of reservations are final.
-    pub(crate) fn of(answer: &Answer) -> Result<Option<(Provisional, Receipt)>, serde_json::Error> {
-        let body = match answer {
-            Answer::Reply(reply) if reply.status == StatusCode::ACCEPTED => &reply.body,
-            _ => return Ok(None),
-        };
-        let body: Value = serde_json::from_slice(body)?;
-        if body["provisional"].is_null() || body["reserved"] == true {
-            return Ok(None);
-        }
-        Ok(Some((Provisional::deserialize(&body["provisional"])?, Receipt::deserialize(&body["receipt"])?)))
+/// The undecided write of a response, if there is one. Spends and releases of reservations are final.
+pub(crate) fn undecided_write(answer: &Answer) -> Result<Option<(Provisional, Receipt)>, serde_json::Error> {
+    let body = match answer {
+        Answer::Reply(reply) if reply.status == StatusCode::ACCEPTED => &reply.body,
+        _ => return Ok(None),
+    };
+    let marks: AcceptanceMarks = serde_json::from_slice(body)?;
+    if marks.provisional.is_none() || marks.reserved {
+        return Ok(None);
     }
+    let AcceptedAnswer { provisional, receipt, .. } = serde_json::from_slice(body)?;
+    Ok(provisional.map(|write| (write, receipt)))
 }
 
 /// Rule for a provisional write whose key the majority changed, where the contract would allow more.

@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use http::Method;
-use serde::{Deserialize, de::DeserializeOwned};
-use serde_json::json;
+use serde::de::DeserializeOwned;
 
 use super::{Differences, Outcome, Outcomes, Pending, Report, Undone};
 use crate::{
     Applied, Error, Keyspace, answers,
+    api::provisional::{Acknowledged, DecisionRequest},
     outgoing::{Class, Outgoing, encode},
 };
 
@@ -27,11 +27,6 @@ pub enum Decision {
     Apply,
     /// Keep the key's current value.
     Refuse,
-}
-
-#[derive(Deserialize)]
-struct Acknowledged {
-    acknowledged: u64,
 }
 
 impl Keyspace {
@@ -102,11 +97,11 @@ impl Keyspace {
     /// If the write is not reconciled yet, or no majority responds.
     pub async fn decide(&self, id: &str, decision: Decision) -> Result<Outcome, Error> {
         let decision = match decision {
-            Decision::Apply => "apply",
-            Decision::Refuse => "refuse",
+            Decision::Apply => DecisionRequest::APPLY,
+            Decision::Refuse => DecisionRequest::REFUSE,
         };
         let outgoing = self.outgoing(Class::Write, Method::POST, &format!("{}/decision", write_path(id)));
-        self.send(&outgoing.json(&json!({ "decision": decision }))).await
+        self.send(&outgoing.json(&DecisionRequest { decision: decision.to_owned() })).await
     }
 
     /// Reverses a difference, and removes it from the list: restores the value that an applied write replaced, or

@@ -8,13 +8,18 @@
 mod accepted;
 mod calls;
 mod outcomes;
-mod records;
 mod reservations;
 
-pub use accepted::{Accepted, Provisional, Reconcile};
+pub(crate) use accepted::undecided_write;
+pub use accepted::{Accepted, Reconcile};
 pub use calls::Decision;
 pub use outcomes::Outcomes;
-pub use records::{
-    Absent, Content, Difference, Differences, Found, Outcome, Pending, Report, State, Undone, Write,
+pub use reservations::Reservation;
+
+pub use crate::api::{
+    keys::ProvisionalAck as Provisional,
+    provisional::{
+        Absent, Content, Difference, Differences, Drawn, Found, Holder, Outcome, Pending, Report,
+        Reservations, Reserved, State, Undone, Write,
+    },
 };
-pub use reservations::{Drawn, Holder, Reservation, Reservations, Reserved};

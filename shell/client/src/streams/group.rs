@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use http::Method;
-use serde_json::{Value, json};
 
 use super::{Batch, Confirmed, GroupState, GroupSummary, Listing, PollRequest, poll::milliseconds};
 use crate::{
     Keyspace, ReadCall, WriteCall, answers,
+    api::streams::{self, CommitRequest, NewOffset, ResetRequest},
     outgoing::{Class, Outgoing, encode},
     txn::{self, Operation, Transacted},
 };
@@ -46,17 +46,17 @@ impl Group {
 
     /// Commits the records of a batch that are below `offset`, and renews the lease for the other records.
     pub fn commit_before(&self, batch: &Batch, offset: u64) -> WriteCall<Confirmed> {
-        self.settle(batch, json!({"next": offset}))
+        self.settle(batch, Some(offset), None)
     }
 
     /// Renews the lease of a batch. The client does not renew it automatically, so a stalled consumer loses it.
     pub fn renew(&self, batch: &Batch) -> WriteCall<Confirmed> {
-        self.settle(batch, json!({}))
+        self.settle(batch, None, None)
     }
 
     /// Ends the lease of a batch. Its uncommitted records are delivered again after `pause`.
     pub fn retry(&self, batch: &Batch, pause: Duration) -> WriteCall<Confirmed> {
-        self.settle(batch, json!({"retry_in_ms": milliseconds(pause)}))
+        self.settle(batch, None, Some(milliseconds(pause)))
     }
 
     /// Applies `effects` and commits a whole batch in one transaction, so that the records take effect exactly once.
@@ -98,7 +98,7 @@ impl Group {
 
     /// Deletes the group with its offsets, unless it has Kafka members.
     pub fn delete(&self) -> WriteCall<Confirmed> {
-        self.keyspace.change(Method::DELETE, &self.path(""), None, answers::json)
+        self.keyspace.remove(&self.path(""))
     }
 
     fn set_offsets(
@@ -107,16 +107,14 @@ impl Group {
         offsets: impl IntoIterator<Item = (u32, u64)>,
         backwards: bool,
     ) -> WriteCall<Confirmed> {
-        let offset = |(partition, next)| json!({"stream": stream, "partition": partition, "next": next});
-        let document =
-            json!({"offsets": offsets.into_iter().map(offset).collect::<Value>(), "backwards": backwards});
-        self.keyspace.change(Method::PUT, &self.path("/offsets"), Some(&document), answers::json)
+        let offset = |(partition, next)| NewOffset { stream: stream.to_owned(), partition, next };
+        let document = ResetRequest { offsets: offsets.into_iter().map(offset).collect(), backwards };
+        self.keyspace.change(Method::PUT, &self.path("/offsets"), &document, answers::json)
     }
 
-    fn settle(&self, batch: &Batch, mut document: Value) -> WriteCall<Confirmed> {
-        document["stream"] = json!(batch.stream);
-        document["partition"] = json!(batch.partition);
-        document["token"] = json!(batch.token);
+    fn settle(&self, batch: &Batch, next: Option<u64>, retry_in_ms: Option<u64>) -> WriteCall<Confirmed> {
+        let (stream, partition, token) = (batch.stream.clone(), batch.partition, batch.token);
+        let document = CommitRequest { stream, partition, token, next, retry_in_ms };
         // With the idempotency key, a repeated commit gets its original result even if another member has leased the
         // partition since.
         self.keyspace.post(&self.path("/commit"), &document, answers::json)
@@ -124,7 +122,7 @@ impl Group {
 
     /// The request of a poll. The member's name makes it repeatable without an idempotency key. A lock's fence
     /// applies only to the commit.
-    pub(super) fn poll_request(&self, document: &Value) -> Outgoing {
+    pub(super) fn poll_request(&self, document: &streams::PollRequest) -> Outgoing {
         let outgoing = self.keyspace.outgoing(Class::Consume, Method::POST, &self.path("/poll"));
         Outgoing { idempotency_key: None, repeatable: true, headers: Vec::new(), ..outgoing }.json(document)
     }

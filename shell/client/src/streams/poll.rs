@@ -3,30 +3,38 @@
 use std::{future::IntoFuture, time::Duration};
 
 use serde::Deserialize;
-use serde_json::{Value, json};
 
 use super::{Delivery, Group, Record};
-use crate::{Error, Receipt, WriteCall, answers, calls::CallFuture, client::Answer};
+use crate::{
+    Error, Receipt, WriteCall, answers,
+    api::streams::{self, PollAnswer},
+    calls::CallFuture,
+    client::Answer,
+};
 
 /// A poll, which is sent when it is awaited.
 #[must_use = "nothing is sent before it is awaited"]
 #[derive(Clone, Debug)]
 pub struct PollRequest {
     group: Group,
-    document: Value,
+    document: streams::PollRequest,
     wait: Duration,
     deadline: Option<Duration>,
 }
 
 impl PollRequest {
     pub(super) fn new(group: Group, stream: &str, member: &str) -> PollRequest {
-        let document = json!({"stream": stream, "member": member});
+        let document = streams::PollRequest {
+            stream: stream.to_owned(),
+            member: member.to_owned(),
+            ..Default::default()
+        };
         PollRequest { group, document, wait: Duration::ZERO, deadline: None }
     }
 
     /// Sets the maximum number of records. The default is 100.
     pub fn max(mut self, records: u32) -> PollRequest {
-        self.document["max"] = records.into();
+        self.document.max = Some(records.into());
         self
     }
 
@@ -37,7 +45,7 @@ impl PollRequest {
 
     /// Sets the time after which uncommitted records go to another member: 30 s by default, 30 minutes at most.
     pub fn lease(mut self, lease: Duration) -> PollRequest {
-        self.document["lease_ms"] = milliseconds(lease).into();
+        self.document.lease_ms = Some(milliseconds(lease));
         self
     }
 
@@ -52,7 +60,7 @@ impl IntoFuture for PollRequest {
     type IntoFuture = CallFuture<Polled>;
 
     fn into_future(mut self) -> CallFuture<Polled> {
-        self.document["wait_ms"] = milliseconds(self.wait).into();
+        self.document.wait_ms = Some(milliseconds(self.wait));
         let mut outgoing = self.group.poll_request(&self.document);
         let client = self.group.keyspace.client;
         outgoing.deadline = self.deadline;
@@ -75,11 +83,26 @@ pub struct Polled {
 
 impl Polled {
     fn parse(answer: &Answer) -> Result<Polled, String> {
-        let body: Value = answers::json(answer)?;
-        let receipt = Receipt::deserialize(&body["receipt"]).map_err(|error| error.to_string())?;
-        let more = body["more"] == true;
-        let batch = (body["records"] != json!([])).then(|| Batch::deserialize(body));
-        Ok(Polled { batch: batch.transpose().map_err(|error| error.to_string())?, more, receipt })
+        let PollAnswer {
+            stream,
+            delivery,
+            more,
+            partition,
+            attempt,
+            token,
+            committed,
+            next,
+            records,
+            receipt,
+        } = answers::json(answer)?;
+        let batch = match (partition, attempt, token, committed, next) {
+            _ if records.is_empty() => None,
+            (Some(partition), Some(attempt), Some(token), Some(committed), Some(next)) => {
+                Some(Batch { stream, partition, records, attempt, token, committed, next, delivery })
+            }
+            _ => return Err("records without their lease".to_owned()),
+        };
+        Ok(Polled { batch, more, receipt })
     }
 }
 

@@ -1,151 +1,61 @@
-//! Records, before and after their append, and their positions.
+//! Records before their append, and the positions at which reads begin.
 
 use std::{fmt, str::FromStr};
 
-use bytes::Bytes;
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
-
-use crate::{Error, Receipt, answers, txn::encoded};
+use crate::{
+    Error,
+    api::streams::{self, NewHeader},
+    txn::encoded,
+};
 
 /// A record to append.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
-pub struct NewRecord(pub(crate) Value);
+pub struct NewRecord(pub(crate) streams::NewRecord);
 
 impl NewRecord {
     /// A record with this value. Without a key or a partition, the cluster selects any partition.
     pub fn new(value: impl AsRef<[u8]>) -> NewRecord {
-        NewRecord(json!({"value_base64": encoded(value)}))
+        NewRecord(streams::NewRecord { value_base64: Some(encoded(value)), ..Default::default() })
     }
 
     /// A record without a value. In a compacted stream it removes the earlier records of its key.
     pub fn tombstone(key: impl AsRef<[u8]>) -> NewRecord {
-        NewRecord(json!({"value_base64": null})).key(key)
+        NewRecord(streams::NewRecord { value_base64: Some(None), ..Default::default() }).key(key)
     }
 
     /// Sets the key, which selects the partition. Records of one key keep their order while no partitions are added.
-    pub fn key(self, key: impl AsRef<[u8]>) -> NewRecord {
-        self.with("key_base64", encoded(key))
+    pub fn key(mut self, key: impl AsRef<[u8]>) -> NewRecord {
+        self.0.key_base64 = encoded(key);
+        self
     }
 
     /// Selects the partition, whatever the key is.
-    pub fn partition(self, partition: u32) -> NewRecord {
-        self.with("partition", partition)
+    pub fn partition(mut self, partition: u32) -> NewRecord {
+        self.0.partition = Some(partition);
+        self
     }
 
     /// Adds a header. Names may repeat.
     pub fn header(mut self, name: &str, value: impl AsRef<[u8]>) -> NewRecord {
-        let header = json!({"name": name, "value_base64": encoded(value)});
-        match &mut self.0["headers"] {
-            Value::Array(headers) => headers.push(header),
-            missing => *missing = json!([header]),
-        }
+        let header =
+            NewHeader { name: Some(name.to_owned()), value_base64: encoded(value), ..Default::default() };
+        self.0.headers.push(header);
         self
     }
 
     /// Sets the timestamp, in milliseconds since the Unix epoch. The default is the time of the append.
-    pub fn timestamp_ms(self, timestamp_ms: u64) -> NewRecord {
-        self.with("timestamp_ms", timestamp_ms)
+    pub fn timestamp_ms(mut self, timestamp_ms: u64) -> NewRecord {
+        self.0.timestamp_ms = Some(timestamp_ms);
+        self
     }
 
     /// Delays the record until this time on the leader's clock, in milliseconds since the Unix epoch. The record is
     /// durable at once, and gets its offset when it is due.
-    pub fn deliver_at_ms(self, deliver_at_ms: u64) -> NewRecord {
-        self.with("deliver_at_ms", deliver_at_ms)
-    }
-
-    pub(crate) fn with(mut self, field: &str, value: impl Into<Value>) -> NewRecord {
-        self.0[field] = value.into();
+    pub fn deliver_at_ms(mut self, deliver_at_ms: u64) -> NewRecord {
+        self.0.deliver_at_ms = Some(deliver_at_ms);
         self
     }
-}
-
-/// A record of a partition.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
-pub struct Record {
-    /// The partition's number.
-    pub partition: u32,
-    /// Position in the partition. Compaction and Kafka transactions leave gaps between offsets.
-    pub offset: u64,
-    /// Milliseconds since the Unix epoch; -1 if a Kafka producer set no timestamp.
-    pub timestamp_ms: i64,
-    /// The key, if the record has one.
-    #[serde(rename = "key_base64", default, deserialize_with = "answers::some_bytes")]
-    pub key: Option<Bytes>,
-    /// The value; `None` for a tombstone.
-    #[serde(rename = "value_base64", default, deserialize_with = "answers::some_bytes")]
-    pub value: Option<Bytes>,
-    /// The headers, in the producer's order.
-    pub headers: Vec<Header>,
-}
-
-impl Record {
-    /// The value, if it exists and is valid UTF-8.
-    pub fn text(&self) -> Option<&str> {
-        std::str::from_utf8(self.value.as_ref()?).ok()
-    }
-}
-
-/// A header of a record.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
-pub struct Header {
-    /// The name.
-    #[serde(rename = "name_base64", deserialize_with = "answers::bytes")]
-    pub name: Bytes,
-    /// The value, which Kafka producers may omit.
-    #[serde(rename = "value_base64", default, deserialize_with = "answers::some_bytes")]
-    pub value: Option<Bytes>,
-}
-
-/// A page of one partition's committed records.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
-pub struct Records {
-    /// The stream's [ID](super::StreamSummary::id). Offsets of a stream with another ID are unrelated.
-    pub stream_id: u64,
-    /// The records, in order.
-    pub records: Vec<Record>,
-    /// Offset at which the next page begins.
-    pub next: u64,
-    /// Offset of the next record to be appended.
-    pub high_watermark: u64,
-    /// Guarantees of the response.
-    pub receipt: Receipt,
-}
-
-/// Position of an appended record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Position {
-    /// The partition's number.
-    pub partition: u32,
-    /// The offset; `None` for a delayed record.
-    pub offset: Option<u64>,
-}
-
-/// Result of appending one record.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-#[non_exhaustive]
-pub struct Appended {
-    /// The partition's number.
-    pub partition: u32,
-    /// The offset; `None` for a delayed record.
-    pub offset: Option<u64>,
-    /// Guarantees of the response.
-    pub receipt: Receipt,
-}
-
-/// Result of appending several records.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-#[non_exhaustive]
-pub struct AppendedAll {
-    /// A position for each record, in the order of the call.
-    pub records: Vec<Position>,
-    /// Guarantees of the response.
-    pub receipt: Receipt,
 }
 
 /// The beginning of a read. Its text is `earliest`, `latest`, an offset, or `time:MS`.

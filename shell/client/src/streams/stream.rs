@@ -3,21 +3,18 @@
 use std::time::Duration;
 
 use http::{Method, StatusCode};
-use serde_json::{Value, json};
 
 use super::{
-    Appended, AppendedAll, Confirmed, Contract, Listing, NewRecord, Position, ReaderRequest, Records, Start,
+    Appended, AppendedAll, Confirmed, Contract, Listing, NewRecord, ReaderRequest, Records, Start,
     StreamState, StreamSummary, Trimmed, Versioned,
 };
 use crate::{
-    Keyspace, ReadCall, WriteCall, answers,
+    Condition, Keyspace, ReadCall, WriteCall, answers,
+    api::streams::{AppendRequest, TrimRequest},
     calls::Parser,
     client::Answer,
     outgoing::{Class, encode},
 };
-
-/// Maximum number of records in one [append](Stream::append_all).
-pub const APPEND_RECORDS_MAX: usize = 256;
 
 /// A stream of a Raft keyspace with one shard. It is cheap to clone.
 #[derive(Clone, Debug)]
@@ -42,7 +39,7 @@ impl Stream {
     /// Creates the stream. The call succeeds if the stream exists with an equal contract, and is a conflict if the
     /// contract differs.
     pub fn create(&self, contract: &Contract) -> WriteCall<Versioned> {
-        self.keyspace.change(Method::PUT, &self.path, Some(&json!(contract)), |answer| {
+        self.keyspace.change(Method::PUT, &self.path, contract, |answer| {
             let created = matches!(answer, Answer::Reply(reply) if reply.status == StatusCode::CREATED);
             Ok(Versioned { created, ..answers::json(answer)? })
         })
@@ -50,14 +47,14 @@ impl Stream {
 
     /// Changes the fields that are set in `changes`. With `if_version`, another version of the contract is a conflict.
     pub fn alter(&self, changes: &Contract, if_version: Option<u64>) -> WriteCall<Versioned> {
-        let call = self.keyspace.change(Method::PATCH, &self.path, Some(&json!(changes)), answers::json);
-        if_version.into_iter().fold(call, WriteCall::if_match)
+        let call = self.keyspace.change(Method::PATCH, &self.path, changes, answers::json);
+        if_version.map(Condition::Matches).into_iter().fold(call, WriteCall::only_if)
     }
 
     /// Deletes the stream with its records. With `if_version`, any other version of the contract is a conflict.
     pub fn delete(&self, if_version: Option<u64>) -> WriteCall<Confirmed> {
-        let call = self.keyspace.change(Method::DELETE, &self.path, None, answers::json);
-        if_version.into_iter().fold(call, WriteCall::if_match)
+        let call = self.keyspace.remove(&self.path);
+        if_version.map(Condition::Matches).into_iter().fold(call, WriteCall::only_if)
     }
 
     /// Reads the contract, and the offsets and sizes of the partitions.
@@ -67,21 +64,20 @@ impl Stream {
 
     /// Removes a partition's records below an offset. The other records keep their offsets.
     pub fn trim(&self, partition: u32, before: u64) -> WriteCall<Trimmed> {
-        let document = json!({"partition": partition, "before": before});
+        let document = TrimRequest { partition, before };
         self.keyspace.post(&format!("{}/trim", self.path), &document, answers::json)
     }
 
     /// Appends a record once, however many attempts the call needs. Concurrent calls have no order.
     pub fn append(&self, record: NewRecord) -> WriteCall<Appended> {
         self.post_records([record], |answer| {
-            let AppendedAll { records, receipt } = answers::json(answer)?;
-            let Position { partition, offset } = *records.first().ok_or("an append without a position")?;
-            Ok(Appended { partition, offset, receipt })
+            let AppendedAll { records, receipt, .. } = answers::json(answer)?;
+            Ok(Appended::new(*records.first().ok_or("an append without a position")?, receipt))
         })
     }
 
-    /// Appends all records or none, once and in this order. The limits are [`APPEND_RECORDS_MAX`] and the contract's
-    /// `batch_bytes_max`.
+    /// Appends all records or none, once and in this order. The limits are
+    /// [`APPEND_RECORDS_MAX`](super::APPEND_RECORDS_MAX) and the contract's `batch_bytes_max`.
     pub fn append_all(&self, records: impl IntoIterator<Item = NewRecord>) -> WriteCall<AppendedAll> {
         self.post_records(records, answers::json)
     }
@@ -110,8 +106,7 @@ impl Stream {
         records: impl IntoIterator<Item = NewRecord>,
         parse: Parser<T>,
     ) -> WriteCall<T> {
-        let records: Value = records.into_iter().map(|record| record.0).collect();
-        let document = Value::from_iter([("records", records)]);
+        let document = AppendRequest { records: records.into_iter().map(|record| record.0).collect() };
         self.keyspace.post(&format!("{}/records/batch", self.path), &document, parse)
     }
 }

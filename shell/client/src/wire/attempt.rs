@@ -5,8 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer};
 
 use crate::{
-    Applied, Code,
-    degraded::is_degraded,
+    Applied, Code, Receipt,
     policy::{Failure, Fault},
 };
 
@@ -52,6 +51,19 @@ impl RemoteProblem {
     pub fn or_after(self, header: Option<&str>) -> RemoteProblem {
         let said = header.and_then(|seconds| seconds.parse().ok()).map(Duration::from_secs);
         RemoteProblem { retry_after: self.retry_after.or(said), ..self }
+    }
+
+    /// The receipt, if the problem has a valid one.
+    pub fn typed_receipt(&self) -> Option<Receipt> {
+        Receipt::deserialize(self.receipt.as_ref()?).ok()
+    }
+
+    /// Whether the problem comes from a degraded node. It does not depend on the other fields of the receipt.
+    pub(crate) fn is_degraded(&self) -> bool {
+        self.receipt
+            .as_ref()
+            .and_then(|receipt| receipt.get("degraded"))
+            .is_some_and(|state| state.is_object())
     }
 
     /// A problem with only these fields.
@@ -137,7 +149,7 @@ impl AttemptError {
         let problem = if let AttemptError::Problem(problem) = self { Some(&**problem) } else { None };
         let is_decided = |problem: &RemoteProblem| {
             // A degraded node does not know whether the majority applied an earlier attempt.
-            problem.receipt.as_ref().is_some_and(|receipt| !is_degraded(receipt))
+            problem.receipt.is_some() && !problem.is_degraded()
                 || Code::from_name(&problem.code) == Code::IdempotencyKeyReused
         };
         Failure {

@@ -12,6 +12,7 @@ pub use endpoint::{Endpoint, EndpointError};
 pub(crate) use events::Block;
 pub use events::{Event, EventParser};
 pub use tls::{AccessError, Tls};
+pub(crate) use transport::TIMEOUT_HEADER;
 pub use transport::{Reply, Request, Transport};
 
 pub use crate::outgoing::encode;

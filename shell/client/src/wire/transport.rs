@@ -31,7 +31,7 @@ const ANSWER_MARGIN_MS: u64 = 100;
 /// Longest time limit that a node accepts.
 const NODE_MS_MAX: u64 = 60_000;
 
-const TIMEOUT_HEADER: HeaderName = HeaderName::from_static("quorate-timeout-ms");
+pub(crate) const TIMEOUT_HEADER: HeaderName = HeaderName::from_static("quorate-timeout-ms");
 /// Time after which idle connections are closed. It must be shorter than the time after which nodes close them,
 /// since a request that crosses the closing has an unknown outcome.
 const IDLE_MAX: Duration = Duration::from_secs(5);

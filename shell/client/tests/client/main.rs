@@ -5,6 +5,7 @@ mod authority;
 mod batches;
 mod call;
 mod cluster;
+mod explicit;
 mod nodes;
 mod overload;
 mod policies;

@@ -15,12 +15,13 @@ use std::{sync::Arc, time::Duration};
 
 use drive::{Measurement, measure};
 use plan::Plan;
+use quorate::wire::Endpoint;
 use serde_json::json;
 use tokio::task::spawn_blocking;
 
 use crate::{
     args::{Bench, Connection, DEV_HTTP_PORT, ETCD_PORT_OFFSET, Workload, dev_endpoint},
-    client::{Endpoint, tls::Tls},
+    client::tls::Tls,
     failure::Failure,
     output::say,
 };

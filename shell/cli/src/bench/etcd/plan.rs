@@ -7,8 +7,9 @@ use std::{
 
 use bytes::Bytes;
 use etcd::pb::etcdserverpb as pb;
+use quorate::wire::Endpoint;
 
-use crate::client::{Endpoint, tls::Tls};
+use crate::client::tls::Tls;
 
 /// Size of the random data whose slices are the values, so that consecutive puts write different values.
 const POOL_BYTES: usize = 2 * 1_024 * 1_024;

@@ -1,66 +1,68 @@
-//! Response of one attempt, and the summary of a call with all its attempts.
+//! The error of a call with all its attempts, and the [`Failure`] that a command reports for it.
 
-use bytes::Bytes;
-use http::{HeaderName, HeaderValue, header};
-pub use quorate::wire::{AttemptError, RemoteProblem};
-use quorate::{Applied, wire::Reply};
+use std::fmt;
 
-use super::{Endpoint, Repeat};
+use quorate::{
+    Applied,
+    policy::Repeat,
+    wire::{AttemptError, Endpoint, RemoteProblem},
+};
+
 use crate::{
     failure::{Exit, Failure},
     provisional::notices,
 };
 
-/// Header with a session token, in requests and in responses.
-pub const SESSION: HeaderName = HeaderName::from_static("quorate-session");
-
-/// A successful response.
+/// Error of a failed call.
 #[derive(Clone, Debug)]
-pub struct Answer {
-    /// The body.
-    pub body: Bytes,
-    /// The `Quorate-Receipt` header, if it exists and is valid JSON.
-    pub receipt: Option<serde_json::Value>,
-    /// The revision in the `ETag` header.
-    pub revision: Option<u64>,
-    /// The token in the `Quorate-Session` header.
-    pub session: Option<HeaderValue>,
-    /// Number of attempts.
-    pub attempts: u32,
+pub struct CallError {
+    /// The most informative failure of all attempts.
+    pub error: AttemptError,
+    /// The endpoint of that failure; `None` if no node is its cause.
+    pub endpoint: Option<Endpoint>,
+    /// Whether the call is a change, so that its failure has an outcome.
+    pub is_change: bool,
+    /// Whether a change may have been applied. False for reads.
+    pub maybe_applied: bool,
 }
 
-impl Answer {
-    /// The response to this attempt, numbered from 1.
-    pub fn of(reply: Reply, attempts: u32) -> Answer {
-        let receipt = reply.headers.get("quorate-receipt");
-        let etag = reply.headers.get(header::ETAG).and_then(|value| value.to_str().ok());
-        Answer {
-            receipt: receipt.and_then(|value| serde_json::from_slice(value.as_bytes()).ok()),
-            revision: etag.and_then(|etag| etag.trim_matches('"').parse().ok()),
-            session: reply.headers.get(SESSION).cloned(),
-            body: reply.body,
-            attempts,
+impl fmt::Display for CallError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.endpoint {
+            Some(endpoint) => write!(f, "{endpoint}: {}", self.error),
+            None => self.error.fmt(f),
         }
     }
 }
 
-/// Error of a failed call.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error("{endpoint}: {error}")]
-pub struct CallError {
-    /// The most informative failure of all attempts.
-    pub error: AttemptError,
-    /// The endpoint of that failure.
-    pub endpoint: Endpoint,
-    /// Number of attempts.
-    pub attempts: u32,
-    /// Whether a change may have been applied. False for reads.
-    pub maybe_applied: bool,
-    /// The caller's rule for retries.
-    pub repeat: Repeat,
-}
-
 impl CallError {
+    /// The error of a read.
+    pub fn of_read(error: &quorate::Error) -> CallError {
+        if let Some((endpoint, cause)) = error.attempt() {
+            return CallError::of_read_at(endpoint, cause.clone());
+        }
+        let mut problem = RemoteProblem::new(error.code().name(), error.applied(), error.detail());
+        problem.next_step = error.next_step().to_owned();
+        let error = AttemptError::Problem(Box::new(problem));
+        CallError { error, endpoint: None, is_change: false, maybe_applied: false }
+    }
+
+    /// The error of a read that failed at this endpoint.
+    pub fn of_read_at(endpoint: &Endpoint, error: AttemptError) -> CallError {
+        CallError { error, endpoint: Some(endpoint.clone()), is_change: false, maybe_applied: false }
+    }
+
+    /// The error of a change.
+    pub fn of_change(error: &quorate::Error) -> CallError {
+        let maybe_applied = error.applied() != Applied::NotApplied;
+        CallError { is_change: true, maybe_applied, ..CallError::of_read(error) }
+    }
+
+    /// The error with an outcome, for a group of commands whose errors all have the same fields.
+    pub fn with_outcome(self) -> CallError {
+        CallError { is_change: true, ..self }
+    }
+
     /// The cluster's error code, if there is one.
     pub fn code(&self) -> Option<&str> {
         match &self.error {
@@ -112,7 +114,7 @@ impl From<CallError> for Failure {
         let (message, step) = match &call.error {
             AttemptError::Problem(problem) => {
                 let step = Some(problem.next_step.clone()).filter(|step| !step.is_empty());
-                let notice = problem.receipt.as_ref().and_then(notices::of_read);
+                let notice = problem.typed_receipt().as_ref().and_then(notices::of_read);
                 let notice = notice.map(|notice| format!("\n  note: {notice}")).unwrap_or_default();
                 (format!("{}: {}{notice}", problem.code, problem.detail), step)
             }
@@ -135,7 +137,7 @@ impl From<CallError> for Failure {
         let mut failure = Failure::new(exit, message);
         failure.code = call.code().map(str::to_owned);
         failure.next_step = step;
-        if call.repeat != Repeat::Read {
+        if call.is_change {
             failure.applied = Some(match &call.error {
                 AttemptError::Problem(problem) if problem.applied == Applied::Applied => Applied::Applied,
                 _ if call.maybe_applied => Applied::Unknown,

@@ -1,0 +1,123 @@
+//! Calls about the whole cluster: its nodes, upgrades, lost writes and Kafka users.
+
+use http::Method;
+use serde::de::DeserializeOwned;
+
+use crate::{
+    Client, ReadCall, WriteCall, answers,
+    api::{
+        kafka_users::{KafkaPassword, KafkaUserChanged, KafkaUsers},
+        keyspaces::Keyspaces,
+        ledger::Ledger,
+        lost_writes::{LostAcknowledged, LostWrites},
+        nodes::{Nodes, ReplacedDisk, Replacement},
+        status::{Defragmented, Status},
+        upgrade::{UpgradeChanged, UpgradeStatus},
+    },
+    outgoing::{Class, Outgoing, encode},
+};
+
+impl Client {
+    /// Reads the status of the node that responds. [`response_of`](ReadCall::response_of) selects the node.
+    pub fn status(&self) -> ReadCall<Status> {
+        self.query("/v1/status")
+    }
+
+    /// Reads the requests that clients of the responding node could save.
+    pub fn ledger(&self) -> ReadCall<Ledger> {
+        self.query("/v1/ledger")
+    }
+
+    /// Returns unused space of a node's state file to its file system, which can take minutes.
+    /// [`response_of`](WriteCall::response_of) selects the node.
+    pub fn defragment(&self) -> WriteCall<Defragmented> {
+        self.administer(change(Method::POST, "/v1/defragment"))
+    }
+
+    /// Reads the members of the cluster.
+    pub fn nodes(&self) -> ReadCall<Nodes> {
+        self.query("/v1/nodes")
+    }
+
+    /// Lets a node that has lost its disk vote with its new, empty disk.
+    pub fn replace_disk(&self, node: u64) -> WriteCall<ReplacedDisk> {
+        self.administer(
+            change(Method::POST, &format!("/v1/nodes/{node}/replace")).json(&Replacement { new_disk: true }),
+        )
+    }
+
+    /// Reads all keyspaces with their contracts.
+    pub fn keyspaces(&self) -> ReadCall<Keyspaces> {
+        self.query("/v1/keyspaces")
+    }
+
+    /// Reads the cluster's version, and the releases of its nodes.
+    pub fn upgrade(&self) -> ReadCall<UpgradeStatus> {
+        self.query("/v1/upgrade")
+    }
+
+    /// Keeps a pending upgrade from being finalized automatically.
+    pub fn hold_upgrade(&self) -> WriteCall<UpgradeChanged> {
+        self.administer(change(Method::PUT, "/v1/upgrade/hold")).repeatable()
+    }
+
+    /// Ends the [hold](Client::hold_upgrade) of an upgrade.
+    pub fn release_upgrade(&self) -> WriteCall<UpgradeChanged> {
+        self.administer(change(Method::DELETE, "/v1/upgrade/hold")).repeatable()
+    }
+
+    /// Finalizes a pending upgrade. Nodes can then no longer return to the earlier release.
+    pub fn finalize_upgrade(&self) -> WriteCall<UpgradeChanged> {
+        self.administer(change(Method::POST, "/v1/upgrade/finalize")).repeatable()
+    }
+
+    /// Reads a page of the writes that were acknowledged early, and did not survive a failover. `after` is the
+    /// previous page's `next`.
+    pub fn lost_writes(&self, after: Option<&str>) -> ReadCall<LostWrites> {
+        after.into_iter().fold(self.query("/v1/lost-writes"), |call, after| call.parameter("after", after))
+    }
+
+    /// Removes the items with these IDs from the list of lost writes.
+    pub fn acknowledge_lost_writes(&self, ids: &[&str]) -> WriteCall<LostAcknowledged> {
+        self.administer(change(Method::DELETE, "/v1/lost-writes"))
+            .parameter("ids", ids.join(","))
+            .repeatable()
+    }
+
+    /// Reads the users of the Kafka API.
+    pub fn kafka_users(&self) -> ReadCall<KafkaUsers> {
+        self.query("/v1/kafka/users")
+    }
+
+    /// Adds a user of the Kafka API, or replaces the user's password.
+    pub fn set_kafka_user(&self, name: &str, password: &str) -> WriteCall<KafkaUserChanged> {
+        let password = KafkaPassword { password: password.to_owned() };
+        self.administer(change(Method::PUT, &kafka_user(name)).json(&password)).repeatable()
+    }
+
+    /// Removes a user of the Kafka API. It is not an error if the user does not exist.
+    pub fn remove_kafka_user(&self, name: &str) -> WriteCall<KafkaUserChanged> {
+        self.administer(change(Method::DELETE, &kafka_user(name))).repeatable()
+    }
+
+    fn query<T: DeserializeOwned>(&self, path: &str) -> ReadCall<T> {
+        ReadCall::new(
+            self.clone(),
+            Outgoing::new("", Class::Read, Method::GET, path.to_owned()),
+            answers::json,
+        )
+    }
+
+    /// An administrative change. It is never batched, since it can take long, and would delay the other writes.
+    pub(crate) fn administer<T: DeserializeOwned>(&self, outgoing: Outgoing) -> WriteCall<T> {
+        WriteCall::new(self.clone(), Outgoing { alone: true, ..outgoing }, answers::json)
+    }
+}
+
+fn change(method: Method, path: &str) -> Outgoing {
+    Outgoing::new("", Class::Write, method, path.to_owned())
+}
+
+fn kafka_user(name: &str) -> String {
+    format!("/v1/kafka/users/{}", encode(name.as_bytes()))
+}
