@@ -57,7 +57,7 @@ impl Client {
     /// Returns the nodes that know the leaders of a keyspace, and avoids all others. Without such a node, only silent
     /// nodes are avoided: a client on the minority side must not wait for the other side in every call.
     async fn search(&self, keyspace: &str) -> Vec<usize> {
-        let ask = |endpoint| self.status().response_of(endpoint, SEARCH_INTERVAL);
+        let ask = |endpoint| self.explicit().status().response_of(endpoint, SEARCH_INTERVAL);
         let statuses = join_all(self.shared.endpoints.iter().map(ask)).await;
         let is_led =
             |node: &usize| statuses[*node].as_ref().is_ok_and(|status| knows_leaders(status, keyspace));

@@ -1,7 +1,7 @@
 //! Arguments of the tools. Agents read the descriptions.
 
 use rmcp::schemars::{self, JsonSchema};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// Read one key.
@@ -36,7 +36,8 @@ pub struct ReadMany {
 }
 
 /// How a value names further keys.
-#[derive(Debug, Deserialize, JsonSchema)]
+// The schema states the default of `follow` only if this type can be serialized.
+#[derive(Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Follow {
     /// JSON pointer to the names in a value, such as "/next" or "/posts/*". Empty: the whole value is the name.

@@ -18,7 +18,7 @@ use crate::{
         Connection,
         provisional::{ProvisionalArgs, ProvisionalCommand},
     },
-    client::only,
+    client::connect,
     failure::{Exit, Failure, note},
     output::{document, say},
     status,
@@ -126,7 +126,9 @@ async fn list(context: &Context, connection: &Connection) -> Result<(), Failure>
 
 /// Adds the pending writes of one endpoint, and returns its node.
 async fn pending_at(context: &Context, endpoint: &Endpoint, writes: &mut Vec<Write>) -> Result<u64, Failure> {
-    let keyspace = only(&context.client, endpoint).keyspace(context.keyspace.name());
+    let (transport, timeout) = (context.client.transport().clone(), context.client.settings().deadline);
+    let keyspace =
+        connect(transport, std::slice::from_ref(endpoint), timeout).keyspace(context.keyspace.name());
     let mut after = None;
     loop {
         let page = context.read(keyspace.pending(after.as_deref()).await)?;
