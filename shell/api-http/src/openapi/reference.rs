@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt::Write as _, fs};
 
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::route::parameters::TRACE_PARENT;
 
@@ -137,6 +137,9 @@ fn kind(schema: &Value) -> String {
         return format!("`{}`", text(only));
     }
     match &schema["type"] {
+        Value::Array(types) if schema["properties"].is_object() && types[..] == ["object", "null"] => {
+            kind(&json!({"type": "object", "properties": schema["properties"]})) + " or null"
+        }
         Value::Array(types) => types.iter().map(text).collect::<Vec<_>>().join(" or "),
         Value::String(name) if name == "array" => format!("list of {}", kind(&schema["items"])),
         Value::String(name) if name == "object" && schema["properties"].is_object() => {
