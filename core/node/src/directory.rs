@@ -2,19 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use keyspace::{Command, Expect};
 use storage::{ReadRows, Store};
 use types::{
     Contract, GroupId, Guarantee, SessionToken,
     contract::{Read, Replication},
 };
 
-use crate::{
-    api::{Op, Request},
-    raft::blocked_reads::is_leaders,
-};
+use crate::api::{Op, Request, locks::needs_leader};
 
 /// Name under which the meta group appears in status; no keyspace may have it.
 pub const META_NAME: &str = "meta";
+
+/// Prefix of the keys under which the meta group records keyspaces.
+pub(crate) const KEYSPACES: &[u8] = b"keyspaces/";
 
 /// Number of groups up to which a session token is left as it is, which saves the lookups for usual tokens.
 const SHORT_SESSION_GROUPS_MAX: usize = 32;
@@ -141,7 +142,7 @@ impl Directory {
 
     /// The level that a read requests, or else the default of its keyspace's contract.
     pub fn read_level(&self, request: &Request) -> Read {
-        if matches!(&request.op, Op::Query(query) if is_leaders(query)) {
+        if matches!(&request.op, Op::Query(query) if needs_leader(query)) {
             return Read::Strong;
         }
         let of_contract = self.get(&request.keyspace).map_or(Read::Strong, |keyspace| keyspace.contract.read);
@@ -155,4 +156,9 @@ impl Directory {
             _ => Guarantee::Linearizable,
         }
     }
+}
+
+/// Whether a change to the meta group creates a keyspace.
+pub(crate) fn creates_keyspace(command: &Command) -> bool {
+    matches!(command, Command::Put { key, expect: Expect::Absent, .. } if key.starts_with(KEYSPACES))
 }

@@ -27,7 +27,7 @@
 //! # Parts
 //!
 //! Each part keeps its state private, borrows the state that it needs for one call, and returns results. Only `node`
-//! knows all parts.
+//! knows all parts, and the modules import each other in no cycle.
 //!
 //! | module | content |
 //! |---|---|

@@ -28,12 +28,6 @@ pub(crate) fn group(config: &NodeConfig, directory: &Directory, id: GroupId) -> 
     if config.has_bug(Planted::GroupByCount) { GroupId::of_keyspace(1 + directory.len() as u64) } else { id }
 }
 
-/// The bug of leaderless replicas that has the same name as the node's.
-pub(crate) fn of_replica(planted: Option<Planted>) -> Option<leaderless::Planted> {
-    let name = format!("{:?}", planted?);
-    leaderless::Planted::ALL.iter().copied().find(|bug| format!("{bug:?}") == name)
-}
-
 /// A lane's router. With the bug, every lane counts from the same number.
 pub(crate) fn share_numbers(config: &NodeConfig, mut router: Router, first: &RequestIds) -> Router {
     if config.has_bug(Planted::LanesShareNumbers) {

@@ -18,9 +18,9 @@ use crate::{
     directory::Directory,
     engine::{Host, ReceiptFacts},
     outbox::Outbox,
-    raft::{Next, RaftGroups},
-    request::{Origin, Submission},
-    router::{Router, ack_none, forwarding, receipts::Replicas, waiting::Place},
+    raft::{Next, RaftGroups, reads::Replicas},
+    request::{Origin, Place, Submission},
+    router::{Router, ack_none, forwarding},
 };
 
 /// State that a step borrows from the owner of its request.

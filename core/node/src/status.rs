@@ -9,7 +9,10 @@ use crate::{
     api::provisional::ProvisionalStatus,
     catalog::cluster_version::UpgradeStatus,
     disk::space::DiskStatus,
-    members::suspicion::PeerStatus,
+    members::{
+        roster::{GroupReport, Report, Roster},
+        suspicion::PeerStatus,
+    },
     raft::{compare::Compared, slow_log::LogStatus},
 };
 
@@ -183,4 +186,28 @@ pub struct PaxosStatus {
     pub last_index: u64,
     /// Whether a majority can be asked, as far as this node knows: without one every request is refused.
     pub majority: bool,
+}
+
+impl Report {
+    /// Report of the node with this status and roster about another member.
+    pub fn of(status: &NodeStatus, roster: &Roster, now_ms: u64, about: NodeId) -> Report {
+        Report {
+            peer: roster.seen(now_ms, about),
+            groups: status.groups.iter().map(|group| GroupReport::of(group, about)).collect(),
+            decided_anew: status.decided_anew,
+        }
+    }
+}
+
+impl GroupReport {
+    fn of(status: &GroupStatus, about: NodeId) -> GroupReport {
+        let replica = status.replicas.iter().find(|replica| replica.node == about);
+        GroupReport {
+            group: status.group,
+            term: status.term,
+            leader: status.leader,
+            commit_index: status.commit_index,
+            acknowledged: replica.map_or(0, |replica| replica.matched_index),
+        }
+    }
 }

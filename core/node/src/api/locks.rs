@@ -1,5 +1,6 @@
 //! Requests for locks, and their results.
 
+use keyspace::{LeaseQuery, LockWait, Query};
 use types::LeaseId;
 
 /// A request for a lock.
@@ -31,4 +32,13 @@ pub struct Acquired {
     pub lease: LeaseId,
     /// The fencing token.
     pub token: u64,
+}
+
+/// Whether only the leader may answer a query, whatever read level is requested.
+pub(crate) fn needs_leader(query: &Query) -> bool {
+    match query {
+        Query::Lease(LeaseQuery::KeepAlive { .. } | LeaseQuery::Show { .. }) => true,
+        Query::Lease(LeaseQuery::Lock { wait, .. }) => *wait != LockWait::No,
+        _ => false,
+    }
 }

@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     api::NodeConfig,
-    directory::Directory,
+    directory::{Directory, creates_keyspace},
     problems,
     raft::{RaftGroups, lost_writes},
     request::versions::refuse_version,
@@ -48,7 +48,7 @@ impl Catalog {
             return None;
         }
         let Command::Put { key, .. } = command else { return Some(not_a_change()) };
-        if !records::creates(command) {
+        if !creates_keyspace(command) {
             return Some(not_a_change());
         }
         if directory.iter().any(|(name, _)| records::keyspace_key(name) == *key) {

@@ -6,9 +6,8 @@ use prost::Message;
 use storage::Row;
 use types::{Contract, GroupId, versions};
 
-use crate::{api::catalog::KeyspaceInfo, catalog::facts};
+use crate::{api::catalog::KeyspaceInfo, catalog::facts, directory::KEYSPACES};
 
-const KEYSPACES: &[u8] = b"keyspaces/";
 /// Name under which the cluster's version is stored among the keyspaces. No keyspace can have this name. Releases of
 /// version 1 stop at a keyspace that they cannot read.
 pub(crate) const VERSION_NAME: &str = "(cluster version)";
@@ -145,11 +144,6 @@ pub(crate) fn alters(command: &Command) -> bool {
 pub(crate) fn deletes(command: &Command) -> Option<&str> {
     let Command::Delete { key, .. } = command else { return None };
     std::str::from_utf8(key.strip_prefix(KEYSPACES)?).ok()
-}
-
-/// Whether a change to the meta group creates a keyspace.
-pub(crate) fn creates(command: &Command) -> bool {
-    matches!(command, Command::Put { key, expect: Expect::Absent, .. } if key.starts_with(KEYSPACES))
 }
 
 /// Shards of the keyspace that a change creates.

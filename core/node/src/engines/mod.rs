@@ -20,7 +20,7 @@ use crate::{
     outbox::Outbox,
     paxos::{self, PaxosGroups},
     raft::{self, RaftGroups},
-    router::waiting::Place,
+    request::Place,
 };
 
 /// One engine for each kind of replication. Each keeps its own state private.

@@ -15,10 +15,10 @@ use crate::{
     engine::{Effect, Host},
     members::Peers,
     outbox::Outbox,
-    raft::{Message, RaftGroups},
-    request::{Origin, Submission},
+    raft::{Message, RaftGroups, reads::Replicas},
+    request::{Origin, Place, Submission},
     request_path::{Borrowed, RequestPath},
-    router::{Router, receipts::Replicas, waiting::Place},
+    router::Router,
 };
 
 /// State of the node that all lanes read. The fields are as in [`Host`].

@@ -98,7 +98,7 @@ impl LeaderlessGroups {
             // 48 bits, because a session token holds one such ID per replica.
             new_actor: random.next_u64() >> 16,
             #[cfg(feature = "planted")]
-            planted: crate::planted::of_replica(host.config.planted),
+            planted: replica_bug(host.config.planted),
         };
         let started = self.replicas.start(host.store, group, &config, log);
         self.carry_out(host, group, started.map_err(fatal(group))?);
@@ -251,4 +251,11 @@ impl LeaderlessGroups {
             }
         }
     }
+}
+
+/// The bug of leaderless replicas that has the same name as the node's.
+#[cfg(feature = "planted")]
+fn replica_bug(planted: Option<raft_group::Planted>) -> Option<leaderless::Planted> {
+    let name = format!("{:?}", planted?);
+    leaderless::Planted::ALL.iter().copied().find(|bug| format!("{bug:?}") == name)
 }

@@ -8,7 +8,7 @@ use crate::{
     api::{Fatal, NodeEvent, Output},
     catalog::cluster_version::with_release,
     lanes::Lanes,
-    router::receipts::Replicas,
+    raft::reads::Replicas,
 };
 
 impl Node {

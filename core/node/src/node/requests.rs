@@ -13,10 +13,10 @@ use crate::{
     degrade::Step,
     engine::{Host, ReceiptFacts},
     problems,
-    raft::{RaftGroups, lost_writes},
-    request::{Origin, Submission},
+    raft::{RaftGroups, lost_writes, reads::Replicas},
+    request::{Origin, Place, Submission},
     request_path::{Borrowed, RequestPath},
-    router::{Router, receipts::Replicas, waiting::Place},
+    router::Router,
 };
 
 impl Node {

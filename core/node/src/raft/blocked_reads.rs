@@ -7,7 +7,7 @@
 
 use std::collections::BTreeSet;
 
-use keyspace::{LeaseQuery, Query, QueryAnswer, lease::lock_changes};
+use keyspace::{Query, QueryAnswer, lease::lock_changes};
 use storage::StoreError;
 use types::{Acks, ErrorCode, Problem, Role, limits::LOCK_WAITS_MAX};
 
@@ -110,16 +110,6 @@ pub(crate) fn ends_wait(query: &Query, answer: &QueryAnswer) -> bool {
     match (query, answer) {
         (Query::Lease(query), QueryAnswer::Lease(answer)) => answer.ends_wait(query),
         _ => true,
-    }
-}
-
-/// Whether only the leader may answer a query, whatever read level is requested.
-pub(crate) fn is_leaders(query: &Query) -> bool {
-    use keyspace::LockWait;
-    match query {
-        Query::Lease(LeaseQuery::KeepAlive { .. } | LeaseQuery::Show { .. }) => true,
-        Query::Lease(LeaseQuery::Lock { wait, .. }) => *wait != LockWait::No,
-        _ => false,
     }
 }
 

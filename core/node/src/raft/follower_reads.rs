@@ -13,11 +13,10 @@ use keyspace::Query;
 use types::{GroupId, Guarantee, LogPosition, NodeId, Problem, contract::Read};
 
 use crate::{
-    api::{Op, Reply},
+    api::{Op, Reply, locks::needs_leader},
     engine::{Effect, Host},
     raft::{
         Asked, RaftGroups,
-        blocked_reads::is_leaders,
         group::{Confirmed, Group, ReadEvidence},
     },
     request::Origin,
@@ -46,7 +45,7 @@ impl RaftGroups {
         let Op::Query(query) = &asked.request.op else { return false };
         let leased = host.directory.get(&asked.request.keyspace).is_none_or(|at| at.contract.lease_reads);
         // Only the leader answers queries about lease times and lock queues, and reads that its read lease covers.
-        let leaders = leased || is_leaders(query) || matches!(query, Query::Lease(_));
+        let leaders = leased || needs_leader(query) || matches!(query, Query::Lease(_));
         asked.is_first
             && !leaders
             && group != GroupId::META

@@ -24,7 +24,7 @@ mod propose;
 mod read_index;
 mod read_leases;
 pub mod read_proof;
-mod reads;
+pub mod reads;
 mod requests;
 mod roles;
 pub mod shared_keep_alives;

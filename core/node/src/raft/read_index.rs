@@ -10,13 +10,13 @@ use types::Role;
 
 use super::{
     Asked, RaftGroups,
-    blocked_reads::{ends_wait, is_leaders},
+    blocked_reads::ends_wait,
     group::{Confirmed, Group, ReadEvidence},
     leases::tell_time,
     shared_keep_alives,
 };
 use crate::{
-    api::{Fatal, Op, ReplyBody},
+    api::{Fatal, Op, ReplyBody, locks::needs_leader},
     engine::Host,
 };
 
@@ -112,7 +112,7 @@ impl RaftGroups {
                 types::planted!(let query = &super::planted::query(host.config, query));
                 let mut answer = keyspace::answer(host.store, group.id, query)?;
                 let leads = group.leases.counts_in(confirmed.term) && group.raft.role() == Role::Leader;
-                if is_leaders(query) && !leads {
+                if needs_leader(query) && !leads {
                     self.retry(host, id);
                     continue;
                 }

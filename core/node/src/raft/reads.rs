@@ -15,11 +15,20 @@ use types::{
 
 use super::{RaftGroups, group::Group, read_proof::ReadProof, staleness::PROOF_EVERY_MS};
 use crate::{
-    api::{Fatal, Op, ReplyBody, Request},
+    api::{Fatal, NodeConfig, Op, ReplyBody, Request},
+    directory::Directory,
     engine::{Effect, Host, ReceiptFacts},
     request::Origin,
-    router::receipts::Replicas,
 };
+
+/// Read access to this node's keyspaces and Raft replicas, which is all that a local read or a receipt needs.
+#[derive(Clone, Copy)]
+pub(crate) struct Replicas<'a> {
+    pub config: &'a NodeConfig,
+    pub directory: &'a Directory,
+    pub store: &'a Store,
+    pub raft: &'a RaftGroups,
+}
 
 impl Replicas<'_> {
     /// The level that a group's replica, as it is now, delivers for a read. `None`: the leader must answer.

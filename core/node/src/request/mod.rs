@@ -1,6 +1,7 @@
 //! Origins, numbers and checks of requests, which the router shares with the engines and the catalog.
 
 pub mod forwards_seen;
+pub mod streams;
 pub mod value_kinds;
 pub mod versions;
 
@@ -16,6 +17,23 @@ pub(crate) const FORWARD_TIMEOUT_MS_MAX: u64 = 60_000;
 pub(crate) fn forward_timeout_ms(now_ms: u64, deadline_ms: u64) -> u64 {
     let left_ms = deadline_ms.saturating_sub(now_ms);
     left_ms - (left_ms / 8).min(100)
+}
+
+/// The part of the node that currently has a request. This alone determines which effects the request may have had.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Place {
+    /// Looking for a leader. Nothing was done.
+    Unrouted,
+    /// At the engine of Raft groups.
+    Raft(GroupId),
+    /// At the engine of Paxos groups.
+    Proposing(GroupId),
+    /// At the engine of leaderless groups.
+    Leaderless(GroupId),
+    /// In the provisional log of a shard, and waiting for disks.
+    Provisional(GroupId),
+    /// Forwarded to the leader; the outcome is unknown.
+    Forwarded(GroupId, NodeId),
 }
 
 /// A request on its way to the router. A part that needs a request carried out returns this to the node.

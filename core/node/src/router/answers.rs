@@ -2,8 +2,14 @@
 
 use types::{Applied, Problem};
 
-use super::{Router, waiting::Place};
-use crate::{api::Reply, directory::Keyspace, problems, raft::RaftGroups, request::Origin};
+use super::Router;
+use crate::{
+    api::Reply,
+    directory::Keyspace,
+    problems,
+    raft::RaftGroups,
+    request::{Origin, Place},
+};
 
 impl Router {
     /// Ends a request. Returns its last place, its origin and its final result, unless it had ended before. The caller

@@ -2,12 +2,10 @@
 
 use types::{GroupId, Now, Problem, contract::Read};
 
-use super::{
-    Router,
-    routing::group_of,
-    waiting::{Place, Waiting},
+use super::{Router, routing::group_of, waiting::Waiting};
+use crate::{
+    api::NodeConfig, directory::Directory, engines::Engines, problems, raft::RaftGroups, request::Place,
 };
-use crate::{api::NodeConfig, directory::Directory, engines::Engines, problems, raft::RaftGroups};
 
 impl Router {
     /// Stops waiting for groups that have had no leader for too long. Routes repeatable requests again, and returns the

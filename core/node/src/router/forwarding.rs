@@ -9,14 +9,14 @@ use wire::{
     message::{Forward, ForwardReply},
 };
 
-use super::{Router, codec, routing::may_come_by, waiting::Place};
+use super::{Router, codec, routing::may_come_by};
 use crate::{
     api::{NodeConfig, Op, Options, Reply, ReplyBody, Request},
     directory::{Directory, META_NAME},
     outbox::Outbox,
     problems,
     raft::RaftGroups,
-    request::{FORWARD_TIMEOUT_MS_MAX, Origin, Submission, forward_timeout_ms},
+    request::{FORWARD_TIMEOUT_MS_MAX, Origin, Place, Submission, forward_timeout_ms},
 };
 
 /// Longest response to a forwarded request, in bytes. The rest of a frame is enough for the message's other fields.

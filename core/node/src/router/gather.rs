@@ -8,16 +8,13 @@ use std::collections::BTreeMap;
 use keyspace::{Query, QueryAnswer, merge_pages, shard_limit};
 use types::{GroupId, Problem, Receipt};
 
-use super::{
-    Router,
-    waiting::{Place, Waiting},
-};
+use super::{Router, waiting::Waiting};
 use crate::{
     api::{Op, Reply, ReplyBody, Request},
     directory::Directory,
     problems::not_understood,
     raft::RaftGroups,
-    request::{Origin, Submission},
+    request::{Origin, Place, Submission},
 };
 
 /// The reads under way.

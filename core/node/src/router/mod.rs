@@ -14,7 +14,7 @@ mod codec;
 mod deadlines;
 pub mod forwarding;
 mod gather;
-pub mod receipts;
+mod receipts;
 pub mod routing;
 mod table;
 pub mod unknown_keyspaces;

@@ -1,19 +1,9 @@
 //! Receipts, built from the engine's facts about an answer and the router's facts about its request.
 
 use keyspace::provisional::Records;
-use storage::Store;
 use types::{GroupId, Hlc, Receipt, SessionToken};
 
-use crate::{api::NodeConfig, directory::Directory, engine::ReceiptFacts, raft::RaftGroups};
-
-/// Read access to this node's keyspaces and Raft replicas, which is all that a receipt needs of the node.
-#[derive(Clone, Copy)]
-pub(crate) struct Replicas<'a> {
-    pub config: &'a NodeConfig,
-    pub directory: &'a Directory,
-    pub store: &'a Store,
-    pub raft: &'a RaftGroups,
-}
+use crate::{engine::ReceiptFacts, raft::reads::Replicas};
 
 impl Replicas<'_> {
     /// The receipt of an answer with the timestamp `hlc`. `session` is the state that the client had seen before.

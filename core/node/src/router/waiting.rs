@@ -10,25 +10,8 @@ use types::{GroupId, NodeId};
 use super::Router;
 use crate::{
     api::{Op, Request},
-    request::{Origin, Submission},
+    request::{Origin, Place, Submission},
 };
-
-/// The part of the node that currently has a request. This alone determines which effects the request may have had.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
-    /// Looking for a leader. Nothing was done.
-    Unrouted,
-    /// At the engine of Raft groups.
-    Raft(GroupId),
-    /// At the engine of Paxos groups.
-    Proposing(GroupId),
-    /// At the engine of leaderless groups.
-    Leaderless(GroupId),
-    /// In the provisional log of a shard, and waiting for disks.
-    Provisional(GroupId),
-    /// Forwarded to the leader; the outcome is unknown.
-    Forwarded(GroupId, NodeId),
-}
 
 /// A request that waits for its answer.
 #[derive(Debug)]

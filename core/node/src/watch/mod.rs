@@ -26,8 +26,7 @@ use crate::{
     leaderless,
     outbox::Outbox,
     paxos, problems,
-    raft::RaftGroups,
-    router::receipts::Replicas,
+    raft::{RaftGroups, reads::Replicas},
 };
 use registry::{Served, Sources, Watcher};
 use selections::Selections;

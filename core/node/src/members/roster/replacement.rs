@@ -10,9 +10,6 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use types::{GroupId, KnownStart, NodeId};
 
-use super::Roster;
-use crate::status::{GroupStatus, NodeStatus};
-
 /// Time for which a member must have been refused, in milliseconds. After it, no read lease depends on the member's
 /// acknowledgements.
 pub const REFUSED_MS_MIN: u64 = 1_000;
@@ -148,30 +145,8 @@ struct Needed {
 }
 
 impl Report {
-    /// Report of the node with this status and roster about another member.
-    pub fn of(status: &NodeStatus, roster: &Roster, now_ms: u64, about: NodeId) -> Report {
-        Report {
-            peer: roster.seen(now_ms, about),
-            groups: status.groups.iter().map(|group| GroupReport::of(group, about)).collect(),
-            decided_anew: status.decided_anew,
-        }
-    }
-
     fn group(&self, group: GroupId) -> Option<&GroupReport> {
         self.groups.iter().find(|report| report.group == group)
-    }
-}
-
-impl GroupReport {
-    fn of(status: &GroupStatus, about: NodeId) -> GroupReport {
-        let replica = status.replicas.iter().find(|replica| replica.node == about);
-        GroupReport {
-            group: status.group,
-            term: status.term,
-            leader: status.leader,
-            commit_index: status.commit_index,
-            acknowledged: replica.map_or(0, |replica| replica.matched_index),
-        }
     }
 }
 

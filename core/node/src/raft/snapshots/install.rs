@@ -28,7 +28,7 @@ impl RaftGroups {
         to: NodeId,
         announce: RaftMessage,
     ) -> Result<(), Fatal> {
-        if host.keeps_snapshot_back(group.id, to) {
+        if host.space.keeps_snapshot_back(host.now, group.id, to) {
             types::mark!("snapshot_kept_back");
             // The engine asks again with the next heartbeat.
             group.raft.report_snapshot(to, false);
@@ -102,7 +102,7 @@ impl RaftGroups {
             }
             ChunkStep::Begin => {
                 group.abandon_snapshot()?;
-                if !host.has_room_for_snapshot(0) {
+                if !host.space.has_room_for_snapshot(0) {
                     return self.refuse_snapshot(host, id, from, transfer, DiskError::NoSpace.into());
                 }
                 let group = self.groups.get_mut(id).expect("the caller found it");
@@ -135,7 +135,7 @@ impl RaftGroups {
         receiving.heard_ms = host.now.mono_ms;
         let next = receiving.next;
         let required_bytes = receiving.staging.required_bytes(host.store.file_bytes());
-        if !host.has_room_for_snapshot(required_bytes) {
+        if !host.space.has_room_for_snapshot(required_bytes) {
             return self.fail_snapshot(host, id, DiskError::NoSpace.into());
         }
         if !chunk.last {
@@ -290,7 +290,7 @@ impl RaftGroups {
         ack: SnapshotAck,
     ) -> Result<(), Fatal> {
         if ack.no_space {
-            host.snapshot_refused(id, from);
+            host.space.snapshot_refused(host.now, id, from);
         }
         let (sends, ended) = self.sending.on_ack(host.now.mono_ms, id, from, ack)?;
         for body in sends {

@@ -2,13 +2,14 @@
 
 use keyspace::{Command, Terms, entry::encode_entry};
 use storage::{ReadRows, StoreError};
-use stream::{Change, Purpose, TxnStep};
+use stream::{Change, Purpose};
 use types::{GroupId, Now, Role};
 
 use crate::{
     api::{Op, room::Room},
     engine::Host,
     raft::{RaftGroups, group::Group},
+    request::streams::streams_of,
 };
 
 /// A leader's ticks.
@@ -28,25 +29,6 @@ impl Ticks {
     pub(super) fn is_proposed(&self) -> bool {
         self.proposed.is_some()
     }
-}
-
-/// The streams to which a command appends a client's records.
-pub(crate) fn streams_of(command: &Command) -> Vec<&str> {
-    let mut names = match command {
-        Command::Stream(command) => match &command.change {
-            Change::Append { stream, .. } => vec![stream.as_str()],
-            Change::Produce { batches, .. } => batches.iter().map(|(at, _)| at.stream.as_str()).collect(),
-            _ => Vec::new(),
-        },
-        Command::StreamTxn { streams, .. } => (streams.then.iter().chain(&streams.otherwise))
-            .filter_map(
-                |step| if let TxnStep::Append { stream, .. } = step { Some(stream.as_str()) } else { None },
-            )
-            .collect(),
-        _ => Vec::new(),
-    };
-    names.dedup();
-    names
 }
 
 /// Whether a command may carry many bytes for segments.

@@ -172,11 +172,13 @@ impl RaftGroups {
             types::mark!("block_copied_for_snapshot");
             receiving.heard_ms = now_ms;
             let required_bytes = receiving.staging.required_bytes(host.store.file_bytes());
-            let restored =
-                match host.has_room_for_snapshot(required_bytes + host.config.limits.disk_free_bytes_min) {
-                    true => host.store.segments().restore(id, block, &data),
-                    false => Err(DiskError::NoSpace),
-                };
+            let restored = match host
+                .space
+                .has_room_for_snapshot(required_bytes + host.config.limits.disk_free_bytes_min)
+            {
+                true => host.store.segments().restore(id, block, &data),
+                false => Err(DiskError::NoSpace),
+            };
             return restored.or_else(|error| self.fail_snapshot(host, id, error.into()));
         }
         Ok(())

@@ -13,6 +13,8 @@
 //!
 //! Engines share only the parts that [`Host`] lends them for one call, and never call each other.
 
+mod space;
+
 use storage::Store;
 use types::{Acks, Degraded, GroupId, Guarantee, NodeId, Now, Problem, ReadLease, Role, SessionToken};
 use wire::{PeerBody, PeerMessage};

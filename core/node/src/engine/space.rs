@@ -1,0 +1,208 @@
+//! The commands and log entries that an engine may accept or send, given the [space](crate::disk::space) on the disks
+//! of this node and its peers.
+
+use keyspace::{Command, LeaseCommand, Txn, TxnOp, entry::decode_entry, provisional::ProvisionalCommand};
+use raft_group::RaftGroup;
+use stream::{Change, TxnStep};
+use types::{GroupId, NodeId, Problem};
+use wire::message::{RaftKind, RaftMessage};
+
+use super::Host;
+use crate::{
+    api::{Op, room::Room},
+    directory::creates_keyspace,
+    disk::space::required_bytes,
+    problems,
+    request::streams::streams_of,
+};
+
+/// Appends to streams need this multiple of `disk_free_bytes_min` more than puts, so that keys can still be written
+/// and consumers can still commit when streams have filled the disk.
+const APPEND_MARGIN: u64 = 3;
+/// The same for transactions that commit an offset. Their consumers may be the ones that free disk space.
+const CONSUMER_MARGIN: u64 = 1;
+
+/// Whether a command leaves less on the disk once history is compacted.
+fn frees(group: GroupId, command: &Command) -> bool {
+    match command {
+        // Contracts, deletions of keyspaces, and operators' repairs. These entries are short and few.
+        _ if group == GroupId::META => !creates_keyspace(command),
+        Command::Delete { .. } | Command::Compact { .. } | Command::Reclaim { .. } => true,
+        Command::Txn(txn) => only_deletes(txn),
+        Command::Lease(command) => match command {
+            LeaseCommand::Revoke { .. } | LeaseCommand::Expire { .. } | LeaseCommand::StopWaiting { .. } => {
+                true
+            }
+            LeaseCommand::Grant { .. } | LeaseCommand::GrantToKeys { .. } | LeaseCommand::Enter { .. } => {
+                false
+            }
+        },
+        Command::Provisional(command) => matches!(command, ProvisionalCommand::Acknowledge { .. }),
+        Command::Stream(command) => matches!(
+            command.change,
+            Change::Tick
+                | Change::Expire
+                | Change::Alter { .. }
+                | Change::Delete { .. }
+                | Change::Trim { .. }
+                | Change::End { .. }
+                | Change::DeleteGroup { .. }
+        ),
+        Command::Put { .. }
+        | Command::Operate { .. }
+        | Command::StreamTxn { .. }
+        | Command::Restore { .. } => false,
+    }
+}
+
+fn only_deletes(txn: &Txn) -> bool {
+    txn.then.iter().chain(&txn.otherwise).all(|op| match op {
+        TxnOp::Delete { .. } | TxnOp::Get { .. } | TxnOp::Range { .. } => true,
+        TxnOp::Put { .. } | TxnOp::Increment { .. } => false,
+        TxnOp::Txn(txn) => only_deletes(txn),
+    })
+}
+
+/// As [`frees`], for an entry of the log. The entry that opens a term is needed to commit those after it.
+fn entry_frees(group: GroupId, data: &[u8]) -> bool {
+    data.is_empty() || decode_entry(data).is_ok_and(|entry| frees(group, &entry.command))
+}
+
+impl Host<'_> {
+    /// Writes that this node's own disk has room for.
+    pub(crate) fn room(&self) -> Room {
+        self.space.room()
+    }
+
+    /// Writes that a peer has room for, as far as this node knows.
+    pub(crate) fn peer_room(&self, peer: NodeId) -> Room {
+        self.space.peer_room(peer)
+    }
+
+    /// Returns the error for a change that has no room on this node, or on so many peers that it could not be
+    /// committed.
+    pub(crate) fn refuse_for_space(&self, group: GroupId, command: &Command) -> Option<Problem> {
+        types::planted!(if self.has_bug(raft_group::Planted::DeletesNeedRoom)
+            && self.room() < Room::Everything
+        {
+            return Some(problems::no_space(&[self.config.node]));
+        });
+        if frees(group, command) {
+            return (self.room() < Room::Freeing).then(|| problems::no_space_left(self.config.node));
+        }
+        if self.room() < Room::Everything {
+            return Some(problems::no_space(&[self.config.node]));
+        }
+        self.refuse_append(command).or_else(|| self.refuse_for_majority())
+    }
+
+    fn refuse_append(&self, command: &Command) -> Option<Problem> {
+        streams_of(command).first()?;
+        let commits = |step| matches!(step, &TxnStep::CommitOffset { .. });
+        let consumes =
+            matches!(command, Command::StreamTxn { streams, .. } if streams.then.iter().any(commits));
+        let margin = if consumes { CONSUMER_MARGIN } else { APPEND_MARGIN };
+        let limits = &self.config.limits;
+        let required = required_bytes(self.store, limits)
+            .saturating_add(limits.disk_free_bytes_min.saturating_mul(margin));
+        (self.space.free_bytes()? < required)
+            .then(|| problems::no_space_for_records(self.config.node, required))
+    }
+
+    /// Refuses a put that no majority has room for.
+    fn refuse_for_majority(&self) -> Option<Problem> {
+        let own = self.config.node;
+        let room = |node: NodeId| if node == own { self.room() } else { self.peer_room(node) };
+        let mut short = self.config.members.clone();
+        short.retain(|node| room(*node) < Room::Everything);
+        if short.is_empty() {
+            return None;
+        }
+        let there = |peer: NodeId| self.peers.has_heard(peer) && self.peers.seems_there(self.now, peer);
+        short.retain(|node| *node == own || there(*node));
+        let has_room = |node: &&NodeId| room(**node) == Room::Everything && (**node == own || there(**node));
+        let with_room = self.config.members.iter().filter(has_room).count() as u32;
+        (with_room < self.config.quorum() && !short.is_empty()).then(|| problems::no_space(&short))
+    }
+
+    /// As [`Host::refuse_for_space`], for a key that is decided without a leader: this node's room counts the same as
+    /// its peers'.
+    pub(crate) fn refuse_decision_for_space(&self, group: GroupId, op: &Op) -> Option<Problem> {
+        match op {
+            Op::Command(command) | Op::Once(_, command) if !frees(group, command) => {
+                self.refuse_for_majority()
+            }
+            _ => None,
+        }
+    }
+
+    /// Number of entries of a leader's append that this node accepts, given that its log already has `held` of them.
+    /// Puts that a leader accepted before it began to refuse puts are stored in the reserve, since deletes wait behind
+    /// them.
+    pub(crate) fn entries_taken(&self, group: GroupId, append: &RaftMessage, held: usize) -> usize {
+        match self.room() {
+            Room::Everything | Room::Following => append.entries.len(),
+            Room::Freeing if self.refuse_for_majority().is_some() => append.entries.len(),
+            Room::Freeing => {
+                let new = append.entries[held..].iter();
+                held + new.take_while(|entry| entry_frees(group, &entry.data)).count()
+            }
+            Room::Nothing => held,
+        }
+    }
+
+    /// Whether to hold back entries that the peer has no room for. The peer is probed at growing intervals, until its
+    /// log grows or it reports room.
+    pub(crate) fn keeps_back(
+        &mut self,
+        (group, raft): (GroupId, &RaftGroup),
+        to: NodeId,
+        message: &RaftMessage,
+    ) -> bool {
+        let room = self.peer_room(to);
+        let first = message.entries.first().filter(|_| message.kind == RaftKind::Append as i32);
+        let Some(first) = first.filter(|_| room < Room::Following) else { return false };
+        if room == Room::Freeing && (entry_frees(group, &first.data) || self.refuse_for_majority().is_some())
+        {
+            return false;
+        }
+        let progress = raft.status().progress;
+        let matched = progress.iter().find(|replica| replica.node == to).map_or(0, |replica| replica.matched);
+        self.space.keeps_entries_back(self.now, group, to, matched)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use keyspace::{Expect, Keys};
+
+    use super::*;
+    use crate::directory::KEYSPACES;
+
+    fn delete() -> TxnOp {
+        TxnOp::delete(Keys::One(vec![1]))
+    }
+
+    #[test]
+    fn commands_that_only_delete_free_space() {
+        let group = GroupId::of_keyspace(1);
+        let put = TxnOp::put([1], [2]);
+        let txn = |then, otherwise| Command::Txn(Txn { compares: Vec::new(), then, otherwise });
+        assert!(frees(group, &txn(vec![delete(), TxnOp::Get { key: vec![1] }], vec![])));
+        assert!(!frees(group, &txn(vec![delete()], vec![put.clone()])));
+        let nested = Txn { compares: Vec::new(), then: vec![put], otherwise: Vec::new() };
+        assert!(!frees(group, &txn(vec![delete(), TxnOp::Txn(nested)], vec![])));
+        let put = Command::Put { key: vec![1], value: vec![], expect: Expect::Revision(3), lease: None };
+        assert!(!frees(group, &put));
+        assert!(frees(GroupId::META, &put), "a contract is changed");
+        let create = Command::Put {
+            key: [KEYSPACES, b"new"].concat(),
+            value: vec![],
+            expect: Expect::Absent,
+            lease: None,
+        };
+        assert!(!frees(GroupId::META, &create));
+        assert!(entry_frees(group, &[]));
+        assert!(!entry_frees(group, &[255]));
+    }
+}
