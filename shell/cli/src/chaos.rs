@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, process::ExitCode, time::Duration};
 
-use ::chaos::{ChaosError, Entrance, Fault, Links, Outcome, Target, Wish, Word, built_in};
+use ::chaos::{ChaosError, Entrance, FAULTS, Links, Outcome, Target, Wish, Word, built_in};
 use scenario::Scenario;
 use serde_json::{Value, json};
 use tokio::{
@@ -35,7 +35,8 @@ fn list(json: bool) -> Result<ExitCode, Failure> {
             .iter()
             .map(|scenario| json!({"name": scenario.name, "about": scenario.about, "faults": scenario.faults.kinds}))
             .collect();
-        let faults = Fault::ALL.map(|fault| json!({"name": fault.name(), "about": fault.about()}));
+        let faults: Vec<Value> =
+            FAULTS.iter().map(|(fault, about)| json!({"name": fault, "about": about})).collect();
         say!("{}", json!({"scenarios": scenarios, "faults": faults}));
         return Ok(ExitCode::SUCCESS);
     }
@@ -44,8 +45,8 @@ fn list(json: bool) -> Result<ExitCode, Failure> {
         say!("  {:<18} {}", scenario.name, scenario.about);
     }
     say!("\nFaults, for `[faults] kinds` of a scenario of your own:");
-    for fault in Fault::ALL {
-        say!("  {:<18} {}", fault.name(), fault.about());
+    for (fault, about) in FAULTS {
+        say!("  {:<18} {about}", fault.name());
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -249,9 +250,7 @@ fn as_json(outcome: &Outcome, report: &Path) -> Value {
     let skipped: Vec<Value> = outcome
         .skipped
         .iter()
-        .map(|skipped| {
-            json!({"what": skipped.what, "why": skipped.why, "instead": skipped.instead.map(Fault::name)})
-        })
+        .map(|skipped| json!({"what": skipped.what, "why": skipped.why, "instead": skipped.instead}))
         .collect();
     let operations: u64 = outcome.counts.values().map(|counts| counts.invoked).sum();
     json!({

@@ -23,16 +23,15 @@ pub fn built_in() -> Result<Vec<Scenario>, Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::faults::{Fault, meant};
+    use crate::faults::kind::injectable;
 
     #[test]
     fn they_are_scenarios_and_every_fault_is_in_one() {
         let all = built_in().expect("they can be read");
-        let names: Vec<String> =
+        let named: Vec<_> =
             all.into_iter().flat_map(|scenario| scenario.faults.kinds.unwrap_or_default()).collect();
-        assert!(names.iter().all(|name| meant(name).is_some()));
-        for fault in Fault::ALL {
-            assert!(names.iter().any(|name| name == fault.name()), "{fault} is in no scenario");
+        for fault in injectable() {
+            assert!(named.contains(&fault), "{fault} is in no scenario");
         }
     }
 }

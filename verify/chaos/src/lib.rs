@@ -26,7 +26,7 @@ mod work;
 
 pub use built_in::built_in;
 pub use error::ChaosError;
-pub use faults::{Fault, Planned};
+pub use faults::{Planned, kind::FAULTS};
 pub use report::html;
 pub use run::{Outcome, run};
 pub use verdict::{Verdict, Word};

@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use scenario::Fault;
 use tokio::{
     sync::{mpsc, watch},
     task::JoinSet,
@@ -22,7 +23,7 @@ use crate::{
     cluster::{self, Cluster, Wanted},
     crew::{self, Crew, KEYSPACE, Kit},
     door::{Door, Etcd, Http, Quorate},
-    faults::{self, Fault, Hand, Happened, Planned},
+    faults::{self, Hand, Happened, Planned, kind},
     finale,
     measure::{Measure, Second},
     network::{Effect, Place},
@@ -136,7 +137,7 @@ async fn supervised(
 
     let wants = |fault: fn(Fault) -> bool| drawn.palette.faults.iter().any(|kind| fault(*kind));
     let wanted = Wanted {
-        clocks: wants(Fault::needs_clocks),
+        clocks: wants(kind::needs_clocks),
         disks: wants(|fault| fault == Fault::DiskFull),
         links: wish.links,
         entrance: Entrance::Http,
@@ -217,7 +218,7 @@ async fn supervised(
         dir: histories_dir,
         clock,
         measure: Arc::clone(&measure),
-        keeps_hlc: !drawn.palette.faults.iter().any(|fault| fault.sets_clocks_far()),
+        keeps_hlc: !drawn.palette.faults.iter().any(|fault| kind::sets_clocks_far(*fault)),
         threads: drawn.threads,
     };
     let mut crew = Crew::new(kit, wish.seed);
@@ -359,9 +360,9 @@ fn without_what_is_not_there(drawn: &mut Drawn, cluster: &Cluster) {
     let no_delay = namespaces.and_then(|namespaces| namespaces.cannot_delay()).map(str::to_owned);
     let no_rate = namespaces.and_then(|namespaces| namespaces.cannot_narrow()).map(str::to_owned);
     let why_not = |fault: Fault| match (&cluster.clocks, &cluster.disks) {
-        (Err(why), _) if fault.needs_clocks() => Some(why.clone()),
+        (Err(why), _) if kind::needs_clocks(fault) => Some(why.clone()),
         (_, Err(why)) if fault == Fault::DiskFull => Some(why.clone()),
-        _ if fault.is_late() => no_delay.clone(),
+        _ if kind::is_late(fault) => no_delay.clone(),
         _ if fault == Fault::Throttle => no_rate.clone(),
         _ => None,
     };

@@ -3,12 +3,15 @@
 
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
-use scenario::{Kind, Scenario, Span};
+use scenario::{Fault, Kind, Scenario, Span};
 
 use crate::{
     ChaosError,
     checkers::Checkers,
-    faults::{Fault, Meant, Palette, meant},
+    faults::{
+        Palette,
+        kind::{self, Support},
+    },
     network::Effect,
     work::Manner,
 };
@@ -137,7 +140,7 @@ pub const KINDS: [Kind; 7] = [
 /// Draws the parameters that the scenario leaves open.
 ///
 /// # Errors
-/// If the scenario names an unknown fault, or the run would take too long.
+/// If the scenario names an unknown checker, or the run would take too long.
 pub fn draw(wish: &Wish) -> Result<Drawn, ChaosError> {
     let scenario = &wish.scenario;
     let mut dice = fastrand::Rng::with_seed(wish.seed ^ 0x7363_656e_6172_696f);
@@ -165,7 +168,7 @@ pub fn draw(wish: &Wish) -> Result<Drawn, ChaosError> {
     }
     let checkers = Checkers::named(&scenario.checkers.names);
     let checkers = checkers.map_err(|words| ChaosError::usage(format!("checkers.names: {words}")))?;
-    let (faults, mut skipped) = faults_of(scenario, nodes)?;
+    let (faults, mut skipped) = faults_of(scenario, nodes);
     if let left_out @ [_, ..] = checkers.left_out().as_slice() {
         let what = format!("judges: {}", left_out.join(", "));
         let why = "the scenario names others under [checkers]".to_owned();
@@ -244,45 +247,37 @@ pub fn draw(wish: &Wish) -> Result<Drawn, ChaosError> {
     })
 }
 
-fn faults_of(scenario: &Scenario, nodes: usize) -> Result<(Vec<Fault>, Vec<Skipped>), ChaosError> {
+fn faults_of(scenario: &Scenario, nodes: usize) -> (Vec<Fault>, Vec<Skipped>) {
     let (mut faults, mut skipped) = (Vec::new(), Vec::new());
-    let names: Vec<String> = match &scenario.faults.kinds {
-        Some(kinds) => kinds.clone(),
-        None => Fault::ALL.map(|fault| fault.name().to_owned()).to_vec(),
-    };
-    for name in names {
-        let Some(meant) = meant(&name) else {
-            let all = Fault::ALL.map(Fault::name).join(", ");
-            return Err(ChaosError::usage(format!("unknown fault {name:?}; the faults are {all}")));
-        };
+    for named in scenario.faults.kinds.clone().unwrap_or_else(kind::injectable) {
         let mut skip = |why: &str, instead| {
-            skipped.push(Skipped { what: name.clone(), why: why.to_owned(), instead });
+            skipped.push(Skipped { what: named.name().to_owned(), why: why.to_owned(), instead });
         };
-        let fault = match meant {
-            Meant::Same(fault) => fault,
-            Meant::Nearest(fault, why) => {
+        let fault = match kind::support(named) {
+            Support::Direct => named,
+            Support::Nearest(fault, why) => {
                 skip(why, Some(fault));
                 fault
             }
-            Meant::Never(why) => {
+            Support::Never(why) => {
                 skip(why, None);
                 continue;
             }
         };
-        if nodes < fault.nodes_min() {
-            skip(&format!("it needs at least {} nodes", fault.nodes_min()), None);
+        if nodes < kind::nodes_min(fault) {
+            skip(&format!("it needs at least {} nodes", kind::nodes_min(fault)), None);
         } else if !faults.contains(&fault) {
             faults.push(fault);
         }
     }
-    Ok((faults, skipped))
+    (faults, skipped)
 }
 
 /// Returns the faults that links of this kind can have, and records the others.
 fn of_links(faults: Vec<Fault>, links: Links, skipped: &mut Vec<Skipped>) -> Vec<Fault> {
     let why_not = |fault: Fault| match links {
-        Links::Proxy => fault.not_by_relays(),
-        Links::Namespaces => fault.not_by_namespaces(),
+        Links::Proxy => kind::not_by_relays(fault),
+        Links::Namespaces => kind::not_by_namespaces(fault),
     };
     kept(faults, why_not, skipped)
 }
@@ -308,7 +303,7 @@ fn kept(
 fn of_target(faults: Vec<Fault>, target: &Target, skipped: &mut Vec<Skipped>) -> Vec<Fault> {
     let why_not = |fault: Fault| match target {
         Target::Quorate { .. } => None,
-        Target::StartEtcd { .. } if fault == Fault::Corrupt => {
+        Target::StartEtcd { .. } if fault == Fault::Corruption => {
             Some("its peers use no TLS here, so they could not detect it")
         }
         Target::StartEtcd { .. } if fault == Fault::DiskFull => Some("etcd exits when its disk is full"),
@@ -317,7 +312,7 @@ fn of_target(faults: Vec<Fault>, target: &Target, skipped: &mut Vec<Skipped>) ->
         Target::Etcd { pids, .. } if fault == Fault::Pause => {
             pids.is_empty().then_some("the processes are not known (use --etcd-pids)")
         }
-        Target::Etcd { .. } if fault.needs_processes() => Some(
+        Target::Etcd { .. } if kind::needs_processes(fault) => Some(
             "this command did not start the cluster, so it can only pause the processes (use --start-etcd)",
         ),
         Target::Etcd { .. } => {
@@ -378,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_for_five_nodes_are_skipped_with_three_and_an_unknown_fault_is_refused() {
+    fn faults_for_five_nodes_are_skipped_with_three_and_each_kind_of_link_skips_its_own() {
         let scenario = |faults: &str| {
             let text = format!("about = \"a test\"\n[faults]\nkinds = [{faults}]\n");
             scenario::parse("test", &text).expect("it is one")
@@ -392,8 +387,6 @@ mod tests {
         assert_eq!(by_relays.palette.faults, [Fault::HalfOpen, Fault::Split]);
         assert_eq!(by_kernel.palette.faults, [Fault::Loss, Fault::Split]);
         assert!(by_relays.skipped[0].what == "loss" && by_kernel.skipped[0].what == "half_open");
-        let error = draw(&wish(scenario("\"earthquake\""), None)).expect_err("no such fault");
-        assert!(error.to_string().contains("rolling_restart"), "{error}");
     }
 
     #[test]
@@ -426,12 +419,15 @@ mod tests {
 
     #[test]
     fn a_cluster_that_was_not_started_here_is_never_killed() {
-        let all = Fault::ALL.to_vec();
+        let all = kind::injectable();
         let endpoints = vec!["127.0.0.1:1".parse().expect("an address")];
         for pids in [Vec::new(), vec![1]] {
             let target = Target::Etcd { endpoints: endpoints.clone(), pids: pids.clone() };
             let kept = of_target(all.clone(), &target, &mut Vec::new());
-            assert!(kept.iter().all(|fault| *fault == Fault::Pause || !fault.needs_processes()), "{kept:?}");
+            assert!(
+                kept.iter().all(|fault| *fault == Fault::Pause || !kind::needs_processes(*fault)),
+                "{kept:?}"
+            );
             assert_eq!(kept.contains(&Fault::Pause), !pids.is_empty());
         }
     }

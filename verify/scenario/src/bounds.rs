@@ -86,7 +86,8 @@ pub fn check(scenario: &Scenario) -> Vec<String> {
     found.span("workload.think_ms", workload.think_ms, (0, 60_000));
     found.number("workload.hot_key_per_mille", workload.hot_key_per_mille, (0, 1_000));
 
-    found.names("faults.kinds", faults.kinds.as_deref().unwrap_or_default());
+    let names: Vec<&str> = faults.kinds.iter().flatten().map(|fault| fault.name()).collect();
+    found.names("faults.kinds", &names);
     found.span("faults.every_ms", faults.every_ms, (10, 600_000));
     found.number("faults.together", faults.together, (1, 16));
     found.span("faults.lasting_ms", faults.lasting_ms, (10, 600_000));

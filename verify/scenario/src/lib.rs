@@ -3,12 +3,13 @@
 //!
 //! A [`Scenario`] states requirements; the runner draws everything that it leaves open from a seed. Parsing is
 //! strict: an unknown field, a number out of bounds or an empty list is an error that lists the valid choices.
-//! Names of faults and checkers are strings here: each runner knows the names that it supports, and rejects the
-//! others.
+//! Names of checkers are strings here: each runner has its own checkers, and rejects other names.
 
 mod bounds;
+mod fault;
 mod read;
 mod scenario;
 
+pub use fault::Fault;
 pub use read::{Problem, load, load_folder, parse};
 pub use scenario::{Checkers, Cluster, Disk, Duration, Faults, Kind, Network, Scenario, Span, Workload};

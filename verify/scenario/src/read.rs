@@ -13,7 +13,7 @@ const FILE_BYTES_MAX: u64 = 64 * 1024;
 /// Reason why a scenario could not be read. Nothing was run.
 #[derive(Debug, thiserror::Error)]
 pub enum Problem {
-    /// The text is not valid TOML, or has an unknown field or kind.
+    /// The text is not valid TOML, or has an unknown field, kind of operation or fault.
     #[error("{name}: {error}")]
     Syntax {
         /// Name of the scenario.

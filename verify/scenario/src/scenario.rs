@@ -2,6 +2,8 @@
 
 use serde::Deserialize;
 
+use crate::Fault;
+
 /// A scenario: limits on randomly drawn clusters, workloads and faults. The default has no limits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -155,7 +157,7 @@ impl Kind {
 pub struct Faults {
     /// Kinds of fault that occur. An empty list means a quiet run, in which the network loses no messages either,
     /// unless `[network]` says otherwise.
-    pub kinds: Option<Vec<String>>,
+    pub kinds: Option<Vec<Fault>>,
     /// Mean time between two faults.
     pub every_ms: Option<Span>,
     /// Number of kinds of fault that may be active at the same time.

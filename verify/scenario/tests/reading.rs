@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf};
 
-use scenario::{Kind, Scenario, Span, load, load_folder, parse};
+use scenario::{Fault, Kind, Scenario, Span, load, load_folder, parse};
 
 const WHOLE: &str = r#"
 about = "Every node sees a majority, and no two see the same one"
@@ -54,7 +54,7 @@ fn everything_that_can_be_said_is_read() {
     assert_eq!(read.workload.kinds, Some(Kind::ALL.to_vec()));
     assert!(Kind::ALL.iter().all(|kind| WHOLE.contains(&format!("{:?}", kind.name()))));
     assert_eq!(read.workload.clients, Some(Span { from: 2, to: 8 }));
-    assert_eq!(read.faults.kinds, Some(vec!["majority_ring".into(), "kill".into()]));
+    assert_eq!(read.faults.kinds, Some(vec![Fault::MajorityRing, Fault::Kill]));
     assert_eq!(read.faults.together, Some(1));
     assert_eq!(read.faults.lasting_ms, Some(Span { from: 500, to: 2000 }));
     assert_eq!(read.network.corrupt_per_mille, Some(Span { from: 0, to: 15 }));
@@ -97,6 +97,10 @@ fn errors_name_the_mistake_and_the_valid_choices() {
         ("about = \"x\"\n[workload]\nvalue_bytes = [2000000]", "it can be 1 to 1048576"),
         ("about = \"x\"\n[faults]\nkinds = [\"kill\", \"kill\"]", "faults.kinds names \"kill\" twice"),
         ("about = \"x\"\n[faults]\nevery_ms = { from = 0, to = 5 }", "faults.every_ms.from is 0"),
+        (
+            "about = \"x\"\n[faults]\nkinds = [\"earthquake\"]",
+            "unknown fault \"earthquake\"; the faults are power_loss, kill",
+        ),
         ("about = \"x\"\n[faults]\ntogether = 0", "faults.together is 0"),
         ("about = \"x\"\n[network]\nloss_per_mille = { from = 0, to = 900 }", "it can be 0 to 500"),
         ("about = \"x\"\n[network]\nlatency_us = [0]", "network.latency_us is 0"),
@@ -162,4 +166,11 @@ fn folders_are_read_in_order_of_names() {
     assert!(
         load(&folder.0.join("d.toml")).expect_err("it is not there").to_string().starts_with("cannot read ")
     );
+}
+
+#[test]
+fn each_fault_is_found_by_its_name() {
+    for fault in Fault::ALL {
+        assert_eq!(fault.name().parse(), Ok(*fault));
+    }
 }

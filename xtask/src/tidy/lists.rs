@@ -1,5 +1,5 @@
 //! Checks that lists of names which stand in several places are complete in each of them: the fields of receipts and
-//! contracts, error codes, and faults.
+//! contracts, and error codes.
 
 use super::SourceFile;
 
@@ -24,7 +24,7 @@ struct List {
     copies: &'static [Part],
 }
 
-const LISTS: [List; 4] = [
+const LISTS: [List; 3] = [
     List {
         entry: "the field of receipts",
         source: part("core/types/src/receipt.rs", "pub struct Receipt {", "\n}", "\n    pub *: "),
@@ -52,14 +52,6 @@ const LISTS: [List; 4] = [
         entry: "the error code",
         source: part("core/types/src/error.rs", "fn name(", "\n    }\n", " => \"*\","),
         copies: &[part("shell/client/src/error.rs", "\ncodes! {", "\n}", " = \"*\",")],
-    },
-    List {
-        entry: "the simulator's fault",
-        source: part("verify/sim/src/faults/kinds.rs", "\nkinds! {", "\n}", " \"*\" "),
-        copies: &[
-            part("verify/chaos/src/faults/kind.rs", "\nfaults! {", "", "\"*\""),
-            part("docs/internals/simulation.md", "\n## Faults", "\n## ", "`*`"),
-        ],
     },
 ];
 

@@ -5,13 +5,14 @@ use std::{
     time::Duration,
 };
 
+use scenario::Fault;
 use tokio::{
     sync::{mpsc, watch},
     time::{sleep, timeout},
 };
 
 use super::{
-    Fault, Planned, Whom, pairs,
+    Planned, Whom, pairs,
     partitions::{self, Loses},
 };
 use crate::{
@@ -142,9 +143,9 @@ impl Hand {
             Fault::Kill | Fault::Restart | Fault::Pause | Fault::PauseThenKill | Fault::CrashLoop => {
                 self.one_process(planned, victim, index, dice).await
             }
-            Fault::KillAll | Fault::RollingRestart => self.all_processes(planned, index).await,
+            Fault::KillEverywhere | Fault::RollingRestart => self.all_processes(planned, index).await,
             Fault::DiskFull => self.full_disk(victim, lasts, index).await,
-            Fault::ClockJump | Fault::ClockSkew | Fault::ClockStrobe => {
+            Fault::WallJump | Fault::ClockSkew | Fault::ClockStrobe => {
                 self.clock(planned, victim, index, dice).await
             }
             Fault::Flapping => self.flap(planned, victim, index, dice).await,
@@ -204,7 +205,7 @@ impl Hand {
                 let per_mille = dice.u16(10..=200);
                 (everywhere(Effect::Lossy { per_mille }), format!("all peers, {per_mille} of 1000 packets"))
             }
-            Fault::Corrupt => {
+            Fault::Corruption => {
                 let per_mille = dice.u16(5..=100);
                 (everywhere(Effect::Corrupt { per_mille }), format!("all peers, {per_mille} of 1000 chunks"))
             }
@@ -293,7 +294,7 @@ impl Hand {
         let nodes = self.cluster.size();
         let words = format!("all {nodes} nodes");
         self.tell(index, &words);
-        if planned.fault == Fault::KillAll {
+        if planned.fault == Fault::KillEverywhere {
             let mut kills = tokio::task::JoinSet::new();
             for node in &self.cluster.nodes {
                 let node = Arc::clone(node);

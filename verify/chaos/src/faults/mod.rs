@@ -1,11 +1,10 @@
 //! Faults on real processes: their kinds, their schedule and their injection.
 
 mod act;
-mod kind;
+pub mod kind;
 mod partitions;
 mod schedule;
 
 pub use act::{Hand, Happened};
-pub use kind::{Fault, Meant, meant};
 pub use partitions::pairs;
 pub use schedule::{Palette, Planned, Whom, draw};

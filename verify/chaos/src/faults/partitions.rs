@@ -1,8 +1,8 @@
 //! The links that a partition blocks, as pairs of sender and receiver.
 
-use crate::network::{Effect, Hurt, Place};
+use scenario::Fault;
 
-use super::Fault;
+use crate::network::{Effect, Hurt, Place};
 
 /// Effect of a silent link on the bytes sent over it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

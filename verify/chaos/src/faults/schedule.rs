@@ -3,7 +3,7 @@
 
 use std::{fmt, time::Duration};
 
-use super::Fault;
+use scenario::Fault;
 
 /// Target of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,13 +109,13 @@ fn between(dice: &mut fastrand::Rng, (least, most): (Duration, Duration)) -> Dur
 fn length(fault: Fault) -> (Duration, Duration) {
     let (least, most) = match fault {
         Fault::Kill | Fault::Restart => (200, 4_000),
-        Fault::KillAll => (100, 1_500),
+        Fault::KillEverywhere => (100, 1_500),
         Fault::Pause => (300, 5_000),
         Fault::PauseThenKill => (500, 3_000),
         Fault::CrashLoop => (1_500, 4_000),
         Fault::RollingRestart => (2_000, 6_000),
         Fault::Flapping => (2_500, 7_000),
-        Fault::Reset | Fault::Corrupt => (500, 3_000),
+        Fault::Reset | Fault::Corruption => (500, 3_000),
         Fault::ClockStrobe => (1_500, 5_000),
         _ => (1_500, 7_000),
     };

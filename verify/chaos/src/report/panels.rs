@@ -2,13 +2,15 @@
 
 use std::fmt::Write as _;
 
+use scenario::Fault;
+
 use super::{
     axis::{LEFT, RIGHT, Time, Values, WIDTH},
     text::{escape, seconds},
 };
 use crate::{
     cluster::Life,
-    faults::{Fault, Happened},
+    faults::{Happened, kind},
     network::{Place, Way},
     run::Outcome,
     watching::Sample,
@@ -101,9 +103,9 @@ fn ended(fault: &Happened, outcome: &Outcome) -> u64 {
 
 /// Returns the CSS class for the family of a fault.
 pub fn family(fault: Fault) -> &'static str {
-    if fault.needs_clocks() || fault == Fault::DiskFull {
+    if kind::needs_clocks(fault) || fault == Fault::DiskFull {
         "machine"
-    } else if fault.needs_processes() {
+    } else if kind::needs_processes(fault) {
         "process"
     } else {
         "network"

@@ -6,7 +6,7 @@ use super::{
     panels::{family, lags},
     text::{escape, number, seconds},
 };
-use crate::{cluster::Life, run::Outcome};
+use crate::{cluster::Life, faults::kind, run::Outcome};
 
 fn table(heads: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let mut html = String::from("<div class=\"wide\"><table><tr>");
@@ -90,7 +90,7 @@ pub fn faults(outcome: &Outcome) -> String {
             seconds(to - fault.began_ms.min(to)),
             format!("<span class=\"dot {}\"></span>{}", family(fault.fault), fault.fault),
             escape(&fault.words),
-            fault.fault.about().to_owned(),
+            kind::about(fault.fault).to_owned(),
         ]
     });
     table(&["At", "for", "fault", "whom", "what it is"], rows)

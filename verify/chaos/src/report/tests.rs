@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use scenario::Fault;
+
 use super::html;
 use crate::{
     cluster::Life,
-    faults::{Fault, Happened},
+    faults::Happened,
     measure::Second,
     network::{Place, Way},
     record::Counts,

@@ -1,9 +1,9 @@
 //! Faults of clocks. Monotonic clocks run faster or slower within the bounds that contracts allow for; wall clocks
 //! are arbitrary.
 
+use scenario::Fault;
 use types::NodeId;
 
-use super::kinds::FaultKind;
 use crate::world::{World, event::Recovery, plan::SECOND};
 
 /// Possible largest errors of a wall clock. Wrong settings usually cause small errors, but sometimes errors of
@@ -12,22 +12,22 @@ const OFFSETS_MS: [u64; 4] = [1_000, 70_000, 600_000, 10 * 365 * 86_400_000];
 
 impl World {
     /// Injects a fault into a node's clock. Returns whether the fault was possible.
-    pub(super) fn harm_clock(&mut self, kind: FaultKind, node: NodeId) -> bool {
+    pub(super) fn harm_clock(&mut self, kind: Fault, node: NodeId) -> bool {
         let far_ms = self.dice.pick(&OFFSETS_MS);
         let offset_ms = self.dice.below(2 * far_ms) as i64 - far_ms as i64;
         let clock = &mut self.hosts[node.0 as usize].clock;
         match kind {
-            FaultKind::WallJump => clock.set_wall(offset_ms),
-            FaultKind::ClockSkew => {
+            Fault::WallJump => clock.set_wall(offset_ms),
+            Fault::ClockSkew => {
                 clock.skew(offset_ms);
                 self.later(2 * SECOND, Recovery::Unskew(node, offset_ms));
             }
-            FaultKind::ClockStrobe => {
+            Fault::ClockStrobe => {
                 // The clock jumps many times a second, and never in the rhythm of the node's ticks.
                 clock.strobe(self.now_us, self.dice.between(1_300, 90_000), offset_ms);
                 self.later(SECOND, Recovery::Steady(node));
             }
-            FaultKind::ClockDrift => {
+            Fault::ClockDrift => {
                 let mono_ppm = self.dice.between(0, 2 * self.plan.clock_drift_ppm);
                 let mono_ppm = 1_000_000 - self.plan.clock_drift_ppm + mono_ppm;
                 let wall_ppm = self.dice.pick(&[100_000, 500_000, 2_000_000, 20_000_000]);

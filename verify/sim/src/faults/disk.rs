@@ -2,11 +2,11 @@
 
 use keyspace::{Command, LeaseCommand};
 use node::{Op, Reply};
+use scenario::Fault;
 use types::{ErrorCode, NodeId, Problem};
 
 use super::{
     End,
-    kinds::FaultKind,
     rot::{Rot, damage_segment, rot_store, truncate},
 };
 use crate::{
@@ -21,24 +21,24 @@ use crate::{
 
 impl World {
     /// Injects a fault into a node's disk. Returns whether the fault was possible.
-    pub(super) fn harm_disk(&mut self, kind: FaultKind, node: NodeId) -> bool {
+    pub(super) fn harm_disk(&mut self, kind: Fault, node: NodeId) -> bool {
         let number = node.0 as usize;
         match kind {
-            FaultKind::ReadError => {
+            Fault::ReadError => {
                 self.hosts[number].troubles.fail_read_after(self.dice.below(30));
                 true
             }
-            FaultKind::WriteError => {
+            Fault::WriteError => {
                 self.hosts[number].troubles.fail_write_after(self.dice.below(12));
                 true
             }
-            FaultKind::SyncFailure => {
+            Fault::SyncFailure => {
                 self.hosts[number].sync_failure_armed = true;
                 let nth = self.dice.between(1, 4);
                 self.hosts[number].files.fail_sync(nth);
                 true
             }
-            FaultKind::DiskFull => {
+            Fault::DiskFull => {
                 let host = &mut self.hosts[number];
                 let room = self.dice.below(2 * self.plan.limits.segment_bytes);
                 host.full = true;
@@ -46,7 +46,7 @@ impl World {
                 self.later(SECOND, Recovery::Space(node));
                 true
             }
-            FaultKind::DisksShort => {
+            Fault::DisksShort => {
                 if self.hosts.iter().any(|host| host.full) {
                     return false;
                 }
@@ -71,8 +71,8 @@ impl World {
                 }
                 true
             }
-            FaultKind::BitRot if self.hosts[number].is_unreliable() => false,
-            FaultKind::BitRot => {
+            Fault::BitRot if self.hosts[number].is_unreliable() => false,
+            Fault::BitRot => {
                 self.end_and_restart(node, End::Kill);
                 let host = &mut self.hosts[number];
                 if host.rot.is_none() {
@@ -81,30 +81,30 @@ impl World {
                 }
                 false
             }
-            FaultKind::SegmentDamage if self.plan.nodes < 3 => false,
-            FaultKind::SegmentDamage => {
+            Fault::SegmentDamage if self.plan.nodes < 3 => false,
+            Fault::SegmentDamage => {
                 let number = self.hosts.iter().position(|host| host.has_damaged_segments).unwrap_or(number);
                 let damaged = damage_segment(&self.hosts[number].files, &mut self.dice);
                 self.note(format_args!("damaged on node {number}: {damaged:?}"));
                 self.hosts[number].has_damaged_segments |= damaged.is_some();
                 damaged.is_some()
             }
-            FaultKind::ForeignRow => self.write_foreign_row(node),
-            FaultKind::StoreRot | FaultKind::TruncatedFile => {
+            Fault::ForeignRow => self.write_foreign_row(node),
+            Fault::StoreRot | Fault::TruncatedFile => {
                 if !self.may_forget() || self.hosts[number].is_unreliable() {
                     return false;
                 }
                 self.end_and_restart(node, End::Kill);
                 let (files, dice) = (&self.hosts[number].files, &mut self.dice);
                 let damaged = match kind {
-                    FaultKind::StoreRot => rot_store(files, dice),
+                    Fault::StoreRot => rot_store(files, dice),
                     _ => truncate(files, dice),
                 };
                 self.note(format_args!("damaged: {damaged:?}"));
                 self.hosts[number].damaged = damaged;
                 self.hosts[number].damaged.is_some()
             }
-            FaultKind::StalledDisk => {
+            Fault::StalledDisk => {
                 let until_us = self.now_us + self.dice.between(500, 5_000) * MS;
                 self.injector.passes_at(until_us);
                 self.hosts[number].stalled_until_us = until_us;
@@ -116,7 +116,7 @@ impl World {
                 }
                 true
             }
-            FaultKind::SlowDisk => {
+            Fault::SlowDisk => {
                 self.hosts[number].slowness = self.dice.between(5, 50);
                 self.later(self.plan.lasting_us.unwrap_or(SECOND), Recovery::Fast(node));
                 true

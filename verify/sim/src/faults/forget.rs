@@ -19,10 +19,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use scenario::Fault;
 use storage::MemFiles;
 use types::{GroupId, NodeId, Role};
 
-use super::{End, kinds::FaultKind};
+use super::End;
 use crate::{
     machine::{durable::DurableLog, host::Host, rosters::Labels},
     world::{
@@ -99,17 +100,17 @@ impl World {
     }
 
     /// Injects a loss of acknowledged data. Returns whether the fault was possible.
-    pub(super) fn harm_memory(&mut self, kind: FaultKind, node: NodeId) -> bool {
+    pub(super) fn harm_memory(&mut self, kind: Fault, node: NodeId) -> bool {
         let number = node.0 as usize;
         if !self.may_forget() || self.hosts[number].is_unreliable() {
             return false;
         }
         match kind {
-            FaultKind::LyingSync => {
+            Fault::LyingSync => {
                 self.hosts[number].troubles.lie(true);
                 self.later(2 * SECOND, Recovery::Expose(node));
             }
-            FaultKind::StaleRestore => {
+            Fault::StaleRestore => {
                 let host = &mut self.hosts[number];
                 if host.process.is_none() {
                     return false;
@@ -121,7 +122,7 @@ impl World {
                 self.end_and_restart(node, End::Kill);
                 self.later(2 * SECOND, Recovery::Restore(node));
             }
-            FaultKind::LostTail => {
+            Fault::LostTail => {
                 self.end(node, End::Kill);
                 if !super::rot::lose_tail(&self.hosts[number].files, &mut self.dice) {
                     self.start_later(node, 400 * MS);
@@ -129,12 +130,12 @@ impl World {
                 }
                 self.forget(node, true);
             }
-            FaultKind::DiskLoss if self.dice.chance(400) => {
+            Fault::DiskLoss if self.dice.chance(400) => {
                 self.take_away(node);
                 self.counts.add("lost_for_good", 1);
             }
-            FaultKind::DiskLoss => self.empty_disk(node),
-            FaultKind::MisdirectedWrite => {
+            Fault::DiskLoss => self.empty_disk(node),
+            Fault::MisdirectedWrite => {
                 let luck = self.dice.next();
                 self.hosts[number].troubles.misdirect_write(luck);
                 self.later(SECOND, Recovery::Expose(node));

@@ -1,8 +1,7 @@
-//! The kinds of fault that are injected at a given moment: one table with the description, name and target of each. A
-//! new kind also belongs in a list in `world/plan.rs`, so that earlier seeds keep their faults, and in
-//! `verify/chaos/src/faults/kind.rs`.
+//! The simulator's view of each [`Fault`]: the part of the world that it affects, and its effect there. A new kind also
+//! belongs in a list in `world/plan.rs`, so that earlier seeds keep their faults.
 
-use std::{fmt, str::FromStr};
+use scenario::Fault;
 
 /// Part of the world that a fault affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,214 +14,178 @@ pub enum Family {
     Clock,
     /// Disks.
     Disk,
-    /// The data that a member has acknowledged: see [`super::forget`].
+    /// The data that a member has acknowledged.
     Memory,
     /// No part: the fault is a load, or a crash at a busy moment.
     Load,
 }
 
-macro_rules! kinds {
-    ($($(#[$doc:meta])* $kind:ident $name:literal $family:ident,)*) => {
-        /// A kind of fault that is injected at a moment. The permanent faults of the network are in
-        /// [`NetworkPlan`](crate::world::plan::NetworkPlan).
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum FaultKind {
-            $($(#[$doc])* $kind,)*
-        }
+/// Related kinds of fault, and their effect in the simulator.
+#[derive(Clone, Copy, Debug)]
+pub struct FaultEffect {
+    /// Part of the world that the faults affect.
+    pub family: Family,
+    /// The kinds of fault.
+    pub faults: &'static [Fault],
+    /// Description in Markdown, for `docs/internals/simulation.md`.
+    pub about: &'static str,
+}
 
-        impl FaultKind {
-            /// All kinds of fault.
-            pub const ALL: &[FaultKind] = &[$(FaultKind::$kind,)*];
+macro_rules! effects {
+    ($($family:ident { $($(#[doc = $about:literal])+ $($fault:ident)|+,)+ })+ ; $($other:ident)|+) => {
+        /// Effects of all faults that the simulator injects.
+        pub const EFFECTS: &[FaultEffect] = &[$($(
+            FaultEffect { family: Family::$family, faults: &[$(Fault::$fault),+], about: concat!($($about),+) },
+        )+)+];
 
-            /// Returns the kind's name in scenarios, summaries and traces.
-            pub fn name(self) -> &'static str {
-                match self {
-                    $(FaultKind::$kind => $name,)*
-                }
-            }
-
-            /// Returns the part of the world that the kind affects.
-            pub fn family(self) -> Family {
-                match self {
-                    $(FaultKind::$kind => Family::$family,)*
-                }
+        /// Returns the part of the world that a fault affects; `None` if the simulator does not inject the fault.
+        pub fn family(fault: Fault) -> Option<Family> {
+            match fault {
+                $($($(Fault::$fault)|+)|+ => Some(Family::$family),)+
+                $(Fault::$other)|+ => None,
             }
         }
     };
 }
 
-kinds! {
-    /// A machine loses power. Unsynced bytes are lost or torn.
-    PowerLoss "power_loss" Process,
-    /// A process is killed. Its written bytes stay on the machine.
-    Kill "kill" Process,
-    /// A process is asked to stop: it transfers its leaderships, ends, and starts again.
-    Restart "restart" Process,
-    /// An operator removes all other members from a node's configuration, and restarts it.
-    EditedList "edited_list" Process,
-    /// Power is lost in the middle of a disk operation.
-    PowerLossInWrite "power_loss_in_write" Process,
-    /// Several machines lose power at once.
-    PowerLossOfRack "power_loss_of_rack" Process,
-    /// Every machine loses power at once.
-    PowerLossEverywhere "power_loss_everywhere" Process,
-    /// Power is lost again while a node recovers.
-    PowerLossInRecovery "power_loss_in_recovery" Process,
-    /// A process is killed while it starts.
-    KillInStart "kill_in_start" Process,
-    /// A process pauses for a while.
-    Pause "pause" Process,
-    /// A process pauses, and is killed before it continues.
-    PauseThenKill "pause_then_kill" Process,
-    /// A process crashes and restarts repeatedly.
-    CrashLoop "crash_loop" Process,
-    /// The network splits into two sides.
-    Split "split" Network,
-    /// Every node hears a majority, but no two nodes hear the same majority.
-    MajorityRing "majority_ring" Network,
-    /// The network splits into two sides, with one node on both sides.
-    Bridge "bridge" Network,
-    /// Some pairs of nodes do not hear each other.
-    Partial "partial" Network,
-    /// Messages pass in one direction only.
-    OneWay "one_way" Network,
-    /// The leader of a group is cut off.
-    IsolateLeader "isolate_leader" Network,
-    /// The leader of a group and one other node do not hear each other.
-    LostLink "lost_link" Network,
-    /// The network splits into two sides and heals many times a second.
-    Flapping "flapping" Network,
-    /// A node believes that a connection works, but its messages on the connection are lost until it notices.
-    HalfOpen "half_open" Network,
-    /// Messages to one node arrive late.
-    LateLinks "late_links" Network,
-    /// All frames take longer for a while.
-    Latency "latency" Network,
-    /// The delays of frames vary strongly for a while.
-    Jitter "jitter" Network,
-    /// Many frames are lost for a while.
-    Loss "loss" Network,
-    /// Many frames arrive twice for a while.
-    Duplication "duplication" Network,
-    /// Many frames arrive out of order for a while.
-    Reordering "reordering" Network,
-    /// Many frames are damaged for a while.
-    Corruption "corruption" Network,
-    /// Links carry few bytes a second for a while, and drop frames that do not fit in their queues.
-    Throttle "throttle" Network,
-    /// Clients do not reach a node that the other nodes reach.
-    ClientCut "client_cut" Network,
-    /// The responses of a node to its clients are lost.
-    LostAnswers "lost_answers" Network,
-    /// The wall clock is set to a wrong time permanently.
-    WallJump "wall_jump" Clock,
-    /// The wall clock is wrong for a while.
-    ClockSkew "clock_skew" Clock,
-    /// The wall clock jumps forth and back many times a second.
-    ClockStrobe "clock_strobe" Clock,
-    /// The monotonic clock runs faster or slower, within the limits that contracts allow for. The wall clock runs
-    /// at another wrong rate.
-    ClockDrift "clock_drift" Clock,
-    /// A read from the disk fails (EIO).
-    ReadError "read_error" Disk,
-    /// A write to the disk fails (EIO).
-    WriteError "write_error" Disk,
-    /// A sync fails.
-    SyncFailure "sync_failure" Disk,
-    /// The disk is full for a while.
-    DiskFull "disk_full" Disk,
-    /// A byte of the log rots while the node is down.
-    BitRot "bit_rot" Disk,
-    /// A byte of a value in the state store rots while the node is down.
-    StoreRot "store_rot" Disk,
-    /// The state store of a stopped node gets a row that no log entry wrote, with correct checksums.
-    ForeignRow "foreign_row" Disk,
-    /// A file is cut short while the node is down.
-    TruncatedFile "truncated_file" Disk,
-    /// A disk is slow for a while.
-    SlowDisk "slow_disk" Disk,
-    /// A disk does nothing for seconds, then continues.
-    StalledDisk "stalled_disk" Disk,
-    /// A disk reports syncs that it did not perform, then loses power.
-    LyingSync "lying_sync" Memory,
-    /// A write to the log goes to a wrong place in the same file.
-    MisdirectedWrite "misdirected_write" Memory,
-    /// The end of the log is missing, as if it had never been written.
-    LostTail "lost_tail" Memory,
-    /// An older image of the disk replaces the disk's content.
-    StaleRestore "stale_restore" Memory,
-    /// A disk is lost: either its machine is lost too, or the machine returns with an empty disk.
-    DiskLoss "disk_loss" Memory,
-    /// A leader transfers leadership because its disk is full.
-    LeaderTransfer "leader_transfer" Load,
-    /// Power is lost while a snapshot is sent, received or installed.
-    SnapshotCrash "snapshot_crash" Load,
-    /// All nodes compact at once, clients send more requests, and the store's jobs take longer.
-    CompactionUnderLoad "compaction_under_load" Load,
-    /// Nearly all operations use one key for a while.
-    HotKey "hot_key" Load,
-    /// Clients write values as long as the log accepts for a while.
-    HugeValue "huge_value" Load,
-    /// Clients reach no node for a while, then all retry at the same moment.
-    RetryStorm "retry_storm" Load,
-    /// Watching clients read nothing for a while.
-    SlowConsumer "slow_consumer" Load,
-    /// The node with the deciding vote in an election crashes right after its vote, and is cut off from the new
-    /// leader.
-    VoterCrash "voter_crash" Load,
-    /// Links are cut in the middle of a snapshot: the link to its receiver, or all links of its sender.
-    SnapshotCut "snapshot_cut" Load,
-    /// The network splits into sides of one or two nodes, for instance five nodes into 1|2|2.
-    SplitInThree "split_in_three" Network,
-    /// All disks are nearly full for a while: they only have room for operations that free space. An operator
-    /// requests such operations.
-    DisksShort "disks_short" Disk,
-    /// A node continues with the next or previous release. All nodes begin with the older release.
-    Release "release" Process,
-    /// Power is lost in the store's next job: before, between or after the syncs of segments and rows.
-    PowerLossInCheckpoint "power_loss_in_checkpoint" Process,
-    /// A segment of a stream is damaged while its node runs. All such faults of a world hit one node.
-    SegmentDamage "segment_damage" Disk,
+effects! {
+    Process {
+        /// One, several or all machines lose power. Each sector with unsynced bytes is then lost, kept, or only partly
+        /// written.
+        PowerLoss | PowerLossOfRack | PowerLossEverywhere,
+        /// Power fails between two disk operations of an append, a checkpoint or a snapshot installation.
+        PowerLossInWrite,
+        /// Power fails during the state store's next job, such as a checkpoint. The job syncs stream segments first and
+        /// rows afterwards. The failure can come before, between or after these syncs.
+        PowerLossInCheckpoint,
+        /// Power fails, or the process is killed, while a node starts.
+        PowerLossInRecovery | KillInStart,
+        /// The process ends, possibly in the middle of an append; the machine keeps running, so the data that the
+        /// process has written survives.
+        Kill,
+        /// A process is killed and restarted repeatedly, for up to 2.4 s.
+        CrashLoop,
+        /// A process is paused, sometimes for seconds; messages for it arrive late or never.
+        Pause | PauseThenKill,
+        /// The process is asked to stop: it transfers the leadership of the groups that it leads, exits, and starts
+        /// again.
+        Restart,
+        /// An operator removes all other members from a node's configuration, and restarts the node.
+        EditedList,
+        /// A node is upgraded to the newer release, or rolled back to the older release. All nodes start the run with
+        /// the older release, and end it with the newer release.
+        Release,
+    }
+    Network {
+        /// Some links drop all messages. `split` divides the cluster into two sides, and cuts the links between them.
+        /// `one_way` cuts one node's incoming or outgoing links. `isolate_leader` cuts all links of a leader.
+        /// `lost_link` cuts the link between a leader and one other node.
+        Split | OneWay | IsolateLeader | LostLink,
+        /// With `majority_ring`, every node can reach a majority, but no two nodes reach the same majority. With
+        /// `bridge`, the cluster splits into two halves, and only one node reaches both. With `partial`, some pairs of
+        /// nodes are disconnected.
+        MajorityRing | Bridge | Partial,
+        /// The cluster splits into sides of one or two nodes, for example five nodes into 1|2|2.
+        SplitInThree,
+        /// A partition that starts and ends every few milliseconds, for up to 3 s.
+        Flapping,
+        /// A connection closes, but at first only the receiving node notices. The sending node keeps using the
+        /// connection, and its messages are lost until it notices too.
+        HalfOpen,
+        /// Messages arrive up to 0.6 s late. The delay is constant or varies, and affects either the links to one node
+        /// or all links.
+        LateLinks | Latency | Jitter,
+        /// For some time, frames are lost, duplicated, reordered or corrupted far more often than in the rest of the
+        /// run. The fault affects one node's links or all links.
+        Loss | Duplication | Reordering | Corruption,
+        /// Links carry 8 to 256 KiB/s; up to 64 KiB are queued, and the rest is dropped.
+        Throttle,
+        /// With `client_cut`, clients cannot reach a node, although its peers can. With `lost_answers`, the node's
+        /// responses are lost, so clients repeat their requests without knowing the outcome.
+        ClientCut | LostAnswers,
+    }
+    Clock {
+        /// `wall_jump` sets a wall clock to another time. `clock_skew` makes a wall clock wrong for a while.
+        /// `clock_strobe` makes a wall clock jump back and forth up to 750 times per second. The clock is off by
+        /// seconds, minutes or years.
+        WallJump | ClockSkew | ClockStrobe,
+        /// A node's monotonic clock runs too slowly or too fast, but stays within the drift that contracts tolerate.
+        /// The node's wall clock runs at 0.1 to 20 times its normal speed.
+        ClockDrift,
+    }
+    Disk {
+        /// A read or a write fails (EIO); the process must stop or refuse to start.
+        ReadError | WriteError,
+        /// A sync fails; the process must stop, and unsynced data may be lost.
+        SyncFailure,
+        /// A disk has no space for some time.
+        DiskFull,
+        /// All disks are so full that only operations that free space are accepted. A simulated operator then shrinks
+        /// the files of the state stores. A node normally shrinks a file by copying it. Some disks have no room for the
+        /// copy, so their files are shrunk in place.
+        DisksShort,
+        /// Disk operations take up to 50 times longer, or hang for up to 5 s; sometimes the process is paused too.
+        SlowDisk | StalledDisk,
+        /// While a node is down, a bit flips in a log frame other than the last. The node must refuse to start, report
+        /// the file and the offset, and change nothing. The simulator then restores the damaged byte.
+        BitRot,
+        /// While a node is down, a bit flips in a value of its state store. A node that reads the value must stop and
+        /// name the file, and no client or peer may receive the value.
+        StoreRot,
+        /// A segment of a stream gets a flipped bit, is truncated, or is overwritten with bytes from another position.
+        /// Within one world, this fault always affects the same node. That node must repair the damaged blocks.
+        SegmentDamage,
+        /// While a node is down, its state store gets an extra row. The row has valid checksums, but no log entry wrote
+        /// it. The other nodes must notice that this replica differs, and the replica must be rebuilt.
+        ForeignRow,
+        /// While a node is down, a file of its log or its state store is truncated. The node must refuse to start, or
+        /// stop when it reaches the missing part.
+        TruncatedFile,
+    }
+    Load {
+        /// A leader's disk is briefly full, so the leader transfers its leadership.
+        LeaderTransfer,
+        /// The sender or the receiver of a snapshot loses power during the transfer, or the receiver loses power during
+        /// the installation.
+        SnapshotCrash,
+        /// During a snapshot transfer, either the links to the receiver or all links of the sender are cut.
+        SnapshotCut,
+        /// The network splits, but one node can reach both sides. This node crashes as soon as its vote has given a
+        /// candidate the majority. After its restart, the node cannot reach the leader that it voted for.
+        VoterCrash,
+        /// All nodes are asked to compact, clients send faster, and store jobs take ten times longer.
+        CompactionUnderLoad,
+        /// With `hot_key`, nine out of ten operations use the same key. With `huge_value`, values are up to half as
+        /// long as a log segment.
+        HotKey | HugeValue,
+        /// For some time, clients cannot reach any node. Afterwards, all clients repeat their requests at once.
+        RetryStorm,
+        /// Clients stop reading from their watches, sometimes for seconds.
+        SlowConsumer,
+    }
+    Memory {
+        /// A sync reports success without writing, and then the power fails.
+        LyingSync,
+        /// A write to the log goes to another place in its file.
+        MisdirectedWrite,
+        /// The end of the log disappears as if it had never been written.
+        LostTail,
+        /// The disk returns to a state some seconds old.
+        StaleRestore,
+        /// The machine is lost permanently, or restarts with an empty disk.
+        DiskLoss,
+    }
+    ;
+    // Only real processes have these faults.
+    KillEverywhere | RollingRestart | Reset
 }
 
-impl FaultKind {
-    /// Whether a node may lose durable data through this fault, and with it the promises that it made.
-    pub fn may_forget(self) -> bool {
-        self.family() == Family::Memory || matches!(self, FaultKind::StoreRot | FaultKind::TruncatedFile)
-    }
+/// Returns all faults that the simulator injects, in the order in which plans draw them.
+pub fn simulated() -> impl Iterator<Item = Fault> {
+    Fault::ALL.iter().copied().filter(|fault| family(*fault).is_some())
 }
 
-impl fmt::Display for FaultKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
-
-impl FromStr for FaultKind {
-    type Err = String;
-
-    fn from_str(name: &str) -> Result<FaultKind, String> {
-        let known = FaultKind::ALL.iter().copied();
-        known.clone().find(|kind| kind.name() == name).ok_or_else(|| {
-            let names: Vec<&str> = known.map(FaultKind::name).collect();
-            format!("{name:?} is no fault; there are {}", names.join(", "))
-        })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn each_kind_is_found_by_its_name_and_no_other() {
-        let names: BTreeSet<&str> = FaultKind::ALL.iter().map(|kind| kind.name()).collect();
-        assert_eq!(names.len(), FaultKind::ALL.len());
-        for kind in FaultKind::ALL {
-            assert_eq!(kind.name().parse(), Ok(*kind));
-        }
-        assert!("earthquake".parse::<FaultKind>().unwrap_err().contains("power_loss_in_write"));
-    }
+/// Whether a node may lose durable data through this fault, and with it the promises that it made.
+pub fn may_forget(fault: Fault) -> bool {
+    family(fault) == Some(Family::Memory) || matches!(fault, Fault::StoreRot | Fault::TruncatedFile)
 }

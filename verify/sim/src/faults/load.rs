@@ -1,8 +1,9 @@
 //! Load of clients on a cluster, and internal activity of a cluster, as faults.
 
+use scenario::Fault;
 use types::NodeId;
 
-use super::{End, kinds::FaultKind};
+use super::End;
 use crate::{
     machine::network::Lost,
     world::{
@@ -44,9 +45,9 @@ pub(crate) struct Load {
 
 impl World {
     /// Starts a load. Returns whether it was possible.
-    pub(super) fn harm_by_load(&mut self, kind: FaultKind, node: NodeId) -> bool {
+    pub(super) fn harm_by_load(&mut self, kind: Fault, node: NodeId) -> bool {
         match kind {
-            FaultKind::LeaderTransfer => {
+            Fault::LeaderTransfer => {
                 // A leader without free space transfers leadership; after that it gets free space again.
                 let Some(leader) = self.any_leader() else { return false };
                 let host = &mut self.hosts[leader.0 as usize];
@@ -54,7 +55,7 @@ impl World {
                 host.files.set_capacity(Some(host.files.used_bytes()));
                 self.later(200 * MS, Recovery::Space(leader));
             }
-            FaultKind::SnapshotCrash => {
+            Fault::SnapshotCrash => {
                 if std::mem::replace(&mut self.load.snapshot_crash, true) {
                     return false;
                 }
@@ -62,31 +63,31 @@ impl World {
                 self.end(node, End::Kill);
                 self.start_later(node, SECOND);
             }
-            FaultKind::SnapshotCut => {
+            Fault::SnapshotCut => {
                 if std::mem::replace(&mut self.load.snapshot_cut, true) {
                     return false;
                 }
                 self.end(node, End::Kill);
                 self.start_later(node, SECOND);
             }
-            FaultKind::CompactionUnderLoad => {
+            Fault::CompactionUnderLoad => {
                 self.load.compacting = true;
                 self.later(SECOND, Recovery::Calm(kind));
             }
-            FaultKind::HotKey => {
+            Fault::HotKey => {
                 self.clients.hot_key_per_mille = HOT_PER_MILLE;
                 self.later(2 * SECOND, Recovery::Calm(kind));
             }
-            FaultKind::HugeValue => {
+            Fault::HugeValue => {
                 let longest = self.plan.limits.segment_bytes / HUGE_PER_SEGMENT;
                 self.clients.value_bytes = longest.max(self.plan.value_bytes);
                 self.later(SECOND, Recovery::Calm(kind));
             }
-            FaultKind::SlowConsumer => {
+            Fault::SlowConsumer => {
                 self.load.unread = true;
                 self.later(3 * SECOND, Recovery::Calm(kind));
             }
-            FaultKind::RetryStorm => {
+            Fault::RetryStorm => {
                 if self.load.storm.is_some() {
                     return false;
                 }
@@ -101,7 +102,7 @@ impl World {
                 }
                 self.later(SECOND, Recovery::Storm(cut));
             }
-            FaultKind::VoterCrash => {
+            Fault::VoterCrash => {
                 if self.load.voter_crash.is_some() {
                     return false;
                 }
@@ -118,21 +119,19 @@ impl World {
     }
 
     /// Ends a load: its parameters have their planned values again.
-    pub(super) fn calm(&mut self, kind: FaultKind) {
+    pub(super) fn calm(&mut self, kind: Fault) {
         match kind {
-            FaultKind::CompactionUnderLoad => self.load.compacting = false,
-            FaultKind::HotKey => self.clients.hot_key_per_mille = self.plan.hot_key_per_mille,
-            FaultKind::HugeValue => self.clients.value_bytes = self.plan.value_bytes,
-            FaultKind::SlowConsumer => self.load.unread = false,
+            Fault::CompactionUnderLoad => self.load.compacting = false,
+            Fault::HotKey => self.clients.hot_key_per_mille = self.plan.hot_key_per_mille,
+            Fault::HugeValue => self.clients.value_bytes = self.plan.value_bytes,
+            Fault::SlowConsumer => self.load.unread = false,
             kind => unreachable!("{kind} does not pass by itself"),
         }
     }
 
     /// Ends all loads.
     pub(super) fn calm_all(&mut self) {
-        for kind in
-            [FaultKind::CompactionUnderLoad, FaultKind::HotKey, FaultKind::HugeValue, FaultKind::SlowConsumer]
-        {
+        for kind in [Fault::CompactionUnderLoad, Fault::HotKey, Fault::HugeValue, Fault::SlowConsumer] {
             self.calm(kind);
         }
         self.load.snapshot_crash = false;

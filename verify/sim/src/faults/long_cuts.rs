@@ -1,9 +1,10 @@
 //! Faults in worlds with a keyspace that degrades: cuts that outlast its wait, and leaders that fail as they reconcile.
 
+use scenario::Fault;
 use types::NodeId;
 
 use super::{
-    kinds::{Family, FaultKind},
+    kinds::{Family, family},
     network::Links,
 };
 use crate::{
@@ -22,8 +23,8 @@ const CUT_US_MIN: u64 = SECOND + DEGRADE_AFTER_MS * MS;
 
 impl World {
     /// Whether a fault may hit a node. Most crashes wait for a degraded node, since each start repeats the wait.
-    pub(super) fn may_hit(&mut self, kind: FaultKind, node: NodeId) -> bool {
-        if self.plan.degraders == 0 || !matches!(kind.family(), Family::Process | Family::Memory) {
+    pub(super) fn may_hit(&mut self, kind: Fault, node: NodeId) -> bool {
+        if self.plan.degraders == 0 || !matches!(family(kind), Some(Family::Process | Family::Memory)) {
             return true;
         }
         let own = self.hosts[node.0 as usize].process.as_ref().map(|process| &process.node);
@@ -56,7 +57,7 @@ impl World {
 
     /// A leader proposes provisional writes. In worlds with power cuts, it may lose power before they are applied.
     pub(crate) fn on_reconciling(&mut self, leader: NodeId) {
-        if self.in_chaos() && self.plan.faults.contains(&FaultKind::PowerLoss) && self.dice.chance(500) {
+        if self.in_chaos() && self.plan.faults.contains(&Fault::PowerLoss) && self.dice.chance(500) {
             self.counts.add("reconciliations_interrupted", 1);
             self.later(self.plan.network.latency_us, Recovery::LosePower(leader));
         }

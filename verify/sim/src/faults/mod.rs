@@ -7,7 +7,7 @@ mod clock;
 mod disk;
 pub(crate) mod foreign;
 pub(crate) mod forget;
-pub(crate) mod kinds;
+pub mod kinds;
 pub(crate) mod load;
 mod long_cuts;
 mod network;
@@ -16,9 +16,10 @@ pub(crate) mod rot;
 
 use std::collections::BTreeSet;
 
+use scenario::Fault;
 use types::{GroupId, NodeId, Role};
 
-use kinds::{Family, FaultKind};
+use kinds::Family;
 pub(crate) use process::End;
 
 use crate::{
@@ -41,7 +42,7 @@ pub(crate) struct Injector {
     /// Number of fault events so far, which is the number of the next event.
     events: u64,
     /// Active kinds of fault, each with the time at which its last effect ends.
-    under_way: Vec<(FaultKind, u64)>,
+    under_way: Vec<(Fault, u64)>,
     /// Time at which the last effect of the present fault ends.
     passes_us: u64,
     /// Time at which the last long cut ends.
@@ -69,9 +70,9 @@ impl Injector {
     }
 
     /// Whether this kind may start now, so that at most `together` kinds are active at once.
-    fn admits(&mut self, kind: FaultKind, now_us: u64, together: u64) -> bool {
+    fn admits(&mut self, kind: Fault, now_us: u64, together: u64) -> bool {
         self.under_way.retain(|(_, passes_us)| *passes_us > now_us);
-        let mut kinds: BTreeSet<FaultKind> = self.under_way.iter().map(|(kind, _)| *kind).collect();
+        let mut kinds: BTreeSet<Fault> = self.under_way.iter().map(|(kind, _)| *kind).collect();
         kinds.insert(kind);
         kinds.len() as u64 <= together
     }
@@ -106,10 +107,11 @@ impl World {
     }
 
     /// Injects a fault. Returns whether it was possible.
-    fn inject(&mut self, number: u64, kind: FaultKind) -> bool {
+    fn inject(&mut self, number: u64, kind: Fault) -> bool {
         let node = NodeId(self.dice.below(self.plan.nodes));
         self.note(format_args!("fault {number}: {kind} at node {node}"));
-        match kind.family() {
+        let family = kinds::family(kind).expect("plans have only simulated faults");
+        match family {
             _ if !self.may_hit(kind, node) => false,
             Family::Network => self.harm_network(kind, node),
             Family::Process => self.harm_process(kind, node),

@@ -1,8 +1,8 @@
 //! Faults of the network: of links between nodes, and of links between clients and nodes.
 
+use scenario::Fault;
 use types::NodeId;
 
-use super::kinds::FaultKind;
 use crate::{
     machine::network::Lost,
     world::{
@@ -17,41 +17,41 @@ pub(crate) type Links = Vec<(NodeId, NodeId)>;
 
 impl World {
     /// Injects a fault into the network. Returns whether the fault was possible.
-    pub(super) fn harm_network(&mut self, kind: FaultKind, node: NodeId) -> bool {
+    pub(super) fn harm_network(&mut self, kind: Fault, node: NodeId) -> bool {
         let nodes = self.plan.nodes;
         match kind {
-            FaultKind::Split => {
+            Fault::Split => {
                 let side: Vec<bool> = self.hosts.iter().map(|_| self.dice.chance(500)).collect();
                 self.block(|from, to| side[from.0 as usize] != side[to.0 as usize])
             }
-            FaultKind::SplitInThree => {
+            Fault::SplitInThree => {
                 let order = self.any_order();
                 let side = |node: NodeId| order[node.0 as usize].div_ceil(2);
                 self.block(|from, to| side(from) != side(to))
             }
-            FaultKind::MajorityRing => {
+            Fault::MajorityRing => {
                 let order = self.any_order();
                 self.block(|from, to| !ring_hears(&order, from, to))
             }
-            FaultKind::Bridge => self.bridge(self.plan.lasting_us.unwrap_or(SECOND)).is_some(),
-            FaultKind::Partial => {
+            Fault::Bridge => self.bridge(self.plan.lasting_us.unwrap_or(SECOND)).is_some(),
+            Fault::Partial => {
                 let cut: Vec<bool> = (0..nodes * nodes).map(|_| self.dice.chance(400)).collect();
                 self.block(|from, to| cut[(from.min(to).0 * nodes + from.max(to).0) as usize])
             }
-            FaultKind::OneWay => {
+            Fault::OneWay => {
                 let deaf = self.dice.chance(500);
                 self.block(|from, to| if deaf { to == node } else { from == node })
             }
-            FaultKind::IsolateLeader => {
+            Fault::IsolateLeader => {
                 let leader = self.any_leader().unwrap_or(node);
                 self.block(|from, to| from == leader || to == leader)
             }
-            FaultKind::LostLink => {
+            Fault::LostLink => {
                 let leader = self.any_leader().unwrap_or(node);
                 let other = self.another(leader);
                 self.block(|from, to| (from, to) == (leader, other) || (to, from) == (leader, other))
             }
-            FaultKind::Flapping => {
+            Fault::Flapping => {
                 let side: Vec<bool> = self.hosts.iter().map(|_| self.dice.chance(500)).collect();
                 let links = self.links(|from, to| side[from.0 as usize] != side[to.0 as usize]);
                 let until_us = self.now_us + self.dice.between(300, 3_000) * MS;
@@ -60,7 +60,7 @@ impl World {
                 self.flap(links, false, until_us);
                 any
             }
-            FaultKind::HalfOpen => {
+            Fault::HalfOpen => {
                 let to = self.another(node);
                 if node == to {
                     return false;
@@ -72,19 +72,19 @@ impl World {
                 self.later(SECOND, Recovery::Notice(node, to));
                 true
             }
-            FaultKind::LateLinks => {
+            Fault::LateLinks => {
                 let node = if self.dice.chance(500) { self.any_leader().unwrap_or(node) } else { node };
                 let late_us = self.dice.between(20, 600) * MS;
                 self.network.delay_to(node, late_us);
                 self.later(SECOND, Recovery::Prompt(node));
                 true
             }
-            FaultKind::ClientCut => {
+            Fault::ClientCut => {
                 let cut = self.cut_clients(node, &[Lost::Requests, Lost::Answers]);
                 self.later(SECOND, Recovery::Reconnect(cut));
                 true
             }
-            FaultKind::LostAnswers => {
+            Fault::LostAnswers => {
                 let cut = self.cut_clients(node, &[Lost::Answers]);
                 self.later(SECOND, Recovery::Reconnect(cut));
                 true
@@ -100,17 +100,17 @@ impl World {
     }
 
     /// Draws the additional network faults of an episode of this kind.
-    fn worse(&mut self, kind: FaultKind) -> NetworkPlan {
+    fn worse(&mut self, kind: Fault) -> NetworkPlan {
         let mut between = |low, high| self.dice.between(low, high);
         let usual = NetworkPlan::default();
         match kind {
-            FaultKind::Latency => NetworkPlan { latency_us: between(5, 200) * MS, ..usual },
-            FaultKind::Jitter => NetworkPlan { jitter_us: between(5, 300) * MS, ..usual },
-            FaultKind::Loss => NetworkPlan { loss_per_mille: between(50, 700), ..usual },
-            FaultKind::Duplication => NetworkPlan { duplicate_per_mille: between(100, 1_000), ..usual },
-            FaultKind::Reordering => NetworkPlan { reorder_per_mille: between(100, 1_000), ..usual },
-            FaultKind::Corruption => NetworkPlan { corrupt_per_mille: between(5, 200), ..usual },
-            FaultKind::Throttle => NetworkPlan { bytes_per_s: 1_024 << between(3, 8), ..usual },
+            Fault::Latency => NetworkPlan { latency_us: between(5, 200) * MS, ..usual },
+            Fault::Jitter => NetworkPlan { jitter_us: between(5, 300) * MS, ..usual },
+            Fault::Loss => NetworkPlan { loss_per_mille: between(50, 700), ..usual },
+            Fault::Duplication => NetworkPlan { duplicate_per_mille: between(100, 1_000), ..usual },
+            Fault::Reordering => NetworkPlan { reorder_per_mille: between(100, 1_000), ..usual },
+            Fault::Corruption => NetworkPlan { corrupt_per_mille: between(5, 200), ..usual },
+            Fault::Throttle => NetworkPlan { bytes_per_s: 1_024 << between(3, 8), ..usual },
             kind => unreachable!("{kind} is no episode of the network"),
         }
     }

@@ -1,8 +1,8 @@
 //! Faults of processes, and of the machines that they run on.
 
+use scenario::Fault;
 use types::{Applied, NodeId};
 
-use super::kinds::FaultKind;
 use crate::world::{
     World,
     event::{Event, ProcessEvent, Recovery},
@@ -25,13 +25,13 @@ const STOP_US_MAX: u64 = 2 * SECOND;
 
 impl World {
     /// Injects a fault into a process. Returns whether the fault was possible.
-    pub(super) fn harm_process(&mut self, kind: FaultKind, node: NodeId) -> bool {
+    pub(super) fn harm_process(&mut self, kind: Fault, node: NodeId) -> bool {
         let number = node.0 as usize;
         let running = self.hosts[number].process.is_some();
         match kind {
-            FaultKind::PowerLoss => self.end_and_restart(node, End::Power),
-            FaultKind::Kill => self.end_and_restart(node, End::Kill),
-            FaultKind::Restart => {
+            Fault::PowerLoss => self.end_and_restart(node, End::Power),
+            Fault::Kill => self.end_and_restart(node, End::Kill),
+            Fault::Restart => {
                 let now = self.now(node);
                 let host = &mut self.hosts[number];
                 let Some(process) = host.process.as_mut().filter(|_| !host.paused) else { return false };
@@ -39,48 +39,48 @@ impl World {
                 self.later(5 * MS, Recovery::Stop(node, self.now_us + STOP_US_MAX));
                 true
             }
-            FaultKind::EditedList => {
+            Fault::EditedList => {
                 self.hosts[number].list_edited = true;
                 self.end_and_restart(node, End::Kill)
             }
-            FaultKind::PowerLossInWrite => {
+            Fault::PowerLossInWrite => {
                 // An append consists of a write and a sync. A checkpoint consists of many of both.
                 let operations = if self.dice.chance(700) { 1 } else { self.dice.below(40) };
                 self.hosts[number].halt_in_work = Some(operations);
                 running
             }
-            FaultKind::PowerLossInCheckpoint => {
+            Fault::PowerLossInCheckpoint => {
                 self.hosts[number].halt_in_job = Some(self.dice.below(24));
                 true
             }
-            FaultKind::PowerLossOfRack => {
+            Fault::PowerLossOfRack => {
                 let rack: Vec<bool> = self.hosts.iter().map(|_| self.dice.chance(500)).collect();
                 for node in (0..self.plan.nodes).map(NodeId).filter(|node| rack[node.0 as usize]) {
                     self.end_and_restart(node, End::Power);
                 }
                 rack.contains(&true)
             }
-            FaultKind::PowerLossEverywhere => {
+            Fault::PowerLossEverywhere => {
                 let nodes: Vec<NodeId> = self.hosts.iter().map(|host| host.id).collect();
                 for node in nodes {
                     self.end_and_restart(node, End::Power);
                 }
                 true
             }
-            FaultKind::PowerLossInRecovery => {
+            Fault::PowerLossInRecovery => {
                 self.end(node, End::Power);
                 let operations = self.dice.below(24);
                 self.hosts[number].halt_in_start = Some((operations, true));
                 self.start_later(node, 100 * MS);
                 true
             }
-            FaultKind::KillInStart => {
+            Fault::KillInStart => {
                 self.end(node, End::Kill);
                 self.hosts[number].halt_in_start = Some((self.dice.below(24), false));
                 self.start_later(node, 100 * MS);
                 true
             }
-            FaultKind::PauseThenKill => {
+            Fault::PauseThenKill => {
                 if !running || self.hosts[number].paused {
                     return false;
                 }
@@ -88,7 +88,7 @@ impl World {
                 self.later(500 * MS, Recovery::KillPaused(node));
                 true
             }
-            FaultKind::Pause => {
+            Fault::Pause => {
                 if !running || self.hosts[number].paused {
                     return false;
                 }
@@ -96,8 +96,8 @@ impl World {
                 self.later(self.plan.lasting_us.unwrap_or(500 * MS), Recovery::Resume(node));
                 true
             }
-            FaultKind::Release => self.change_release(node),
-            FaultKind::CrashLoop => {
+            Fault::Release => self.change_release(node),
+            Fault::CrashLoop => {
                 let until_us = self.now_us + self.dice.between(2, 8) * 300 * MS;
                 self.injector.passes_at(until_us);
                 self.crash(node, until_us);

@@ -5,14 +5,15 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use scenario::{Kind, Scenario, Span};
+use scenario::{Fault, Kind, Scenario, Span};
 
 use crate::{
     checks::invariants::LeftOut,
     clients::keyspaces,
+    faults::kinds,
     world::{
         dice::Dice,
-        plan::{CLOCK_DRIFT_PPM, FaultKind, MS, Plan, SECOND, WIDE_CLOCK_DRIFT_PPM},
+        plan::{CLOCK_DRIFT_PPM, MS, Plan, SECOND, WIDE_CLOCK_DRIFT_PPM},
     },
 };
 
@@ -32,7 +33,6 @@ const SEGMENT_KIB: u64 = 32;
 pub struct Constraints {
     scenario: Scenario,
     file: Option<PathBuf>,
-    faults: Option<Vec<FaultKind>>,
     left_out: LeftOut,
 }
 
@@ -51,19 +51,23 @@ impl Constraints {
     /// Converts a scenario.
     ///
     /// # Errors
-    /// If the scenario names an unknown fault or checker, or its demands contradict each other. Nothing was run.
+    /// If the scenario names an unknown checker or a fault of real processes, or its demands contradict each other.
+    /// Nothing was run.
     pub fn of(scenario: Scenario) -> Result<Constraints, String> {
         let name = scenario.name.clone();
         let wrong = |what: String| format!("{name}: {what}");
-        let fault = |text: &String| {
-            text.parse::<FaultKind>().map_err(|error| wrong(format!("faults.kinds: {error}")))
-        };
-        let kinds = scenario.faults.kinds.as_ref();
-        let faults = kinds.map(|kinds| kinds.iter().map(fault).collect::<Result<_, _>>()).transpose()?;
+        if let Some(fault) =
+            scenario.faults.kinds.iter().flatten().find(|fault| kinds::family(**fault).is_none())
+        {
+            let names = kinds::simulated().map(Fault::name).collect::<Vec<_>>().join(", ");
+            return Err(wrong(format!(
+                "faults.kinds: \"{fault}\" is no fault of the simulator; there are {names}"
+            )));
+        }
         let left_out = LeftOut::all_but(&scenario.checkers.names)
             .map_err(|error| wrong(format!("checkers.names: {error}")))?;
         fits(&scenario).map_err(wrong)?;
-        Ok(Constraints { scenario, file: None, faults, left_out })
+        Ok(Constraints { scenario, file: None, left_out })
     }
 
     /// Reads the scenario in a file.
@@ -129,9 +133,9 @@ impl Constraints {
         plan.by_majority = workload.by_majority;
         plan.copies = workload.copies.map(|Span { from, to }| dice.between(from, to) as u32);
 
-        if let Some(faults) = &self.faults {
-            plan.faults.clone_from(faults);
-            if faults.is_empty() {
+        if let Some(kinds) = &faults.kinds {
+            plan.faults.clone_from(kinds);
+            if kinds.is_empty() {
                 plan.network.loss_per_mille = 0;
                 plan.network.duplicate_per_mille = 0;
                 plan.network.reorder_per_mille = 0;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use scenario::Fault;
 use types::NodeId;
 
 use crate::{
     clients::{streams::Delivered, watches::WatchInput},
-    faults::kinds::FaultKind,
     machine::network::{Frame, Lost},
 };
 
@@ -128,7 +128,7 @@ pub enum Recovery {
     /// The clocks of a node have their usual rates again.
     Undrift(NodeId),
     /// A load has its planned size again.
-    Calm(FaultKind),
+    Calm(Fault),
     /// Clients that reached no node reach them again, and all send their requests at once.
     Storm(Vec<(usize, NodeId, Lost)>),
     /// A machine loses power.

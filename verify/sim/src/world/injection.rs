@@ -4,9 +4,8 @@
 
 use std::{fmt, ops::RangeInclusive, str::FromStr};
 
+use scenario::Fault;
 use serde::Serialize;
-
-use crate::world::plan::FaultKind;
 
 /// A fault that happened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -16,12 +15,7 @@ pub struct Injected {
     /// Virtual time in microseconds.
     pub at_us: u64,
     /// Kind of the fault.
-    #[serde(serialize_with = "by_name")]
-    pub kind: FaultKind,
-}
-
-fn by_name<S: serde::Serializer>(kind: &FaultKind, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str(kind.name())
+    pub kind: Fault,
 }
 
 /// A set of fault numbers, written as `3,7-20,31-`.

@@ -15,6 +15,7 @@ pub(crate) mod trace;
 use std::{collections::BTreeMap, sync::Arc};
 
 use node::Request;
+use scenario::Fault;
 use types::{Applied, ClusterId, NodeId, versions};
 
 use crate::{
@@ -45,7 +46,7 @@ use crate::{
         event::{Event, ProcessEvent, Queue, Recovery},
         failure::{Broken, Failure, Verdict},
         injection::{Injected, Numbers},
-        plan::{FaultKind, MS, Plan, SECOND},
+        plan::{MS, Plan, SECOND},
         trace::Trace,
     },
 };
@@ -248,7 +249,7 @@ impl World {
             hosts: (0..plan.nodes)
                 .map(|node| {
                     let host = Host::new(NodeId(node), &mut dice, plan.clock_drift_ppm);
-                    let older = plan.faults.contains(&FaultKind::Release);
+                    let older = plan.faults.contains(&Fault::Release);
                     let newest = if older { versions::FIRST } else { versions::NEWEST };
                     Host { release: Release::new(newest), ..host }
                 })
@@ -474,7 +475,7 @@ impl World {
     pub(crate) fn overdue_us(&self, node: NodeId, timeout_ms: u64) -> u64 {
         let usual_us = self.hosts[node.0 as usize].clock.virtual_us(timeout_ms * MS);
         // A clock with a variable rate may become as slow as any clock.
-        let drifts = self.plan.faults.contains(&FaultKind::ClockDrift);
+        let drifts = self.plan.faults.contains(&Fault::ClockDrift);
         let slower_us = if drifts { usual_us * 2 * self.plan.clock_drift_ppm / 1_000_000 } else { 0 };
         self.now_us + usual_us + slower_us + ANSWER_SLACK_US
     }

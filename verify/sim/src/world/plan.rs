@@ -3,11 +3,13 @@
 use std::collections::BTreeSet;
 
 use node::Timing;
-use scenario::Kind;
+use scenario::{Fault, Kind};
 use types::{Limits, limits::SNAPSHOT_CHUNK_BYTES};
 
-pub use crate::faults::kinds::FaultKind;
-use crate::world::{constrain::Constraints, dice::Dice};
+use crate::{
+    faults::kinds,
+    world::{constrain::Constraints, dice::Dice},
+};
 
 /// Keyspaces of every world: first those of the configuration, then those that clients create.
 pub const KEYSPACES: [&str; 5] = ["default", "second", "made-a", "made-b", "tallies"];
@@ -37,17 +39,17 @@ pub const WIDE_CLOCK_DRIFT_PPM: u64 = 50_000;
 /// Virtual time in which a healed cluster must converge, unless a scenario says otherwise.
 pub const PROGRESS_US: u64 = 20 * SECOND;
 /// Kinds of fault that were added after the first seeds were recorded: see [`Plan::draw`].
-const LATER: [FaultKind; 2] = [FaultKind::VoterCrash, FaultKind::SnapshotCut];
+const LATER: [Fault; 2] = [Fault::VoterCrash, Fault::SnapshotCut];
 /// Kinds of fault that occur only if a scenario names them.
-const NAMED: [FaultKind; 8] = [
-    FaultKind::SegmentDamage,
-    FaultKind::PowerLossInCheckpoint,
-    FaultKind::SplitInThree,
-    FaultKind::Release,
-    FaultKind::Restart,
-    FaultKind::EditedList,
-    FaultKind::DisksShort,
-    FaultKind::ForeignRow,
+pub const NAMED: [Fault; 8] = [
+    Fault::SegmentDamage,
+    Fault::PowerLossInCheckpoint,
+    Fault::SplitInThree,
+    Fault::Release,
+    Fault::Restart,
+    Fault::EditedList,
+    Fault::DisksShort,
+    Fault::ForeignRow,
 ];
 /// Free space that puts require, in bytes. Every disk has more, except during faults.
 pub const DISK_FREE_BYTES_MIN: u64 = 64 * 1024 * 1024;
@@ -106,7 +108,7 @@ pub struct Plan {
     /// Time during which faults occur, in microseconds.
     pub chaos_us: u64,
     /// Kinds of fault that occur. Empty in a quiet world.
-    pub faults: Vec<FaultKind>,
+    pub faults: Vec<Fault>,
     /// Mean time between two faults, in microseconds.
     pub fault_every_us: u64,
     /// Number of kinds of fault that may be active at once.
@@ -173,7 +175,7 @@ impl Plan {
         plan.draw_later(own.clone().fork());
         constraints.apply(&mut plan, own);
         // Decisions by majorities depend on the promises of every node.
-        if plan.faults.iter().any(|kind| kind.may_forget()) {
+        if plan.faults.iter().any(|kind| kinds::may_forget(*kind)) {
             plan.paxos_clients = 0;
         }
         plan
@@ -207,7 +209,7 @@ impl Plan {
     fn any(dice: &mut Dice) -> Plan {
         const KIB: u64 = 1024;
         let quiet = dice.chance(80);
-        let mut faults = FaultKind::ALL.to_vec();
+        let mut faults: Vec<Fault> = kinds::simulated().collect();
         faults.retain(|kind| !LATER.contains(kind) && !NAMED.contains(kind) && !quiet && dice.chance(450));
         let mut rate = |per_mille: u64, most: u64| {
             if !quiet && dice.chance(per_mille) { dice.between(1, most) } else { 0 }

@@ -63,7 +63,10 @@ fn anything_is_any_world() {
 #[test]
 fn scenarios_that_cannot_be_simulated_are_refused() {
     let refused = [
-        ("[faults]\nkinds = [\"earthquake\"]", "\"earthquake\" is no fault; there are power_loss, kill"),
+        (
+            "[faults]\nkinds = [\"reset\"]",
+            "\"reset\" is no fault of the simulator; there are power_loss, kill",
+        ),
         ("[checkers]\nnames = [\"taste\"]", "there is no invariant \"taste\""),
         ("[checkers]\nnames = [\"family:taste\"]", "there are linearizability, transactions"),
         ("[workload]\nkeys = { from = 1, to = 500 }", "90 are the most"),

@@ -7,18 +7,17 @@
 use check::{Action, Completion, History, Level, Receipt, Terms};
 use keyspace::IdempotencyKey;
 use node::{Op, Reply};
-use scenario::Kind;
+use scenario::{Fault, Kind};
 use types::{Applied, contract::Read};
 
 use crate::{
     checks::histories::short,
     clients::{Waiting, Wish, completion, transactions::TOGETHER},
-    world::plan::{CLOCK_DRIFT_PPM, FaultKind, KEYSPACES, Plan},
+    world::plan::{CLOCK_DRIFT_PPM, KEYSPACES, Plan},
 };
 
 /// Faults that make wall clocks differ by more than timestamps can bridge.
-const OF_WALL_CLOCKS: [FaultKind; 4] =
-    [FaultKind::WallJump, FaultKind::ClockSkew, FaultKind::ClockStrobe, FaultKind::ClockDrift];
+const OF_WALL_CLOCKS: [Fault; 4] = [Fault::WallJump, Fault::ClockSkew, Fault::ClockStrobe, Fault::ClockDrift];
 
 /// Histories of the sessions, with receipts.
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use check::{LogForm, Semantics};
 use stream::{Cleanup, Contract, Delivery, Partition, Timestamps};
 
 use crate::{
-    faults::kinds::Family,
+    faults::kinds::{Family, family},
     world::{
         dice::Dice,
         plan::{KEYSPACES, Plan},
@@ -74,7 +74,7 @@ impl Setup {
         Setup {
             contract,
             trims,
-            delays: plan.faults.iter().all(|kind| kind.family() != Family::Clock),
+            delays: plan.faults.iter().all(|kind| family(*kind) != Some(Family::Clock)),
             abandoned_per_mille: dice.pick(&[0, 50, 150, 250]),
             keys: 3 * plan.keys,
             value_bytes: plan.value_bytes,
