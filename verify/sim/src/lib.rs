@@ -18,12 +18,14 @@ mod machine;
 mod world;
 
 pub use checks::invariants;
+pub use faults::kinds;
 pub use world::{
     Options, Outcome, Until,
     constrain::{Constraints, Cut},
     counts::Counts,
     failure::{Failure, Promise, Verdict},
     injection::{Injected, Numbers},
+    plan::NAMED_FAULTS,
     runner::{self, Summary, run_seed, run_seeds},
     shrink,
 };

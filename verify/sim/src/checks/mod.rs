@@ -2,6 +2,7 @@
 
 pub(crate) mod degrade;
 pub(crate) mod effects;
+mod families;
 pub(crate) mod healed;
 pub(crate) mod histories;
 pub mod invariants;

@@ -9,7 +9,7 @@ use std::{
     sync::Arc,
 };
 
-use clap::Parser;
+use clap::{CommandFactory, Parser};
 use indicatif::{ProgressBar, ProgressStyle};
 use scenario::Kind;
 
@@ -70,8 +70,7 @@ struct Arguments {
     /// Largest number of ordinary clients.
     #[arg(long, value_name = "COUNT")]
     clients: Option<u64>,
-    /// Kinds of operation that clients leave out: registers, transactions, sessions, locks, counters, watches,
-    /// keyspaces, early_acks.
+    /// Kinds of operation that clients leave out, with the names that they have in a scenario's `workload.kinds`.
     #[arg(long, value_name = "KINDS", value_parser = parse::kind, value_delimiter = ',')]
     idle: Vec<Kind>,
     /// Longest time with faults, in milliseconds of virtual time.
@@ -116,6 +115,11 @@ struct Arguments {
     #[cfg(feature = "planted")]
     #[arg(long, requires = "planted")]
     expect_caught: bool,
+}
+
+/// Returns the description of the command line.
+pub fn command() -> clap::Command {
+    Arguments::command()
 }
 
 impl Arguments {

@@ -41,7 +41,7 @@ pub const PROGRESS_US: u64 = 20 * SECOND;
 /// Kinds of fault that were added after the first seeds were recorded: see [`Plan::draw`].
 const LATER: [Fault; 2] = [Fault::VoterCrash, Fault::SnapshotCut];
 /// Kinds of fault that occur only if a scenario names them.
-pub const NAMED: [Fault; 8] = [
+pub const NAMED_FAULTS: [Fault; 8] = [
     Fault::SegmentDamage,
     Fault::PowerLossInCheckpoint,
     Fault::SplitInThree,
@@ -210,7 +210,9 @@ impl Plan {
         const KIB: u64 = 1024;
         let quiet = dice.chance(80);
         let mut faults: Vec<Fault> = kinds::simulated().collect();
-        faults.retain(|kind| !LATER.contains(kind) && !NAMED.contains(kind) && !quiet && dice.chance(450));
+        faults.retain(|kind| {
+            !LATER.contains(kind) && !NAMED_FAULTS.contains(kind) && !quiet && dice.chance(450)
+        });
         let mut rate = |per_mille: u64, most: u64| {
             if !quiet && dice.chance(per_mille) { dice.between(1, most) } else { 0 }
         };

@@ -1,4 +1,4 @@
-//! Every invariant has a family and a line in the documentation, and can be left out.
+//! Every invariant has a family, and can be left out.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -26,20 +26,13 @@ fn named_in_sources(folder: &Path, found: &mut BTreeSet<String>) {
 }
 
 #[test]
-fn every_invariant_is_in_one_family_and_in_the_documentation() {
+fn every_invariant_is_in_one_family() {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut found = BTreeSet::from(["two_runs_are_equal".to_owned()]);
     named_in_sources(&sources.join("src"), &mut found);
     let known: Vec<&str> = invariants::all().collect();
     assert_eq!(known.iter().map(|name| (*name).to_owned()).collect::<BTreeSet<_>>(), found);
     assert_eq!(known.len(), found.len(), "one is in two families");
-    let page = fs::read_to_string(sources.join("../../docs/internals/simulation.md")).expect("it is there");
-    for name in known {
-        assert!(
-            page.contains(&format!("`{name}`")),
-            "docs/internals/simulation.md does not say what {name} means"
-        );
-    }
 }
 
 #[test]

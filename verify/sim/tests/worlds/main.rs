@@ -5,6 +5,7 @@ mod faults_by_number;
 mod found;
 mod invariants;
 mod meta;
+mod page;
 mod plan;
 mod scenarios;
 mod slow_log;
