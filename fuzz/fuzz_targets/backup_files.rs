@@ -1,7 +1,7 @@
 //! Reads any bytes as a backup file, or as a part of one: the result is a valid backup or an error.
 #![no_main]
 
-use backup::{Contents, Damage, Filling, Kind, Row, Section, Sections, ShardEnd, preamble};
+use backup::{Contents, Damage, SectionBuilder, Kind, Row, Section, Sections, ShardEnd, preamble};
 
 fn read(mut sections: Sections, bytes: &[u8], piece: usize) -> Result<Contents, Damage> {
     let mut contents = Contents::default();
@@ -29,7 +29,7 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
                 [Kind::Shard, Kind::Users, Kind::Leases, Kind::Rows, Kind::Once, Kind::Times, Kind::ShardEnd];
             let kind = kinds[usize::from(kind) % kinds.len()];
             let shard = backup::Shard { keyspace: "a".into(), contract: "{}".into(), ..Default::default() };
-            let (mut filling, mut sum) = (Filling::new(Kind::Rows), ShardEnd::default());
+            let (mut filling, mut sum) = (SectionBuilder::new(Kind::Rows), ShardEnd::default());
             for key in bytes.chunks(9) {
                 let row = Row { key: key.to_vec(), ..Row::default() };
                 sum.count(&row);

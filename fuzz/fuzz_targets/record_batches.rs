@@ -3,10 +3,10 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use stream::batch::{HEADER_BYTES, Header, Record, Unpacked, verify};
+use stream::batch::{HEADER_BYTES, Header, Record, UnpackedBatch, verify};
 
 fn records(batch: &Bytes) -> Vec<Record> {
-    Unpacked::new(batch).unwrap().records().map(|record| record.unwrap().to_record()).collect()
+    UnpackedBatch::new(batch).unwrap().records().map(|record| record.unwrap().to_record()).collect()
 }
 
 fuzz_target!(|data: &[u8]| {
@@ -20,6 +20,6 @@ fuzz_target!(|data: &[u8]| {
     batch[17..21].copy_from_slice(&crc32c::crc32c(&data[21..]).to_be_bytes());
     let Ok(batch) = verify(&batch.into(), false) else { return };
     let codec = Header::parse(&batch).unwrap().codec().unwrap();
-    let repacked = Unpacked::new(&batch).unwrap().repack(codec, |_| true).unwrap();
+    let repacked = UnpackedBatch::new(&batch).unwrap().repack(codec, |_| true).unwrap();
     assert_eq!(records(&verify(&repacked.into(), false).unwrap()), records(&batch));
 });

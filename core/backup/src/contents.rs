@@ -8,7 +8,8 @@ use types::{
 };
 
 use crate::{
-    Damage, Found, Kind, Lease, LeaseTime, Once, Row, Section, SectionError, Shard, ShardEnd, Start, Users,
+    Damage, IdempotencyRecord, Kind, Lease, LeaseTime, LocatedSection, Row, Section, SectionError, Shard,
+    ShardEnd, Start, Users,
 };
 
 /// Totals of a backup, for the part that was read.
@@ -61,7 +62,7 @@ impl Contents {
     ///
     /// # Errors
     /// If the section is not allowed there, or its records are invalid.
-    pub fn take(&mut self, found: &Found) -> Result<(), Damage> {
+    pub fn take(&mut self, found: &LocatedSection) -> Result<(), Damage> {
         self.add(&found.section).map_err(|reason| Damage {
             offset: found.offset,
             place: self.place(),
@@ -142,7 +143,7 @@ impl Contents {
                 }
             }
             Kind::Once => {
-                for once in section.records::<Once>() {
+                for once in section.records::<IdempotencyRecord>() {
                     once.map_err(said)?;
                     shard.once += 1;
                 }

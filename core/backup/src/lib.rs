@@ -17,9 +17,9 @@ mod tests;
 
 pub use contents::{Contents, KeyspaceContent, ShardContent};
 pub use numbers::REVISIONS_SKIPPED;
-pub use records::{End, Lease, LeaseTime, Once, Row, Shard, ShardEnd, Start, Users};
-pub use section::{CONTENT_BYTES_MAX, Filling, Kind, RECORDS_MAX, Section, SectionError};
-pub use sections::{FORMAT, Found, PREAMBLE_BYTES, Sections, preamble};
+pub use records::{End, IdempotencyRecord, Lease, LeaseTime, Row, Shard, ShardEnd, Start, Users};
+pub use section::{CONTENT_BYTES_MAX, Kind, RECORDS_MAX, Section, SectionBuilder, SectionError};
+pub use sections::{FORMAT, LocatedSection, PREAMBLE_BYTES, Sections, preamble};
 
 /// Error for an invalid backup, with its position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

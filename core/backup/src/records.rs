@@ -100,7 +100,7 @@ pub struct LeaseTime {
 
 /// Outcome of a command with an idempotency key.
 #[derive(Clone, PartialEq, Message)]
-pub struct Once {
+pub struct IdempotencyRecord {
     /// The key.
     #[prost(bytes = "vec", tag = "1")]
     pub key: Vec<u8>,

@@ -46,7 +46,7 @@ kinds! {
     Leases = 4,
     /// [`crate::Row`]s.
     Rows = 5,
-    /// [`crate::Once`]s, the oldest first.
+    /// [`crate::IdempotencyRecord`]s, the oldest first.
     Once = 6,
     /// [`crate::LeaseTime`]s.
     Times = 7,
@@ -206,16 +206,16 @@ impl<M: Message + Default> Iterator for Records<'_, M> {
 
 /// Fills sections with records of one kind.
 #[derive(Debug)]
-pub struct Filling {
+pub struct SectionBuilder {
     kind: Kind,
     content: Vec<u8>,
     records: usize,
 }
 
-impl Filling {
+impl SectionBuilder {
     /// An empty section.
-    pub fn new(kind: Kind) -> Filling {
-        Filling { kind, content: Vec::new(), records: 0 }
+    pub fn new(kind: Kind) -> SectionBuilder {
+        SectionBuilder { kind, content: Vec::new(), records: 0 }
     }
 
     /// Adds a record. Returns the section if it is now complete.

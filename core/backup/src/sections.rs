@@ -25,7 +25,7 @@ pub fn preamble() -> [u8; PREAMBLE_BYTES] {
 
 /// A section with its position and bytes.
 #[derive(Clone, Debug)]
-pub struct Found {
+pub struct LocatedSection {
     /// The section.
     pub section: Section,
     /// Start of the section, in bytes from the beginning.
@@ -64,12 +64,12 @@ impl Sections {
     ///
     /// # Errors
     /// If the bytes are not a backup, or damaged. Nothing can be decoded after that.
-    pub fn take(&mut self) -> Result<Option<Found>, Damage> {
+    pub fn take(&mut self) -> Result<Option<LocatedSection>, Damage> {
         let offset = self.offset;
         self.next_found().map_err(|reason| Damage { offset, place: String::new(), reason })
     }
 
-    fn next_found(&mut self) -> Result<Option<Found>, String> {
+    fn next_found(&mut self) -> Result<Option<LocatedSection>, String> {
         if self.ended && !self.buffer.is_empty() {
             return Err("data follows the end of the backup".to_owned());
         }
@@ -113,7 +113,7 @@ impl Sections {
         let offset = self.offset;
         let bytes = self.advance(length);
         self.sections += 1;
-        Ok(Some(Found { section, offset, bytes }))
+        Ok(Some(LocatedSection { section, offset, bytes }))
     }
 
     fn advance(&mut self, length: usize) -> Bytes {

@@ -4,7 +4,7 @@
 use stream::{Refusal, batch::BatchError};
 use types::{ErrorCode, Problem};
 
-use crate::codec::{Malformed, Reader, Wire, Writer};
+use crate::codec::{DecodeError, Reader, Wire, Writer};
 
 /// An error code of Kafka. The default is `NONE`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -107,7 +107,7 @@ impl Code {
 }
 
 impl Wire for Code {
-    fn read(reader: &mut Reader) -> Result<Self, Malformed> {
+    fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         i16::read(reader).map(Code)
     }
 

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::{
     Api,
-    codec::{Malformed, Reader, Wire, Writer},
+    codec::{DecodeError, Reader, Wire, Writer},
 };
 
 /// Largest request, in bytes.
@@ -12,10 +12,10 @@ pub const REQUEST_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// A request for which the protocol has no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unanswerable {
+pub enum FrameError {
     /// The bytes are not a request.
     #[error(transparent)]
-    Malformed(#[from] Malformed),
+    Malformed(#[from] DecodeError),
     /// The key or the version is not served.
     #[error("client {client_id:?} sent API key {key} in version {version}, which is not served")]
     Unsupported {
@@ -39,14 +39,14 @@ pub struct Request {
 impl Request {
     /// Decodes the header of a request, given without its size. ApiVersions is accepted in every version, since its
     /// response tells the client which versions exist.
-    pub fn parse(frame: Bytes) -> Result<Request, Unanswerable> {
+    pub fn parse(frame: Bytes) -> Result<Request, FrameError> {
         let mut header = Reader::new(frame, 0, false);
         let (key, version) = (i16::read(&mut header)?, i16::read(&mut header)?);
         let (correlation_id, mut client_id) = (i32::read(&mut header)?, String::read(&mut header)?);
         let is_offered = |api: &Api| api.advertised().contains(&version);
         let Some(api) = Api::from_key(key).filter(|api| is_offered(api) || *api == Api::ApiVersions) else {
             client_id.truncate(client_id.floor_char_boundary(128));
-            return Err(Unanswerable::Unsupported { client_id, key, version });
+            return Err(FrameError::Unsupported { client_id, key, version });
         };
         let mut body = Reader::new(header.rest(), version, is_offered(&api) && api.is_flexible(version));
         body.tagged(&mut |_, _| Ok(()))?;
@@ -74,7 +74,7 @@ impl Request {
     }
 
     /// Decodes the body. Bytes after its end are ignored, as in Kafka.
-    pub fn decode<T: Wire>(&self) -> Result<T, Malformed> {
+    pub fn decode<T: Wire>(&self) -> Result<T, DecodeError> {
         T::read(&mut self.body.clone())
     }
 

@@ -13,5 +13,5 @@ mod topics;
 
 pub use api::Api;
 pub use error::{Code, Failure, Role};
-pub use frame::{REQUEST_BYTES_MAX, Request, Unanswerable};
+pub use frame::{FrameError, REQUEST_BYTES_MAX, Request};
 pub use topics::Topics;

@@ -11,13 +11,13 @@ use types::{GroupId, LogPosition, Now, contract::Values, limits::is_reserved_key
 
 use crate::codec::DecodeError;
 use crate::command::{Command, Expect, Outcome};
-use crate::entry::{LogCommand, Once, decode_entry};
+use crate::entry::{IdempotencyTerms, LogCommand, decode_entry};
 use crate::frontier;
 use crate::history::{self, Recorder};
 use crate::lease::{self, Fence};
 use crate::operate;
 use crate::provisional;
-use crate::remembered::Remembered;
+use crate::remembered::IdempotencyTable;
 use crate::restore;
 use crate::streams;
 use crate::term_table;
@@ -109,7 +109,9 @@ pub fn apply(
             None => run(rows, group, state, command, bounds)
                 .map(|outcome| Effect::Done { outcome, deduplicated: false })
                 .map_err(ApplyError::from),
-            Some(once) => Remembered::of(rows, group, position.index, state).run_once(once, command, bounds),
+            Some(once) => {
+                IdempotencyTable::of(rows, group, position.index, state).run_once(once, command, bounds)
+            }
         };
         let effect = if !recorded {
             carry_out(rows, &mut state)?
@@ -147,7 +149,7 @@ pub(crate) struct Bounds<'a> {
     /// See [`crate::Terms::at_least`].
     pub at_least: Option<u64>,
     /// See [`crate::Terms::once`].
-    pub once: Option<&'a Once>,
+    pub once: Option<&'a IdempotencyTerms>,
     /// See [`crate::Terms::ids_from`].
     pub ids_from: u64,
     /// Position of the entry.

@@ -192,14 +192,14 @@ pub enum Outcome {
         /// The keyspace's revision.
         revision: u64,
         /// The result.
-        result: Result<stream::Changed, stream::Refusal>,
+        result: Result<stream::ChangeResult, stream::Refusal>,
     },
     /// Outcome of [`Command::StreamTxn`].
     StreamTxn {
         /// Outcome of the part on keys. `succeeded` covers the compares of both parts.
         txn: TxnOutcome,
         /// Positions of the appended records.
-        appended: Vec<stream::Appended>,
+        appended: Vec<stream::RecordPosition>,
     },
 }
 

@@ -46,7 +46,7 @@ impl IdempotencyKey {
 
 /// Idempotency key of a command, with the limits for remembering keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Once {
+pub struct IdempotencyTerms {
     /// The key.
     pub key: IdempotencyKey,
     /// Milliseconds of the leader's monotonic clock since its last entry with a key in this term; 0 for
@@ -61,7 +61,7 @@ pub struct Once {
 /// Marks a write that its leader may acknowledge once it is on the leader's own disk (`ack = leader`). If another
 /// leader's entry replaces the write, these fields identify it in the list of lost writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Early {
+pub struct EarlyAck {
     /// The leader that accepted the write.
     pub leader: NodeId,
     /// Time of the write by that node's wall clock, in milliseconds since the Unix epoch, for people.
@@ -76,14 +76,14 @@ pub struct Early {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Terms {
     /// Run the command only if it has not run under this idempotency key.
-    pub once: Option<Once>,
+    pub once: Option<IdempotencyTerms>,
     /// Positions of other groups that the writer's session had seen. A reader that sees the effect must be able to
     /// see these too.
     pub seen: SessionToken,
     /// Quota of the group's keys and values, in bytes. Only a change that reduces their size may exceed it.
     pub quota_bytes: Option<u64>,
     /// Set if the write may be acknowledged before its commit.
-    pub early: Option<Early>,
+    pub early: Option<EarlyAck>,
     /// Run the command only while this token is that of the lock's holder.
     pub fence: Option<Fence>,
     /// Number of shards of the keyspace, if the command depends on it; `None` means one.
@@ -99,8 +99,8 @@ pub struct Terms {
     pub ids_from: Option<u64>,
 }
 
-impl From<Once> for Terms {
-    fn from(once: Once) -> Terms {
+impl From<IdempotencyTerms> for Terms {
+    fn from(once: IdempotencyTerms) -> Terms {
         Terms { once: Some(once), ..Terms::default() }
     }
 }
@@ -170,7 +170,7 @@ pub fn decode_entry(data: &[u8]) -> Result<LogCommand, DecodeError> {
         None => (None, strict(COMMAND, body)?),
     };
     let once = body.once.map(decode_once).transpose()?;
-    let early = body.early.map(|early| Early {
+    let early = body.early.map(|early| EarlyAck {
         leader: NodeId(early.leader),
         wall_ms: early.wall_ms,
         client: early.client,
@@ -212,22 +212,22 @@ fn borrow_command(body: &[u8]) -> Option<(&[u8], EntryBody)> {
 /// entry.
 pub fn seen(data: &[u8]) -> Option<SessionToken> {
     #[derive(Clone, PartialEq, prost::Message)]
-    struct SeenAlone {
+    struct SeenOnlyBody {
         #[prost(message, repeated, tag = "3")]
         seen: Vec<SeenBody>,
     }
     let (_, body) = open(COMMAND, data).ok().filter(|(kind, _)| *kind == kind::ENTRY)?;
-    decode_seen(&SeenAlone::decode(body).ok()?.seen).ok().filter(|seen| !seen.is_empty())
+    decode_seen(&SeenOnlyBody::decode(body).ok()?.seen).ok().filter(|seen| !seen.is_empty())
 }
 
 /// Whether an entry may be acknowledged before its commit. False if the bytes are not an entry.
 pub fn is_early(data: &[u8]) -> bool {
     #[derive(Clone, PartialEq, prost::Message)]
-    struct EarlyAlone {
+    struct EarlyOnlyBody {
         #[prost(message, optional, tag = "9")]
         early: Option<EarlyBody>,
     }
-    let early = |body| EarlyAlone::decode(body).is_ok_and(|body| body.early.is_some());
+    let early = |body| EarlyOnlyBody::decode(body).is_ok_and(|body| body.early.is_some());
     open(COMMAND, data).is_ok_and(|(kind, body)| kind == kind::ENTRY && early(body))
 }
 
@@ -236,9 +236,9 @@ fn decode_kind(number: u32) -> Result<Values, DecodeError> {
     kind.ok_or_else(|| malformed(format!("no kind of values has number {number}")))
 }
 
-fn decode_once(body: OnceBody) -> Result<Once, DecodeError> {
+fn decode_once(body: OnceBody) -> Result<IdempotencyTerms, DecodeError> {
     let key = IdempotencyKey::new(body.key).map_err(|problem| malformed(problem.message))?;
-    Ok(Once { key, elapsed_ms: body.elapsed_ms, ttl_ms: body.ttl_ms, keys_max: body.keys_max })
+    Ok(IdempotencyTerms { key, elapsed_ms: body.elapsed_ms, ttl_ms: body.ttl_ms, keys_max: body.keys_max })
 }
 
 fn decode_seen(body: &[SeenBody]) -> Result<SessionToken, DecodeError> {

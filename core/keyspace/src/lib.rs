@@ -28,7 +28,7 @@ pub mod validate;
 pub use apply::{ApplyError, Effect, apply};
 pub use codec::DecodeError;
 pub use command::{Command, Expect, Item, KeyRange, Outcome, Query, QueryAnswer};
-pub use entry::{Early, IdempotencyKey, LogCommand, Once, Terms};
+pub use entry::{EarlyAck, IdempotencyKey, IdempotencyTerms, LogCommand, Terms};
 pub use frontier::frontier;
 pub use lease::{
     Fence, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, LeaseRecord, LockHolder, LockWait,
@@ -40,7 +40,7 @@ pub use prefix::prefix_range;
 pub use query::answer;
 pub use restore::Restore;
 pub use streams::shard_of_streams;
-pub use term_table::{TERMS_MAX, TermOf, acknowledges_early, term_of};
+pub use term_table::{TERMS_MAX, TermLookup, acknowledges_early, term_of};
 pub use txn::{
     Compare, Keys, PutLease, PutValue, Relation, Target, Txn, TxnOp, TxnOutcome, TxnRefusal, TxnResult,
 };

@@ -11,7 +11,7 @@
 use prost::Message;
 use storage::{GroupState, ReadRows, Row, RowMeta, StoreError, WriteRows};
 use types::GroupId;
-use values::{Answer, Body, Kind, Operation, Part, Refusal, Shown, Stamp, Value, codec, number};
+use values::{Answer, Body, Kind, Operation, Part, ReadResult, Refusal, Stamp, Value, codec, number};
 
 use crate::apply::{Bounds, add, conflict, holds, subtract};
 use crate::codec::{DecodeError, encode, encode_outcome, kind, lenient, strict};
@@ -29,7 +29,7 @@ pub struct ValueRow {
     /// Changes since creation, from 1.
     pub version: u64,
     /// The requested part.
-    pub shown: Shown,
+    pub shown: ReadResult,
 }
 
 /// Applies operations of the log to one key.
@@ -139,7 +139,7 @@ pub(crate) fn read(
         version: row.version,
         shown: match codec::decode_value(&row.value) {
             Ok(value) => part.of(&value),
-            Err(_) => Shown::NotOf { kind: Kind::Register },
+            Err(_) => ReadResult::NotOf { kind: Kind::Register },
         },
     });
     Ok(QueryAnswer::Value { revision, row })

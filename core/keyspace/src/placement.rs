@@ -98,19 +98,19 @@ impl Txn {
         if shards == 1 {
             return Ok(Some(0));
         }
-        let mut found = Found { shards, first: None };
+        let mut found = ShardFinder { shards, first: None };
         found.txn(self)?;
         Ok(found.first.map(|(shard, _)| shard))
     }
 }
 
 /// The shard of all keys so far, and one of these keys.
-struct Found<'a> {
+struct ShardFinder<'a> {
     shards: u32,
     first: Option<(u32, &'a [u8])>,
 }
 
-impl<'a> Found<'a> {
+impl<'a> ShardFinder<'a> {
     fn txn(&mut self, txn: &'a Txn) -> Result<(), Problem> {
         txn.compares.iter().try_for_each(|compare| self.keys(&compare.keys))?;
         txn.then.iter().chain(&txn.otherwise).try_for_each(|op| match op {

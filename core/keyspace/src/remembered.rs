@@ -5,8 +5,8 @@
 //! group's clock has passed, or when as many newer keys were used as the entry allows. It is never forgotten
 //! sooner, but may be remembered longer.
 //!
-//! The group's clock is the sum of the times that leaders measured while they led (see [`Once::elapsed_ms`]). It
-//! never runs faster than real time, whatever wall clocks do.
+//! The group's clock is the sum of the times that leaders measured while they led (see
+//! [`IdempotencyTerms::elapsed_ms`]). It never runs faster than real time, whatever wall clocks do.
 //!
 //! The records are rows with reserved keys, written together with the change, so checkpoints, snapshots and the
 //! state hash include them like all rows. After [`RESERVED_KEY_PREFIX`] comes one byte:
@@ -26,7 +26,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::apply::{ApplyError, Bounds, Effect, run};
 use crate::codec::{decode_outcome, encode_command, encode_outcome};
 use crate::command::{Command, Outcome};
-use crate::entry::Once;
+use crate::entry::IdempotencyTerms;
 use crate::provisional;
 use crate::records::{self, record_key};
 use crate::restore::RestoredOnce;
@@ -44,7 +44,7 @@ const FINGERPRINT_BYTES: usize = 16;
 const FIRST_BYTES_MAX: usize = RECORD_BYTES_MAX - FINGERPRINT_BYTES;
 
 /// Access to one group's idempotency keys while an entry is applied.
-pub(crate) struct Remembered<'a> {
+pub(crate) struct IdempotencyTable<'a> {
     rows: &'a mut dyn WriteRows,
     group: GroupId,
     index: u64,
@@ -64,20 +64,20 @@ struct Clock {
     oldest_ms: u64,
 }
 
-impl<'a> Remembered<'a> {
+impl<'a> IdempotencyTable<'a> {
     pub(crate) fn of(
         rows: &'a mut dyn WriteRows,
         group: GroupId,
         index: u64,
         state: &'a mut GroupState,
-    ) -> Remembered<'a> {
-        Remembered { rows, group, index, state }
+    ) -> IdempotencyTable<'a> {
+        IdempotencyTable { rows, group, index, state }
     }
 
     /// Runs the command unless it already ran under this key.
     pub(crate) fn run_once(
         &mut self,
-        once: &Once,
+        once: &IdempotencyTerms,
         command: Command,
         bounds: Bounds<'_>,
     ) -> Result<Effect, ApplyError> {
@@ -122,7 +122,7 @@ impl<'a> Remembered<'a> {
     /// Remembers the outcome of a command that ran under a key which is not remembered yet.
     pub(crate) fn record(
         &mut self,
-        once: &Once,
+        once: &IdempotencyTerms,
         command: &Command,
         outcome: &Outcome,
     ) -> Result<(), ApplyError> {
@@ -140,7 +140,7 @@ impl<'a> Remembered<'a> {
     fn add(
         &mut self,
         clock: &mut Clock,
-        once: &Once,
+        once: &IdempotencyTerms,
         fingerprint: [u8; FINGERPRINT_BYTES],
         outcome: &Outcome,
     ) -> Result<(), ApplyError> {
@@ -192,7 +192,7 @@ impl<'a> Remembered<'a> {
     }
 
     /// Forgets the oldest keys beyond the entry's limits of time and number.
-    fn forget(&mut self, clock: &mut Clock, once: &Once) -> Result<(), ApplyError> {
+    fn forget(&mut self, clock: &mut Clock, once: &IdempotencyTerms) -> Result<(), ApplyError> {
         let expired = |used_ms: u64, now_ms: u64| now_ms.saturating_sub(used_ms) > once.ttl_ms;
         if clock.keys <= once.keys_max && !expired(clock.oldest_ms, clock.now_ms) {
             return Ok(());
@@ -284,7 +284,7 @@ pub(crate) fn replay(
 }
 
 /// Receives a remembered key. Returns whether to continue.
-type Visit<'a> = dyn FnMut(RestoredOnce) -> bool + 'a;
+type KeyVisitor<'a> = dyn FnMut(RestoredOnce) -> bool + 'a;
 
 /// First possible record of the keys in the order of their first use.
 pub(crate) fn first_used() -> Vec<u8> {
@@ -297,7 +297,7 @@ pub(crate) fn read(
     rows: &dyn ReadRows,
     group: GroupId,
     from: &[u8],
-    visit: &mut Visit<'_>,
+    visit: &mut KeyVisitor<'_>,
 ) -> Result<Option<Vec<u8>>, StoreError> {
     let bad = |what: &str| StoreError::Corrupt {
         file: format!("the state of group {group}"),

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Serialize, de::DeserializeOwned};
 use storage::{GroupState, ReadRows, StoreError, WriteRows};
-use stream::{Appended, Machine, Transacted, TxnPart, Writes};
+use stream::{Machine, RecordPosition, TxnEffects, TxnPart, Writes};
 use types::{GroupId, Problem};
 
 use crate::{
@@ -57,7 +57,7 @@ pub(crate) fn transact(
         txn => return Ok(Outcome::StreamTxn { txn, appended: Vec::new() }),
     };
     let machine = begin(rows, group, bounds)?;
-    let Transacted { succeeded, appended, writes } = match machine.transact(streams, keys_hold)? {
+    let TxnEffects { succeeded, appended, writes } = match machine.transact(streams, keys_hold)? {
         Ok(transacted) => transacted,
         Err(refusal) => return Ok(Outcome::Stream { revision: state.revision, result: Err(refusal) }),
     };
@@ -124,7 +124,7 @@ pub(crate) fn decode_txn(body: &[u8]) -> Result<crate::Command, DecodeError> {
     Ok(crate::Command::StreamTxn { txn: txn::codec::decode_txn(COMMAND, &keys)?, streams })
 }
 
-pub(crate) fn encode_txn_outcome(txn: &TxnOutcome, appended: &[Appended]) -> Vec<u8> {
+pub(crate) fn encode_txn_outcome(txn: &TxnOutcome, appended: &[RecordPosition]) -> Vec<u8> {
     let mut keys = Vec::new();
     txn::codec::encode_outcome(txn, &mut keys);
     encode(kind::OUTCOME_STREAM_TXN, &(Bytes::from(keys), appended))

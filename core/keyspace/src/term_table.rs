@@ -25,7 +25,7 @@ pub const TERMS_MAX: usize = 1_024;
 
 /// Term of a committed index, if it is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TermOf {
+pub enum TermLookup {
     /// The entry was written in this term.
     Term(u64),
     /// The records only cover later entries.
@@ -36,11 +36,11 @@ pub enum TermOf {
 ///
 /// # Errors
 /// If the store cannot be read.
-pub fn term_of(rows: &dyn ReadRows, group: GroupId, index: u64) -> Result<TermOf, StoreError> {
-    let mut found = TermOf::Unknown;
+pub fn term_of(rows: &dyn ReadRows, group: GroupId, index: u64) -> Result<TermLookup, StoreError> {
+    let mut found = TermLookup::Unknown;
     each(rows, group, &mut |term, first| {
         if first <= index {
-            found = TermOf::Term(term);
+            found = TermLookup::Term(term);
         }
         first <= index
     })?;

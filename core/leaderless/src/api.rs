@@ -6,7 +6,7 @@ use types::{
 };
 use values::{Kind, codec::CodecError};
 
-use crate::requests::{Refused, Reply, Request};
+use crate::requests::{Reply, Request, RequestError};
 
 /// Bounds of one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,7 +101,7 @@ pub enum Output {
         /// See [`Input::Request`].
         id: u64,
         /// The answer.
-        reply: Result<Reply, Refused>,
+        reply: Result<Reply, RequestError>,
     },
     /// A message was rejected.
     BadMessage {

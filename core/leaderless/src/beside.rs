@@ -6,7 +6,7 @@ use values::codec::{CodecError, Reader, encode_value};
 use crate::{
     parts::read_value,
     record::read_vector,
-    rows::{Failed, OWN, Rows, key_of_row, values_end, values_prefix},
+    rows::{OWN, ReplicaFailure, Rows, key_of_row, values_end, values_prefix},
     state::corrupt,
 };
 
@@ -15,7 +15,7 @@ use crate::{
 ///
 /// # Errors
 /// When rows cannot be read or understood.
-pub fn missing<R: Rows>(rows: &R) -> Result<VersionVector, Failed<R::Error>> {
+pub fn missing<R: Rows>(rows: &R) -> Result<VersionVector, ReplicaFailure<R::Error>> {
     let after = |own: &[u8]| -> Result<VersionVector, CodecError> {
         let mut from = Reader(own);
         from.option(Reader::number)?;
@@ -23,7 +23,7 @@ pub fn missing<R: Rows>(rows: &R) -> Result<VersionVector, Failed<R::Error>> {
         read_vector(&mut from)?;
         read_vector(&mut from)
     };
-    let own = rows.get(OWN).map_err(Failed::Rows)?;
+    let own = rows.get(OWN).map_err(ReplicaFailure::Rows)?;
     own.map_or(Ok(VersionVector::default()), |own| after(&own).map_err(corrupt("the replica's own row")))
 }
 
@@ -36,7 +36,7 @@ pub fn values<R: Rows>(
     rows: &R,
     from: Option<&[u8]>,
     visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
-) -> Result<Option<Vec<u8>>, Failed<R::Error>> {
+) -> Result<Option<Vec<u8>>, ReplicaFailure<R::Error>> {
     let (first, mut next) = (values_prefix(None), Ok(None));
     rows.range(from.unwrap_or(&first), Some(&values_end()), &mut |row_key, row| {
         let key = key_of_row(row_key);
@@ -46,6 +46,6 @@ pub fn values<R: Rows>(
         });
         matches!(next, Ok(None))
     })
-    .map_err(Failed::Rows)?;
+    .map_err(ReplicaFailure::Rows)?;
     next
 }

@@ -11,7 +11,7 @@ use types::{
     clock::{Dot, VersionVector},
 };
 
-use crate::{message::Have, outbox::Outbox, state::State};
+use crate::{message::ProgressReport, outbox::Outbox, state::State};
 
 /// A peer's state according to its last report, which is up to half a second old while the peer is reachable.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ pub struct Convergence {
 
 /// State for measuring the time to converge: when a peer became reachable again, and the changes seen by then.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Meetings {
+pub(crate) struct ConvergenceTimer {
     heard: BTreeSet<NodeId>,
     /// Start of the measurement, and the changes that all replicas must see.
     under_way: Option<(u64, VersionVector)>,
@@ -49,7 +49,7 @@ pub(crate) fn changes_beyond(history: &VersionVector, seen: &VersionVector) -> u
     history.dots().map(|Dot { actor, counter }| counter.saturating_sub(seen.get(actor))).sum()
 }
 
-impl Meetings {
+impl ConvergenceTimer {
     /// Checks which peers are reachable and which changes they have. Call it on every tick.
     pub fn tick(&mut self, now_ms: u64, state: &State, outbox: &Outbox) {
         let there = || outbox.peers.iter().filter(|(_, peer)| peer.is_there(now_ms));
@@ -57,13 +57,13 @@ impl Meetings {
         let heard: BTreeSet<NodeId> = there().map(|(node, _)| *node).collect();
         if !heard.is_subset(&self.heard) {
             let (_, mut target) = self.under_way.take().unwrap_or_default();
-            let all = known().map(|Have { seen, .. }| seen).chain([&state.seen]);
+            let all = known().map(|ProgressReport { seen, .. }| seen).chain([&state.seen]);
             all.for_each(|seen| target.join(seen).expect("it was met"));
             self.under_way = Some((now_ms, target));
         }
         self.heard = heard;
         let everywhere = |target: &VersionVector| {
-            let mut all = known().map(|Have { seen, .. }| seen).chain([&state.seen]);
+            let mut all = known().map(|ProgressReport { seen, .. }| seen).chain([&state.seen]);
             all.all(|seen| target <= seen)
         };
         if let Some((since_ms, _)) = self.under_way.take_if(|(_, target)| everywhere(target)) {

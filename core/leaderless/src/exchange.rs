@@ -15,9 +15,9 @@ use types::{NodeId, clock::Dot};
 use values::{Value, codec::encode_value};
 
 use crate::{
-    message::{Known, Leaf, Message, Prints},
+    message::{KnownChanges, Leaf, LeafFingerprints, Message},
     record::Record,
-    rows::{Failed, Rows, leaf_of},
+    rows::{ReplicaFailure, Rows, leaf_of},
     state::State,
     tree::{CHILDREN, Node},
 };
@@ -35,7 +35,7 @@ const QUESTIONS_MAX: u32 = 4;
 
 /// The response or confirmation that the exchange waits for.
 #[derive(Clone, Debug)]
-enum Asked {
+enum ExpectedResponse {
     Digests(Vec<Node>),
     Leaves(Vec<u16>),
     /// The log's confirmation of the merged values.
@@ -48,10 +48,10 @@ enum Asked {
 #[derive(Clone, Debug)]
 pub(crate) struct Exchange {
     pub with: NodeId,
-    claim: Option<Known>,
+    claim: Option<KnownChanges>,
     nodes: BTreeSet<Node>,
     leaves: BTreeSet<u16>,
-    asked: Asked,
+    asked: ExpectedResponse,
     question: u64,
     asked_ms: u64,
     times: u32,
@@ -59,7 +59,7 @@ pub(crate) struct Exchange {
 
 /// Next step after an answer.
 #[derive(Debug)]
-pub(crate) enum Next {
+pub(crate) enum NextStep {
     /// Send this request.
     Ask(Message),
     /// Append this record to the log, then continue.
@@ -71,7 +71,7 @@ pub(crate) enum Next {
 /// A response that no correct replica sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("an answer does not fit its question")]
-pub(crate) struct Unfit;
+pub(crate) struct InvalidResponse;
 
 impl Exchange {
     /// Starts at the root. Call [`Exchange::proceed`] once no change of another replica is waiting to be written to the
@@ -82,7 +82,7 @@ impl Exchange {
             claim: None,
             nodes: BTreeSet::from([Node::ROOT]),
             leaves: BTreeSet::new(),
-            asked: Asked::Log,
+            asked: ExpectedResponse::Log,
             question: 0,
             asked_ms: 0,
             times: 0,
@@ -96,7 +96,7 @@ impl Exchange {
 
     /// Whether the claim, which ends the exchange, is waiting to be written to the log.
     pub fn claims(&self) -> bool {
-        matches!(self.asked, Asked::Claim)
+        matches!(self.asked, ExpectedResponse::Claim)
     }
 
     /// Whether no request was sent yet.
@@ -111,24 +111,28 @@ impl Exchange {
         question: u64,
         state: &State,
         rows: &R,
-    ) -> Result<Next, Failed<R::Error>> {
+    ) -> Result<NextStep, ReplicaFailure<R::Error>> {
         (self.question, self.asked_ms, self.times) = (question, now_ms, 1);
         if !self.nodes.is_empty() {
             let nodes: Vec<Node> = self.nodes.iter().copied().take(NODES_AT_ONCE).collect();
-            self.asked = Asked::Digests(nodes.clone());
-            return Ok(Next::Ask(Message::Compare { question, nodes }));
+            self.asked = ExpectedResponse::Digests(nodes.clone());
+            return Ok(NextStep::Ask(Message::Compare { question, nodes }));
         }
         if self.leaves.is_empty() {
-            self.asked = Asked::Claim;
-            let Known { seen, after } = self.claim.clone().expect("the first answer made a claim");
-            return Ok(Next::Log(Record::Claimed { seen, after }));
+            self.asked = ExpectedResponse::Claim;
+            let KnownChanges { seen, after } = self.claim.clone().expect("the first answer made a claim");
+            return Ok(NextStep::Log(Record::Claimed { seen, after }));
         }
         let leaves = self.fetch(state, rows)?;
-        self.asked = Asked::Leaves(leaves.iter().map(|(leaf, _)| *leaf).collect());
-        Ok(Next::Ask(Message::Fetch { question, leaves }))
+        self.asked = ExpectedResponse::Leaves(leaves.iter().map(|(leaf, _)| *leaf).collect());
+        Ok(NextStep::Ask(Message::Fetch { question, leaves }))
     }
 
-    fn fetch<R: Rows>(&self, state: &State, rows: &R) -> Result<Vec<Prints>, Failed<R::Error>> {
+    fn fetch<R: Rows>(
+        &self,
+        state: &State,
+        rows: &R,
+    ) -> Result<Vec<LeafFingerprints>, ReplicaFailure<R::Error>> {
         let (mut leaves, mut total) = (Vec::new(), 0);
         for leaf in self.leaves.iter().take(LEAVES_AT_ONCE) {
             let mut prints = Vec::new();
@@ -152,9 +156,11 @@ impl Exchange {
         question: u64,
         state: &State,
         rows: &R,
-    ) -> Result<Option<Next>, Failed<R::Error>> {
-        if matches!(self.asked, Asked::Log | Asked::Claim) || now_ms - self.asked_ms < ASK_AGAIN_MS {
-            return Ok(Some(Next::Nothing));
+    ) -> Result<Option<NextStep>, ReplicaFailure<R::Error>> {
+        if matches!(self.asked, ExpectedResponse::Log | ExpectedResponse::Claim)
+            || now_ms - self.asked_ms < ASK_AGAIN_MS
+        {
+            return Ok(Some(NextStep::Nothing));
         }
         if self.times == QUESTIONS_MAX {
             return Ok(None);
@@ -166,7 +172,7 @@ impl Exchange {
     }
 
     /// Whether a response belongs to the last request, and comes from a replica that has all changes in the claim.
-    fn fits(&self, question: u64, known: &Known) -> bool {
+    fn fits(&self, question: u64, known: &KnownChanges) -> bool {
         let mut claim = self.claim.iter().flat_map(|claim| claim.seen.dots());
         question == self.question && claim.all(|dot| known.seen.contains(dot))
     }
@@ -175,17 +181,17 @@ impl Exchange {
     pub fn digests(
         &mut self,
         question: u64,
-        known: Known,
+        known: KnownChanges,
         digests: &[[u64; CHILDREN]],
         state: &State,
-    ) -> Result<bool, Unfit> {
+    ) -> Result<bool, InvalidResponse> {
         let fits = self.fits(question, &known);
-        let Asked::Digests(nodes) = &self.asked else { return Ok(false) };
+        let ExpectedResponse::Digests(nodes) = &self.asked else { return Ok(false) };
         if !fits {
             return Ok(false);
         }
         if digests.len() != nodes.len() {
-            return Err(Unfit);
+            return Err(InvalidResponse);
         }
         types::planted!(self.claim.take_if(|_| state.planted == Some(crate::Planted::ClaimedTooMuch)));
         self.claim.get_or_insert(known);
@@ -208,20 +214,20 @@ impl Exchange {
     pub fn leaves<R: Rows>(
         &mut self,
         question: u64,
-        known: Known,
+        known: KnownChanges,
         leaves: Vec<Leaf>,
         state: &State,
         rows: &R,
-    ) -> Result<Result<Next, Unfit>, Failed<R::Error>> {
+    ) -> Result<Result<NextStep, InvalidResponse>, ReplicaFailure<R::Error>> {
         let fits = self.fits(question, &known);
-        let Asked::Leaves(asked) = &self.asked else { return Ok(Ok(Next::Nothing)) };
+        let ExpectedResponse::Leaves(asked) = &self.asked else { return Ok(Ok(NextStep::Nothing)) };
         if !fits {
-            return Ok(Ok(Next::Nothing));
+            return Ok(Ok(NextStep::Nothing));
         }
         let elsewhere =
             |(leaf, reported): (&u16, &Leaf)| reported.values.iter().any(|(key, _)| leaf_of(key) != *leaf);
         if leaves.is_empty() || leaves.len() > asked.len() || asked.iter().zip(&leaves).any(elsewhere) {
-            return Ok(Err(Unfit));
+            return Ok(Err(InvalidResponse));
         }
         let mut values: BTreeMap<Vec<u8>, Option<Value>> = BTreeMap::new();
         for (leaf, reported) in asked.iter().zip(leaves) {
@@ -238,9 +244,9 @@ impl Exchange {
             })?;
             self.leaves.remove(leaf);
         }
-        self.asked = Asked::Log;
+        self.asked = ExpectedResponse::Log;
         let values = values.into_iter().collect();
-        Ok(Ok(Next::Log(Record::Merged { seen: known.seen, after: known.after, values })))
+        Ok(Ok(NextStep::Log(Record::Merged { seen: known.seen, after: known.after, values })))
     }
 }
 
@@ -253,11 +259,11 @@ pub(crate) fn compare(question: u64, nodes: &[Node], state: &State) -> Message {
 /// Responds with the values under the requested leaves, in about `bytes_max` bytes, and with one value at least.
 pub(crate) fn fetch<R: Rows>(
     question: u64,
-    asked: Vec<Prints>,
+    asked: Vec<LeafFingerprints>,
     bytes_max: usize,
     state: &State,
     rows: &R,
-) -> Result<Message, Failed<R::Error>> {
+) -> Result<Message, ReplicaFailure<R::Error>> {
     let (mut leaves, mut bytes) = (Vec::new(), 0);
     for (leaf, prints) in asked.into_iter().take(LEAVES_AT_ONCE) {
         if bytes >= bytes_max {

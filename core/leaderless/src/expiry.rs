@@ -17,7 +17,7 @@ use values::{Body, Value};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
-    rows::{Failed, Rows},
+    rows::{ReplicaFailure, Rows},
     state::State,
 };
 
@@ -30,7 +30,7 @@ const PREFIX: u8 = b'e';
 
 /// Metadata of a value that a replica stores separately.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Noted {
+pub(crate) struct ValueMetadata {
     /// Number of siblings beyond the first.
     pub siblings: u64,
     /// Whether the row holds only expiry metadata, for a key that does not exist.
@@ -39,9 +39,9 @@ pub(crate) struct Noted {
     pub expiry: Option<(Vec<u8>, Vec<u8>)>,
 }
 
-impl Noted {
+impl ValueMetadata {
     /// Metadata of a key's value, or of a part of it. `is_there` says whether the whole value has any content.
-    pub fn of(key: &[u8], value: &Value, is_there: bool) -> Noted {
+    pub fn of(key: &[u8], value: &Value, is_there: bool) -> ValueMetadata {
         let siblings = match value.body() {
             Body::Siblings(siblings) => siblings.len().saturating_sub(1) as u64,
             _ => 0,
@@ -52,13 +52,13 @@ impl Noted {
             let row = [&[PREFIX][..], &at_ms.to_be_bytes(), &print].concat();
             (row, [&actor.to_be_bytes()[..], key].concat())
         });
-        Noted { siblings, is_bare: !is_there && !value.is_gone(), expiry }
+        ValueMetadata { siblings, is_bare: !is_there && !value.is_gone(), expiry }
     }
 }
 
 /// A batch of expired keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Over {
+pub(crate) struct ExpiredKeys {
     pub keys: Vec<Vec<u8>>,
     /// The row to continue from; `None` after the last.
     pub next: Option<Vec<u8>>,
@@ -72,8 +72,8 @@ impl State {
         rows: &R,
         now_ms: u64,
         from: Option<&[u8]>,
-    ) -> Result<Over, Failed<R::Error>> {
-        let Over { mut keys, mut next } = Over::default();
+    ) -> Result<ExpiredKeys, ReplicaFailure<R::Error>> {
+        let ExpiredKeys { mut keys, mut next } = ExpiredKeys::default();
         let row = |at_ms: u64| [&[PREFIX][..], &at_ms.to_be_bytes()].concat();
         let end = row(now_ms.saturating_add(1));
         let patient = row(now_ms.saturating_sub(PATIENCE_MS));
@@ -88,7 +88,7 @@ impl State {
             }
             next.is_none()
         };
-        rows.range(from.unwrap_or(&[PREFIX]), Some(&end), &mut visit).map_err(Failed::Rows)?;
+        rows.range(from.unwrap_or(&[PREFIX]), Some(&end), &mut visit).map_err(ReplicaFailure::Rows)?;
         if !self.after.is_empty() {
             let mut here = Vec::new();
             for key in keys {
@@ -98,6 +98,6 @@ impl State {
             }
             keys = here;
         }
-        Ok(Over { keys, next })
+        Ok(ExpiredKeys { keys, next })
     }
 }

@@ -6,8 +6,8 @@
 //! and replicas that have seen the same changes are byte-for-byte equal, with one [`Status::hash`]. An acknowledged
 //! change is in that state, unless a change that had seen it replaced or removed it, or all disks behind its
 //! acknowledgement are lost. Among concurrent assignments, reads return the assignment with the greatest stamp, and the
-//! others are listed ([`Superseded`]). A deletion is final for the changes that it had seen, although it leaves no
-//! tombstone.
+//! others are listed ([`SupersededRecord`]). A deletion is final for the changes that it had seen, although it leaves
+//! no tombstone.
 //!
 //! Guarantee G-CAUSES: a client that sees an effect, and passes on its causal context, finds the effect's causes at any
 //! replica, or is refused there.
@@ -44,6 +44,7 @@ compile_error!("feature `planted` contains deliberate bugs: it needs debug asser
 
 mod api;
 pub mod beside;
+mod causal_buffer;
 mod convergence;
 mod exchange;
 mod expiry;
@@ -64,7 +65,6 @@ mod superseded;
 #[cfg(test)]
 mod tests;
 mod tree;
-mod waiting;
 
 pub use api::{Config, Input, Limits, MessageError, Output, Status};
 pub use convergence::{Convergence, PeerStatus};
@@ -74,6 +74,6 @@ pub use planted::Planted;
 pub use record::Change;
 pub use remote::{decode_reply, encode_reply};
 pub use replica::Replica;
-pub use requests::{Refused, Reply, Request};
-pub use rows::{Failed, Rows};
-pub use superseded::{KEPT_BYTES_MAX, LISTED_MAX, Page, Superseded};
+pub use requests::{Reply, Request, RequestError};
+pub use rows::{ReplicaFailure, Rows};
+pub use superseded::{KEPT_BYTES_MAX, LISTED_MAX, Page, SupersededRecord};

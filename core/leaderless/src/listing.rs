@@ -7,7 +7,7 @@ use types::limits::RANGE_BYTES_MAX;
 use values::{Value, codec::encode_value};
 
 use crate::{
-    rows::{Failed, Rows, key_row, keys_end},
+    rows::{ReplicaFailure, Rows, key_row, keys_end},
     state::State,
 };
 
@@ -22,12 +22,16 @@ pub struct Span {
 
 impl Span {
     /// Calls `visit` with each key that has a value, in order, until it returns false.
-    fn walk<R: Rows>(&self, rows: &R, visit: &mut dyn FnMut(&[u8]) -> bool) -> Result<(), Failed<R::Error>> {
+    fn walk<R: Rows>(
+        &self,
+        rows: &R,
+        visit: &mut dyn FnMut(&[u8]) -> bool,
+    ) -> Result<(), ReplicaFailure<R::Error>> {
         let (start, end) = (key_row(&self.start), self.end.as_deref().map_or_else(keys_end, key_row));
         if start >= end {
             return Ok(());
         }
-        rows.range(&start, Some(&end), &mut |row, _| visit(&row[1..])).map_err(Failed::Rows)
+        rows.range(&start, Some(&end), &mut |row, _| visit(&row[1..])).map_err(ReplicaFailure::Rows)
     }
 }
 
@@ -38,7 +42,12 @@ pub(crate) type Count = (u64, Option<Vec<u8>>);
 
 impl State {
     /// A page of at most `keys_max` keys and [`RANGE_BYTES_MAX`] bytes, or of a single longer key.
-    pub fn list<R: Rows>(&self, rows: &R, span: &Span, keys_max: usize) -> Result<Page, Failed<R::Error>> {
+    pub fn list<R: Rows>(
+        &self,
+        rows: &R,
+        span: &Span,
+        keys_max: usize,
+    ) -> Result<Page, ReplicaFailure<R::Error>> {
         let (mut items, mut next, mut bytes, mut failed) = (Vec::new(), None, 0, None);
         span.walk(rows, &mut |key| {
             let value = if items.len() < keys_max { self.value(rows, key) } else { Ok(None) };
@@ -61,7 +70,12 @@ impl State {
     }
 
     /// Number of keys, counted up to a maximum, and the key to continue at.
-    pub fn count<R: Rows>(&self, rows: &R, span: &Span, keys_max: u64) -> Result<Count, Failed<R::Error>> {
+    pub fn count<R: Rows>(
+        &self,
+        rows: &R,
+        span: &Span,
+        keys_max: u64,
+    ) -> Result<Count, ReplicaFailure<R::Error>> {
         let (mut count, mut next) = (0, None);
         span.walk(rows, &mut |key| {
             if count == keys_max {

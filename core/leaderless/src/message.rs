@@ -9,7 +9,7 @@ use values::{
 
 use crate::{
     record::{Write, decode_write, read_key, read_value, read_vector, write_vector},
-    superseded::{self, Superseded},
+    superseded::{self, SupersededRecord},
     tree::{CHILDREN, Node},
 };
 
@@ -18,28 +18,28 @@ pub(crate) enum Message {
     /// The sender's own changes.
     Writes(Vec<Write>),
     /// Progress of the sender.
-    Have(Have),
+    Have(ProgressReport),
     /// Request for the digests of the children of these tree nodes.
     Compare { question: u64, nodes: Vec<Node> },
     /// Digests, in the order of the request.
-    Digests { question: u64, known: Known, digests: Vec<[u64; CHILDREN]> },
+    Digests { question: u64, known: KnownChanges, digests: Vec<[u64; CHILDREN]> },
     /// Request for all values under these leaves, except for values with these fingerprints.
-    Fetch { question: u64, leaves: Vec<Prints> },
+    Fetch { question: u64, leaves: Vec<LeafFingerprints> },
     /// Response to `Fetch`: the requested leaves, or the first of them.
-    Leaves { question: u64, known: Known, leaves: Vec<Leaf> },
+    Leaves { question: u64, known: KnownChanges, leaves: Vec<Leaf> },
     /// Request for other items of the list of superseded writes.
-    List(superseded::Listing),
+    List(superseded::ListSummary),
     /// Response to `List`.
-    Listed(Vec<Superseded>),
+    Listed(Vec<SupersededRecord>),
     /// Request for the value of a key.
     Read { question: u64, key: Vec<u8> },
     /// Response to `Read`.
-    Copy { question: u64, known: Known, value: Option<Value> },
+    Copy { question: u64, known: KnownChanges, value: Option<Value> },
 }
 
 /// A replica's progress report: the changes that are on its disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Have {
+pub(crate) struct ProgressReport {
     /// Actor ID under which the replica numbers its changes.
     pub actor: u64,
     /// Changes that are reflected in the replica's values.
@@ -60,7 +60,7 @@ pub(crate) struct Have {
 
 /// Changes that a replica had seen when it answered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Known {
+pub(crate) struct KnownChanges {
     /// Changes that were reflected in the replica's values.
     pub seen: VersionVector,
     /// Changes on which its values may depend.
@@ -68,7 +68,7 @@ pub(crate) struct Known {
 }
 
 /// The number of a leaf, with the fingerprints of the values under it.
-pub(crate) type Prints = (u16, Vec<u64>);
+pub(crate) type LeafFingerprints = (u16, Vec<u64>);
 
 /// Values of one leaf of the digest tree that the responding replica has and the requesting replica lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,13 +88,13 @@ pub(crate) fn encode_writes<'a>(writes: impl ExactSizeIterator<Item = &'a [u8]>)
     to.0
 }
 
-fn write_known(to: &mut Writer, known: &Known) {
+fn write_known(to: &mut Writer, known: &KnownChanges) {
     write_vector(to, &known.seen);
     write_vector(to, &known.after);
 }
 
-fn read_known(from: &mut Reader<'_>) -> Result<Known, CodecError> {
-    Ok(Known { seen: read_vector(from)?, after: read_vector(from)? })
+fn read_known(from: &mut Reader<'_>) -> Result<KnownChanges, CodecError> {
+    Ok(KnownChanges { seen: read_vector(from)?, after: read_vector(from)? })
 }
 
 fn read_leaf(from: &mut Reader<'_>, kind: Kind) -> Result<Leaf, CodecError> {
@@ -113,7 +113,16 @@ impl Message {
                 let encoded = writes.iter().map(Write::encode).collect::<Vec<_>>();
                 return encode_writes(encoded.iter().map(Vec::as_slice));
             }
-            Message::Have(Have { actor, seen, first, hash, listed, question, answers, is_urgent }) => {
+            Message::Have(ProgressReport {
+                actor,
+                seen,
+                first,
+                hash,
+                listed,
+                question,
+                answers,
+                is_urgent,
+            }) => {
                 to.byte(2);
                 to.number(*actor);
                 write_vector(&mut to, seen);
@@ -159,7 +168,7 @@ impl Message {
                     to.flag(leaf.more);
                 });
             }
-            Message::List(superseded::Listing { after, prints }) => {
+            Message::List(superseded::ListSummary { after, prints }) => {
                 to.byte(7);
                 to.bytes(after);
                 to.list(prints.iter(), |to, print| to.fixed(*print));
@@ -188,7 +197,7 @@ impl Message {
         let mut from = Reader(data);
         let message = match from.byte()? {
             1 => Message::Writes(from.list(|from| decode_write(from.bytes()?, kind))?),
-            2 => Message::Have(Have {
+            2 => Message::Have(ProgressReport {
                 actor: from.number()?,
                 seen: read_vector(&mut from)?,
                 first: from.number()?,
@@ -226,11 +235,11 @@ impl Message {
                 known: read_known(&mut from)?,
                 leaves: from.list(|from| read_leaf(from, kind))?,
             },
-            7 => Message::List(superseded::Listing {
+            7 => Message::List(superseded::ListSummary {
                 after: from.bytes()?.to_vec(),
                 prints: from.list(Reader::fixed)?,
             }),
-            8 => Message::Listed(from.list(|from| Superseded::decode(from.bytes()?))?),
+            8 => Message::Listed(from.list(|from| SupersededRecord::decode(from.bytes()?))?),
             9 => Message::Read { question: from.fixed()?, key: read_key(&mut from)? },
             10 => Message::Copy {
                 question: from.fixed()?,

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use types::{NodeId, clock::VersionVector};
 
-use crate::{message::Have, message::encode_writes};
+use crate::{message::ProgressReport, message::encode_writes};
 
 /// Time without progress after which a peer is sent its missing changes again, in milliseconds.
 const RESEND_MS: u64 = 1_000;
@@ -29,7 +29,7 @@ enum Link {
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     /// Last report of the peer.
-    pub have: Option<Have>,
+    pub have: Option<ProgressReport>,
     /// Time of the peer's last message.
     pub heard_ms: Option<u64>,
     /// Counter of the last change of this replica that was sent to the peer.
@@ -133,7 +133,7 @@ impl Outbox {
     /// Number of replicas, including this one, that have all changes in `seen` on disk. This replica is assumed to have
     /// them.
     pub fn copies_of(&self, seen: &VersionVector) -> u32 {
-        let has_all = |have: &Have| seen.dots().all(|dot| have.seen.contains(dot));
+        let has_all = |have: &ProgressReport| seen.dots().all(|dot| have.seen.contains(dot));
         1 + self.peers.values().filter(|peer| peer.have.as_ref().is_some_and(has_all)).count() as u32
     }
 
@@ -143,7 +143,7 @@ impl Outbox {
     }
 
     /// Records a peer's progress report. A peer that was unreachable is sent its missing changes again at once.
-    pub fn heard(&mut self, now_ms: u64, from: NodeId, have: Have) {
+    pub fn heard(&mut self, now_ms: u64, from: NodeId, have: ProgressReport) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         peer.heard_ms = Some(now_ms);
         if std::mem::replace(&mut peer.link, Link::Up) != Link::Up {

@@ -12,13 +12,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use values::{
-    Kind, Rest, Value,
+    Kind, UnloadedSize, Value,
     codec::{CodecError, Reader, Writer, decode_value, encode_value, malformed},
 };
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
-    rows::{Failed, Rows},
+    rows::{ReplicaFailure, Rows},
     state::{corrupt, fingerprint},
 };
 
@@ -68,7 +68,7 @@ pub(crate) fn read_value<R: Rows>(
     key: &[u8],
     row: &[u8],
     names: Option<&BTreeSet<Vec<u8>>>,
-) -> Result<(Value, Option<Parts>), Failed<R::Error>> {
+) -> Result<(Value, Option<Parts>), ReplicaFailure<R::Error>> {
     if !is_head(row) {
         return Ok((decode_value(row).map_err(corrupt("a value's row"))?, None));
     }
@@ -164,12 +164,12 @@ impl Parts {
         key: &[u8],
         head: Head,
         asked: Option<&BTreeSet<Vec<u8>>>,
-    ) -> Result<(Parts, Value), Failed<R::Error>> {
+    ) -> Result<(Parts, Value), ReplicaFailure<R::Error>> {
         let mut found = BTreeMap::new();
         match asked {
             Some(names) => {
                 for row_key in names.iter().map(|name| piece_row(key, name)) {
-                    if let Some(row) = rows.get(&row_key).map_err(Failed::Rows)? {
+                    if let Some(row) = rows.get(&row_key).map_err(ReplicaFailure::Rows)? {
                         found.insert(row_key, row);
                     }
                 }
@@ -179,7 +179,7 @@ impl Parts {
                     found.insert(row_key.to_vec(), row.to_vec());
                     true
                 };
-                rows.scan(&pieces_prefix(key), &mut take).map_err(Failed::Rows)?;
+                rows.scan(&pieces_prefix(key), &mut take).map_err(ReplicaFailure::Rows)?;
             }
         }
         let mut value = head.frame.clone();
@@ -188,7 +188,7 @@ impl Parts {
         }
         if asked.is_none() && found.len() as u64 != head.names {
             let reason = format!("{} of {} pieces are there", found.len(), head.names);
-            return Err(Failed::Corrupt { what: "a value in parts", reason });
+            return Err(ReplicaFailure::Corrupt { what: "a value in parts", reason });
         }
         Ok((Parts { head, asked: asked.cloned(), rows: found }, value))
     }
@@ -199,12 +199,12 @@ impl Parts {
     }
 
     /// Size of the pieces that were not read. `value` consists of the pieces that were read.
-    pub fn rest(&self, value: &Value) -> Rest {
+    pub fn rest(&self, value: &Value) -> UnloadedSize {
         if self.asked.is_none() {
-            return Rest::default();
+            return UnloadedSize::default();
         }
         let bytes: usize = self.rows.values().map(Vec::len).sum();
-        Rest {
+        UnloadedSize {
             members: self.head.members as usize - value.body().members(),
             bytes: self.head.bytes as usize - bytes,
         }
@@ -215,7 +215,12 @@ impl Parts {
     ///
     /// # Errors
     /// When a row that was read is no piece.
-    pub fn write<R: Rows>(self, rows: &mut R, key: &[u8], value: &Value) -> Result<Head, Failed<R::Error>> {
+    pub fn write<R: Rows>(
+        self,
+        rows: &mut R,
+        key: &[u8],
+        value: &Value,
+    ) -> Result<Head, ReplicaFailure<R::Error>> {
         let Parts { mut head, asked, rows: mut before } = self;
         for name in asked.unwrap_or_else(|| value.names()) {
             let row_key = piece_row(key, &name);

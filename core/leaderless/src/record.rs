@@ -14,7 +14,7 @@ use values::{
     },
 };
 
-use crate::superseded::Superseded;
+use crate::superseded::SupersededRecord;
 
 /// A client's change of the value of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,7 +62,7 @@ pub(crate) enum Record {
     /// The values have the effects of all of `seen`, which depends only on changes in `after`.
     Claimed { seen: VersionVector, after: VersionVector },
     /// Superseded writes that another replica lists.
-    Listed { writes: Vec<Superseded> },
+    Listed { writes: Vec<SupersededRecord> },
     /// Values with many members are kept in parts from here on. Written from cluster version 2 on.
     Parted,
 }
@@ -200,7 +200,7 @@ impl Record {
                     .list(|from| Ok((read_key(from)?, from.option(|from| read_value(from, kind))?)))?,
             },
             5 => Record::Claimed { seen: read_vector(&mut from)?, after: read_vector(&mut from)? },
-            6 => Record::Listed { writes: from.list(|from| Superseded::decode(from.bytes()?))? },
+            6 => Record::Listed { writes: from.list(|from| SupersededRecord::decode(from.bytes()?))? },
             7 => Record::Own { at: Hlc(from.fixed()?), key: read_key(&mut from)?, change: Change::End },
             8 => Record::Parted,
             _ => return Err(malformed("the kind of record")),

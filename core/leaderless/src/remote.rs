@@ -12,7 +12,7 @@ use values::{
 use crate::{
     listing::Span,
     record::{Change, read_key, read_value, read_vector, write_vector},
-    requests::{Refused, Reply, Request},
+    requests::{Reply, Request, RequestError},
 };
 
 fn small(from: &mut Reader<'_>) -> Result<u32, CodecError> {
@@ -125,7 +125,7 @@ impl Request {
 }
 
 /// The bytes that [`decode_reply`] reads.
-pub fn encode_reply(result: &Result<Reply, Refused>) -> Vec<u8> {
+pub fn encode_reply(result: &Result<Reply, RequestError>) -> Vec<u8> {
     let mut to = Writer::default();
     let seen = |to: &mut Writer, number: u8, context: &VersionVector| {
         to.byte(number);
@@ -161,31 +161,31 @@ pub fn encode_reply(result: &Result<Reply, Refused>) -> Vec<u8> {
             to.byte(5);
             to.number((*copies).into());
         }
-        Err(Refused::Operation(refusal)) => {
+        Err(RequestError::Operation(refusal)) => {
             to.byte(6);
             to.bytes(&encode_refusal(refusal));
         }
-        Err(Refused::Behind { seen: at }) => seen(&mut to, 7, at),
-        Err(Refused::FewCopies { copies, asked }) => {
+        Err(RequestError::Behind { seen: at }) => seen(&mut to, 7, at),
+        Err(RequestError::FewCopies { copies, asked }) => {
             to.byte(8);
             to.number((*copies).into());
             to.number((*asked).into());
         }
-        Err(Refused::Old { asked_ms }) => {
+        Err(RequestError::Old { asked_ms }) => {
             to.byte(9);
             to.number(*asked_ms);
         }
-        Err(Refused::FewAnswers { copies, asked }) => {
+        Err(RequestError::FewAnswers { copies, asked }) => {
             to.byte(10);
             to.number((*copies).into());
             to.number((*asked).into());
         }
-        Err(Refused::LogSlow) => to.byte(11),
-        Err(Refused::Overloaded { waiting }) => {
+        Err(RequestError::LogSlow) => to.byte(11),
+        Err(RequestError::Overloaded { waiting }) => {
             to.byte(12);
             to.number(*waiting as u64);
         }
-        Err(Refused::Ahead) => to.byte(13),
+        Err(RequestError::Ahead) => to.byte(13),
     }
     to.0
 }
@@ -194,7 +194,7 @@ pub fn encode_reply(result: &Result<Reply, Refused>) -> Vec<u8> {
 ///
 /// # Errors
 /// When the bytes are not a reply.
-pub fn decode_reply(data: &[u8], kind: Kind) -> Result<Result<Reply, Refused>, CodecError> {
+pub fn decode_reply(data: &[u8], kind: Kind) -> Result<Result<Reply, RequestError>, CodecError> {
     let mut from = Reader(data);
     let next = |from: &mut Reader<'_>| from.option(|from| Ok(from.bytes()?.to_vec()));
     let result = match from.byte()? {
@@ -218,14 +218,14 @@ pub fn decode_reply(data: &[u8], kind: Kind) -> Result<Result<Reply, Refused>, C
             Ok(Reply::Counted { count: from.number()?, next: next(&mut from)?, context })
         }
         5 => Ok(Reply::Spread { copies: small(&mut from)? }),
-        6 => Err(Refused::Operation(decode_refusal(from.bytes()?)?)),
-        7 => Err(Refused::Behind { seen: read_vector(&mut from)? }),
-        8 => Err(Refused::FewCopies { copies: small(&mut from)?, asked: small(&mut from)? }),
-        9 => Err(Refused::Old { asked_ms: from.number()? }),
-        10 => Err(Refused::FewAnswers { copies: small(&mut from)?, asked: small(&mut from)? }),
-        11 => Err(Refused::LogSlow),
-        12 => Err(Refused::Overloaded { waiting: size(&mut from)? }),
-        13 => Err(Refused::Ahead),
+        6 => Err(RequestError::Operation(decode_refusal(from.bytes()?)?)),
+        7 => Err(RequestError::Behind { seen: read_vector(&mut from)? }),
+        8 => Err(RequestError::FewCopies { copies: small(&mut from)?, asked: small(&mut from)? }),
+        9 => Err(RequestError::Old { asked_ms: from.number()? }),
+        10 => Err(RequestError::FewAnswers { copies: small(&mut from)?, asked: small(&mut from)? }),
+        11 => Err(RequestError::LogSlow),
+        12 => Err(RequestError::Overloaded { waiting: size(&mut from)? }),
+        13 => Err(RequestError::Ahead),
         _ => return Err(malformed("the kind of answer")),
     };
     from.end()?;
@@ -280,14 +280,14 @@ mod tests {
             }),
             Ok(Reply::Counted { count: 12, next: None, context }),
             Ok(Reply::Spread { copies: 3 }),
-            Err(Refused::Operation(Refusal::TooManySiblings)),
-            Err(Refused::Behind { seen }),
-            Err(Refused::FewCopies { copies: 1, asked: 2 }),
-            Err(Refused::Old { asked_ms: 5 }),
-            Err(Refused::FewAnswers { copies: 1, asked: 3 }),
-            Err(Refused::LogSlow),
-            Err(Refused::Overloaded { waiting: 16_384 }),
-            Err(Refused::Ahead),
+            Err(RequestError::Operation(Refusal::TooManySiblings)),
+            Err(RequestError::Behind { seen }),
+            Err(RequestError::FewCopies { copies: 1, asked: 2 }),
+            Err(RequestError::Old { asked_ms: 5 }),
+            Err(RequestError::FewAnswers { copies: 1, asked: 3 }),
+            Err(RequestError::LogSlow),
+            Err(RequestError::Overloaded { waiting: 16_384 }),
+            Err(RequestError::Ahead),
         ];
         for result in result {
             let encoded = encode_reply(&result);

@@ -1,7 +1,7 @@
 //! One replica of a group: [`Replica::handle`] takes inputs, [`Replica::poll`] returns outputs.
 
 mod answering;
-mod fresh;
+mod freshness;
 mod meeting;
 mod parting;
 pub(crate) mod reading;
@@ -17,18 +17,18 @@ use values::Kind;
 
 use crate::{
     api::{Config, Input, Limits, MessageError, Output, Status},
-    convergence::{self, Convergence, Meetings, PeerStatus},
-    exchange::{self, Exchange, Next},
-    expiry::Over,
+    causal_buffer::CausalBuffer,
+    convergence::{self, Convergence, ConvergenceTimer, PeerStatus},
+    exchange::{self, Exchange, NextStep},
+    expiry::ExpiredKeys,
     lag::Lag,
     message::Message,
     outbox::Outbox,
     record::{Change, Record, Write},
-    requests::{Copying, Counting, Pending, Refused, Reply, Request, Requests},
-    rows::{Failed, Rows},
+    requests::{CopiesWait, PendingChange, ReplicatingChange, Reply, Request, RequestError, Requests},
+    rows::{ReplicaFailure, Rows},
     state::{Effect, State, follows},
     superseded::{self, Page},
-    waiting::Waiting,
 };
 
 /// Interval of progress reports, in milliseconds.
@@ -48,18 +48,18 @@ pub struct Replica {
     /// All changes that this replica has ever heard of. They must fit in one version vector.
     met: VersionVector,
     /// Records that are not yet on disk, with the requests they came from.
-    unwritten: VecDeque<(Record, Option<Pending>)>,
-    waiting: Waiting,
+    unwritten: VecDeque<(Record, Option<PendingChange>)>,
+    waiting: CausalBuffer,
     outbox: Outbox,
     requests: Requests,
     exchange: Option<Exchange>,
     lag: Lag,
-    meetings: Meetings,
+    meetings: ConvergenceTimer,
     /// Peers that wait for a progress report.
     owed: BTreeSet<NodeId>,
     have_ms: Option<u64>,
     asked_list_ms: Option<u64>,
-    fresh: fresh::Fresh,
+    fresh: freshness::Freshness,
     /// Row at which the deletion of expired keys continues; `None`: the first row.
     ended_to: Option<Vec<u8>>,
     outputs: Vec<Output>,
@@ -74,7 +74,7 @@ impl Replica {
     ///
     /// # Errors
     /// When a row cannot be read or understood.
-    pub fn open<R: Rows>(config: &Config, rows: &R) -> Result<Replica, Failed<R::Error>> {
+    pub fn open<R: Rows>(config: &Config, rows: &R) -> Result<Replica, ReplicaFailure<R::Error>> {
         let limits = config.limits;
         Ok(Replica {
             limits,
@@ -85,16 +85,16 @@ impl Replica {
             met: VersionVector::default(),
             unwritten: VecDeque::new(),
             ended_to: None,
-            waiting: Waiting::new(limits.waiting_bytes_max),
+            waiting: CausalBuffer::new(limits.waiting_bytes_max),
             outbox: Outbox::new(config.peers.iter().copied(), limits.outbox_bytes_max, limits.window_bytes),
             requests: Requests::default(),
             exchange: None,
             lag: Lag::default(),
-            meetings: Meetings::default(),
+            meetings: ConvergenceTimer::default(),
             owed: BTreeSet::new(),
             have_ms: None,
             asked_list_ms: None,
-            fresh: fresh::Fresh::default(),
+            fresh: freshness::Freshness::default(),
             outputs: Vec::new(),
             #[cfg(feature = "planted")]
             early: 0,
@@ -105,9 +105,11 @@ impl Replica {
     ///
     /// # Errors
     /// When the bytes are not a record, or rows cannot be read.
-    pub fn replay<R: Rows>(&mut self, rows: &mut R, record: &[u8]) -> Result<(), Failed<R::Error>> {
-        let record = Record::decode(record, self.kind)
-            .map_err(|error| Failed::Corrupt { what: "a record of the log", reason: error.to_string() })?;
+    pub fn replay<R: Rows>(&mut self, rows: &mut R, record: &[u8]) -> Result<(), ReplicaFailure<R::Error>> {
+        let record = Record::decode(record, self.kind).map_err(|error| ReplicaFailure::Corrupt {
+            what: "a record of the log",
+            reason: error.to_string(),
+        })?;
         self.state.apply(rows, &record)?;
         self.state.write_own(rows);
         Ok(())
@@ -161,7 +163,7 @@ impl Replica {
         rows: &R,
         after: &[u8],
         bytes_max: usize,
-    ) -> Result<Page, Failed<R::Error>> {
+    ) -> Result<Page, ReplicaFailure<R::Error>> {
         superseded::page(rows, &self.state.list, after, bytes_max)
     }
 
@@ -184,7 +186,7 @@ impl Replica {
         now: Now,
         input: Input<'_>,
         rows: &mut R,
-    ) -> Result<(), Failed<R::Error>> {
+    ) -> Result<(), ReplicaFailure<R::Error>> {
         match input {
             Input::Tick { away } => {
                 self.follow_links(now, away);
@@ -220,7 +222,7 @@ impl Replica {
         Ok(())
     }
 
-    fn log(&mut self, record: Record, pending: Option<Pending>) {
+    fn log(&mut self, record: Record, pending: Option<PendingChange>) {
         if let Record::Claimed { seen, .. } = &record {
             self.logged.join(seen).expect("it was met");
         }
@@ -232,7 +234,7 @@ impl Replica {
         self.outputs.push(Output::Send { to, bytes: message.encode() });
     }
 
-    fn reply(&mut self, id: u64, reply: Result<Reply, Refused>) {
+    fn reply(&mut self, id: u64, reply: Result<Reply, RequestError>) {
         self.outputs.push(Output::Reply { id, reply });
     }
 
@@ -247,13 +249,13 @@ impl Replica {
         request: Request,
         deadline_ms: u64,
         rows: &R,
-    ) -> Result<(), Failed<R::Error>> {
+    ) -> Result<(), ReplicaFailure<R::Error>> {
         let has_causes =
             self.has_seen(request.after()) && (self.state.after.is_empty() || !request.is_causal_list());
         let waits = !has_causes || request.waits_for_others();
         if waits && self.requests.len() >= self.limits.requests_max {
             let waiting = self.requests.len();
-            self.reply(id, Err(Refused::Overloaded { waiting }));
+            self.reply(id, Err(RequestError::Overloaded { waiting }));
             return Ok(());
         }
         if !has_causes {
@@ -290,18 +292,23 @@ impl Replica {
             Request::Change { key, change, copies, .. } => {
                 let at = self.clock.tick(now.wall_ms);
                 self.requests.logging += 1;
-                self.log(Record::Own { at, key, change }, Some(Pending { id, copies, deadline_ms }));
+                self.log(Record::Own { at, key, change }, Some(PendingChange { id, copies, deadline_ms }));
             }
             Request::Spread { after, copies } => {
-                let pending = Pending { id, copies, deadline_ms };
-                self.requests.counting.push(Counting { pending, after });
+                let pending = PendingChange { id, copies, deadline_ms };
+                self.requests.counting.push(CopiesWait { pending, after });
                 self.count(None);
             }
         }
         Ok(())
     }
 
-    fn written<R: Rows>(&mut self, now: Now, records: usize, rows: &mut R) -> Result<(), Failed<R::Error>> {
+    fn written<R: Rows>(
+        &mut self,
+        now: Now,
+        records: usize,
+        rows: &mut R,
+    ) -> Result<(), ReplicaFailure<R::Error>> {
         let (before, mut writers) = (self.state.seen.clone(), BTreeSet::new());
         for _ in 0..records {
             let (record, pending) = self.unwritten.pop_front().expect("no more is written than was given");
@@ -337,8 +344,8 @@ impl Replica {
 
     /// Postpones a change of a value that depends on unseen changes. The change is retried once this replica has seen
     /// `after`.
-    fn put_off(&mut self, pending: Option<Pending>, record: &Record, after: VersionVector) {
-        if let (Some(Pending { id, copies, deadline_ms }), Record::Own { key, change, .. }) =
+    fn put_off(&mut self, pending: Option<PendingChange>, record: &Record, after: VersionVector) {
+        if let (Some(PendingChange { id, copies, deadline_ms }), Record::Own { key, change, .. }) =
             (pending, record)
         {
             self.requests.logging -= 1;
@@ -349,7 +356,7 @@ impl Replica {
 
     /// Completes an applied record: queues its change for the peers, and responds to the waiting client now or once
     /// there are enough copies.
-    fn done(&mut self, pending: Option<Pending>, effect: Effect) {
+    fn done(&mut self, pending: Option<PendingChange>, effect: Effect) {
         self.requests.logging -= usize::from(pending.is_some());
         let (id, reply) = match (effect, pending) {
             (Effect::Changed { answers, dot, write }, pending) => {
@@ -357,23 +364,27 @@ impl Replica {
                 let Some(pending) = pending else { return };
                 let context = self.state.context();
                 if pending.copies > 1 {
-                    self.requests.copying.insert(dot.counter, Copying { pending, answers, context });
+                    self.requests
+                        .copying
+                        .insert(dot.counter, ReplicatingChange { pending, answers, context });
                     return;
                 }
                 (pending.id, Ok(Reply::Changed { answers, changed: true, copies: 1, context }))
             }
-            (Effect::Unchanged, Some(Pending { id, .. })) => {
+            (Effect::Unchanged, Some(PendingChange { id, .. })) => {
                 let context = self.state.context();
                 (id, Ok(Reply::Changed { answers: Vec::new(), changed: false, copies: 1, context }))
             }
-            (Effect::Refused(refusal), Some(Pending { id, .. })) => (id, Err(Refused::Operation(refusal))),
+            (Effect::Refused(refusal), Some(PendingChange { id, .. })) => {
+                (id, Err(RequestError::Operation(refusal)))
+            }
             (Effect::Silent | Effect::Ahead(_), _) | (_, None) => return,
         };
         self.reply(id, reply);
     }
 
     /// Carries out the waiting requests whose causes have arrived.
-    fn causes_came<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), Failed<R::Error>> {
+    fn causes_came<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), ReplicaFailure<R::Error>> {
         for (id, deadline_ms, request) in std::mem::take(&mut self.requests.causes) {
             self.request(now, id, request, deadline_ms, rows)?;
         }
@@ -386,7 +397,7 @@ impl Replica {
         from: NodeId,
         bytes: &[u8],
         rows: &R,
-    ) -> Result<Result<(), MessageError>, Failed<R::Error>> {
+    ) -> Result<Result<(), MessageError>, ReplicaFailure<R::Error>> {
         let message = match Message::decode(bytes, self.kind).map_err(MessageError::from) {
             Ok(message) => message,
             Err(error) => return Ok(Err(error)),
@@ -514,7 +525,7 @@ impl Replica {
 
     /// Sends the first request of a new exchange, once no change of another replica is waiting to be written to the
     /// log.
-    fn ask_first<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), Failed<R::Error>> {
+    fn ask_first<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), ReplicaFailure<R::Error>> {
         let is_others = |(record, _): &(Record, _)| matches!(record, Record::Others { .. });
         if self.exchange.as_ref().is_some_and(Exchange::is_new) && !self.unwritten.iter().any(is_others) {
             self.proceed(now, rows)?;
@@ -523,7 +534,7 @@ impl Replica {
     }
 
     /// Takes the next step of the exchange. The exchange exists until its last record is written.
-    fn proceed<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), Failed<R::Error>> {
+    fn proceed<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), ReplicaFailure<R::Error>> {
         let question = self.clock.tick(now.wall_ms).0;
         let exchange = self.exchange.as_mut().expect("whoever calls has one");
         let (with, next) = (exchange.with, exchange.proceed(now.mono_ms, question, &self.state, rows)?);
@@ -531,19 +542,19 @@ impl Replica {
         Ok(())
     }
 
-    fn do_next(&mut self, with: NodeId, next: Next) {
+    fn do_next(&mut self, with: NodeId, next: NextStep) {
         match next {
-            Next::Ask(message) => self.send(with, &message),
-            Next::Log(record) => self.log(record, None),
-            Next::Nothing => {}
+            NextStep::Ask(message) => self.send(with, &message),
+            NextStep::Log(record) => self.log(record, None),
+            NextStep::Nothing => {}
         }
     }
 
     /// Deletes a batch of expired keys.
-    fn end_keys<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), Failed<R::Error>> {
+    fn end_keys<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), ReplicaFailure<R::Error>> {
         let ends = |(record, _): &(Record, _)| matches!(record, Record::Own { change: Change::End, .. });
         if !self.unwritten.iter().any(ends) {
-            let Over { keys, next } = self.state.over(rows, now.wall_ms, self.ended_to.as_deref())?;
+            let ExpiredKeys { keys, next } = self.state.over(rows, now.wall_ms, self.ended_to.as_deref())?;
             self.ended_to = next;
             for key in keys {
                 let at = self.clock.tick(now.wall_ms);
@@ -553,7 +564,7 @@ impl Replica {
         Ok(())
     }
 
-    fn tick<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), Failed<R::Error>> {
+    fn tick<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), ReplicaFailure<R::Error>> {
         self.waiting.tick(now.mono_ms);
         if self.have_ms.is_none_or(|have_ms| now.mono_ms - have_ms >= HAVE_EVERY_MS) {
             self.have_ms = Some(now.mono_ms);

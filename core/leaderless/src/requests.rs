@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use types::clock::VersionVector;
 use values::{Answer, Value};
 
-use crate::{listing::Span, record::Change, replica::reading::Reading};
+use crate::{listing::Span, record::Change, replica::reading::PendingRead};
 
 /// Request of a client to a replica. The caller has checked its keys and operations against the limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -161,7 +161,7 @@ pub enum Reply {
 
 /// Reasons why a request failed, or did not get the requested guarantee.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum RequestError {
     /// Nothing was done: the operations do not fit the value.
     #[error("{0}")]
     Operation(values::Refusal),
@@ -213,7 +213,7 @@ pub enum Refused {
 
 /// A change that waits for the log, or for copies.
 #[derive(Clone, Debug)]
-pub(crate) struct Pending {
+pub(crate) struct PendingChange {
     pub id: u64,
     pub copies: u32,
     pub deadline_ms: u64,
@@ -221,16 +221,16 @@ pub(crate) struct Pending {
 
 /// A change that is made and waits for copies.
 #[derive(Clone, Debug)]
-pub(crate) struct Copying {
-    pub pending: Pending,
+pub(crate) struct ReplicatingChange {
+    pub pending: PendingChange,
     pub answers: Vec<Answer>,
     pub context: VersionVector,
 }
 
 /// A client that waits for copies of all that it has seen.
 #[derive(Clone, Debug)]
-pub(crate) struct Counting {
-    pub pending: Pending,
+pub(crate) struct CopiesWait {
+    pub pending: PendingChange,
     pub after: VersionVector,
 }
 
@@ -240,11 +240,11 @@ pub(crate) struct Requests {
     /// Requests that wait for their causes or for progress reports of other replicas, in order of arrival.
     pub causes: Vec<(u64, u64, Request)>,
     /// Changes that wait for copies, by their number.
-    pub copying: BTreeMap<u64, Copying>,
+    pub copying: BTreeMap<u64, ReplicatingChange>,
     /// Requests that wait for copies of all that their clients have seen.
-    pub counting: Vec<Counting>,
+    pub counting: Vec<CopiesWait>,
     /// Reads that wait for copies, by the number of their question.
-    pub reading: BTreeMap<u64, Reading>,
+    pub reading: BTreeMap<u64, PendingRead>,
     /// Number of changes that wait for the log.
     pub logging: usize,
 }
@@ -256,7 +256,7 @@ impl Requests {
 
     /// Removes and returns the changes that have enough copies. An earlier change never has fewer copies than a later
     /// one.
-    pub fn copied(&mut self, copies: impl Fn(u64) -> u32) -> Vec<(u32, Copying)> {
+    pub fn copied(&mut self, copies: impl Fn(u64) -> u32) -> Vec<(u32, ReplicatingChange)> {
         let spread = self
             .copying
             .iter()
@@ -275,7 +275,7 @@ impl Requests {
     }
 
     /// Removes the changes that have waited for copies until their deadline.
-    pub fn without_copies(&mut self, now_ms: u64) -> Vec<(u64, Pending)> {
+    pub fn without_copies(&mut self, now_ms: u64) -> Vec<(u64, PendingChange)> {
         let late = self.copying.extract_if(.., |_, copying| copying.pending.deadline_ms <= now_ms);
         late.map(|(counter, copying)| (counter, copying.pending)).collect()
     }

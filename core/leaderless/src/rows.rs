@@ -44,7 +44,7 @@ pub trait Rows {
 
 /// Why a replica cannot continue. Stop it. Its rows and log are unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Failed<E> {
+pub enum ReplicaFailure<E> {
     /// A row could not be read.
     #[error("{0}")]
     Rows(E),

@@ -15,17 +15,17 @@ use types::{
     clock::{Dot, VersionVector, VersionVectorError},
 };
 use values::{
-    Answer, Delta, Kind, Operation, Refusal, Rest, Stamp, Unread, Value,
+    Answer, Delta, HiddenAssignment, Kind, Operation, Refusal, Stamp, UnloadedSize, Value,
     codec::{CodecError, Reader, Writer, count_names, decode_value, encode_value, has_expiry},
 };
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
-    expiry::Noted,
-    message::Known,
+    expiry::ValueMetadata,
+    message::KnownChanges,
     parts::{Head, Parts, WHOLE_NAMES_MAX, fingerprint_in_parts, is_head, read_value},
     record::{Change, Record, Write, encode_write, read_vector, write_vector},
-    rows::{Failed, OWN, Rows, key_of_row, key_row, value_row, values_prefix},
+    rows::{OWN, ReplicaFailure, Rows, key_of_row, key_row, value_row, values_prefix},
     superseded::List,
     tree::Tree,
 };
@@ -57,7 +57,7 @@ pub(crate) struct State {
 }
 
 /// Takes a key and the fingerprint of its value, and returns whether to continue.
-type Visit<'a> = dyn FnMut(&[u8], u64) -> bool + 'a;
+type FingerprintVisitor<'a> = dyn FnMut(&[u8], u64) -> bool + 'a;
 
 /// Effect of a record.
 #[derive(Debug)]
@@ -75,14 +75,14 @@ pub(crate) enum Effect {
 }
 
 /// A stored value, or only its requested members.
-struct Kept {
+struct StoredValue {
     value: Value,
     /// Pieces of the value, if it is kept in parts.
     parts: Option<Parts>,
     /// Fingerprint of the value; `None` if it has no row.
     print: Option<u128>,
     /// Metadata that was stored with the value.
-    noted: Noted,
+    noted: ValueMetadata,
 }
 
 /// Fingerprint of a key with its value. It is equal on all replicas that have seen the same changes.
@@ -94,17 +94,17 @@ pub(crate) fn fingerprint(key: &[u8], value: &[u8]) -> u128 {
     xxh3_128(&bytes)
 }
 
-pub(crate) fn corrupt<E>(what: &'static str) -> impl Fn(CodecError) -> Failed<E> {
-    move |error| Failed::Corrupt { what, reason: error.to_string() }
+pub(crate) fn corrupt<E>(what: &'static str) -> impl Fn(CodecError) -> ReplicaFailure<E> {
+    move |error| ReplicaFailure::Corrupt { what, reason: error.to_string() }
 }
 
-fn too_many<E>(error: VersionVectorError) -> Failed<E> {
-    Failed::Corrupt { what: "a version vector", reason: error.to_string() }
+fn too_many<E>(error: VersionVectorError) -> ReplicaFailure<E> {
+    ReplicaFailure::Corrupt { what: "a version vector", reason: error.to_string() }
 }
 
 impl State {
     /// Reads a replica's stored state, and computes the digests of all its values.
-    pub fn open<R: Rows>(kind: Kind, rows: &R) -> Result<State, Failed<R::Error>> {
+    pub fn open<R: Rows>(kind: Kind, rows: &R) -> Result<State, ReplicaFailure<R::Error>> {
         let mut state = State {
             kind,
             actor: None,
@@ -119,7 +119,7 @@ impl State {
             #[cfg(feature = "planted")]
             planted: None,
         };
-        if let Some(own) = rows.get(OWN).map_err(Failed::Rows)? {
+        if let Some(own) = rows.get(OWN).map_err(ReplicaFailure::Rows)? {
             let dropped = state.read_own(&own).map_err(corrupt("the replica's own row"))?;
             state.list = List::open(rows, dropped)?;
         }
@@ -128,7 +128,7 @@ impl State {
     }
 
     /// Reads all values, and computes their digests and totals.
-    fn sum_up<R: Rows>(&mut self, rows: &R) -> Result<(), Failed<R::Error>> {
+    fn sum_up<R: Rows>(&mut self, rows: &R) -> Result<(), ReplicaFailure<R::Error>> {
         (self.tree, self.siblings, self.bare) = (Tree::default(), 0, 0);
         let mut damaged = None;
         let mut add = |row_key: &[u8], row: &[u8]| {
@@ -137,7 +137,7 @@ impl State {
                 self.tree.add(key, self.fingerprint(key, row)?);
                 if !is_head(row) && (self.kind == Kind::Siblings || has_expiry(row)) {
                     let value = decode_value(row)?;
-                    let noted = Noted::of(key, &value, !value.is_empty());
+                    let noted = ValueMetadata::of(key, &value, !value.is_empty());
                     self.siblings += noted.siblings;
                     self.bare += u64::from(noted.is_bare);
                 }
@@ -146,7 +146,7 @@ impl State {
             damaged = note().err();
             damaged.is_none()
         };
-        rows.scan(&values_prefix(None), &mut add).map_err(Failed::Rows)?;
+        rows.scan(&values_prefix(None), &mut add).map_err(ReplicaFailure::Rows)?;
         damaged.map_or(Ok(()), |error| Err(corrupt("a value's row")(error)))
     }
 
@@ -212,17 +212,17 @@ impl State {
     }
 
     /// The changes that this replica has seen, and the further changes on which its values may depend.
-    pub fn known(&self) -> Known {
-        Known { seen: self.seen.clone(), after: self.after.clone() }
+    pub fn known(&self) -> KnownChanges {
+        KnownChanges { seen: self.seen.clone(), after: self.after.clone() }
     }
 
     /// The value of a key; `None` if the key does not exist.
-    pub fn value<R: Rows>(&self, rows: &R, key: &[u8]) -> Result<Option<Value>, Failed<R::Error>> {
+    pub fn value<R: Rows>(&self, rows: &R, key: &[u8]) -> Result<Option<Value>, ReplicaFailure<R::Error>> {
         Ok(self.copy(rows, key)?.filter(|value| !value.is_empty()))
     }
 
     /// The value of a key, or the expiry metadata of a key that does not exist.
-    pub fn copy<R: Rows>(&self, rows: &R, key: &[u8]) -> Result<Option<Value>, Failed<R::Error>> {
+    pub fn copy<R: Rows>(&self, rows: &R, key: &[u8]) -> Result<Option<Value>, ReplicaFailure<R::Error>> {
         Ok(Some(self.kept(rows, key, None)?.value).filter(|value| !value.is_gone()))
     }
 
@@ -232,18 +232,23 @@ impl State {
         rows: &R,
         key: &[u8],
         names: &BTreeSet<Vec<u8>>,
-    ) -> Result<Option<Value>, Failed<R::Error>> {
-        let Kept { value, parts, .. } = self.kept(rows, key, Some(names))?;
+    ) -> Result<Option<Value>, ReplicaFailure<R::Error>> {
+        let StoredValue { value, parts, .. } = self.kept(rows, key, Some(names))?;
         Ok(Some(value).filter(|value| parts.is_some() || !value.is_empty()))
     }
 
     /// Whether a key's value has changes that this replica has not seen: then it cannot be changed yet.
-    pub fn is_ahead<R: Rows>(&self, rows: &R, key: &[u8]) -> Result<bool, Failed<R::Error>> {
+    pub fn is_ahead<R: Rows>(&self, rows: &R, key: &[u8]) -> Result<bool, ReplicaFailure<R::Error>> {
         Ok(!beyond(self.kept(rows, key, None)?.value.seen(), &self.seen).is_empty())
     }
 
     /// Visits the keys under a leaf, with the fingerprints of their values, until `visit` returns false.
-    pub fn leaf<R: Rows>(&self, rows: &R, leaf: u16, visit: &mut Visit<'_>) -> Result<(), Failed<R::Error>> {
+    pub fn leaf<R: Rows>(
+        &self,
+        rows: &R,
+        leaf: u16,
+        visit: &mut FingerprintVisitor<'_>,
+    ) -> Result<(), ReplicaFailure<R::Error>> {
         let mut damaged = None;
         let mut each = |row_key: &[u8], row: &[u8]| {
             let key = key_of_row(row_key);
@@ -255,12 +260,16 @@ impl State {
                 }
             }
         };
-        rows.scan(&values_prefix(Some(leaf)), &mut each).map_err(Failed::Rows)?;
+        rows.scan(&values_prefix(Some(leaf)), &mut each).map_err(ReplicaFailure::Rows)?;
         damaged.map_or(Ok(()), Err)
     }
 
     /// Applies a record. The result depends only on the rows and the record.
-    pub fn apply<R: Rows>(&mut self, rows: &mut R, record: &Record) -> Result<Effect, Failed<R::Error>> {
+    pub fn apply<R: Rows>(
+        &mut self,
+        rows: &mut R,
+        record: &Record,
+    ) -> Result<Effect, ReplicaFailure<R::Error>> {
         let effect = match record {
             Record::Began { actor } => {
                 self.actor = Some(*actor);
@@ -315,8 +324,8 @@ impl State {
         at: Hlc,
         key: &[u8],
         change: &Change,
-    ) -> Result<Effect, Failed<R::Error>> {
-        let actor = self.actor.ok_or_else(|| Failed::Corrupt {
+    ) -> Result<Effect, ReplicaFailure<R::Error>> {
+        let actor = self.actor.ok_or_else(|| ReplicaFailure::Corrupt {
             what: "the log",
             reason: "a change comes before the replica's number".into(),
         })?;
@@ -325,8 +334,8 @@ impl State {
             Change::Operate(operations) => Operation::names(operations),
             Change::Delete | Change::End => None,
         };
-        let Kept { mut value, parts, print, noted } = self.kept(rows, key, names.as_ref())?;
-        let rest = parts.as_ref().map_or(Rest::default(), |parts| parts.rest(&value));
+        let StoredValue { mut value, parts, print, noted } = self.kept(rows, key, names.as_ref())?;
+        let rest = parts.as_ref().map_or(UnloadedSize::default(), |parts| parts.rest(&value));
         let ahead = beyond(value.seen(), &self.seen);
         if !ahead.is_empty() {
             return Ok(Effect::Ahead(ahead));
@@ -346,7 +355,7 @@ impl State {
                 return Ok(Effect::Unchanged);
             }
             Change::End if types::has_bug!(self.planted == Some(crate::Planted::ExpiredInSilence)) => {
-                self.keep(rows, key, Kept { value: Value::new(self.kind), parts, print, noted })?;
+                self.keep(rows, key, StoredValue { value: Value::new(self.kind), parts, print, noted })?;
                 return Ok(Effect::Unchanged);
             }
             Change::Delete | Change::End => {
@@ -356,14 +365,14 @@ impl State {
         };
         let write = encode_write(dot, at, &self.context(), key, &delta);
         self.seen.add(dot).map_err(too_many)?;
-        self.keep(rows, key, Kept { value, parts, print, noted })?;
+        self.keep(rows, key, StoredValue { value, parts, print, noted })?;
         Ok(Effect::Changed { answers, dot, write })
     }
 
-    fn take_in<R: Rows>(&mut self, rows: &mut R, write: &Write) -> Result<(), Failed<R::Error>> {
+    fn take_in<R: Rows>(&mut self, rows: &mut R, write: &Write) -> Result<(), ReplicaFailure<R::Error>> {
         if !follows(write, &self.seen) {
             let reason = format!("the change {} does not follow {}", write.dot, self.seen);
-            return Err(Failed::Corrupt { what: "the log", reason });
+            return Err(ReplicaFailure::Corrupt { what: "the log", reason });
         }
         let mut kept = self.kept(rows, &write.key, write.delta.names())?;
         let before = kept.value.unread();
@@ -382,9 +391,9 @@ impl State {
         &mut self,
         rows: &mut R,
         key: &[u8],
-        before: &[Unread],
+        before: &[HiddenAssignment],
         value: &Value,
-    ) -> Result<(), Failed<R::Error>> {
+    ) -> Result<(), ReplicaFailure<R::Error>> {
         types::planted!(if self.planted == Some(crate::Planted::SupersededInSilence) {
             return Ok(());
         });
@@ -407,15 +416,15 @@ impl State {
         rows: &R,
         key: &[u8],
         names: Option<&BTreeSet<Vec<u8>>>,
-    ) -> Result<Kept, Failed<R::Error>> {
-        let Some(row) = rows.get(&value_row(key)).map_err(Failed::Rows)? else {
-            let (value, noted) = (Value::new(self.kind), Noted::default());
-            return Ok(Kept { value, parts: None, print: None, noted });
+    ) -> Result<StoredValue, ReplicaFailure<R::Error>> {
+        let Some(row) = rows.get(&value_row(key)).map_err(ReplicaFailure::Rows)? else {
+            let (value, noted) = (Value::new(self.kind), ValueMetadata::default());
+            return Ok(StoredValue { value, parts: None, print: None, noted });
         };
         let print = Some(self.fingerprint(key, &row).map_err(corrupt("a value's row"))?);
         let (value, parts) = read_value(rows, key, &row, names)?;
-        let noted = Noted::of(key, &value, parts.is_some() || !value.is_empty());
-        Ok(Kept { value, parts, print, noted })
+        let noted = ValueMetadata::of(key, &value, parts.is_some() || !value.is_empty());
+        Ok(StoredValue { value, parts, print, noted })
     }
 
     /// Writes the rows and the metadata of a value whose previous fingerprint was `print`.
@@ -423,8 +432,8 @@ impl State {
         &mut self,
         rows: &mut R,
         key: &[u8],
-        Kept { mut value, parts, print, noted: before }: Kept,
-    ) -> Result<(), Failed<R::Error>> {
+        StoredValue { mut value, parts, print, noted: before }: StoredValue,
+    ) -> Result<(), ReplicaFailure<R::Error>> {
         let is_partial = parts.as_ref().is_some_and(Parts::is_partial);
         let mut head = None;
         if is_partial || (self.parts && value.names().len() as u64 > WHOLE_NAMES_MAX) {
@@ -441,7 +450,7 @@ impl State {
             parts.write(rows, key, &Value::new(self.kind))?;
         }
         let is_there = head.is_some() || !value.is_empty();
-        let noted = Noted::of(key, &value, is_there);
+        let noted = ValueMetadata::of(key, &value, is_there);
         self.siblings = self.siblings - before.siblings + noted.siblings;
         self.bare = self.bare - u64::from(before.is_bare) + u64::from(noted.is_bare);
         if before.expiry != noted.expiry {

@@ -10,14 +10,14 @@
 
 use types::Hlc;
 use values::{
-    Stamp, Unread,
+    HiddenAssignment, Stamp,
     codec::{CodecError, Reader, Writer, malformed},
 };
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::{
     record::{read_dot, read_key},
-    rows::{Failed, Rows},
+    rows::{ReplicaFailure, Rows},
     state::corrupt,
 };
 
@@ -30,7 +30,7 @@ const PREFIX: &[u8] = b"c";
 
 /// A write that reads do not return, because a concurrent write was later.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Superseded {
+pub struct SupersededRecord {
     /// Key of the write.
     pub key: Vec<u8>,
     /// The field or member that it set; `None`: the value itself.
@@ -47,12 +47,12 @@ pub struct Superseded {
     pub digest: u128,
 }
 
-impl Superseded {
-    fn new(key: &[u8], unread: Unread) -> Superseded {
-        let Unread { part, mut value, stamp: write, read: by } = unread;
+impl SupersededRecord {
+    fn new(key: &[u8], unread: HiddenAssignment) -> SupersededRecord {
+        let HiddenAssignment { part, mut value, stamp: write, read: by } = unread;
         let (value_bytes, digest) = (value.len() as u64, xxh3_128(&value));
         value.truncate(KEPT_BYTES_MAX);
-        Superseded { key: key.to_vec(), part, write, by, value, value_bytes, digest }
+        SupersededRecord { key: key.to_vec(), part, write, by, value, value_bytes, digest }
     }
 
     /// Key of its row: ordered by time, so that the earliest are first.
@@ -79,10 +79,10 @@ impl Superseded {
         to.0
     }
 
-    pub(crate) fn decode(data: &[u8]) -> Result<Superseded, CodecError> {
+    pub(crate) fn decode(data: &[u8]) -> Result<SupersededRecord, CodecError> {
         let mut from = Reader(data);
         let stamp = |from: &mut Reader<'_>| Ok(Stamp { at: Hlc(from.fixed()?), dot: read_dot(from)? });
-        let superseded = Superseded {
+        let superseded = SupersededRecord {
             key: read_key(&mut from)?,
             part: from.option(|from| Ok(from.bytes()?.to_vec()))?,
             write: stamp(&mut from)?,
@@ -117,14 +117,14 @@ pub(crate) struct List {
 }
 
 impl List {
-    pub fn open<R: Rows>(rows: &R, dropped: u64) -> Result<List, Failed<R::Error>> {
+    pub fn open<R: Rows>(rows: &R, dropped: u64) -> Result<List, ReplicaFailure<R::Error>> {
         let mut list = List { dropped, ..List::default() };
         let mut count = |row: &[u8], entry: &[u8]| {
             list.len += 1;
             list.digest = list.digest.wrapping_add(fingerprint(row, entry));
             true
         };
-        rows.scan(PREFIX, &mut count).map_err(Failed::Rows)?;
+        rows.scan(PREFIX, &mut count).map_err(ReplicaFailure::Rows)?;
         Ok(list)
     }
 
@@ -133,12 +133,12 @@ impl List {
         &mut self,
         rows: &mut R,
         key: &[u8],
-        before: &[Unread],
-        after: Vec<Unread>,
-    ) -> Result<(), Failed<R::Error>> {
+        before: &[HiddenAssignment],
+        after: Vec<HiddenAssignment>,
+    ) -> Result<(), ReplicaFailure<R::Error>> {
         for unread in after.into_iter().filter(|unread| !before.contains(unread)) {
             let known = before.iter().any(|old| (&old.part, old.stamp) == (&unread.part, unread.stamp));
-            self.add(rows, &Superseded::new(key, unread), known)?;
+            self.add(rows, &SupersededRecord::new(key, unread), known)?;
         }
         Ok(())
     }
@@ -147,13 +147,13 @@ impl List {
     pub fn add<R: Rows>(
         &mut self,
         rows: &mut R,
-        write: &Superseded,
+        write: &SupersededRecord,
         was_listed: bool,
-    ) -> Result<(), Failed<R::Error>> {
+    ) -> Result<(), ReplicaFailure<R::Error>> {
         let (row, entry) = (write.row(), write.encode());
-        match rows.get(&row).map_err(Failed::Rows)? {
+        match rows.get(&row).map_err(ReplicaFailure::Rows)? {
             Some(old) => {
-                let known = Superseded::decode(&old).map_err(corrupt("a superseded write's row"))?;
+                let known = SupersededRecord::decode(&old).map_err(corrupt("a superseded write's row"))?;
                 if known.by >= write.by {
                     return Ok(());
                 }
@@ -170,13 +170,13 @@ impl List {
         Ok(())
     }
 
-    fn drop_first<R: Rows>(&mut self, rows: &mut R) -> Result<(), Failed<R::Error>> {
+    fn drop_first<R: Rows>(&mut self, rows: &mut R) -> Result<(), ReplicaFailure<R::Error>> {
         let mut first = None;
         let mut take = |row: &[u8], entry: &[u8]| {
             first = Some((row.to_vec(), fingerprint(row, entry)));
             false
         };
-        rows.scan(PREFIX, &mut take).map_err(Failed::Rows)?;
+        rows.scan(PREFIX, &mut take).map_err(ReplicaFailure::Rows)?;
         let (row, print) = first.expect("the list is as long as was counted");
         rows.delete(&row);
         self.len -= 1;
@@ -190,7 +190,7 @@ impl List {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
     /// Writes, each with its position on the list.
-    pub writes: Vec<(Vec<u8>, Superseded)>,
+    pub writes: Vec<(Vec<u8>, SupersededRecord)>,
     /// Whether there are more.
     pub more: bool,
     /// Number of writes that this replica listed or received, and for which the list had no room.
@@ -203,7 +203,7 @@ pub(crate) fn page<R: Rows>(
     list: &List,
     after: &[u8],
     bytes_max: usize,
-) -> Result<Page, Failed<R::Error>> {
+) -> Result<Page, ReplicaFailure<R::Error>> {
     let mut page = Page { writes: Vec::new(), more: false, dropped: list.dropped };
     let mut bytes = 0;
     visit(rows, &mut |row, entry, write| {
@@ -222,22 +222,22 @@ pub(crate) fn page<R: Rows>(
 
 /// Summary of a replica's list, sent to request the missing items of a peer's list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Listing {
+pub(crate) struct ListSummary {
     /// If the list is full, the position of its earliest item: there is no room for earlier writes. Empty otherwise.
     pub after: Vec<u8>,
     /// Fingerprints of the listed writes.
     pub prints: Vec<u64>,
 }
 
-pub(crate) fn listing<R: Rows>(rows: &R) -> Result<Listing, Failed<R::Error>> {
-    let mut listing = Listing::default();
+pub(crate) fn listing<R: Rows>(rows: &R) -> Result<ListSummary, ReplicaFailure<R::Error>> {
+    let mut listing = ListSummary::default();
     let mut first = None;
     let mut print = |row: &[u8], entry: &[u8]| {
         first.get_or_insert_with(|| row[PREFIX.len()..].to_vec());
         listing.prints.push(fingerprint(row, entry));
         true
     };
-    rows.scan(PREFIX, &mut print).map_err(Failed::Rows)?;
+    rows.scan(PREFIX, &mut print).map_err(ReplicaFailure::Rows)?;
     let is_full = listing.prints.len() as u64 >= LISTED_MAX;
     listing.after = first.filter(|_| is_full).unwrap_or_default();
     Ok(listing)
@@ -246,9 +246,9 @@ pub(crate) fn listing<R: Rows>(rows: &R) -> Result<Listing, Failed<R::Error>> {
 /// Items that this replica lists and the peer does not, in up to about `bytes_max` bytes.
 pub(crate) fn others<R: Rows>(
     rows: &R,
-    Listing { after, mut prints }: Listing,
+    ListSummary { after, mut prints }: ListSummary,
     bytes_max: usize,
-) -> Result<Vec<Superseded>, Failed<R::Error>> {
+) -> Result<Vec<SupersededRecord>, ReplicaFailure<R::Error>> {
     prints.sort_unstable();
     let (mut writes, mut bytes) = (Vec::new(), 0);
     visit(rows, &mut |row, entry, write| {
@@ -261,17 +261,17 @@ pub(crate) fn others<R: Rows>(
     Ok(writes)
 }
 
-type Visit<'a> = dyn FnMut(&[u8], &[u8], Superseded) -> bool + 'a;
+type WriteVisitor<'a> = dyn FnMut(&[u8], &[u8], SupersededRecord) -> bool + 'a;
 
-fn visit<R: Rows>(rows: &R, each: &mut Visit<'_>) -> Result<(), Failed<R::Error>> {
+fn visit<R: Rows>(rows: &R, each: &mut WriteVisitor<'_>) -> Result<(), ReplicaFailure<R::Error>> {
     let mut damaged = None;
-    let mut decoded = |row: &[u8], entry: &[u8]| match Superseded::decode(entry) {
+    let mut decoded = |row: &[u8], entry: &[u8]| match SupersededRecord::decode(entry) {
         Ok(write) => each(row, entry, write),
         Err(error) => {
             damaged = Some(corrupt("a superseded write's row")(error));
             false
         }
     };
-    rows.scan(PREFIX, &mut decoded).map_err(Failed::Rows)?;
+    rows.scan(PREFIX, &mut decoded).map_err(ReplicaFailure::Rows)?;
     damaged.map_or(Ok(()), Err)
 }

@@ -8,9 +8,9 @@ use types::{
 use values::{Delta, Kind, Operation, Stamp, Value};
 
 use crate::{
-    message::{Have, Known, Leaf, Message},
+    message::{KnownChanges, Leaf, Message, ProgressReport},
     record::{Change, Record, Write},
-    superseded::{Listing, Superseded},
+    superseded::{ListSummary, SupersededRecord},
     tree::Node,
 };
 
@@ -37,10 +37,10 @@ fn spellings(counters: &[u64], members: &[Vec<u8>], numbers: &[u64]) -> (Vec<Mes
     let write =
         Write { dot, at, after: seen.clone(), key: key.clone(), delta: Delta::of(&value, &operations) };
     let question = at.0;
-    let known = Known { seen: seen.clone(), after: vector(numbers) };
+    let known = KnownChanges { seen: seen.clone(), after: vector(numbers) };
     let leaf = Leaf { values: vec![(key.clone(), value.clone())], unknown: numbers.to_vec(), more: true };
     let merged = vec![(key.clone(), Some(value.clone())), (b"gone".to_vec(), None)];
-    let superseded = Superseded {
+    let superseded = SupersededRecord {
         key: key.clone(),
         part: members.get(1).cloned(),
         write: Stamp { at: Hlc(at.0 / 2), dot },
@@ -51,7 +51,7 @@ fn spellings(counters: &[u64], members: &[Vec<u8>], numbers: &[u64]) -> (Vec<Mes
     };
     let messages = vec![
         Message::Writes(vec![write.clone(), write.clone()]),
-        Message::Have(Have {
+        Message::Have(ProgressReport {
             actor: dot.actor,
             seen: seen.clone(),
             first: dot.counter,
@@ -65,7 +65,7 @@ fn spellings(counters: &[u64], members: &[Vec<u8>], numbers: &[u64]) -> (Vec<Mes
         Message::Digests { question, known: known.clone(), digests: vec![[at.0; 16], [1; 16]] },
         Message::Fetch { question, leaves: vec![(0, numbers.to_vec()), (u16::MAX, Vec::new())] },
         Message::Leaves { question, known: known.clone(), leaves: vec![leaf] },
-        Message::List(Listing { after: members[0].clone(), prints: numbers.to_vec() }),
+        Message::List(ListSummary { after: members[0].clone(), prints: numbers.to_vec() }),
         Message::Listed(vec![superseded.clone()]),
         Message::Read { question, key: key.clone() },
         Message::Copy { question, known: known.clone(), value: Some(value.clone()) },

@@ -4,11 +4,11 @@
 //! replica in it includes all changes on which its values depend, unless the replica was taking values from another one
 //! at that moment.
 
-use leaderless::{Failed, beside};
+use leaderless::{ReplicaFailure, beside};
 use storage::{Checkpoint, ReadRows, Store, StoreError};
 use types::{Contract, ErrorCode, GroupId, NodeId, Problem, SessionToken, limits::RESERVED_KEY_PREFIX};
 
-use crate::{api::NodeConfig, directory::Directory, engines::Engines, leaderless::OnlyRead, problems};
+use crate::{api::NodeConfig, directory::Directory, engines::Engines, leaderless::ReadOnlyRows, problems};
 
 /// A shard as of a checkpoint.
 #[derive(Clone, Debug)]
@@ -27,7 +27,7 @@ pub struct ShardView {
 
 /// Whether a recent enough checkpoint exists.
 #[derive(Clone, Debug)]
-pub enum Viewed {
+pub enum ViewOutcome {
     /// The checkpoint is new enough.
     Now(Box<ShardView>),
     /// A checkpoint that includes this log index was requested. Call again later with this index.
@@ -43,7 +43,7 @@ pub(crate) fn view(
     (name, shard): (&str, u32),
     session: &SessionToken,
     index: Option<u64>,
-) -> Result<Viewed, Problem> {
+) -> Result<ViewOutcome, Problem> {
     let keyspace = directory.get(name).ok_or_else(|| problems::keyspace_not_found(name))?;
     let contract = keyspace.contract;
     let group = keyspace.group.shard(keyspace::checked_shard(Some(shard), contract.shards)?);
@@ -57,10 +57,10 @@ pub(crate) fn view(
     let index = index.unwrap_or_else(applied).max(session.seen(group));
     if store.checkpointed(group).applied_index < index {
         engines.raft.request_checkpoint();
-        return Ok(Viewed::Later(index));
+        return Ok(ViewOutcome::Later(index));
     }
     let (nodes, node, rows) = (config.nodes(), config.node, store.checkpoint());
-    Ok(Viewed::Now(Box::new(ShardView { group, contract, nodes, node, rows })))
+    Ok(ViewOutcome::Now(Box::new(ShardView { group, contract, nodes, node, rows })))
 }
 
 impl ShardView {
@@ -106,14 +106,14 @@ impl ShardView {
         Ok(next)
     }
 
-    fn replica(&self) -> OnlyRead<'_> {
-        OnlyRead { rows: &self.rows, group: self.group }
+    fn replica(&self) -> ReadOnlyRows<'_> {
+        ReadOnlyRows { rows: &self.rows, group: self.group }
     }
 
-    fn unread(&self, failed: Failed<StoreError>) -> StoreError {
+    fn unread(&self, failed: ReplicaFailure<StoreError>) -> StoreError {
         match failed {
-            Failed::Rows(error) => error,
-            corrupt @ Failed::Corrupt { .. } => {
+            ReplicaFailure::Rows(error) => error,
+            corrupt @ ReplicaFailure::Corrupt { .. } => {
                 let file = format!("the state of group {}", self.group);
                 StoreError::Corrupt { file, reason: corrupt.to_string() }
             }

@@ -76,11 +76,11 @@ pub mod watch;
 
 pub use api::{
     CLIENT_BYTES_MAX, Fatal, Input, NodeConfig, NodeEvent, Op, Options, Output, Reply, ReplyBody, Request,
-    locks::{Acquire, Acquired, Under},
-    room::Room,
+    locks::{Acquire, HeldLock, LockLease},
+    space_level::SpaceLevel,
 };
 pub use catalog::{
-    Altered, CatalogAnswer, CatalogOp, KeyspaceInfo,
+    CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo,
     cluster_version::{MemberRelease, UpgradeOp, UpgradeStatus},
     facts::{Fact, FactOp},
 };
@@ -88,13 +88,13 @@ pub use directory::META_NAME;
 pub use disk::{own_log, space::DiskStatus};
 pub use lanes::{Lane, Lanes};
 pub use members::{
-    roster::{self, Mismatch, Roster, Standing},
+    roster::{self, Mismatch, Participation, Roster},
     suspicion,
 };
 pub use node::Node;
 pub use raft::{
-    compare::Compared, early_acks::is_unconditional, lost_writes, read_proof::ReadProof, shared_keep_alives,
-    slow_log,
+    compare::ComparisonResult, early_acks::is_unconditional, lost_writes, read_proof::ReadProof,
+    shared_keep_alives, slow_log,
 };
 pub use router::acquire::{leave, proclaim};
 pub use status::{GroupStatus, LeaderlessStatus, NodeStatus, PaxosStatus, PeerReplica, ReplicaStatus};

@@ -18,13 +18,13 @@ use crate::{
     directory::Directory,
     engine::{Host, ReceiptFacts},
     outbox::Outbox,
-    raft::{Next, RaftGroups, reads::Replicas},
+    raft::{NextStep, RaftGroups, reads::Replicas},
     request::{Origin, Place, Submission},
     router::{Router, ack_none, forwarding},
 };
 
 /// State that a step borrows from the owner of its request.
-pub(crate) struct Borrowed<'a> {
+pub(crate) struct StepContext<'a> {
     pub config: &'a NodeConfig,
     pub directory: &'a Directory,
     pub cluster_version: u32,
@@ -37,7 +37,7 @@ pub(crate) struct Borrowed<'a> {
 
 /// An owner of requests: the node, or a lane. An owner implements only the methods without a body.
 pub(crate) trait RequestPath {
-    fn borrowed(&mut self) -> Borrowed<'_>;
+    fn borrowed(&mut self) -> StepContext<'_>;
 
     fn replicas(&self) -> Replicas<'_>;
 
@@ -61,7 +61,7 @@ pub(crate) trait RequestPath {
     /// Accepts a request, or refuses it at once.
     fn admit(&mut self, mut submission: Submission) {
         let Submission { origin, ref request, attempts, .. } = submission;
-        let Borrowed { config, directory, cluster_version, router, clock, .. } = self.borrowed();
+        let StepContext { config, directory, cluster_version, router, clock, .. } = self.borrowed();
         clock.observe(request.options.session.hlc());
         if let Err(problem) = router.check(config, directory, cluster_version, request) {
             return self.reply(origin, Err(problem));
@@ -82,7 +82,7 @@ pub(crate) trait RequestPath {
 
     /// Admits a request that a peer forwarded to a group of this owner.
     fn on_forward(&mut self, now: Now, from: NodeId, group: GroupId, forward: &Forward) {
-        let Borrowed { config, directory, raft, outbox, .. } = self.borrowed();
+        let StepContext { config, directory, raft, outbox, .. } = self.borrowed();
         if let Some(submission) =
             forwarding::admit(now, config, directory, raft, (from, group), forward, outbox)
         {
@@ -95,19 +95,19 @@ pub(crate) trait RequestPath {
         let Some(waiting) = self.router().get(id) else { return Ok(true) };
         let asked = waiting.for_raft();
         let next = self.with_raft(now, |raft, host| raft.take(host, group, id, &asked))?;
-        let Borrowed { raft, router, outbox, .. } = self.borrowed();
+        let StepContext { raft, router, outbox, .. } = self.borrowed();
         match next {
-            Next::Kept => router.place(id, Place::Raft(group)),
-            Next::Forward(leader) => router.forward(now, raft, id, group, leader, outbox),
-            Next::Done => {}
-            Next::NoLeader => return Ok(false),
+            NextStep::Kept => router.place(id, Place::Raft(group)),
+            NextStep::Forward(leader) => router.forward(now, raft, id, group, leader, outbox),
+            NextStep::Done => {}
+            NextStep::NoLeader => return Ok(false),
         }
         Ok(true)
     }
 
     /// Takes the leader's response to a forwarded request. Returns whether it ends the request.
     fn on_forward_reply(&mut self, now: Now, from: NodeId, reply: &ForwardReply) -> bool {
-        let Borrowed { config, store, raft, router, outbox, .. } = self.borrowed();
+        let StepContext { config, store, raft, router, outbox, .. } = self.borrowed();
         let result = router.on_forward_reply(now, config, store, raft, (from, reply), outbox);
         result.map(|result| self.answer(reply.id, result)).is_some()
     }
@@ -135,7 +135,7 @@ pub(crate) trait RequestPath {
 
     /// Gives a result to the client, the peer or the part of this node that made the request.
     fn reply(&mut self, origin: Origin, mut result: Result<Reply, Problem>) {
-        let Borrowed { directory, outbox, .. } = self.borrowed();
+        let StepContext { directory, outbox, .. } = self.borrowed();
         // Forwarding and gathering join tokens after their receipts were built.
         if let Ok(reply) = &mut result {
             directory.shorten(&mut reply.receipt.session);

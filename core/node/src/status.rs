@@ -13,7 +13,7 @@ use crate::{
         roster::{GroupReport, Report, Roster},
         suspicion::PeerStatus,
     },
-    raft::{compare::Compared, slow_log::LogStatus},
+    raft::{compare::ComparisonResult, slow_log::LogStatus},
 };
 
 /// A node's view of the cluster.
@@ -90,7 +90,7 @@ pub struct GroupStatus {
     /// earlier. `None` while there is no proof. Proofs are requested when reads that need not be strong are answered.
     pub staleness_ms: Option<u64>,
     /// The last comparison of the replicas' state hashes; `None` before the first.
-    pub compared: Option<Compared>,
+    pub compared: Option<ComparisonResult>,
     /// The index at which this node's replica was found to differ from the majority. While it is set, nothing is read
     /// from the replica.
     pub differs_at_index: Option<u64>,

@@ -15,7 +15,7 @@ pub struct Acceptor {
 
 /// Error of an acceptor that has promised a higher ballot. It has changed nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Refused {
+pub struct BallotRejection {
     /// The promised ballot.
     pub promised: Ballot,
 }
@@ -25,10 +25,10 @@ impl Acceptor {
     /// promise is durable.
     ///
     /// # Errors
-    /// [`Refused`] if a higher ballot was promised.
-    pub fn prepare(&mut self, ballot: Ballot) -> Result<(), Refused> {
+    /// [`BallotRejection`] if a higher ballot was promised.
+    pub fn prepare(&mut self, ballot: Ballot) -> Result<(), BallotRejection> {
         if ballot < self.promised {
-            return Err(Refused { promised: self.promised });
+            return Err(BallotRejection { promised: self.promised });
         }
         self.promised = ballot;
         self.check_invariants();
@@ -42,11 +42,11 @@ impl Acceptor {
     /// first, without that promise. The proposer skips phase 1 of `next` on the strength of this response.
     ///
     /// # Errors
-    /// [`Refused`] if a higher ballot was promised.
-    pub fn accept(&mut self, ballot: Ballot, next: Ballot) -> Result<bool, Refused> {
+    /// [`BallotRejection`] if a higher ballot was promised.
+    pub fn accept(&mut self, ballot: Ballot, next: Ballot) -> Result<bool, BallotRejection> {
         let is_new = ballot != self.accepted;
         if is_new && ballot < self.promised {
-            return Err(Refused { promised: self.promised });
+            return Err(BallotRejection { promised: self.promised });
         }
         self.accepted = ballot;
         self.promised = self.promised.max(ballot).max(next);

@@ -24,14 +24,14 @@ mod floor;
 mod proposer;
 mod register;
 
-pub use acceptor::{Acceptor, Refused};
+pub use acceptor::{Acceptor, BallotRejection};
 pub use ballot::{Ballot, Ballots, COUNTER_MAX};
 pub use floor::Floor;
 pub use proposer::{
-    AcceptorState, Answer, BACKOFF_MS_MAX, Operation, Output, Proposer, Question, REPEAT_MS, Reply, Response,
-    Situation,
+    AcceptorRequest, AcceptorState, Answer, BACKOFF_MS_MAX, Operation, Output, Proposer, ProposerContext,
+    REPEAT_MS, Reply, Response,
 };
 pub use register::{
-    Change, ChangeOutcome, KEY_BYTES_MAX, Once, REMEMBERED_MAX, Register, RegisterError, VALUE_BYTES_MAX,
-    restored,
+    Change, ChangeOutcome, IdempotencyTerms, KEY_BYTES_MAX, REMEMBERED_MAX, Register, RegisterError,
+    VALUE_BYTES_MAX, restored,
 };

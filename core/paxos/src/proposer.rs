@@ -61,7 +61,7 @@ pub struct AcceptorState {
 
 /// Request to every acceptor of the key, including this node's.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Question {
+pub enum AcceptorRequest {
     /// Asks for the accepted ballot.
     Look,
     /// Phase 1: asks for a promise.
@@ -98,14 +98,14 @@ pub enum Question {
 /// An acceptor's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// Response to [`Question::Look`], and promise in response to [`Question::Prepare`].
+    /// Response to [`AcceptorRequest::Look`], and promise in response to [`AcceptorRequest::Prepare`].
     Holds {
         /// The accepted ballot.
         accepted: Ballot,
         /// Its register, in response to a prepare, unless the proposer has it.
         register: Option<Bytes>,
     },
-    /// Response to [`Question::Accept`] and [`Question::Settle`].
+    /// Response to [`AcceptorRequest::Accept`] and [`AcceptorRequest::Settle`].
     Accepted,
     /// Rejection because of a higher promised ballot.
     Refused {
@@ -152,7 +152,7 @@ pub enum Output {
         /// The acceptors.
         to: Vec<NodeId>,
         /// The request.
-        question: Question,
+        question: AcceptorRequest,
     },
     /// Responds to a client.
     Answer(Answer),
@@ -164,7 +164,7 @@ pub enum Output {
 }
 
 /// The node's state at a call of a proposer.
-pub struct Situation<'a> {
+pub struct ProposerContext<'a> {
     /// Time of the monotonic clock.
     pub now_ms: u64,
     /// Time of the wall clock, used only for forgetting idempotency keys.
@@ -184,7 +184,7 @@ pub struct Situation<'a> {
     pub reads_unfinished: bool,
 }
 
-impl Situation<'_> {
+impl ProposerContext<'_> {
     fn quorum(&self) -> usize {
         self.members.len() / 2 + 1
     }
@@ -193,14 +193,14 @@ impl Situation<'_> {
 /// The proposer of one key.
 #[derive(Debug, Default)]
 pub struct Proposer {
-    waiting: Vec<Waiting>,
+    waiting: Vec<QueuedOperation>,
     turn: Option<Turn>,
     /// The ballot that a majority promised in advance, and the ballot that it accepted.
     lead: Option<(Ballot, Ballot)>,
     /// Highest known counter.
     counter: u64,
     /// Registers that were sent to acceptors and may still be adopted, with the result of each change in them.
-    tries: Vec<Try>,
+    tries: Vec<Attempt>,
     /// Number of consecutive turns without a decision.
     failures: u32,
     /// Time since which no majority has responded during a turn.
@@ -208,14 +208,14 @@ pub struct Proposer {
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct QueuedOperation {
     id: u64,
     operation: Operation,
     turns: u32,
 }
 
 #[derive(Clone, Debug)]
-struct Try {
+struct Attempt {
     ballot: Ballot,
     outcomes: BTreeMap<u64, ChangeOutcome>,
 }
@@ -226,7 +226,7 @@ struct Turn {
     /// Numbers of the operations that arrived before the turn began. Only these may get its result.
     ids: Vec<u64>,
     phase: Phase,
-    question: Question,
+    question: AcceptorRequest,
     /// Acceptors that have not responded yet.
     silent: Vec<NodeId>,
     repeat_at_ms: u64,
@@ -248,7 +248,7 @@ enum Phase {
 impl Proposer {
     /// Adds an operation with a unique number. [`Proposer::poll`] starts it.
     pub fn ask(&mut self, id: u64, operation: Operation) {
-        self.waiting.push(Waiting { id, operation, turns: 0 });
+        self.waiting.push(QueuedOperation { id, operation, turns: 0 });
     }
 
     /// Drops an operation that no client waits for. Returns whether it may have been applied, or may still be.
@@ -291,7 +291,7 @@ impl Proposer {
     /// If `own`, which reads this node's acceptor, fails, or returns a register of another version.
     pub fn poll<E: From<RegisterError>>(
         &mut self,
-        at: &mut Situation<'_>,
+        at: &mut ProposerContext<'_>,
         own: impl FnOnce() -> Result<AcceptorState, E>,
         out: &mut Vec<Output>,
     ) -> Result<(), E> {
@@ -317,7 +317,7 @@ impl Proposer {
 
     fn begin(
         &mut self,
-        at: &mut Situation<'_>,
+        at: &mut ProposerContext<'_>,
         own: AcceptorState,
         out: &mut Vec<Output>,
     ) -> Result<(), RegisterError> {
@@ -326,7 +326,7 @@ impl Proposer {
         let reads_only = self.waiting.iter().all(|waiting| waiting.operation == Operation::Read);
         if reads_only && self.failures < LOOKS_MAX {
             let phase = Phase::Looking { own, accepted: Vec::new() };
-            self.start(at, phase, Question::Look, out);
+            self.start(at, phase, AcceptorRequest::Look, out);
             return Ok(());
         }
         match self.lead.take().filter(|(_, accepted)| *accepted == own.accepted && !reads_only) {
@@ -337,7 +337,7 @@ impl Proposer {
             }
             None => {
                 let ballot = at.ballots.above(self.counter.max(own.promised.counter));
-                let question = Question::Prepare { ballot, known: own.accepted };
+                let question = AcceptorRequest::Prepare { ballot, known: own.accepted };
                 let phase =
                     Phase::Preparing { accepted: Vec::new(), highest: own.accepted, register: own.register };
                 self.start(at, phase, question, out);
@@ -349,7 +349,7 @@ impl Proposer {
     /// Applies the waiting changes to a register, and sends the result.
     fn propose(
         &mut self,
-        at: &mut Situation<'_>,
+        at: &mut ProposerContext<'_>,
         ballot: Ballot,
         mut register: Register,
         out: &mut Vec<Output>,
@@ -360,7 +360,7 @@ impl Proposer {
         let taken_up = self.tries.iter().find(|tried| Some(tried.ballot) == mark);
         let mut outcomes = taken_up.map(|tried| tried.outcomes.clone()).unwrap_or_default();
         let mut changed = false;
-        for Waiting { id, operation, .. } in &self.waiting {
+        for QueuedOperation { id, operation, .. } in &self.waiting {
             if let (Operation::Change(change), false) = (operation, outcomes.contains_key(id)) {
                 let (answer, changes) = register.apply(change, at.wall_ms);
                 outcomes.insert(*id, answer);
@@ -369,13 +369,19 @@ impl Proposer {
         }
         if changed {
             register.mark(ballot);
-            self.tries.push(Try { ballot, outcomes: outcomes.clone() });
+            self.tries.push(Attempt { ballot, outcomes: outcomes.clone() });
         }
-        let question = Question::Accept { ballot, next: ballot.next(), register: register.encode() };
+        let question = AcceptorRequest::Accept { ballot, next: ballot.next(), register: register.encode() };
         self.start(at, Phase::Accepting { register, outcomes, acks: 0 }, question, out);
     }
 
-    fn start(&mut self, at: &mut Situation<'_>, phase: Phase, question: Question, out: &mut Vec<Output>) {
+    fn start(
+        &mut self,
+        at: &mut ProposerContext<'_>,
+        phase: Phase,
+        question: AcceptorRequest,
+        out: &mut Vec<Output>,
+    ) {
         *at.rounds += 1;
         let round = *at.rounds;
         out.push(Output::Ask { round, to: at.members.to_vec(), question: question.clone() });
@@ -397,7 +403,7 @@ impl Proposer {
     /// If the response violates the protocol; nothing has changed.
     pub fn on_reply(
         &mut self,
-        at: &mut Situation<'_>,
+        at: &mut ProposerContext<'_>,
         from: NodeId,
         round: u64,
         reply: Reply,
@@ -440,7 +446,7 @@ impl Proposer {
     /// Gives up every change whose outcome is undecided.
     fn give_up(&mut self, out: &mut Vec<Output>) {
         let tries = std::mem::take(&mut self.tries);
-        self.waiting.retain(|Waiting { id, .. }| {
+        self.waiting.retain(|QueuedOperation { id, .. }| {
             let open = tries.iter().any(|tried| tried.outcomes.contains_key(id));
             if open {
                 out.push(Output::GiveUp { id: *id });
@@ -451,7 +457,7 @@ impl Proposer {
 
     /// Schedules the end of a turn that conflicted with another proposer, after a random wait. Late responses may still
     /// complete the turn.
-    fn back_off(&mut self, at: &mut Situation<'_>) {
+    fn back_off(&mut self, at: &mut ProposerContext<'_>) {
         let bound_ms = (BACKOFF_MS_MIN << self.failures.min(8)).min(BACKOFF_MS_MAX);
         let wait_ms = at.random.next_u64() % bound_ms + 1;
         if let Some(turn) = &mut self.turn {
@@ -460,7 +466,7 @@ impl Proposer {
     }
 
     /// Ends the phase if a majority has responded.
-    fn decide(&mut self, at: &mut Situation<'_>, out: &mut Vec<Output>) -> Result<(), RegisterError> {
+    fn decide(&mut self, at: &mut ProposerContext<'_>, out: &mut Vec<Output>) -> Result<(), RegisterError> {
         let quorum = at.quorum();
         let turn = self.turn.as_mut().expect("an answer belongs to a turn");
         let agree = |accepted: &[Ballot], ballot| accepted.iter().filter(|own| **own == ballot).count();
@@ -477,7 +483,7 @@ impl Proposer {
             Phase::Preparing { accepted, highest, register } if accepted.len() >= quorum => {
                 let (highest, holders) = (*highest, agree(accepted, *highest));
                 let register = Register::decode(std::mem::take(register))?;
-                let Question::Prepare { ballot, known } = turn.question else {
+                let AcceptorRequest::Prepare { ballot, known } = turn.question else {
                     unreachable!("promises answer a prepare")
                 };
                 let reads_only = self.waiting.iter().all(|waiting| waiting.operation == Operation::Read);
@@ -494,7 +500,7 @@ impl Proposer {
             }
             Phase::Accepting { register, outcomes, acks } if *acks as usize >= quorum => {
                 let (register, outcomes, acks) = (std::mem::take(register), std::mem::take(outcomes), *acks);
-                let Question::Accept { ballot, next, .. } = turn.question else {
+                let AcceptorRequest::Accept { ballot, next, .. } = turn.question else {
                     unreachable!("acceptances answer an accept")
                 };
                 self.lead = Some((next, ballot));
@@ -518,7 +524,7 @@ impl Proposer {
     ) {
         let turn = self.turn.take().expect("only a turn ends");
         self.failures = 0;
-        self.waiting.retain(|Waiting { id, operation, turns }| {
+        self.waiting.retain(|QueuedOperation { id, operation, turns }| {
             let response = match (operation, outcomes.get(id)) {
                 (Operation::Read | Operation::Anew, _) if turn.ids.contains(id) => {
                     Response::Found { revision: register.revision, row: register.row() }

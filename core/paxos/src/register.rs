@@ -35,11 +35,11 @@ pub struct Register {
     /// Ballots of the last change of each node that ever changed the key.
     marks: Vec<Ballot>,
     /// Outcomes of changes with idempotency keys, the oldest first.
-    remembered: Vec<Remembered>,
+    remembered: Vec<IdempotencyRecord>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Remembered {
+struct IdempotencyRecord {
     key: Vec<u8>,
     fingerprint: u128,
     outcome: Vec<u8>,
@@ -52,12 +52,12 @@ pub struct Change {
     /// [`Command::Put`], [`Command::Delete`], or a [`Command::Restore`] of one row.
     pub command: Command,
     /// Idempotency key, if the change must be applied at most once.
-    pub once: Option<Once>,
+    pub once: Option<IdempotencyTerms>,
 }
 
 /// Idempotency key of a change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Once {
+pub struct IdempotencyTerms {
     /// The key.
     pub key: IdempotencyKey,
     /// Time for which it is kept, by the wall clocks of the nodes that change the register, in milliseconds, unless
@@ -126,7 +126,7 @@ impl Register {
         self.remembered.retain(|known| wall_ms.saturating_sub(known.at_ms) <= once.ttl_ms);
         let surplus = (self.remembered.len() + 1).saturating_sub(REMEMBERED_MAX);
         self.remembered.drain(..surplus);
-        self.remembered.push(Remembered {
+        self.remembered.push(IdempotencyRecord {
             key: once.key.as_bytes().to_vec(),
             fingerprint,
             outcome: codec::encode_outcome(&outcome),
@@ -212,7 +212,7 @@ impl Register {
             return Bytes::new();
         }
         let mark = |mark: &Ballot| MarkBody { counter: mark.counter, node: mark.node.0, boot: mark.boot };
-        let remembered = |known: &Remembered| RememberedBody {
+        let remembered = |known: &IdempotencyRecord| RememberedBody {
             key: known.key.clone(),
             fingerprint: known.fingerprint.to_le_bytes().to_vec(),
             outcome: known.outcome.clone(),
@@ -247,7 +247,7 @@ impl Register {
         let remembered = |known: RememberedBody| {
             let fingerprint = known.fingerprint.try_into().map(u128::from_le_bytes);
             let fingerprint = fingerprint.map_err(|_| RegisterError("a fingerprint is malformed".into()))?;
-            Ok(Remembered { key: known.key, fingerprint, outcome: known.outcome, at_ms: known.at_ms })
+            Ok(IdempotencyRecord { key: known.key, fingerprint, outcome: known.outcome, at_ms: known.at_ms })
         };
         Ok(Register {
             revision: body.revision,

@@ -30,7 +30,7 @@ pub const READS_WAITING_MAX: usize = 1_024;
 /// Positions of proposed commands: consecutive indexes of one term. A new leader may still replace them. A command
 /// is committed when an entry with its index and this term is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Proposed {
+pub struct ProposalPosition {
     /// Index of the first command.
     pub first_index: u64,
     /// Term of all commands.
@@ -107,7 +107,7 @@ pub struct RaftGroup {
     /// Ticks in which the commit index was above the one on disk while nothing was being written.
     pub(crate) commit_unwritten_ticks: usize,
     /// Writes that are not durable yet, in order.
-    pub(crate) outstanding: VecDeque<Outstanding>,
+    pub(crate) outstanding: VecDeque<PendingWrite>,
     /// Messages whose writes are durable, for the next poll.
     pub(crate) released: Vec<eraftpb::Message>,
     #[cfg(feature = "planted")]
@@ -115,7 +115,7 @@ pub struct RaftGroup {
 }
 
 /// A write that is not durable yet, and the messages that wait for it.
-pub(crate) struct Outstanding {
+pub(crate) struct PendingWrite {
     pub ready: u64,
     /// Number of the engine's last output that needs no later write than this one.
     pub through: u64,
@@ -290,7 +290,7 @@ impl RaftGroup {
     /// # Panics
     ///
     /// If there are no commands, or one is empty: empty entries are the leader's own.
-    pub fn propose(&mut self, commands: Vec<Bytes>) -> Result<Proposed, ProposeError> {
+    pub fn propose(&mut self, commands: Vec<Bytes>) -> Result<ProposalPosition, ProposeError> {
         assert!(!commands.is_empty() && commands.iter().all(|command| !command.is_empty()));
         let raft = &self.engine.raft;
         if raft.state != StateRole::Leader {
@@ -319,7 +319,7 @@ impl RaftGroup {
         }
         self.settle();
         assert_eq!(self.engine.raft.raft_log.last_index() + 1, first_index + count);
-        Ok(Proposed { first_index, term })
+        Ok(ProposalPosition { first_index, term })
     }
 
     /// Begins a round that confirms this node's leadership. The result appears in [`crate::GroupOutput::reads`]

@@ -35,7 +35,7 @@ mod succession;
 mod timeout;
 
 pub use config::{GroupConfig, RecoverError, RecoveredLog};
-pub use group::{ProposeError, Proposed, RaftGroup, ReadError};
+pub use group::{ProposalPosition, ProposeError, RaftGroup, ReadError};
 pub use output::{GroupOutput, GroupReady};
 #[cfg(feature = "planted")]
 pub use planted::Planted;

@@ -11,7 +11,7 @@ use raft::{Ready, StateRole};
 use types::{GroupWrite, HardState, LogPosition};
 
 use crate::convert::{node_id, to_wire};
-use crate::group::{COMMIT_WRITTEN_AFTER_TICKS, Outstanding, RaftGroup};
+use crate::group::{COMMIT_WRITTEN_AFTER_TICKS, PendingWrite, RaftGroup};
 use crate::output::{GroupOutput, GroupReady};
 
 impl RaftGroup {
@@ -86,7 +86,7 @@ impl RaftGroup {
         let (ready, term) = (self.last_ready, self.written_hard_state.term);
         out.writes.push(GroupReady { ready, write });
         let messages = Vec::new();
-        self.outstanding.push_back(Outstanding { ready, through: ready, term, install: None, messages });
+        self.outstanding.push_back(PendingWrite { ready, through: ready, term, install: None, messages });
     }
 
     fn drain_one(&mut self, out: &mut GroupOutput) {
@@ -129,7 +129,7 @@ impl RaftGroup {
                 }
                 let term = self.written_hard_state.term;
                 out.writes.push(GroupReady { ready: number, write });
-                self.outstanding.push_back(Outstanding {
+                self.outstanding.push_back(PendingWrite {
                     ready: number,
                     through: number,
                     term,

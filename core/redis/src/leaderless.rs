@@ -11,7 +11,7 @@ use bytes::Bytes;
 use keyspace::{Command as Change, Expect, Outcome};
 use types::{contract::Values as Kind, limits::LEASE_TTL_MS_MAX};
 use values::{
-    Answer as OperationAnswer, Body, Field, Operation, Part, Refusal, Score, Shown, Value,
+    Answer as OperationAnswer, Body, Field, Operation, Part, ReadResult, Refusal, Score, Value,
     codec::decode_value,
 };
 
@@ -317,10 +317,10 @@ pub fn part(kind: Kind, command: &Command, arguments: &[Bytes]) -> Option<Part> 
 ///
 /// # Errors
 /// As for [`content`].
-pub fn shown_content(arguments: &[Bytes], shown: &Shown) -> Result<Content, Failure> {
+pub fn shown_content(arguments: &[Bytes], shown: &ReadResult) -> Result<Content, Failure> {
     match shown {
-        Shown::Value(value) => content_of(value),
-        Shown::Member { present, .. } => {
+        ReadResult::Value(value) => content_of(value),
+        ReadResult::Member { present, .. } => {
             Ok(Content::Set(arguments[2..].iter().filter(|_| *present).cloned().collect()))
         }
         _ => Err(Failure::WRONG_TYPE),

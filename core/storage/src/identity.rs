@@ -41,7 +41,7 @@ impl fmt::Display for Identity {
 
 /// Result of [`Identity::load_or_create`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Loaded {
+pub enum IdentityOrigin {
     /// The directory had no identity, and has this one now.
     Created,
     /// The directory already belonged to this node.
@@ -102,13 +102,13 @@ impl Identity {
     ///
     /// # Errors
     /// See [`IdentityError`].
-    pub fn load_or_create(files: &dyn Files, expected: &Identity) -> Result<Loaded, IdentityError> {
+    pub fn load_or_create(files: &dyn Files, expected: &Identity) -> Result<IdentityOrigin, IdentityError> {
         let Some(found) = Identity::load(files)? else {
             let file = files.create(TEMPORARY_FILE)?;
             file.write_at(0, expected.to_text().as_bytes())?;
             file.sync()?;
             files.rename(TEMPORARY_FILE, IDENTITY_FILE)?;
-            return Ok(Loaded::Created);
+            return Ok(IdentityOrigin::Created);
         };
         if found.cluster != expected.cluster {
             return Err(IdentityError::WrongCluster { found: found.cluster, expected: expected.cluster });
@@ -116,7 +116,7 @@ impl Identity {
         if found.node != expected.node {
             return Err(IdentityError::WrongNode { found: found.node, expected: expected.node });
         }
-        Ok(Loaded::Existing)
+        Ok(IdentityOrigin::Existing)
     }
 
     /// The directory's identity; `None` if it has none.

@@ -20,7 +20,7 @@ pub mod store;
 pub mod wal;
 
 pub use files::{DiskError, File, Files};
-pub use identity::{Identity, IdentityError, Loaded};
+pub use identity::{Identity, IdentityError, IdentityOrigin};
 pub use mem_files::MemFiles;
 pub use own_disk::{OwnDisk, OwnDiskError};
 pub use peer_records::PeerRecords;
@@ -28,11 +28,11 @@ pub use records::RecordError;
 pub use rows::{GroupState, ReadRows, Row, RowMeta, WriteRows};
 pub use snapshot::{SnapshotPiece, SnapshotReader};
 pub use store::{
-    Checkpoint, CheckpointDone, CheckpointJob, Format, InstallDone, InstallJob, LacksRoom, LentRows,
-    ReclaimDone, ReclaimJob, STATE_FILE, ScrubJob, ShrinkDone, ShrinkJob, Shrunk, Staging, Store,
-    StoreOptions,
+    Checkpoint, CheckpointDone, CheckpointJob, Format, InstallDone, InstallJob, LentRows, ReclaimDone,
+    ReclaimJob, STATE_FILE, ScrubJob, ShrinkDone, ShrinkJob, ShrinkResult, SpaceShortage, StagedSnapshot,
+    Store, StoreOptions,
 };
-pub use wal::{AppendError, OpenError, Recovered, RecoveredGroup, TornTail, Wal, WalOptions, WalStats};
+pub use wal::{AppendError, OpenError, RecoveredGroup, RecoveredWal, TornTail, Wal, WalOptions, WalStats};
 
 /// Errors of the state store. Unless a variant says otherwise, an error is final: the process must stop, and keep
 /// its files.

@@ -39,7 +39,7 @@ impl Change {
 }
 
 #[derive(Clone, Debug)]
-struct Pending {
+struct UnsyncedChange {
     change: Change,
     /// Whether a sync of this change failed. Then no later sync makes it durable, as on Linux, although it may have
     /// reached the disk.
@@ -53,7 +53,7 @@ struct Inode {
     /// Content that reads return.
     current: Vec<u8>,
     /// Changes from `durable` towards `current`, oldest first.
-    pending: Vec<Pending>,
+    pending: Vec<UnsyncedChange>,
     linked: bool,
     handles: u64,
 }
@@ -251,7 +251,7 @@ impl MemFile {
         disk.count_operation()?;
         let inode = disk.inode(self.id);
         change.apply(&mut inode.current);
-        inode.pending.push(Pending { change, given_up: false });
+        inode.pending.push(UnsyncedChange { change, given_up: false });
         Ok(())
     }
 }
@@ -376,7 +376,7 @@ impl Disk {
 
 impl Inode {
     fn sync(&mut self) {
-        for Pending { change, given_up } in self.pending.drain(..) {
+        for UnsyncedChange { change, given_up } in self.pending.drain(..) {
             if !given_up {
                 change.apply(&mut self.durable);
             }
@@ -391,7 +391,7 @@ impl Inode {
             return;
         }
         let choice = random() % 4;
-        for Pending { change, .. } in std::mem::take(&mut self.pending) {
+        for UnsyncedChange { change, .. } in std::mem::take(&mut self.pending) {
             let kept = match choice {
                 0 => false,
                 1 => true,

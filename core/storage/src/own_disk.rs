@@ -3,7 +3,7 @@
 //! Peers compare both with their records: an emptied directory gets a new disk ID, and a copy of an older state
 //! lacks the starts that peers remember. Releases that know neither file leave both unchanged.
 
-use types::{DiskId, NodeId, Starts};
+use types::{DiskId, NodeId, StartHistory};
 
 use crate::{
     Files,
@@ -19,7 +19,7 @@ pub const STARTS_FILE: &str = "STARTS";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnDisk {
     /// Number of starts on this disk, including the current one.
-    pub starts: Starts,
+    pub starts: StartHistory,
     /// The members of the cluster, sorted, as configured when the disk was first used.
     pub members: Vec<NodeId>,
 }
@@ -96,7 +96,7 @@ impl OwnDisk {
         let is_new = recorded.is_none();
         let own = match recorded {
             Some(OwnDisk { starts, members }) => OwnDisk { starts: starts.next(boot), members },
-            None => OwnDisk { starts: Starts::first(fresh, boot), members: members.to_vec() },
+            None => OwnDisk { starts: StartHistory::first(fresh, boot), members: members.to_vec() },
         };
         let boots: Vec<String> = own.starts.boots().iter().map(|boot| format!("{boot:016x}")).collect();
         let lines = [format!("count {}", own.starts.count()), format!("boots {}", boots.join(" "))];
@@ -122,11 +122,11 @@ pub fn check_members(recorded: &[NodeId], configured: &[NodeId]) -> Result<(), O
     Err(OwnDiskError::OtherMembers { recorded: recorded.to_vec(), configured: configured.to_vec() })
 }
 
-fn parse_starts(disk: DiskId, lines: &[String]) -> Option<Starts> {
+fn parse_starts(disk: DiskId, lines: &[String]) -> Option<StartHistory> {
     let [count, boots] = lines else { return None };
     let count = count.strip_prefix("count ")?.parse().ok()?;
     let boots = boots.strip_prefix("boots ")?.split(' ').map(|boot| u64::from_str_radix(boot, 16).ok());
-    Starts::new(disk, count, boots.collect::<Option<_>>()?)
+    StartHistory::new(disk, count, boots.collect::<Option<_>>()?)
 }
 
 pub(crate) fn parse_nodes(text: &str) -> Option<Vec<NodeId>> {

@@ -1,7 +1,7 @@
 //! The identity file: created once, readable by people, rejected if it is damaged or another node's.
 
 use storage::{
-    Files, Identity, IdentityError, Loaded, MemFiles,
+    Files, Identity, IdentityError, IdentityOrigin, MemFiles,
     identity::{DIRECTORY_VERSION, IDENTITY_FILE},
 };
 use types::{ClusterId, NodeId};
@@ -24,14 +24,14 @@ fn with_lines(lines: &str) -> MemFiles {
 fn it_is_created_durably_once() {
     let disk = MemFiles::new();
     assert_eq!(Identity::load(&disk), Ok(None));
-    assert_eq!(Identity::load_or_create(&disk, &OURS), Ok(Loaded::Created));
+    assert_eq!(Identity::load_or_create(&disk, &OURS), Ok(IdentityOrigin::Created));
     disk.crash(&mut || 0);
     let written = text(&disk);
     assert_eq!(
         written,
         "quorate data directory\nversion 1\ncluster abababababababababababababababab\nnode 2\nchecksum 3c91e58d\n"
     );
-    assert_eq!(Identity::load_or_create(&disk, &OURS), Ok(Loaded::Existing));
+    assert_eq!(Identity::load_or_create(&disk, &OURS), Ok(IdentityOrigin::Existing));
     assert_eq!(Identity::load(&disk), Ok(Some(OURS)));
     assert_eq!(text(&disk), written);
     assert_eq!(disk.list().unwrap(), [IDENTITY_FILE]);

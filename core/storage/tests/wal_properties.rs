@@ -5,8 +5,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use proptest::prelude::*;
 use storage::{
-    AppendError, DiskError, Files, Identity, MemFiles, OpenError, Recovered, RecoveredGroup, Wal, WalOptions,
-    wal::SPARES_MAX,
+    AppendError, DiskError, Files, Identity, MemFiles, OpenError, RecoveredGroup, RecoveredWal, Wal,
+    WalOptions, wal::SPARES_MAX,
 };
 use types::{ClusterId, Entry, GroupId, GroupWrite, HardState, LogPosition, NodeId, WriteBatch, WriteSeq};
 
@@ -123,7 +123,7 @@ impl ModelGroup {
 
 type Model = BTreeMap<GroupId, ModelGroup>;
 
-fn difference(model: &Model, found: &Recovered) -> Option<String> {
+fn difference(model: &Model, found: &RecoveredWal) -> Option<String> {
     if !model.keys().eq(found.groups.keys()) {
         return Some(format!("groups {:?} instead of {:?}", found.groups.keys(), model.keys()));
     }

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, fmt::Write as _, sync::Arc};
 
-use storage::{AppendError, Files, Identity, MemFiles, OpenError, Recovered, Wal, WalOptions};
+use storage::{AppendError, Files, Identity, MemFiles, OpenError, RecoveredWal, Wal, WalOptions};
 use types::{ClusterId, Entry, GroupId, GroupWrite, HardState, LogPosition, NodeId, WriteBatch, WriteSeq};
 
 #[test]
@@ -185,7 +185,7 @@ fn assert_same_disk(before: &MemFiles, after: &MemFiles) {
     }
 }
 
-fn show(recovered: &Recovered) -> String {
+fn show(recovered: &RecoveredWal) -> String {
     let mut out = String::new();
     if let Some(torn) = &recovered.truncated {
         writeln!(out, "truncated {} at {}: {} bytes", torn.file, torn.offset, torn.bytes).unwrap();

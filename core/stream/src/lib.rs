@@ -23,5 +23,7 @@ mod validate;
 
 pub use api::*;
 pub use codec::{decode, encode, encoded_bytes};
-pub use machine::{Located, Machine, Transacted, Writes, answer, locate, needs_all_replicas, wants_tick};
+pub use machine::{
+    LocatedBlocks, Machine, TxnEffects, Writes, answer, locate, needs_all_replicas, wants_tick,
+};
 pub use validate::validate_name;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use storage::planted::StreamBug;
 
 use crate::{
-    Fetched,
+    FetchedBatches,
     batch::{self, Header},
 };
 
@@ -19,7 +19,7 @@ pub fn shifted(batch: Bytes, header: &Header, start: u64) -> Bytes {
 }
 
 /// Claims that the partition ends after the batches.
-pub fn cut_off(mut fetched: Fetched, from: u64) -> Fetched {
+pub fn cut_off(mut fetched: FetchedBatches, from: u64) -> FetchedBatches {
     let last = fetched.batches.last().and_then(|batch| Header::parse(batch).ok());
     fetched.bounds.end = last.map_or(from, |header| header.end());
     fetched.bounds.stable = fetched.bounds.end;

@@ -9,9 +9,9 @@ use crate::{
 
 const YEAR_S: u64 = 365 * 24 * 60 * 60;
 
-type Checked = Result<(), Refusal>;
+type Validation = Result<(), Refusal>;
 
-fn check(holds: bool, message: &str) -> Checked {
+fn check(holds: bool, message: &str) -> Validation {
     if holds { Ok(()) } else { Err(Refusal::Invalid(message.to_owned())) }
 }
 
@@ -19,7 +19,7 @@ fn range<T: PartialOrd + Display>(
     what: &str,
     value: impl Into<Option<T>>,
     limits: RangeInclusive<T>,
-) -> Checked {
+) -> Validation {
     match value.into() {
         Some(value) if !limits.contains(&value) => Err(Refusal::Invalid(format!(
             "{what} is {value}, the limits are {} to {}",
@@ -30,19 +30,19 @@ fn range<T: PartialOrd + Display>(
     }
 }
 
-fn group_name(name: &str) -> Checked {
+fn group_name(name: &str) -> Validation {
     range("the length of the group's name", name.len(), 1..=NAME_BYTES_MAX)
 }
 
-fn member_name(name: &str) -> Checked {
+fn member_name(name: &str) -> Validation {
     range("the length of the member's name", name.len(), 1..=NAME_BYTES_MAX)
 }
 
-fn parts<T>(parts: &[T]) -> Checked {
+fn parts<T>(parts: &[T]) -> Validation {
     range("the number of partitions in the request", parts.len() as u64, 0..=PARTITIONS_MAX)
 }
 
-fn commits(group: &str, offsets: &[Commit]) -> Checked {
+fn commits(group: &str, offsets: &[Commit]) -> Validation {
     let longest = offsets.iter().map(|commit| commit.offset.metadata.len()).max();
     group_name(group).and(parts(offsets)).and(range(
         "the length of an offset's metadata",
@@ -51,12 +51,12 @@ fn commits(group: &str, offsets: &[Commit]) -> Checked {
     ))
 }
 
-fn size(bytes: usize, limit: usize) -> Checked {
+fn size(bytes: usize, limit: usize) -> Validation {
     if bytes <= limit { Ok(()) } else { Err(Refusal::TooLarge { bytes: bytes as u64, limit: limit as u64 }) }
 }
 
 /// Checks the name of a stream by Kafka's rules for topics.
-pub fn validate_name(name: &str) -> Checked {
+pub fn validate_name(name: &str) -> Validation {
     range("the length of the stream's name", name.len(), 1..=STREAM_NAME_BYTES_MAX)?;
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     check(
@@ -68,7 +68,7 @@ pub fn validate_name(name: &str) -> Checked {
 
 impl Contract {
     /// Checks limits and combinations. A refusal names the nearest valid contract.
-    pub fn validate(&self) -> Checked {
+    pub fn validate(&self) -> Validation {
         range("partitions", self.partitions, 1..=STREAM_PARTITIONS_MAX)?;
         range("retention_s", self.retention_s, 1..=10 * YEAR_S)?;
         range("batch_bytes_max", self.batch_bytes_max, 1_024..=BATCH_BYTES_MAX as u64)?;
@@ -106,7 +106,7 @@ impl Contract {
 
 impl Command {
     /// Checks the limits.
-    pub fn validate(&self) -> Checked {
+    pub fn validate(&self) -> Validation {
         size(encoded_bytes(self), COMMAND_BYTES_MAX)?;
         match &self.change {
             Change::Create { stream, contract } | Change::Alter { stream, contract, .. } => {
@@ -155,7 +155,7 @@ impl Command {
 
 impl TxnPart {
     /// Checks the limits, which are those of the part on keys.
-    pub fn validate(&self) -> Checked {
+    pub fn validate(&self) -> Validation {
         size(encoded_bytes(self), types::limits::TXN_BYTES_MAX)?;
         let most = self.compares.len().max(self.then.len()).max(self.otherwise.len());
         range("the number of compares or operations on streams", most, 0..=types::limits::TXN_OPS_MAX)?;
@@ -168,7 +168,7 @@ impl TxnPart {
 
 impl Query {
     /// Checks the limits.
-    pub fn validate(&self) -> Checked {
+    pub fn validate(&self) -> Validation {
         if let Query::Committed { partitions, .. } = self {
             range("the number of partitions", partitions.len(), 0..=COMMITTED_PARTITIONS_MAX)?;
             return size(encoded_bytes(self), PAGE_BYTES_MAX);
@@ -182,7 +182,7 @@ impl Query {
 
 impl Fetch {
     /// Checks the limits.
-    pub fn validate(&self) -> Checked {
+    pub fn validate(&self) -> Validation {
         parts(&self.parts)
     }
 }

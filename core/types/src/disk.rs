@@ -67,7 +67,7 @@ pub struct KnownStart {
 ///
 /// Invariant: `boots` is not empty, and has at most [`STARTS_KEPT`] numbers and at most `count`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Starts {
+pub struct StartHistory {
     disk: DiskId,
     count: u64,
     /// Random numbers of the starts, the last start first.
@@ -83,22 +83,26 @@ pub enum Contradiction {
     OldCopy,
 }
 
-impl Starts {
+impl StartHistory {
     /// The starts in a record or in a peer's message; `None` if they violate the invariant.
-    pub fn new(disk: DiskId, count: u64, boots: Vec<u64>) -> Option<Starts> {
+    pub fn new(disk: DiskId, count: u64, boots: Vec<u64>) -> Option<StartHistory> {
         let valid = !boots.is_empty() && boots.len() <= STARTS_KEPT && boots.len() as u64 <= count;
-        valid.then_some(Starts { disk, count, boots })
+        valid.then_some(StartHistory { disk, count, boots })
     }
 
     /// The first start on a disk.
-    pub fn first(disk: DiskId, boot: u64) -> Starts {
-        Starts { disk, count: 1, boots: vec![boot] }
+    pub fn first(disk: DiskId, boot: u64) -> StartHistory {
+        StartHistory { disk, count: 1, boots: vec![boot] }
     }
 
     /// The next start on the same disk.
-    pub fn next(&self, boot: u64) -> Starts {
+    pub fn next(&self, boot: u64) -> StartHistory {
         let earlier = self.boots.iter().copied().take(STARTS_KEPT - 1);
-        Starts { disk: self.disk, count: self.count + 1, boots: [boot].into_iter().chain(earlier).collect() }
+        StartHistory {
+            disk: self.disk,
+            count: self.count + 1,
+            boots: [boot].into_iter().chain(earlier).collect(),
+        }
     }
 
     /// The disk.
@@ -146,7 +150,7 @@ mod tests {
 
     #[test]
     fn a_copy_is_distinguished_from_its_disk_also_after_as_many_starts() {
-        let copied = Starts::first(DISK, 1).next(2);
+        let copied = StartHistory::first(DISK, 1).next(2);
         let known = copied.next(3).next(4).last();
         assert_eq!(known, KnownStart { disk: DISK, count: 4, boot: 4 });
         let mut copy = copied;
@@ -158,13 +162,16 @@ mod tests {
 
     #[test]
     fn a_disk_knows_its_own_starts_however_long_ago() {
-        let first = Starts::first(DISK, 1);
+        let first = StartHistory::first(DISK, 1);
         let mut starts = first.clone();
         for boot in 2..40 {
             starts = starts.next(boot);
             assert_eq!(starts.check(&first.last()), Ok(()));
             assert_eq!(starts.check(&starts.last()), Ok(()));
-            assert_eq!(Starts::new(DISK, starts.count(), starts.boots().to_vec()), Some(starts.clone()));
+            assert_eq!(
+                StartHistory::new(DISK, starts.count(), starts.boots().to_vec()),
+                Some(starts.clone())
+            );
         }
         let other = KnownStart { disk: DiskId([8; 16]), ..first.last() };
         assert_eq!(starts.check(&other), Err(Contradiction::OtherDisk));

@@ -24,7 +24,7 @@ pub mod versions;
 
 pub use clock::{Hlc, HybridClock};
 pub use contract::Contract;
-pub use disk::{DiskId, KnownStart, Starts};
+pub use disk::{DiskId, KnownStart, StartHistory};
 pub use entry::{Entry, GroupWrite, HardState, LogPosition, WriteBatch, WriteSeq};
 pub use error::{Applied, ErrorCode, Problem};
 pub use ids::{ClusterId, GroupId, NodeId};

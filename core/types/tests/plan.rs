@@ -10,7 +10,7 @@ use proptest::prelude::*;
 use types::{
     Contract, NodeId, Timing,
     contract::{Ack, Read},
-    plan::{Answer, Asked, Case, Faults, Outcome, Plan},
+    plan::{Answer, Case, Faults, Operation, Outcome, Plan},
 };
 
 #[test]
@@ -116,7 +116,7 @@ proptest! {
         let open = case(&replicas, Contract::default(), &faults, None);
         let plan = open.plan().unwrap();
         for node in &replicas {
-            for asked in Asked::all(Read::Strong) {
+            for asked in Operation::all(Read::Strong) {
                 let predicted = open.outcome(*node, asked);
                 if predicted == Outcome::Down {
                     continue;
@@ -195,8 +195,8 @@ fn with_a_quota_early_writes_are_as_others() {
     let case = case(&replicas, contract, &faults, None);
     for ack in [Ack::None, Ack::Leader] {
         assert_eq!(
-            case.outcome(NodeId(0), Asked::Write(ack)),
-            case.outcome(NodeId(0), Asked::Write(Ack::Quorum))
+            case.outcome(NodeId(0), Operation::Write(ack)),
+            case.outcome(NodeId(0), Operation::Write(Ack::Quorum))
         );
     }
     assert!(case.plan().unwrap().losses.iter().all(|loss| loss.ack == Ack::None || !loss.possible));

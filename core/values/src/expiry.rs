@@ -13,7 +13,7 @@ use types::{Hlc, clock::Dot};
 use crate::{
     dots::Dots,
     operation::{Answer, Operation},
-    parts::Rest,
+    parts::UnloadedSize,
     value::{Body, Stamp, Value},
 };
 
@@ -45,7 +45,12 @@ impl Value {
     }
 
     /// Applies the effect of an operation on the expiry. Returns a result for operations that have no other effect.
-    pub(crate) fn keep_time(&mut self, rest: Rest, operation: &Operation, stamp: Stamp) -> Option<Answer> {
+    pub(crate) fn keep_time(
+        &mut self,
+        rest: UnloadedSize,
+        operation: &Operation,
+        stamp: Stamp,
+    ) -> Option<Answer> {
         match operation {
             Operation::Expire { ttl_ms } => {
                 Some(self.ends_at(stamp.at.wall_ms().saturating_add(*ttl_ms), stamp))

@@ -15,7 +15,7 @@ use crate::{
 
 /// Size of a value's other pieces, besides those that were loaded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Rest {
+pub struct UnloadedSize {
     /// Number of members, or of fields and the members in them.
     pub members: usize,
     /// Their encoded size in bytes.

@@ -51,7 +51,7 @@ pub enum Part {
 
 /// Result of a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Shown {
+pub enum ReadResult {
     /// Result of [`Part::Whole`]. For [`Part::Field`] it is a map with this field only.
     Value(Value),
     /// Result of [`Part::Member`].
@@ -138,26 +138,26 @@ impl Part {
     }
 
     /// Reads this part of a value.
-    pub fn of(&self, value: &Value) -> Shown {
+    pub fn of(&self, value: &Value) -> ReadResult {
         match (self, value.body()) {
-            (Part::Whole, _) => Shown::Value(value.clone()),
-            (Part::Expiry, _) => Shown::Expiry { at_ms: value.expires().map(|(at_ms, _)| at_ms) },
+            (Part::Whole, _) => ReadResult::Value(value.clone()),
+            (Part::Expiry, _) => ReadResult::Expiry { at_ms: value.expires().map(|(at_ms, _)| at_ms) },
             (Part::Member { member }, Body::Set(set)) => {
-                Shown::Member { present: set.contains(member), score: None, rank: None }
+                ReadResult::Member { present: set.contains(member), score: None, rank: None }
             }
             (Part::Member { member }, Body::SortedSet(set)) => {
                 let score = set.score(member);
-                Shown::Member { present: score.is_some(), score, rank: set.rank(member) }
+                ReadResult::Member { present: score.is_some(), score, rank: set.rank(member) }
             }
             (Part::Members { start, limit }, Body::Set(set)) => {
                 let mut found = set.members_from(start).map(<[u8]>::to_vec);
                 let members = found.by_ref().take(*limit as usize).collect();
-                Shown::Members { members, total: set.len() as u64, next: found.next() }
+                ReadResult::Members { members, total: set.len() as u64, next: found.next() }
             }
             (Part::Field { field }, Body::Map(map)) => {
                 let found = map.field(field).map(|found| (field.clone(), found.clone()));
                 let body = Body::Map(Map(found.into_iter().collect()));
-                Shown::Value(Value { body, ..value.clone() })
+                ReadResult::Value(Value { body, ..value.clone() })
             }
             (Part::Scores { min, max, skip, limit, descending }, Body::SortedSet(set)) => {
                 let mut all = set.by_score();
@@ -172,9 +172,9 @@ impl Part {
                 let page = all[from..].iter().take(*limit as usize);
                 let scores: Vec<_> = page.map(|(member, score)| (member.to_vec(), *score)).collect();
                 let end = (from + scores.len()) as u64;
-                Shown::Scores { scores, total, next: (end < total).then_some(end) }
+                ReadResult::Scores { scores, total, next: (end < total).then_some(end) }
             }
-            _ => Shown::NotOf { kind: value.kind() },
+            _ => ReadResult::NotOf { kind: value.kind() },
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::{Body, Counter, Field, Operation, Set, Value};
 
 /// Knowledge that a writer had of the operation behind a dot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sight {
+pub enum Visibility {
     /// The writer saw the operation and its result.
     Seen,
     /// The writer saw the operation, which itself ran later than it was requested. A sum with its dot may include
@@ -18,11 +18,15 @@ pub enum Sight {
     Unseen,
 }
 
-type Sights<'a> = dyn FnMut(Dot) -> Sight + 'a;
+type VisibilityFn<'a> = dyn FnMut(Dot) -> Visibility + 'a;
 
 impl Value {
     /// The operations without their effects on content that their writer had not seen.
-    pub fn rebase(&self, operations: &[Operation], sight: &mut dyn FnMut(Dot) -> Sight) -> Vec<Operation> {
+    pub fn rebase(
+        &self,
+        operations: &[Operation],
+        sight: &mut dyn FnMut(Dot) -> Visibility,
+    ) -> Vec<Operation> {
         operations.iter().filter_map(|operation| rebase(&self.body, operation, sight)).collect()
     }
 }
@@ -41,7 +45,7 @@ impl Operation {
     }
 }
 
-fn rebase(body: &Body, operation: &Operation, sight: &mut Sights<'_>) -> Option<Operation> {
+fn rebase(body: &Body, operation: &Operation, sight: &mut VisibilityFn<'_>) -> Option<Operation> {
     match (body, operation) {
         (Body::Counter(counter), _) => on_counter(counter, operation, sight),
         (Body::Set(set), _) => Some(on_set(set, operation, sight)),
@@ -65,11 +69,11 @@ fn rebase(body: &Body, operation: &Operation, sight: &mut Sights<'_>) -> Option<
     }
 }
 
-fn on_counter(counter: &Counter, operation: &Operation, sight: &mut Sights<'_>) -> Option<Operation> {
+fn on_counter(counter: &Counter, operation: &Operation, sight: &mut VisibilityFn<'_>) -> Option<Operation> {
     (*operation != Operation::Reset || is_sum_seen(counter, sight)).then(|| operation.clone())
 }
 
-fn on_set(set: &Set, operation: &Operation, sight: &mut Sights<'_>) -> Operation {
+fn on_set(set: &Set, operation: &Operation, sight: &mut VisibilityFn<'_>) -> Operation {
     let mut seen = |members: &[Vec<u8>]| {
         let is_seen = |member: &&Vec<u8>| set.0.get(*member).is_none_or(|dots| are_seen(dots.dots(), sight));
         members.iter().filter(is_seen).cloned().collect()
@@ -82,16 +86,16 @@ fn on_set(set: &Set, operation: &Operation, sight: &mut Sights<'_>) -> Operation
     }
 }
 
-fn is_field_seen(field: &Field, sight: &mut Sights<'_>) -> bool {
+fn is_field_seen(field: &Field, sight: &mut VisibilityFn<'_>) -> bool {
     field.register.iter().all(|register| are_seen(register.0.dots(), sight))
         && field.set.iter().all(|set| are_seen(set.dots(), sight))
         && field.counter.iter().all(|counter| is_sum_seen(counter, sight))
 }
 
-fn is_sum_seen(counter: &Counter, sight: &mut Sights<'_>) -> bool {
-    counter.0.dots().all(|dot| sight(dot) == Sight::Seen)
+fn is_sum_seen(counter: &Counter, sight: &mut VisibilityFn<'_>) -> bool {
+    counter.0.dots().all(|dot| sight(dot) == Visibility::Seen)
 }
 
-fn are_seen(mut dots: impl Iterator<Item = Dot>, sight: &mut Sights<'_>) -> bool {
-    dots.all(|dot| sight(dot) != Sight::Unseen)
+fn are_seen(mut dots: impl Iterator<Item = Dot>, sight: &mut VisibilityFn<'_>) -> bool {
+    dots.all(|dot| sight(dot) != Visibility::Unseen)
 }

@@ -16,7 +16,7 @@ use crate::{
     expiry::Expiry,
     map::Map,
     operation::{Answer, Operation, Refusal},
-    parts::Rest,
+    parts::UnloadedSize,
     register::Register,
     set::Set,
     siblings::{Context, Siblings},
@@ -117,7 +117,7 @@ impl Value {
         operations: &[Operation],
         stamp: Stamp,
     ) -> Result<(Vec<Answer>, Vec<u8>), Refusal> {
-        self.apply_beside(Rest::default(), operations, stamp)
+        self.apply_beside(UnloadedSize::default(), operations, stamp)
     }
 
     /// Like [`Value::apply`], for a part of a value's pieces. The operations must not name any of the others.
@@ -126,7 +126,7 @@ impl Value {
     /// Nothing was changed.
     pub fn apply_beside(
         &mut self,
-        rest: Rest,
+        rest: UnloadedSize,
         operations: &[Operation],
         stamp: Stamp,
     ) -> Result<(Vec<Answer>, Vec<u8>), Refusal> {

@@ -15,7 +15,7 @@
 //! bit and needs no new number.
 
 use prost::Message;
-use types::{ClusterId, DiskId, KnownStart, NodeId, Starts};
+use types::{ClusterId, DiskId, KnownStart, NodeId, StartHistory};
 
 use crate::Features;
 
@@ -63,7 +63,7 @@ pub struct Hello {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Introduction {
     /// The node's disk, and its starts there.
-    pub starts: Starts,
+    pub starts: StartHistory,
     /// Address at which peers reach the node, from its own configuration.
     pub address: Option<String>,
     /// Highest supported cluster version.
@@ -188,7 +188,7 @@ impl Body {
         }
         let disk = |bytes: &[u8]| bytes.try_into().map(DiskId).map_err(|_| "a disk id has 16 bytes");
         let boots = [&[self.boot_id], self.earlier_boots.as_slice()].concat();
-        let starts = Starts::new(disk(&self.disk_id)?, self.start_count, boots);
+        let starts = StartHistory::new(disk(&self.disk_id)?, self.start_count, boots);
         let knows = match self.known_disk_id.as_slice() {
             [] => None,
             id => {

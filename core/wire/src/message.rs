@@ -55,7 +55,7 @@ pub enum PeerBody {
     LeaderlessResponse(LeaderlessResponse),
     /// A message for the subscribers of a channel at the receiver.
     #[prost(message, tag = "13")]
-    Published(Published),
+    Published(ChannelMessage),
     /// A message about the replacement of a member's disk: JSON, which only the server uses.
     #[prost(bytes = "bytes", tag = "20")]
     Members(bytes::Bytes),
@@ -151,7 +151,7 @@ pub struct Compare {
 
 /// A message on a channel. The current subscribers receive it, and no node stores it.
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct Published {
+pub struct ChannelMessage {
     /// The channel's name.
     #[prost(bytes = "bytes", tag = "1")]
     pub channel: bytes::Bytes,

@@ -1,7 +1,7 @@
 //! The handshake through the public API.
 
 use proptest::prelude::*;
-use types::{ClusterId, DiskId, KnownStart, NodeId, Starts, disk::STARTS_KEPT};
+use types::{ClusterId, DiskId, KnownStart, NodeId, StartHistory, disk::STARTS_KEPT};
 use wire::{
     Features, Hello, HelloError, Session,
     hello::{HELLO_BYTES_MAX, Introduction},
@@ -23,7 +23,7 @@ fn hello() -> Hello {
 
 fn introduced(members: Vec<NodeId>) -> Hello {
     let starts =
-        Starts::new(DiskId([7; 16]), u64::MAX, (0..STARTS_KEPT as u64).map(|n| !n).collect()).unwrap();
+        StartHistory::new(DiskId([7; 16]), u64::MAX, (0..STARTS_KEPT as u64).map(|n| !n).collect()).unwrap();
     let introduction = Introduction {
         address: Some("a".repeat(128)),
         cluster_version: u32::MAX,

@@ -3,7 +3,7 @@
 
 use axum::Json;
 use axum::http::Method;
-use node::{DiskStatus, Room};
+use node::{DiskStatus, SpaceLevel};
 use quorate_api::status::{self as api, Defragmented};
 use types::{ErrorCode, Problem};
 
@@ -51,10 +51,10 @@ pub(super) fn in_body(status: DiskStatus) -> api::DiskStatus {
         free_bytes,
         required_bytes,
         room: match room {
-            Room::Nothing => api::SpaceLevel::Nothing,
-            Room::Freeing => api::SpaceLevel::Freeing,
-            Room::Following => api::SpaceLevel::Following,
-            Room::Everything => api::SpaceLevel::Everything,
+            SpaceLevel::Nothing => api::SpaceLevel::Nothing,
+            SpaceLevel::Freeing => api::SpaceLevel::Freeing,
+            SpaceLevel::Following => api::SpaceLevel::Following,
+            SpaceLevel::Everything => api::SpaceLevel::Everything,
         },
         state_file_bytes,
         shrink_lacks_bytes,
@@ -66,14 +66,14 @@ pub(super) fn warning(disk: &DiskStatus) -> Option<String> {
     let free_bytes = disk.free_bytes?;
     let (free, required) = (free_bytes / MIB, disk.required_bytes.div_ceil(MIB));
     let refused = match disk.room {
-        Room::Nothing => "the disk is full: all writes are rejected, including deletes",
-        Room::Freeing | Room::Following => {
+        SpaceLevel::Nothing => "the disk is full: all writes are rejected, including deletes",
+        SpaceLevel::Freeing | SpaceLevel::Following => {
             "the disk is nearly full: only writes that free space are accepted"
         }
-        Room::Everything if free_bytes < disk.required_bytes.saturating_mul(SCARCE_TIMES) => {
+        SpaceLevel::Everything if free_bytes < disk.required_bytes.saturating_mul(SCARCE_TIMES) => {
             "the disk is almost full"
         }
-        Room::Everything => return None,
+        SpaceLevel::Everything => return None,
     };
     let shrink = disk.shrink_lacks_bytes.map_or(String::new(), |lacks| {
         format!("; returning unused space of the state file needs {} MiB free", lacks.div_ceil(MIB))
@@ -85,7 +85,7 @@ pub(super) fn warning(disk: &DiskStatus) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn status(free_mib: u64, room: Room) -> DiskStatus {
+    fn status(free_mib: u64, room: SpaceLevel) -> DiskStatus {
         DiskStatus {
             free_bytes: Some(free_mib * MIB),
             required_bytes: 128 * MIB,
@@ -97,13 +97,13 @@ mod tests {
 
     #[test]
     fn a_disk_is_warned_of_before_it_is_short() {
-        assert_eq!(warning(&status(256, Room::Everything)), None);
-        assert_eq!(warning(&DiskStatus { free_bytes: None, ..status(0, Room::Everything) }), None);
+        assert_eq!(warning(&status(256, SpaceLevel::Everything)), None);
+        assert_eq!(warning(&DiskStatus { free_bytes: None, ..status(0, SpaceLevel::Everything) }), None);
         assert_eq!(
-            warning(&status(255, Room::Everything)).unwrap(),
+            warning(&status(255, SpaceLevel::Everything)).unwrap(),
             "the disk is almost full (255 MiB free, puts need 128 MiB)"
         );
-        let short = DiskStatus { shrink_lacks_bytes: Some(200 * MIB), ..status(60, Room::Freeing) };
+        let short = DiskStatus { shrink_lacks_bytes: Some(200 * MIB), ..status(60, SpaceLevel::Freeing) };
         assert_eq!(
             warning(&short).unwrap(),
             "the disk is nearly full: only writes that free space are accepted (60 MiB free, puts need 128 MiB); \

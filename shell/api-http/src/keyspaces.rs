@@ -6,7 +6,7 @@ use axum::{
     response::Response,
 };
 use gateway::unexpected;
-use node::{Altered, CatalogAnswer, CatalogOp, KeyspaceInfo, Reply, ReplyBody, Request};
+use node::{CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo, Reply, ReplyBody, Request};
 use quorate_api::keyspaces::{
     self as api, Keyspace, KeyspaceAltered, KeyspaceCreated, KeyspaceDeleted, KeyspaceDetails, Keyspaces,
 };
@@ -121,7 +121,7 @@ async fn create(
     let time_limit = deadline.saturating_duration_since(Instant::now());
     let op = match conditions::of_contract(&headers)? {
         None => CatalogOp::Create(contract),
-        Some(version) => CatalogOp::Alter { to: Altered::Whole(contract), version },
+        Some(version) => CatalogOp::Alter { to: ContractChange::Whole(contract), version },
     };
     let (answer, receipt) = ask(&state, name, op, time_limit).await?;
     let (keyspace, created) = match answer {
@@ -153,7 +153,7 @@ async fn alter(
         HttpProblem::invalid(format!("the changes are invalid: {error}"), step)
     })?;
     let time_limit = deadline.saturating_duration_since(Instant::now());
-    let op = CatalogOp::Alter { to: Altered::But(changes), version };
+    let op = CatalogOp::Alter { to: ContractChange::But(changes), version };
     let (answer, receipt) = ask(&state, name, op, time_limit).await?;
     let CatalogAnswer::Altered { keyspace, changes } = answer else { return Err(unexpected().into()) };
     let body =

@@ -11,7 +11,7 @@ use axum::{
 use base64::{Engine, engine::general_purpose::STANDARD};
 use gateway::{connections::Stopped, unexpected};
 use keyspace::{LeaseAnswer, LeaseQuery, LockWait, Outcome, Query, QueryAnswer, Txn, TxnOutcome};
-use node::{Acquire, Acquired, Op, Options, Reply, ReplyBody, Request, Under, leave, proclaim};
+use node::{Acquire, HeldLock, LockLease, Op, Options, Reply, ReplyBody, Request, leave, proclaim};
 use quorate_api::locks::{LockAcquire, LockGrant, LockHolder, LockReleased, LockState, Proclaim, Proclaimed};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -150,8 +150,8 @@ async fn acquire(
     let bytes = body::read(&state, &headers, body, deadline, DOCUMENT_BYTES_MAX).await?.bytes;
     let LockAcquire { lease, ttl_ms, value, value_base64, keep_place } = document(&bytes)?;
     let under = match (lease, ttl_ms) {
-        (Some(lease), None) => Under::Lease(leases::of_body(lease)),
-        (None, Some(ttl_ms)) => Under::Ttl(ttl_ms),
+        (Some(lease), None) => LockLease::Lease(leases::of_body(lease)),
+        (None, Some(ttl_ms)) => LockLease::Ttl(ttl_ms),
         _ => {
             return Err(HttpProblem::invalid(
                 "a lock needs either a lease or a time to live",
@@ -171,7 +171,7 @@ async fn acquire(
         )
     });
     let Reply { body, receipt } = reply??;
-    let ReplyBody::Acquired(Acquired { lease, token }) = body else {
+    let ReplyBody::Acquired(HeldLock { lease, token }) = body else {
         return Err(keys::refused(body, receipt));
     };
     let (lease, fence) = (leases::in_body(lease), fence::text(&name, token));

@@ -7,7 +7,7 @@ use axum::{
 };
 use gateway::{ReplicaView, Scrub};
 use node::{
-    Compared, GroupStatus, LeaderlessStatus, PaxosStatus, PeerReplica, ReplicaStatus,
+    ComparisonResult, GroupStatus, LeaderlessStatus, PaxosStatus, PeerReplica, ReplicaStatus,
     degrade::ProvisionalStatus,
 };
 use quorate_api::replicas::{self as api, RebuildStarted, ReplicaHash, Verification};
@@ -183,8 +183,8 @@ fn replica(status: ReplicaStatus) -> api::ReplicaStatus {
     api::ReplicaStatus { node: node.0, matched_index, lag_entries, lag_ms, state, recent_active }
 }
 
-fn comparison(result: Compared) -> api::HashComparison {
-    let Compared { index, age_ms, nodes, differing, majority } = result;
+fn comparison(result: ComparisonResult) -> api::HashComparison {
+    let ComparisonResult { index, age_ms, nodes, differing, majority } = result;
     api::HashComparison { index, age_ms, nodes: numbers(&nodes), differing: numbers(&differing), majority }
 }
 

@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use gateway::streams::FetchReservation;
 use kafka::{
-    Api, Failure, Request, Unanswerable,
+    Api, Failure, FrameError, Request,
     codec::Wire,
     messages::{ApiVersionsRequest, ApiVersionsResponse},
 };
@@ -30,7 +30,7 @@ pub(super) enum Close {
     #[error("a request has {count} {what}, and the limit is {limit}")]
     TooLarge { what: &'static str, count: usize, limit: usize },
     #[error(transparent)]
-    Unanswerable(#[from] Unanswerable),
+    Unanswerable(#[from] FrameError),
     #[error("the client is refused: {0}")]
     Denied(&'static str),
     /// A client that still waits for the response reconnects and retries.
@@ -170,7 +170,7 @@ impl Call {
     }
 
     pub(super) fn decode<T: Wire>(&self) -> Result<T, Close> {
-        Ok(self.request.decode().map_err(Unanswerable::from)?)
+        Ok(self.request.decode().map_err(FrameError::from)?)
     }
 
     pub(super) fn respond(&self, message: &impl Wire) -> Response {

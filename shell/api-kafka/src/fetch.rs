@@ -8,7 +8,7 @@ use kafka::{
         AbortedTransaction, FetchPartition, FetchRequest, FetchResponse, FetchTopic, FetchedPartition,
     },
 };
-use stream::{Fetch, FetchPart, Fetched, Partition, Query, Refusal, Stream, limits::FETCH_BYTES_MAX};
+use stream::{Fetch, FetchPart, FetchedBatches, Partition, Query, Refusal, Stream, limits::FETCH_BYTES_MAX};
 
 use super::{Call, Close, Response, metadata::Redirect};
 
@@ -61,7 +61,7 @@ pub(super) async fn fetch(call: &Call) -> Result<Response, Close> {
 async fn read(
     call: &Call,
     request: &FetchRequest,
-) -> Result<(Vec<Result<Fetched, Code>>, FetchReservation), Failure> {
+) -> Result<(Vec<Result<FetchedBatches, Code>>, FetchReservation), Failure> {
     let (keyspace, by_id) = (call.door().keyspace(), call.version() >= IDS_FROM);
     let leader = call.leader().await?;
     let has_all = |topics: &Topics| request.topics.iter().all(|topic| find(topics, topic, by_id).is_ok());
@@ -119,7 +119,7 @@ fn amount(number: i32) -> u64 {
     u64::try_from(number).unwrap_or(0)
 }
 
-fn records(Fetched { bounds, batches, aborted, .. }: Fetched) -> FetchedPartition {
+fn records(FetchedBatches { bounds, batches, aborted, .. }: FetchedBatches) -> FetchedPartition {
     let aborted = aborted
         .into_iter()
         .map(|(producer_id, first)| AbortedTransaction { producer_id, first_offset: first.cast_signed() });

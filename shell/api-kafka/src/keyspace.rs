@@ -9,7 +9,7 @@ use gateway::{Caller, Gateway, Lead, LogLimit, NodeHandle, connections::Stopped}
 use kafka::{Failure, Topics};
 use keyspace::{Outcome, QueryAnswer};
 use node::{Op, Options, ReplyBody, Request};
-use stream::{Answer, Change, Changed, Command, Fetch, Located, Query, Refusal};
+use stream::{Answer, Change, ChangeResult, Command, Fetch, LocatedBlocks, Query, Refusal};
 use types::{ClusterId, ErrorCode, GroupId, NodeId, Problem, contract::Read};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -97,7 +97,7 @@ impl Keyspace {
         &self,
         command: Command,
         time_limit: Duration,
-    ) -> impl Future<Output = Result<Changed, Failure>> + use<> {
+    ) -> impl Future<Output = Result<ChangeResult, Failure>> + use<> {
         let node = if matches!(command.change, Change::Produce { .. }) { &self.paced } else { &self.node };
         let request = Request::new(self.shared.name.clone(), Op::Command(keyspace::Command::Stream(command)));
         let submitted = node.submit(Box::new(request), time_limit).await;
@@ -110,7 +110,7 @@ impl Keyspace {
     }
 
     /// Applies a change at whichever node leads.
-    pub(super) async fn change(&self, change: Change) -> Result<Changed, Failure> {
+    pub(super) async fn change(&self, change: Change) -> Result<ChangeResult, Failure> {
         self.submit(change.into(), TIME_LIMIT).await.await
     }
 
@@ -130,7 +130,7 @@ impl Keyspace {
     }
 
     /// Finds batches in the local replica.
-    pub(super) async fn locate(&self, fetch: Fetch) -> Result<Located, Failure> {
+    pub(super) async fn locate(&self, fetch: Fetch) -> Result<LocatedBlocks, Failure> {
         let time_limit = TIME_LIMIT + Duration::from_millis(fetch.wait_ms);
         match self
             .paced

@@ -4,7 +4,7 @@ use std::{cmp::Ordering, sync::Arc};
 
 use gateway::{Caller, Lead};
 use kafka::{Code, Failure, Topics};
-use stream::{Answer, Change, Changed, Command, Query, Refusal};
+use stream::{Answer, Change, ChangeResult, Command, Query, Refusal};
 use types::contract::Read;
 
 use super::keyspace::{Keyspace, TIME_LIMIT};
@@ -57,7 +57,7 @@ impl Leader {
 
     /// Applies a coordinator's change. These changes share one flow of the node's queue, so they enter the log in the
     /// order of their first polls, whichever clients caused them.
-    pub(super) async fn change(&self, change: Change) -> Result<Changed, Failure> {
+    pub(super) async fn change(&self, change: Change) -> Result<ChangeResult, Failure> {
         self.check()?;
         let flow = self.keyspace.on_behalf_of(Caller::server("Kafka coordinator"));
         flow.submit(Command { term: Some(self.term()), change }, TIME_LIMIT).await.await

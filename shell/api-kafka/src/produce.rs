@@ -12,7 +12,7 @@ use kafka::{
     messages::{ProduceRequest, ProduceResponse, ProducedPartition},
 };
 use stream::{
-    Change, Changed, Cleanup, Command, Partition, Produced, Refusal,
+    BatchPosition, Change, ChangeResult, Cleanup, Command, Partition, Refusal,
     batch::{self, Codec, Header},
     limits::{BATCH_BYTES_MAX, COMMAND_BYTES_MAX, PARTITIONS_MAX},
 };
@@ -57,7 +57,7 @@ pub(super) async fn submit(
         let mut outcomes = Vec::new();
         for (count, outcome) in entries {
             match outcome.await {
-                Ok(Changed::Produced(each)) if each.len() == count => {
+                Ok(ChangeResult::Produced(each)) if each.len() == count => {
                     outcomes.extend(each.into_iter().map(|outcome| outcome.map_err(Failure::from)));
                 }
                 other => outcomes
@@ -155,7 +155,7 @@ fn split(batches: Vec<Batch>) -> Vec<Vec<Batch>> {
 fn respond(
     call: &Call,
     request: &ProduceRequest,
-    results: &mut impl Iterator<Item = Result<Produced, Failure>>,
+    results: &mut impl Iterator<Item = Result<BatchPosition, Failure>>,
 ) -> Result<Response, Close> {
     let (mut redirect, mut last_failure) = (Redirect::new(call.door()), None);
     let mut answer = |index| match results.next().expect("one for each batch") {

@@ -14,7 +14,7 @@ use kafka::{
     },
     settings::Settings,
 };
-use stream::{Answer, Change, Changed, Cleanup, Contract, Query, Refusal, Stream, limits::STREAMS_MAX};
+use stream::{Answer, Change, ChangeResult, Cleanup, Contract, Query, Refusal, Stream, limits::STREAMS_MAX};
 use types::contract::Read;
 
 use super::{Call, Close, Response, door::Door};
@@ -131,7 +131,7 @@ impl Admin<'_> {
             .change(Change::Create { stream: topic.name.clone(), contract: contract.into() })
             .await?
         {
-            Changed::Stream(stream) => Ok(CreatedTopic { topic_id: topics.id(&stream), ..created }),
+            ChangeResult::Stream(stream) => Ok(CreatedTopic { topic_id: topics.id(&stream), ..created }),
             _ => Err(Failure::unexpected()),
         }
     }
@@ -159,7 +159,7 @@ impl Admin<'_> {
         }
         let before = (part.offset != -1).then_some(part.offset.cast_unsigned());
         match self.door.keyspace().change(Change::Trim { at, before }).await? {
-            Changed::Trimmed { start } => Ok(start),
+            ChangeResult::Trimmed { start } => Ok(start),
             _ => Err(Failure::unexpected()),
         }
     }

@@ -8,7 +8,7 @@ use kafka::{
         InitProducerIdResponse,
     },
 };
-use stream::{Change, Changed, Producer, Refusal, Transactional, limits::TRANSACTION_MS_MAX};
+use stream::{Change, ChangeResult, Producer, Refusal, Transactional, limits::TRANSACTION_MS_MAX};
 
 use super::{Call, Close, Response};
 
@@ -20,7 +20,7 @@ pub(super) async fn init_producer(call: &Call) -> Result<Response, Close> {
     Ok(call.respond(&InitProducerIdResponse { throttle_time_ms: 0, error_code, producer_id, producer_epoch }))
 }
 
-async fn init(call: &Call, request: InitProducerIdRequest) -> Result<Changed, Failure> {
+async fn init(call: &Call, request: InitProducerIdRequest) -> Result<ChangeResult, Failure> {
     let Some(id) = request.transactional_id else {
         // A producer without a transactional ID asks any broker, and has no coordinator to look for.
         return call.door().keyspace().change(Change::NewProducer).await.map_err(|failure| {
@@ -109,10 +109,10 @@ async fn apply(
 }
 
 /// The error code, and the producer's ID and epoch if the result has them.
-fn outcome(call: &Call, result: Result<Changed, Failure>) -> (Code, i64, i16) {
+fn outcome(call: &Call, result: Result<ChangeResult, Failure>) -> (Code, i64, i16) {
     let knows_fenced = call.version() >= if call.api() == Api::InitProducerId { 4 } else { 2 };
     let code = match result {
-        Ok(Changed::Producer(producer)) => return (Code::NONE, producer.id, producer.epoch),
+        Ok(ChangeResult::Producer(producer)) => return (Code::NONE, producer.id, producer.epoch),
         Ok(_) => Code::NONE,
         Err(Failure::Refused(Refusal::ProducerFenced)) if knows_fenced => Code::PRODUCER_FENCED,
         Err(failure) => failure.code(Role::Coordinator),

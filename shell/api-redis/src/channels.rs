@@ -22,7 +22,7 @@ use types::{
     GroupId, NodeId,
     limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX},
 };
-use wire::{PeerBody, PeerMessage, message::Published};
+use wire::{PeerBody, PeerMessage, message::ChannelMessage};
 
 /// Limit of a client's messages that it has not received yet, in bytes. At the limit it is disconnected.
 const WAITING_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -60,13 +60,13 @@ pub struct Channels {
 #[derive(Clone)]
 pub struct Arrivals {
     room: Arc<Semaphore>,
-    sender: mpsc::UnboundedSender<(Published, OwnedSemaphorePermit)>,
+    sender: mpsc::UnboundedSender<(ChannelMessage, OwnedSemaphorePermit)>,
 }
 
 impl Arrivals {
     /// Delivers messages as long as a clone of this exists. It needs a tokio runtime.
     pub fn to(channels: Arc<Channels>) -> Arrivals {
-        let (sender, mut arrived) = mpsc::unbounded_channel::<(Published, OwnedSemaphorePermit)>();
+        let (sender, mut arrived) = mpsc::unbounded_channel::<(ChannelMessage, OwnedSemaphorePermit)>();
         tokio::spawn(async move {
             while let Some((published, _room)) = arrived.recv().await {
                 channels.deliver(&published);
@@ -76,7 +76,7 @@ impl Arrivals {
     }
 
     /// Queues a message, unless too many wait.
-    pub fn push(&self, published: Published) {
+    pub fn push(&self, published: ChannelMessage) {
         let bytes = published.channel.len() + published.message.len() + MESSAGE_BYTES;
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         if let Ok(room) = self.room.clone().try_acquire_many_owned(bytes) {
@@ -119,7 +119,7 @@ impl Channels {
                 "ERR quorate: a channel's name has at most {KEY_BYTES_MAX} bytes, and a message {VALUE_BYTES_MAX}"
             )));
         }
-        let published = Published { channel: channel.clone(), message: message.clone() };
+        let published = ChannelMessage { channel: channel.clone(), message: message.clone() };
         if let Some((peers, others)) = self.peers.get() {
             for to in others {
                 let body = Some(PeerBody::Published(published.clone()));
@@ -130,7 +130,7 @@ impl Channels {
     }
 
     /// Delivers a message to this node's clients. Returns the number of deliveries.
-    fn deliver(&self, Published { channel, message }: &Published) -> usize {
+    fn deliver(&self, ChannelMessage { channel, message }: &ChannelMessage) -> usize {
         let text = |text: &'static str| Reply::Bulk(Bytes::from_static(text.as_bytes()));
         let (listeners, mut recipients) = (self.listeners(), 0);
         let by_name = listeners.names.get(channel);

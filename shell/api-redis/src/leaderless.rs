@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use types::{
     Applied, Contract, ErrorCode, Problem, Receipt, SessionToken, contract::Replication, limits::TXN_OPS_MAX,
 };
-use values::{Part, Shown};
+use values::{Part, ReadResult};
 
 use super::{
     Door,
@@ -223,7 +223,7 @@ fn read(contract: &Contract, asked: &ParsedCommand, answers: Vec<Result<ReplyBod
             }
             ReplyBody::Answer(QueryAnswer::Value { row, .. }) => {
                 let ends_ms = row.map(|row| match row.shown {
-                    Shown::Expiry { at_ms } => Ok(at_ms),
+                    ReadResult::Expiry { at_ms } => Ok(at_ms),
                     _ => Err(Failure::from(&unexpected())),
                 });
                 view.note_time(key.clone(), ends_ms.transpose()?);

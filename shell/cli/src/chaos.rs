@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path, process::ExitCode, time::Duration};
 
-use ::chaos::{ChaosError, Entrance, FAULTS, Links, Outcome, Target, Wish, Word, built_in};
+use ::chaos::{ChaosError, ClientApi, FAULTS, Links, Outcome, RunRequest, Target, Validity, built_in};
 use scenario::Scenario;
 use serde_json::{Value, json};
 use tokio::{
@@ -61,7 +61,7 @@ async fn run_scenario(args: &ChaosRun, json: bool) -> Result<ExitCode, Failure> 
     let report = named.unwrap_or_else(|| format!("chaos-{}-{seed}.html", scenario.name).into());
     // Tests that the report can be written before minutes of work.
     write_report(&report, "")?;
-    let wish = Wish {
+    let request = RunRequest {
         again: again(args, seed),
         nodes: args.nodes.map(usize::from),
         chaos: args.minutes.map(|minutes| Duration::from_secs_f64(minutes * 60.0)),
@@ -76,8 +76,8 @@ async fn run_scenario(args: &ChaosRun, json: bool) -> Result<ExitCode, Failure> 
         scenario,
     };
     if !json {
-        say!("chaos: {}, seed {seed}", wish.scenario.name);
-        say!("  {}", wish.scenario.about);
+        say!("chaos: {}, seed {seed}", request.scenario.name);
+        say!("  {}", request.scenario.about);
     }
     let (progress, mut tells) = mpsc::unbounded_channel::<String>();
     let (stop, stops) = watch::channel(0);
@@ -90,7 +90,7 @@ async fn run_scenario(args: &ChaosRun, json: bool) -> Result<ExitCode, Failure> 
         }
         Ok::<(), Failure>(())
     });
-    let outcome = ::chaos::run(wish, progress, stops).await;
+    let outcome = ::chaos::run(request, progress, stops).await;
     stopper.abort();
     teller.await.map_err(|error| Failure::error(error.to_string()))??;
     let outcome = outcome.map_err(|error| {
@@ -109,9 +109,9 @@ async fn run_scenario(args: &ChaosRun, json: bool) -> Result<ExitCode, Failure> 
         in_words(&outcome, &report)?;
     }
     Ok(match outcome.word {
-        Word::Valid => ExitCode::SUCCESS,
-        Word::Invalid => ExitCode::from(INVALID),
-        Word::Unknown => ExitCode::from(UNDECIDED),
+        Validity::Valid => ExitCode::SUCCESS,
+        Validity::Invalid => ExitCode::from(INVALID),
+        Validity::Unknown => ExitCode::from(UNDECIDED),
     })
 }
 
@@ -160,8 +160,8 @@ fn target(args: &ChaosRun) -> Result<Target, Failure> {
         None => std::env::current_exe()?,
     };
     let entrance = match args.door {
-        ChaosDoor::Http => Entrance::Http,
-        ChaosDoor::Etcd => Entrance::Etcd,
+        ChaosDoor::Http => ClientApi::Http,
+        ChaosDoor::Etcd => ClientApi::Etcd,
     };
     Ok(Target::Quorate { binary, entrance })
 }
@@ -203,9 +203,9 @@ fn in_words(outcome: &Outcome, report: &Path) -> Result<(), Failure> {
     for verdict in &outcome.verdicts {
         let of = if verdict.of.is_empty() { String::new() } else { format!(" ({})", verdict.of) };
         match verdict.word {
-            Word::Valid => say!("{}{of}: valid", verdict.checker),
-            Word::Invalid => say!("{}{of}: INVALID\n{}", verdict.checker, verdict.words),
-            Word::Unknown => say!("{}{of}: UNKNOWN, not a pass: {}", verdict.checker, verdict.words),
+            Validity::Valid => say!("{}{of}: valid", verdict.checker),
+            Validity::Invalid => say!("{}{of}: INVALID\n{}", verdict.checker, verdict.words),
+            Validity::Unknown => say!("{}{of}: UNKNOWN, not a pass: {}", verdict.checker, verdict.words),
         }
     }
     let operations: u64 = outcome.counts.values().map(|counts| counts.invoked).sum();
@@ -221,7 +221,7 @@ fn in_words(outcome: &Outcome, report: &Path) -> Result<(), Failure> {
         say!("kept in {}", kept.display());
     }
     say!("report in {}", report.display());
-    if outcome.word != Word::Valid {
+    if outcome.word != Validity::Valid {
         say!("again: {}", outcome.again);
     }
     Ok(())

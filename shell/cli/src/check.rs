@@ -7,7 +7,7 @@ use std::{
     process::ExitCode,
 };
 
-use check::{CheckResult, Checker, Recorded, check_history_with, timeline};
+use check::{AnyHistory, CheckResult, Checker, check_history_with, timeline};
 use serde_json::{Value, json};
 
 use crate::{args::Check, failure::Failure, output::say};
@@ -90,15 +90,15 @@ fn named(name: &str) -> Result<Checker, Failure> {
     })
 }
 
-fn read(path: &Path) -> Result<Recorded, Failure> {
+fn read(path: &Path) -> Result<AnyHistory, Failure> {
     let standard_input = path == Path::new("-");
     let name = if standard_input { "standard input".to_owned() } else { path.display().to_string() };
     let unusable = |reason: String| Failure::usage(format!("{name}: {reason}"));
     let recorded = if standard_input {
-        Recorded::parse(io::stdin().lock())
+        AnyHistory::parse(io::stdin().lock())
     } else {
         let file = File::open(path).map_err(|error| unusable(error.to_string()))?;
-        Recorded::parse(BufReader::new(file))
+        AnyHistory::parse(BufReader::new(file))
     };
     let recorded = recorded.map_err(|error| {
         unusable(error.to_string()).next("see docs/reference/history-format.md, or the example in --help")
@@ -129,7 +129,7 @@ fn in_words(result: &CheckResult) -> String {
     }
 }
 
-fn as_json(recorded: &Recorded, checker: Checker, result: &CheckResult) -> Value {
+fn as_json(recorded: &AnyHistory, checker: Checker, result: &CheckResult) -> Value {
     let name = checker.name();
     match result {
         CheckResult::Valid => json!({"checker": name, "verdict": "valid"}),
@@ -161,11 +161,11 @@ fn as_json(recorded: &Recorded, checker: Checker, result: &CheckResult) -> Value
     }
 }
 
-fn unit(recorded: &Recorded) -> &'static str {
+fn unit(recorded: &AnyHistory) -> &'static str {
     match recorded {
-        Recorded::Operations(_) => "operations",
-        Recorded::Transactions(_) => "transactions",
-        Recorded::Locks(_) | Recorded::Effects(_) | Recorded::Delivery(_) => "operations and notes",
+        AnyHistory::Operations(_) => "operations",
+        AnyHistory::Transactions(_) => "transactions",
+        AnyHistory::Locks(_) | AnyHistory::Effects(_) | AnyHistory::Delivery(_) => "operations and notes",
     }
 }
 

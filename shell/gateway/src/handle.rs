@@ -12,8 +12,8 @@ use host::{
     run::{Members, NodeLink, NodeView, Scrub, WatchHandle, WatchSet, replace_disk},
 };
 use keyspace::{Command, Query};
-use node::{NodeStatus, Op, Reply, Request, WatchRequest, backup::Viewed, degrade::Lookup};
-use storage::Shrunk;
+use node::{NodeStatus, Op, Reply, Request, WatchRequest, backup::ViewOutcome, degrade::Lookup};
+use storage::ShrinkResult;
 use tokio::time::{Instant, sleep};
 use types::{ErrorCode, KnownStart, NodeId, Problem, SessionToken};
 
@@ -217,7 +217,7 @@ impl NodeHandle {
     }
 
     /// Returns unused space of the state file to the file system.
-    pub async fn shrink(&self) -> Result<Shrunk, Problem> {
+    pub async fn shrink(&self) -> Result<ShrinkResult, Problem> {
         self.node.link.shrink().await
     }
 
@@ -228,7 +228,7 @@ impl NodeHandle {
         shard: u32,
         session: SessionToken,
         index: Option<u64>,
-    ) -> Result<Viewed, Problem> {
+    ) -> Result<ViewOutcome, Problem> {
         self.node.link.view_shard(keyspace, shard, session, index).await
     }
 

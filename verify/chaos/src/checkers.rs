@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use check::{Checker, Recorded};
+use check::{AnyHistory, Checker};
 
 /// A family and its members: checkers of histories, and checks of the nodes. Families have the same names as in the
 /// simulator, so that a scenario can name them for both.
@@ -48,11 +48,11 @@ const FAMILIES: &[Family] = &[
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Checkers {
     /// The selected checkers; `None` for the defaults.
-    chosen: Option<Chosen>,
+    chosen: Option<Selection>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Chosen {
+struct Selection {
     names: BTreeSet<&'static str>,
     /// Checkers selected by their own names. They check every history of their kind, even if they are no default for
     /// it.
@@ -68,7 +68,7 @@ impl Checkers {
         if names.is_empty() {
             return Ok(Checkers::default());
         }
-        let mut chosen = Chosen::default();
+        let mut chosen = Selection::default();
         for name in names {
             if let Some(family) = name.strip_prefix("family:") {
                 let found = FAMILIES.iter().find(|(known, _)| *known == family);
@@ -94,7 +94,7 @@ impl Checkers {
     }
 
     /// Returns the selected checkers for a history. `also` extends the defaults.
-    pub fn of(&self, recorded: &Recorded, also: &[Checker]) -> Vec<Checker> {
+    pub fn of(&self, recorded: &AnyHistory, also: &[Checker]) -> Vec<Checker> {
         let usual = Checker::of(recorded).iter().chain(also).copied();
         let asked_for = self.chosen.iter().flat_map(|chosen| chosen.asked_for.iter().copied());
         let of_kind = asked_for.filter(|checker| checker.history_kind() == recorded.of());
@@ -125,14 +125,14 @@ mod tests {
         Checkers::named(&names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>())
     }
 
-    fn transactions() -> Recorded {
+    fn transactions() -> AnyHistory {
         let line = |kind, time| {
             format!(
                 r#"{{"process":1,"type":"{kind}","time_us":{time},"op":{{"f":"txn","steps":[["append","x","1"]]}}}}"#
             )
         };
         let text = format!("{}\n{}\n", line("invoke", 1), line("ok", 2));
-        Recorded::parse(text.as_bytes()).expect("a history")
+        AnyHistory::parse(text.as_bytes()).expect("a history")
     }
 
     #[test]

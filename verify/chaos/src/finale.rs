@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    door::{Door, Etcd, Http, OpOutcome, Quorate, Seen},
+    door::{Door, Etcd, Http, KeyState, OpOutcome, Quorate},
     record::Kind,
     work::{self, Client},
 };
@@ -161,7 +161,7 @@ pub async fn converge_etcd(
 ) -> Result<Duration, String> {
     let began = Instant::now();
     loop {
-        let mut said: Vec<Option<Vec<Seen>>> = Vec::new();
+        let mut said: Vec<Option<Vec<KeyState>>> = Vec::new();
         for node in nodes {
             said.push(etcd.local(*node, keys).await);
         }

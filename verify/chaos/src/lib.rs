@@ -6,28 +6,28 @@
 
 mod built_in;
 mod checkers;
+mod client_pool;
 mod clock;
 mod cluster;
-mod crew;
 mod door;
 mod error;
 mod faults;
 mod finale;
 mod measure;
 mod network;
+mod observer;
+mod plan;
 mod record;
 mod report;
 mod run;
 mod threads;
 mod verdict;
-mod watching;
-mod wish;
 mod work;
 
 pub use built_in::built_in;
 pub use error::ChaosError;
-pub use faults::{Planned, kind::FAULTS};
+pub use faults::{PlannedFault, kind::FAULTS};
+pub use plan::{ClientApi, Links, RunRequest, SkippedPart, Target};
 pub use report::html;
 pub use run::{Outcome, run};
-pub use verdict::{Verdict, Word};
-pub use wish::{Entrance, Links, Skipped, Target, Wish};
+pub use verdict::{Validity, Verdict};

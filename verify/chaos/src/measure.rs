@@ -15,7 +15,7 @@ const LATENCIES_MAX: usize = 2_000;
 
 /// Figures of one second.
 #[derive(Clone, Debug, Default)]
-pub struct Second {
+pub struct SecondStats {
     /// Latencies of successful requests, in microseconds.
     pub latencies_us: Vec<u32>,
     /// Number of successful requests.
@@ -24,7 +24,7 @@ pub struct Second {
     pub troubles: BTreeMap<String, u32>,
 }
 
-impl Second {
+impl SecondStats {
     /// Returns the latency that `per_mille` of a thousand requests do not exceed, in microseconds.
     pub fn quantile_us(&self, per_mille: usize) -> Option<u32> {
         let mut sorted = self.latencies_us.clone();
@@ -38,7 +38,7 @@ impl Second {
 #[derive(Debug)]
 pub struct Measure {
     clock: Clock,
-    seconds: Mutex<Vec<Second>>,
+    seconds: Mutex<Vec<SecondStats>>,
 }
 
 impl Measure {
@@ -52,7 +52,7 @@ impl Measure {
         let second = usize::try_from(self.clock.ms() / 1000).unwrap_or(SECONDS_MAX).min(SECONDS_MAX - 1);
         let mut seconds = self.seconds.lock().unwrap_or_else(PoisonError::into_inner);
         if seconds.len() <= second {
-            seconds.resize_with(second + 1, Second::default);
+            seconds.resize_with(second + 1, SecondStats::default);
         }
         let at = &mut seconds[second];
         if let Some(code) = trouble {
@@ -72,7 +72,7 @@ impl Measure {
     }
 
     /// Returns the figures of all seconds so far.
-    pub fn seconds(&self) -> Vec<Second> {
+    pub fn seconds(&self) -> Vec<SecondStats> {
         self.seconds.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
@@ -83,8 +83,8 @@ mod tests {
 
     #[test]
     fn quantiles_are_of_what_was_done() {
-        let second = Second { latencies_us: (1..=100).rev().collect(), ..Second::default() };
+        let second = SecondStats { latencies_us: (1..=100).rev().collect(), ..SecondStats::default() };
         assert_eq!((second.quantile_us(500), second.quantile_us(990)), (Some(51), Some(100)));
-        assert_eq!(Second::default().quantile_us(500), None);
+        assert_eq!(SecondStats::default().quantile_us(500), None);
     }
 }

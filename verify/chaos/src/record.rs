@@ -52,12 +52,12 @@ impl Kind {
 pub struct Recorder {
     path: PathBuf,
     clock: Clock,
-    file: Mutex<Written>,
+    file: Mutex<HistoryFile>,
     full: AtomicBool,
 }
 
 #[derive(Debug)]
-struct Written {
+struct HistoryFile {
     to: BufWriter<File>,
     counts: Counts,
     bytes: u64,
@@ -84,7 +84,7 @@ impl Recorder {
     /// If the file cannot be created.
     pub fn create(path: PathBuf, clock: Clock) -> io::Result<Recorder> {
         let to = BufWriter::with_capacity(256 * 1024, File::create(&path)?);
-        let file = Mutex::new(Written { to, counts: Counts::default(), bytes: 0, failed: None });
+        let file = Mutex::new(HistoryFile { to, counts: Counts::default(), bytes: 0, failed: None });
         Ok(Recorder { path, clock, file, full: AtomicBool::new(false) })
     }
 

@@ -19,20 +19,20 @@ use tokio::{
 use crate::{
     ChaosError,
     checkers::{CONVERGENCE, PROCESSES, PROGRESS},
+    client_pool::{self, ClientContext, ClientPool, KEYSPACE},
     clock::Clock,
-    cluster::{self, Cluster, Wanted},
-    crew::{self, Crew, KEYSPACE, Kit},
+    cluster::{self, Cluster, ClusterNeeds},
     door::{Door, Etcd, Http, Quorate},
-    faults::{self, Hand, Happened, Planned, kind},
+    faults::{self, FaultRecord, Injector, PlannedFault, kind},
     finale,
-    measure::{Measure, Second},
+    measure::{Measure, SecondStats},
     network::{Effect, Place},
+    observer::{LinkMark, Observer, Sample, StatusClient, is_ready},
+    plan::{self, ClientApi, Links, RunPlan, RunRequest, SkippedPart, Target},
     record::Counts,
     threads,
-    verdict::{self, Verdict, Word},
-    watching::{LinkMark, Looking, Sample, Watching, is_ready},
-    wish::{self, Drawn, Entrance, Links, Skipped, Target, Wish},
-    work::Manner,
+    verdict::{self, Validity, Verdict},
+    work::ClientSettings,
 };
 
 /// Longest time in which a cluster must start, before the first fault.
@@ -42,7 +42,7 @@ const READY_WITHIN: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub struct Outcome {
     /// The worst verdict.
-    pub word: Word,
+    pub word: Validity,
     /// All verdicts.
     pub verdicts: Vec<Verdict>,
     /// Name of the scenario.
@@ -60,17 +60,17 @@ pub struct Outcome {
     /// The command that repeats the run.
     pub again: String,
     /// The planned faults.
-    pub planned: Vec<Planned>,
+    pub planned: Vec<PlannedFault>,
     /// The faults that happened.
-    pub happened: Vec<Happened>,
+    pub happened: Vec<FaultRecord>,
     /// Parts of the scenario that were left out.
-    pub skipped: Vec<Skipped>,
+    pub skipped: Vec<SkippedPart>,
     /// Number of clients of each history.
     pub clients: BTreeMap<String, usize>,
     /// Number of operations in each history.
     pub counts: BTreeMap<String, Counts>,
     /// Throughput and latency in each second.
-    pub seconds: Vec<Second>,
+    pub seconds: Vec<SecondStats>,
     /// Observed states of each node.
     pub samples: Vec<Vec<Sample>>,
     /// Changes of the links.
@@ -86,18 +86,22 @@ pub struct Outcome {
     /// Directory of the histories, if they were kept.
     pub kept: Option<PathBuf>,
     /// Behaviour of the clients.
-    pub manner: Manner,
+    pub settings: ClientSettings,
 }
 
 /// Channel for progress messages, one line each.
-pub type Say = mpsc::UnboundedSender<String>;
+pub type ProgressSender = mpsc::UnboundedSender<String>;
 
 /// Runs a scenario against real processes. `stop` counts the user's interrupts: the first ends the faults early,
 /// the second ends the run at once.
 ///
 /// # Errors
 /// If the run was impossible. Then nothing is left of it.
-pub async fn run(wish: Wish, say: Say, stop: watch::Receiver<u32>) -> Result<Outcome, ChaosError> {
+pub async fn run(
+    request: RunRequest,
+    say: ProgressSender,
+    stop: watch::Receiver<u32>,
+) -> Result<Outcome, ChaosError> {
     let scratch = tempfile::Builder::new()
         .prefix("quorate-chaos-")
         .tempdir()
@@ -105,7 +109,7 @@ pub async fn run(wish: Wish, say: Say, stop: watch::Receiver<u32>) -> Result<Out
     let started = OnceLock::new();
     let mut at_once = stop.clone();
     let outcome = tokio::select! {
-        outcome = supervised(wish, say, stop, scratch.path(), &started) => outcome,
+        outcome = supervised(request, say, stop, scratch.path(), &started) => outcome,
         _ = at_once.wait_for(|times| *times >= 2) => Err(ChaosError::Interrupted),
     };
     if let Some(cluster) = started.into_inner() {
@@ -122,45 +126,52 @@ pub async fn run(wish: Wish, say: Say, stop: watch::Receiver<u32>) -> Result<Out
 }
 
 async fn supervised(
-    wish: Wish,
-    say: Say,
+    request: RunRequest,
+    say: ProgressSender,
     mut stop: watch::Receiver<u32>,
     scratch: &Path,
     started: &OnceLock<Arc<Cluster>>,
 ) -> Result<Outcome, ChaosError> {
-    let mut drawn = wish::draw(&wish)?;
-    let histories_dir = match &wish.history {
+    let mut drawn = plan::draw(&request)?;
+    let histories_dir = match &request.history {
         Some(dir) => dir.clone(),
         None => scratch.join("histories"),
     };
     std::fs::create_dir_all(&histories_dir).map_err(ChaosError::file(&histories_dir))?;
 
     let wants = |fault: fn(Fault) -> bool| drawn.palette.faults.iter().any(|kind| fault(*kind));
-    let wanted = Wanted {
+    let wanted = ClusterNeeds {
         clocks: wants(kind::needs_clocks),
         disks: wants(|fault| fault == Fault::DiskFull),
-        links: wish.links,
-        entrance: Entrance::Http,
+        links: request.links,
+        entrance: ClientApi::Http,
         threads: drawn.threads,
     };
     let dir = scratch.to_owned();
     // The prefix is unique to this run, so its keys do not affect others.
     let mut etcd = Etcd::new(&format!("quorate-chaos-{:016x}/", fastrand::u64(..)));
-    let cluster = match &wish.target {
+    let cluster = match &request.target {
         Target::Quorate { binary, entrance } => {
-            cluster::start(binary, dir, drawn.nodes, wish.seed, Wanted { entrance: *entrance, ..wanted })
-                .await?
+            cluster::start(
+                binary,
+                dir,
+                drawn.nodes,
+                request.seed,
+                ClusterNeeds { entrance: *entrance, ..wanted },
+            )
+            .await?
         }
         Target::StartEtcd { binary } => {
-            cluster::start_etcd(binary, dir, drawn.nodes, wish.seed, wanted).await?
+            cluster::start_etcd(binary, dir, drawn.nodes, request.seed, wanted).await?
         }
         Target::Etcd { endpoints, pids } => cluster::join_etcd(endpoints, pids).await?,
     };
     let cluster = Arc::new(cluster);
     let cluster = Arc::clone(started.get_or_init(|| cluster));
-    let is_quorate = matches!(wish.target, Target::Quorate { .. });
-    let by_http = matches!(wish.target, Target::Quorate { entrance: Entrance::Http, .. });
-    let looking = if is_quorate { Looking::Quorate(Http::default()) } else { Looking::Etcd(etcd.clone()) };
+    let is_quorate = matches!(request.target, Target::Quorate { .. });
+    let by_http = matches!(request.target, Target::Quorate { entrance: ClientApi::Http, .. });
+    let looking =
+        if is_quorate { StatusClient::Quorate(Http::default()) } else { StatusClient::Etcd(etcd.clone()) };
     let ready = |address: SocketAddr| {
         let looking = looking.clone();
         async move { is_ready(&looking, address).await }
@@ -182,21 +193,26 @@ async fn supervised(
         etcd.begins_now(cluster.doors[0]).await;
     }
     without_what_is_not_there(&mut drawn, &cluster);
-    let planned = faults::draw(&drawn.palette, wish.seed);
+    let planned = faults::draw(&drawn.palette, request.seed);
     let _ = say.send(format!("{system}: {} nodes serve; {} faults are planned", drawn.nodes, planned.len()));
 
     let clock = Clock::start();
     let measure = Arc::new(Measure::new(clock));
     let (faults_over, faults_are_over) = watch::channel(false);
     let (all_done, all_is_done) = watch::channel(false);
-    let watching = Arc::new(Watching::new(looking.clone(), Arc::clone(&cluster), clock));
+    let observer = Arc::new(Observer::new(looking.clone(), Arc::clone(&cluster), clock));
     let (fault_said, mut fault_says) = mpsc::unbounded_channel();
-    let hand =
-        Hand::new(Arc::clone(&cluster), Arc::clone(&watching), clock, faults_are_over.clone(), fault_said);
+    let injector = Injector::new(
+        Arc::clone(&cluster),
+        Arc::clone(&observer),
+        clock,
+        faults_are_over.clone(),
+        fault_said,
+    );
 
     let mut beside = JoinSet::new();
-    beside.spawn(Arc::clone(&watching).run(all_is_done.clone()));
-    beside.spawn(hand.clone().watch_over_processes(all_is_done.clone()));
+    beside.spawn(Arc::clone(&observer).run(all_is_done.clone()));
+    beside.spawn(injector.clone().watch_over_processes(all_is_done.clone()));
     let mut counting = JoinSet::new();
     if drawn.threads {
         counting.spawn(threads::count_entries(cluster.direct.clone(), all_is_done.clone()));
@@ -208,21 +224,21 @@ async fn supervised(
         }
     });
 
-    let kit = Kit {
+    let context = ClientContext {
         door: match by_http {
             true => Door::Quorate(Quorate::new(KEYSPACE)),
             false => Door::Etcd(etcd.clone()),
         },
         doors: cluster.doors.clone(),
-        manner: drawn.manner.clone(),
+        settings: drawn.settings.clone(),
         dir: histories_dir,
         clock,
         measure: Arc::clone(&measure),
         keeps_hlc: !drawn.palette.faults.iter().any(|fault| kind::sets_clocks_far(*fault)),
         threads: drawn.threads,
     };
-    let mut crew = Crew::new(kit, wish.seed);
-    crew.begin(&drawn.kinds, drawn.clients)?;
+    let mut pool = ClientPool::new(context, request.seed);
+    pool.begin(&drawn.kinds, drawn.clients)?;
 
     let all_ways = faults::pairs(drawn.nodes).flat_map(|(a, b)| {
         let ways = drawn.network.iter().map(move |effect| (Place::Node(a), Place::Node(b), *effect));
@@ -232,13 +248,13 @@ async fn supervised(
     let mut lanes = JoinSet::new();
     for lane in 0..drawn.palette.together {
         let planned = planned.iter().filter(|planned| planned.lane == lane).cloned().collect();
-        lanes.spawn(hand.clone().run(planned));
+        lanes.spawn(injector.clone().run(planned));
     }
     let interrupted = timeout(drawn.palette.total, stop.wait_for(|times| *times >= 1)).await.is_ok();
     let _ = faults_over.send(true);
     while lanes.join_next().await.is_some() {}
     cluster.network.lift(always).await;
-    hand.heal().await;
+    injector.heal().await;
     let healed_ms = clock.ms();
     let within = drawn.progress_within;
     let _ = say.send(format!(
@@ -247,22 +263,28 @@ async fn supervised(
     ));
 
     let mut verdicts = Vec::new();
-    let findings = crew.progress(within).await?;
+    let findings = pool.progress(within).await?;
     let asks = "after the last fault, a write and a read succeed through every node within the time limit";
     let checkers = drawn.checkers;
     if checkers.has(PROGRESS) {
         verdicts.push(Verdict::of_findings(PROGRESS, asks, &findings));
     }
 
-    crew.end().await;
-    crew.read_all().await?;
+    pool.end().await;
+    pool.read_all().await?;
     let converged = match is_quorate {
         _ if !checkers.has(CONVERGENCE) => Ok(Duration::ZERO),
         true => {
-            finale::converge(&Http::default(), &cluster.direct, &crew::keyspaces(drawn.threads), within).await
+            finale::converge(
+                &Http::default(),
+                &cluster.direct,
+                &client_pool::keyspaces(drawn.threads),
+                within,
+            )
+            .await
         }
         false => {
-            let keys = crew.register_keys();
+            let keys = pool.register_keys();
             finale::converge_etcd(&etcd, &cluster.direct, &keys, within).await
         }
     };
@@ -275,7 +297,7 @@ async fn supervised(
         verdicts.push(Verdict::of_findings(CONVERGENCE, asks, &findings));
     }
     let ended_ms = clock.ms();
-    if matches!(wish.target, Target::Etcd { .. }) && !etcd.clear(cluster.direct[0]).await {
+    if matches!(request.target, Target::Etcd { .. }) && !etcd.clear(cluster.direct[0]).await {
         let _ = say.send("the written keys could not be removed: they begin with quorate-chaos-".to_owned());
     }
 
@@ -291,22 +313,22 @@ async fn supervised(
         starts.push(node.starts().await);
     }
     let late = cluster.stop(true).await;
-    let mut problems = hand.problems();
+    let mut problems = injector.problems();
     problems.extend(late.iter().map(|node| format!("node {node} did not stop within 60 s of SIGTERM")));
     let asks = "no node exits by itself, and all nodes start and stop on request";
     if cluster.nodes.is_empty() {
         let (what, why) = (format!("judge: {PROCESSES}"), "the processes are not known".to_owned());
-        drawn.skipped.push(Skipped { what, why, instead: None });
+        drawn.skipped.push(SkippedPart { what, why, instead: None });
     } else if checkers.has(PROCESSES) {
         verdicts.push(Verdict::of_findings(PROCESSES, asks, &problems));
     }
     beside.shutdown().await;
 
-    let counts = crew.counts();
+    let counts = pool.counts();
     let operations: u64 = counts.values().map(|counts| counts.invoked).sum();
     let _ = say.send(format!("{:7.1} s  {operations} operations are checked", secs(clock.ms())));
-    for case in crew.cases()? {
-        let (checkers, budget) = (checkers.clone(), wish.budget);
+    for case in pool.cases()? {
+        let (checkers, budget) = (checkers.clone(), request.budget);
         let checked =
             tokio::task::spawn_blocking(move || verdict::check_case(&case, &checkers, budget)).await;
         verdicts.extend(checked.map_err(|error| ChaosError::start(format!("a checker failed: {error}")))?);
@@ -317,36 +339,36 @@ async fn supervised(
     }
     verdicts.extend(on_helpers.map(threads::verdict));
     let word = verdict::overall(&verdicts);
-    let happened = hand.happened();
-    let kept = match (&wish.history, word) {
+    let happened = injector.happened();
+    let kept = match (&request.history, word) {
         (Some(dir), _) => Some(dir.clone()),
-        (None, Word::Valid) => None,
+        (None, Validity::Valid) => None,
         (None, _) => Some(scratch.to_owned()),
     };
     Ok(Outcome {
         word,
         verdicts,
-        scenario: wish.scenario.name,
-        about: wish.scenario.about,
+        scenario: request.scenario.name,
+        about: request.scenario.about,
         system,
         nodes: drawn.nodes,
-        links: (!matches!(wish.target, Target::Etcd { .. })).then_some(wish.links),
-        seed: wish.seed,
-        again: wish.again,
+        links: (!matches!(request.target, Target::Etcd { .. })).then_some(request.links),
+        seed: request.seed,
+        again: request.again,
         planned,
         happened,
         skipped: drawn.skipped,
-        clients: crew.clients(),
+        clients: pool.clients(),
         counts,
         seconds: measure.seconds(),
-        samples: watching.samples(),
-        marks: watching.marks(),
+        samples: observer.samples(),
+        marks: observer.marks(),
         healed_ms,
         ended_ms,
         starts,
         interrupted,
         kept,
-        manner: drawn.manner,
+        settings: drawn.settings,
     })
 }
 
@@ -355,7 +377,7 @@ fn secs(ms: u64) -> f64 {
 }
 
 /// Leaves out the faults that the machine does not permit, and records them.
-fn without_what_is_not_there(drawn: &mut Drawn, cluster: &Cluster) {
+fn without_what_is_not_there(drawn: &mut RunPlan, cluster: &Cluster) {
     let namespaces = cluster.network.namespaces();
     let no_delay = namespaces.and_then(|namespaces| namespaces.cannot_delay()).map(str::to_owned);
     let no_rate = namespaces.and_then(|namespaces| namespaces.cannot_narrow()).map(str::to_owned);
@@ -371,7 +393,7 @@ fn without_what_is_not_there(drawn: &mut Drawn, cluster: &Cluster) {
     drawn.palette.faults = kept;
     for fault in left {
         let why = why_not(fault).unwrap_or_default();
-        drawn.skipped.push(Skipped { what: fault.name().to_owned(), why, instead: None });
+        drawn.skipped.push(SkippedPart { what: fault.name().to_owned(), why, instead: None });
     }
     let not_always = |effect: &Effect| match effect {
         Effect::Late { .. } => no_delay.clone(),
@@ -379,7 +401,7 @@ fn without_what_is_not_there(drawn: &mut Drawn, cluster: &Cluster) {
         _ => None,
     };
     for why in drawn.network.iter().filter_map(not_always) {
-        drawn.skipped.push(Skipped { what: "network: latency and rate".to_owned(), why, instead: None });
+        drawn.skipped.push(SkippedPart { what: "network: latency and rate".to_owned(), why, instead: None });
     }
     drawn.network.retain(|effect| not_always(effect).is_none());
 }

@@ -10,7 +10,7 @@ use tokio::{sync::watch, time::timeout};
 
 use crate::{
     door::Http,
-    verdict::{Verdict, Word},
+    verdict::{Validity, Verdict},
 };
 
 /// Number of lanes of each node.
@@ -55,7 +55,7 @@ pub fn verdict(entries: u64) -> Verdict {
     }
     let words =
         "no node had enough work for a helper thread; raise workload.clients or lower workload.think_ms";
-    Verdict { word: Word::Unknown, words: words.to_owned(), ..valid }
+    Verdict { word: Validity::Unknown, words: words.to_owned(), ..valid }
 }
 
 #[cfg(test)]
@@ -69,7 +69,7 @@ mod tests {
                 |lane: usize| format!("quorate_lane_entries_total{{lane=\"{lane}\"}} {}\n", counts[lane]);
             verdict(entries_in(&(0..3).map(line).collect::<String>())).word
         };
-        assert_eq!(word([900, 0, 0]), Word::Unknown);
-        assert_eq!(word([900, 0, 1]), Word::Valid);
+        assert_eq!(word([900, 0, 0]), Validity::Unknown);
+        assert_eq!(word([900, 0, 1]), Validity::Valid);
     }
 }

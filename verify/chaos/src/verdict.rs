@@ -7,13 +7,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use check::{CheckResult, Checker, Recorded, check_history, timeline};
+use check::{AnyHistory, CheckResult, Checker, check_history, timeline};
 
 use crate::{checkers::Checkers, record::Recorder};
 
 /// A verdict on a history or on the nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Word {
+pub enum Validity {
     /// All results are explained.
     Valid,
     /// The check could not decide, which does not count as a pass.
@@ -22,18 +22,18 @@ pub enum Word {
     Invalid,
 }
 
-impl Word {
+impl Validity {
     /// Returns the verdict in the words of `quorate check`.
     pub fn text(self) -> &'static str {
         match self {
-            Word::Valid => "valid",
-            Word::Unknown => "unknown",
-            Word::Invalid => "invalid",
+            Validity::Valid => "valid",
+            Validity::Unknown => "unknown",
+            Validity::Invalid => "invalid",
         }
     }
 }
 
-impl fmt::Display for Word {
+impl fmt::Display for Validity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.text())
     }
@@ -49,7 +49,7 @@ pub struct Verdict {
     /// The question that the check answers, in a line.
     pub asks: String,
     /// Outcome of the check.
-    pub word: Word,
+    pub word: Validity,
     /// The reason; empty if the verdict is valid.
     pub words: String,
     /// A drawing of the violation.
@@ -63,7 +63,7 @@ impl Verdict {
             checker: "judges".to_owned(),
             of: String::new(),
             asks: "at least one checker of the scenario applies".to_owned(),
-            word: Word::Unknown,
+            word: Validity::Unknown,
             words: "none applies: name other checkers under [checkers], or matching clients under [workload]"
                 .to_owned(),
             svg: None,
@@ -72,7 +72,7 @@ impl Verdict {
 
     /// Returns the verdict of a check of the nodes, which is valid without findings.
     pub fn of_findings(checker: &str, asks: &str, findings: &[String]) -> Verdict {
-        let word = if findings.is_empty() { Word::Valid } else { Word::Invalid };
+        let word = if findings.is_empty() { Validity::Valid } else { Validity::Invalid };
         Verdict {
             checker: checker.to_owned(),
             of: String::new(),
@@ -85,8 +85,8 @@ impl Verdict {
 }
 
 /// Returns the worst verdict, or unknown if there is none.
-pub fn overall(verdicts: &[Verdict]) -> Word {
-    verdicts.iter().map(|verdict| verdict.word).max().unwrap_or(Word::Unknown)
+pub fn overall(verdicts: &[Verdict]) -> Validity {
+    verdicts.iter().map(|verdict| verdict.word).max().unwrap_or(Validity::Unknown)
 }
 
 /// A history to be checked.
@@ -107,7 +107,7 @@ pub fn check_case(case: &Case, selection: &Checkers, budget: u64) -> Vec<Verdict
         checker: "history".to_owned(),
         of: case.name.clone(),
         asks: "the history can be read, and is not empty".to_owned(),
-        word: Word::Unknown,
+        word: Validity::Unknown,
         words,
         svg: None,
     };
@@ -122,22 +122,22 @@ pub fn check_case(case: &Case, selection: &Checkers, budget: u64) -> Vec<Verdict
     checkers.iter().map(|checker| verdict_of(case, &recorded, *checker, budget)).collect()
 }
 
-fn verdict_of(case: &Case, recorded: &Recorded, checker: Checker, budget: u64) -> Verdict {
+fn verdict_of(case: &Case, recorded: &AnyHistory, checker: Checker, budget: u64) -> Verdict {
     let (word, words, svg) = match check_history(recorded, checker, budget) {
-        CheckResult::Valid => (Word::Valid, String::new(), None),
-        CheckResult::Unknown { reason } => (Word::Unknown, reason, None),
+        CheckResult::Valid => (Validity::Valid, String::new(), None),
+        CheckResult::Unknown { reason } => (Validity::Unknown, reason, None),
         CheckResult::Invalid(found) => {
             let svg = timeline(recorded, &found);
-            (Word::Invalid, format!("{}\n{}", found.anomaly, found.explanation), Some(svg))
+            (Validity::Invalid, format!("{}\n{}", found.anomaly, found.explanation), Some(svg))
         }
     };
     let (checker_name, asks) = (checker.name().to_owned(), checker.about().to_owned());
     Verdict { checker: checker_name, of: case.name.clone(), asks, word, words, svg }
 }
 
-fn read(path: &Path) -> Result<Recorded, String> {
+fn read(path: &Path) -> Result<AnyHistory, String> {
     let file = File::open(path).map_err(|error| format!("{}: {error}", path.display()))?;
-    Recorded::parse(BufReader::new(file)).map_err(|error| format!("{}: {error}", path.display()))
+    AnyHistory::parse(BufReader::new(file)).map_err(|error| format!("{}: {error}", path.display()))
 }
 
 /// Completes a history. An incomplete history is not checked.
@@ -169,7 +169,7 @@ mod tests {
             r#"{"process":2,"type":"ok","time_us":4,"op":{"f":"read","key":"x","value":null}}"#,
             "\n",
         ));
-        assert_eq!(overall(&verdicts), Word::Invalid);
+        assert_eq!(overall(&verdicts), Validity::Invalid);
         assert!(
             verdicts.iter().any(|verdict| verdict.svg.as_deref().is_some_and(|svg| svg.contains("<svg")))
         );
@@ -177,8 +177,8 @@ mod tests {
 
     #[test]
     fn nothing_is_no_pass() {
-        assert_eq!(overall(&of("")), Word::Unknown);
-        assert_eq!(overall(&of("no history\n")), Word::Unknown);
-        assert_eq!(overall(&[]), Word::Unknown);
+        assert_eq!(overall(&of("")), Validity::Unknown);
+        assert_eq!(overall(&of("no history\n")), Validity::Unknown);
+        assert_eq!(overall(&[]), Validity::Unknown);
     }
 }

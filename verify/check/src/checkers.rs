@@ -10,7 +10,7 @@ use crate::linearizable::{Verdict, check_linearizable, check_linearizable_map};
 use crate::locks::{check_fencing, check_locks};
 use crate::on_terms::{self, CLOCK_SLACK_MS};
 use crate::provisional::{check_provisional, is_provisional, undecided};
-use crate::recorded::Recorded;
+use crate::recorded::AnyHistory;
 use crate::revisions::{RevisionViolation, check_revisions};
 use crate::timeline::Arrow;
 use crate::transactions::{Isolation, TransactionVerdict, check_transactions};
@@ -122,7 +122,7 @@ impl Checker {
         }
     }
 
-    /// Returns the kind of history that the checker accepts; see [`Recorded::of`].
+    /// Returns the kind of history that the checker accepts; see [`AnyHistory::of`].
     pub fn history_kind(self) -> &'static str {
         match self {
             Checker::Linearizable
@@ -182,7 +182,7 @@ impl Checker {
     }
 
     /// Returns the default checkers for a history.
-    pub fn of(recorded: &Recorded) -> &'static [Checker] {
+    pub fn of(recorded: &AnyHistory) -> &'static [Checker] {
         const ON_TERMS: &[Checker] = &[
             Checker::Linearizable,
             Checker::Revisions,
@@ -193,17 +193,17 @@ impl Checker {
             Checker::Provisional,
         ];
         match recorded {
-            Recorded::Operations(history) if history.ops().iter().any(is_provisional) => ON_TERMS,
-            Recorded::Operations(history) if on_terms::are_in(history) => &ON_TERMS[..ON_TERMS.len() - 1],
-            Recorded::Operations(history) if has_finals(history) => {
+            AnyHistory::Operations(history) if history.ops().iter().any(is_provisional) => ON_TERMS,
+            AnyHistory::Operations(history) if on_terms::are_in(history) => &ON_TERMS[..ON_TERMS.len() - 1],
+            AnyHistory::Operations(history) if has_finals(history) => {
                 &[Checker::Linearizable, Checker::Revisions, Checker::Converged]
             }
-            Recorded::Operations(_) => &[Checker::Linearizable, Checker::Revisions],
-            Recorded::Transactions(_) => &[Checker::Serializable],
-            Recorded::Locks(_) => &[Checker::Locks, Checker::Fencing],
-            Recorded::Effects(_) => &[Checker::Effects],
-            Recorded::Delivery(history) if is_of_streams(history) => Checker::STREAMS,
-            Recorded::Delivery(_) => &[Checker::Delivery],
+            AnyHistory::Operations(_) => &[Checker::Linearizable, Checker::Revisions],
+            AnyHistory::Transactions(_) => &[Checker::Serializable],
+            AnyHistory::Locks(_) => &[Checker::Locks, Checker::Fencing],
+            AnyHistory::Effects(_) => &[Checker::Effects],
+            AnyHistory::Delivery(history) if is_of_streams(history) => Checker::STREAMS,
+            AnyHistory::Delivery(_) => &[Checker::Delivery],
         }
     }
 }
@@ -246,51 +246,51 @@ pub struct Counterexample {
 
 /// Checks a history in at most `budget` steps of search for each key. The result is [`CheckResult::Unknown`] if the
 /// checker is for another kind of history.
-pub fn check_history(recorded: &Recorded, checker: Checker, budget: u64) -> CheckResult {
+pub fn check_history(recorded: &AnyHistory, checker: Checker, budget: u64) -> CheckResult {
     check_history_with(recorded, checker, budget, CLOCK_SLACK_MS)
 }
 
 /// Like [`check_history`], but responses may be `clock_slack_ms` older than allowed, since clocks differ.
 pub fn check_history_with(
-    recorded: &Recorded,
+    recorded: &AnyHistory,
     checker: Checker,
     budget: u64,
     clock_slack_ms: u64,
 ) -> CheckResult {
-    if let Recorded::Operations(history) = recorded
+    if let AnyHistory::Operations(history) = recorded
         && checker != Checker::Provisional
         && let Cow::Owned(history) = undecided(history)
     {
-        return check_history_with(&Recorded::Operations(history), checker, budget, clock_slack_ms);
+        return check_history_with(&AnyHistory::Operations(history), checker, budget, clock_slack_ms);
     }
     match (recorded, checker) {
-        (Recorded::Operations(history), Checker::Provisional) => check_provisional(history),
-        (Recorded::Operations(history), Checker::Linearizable) => {
+        (AnyHistory::Operations(history), Checker::Provisional) => check_provisional(history),
+        (AnyHistory::Operations(history), Checker::Linearizable) => {
             linearizable(check_linearizable(history, budget))
         }
-        (Recorded::Operations(history), Checker::LinearizableMap) => {
+        (AnyHistory::Operations(history), Checker::LinearizableMap) => {
             linearizable(check_linearizable_map(history, budget))
         }
-        (Recorded::Operations(history), Checker::Converged) => converged(check_converged(history)),
-        (Recorded::Operations(history), Checker::Revisions) => match check_revisions(history) {
+        (AnyHistory::Operations(history), Checker::Converged) => converged(check_converged(history)),
+        (AnyHistory::Operations(history), Checker::Revisions) => match check_revisions(history) {
             Ok(()) => CheckResult::Valid,
             Err(violation) => CheckResult::Invalid(revisions(&violation)),
         },
         (
-            Recorded::Operations(history),
+            AnyHistory::Operations(history),
             Checker::Sessions
             | Checker::Causal
             | Checker::CausalConvergent
             | Checker::Bounded
             | Checker::Receipts,
         ) => on_terms::check(history, checker, budget, clock_slack_ms),
-        (Recorded::Locks(history), Checker::Locks) => check_locks(history),
-        (Recorded::Locks(history), Checker::Fencing) => check_fencing(history),
-        (Recorded::Effects(history), Checker::Effects) => check_effects(history),
-        (Recorded::Delivery(history), Checker::Delivery) => check_delivery(history),
-        (Recorded::Delivery(history), Checker::Stream(rule)) => check_stream(history, rule),
+        (AnyHistory::Locks(history), Checker::Locks) => check_locks(history),
+        (AnyHistory::Locks(history), Checker::Fencing) => check_fencing(history),
+        (AnyHistory::Effects(history), Checker::Effects) => check_effects(history),
+        (AnyHistory::Delivery(history), Checker::Delivery) => check_delivery(history),
+        (AnyHistory::Delivery(history), Checker::Stream(rule)) => check_stream(history, rule),
         (recorded, checker) => match (recorded, isolation(checker)) {
-            (Recorded::Transactions(history), Some(isolation)) => {
+            (AnyHistory::Transactions(history), Some(isolation)) => {
                 transactions(check_transactions(history, isolation))
             }
             _ => {

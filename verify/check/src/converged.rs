@@ -51,14 +51,14 @@ pub struct Divergence {
 /// The operations on one key.
 #[derive(Default)]
 struct KeyOps<'a> {
-    finals: Vec<Final<'a>>,
+    finals: Vec<FinalRead<'a>>,
     /// Changes that may have taken effect.
     changes: Vec<Change<'a>>,
     failed: Vec<&'a Op>,
 }
 
 #[derive(Clone, Copy)]
-struct Final<'a> {
+struct FinalRead<'a> {
     op: &'a Op,
     node: &'a str,
     value: Option<&'a str>,
@@ -112,7 +112,7 @@ fn note<'a>(op: &'a Op, ops: &mut KeyOps<'a>) {
     let removes = matches!(op.action, Action::Delete { .. });
     match (&op.action, completion) {
         (Action::Final { node, .. }, Some(Completion::Ok(Answer::Read { value, revision }))) => {
-            ops.finals.push(Final { op, node, value: value.as_deref(), revision: *revision });
+            ops.finals.push(FinalRead { op, node, value: value.as_deref(), revision: *revision });
         }
         (_, Some(Completion::Ok(Answer::Deleted { existed: Some(false), .. }))) => {}
         (_, Some(Completion::Fail { .. } | Completion::Differs { .. })) => ops.failed.push(op),
@@ -144,12 +144,12 @@ fn premature(key: &str, ops: &KeyOps<'_>) -> Option<String> {
 
 fn diverged(key: &str, ops: &KeyOps<'_>) -> Option<Divergence> {
     let first = ops.finals.first()?;
-    let differs = |read: &&Final<'_>| {
+    let differs = |read: &&FinalRead<'_>| {
         let revisions = (read.revision, ops.finals.iter().find_map(|other| other.revision));
         read.value != first.value || matches!(revisions, (Some(one), Some(other)) if one != other)
     };
     let other = ops.finals.iter().find(differs)?;
-    let apart = |read: &&Final<'_>| {
+    let apart = |read: &&FinalRead<'_>| {
         read.value != other.value || read.revision.is_some() && read.revision != other.revision
     };
     let one = ops.finals.iter().find(apart).unwrap_or(first);

@@ -7,7 +7,7 @@ use crate::history::{Action, Answer, History, Op, OpId};
 
 /// The version that a response shows of its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shown {
+pub enum ObservedVersion {
     /// None: there was no response, or the response names no version.
     Nothing,
     /// The absence of the key: it was never written, or a delete had removed it.
@@ -27,7 +27,7 @@ pub struct Facts<'a> {
     /// The history.
     pub history: &'a History,
     /// The version that each operation shows. A change shows its own version.
-    pub shown: Vec<Shown>,
+    pub shown: Vec<ObservedVersion>,
     /// The session of each operation, by number.
     pub sessions: Vec<usize>,
     /// Number of sessions.
@@ -43,17 +43,17 @@ impl<'a> Facts<'a> {
     pub fn of(history: &'a History) -> Facts<'a> {
         let ops = history.ops();
         let writers = Writers::of(history);
-        let shown: Vec<Shown> = ops.iter().map(|op| writers.shown_by(op)).collect();
+        let shown: Vec<ObservedVersion> = ops.iter().map(|op| writers.shown_by(op)).collect();
         let mut revisions: Vec<Option<u64>> = ops.iter().map(revision_of_change).collect();
         let mut deletes: HashMap<&str, Vec<OpId>> = HashMap::new();
         for op in ops {
-            if let (Shown::Version(change), Some((_, Answer::Read { revision, .. }))) =
+            if let (ObservedVersion::Version(change), Some((_, Answer::Read { revision, .. }))) =
                 (shown[op.id.0], op.answer())
             {
                 revisions[change.0] = revisions[change.0].or(*revision);
             }
             // A repetition of a change that is not in the history represents that change.
-            let stands_for_it = shown[op.id.0] == Shown::Version(op.id);
+            let stands_for_it = shown[op.id.0] == ObservedVersion::Version(op.id);
             if matches!(op.action, Action::Delete { .. }) && (is_change(op) || stands_for_it) {
                 deletes.entry(op.action.key()).or_default().push(op.id);
             }
@@ -88,7 +88,7 @@ impl<'a> Facts<'a> {
     /// that of the state.
     pub fn revision_at_most(&self, id: OpId) -> Option<u64> {
         let own = match self.shown[id.0] {
-            Shown::Version(change) => self.revision(change),
+            ObservedVersion::Version(change) => self.revision(change),
             _ => None,
         };
         own.or(self.op(id).receipt.as_ref().and_then(|receipt| receipt.revision))
@@ -98,7 +98,7 @@ impl<'a> Facts<'a> {
     pub fn changes(&self) -> impl Iterator<Item = &'a Op> {
         let mut seen = vec![false; self.shown.len()];
         for shown in &self.shown {
-            if let Shown::Version(change) = shown {
+            if let ObservedVersion::Version(change) = shown {
                 seen[change.0] = true;
             }
         }
@@ -114,7 +114,7 @@ impl<'a> Facts<'a> {
     /// Describes a read whose version cannot be determined, if there is one. With such a read, nothing more can be
     /// decided.
     pub fn ambiguous(&self) -> Option<String> {
-        let op = self.shown.iter().position(|shown| *shown == Shown::Ambiguous)?;
+        let op = self.shown.iter().position(|shown| *shown == ObservedVersion::Ambiguous)?;
         Some(format!(
             "a value was written several times, and no revision tells which was read: {}",
             self.history.ops()[op]
@@ -164,15 +164,15 @@ impl<'a> Writers<'a> {
         Writers { of, first }
     }
 
-    fn shown_by(&self, op: &Op) -> Shown {
-        let Some((end, answer)) = op.answer() else { return Shown::Nothing };
+    fn shown_by(&self, op: &Op) -> ObservedVersion {
+        let Some((end, answer)) = op.answer() else { return ObservedVersion::Nothing };
         if !matches!(op.action, Action::Read { .. }) && !op.is_owed_strong() {
-            return Shown::Nothing;
+            return ObservedVersion::Nothing;
         }
         match (&op.action, answer) {
             // Other checkers cover these reads.
-            (Action::ReadMany { .. } | Action::Final { .. }, _) => Shown::Nothing,
-            (_, Answer::Read { value: None, .. }) => Shown::Absent,
+            (Action::ReadMany { .. } | Action::Final { .. }, _) => ObservedVersion::Nothing,
+            (_, Answer::Read { value: None, .. }) => ObservedVersion::Absent,
             (Action::Read { key }, Answer::Read { value: Some(value), revision }) => {
                 self.wrote(key, value, *revision, end.position)
             }
@@ -182,9 +182,11 @@ impl<'a> Writers<'a> {
                 | Action::CasValue { key, value, .. },
                 Answer::Written { revision },
             ) if op.is_repetition() => self.wrote(key, value, *revision, end.position),
-            (_, Answer::Deleted { existed: Some(false), .. }) => Shown::Absent,
-            (_, Answer::Deleted { .. }) if op.is_repetition() && !self.is_first(op) => Shown::Nothing,
-            _ => Shown::Version(op.id),
+            (_, Answer::Deleted { existed: Some(false), .. }) => ObservedVersion::Absent,
+            (_, Answer::Deleted { .. }) if op.is_repetition() && !self.is_first(op) => {
+                ObservedVersion::Nothing
+            }
+            _ => ObservedVersion::Version(op.id),
         }
     }
 
@@ -196,15 +198,15 @@ impl<'a> Writers<'a> {
     }
 
     /// Returns the writer of a value that was seen with a revision, at or before the event `seen`.
-    fn wrote(&self, key: &str, value: &str, revision: Option<u64>, seen: usize) -> Shown {
+    fn wrote(&self, key: &str, value: &str, revision: Option<u64>, seen: usize) -> ObservedVersion {
         let writers = self.of.get(&(key, value)).map_or(&[][..], Vec::as_slice);
         let has_revision =
             |op: &Op| matches!((revision_of_change(op), revision), (Some(own), Some(seen)) if own == seen);
         if let Some(writer) = writers.iter().find(|op| has_revision(op)) {
             return if writer.invoked.position < seen {
-                Shown::Version(writer.id)
+                ObservedVersion::Version(writer.id)
             } else {
-                Shown::Future(writer.id)
+                ObservedVersion::Future(writer.id)
             };
         }
         let possible = |op: &&&Op| {
@@ -215,14 +217,16 @@ impl<'a> Writers<'a> {
         let possible: Vec<&Op> = writers.iter().filter(possible).copied().collect();
         let mut before = possible.iter().filter(|op| op.invoked.position < seen);
         let Some(writer) = before.next() else {
-            return possible.first().map_or(Shown::Nobody, |writer| Shown::Future(writer.id));
+            return possible
+                .first()
+                .map_or(ObservedVersion::Nobody, |writer| ObservedVersion::Future(writer.id));
         };
         // A request repeated under its idempotency key is one change. The first attempt had the smallest session.
         let key = &writer.terms.idempotency_key;
         if before.all(|op| key.is_some() && op.terms.idempotency_key == *key) {
-            Shown::Version(writer.id)
+            ObservedVersion::Version(writer.id)
         } else {
-            Shown::Ambiguous
+            ObservedVersion::Ambiguous
         }
     }
 }

@@ -47,7 +47,7 @@ pub(crate) struct Fields {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     existed: Option<bool>,
     #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
-    current: Option<Current>,
+    current: Option<CurrentState>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     not_equal: Option<bool>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -65,7 +65,7 @@ pub(crate) struct Fields {
 /// The key's revision for a compare-and-set by revision, or the key's value for one by value.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
-enum Current {
+enum CurrentState {
     Revision(u64),
     Value(Option<String>),
 }
@@ -159,9 +159,11 @@ impl Fields {
                 fields.existed = *existed;
                 fields.revision = *revision;
             }
-            Some(Completion::Fail { current }) => fields.current = current.map(Current::Revision),
+            Some(Completion::Fail { current }) => fields.current = current.map(CurrentState::Revision),
             Some(Completion::Differs { current: None }) => fields.not_equal = Some(true),
-            Some(Completion::Differs { current }) => fields.current = current.clone().map(Current::Value),
+            Some(Completion::Differs { current }) => {
+                fields.current = current.clone().map(CurrentState::Value)
+            }
             Some(Completion::Unknown) | None => {}
         }
         fields
@@ -174,10 +176,10 @@ impl Fields {
         let reported = Fields::of(action, completion);
         let mut expected = Fields { session, level, bound_ms, idempotency_key, receipt, ..reported };
         // A field that is given redundantly or as null counts as given.
-        if self.not_equal == Some(true) && matches!(expected.current, Some(Current::Value(_))) {
+        if self.not_equal == Some(true) && matches!(expected.current, Some(CurrentState::Value(_))) {
             expected.not_equal = self.not_equal;
         }
-        if self.expected_revision.is_some() && self.current == Some(Current::Value(None)) {
+        if self.expected_revision.is_some() && self.current == Some(CurrentState::Value(None)) {
             expected.current = self.current.clone();
         }
         *self == expected
@@ -231,11 +233,11 @@ impl Fields {
                 }
             }),
             Kind::Fail => match &self.current {
-                Some(Current::Revision(current)) => Completion::Fail { current: Some(*current) },
-                Some(Current::Value(None)) if self.expected_revision.is_some() => {
+                Some(CurrentState::Revision(current)) => Completion::Fail { current: Some(*current) },
+                Some(CurrentState::Value(None)) if self.expected_revision.is_some() => {
                     Completion::Fail { current: None }
                 }
-                Some(Current::Value(current)) => Completion::Differs { current: Some(current.clone()) },
+                Some(CurrentState::Value(current)) => Completion::Differs { current: Some(current.clone()) },
                 None if self.not_equal == Some(true) => Completion::Differs { current: None },
                 None => Completion::Fail { current: None },
             },

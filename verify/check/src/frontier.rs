@@ -24,7 +24,7 @@ use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, DefaultHasher};
 
 use crate::limits::{Limit, Meter};
-use crate::problem::{Certain, KeyIndex, Problem};
+use crate::problem::{CertainOp, KeyIndex, Problem};
 use crate::register::{ABSENT, State, Step, UNREAD};
 
 /// Largest number of open operations on a key. Sets of open operations are stored as the bits of one number.
@@ -169,7 +169,7 @@ pub fn reach(problem: &Problem, meter: &mut Meter) -> SearchResult {
         (0..).zip(&facts.by_revision).for_each(|(place, &i)| rank[i] = place);
     }
     let mut helped = vec![0; problem.keys.len()];
-    for (key, step) in problem.certain.iter().flat_map(Certain::parts) {
+    for (key, step) in problem.certain.iter().flat_map(CertainOp::parts) {
         helped[key] += usize::from(!step.is_blind());
     }
     let frontier = Frontier {
@@ -305,7 +305,7 @@ impl Frontier<'_> {
     }
 
     /// Whether the operation writes a value that no operation names, without a noticeable effect.
-    fn is_idle(&self, op: &Certain) -> bool {
+    fn is_idle(&self, op: &CertainOp) -> bool {
         let facts = &self.problem.keys[op.key];
         match op.step {
             Step::Write { value, revision: None } => {
@@ -456,7 +456,7 @@ mod tests {
     use crate::history::Op;
     use crate::prepare::prepare;
     use crate::runs::small::{draws, history};
-    use crate::search::{Found, search};
+    use crate::search::{SearchOutcome, search};
 
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
@@ -469,7 +469,7 @@ mod tests {
                 let history = history(&draws, unique, keys);
                 let ops: Vec<&Op> = history.ops().iter().collect();
                 let problem = prepare(&["k0", "k1"][..keys.into()], &ops);
-                let there_is_one = matches!(search(&problem, &mut Meter::new(1_000_000)), Found::Order(_));
+                let there_is_one = matches!(search(&problem, &mut Meter::new(1_000_000)), SearchOutcome::Order(_));
                 let reached = reach(&problem, &mut Meter::new(1_000_000));
                 prop_assert_eq!(reached == SearchResult::End, there_is_one, "{:?} {:#?}", reached, ops);
             }

@@ -263,7 +263,7 @@ impl<F: Form> fmt::Display for Entry<F> {
 
 /// An anomaly found by a checker of a [`Ledger`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Found {
+pub(crate) struct Finding {
     /// Name of the anomaly.
     pub anomaly: &'static str,
     /// Description in a sentence.
@@ -274,7 +274,7 @@ pub(crate) struct Found {
     pub culprits: usize,
 }
 
-impl Found {
+impl Finding {
     /// Converts the anomaly to a counterexample with a description of each operation.
     pub(crate) fn explained<F: Form>(self, ledger: &Ledger<F>) -> crate::Counterexample {
         let mut shown: Vec<OpId> = Vec::new();

@@ -61,12 +61,12 @@ pub use locks::{LockForm, LockHistory, check_fencing, check_locks};
 pub use on_terms::{CLOCK_SLACK_MS, check as check_on_terms};
 pub use receipt::Receipt;
 pub use receipts::{Claim, ReceiptVerdict, ReceiptViolation, check_receipts};
-pub use recorded::{Described, Ending, Recorded};
+pub use recorded::{AnyHistory, OpDescription, OpEnd};
 pub use revisions::{RevisionViolation, check_revisions};
 pub use sessions::{Guarantee, SessionVerdict, SessionViolation, check_sessions};
-pub use staleness::{Ages, StalenessVerdict, StalenessViolation, check_staleness};
+pub use staleness::{AgeBounds, StalenessVerdict, StalenessViolation, check_staleness};
 pub use terms::{Level, Terms};
 pub use timeline::{Arrow, timeline};
 pub use transactions::{
-    Anomaly, Isolation, Outcome, Seen, Step, TransactionHistory, TransactionVerdict, check_transactions,
+    Anomaly, Isolation, Outcome, ReadResult, Step, TransactionHistory, TransactionVerdict, check_transactions,
 };

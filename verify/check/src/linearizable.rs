@@ -19,7 +19,7 @@ use crate::history::{History, Op, OpId};
 use crate::limits::{Limit, MEMORY_BYTES_MAX, Meter};
 use crate::prepare::prepare;
 use crate::problem::Problem;
-use crate::search::{Choice, Found, search};
+use crate::search::{Choice, SearchOutcome, search};
 use crate::strong::strong_part;
 
 /// Default number of search steps for each key. It is ample for tens of thousands of operations, and takes seconds.
@@ -177,10 +177,10 @@ pub(crate) fn decide_counting(problem: &Problem, budget: u64) -> (Decision, u64)
     let mut steps = tried - meter.steps_left();
     let half = (budget - tried) / 2;
     let limit = match first {
-        Found::Order(order) => return (Decision::Valid(Some(order)), steps),
-        Found::Nothing => return (Decision::Invalid, steps),
-        Found::GivenUp(limit) if half == 0 => return (Decision::GivenUp(limit), steps),
-        Found::GivenUp(limit) => limit,
+        SearchOutcome::Order(order) => return (Decision::Valid(Some(order)), steps),
+        SearchOutcome::Nothing => return (Decision::Invalid, steps),
+        SearchOutcome::GivenUp(limit) if half == 0 => return (Decision::GivenUp(limit), steps),
+        SearchOutcome::GivenUp(limit) => limit,
     };
     let mut meter = Meter::new(half);
     let reached = reach(problem, &mut meter);
@@ -196,9 +196,9 @@ pub(crate) fn decide_counting(problem: &Problem, budget: u64) -> (Decision, u64)
     let last = search(problem, &mut meter);
     steps += half - meter.steps_left();
     let decision = match last {
-        Found::Order(order) => Decision::Valid(Some(order)),
-        Found::Nothing => Decision::Invalid,
-        Found::GivenUp(_) => Decision::GivenUp(limit),
+        SearchOutcome::Order(order) => Decision::Valid(Some(order)),
+        SearchOutcome::Nothing => Decision::Invalid,
+        SearchOutcome::GivenUp(_) => Decision::GivenUp(limit),
     };
     (decision, steps)
 }

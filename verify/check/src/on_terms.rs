@@ -5,7 +5,7 @@ use crate::checkers::{CheckResult, Checker, Counterexample};
 use crate::history::{History, OpId};
 use crate::receipts::{ReceiptVerdict, check_receipts};
 use crate::sessions::{SessionVerdict, check_sessions};
-use crate::staleness::{Ages, StalenessVerdict, check_staleness};
+use crate::staleness::{AgeBounds, StalenessVerdict, check_staleness};
 use crate::terms::Terms;
 
 /// Default tolerance for the ages of responses in milliseconds, for clocks that differ.
@@ -40,7 +40,8 @@ pub fn check(history: &History, checker: Checker, budget: u64, slack_ms: u64) ->
                 invalid(found.guarantee.to_string(), found.explanation, found.shown, vec![found.culprit])
             }
         },
-        Checker::Bounded => match check_staleness(history, Ages::RequestedAndReported, slack_ms, budget) {
+        Checker::Bounded => match check_staleness(history, AgeBounds::RequestedAndReported, slack_ms, budget)
+        {
             StalenessVerdict::Valid => CheckResult::Valid,
             StalenessVerdict::Unknown { reason } => CheckResult::Unknown { reason },
             StalenessVerdict::Invalid(found) => {

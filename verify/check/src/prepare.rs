@@ -22,7 +22,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use crate::history::{Action, Answer, Completion, Op};
-use crate::problem::{Certain, Ghosts, KeyFacts, KeyIndex, Problem, ValueUse};
+use crate::problem::{CertainOp, KeyFacts, KeyIndex, Problem, UncertainOps, ValueUse};
 use crate::register::{ABSENT, Revisions, Step, UNREAD, ValueId};
 use crate::values::Values;
 
@@ -36,14 +36,14 @@ pub fn prepare(keys: &[&str], ops: &[&Op]) -> Problem {
         })
         .collect();
     let mut certain = Vec::new();
-    let mut ghosts: BTreeMap<(KeyIndex, u8, u64, ValueId), Ghosts> = BTreeMap::new();
+    let mut ghosts: BTreeMap<(KeyIndex, u8, u64, ValueId), UncertainOps> = BTreeMap::new();
     for op in ops {
         let from = op.invoked.position;
         match interpret(op, keys, &values) {
             None => {}
             Some(Meaning::Certain(mut parts, until)) => {
                 let (key, step) = parts.remove(0);
-                certain.push(Certain { op: op.id, key, step, also: parts.into(), from, until });
+                certain.push(CertainOp { op: op.id, key, step, also: parts.into(), from, until });
             }
             Some(Meaning::Ghost(key, step)) => {
                 let class = match step {
@@ -52,14 +52,14 @@ pub fn prepare(keys: &[&str], ops: &[&Op]) -> Problem {
                     Step::CasValue { expected, value, .. } => (key, 2, expected.into(), value),
                     _ => (key, 3, 0, 0),
                 };
-                let class = ghosts.entry(class).or_insert(Ghosts { key, step, ops: Vec::new() });
+                let class = ghosts.entry(class).or_insert(UncertainOps { key, step, ops: Vec::new() });
                 class.ops.push((from, op.id));
             }
         }
     }
     certain.sort_by_key(|op| op.from);
 
-    let ghosts: Vec<Ghosts> = ghosts.into_values().collect();
+    let ghosts: Vec<UncertainOps> = ghosts.into_values().collect();
     let mut keys: Vec<KeyFacts> =
         (0..keys.len()).map(|key| key_facts(key, &values[key], &certain, &ghosts)).collect();
     let ghosts = useful(ghosts, &keys, &certain);
@@ -72,7 +72,7 @@ pub fn prepare(keys: &[&str], ops: &[&Op]) -> Problem {
     Problem { keys, certain, ghosts, leaving }
 }
 
-fn key_facts(key: KeyIndex, values: &Values<'_>, certain: &[Certain], ghosts: &[Ghosts]) -> KeyFacts {
+fn key_facts(key: KeyIndex, values: &Values<'_>, certain: &[CertainOp], ghosts: &[UncertainOps]) -> KeyFacts {
     let changes =
         || (0..certain.len()).filter(|&i| certain[i].key == key && certain[i].step.taken().is_some());
     let mut by_revision: Vec<usize> = changes().collect();
@@ -103,12 +103,12 @@ fn key_facts(key: KeyIndex, values: &Values<'_>, certain: &[Certain], ghosts: &[
     }
 }
 
-fn parts(certain: &[Certain], key: KeyIndex) -> impl Iterator<Item = Step> {
-    certain.iter().flat_map(Certain::parts).filter(move |(of, _)| *of == key).map(|(_, step)| step)
+fn parts(certain: &[CertainOp], key: KeyIndex) -> impl Iterator<Item = Step> {
+    certain.iter().flat_map(CertainOp::parts).filter(move |(of, _)| *of == key).map(|(_, step)| step)
 }
 
 /// Records which operations need and name which values.
-fn note_values(keys: &mut [KeyFacts], certain: &[Certain], ghosts: &[Ghosts]) {
+fn note_values(keys: &mut [KeyFacts], certain: &[CertainOp], ghosts: &[UncertainOps]) {
     for op in certain {
         for (key, step) in op.parts() {
             if let Some(value) = step.needs() {
@@ -208,7 +208,7 @@ fn reported_revision(completion: &Completion) -> Option<u64> {
 }
 
 /// Drops useless operations: step 4 of the module's argument.
-fn useful(classes: Vec<Ghosts>, keys: &[KeyFacts], certain: &[Certain]) -> Vec<Ghosts> {
+fn useful(classes: Vec<UncertainOps>, keys: &[KeyFacts], certain: &[CertainOp]) -> Vec<UncertainOps> {
     let (deletes, mut kept): (Vec<_>, Vec<_>) =
         classes.into_iter().partition(|class| matches!(class.step, Step::Delete { .. }));
     kept.retain(|class| {

@@ -10,7 +10,7 @@ pub type KeyIndex = usize;
 
 /// An operation that took effect between two positions.
 #[derive(Clone, Debug)]
-pub struct Certain {
+pub struct CertainOp {
     pub op: OpId,
     pub key: KeyIndex,
     pub step: Step,
@@ -22,7 +22,7 @@ pub struct Certain {
     pub until: usize,
 }
 
-impl Certain {
+impl CertainOp {
     /// Returns the effects and observations of the operation for each key.
     pub fn parts(&self) -> impl Iterator<Item = (KeyIndex, Step)> {
         [(self.key, self.step)].into_iter().chain(self.also.iter().copied())
@@ -31,7 +31,7 @@ impl Certain {
 
 /// A class of operations with unknown outcome and the same effect.
 #[derive(Clone, Debug)]
-pub struct Ghosts {
+pub struct UncertainOps {
     pub key: KeyIndex,
     pub step: Step,
     /// Position and number of each operation, in ascending order.
@@ -91,15 +91,15 @@ impl KeyFacts {
 pub struct Problem {
     pub keys: Vec<KeyFacts>,
     /// Certain operations in ascending order of `from`.
-    pub certain: Vec<Certain>,
-    pub ghosts: Vec<Ghosts>,
+    pub certain: Vec<CertainOp>,
+    pub ghosts: Vec<UncertainOps>,
     /// Classes of ghosts that leave a key with a given value.
     pub leaving: HashMap<(KeyIndex, ValueId), Vec<usize>>,
 }
 
 impl Problem {
     /// Returns the state of the operation's key after it, or `None` if it is impossible now.
-    pub fn after(&self, states: &[State], op: &Certain) -> Option<State> {
+    pub fn after(&self, states: &[State], op: &CertainOp) -> Option<State> {
         let seen = |(key, step): &(KeyIndex, Step)| {
             step.apply(states[*key], &self.keys[*key].revisions) == Some(states[*key])
         };
@@ -110,12 +110,12 @@ impl Problem {
     /// ghosts, in ascending order. Time is not considered. An operation that is possible now needs no help,
     /// except for a conflict that would determine an unknown revision: that revision may belong to a further ghost,
     /// whose value is read only later.
-    pub fn helpful<'a>(&self, waiting: impl Iterator<Item = &'a Certain>, states: &[State]) -> Vec<usize> {
+    pub fn helpful<'a>(&self, waiting: impl Iterator<Item = &'a CertainOp>, states: &[State]) -> Vec<usize> {
         if self.ghosts.is_empty() {
             return Vec::new();
         }
         let mut helps = vec![false; self.ghosts.len()];
-        let parts = waiting.flat_map(Certain::parts);
+        let parts = waiting.flat_map(CertainOp::parts);
         let lacking = parts.filter(|&(key, step)| match step {
             Step::Conflict { .. } => self.apply(states, key, step) != Some(states[key]),
             _ => !step.is_blind() && self.apply(states, key, step).is_none(),

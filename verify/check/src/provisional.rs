@@ -28,14 +28,14 @@ pub fn undecided(history: &History) -> Cow<'_, History> {
 
 /// The operations with one value of one key, in order of invocation.
 #[derive(Default)]
-struct Uses<'a> {
+struct ValueOps<'a> {
     writes: Vec<&'a Op>,
     reads: Vec<&'a Op>,
 }
 
 /// Checks the provisional responses of a history, and the reads of provisionally written values.
 pub fn check_provisional(history: &History) -> CheckResult {
-    let mut values: BTreeMap<(&str, &str), Uses<'_>> = BTreeMap::new();
+    let mut values: BTreeMap<(&str, &str), ValueOps<'_>> = BTreeMap::new();
     for op in history.ops().iter().filter(|op| op.may_have_happened()) {
         if let Some(value) = op.action.value() {
             values.entry((op.action.key(), value)).or_default().writes.push(op);
@@ -67,7 +67,7 @@ fn claims_too_much(op: &Op) -> Option<Counterexample> {
     Some(counterexample(anomaly, why, &[op]))
 }
 
-fn invented(uses: &Uses<'_>) -> Option<Counterexample> {
+fn invented(uses: &ValueOps<'_>) -> Option<Counterexample> {
     let written_at = uses.writes.first().map_or(usize::MAX, |write| write.invoked.position);
     let is_early = |read: &Op| read.answer().is_some_and(|(end, _)| end.position < written_at);
     let read = uses.reads.iter().find(|read| is_provisional(read) && is_early(read))?;
@@ -78,7 +78,7 @@ fn invented(uses: &Uses<'_>) -> Option<Counterexample> {
     ))
 }
 
-fn applied_twice(uses: &Uses<'_>) -> Option<Counterexample> {
+fn applied_twice(uses: &ValueOps<'_>) -> Option<Counterexample> {
     let write = *uses.writes.iter().find(|write| is_provisional(write))?;
     let key = write.terms.idempotency_key.as_ref();
     if !uses

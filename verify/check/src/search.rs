@@ -34,7 +34,7 @@ pub enum Choice {
 
 /// Result of a search.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum SearchOutcome {
     /// An order that explains the history.
     Order(Vec<Choice>),
     /// No order explains the history.
@@ -72,19 +72,19 @@ struct Search<'a> {
 }
 
 /// Searches within the limits of `meter`.
-pub fn search(problem: &Problem, meter: &mut Meter) -> Found {
+pub fn search(problem: &Problem, meter: &mut Meter) -> SearchOutcome {
     Search::new(problem).run(meter)
 }
 
 impl<'a> Search<'a> {
-    fn run(mut self, meter: &mut Meter) -> Found {
+    fn run(mut self, meter: &mut Meter) -> SearchOutcome {
         let mut resume = None;
         while self.next[0] != 0 {
             let forced = if resume.is_none() { self.forced() } else { None };
             let is_forced = forced.is_some();
             if let Some((choice, after)) = forced.or_else(|| self.pick(resume, meter)) {
                 if let Err(limit) = meter.step() {
-                    return Found::GivenUp(limit);
+                    return SearchOutcome::GivenUp(limit);
                 }
                 self.push(choice, after, is_forced);
                 resume = None;
@@ -92,13 +92,13 @@ impl<'a> Search<'a> {
             }
             resume = loop {
                 match self.pop() {
-                    None => return Found::Nothing,
+                    None => return SearchOutcome::Nothing,
                     Some(frame) if frame.forced => {}
                     Some(frame) => break Some(frame.choice),
                 }
             };
         }
-        Found::Order(self.stack.iter().map(|frame| frame.choice).collect())
+        SearchOutcome::Order(self.stack.iter().map(|frame| frame.choice).collect())
     }
 
     fn new(problem: &'a Problem) -> Search<'a> {

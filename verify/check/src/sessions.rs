@@ -15,7 +15,7 @@
 use std::collections::HashMap;
 use std::fmt;
 
-use crate::facts::{Facts, Shown, is_change};
+use crate::facts::{Facts, ObservedVersion, is_change};
 use crate::history::{Action, History, Op, OpId};
 use crate::terms::Level;
 
@@ -113,7 +113,7 @@ pub fn check_sessions(history: &History) -> SessionVerdict {
 
 /// An operation whose response gave a session a version, with the position of the response.
 #[derive(Clone, Copy)]
-struct Learned {
+struct VersionSource {
     end: usize,
     op: OpId,
 }
@@ -122,22 +122,22 @@ struct Learned {
 #[derive(Default)]
 struct View {
     /// The response with which each version was first known.
-    first: HashMap<OpId, Learned>,
+    first: HashMap<OpId, VersionSource>,
     /// For each version, the response that showed a later one.
-    left: HashMap<OpId, Learned>,
+    left: HashMap<OpId, VersionSource>,
     /// Known versions without a later one, in the order in which they were known.
     held: Vec<(usize, OpId)>,
     /// The responses with a greater revision than all before them, each with that revision.
-    highest: Vec<(Learned, u64)>,
+    highest: Vec<(VersionSource, u64)>,
     /// Responses that showed a value, not the key's absence.
-    present: Vec<Learned>,
+    present: Vec<VersionSource>,
 }
 
 impl View {
     /// Adds a response. The responses must come in the order of their ends.
     fn learn(&mut self, facts: &Facts<'_>, end: usize, op: &Op) {
         let shown = facts.shown[op.id.0];
-        let learned = Learned { end, op: op.id };
+        let learned = VersionSource { end, op: op.id };
         // A weaker read may show an older version, and a repeated response may be old. So only a change, or a read
         // that must be causal, proves that its version is later.
         let is_later = match op.action {
@@ -146,7 +146,8 @@ impl View {
         };
         // Any delete can be the reason for an absent key.
         let same = |version| {
-            shown == Shown::Version(version) || (shown == Shown::Absent && !facts.is_value(version))
+            shown == ObservedVersion::Version(version)
+                || (shown == ObservedVersion::Absent && !facts.is_value(version))
         };
         let left = |&mut (known, version): &mut (usize, OpId)| {
             is_later && known < op.invoked.position && !same(version)
@@ -154,7 +155,7 @@ impl View {
         for (_, version) in self.held.extract_if(.., left) {
             self.left.insert(version, learned);
         }
-        let Shown::Version(version) = shown else { return };
+        let ObservedVersion::Version(version) = shown else { return };
         if let std::collections::hash_map::Entry::Vacant(place) = self.first.entry(version) {
             place.insert(learned);
             self.held.push((end, version));
@@ -170,13 +171,13 @@ impl View {
     }
 
     /// Returns the greatest revision known before a position.
-    fn highest_before(&self, limit: usize) -> Option<(Learned, u64)> {
+    fn highest_before(&self, limit: usize) -> Option<(VersionSource, u64)> {
         let count = self.highest.partition_point(|(learned, _)| learned.end < limit);
         count.checked_sub(1).map(|last| self.highest[last])
     }
 
     /// Returns the last value known before a position.
-    fn present_before(&self, limit: usize) -> Option<Learned> {
+    fn present_before(&self, limit: usize) -> Option<VersionSource> {
         let count = self.present.partition_point(|learned| learned.end < limit);
         count.checked_sub(1).map(|last| self.present[last])
     }
@@ -184,25 +185,25 @@ impl View {
 
 /// A change of another session, and the read that saw it.
 #[derive(Clone, Copy)]
-struct Adopted {
-    read: Learned,
+struct AdoptedChange {
+    read: VersionSource,
     change: OpId,
     invoked: usize,
 }
 
 /// The changes of one other session that a session has read, each invoked later than those before.
 #[derive(Default)]
-struct Adoptions(Vec<Adopted>);
+struct Adoptions(Vec<AdoptedChange>);
 
 impl Adoptions {
-    fn add(&mut self, adopted: Adopted) {
+    fn add(&mut self, adopted: AdoptedChange) {
         if self.0.last().is_none_or(|last| last.invoked < adopted.invoked) {
             self.0.push(adopted);
         }
     }
 
     /// Returns the latest change that was read before a position.
-    fn before(&self, limit: usize) -> Option<Adopted> {
+    fn before(&self, limit: usize) -> Option<AdoptedChange> {
         let count = self.0.partition_point(|adopted| adopted.read.end < limit);
         count.checked_sub(1).map(|last| self.0[last])
     }
@@ -222,7 +223,7 @@ struct Views<'a> {
 impl<'a> Views<'a> {
     fn of(facts: &Facts<'a>) -> Views<'a> {
         let ops = facts.history.ops();
-        let ended = ops.iter().filter(|op| facts.shown[op.id.0] != Shown::Nothing);
+        let ended = ops.iter().filter(|op| facts.shown[op.id.0] != ObservedVersion::Nothing);
         let mut answers: Vec<(usize, OpId)> =
             ended.filter_map(|op| Some((op.answer()?.0.position, op.id))).collect();
         answers.sort_unstable();
@@ -234,13 +235,13 @@ impl<'a> Views<'a> {
             let key = op.action.key();
             let view: &mut View = of.entry((session, key)).or_default();
             view.learn(facts, end, op);
-            let Shown::Version(change) = facts.shown[id.0] else { continue };
+            let ObservedVersion::Version(change) = facts.shown[id.0] else { continue };
             let writer = facts.sessions[change.0];
             if writer == session {
                 continue;
             }
-            let read = Learned { end, op: id };
-            let new = Adopted { read, change, invoked: facts.op(change).invoked.position };
+            let read = VersionSource { end, op: id };
+            let new = AdoptedChange { read, change, invoked: facts.op(change).invoked.position };
             from(&mut adopted[session], writer).add(new);
             from(adopted_of.entry((session, key)).or_default(), writer).add(new);
         }
@@ -258,7 +259,7 @@ fn from(adoptions: &mut Vec<(usize, Adoptions)>, writer: usize) -> &mut Adoption
 }
 
 /// Proof that a version is older than another known version.
-struct Older {
+struct OrderProof {
     /// The operation that knew the other version.
     known: OpId,
     /// An earlier operation that knew the version shown, if the proof needs one.
@@ -309,14 +310,14 @@ impl<'a> SessionChecker<'a> {
             }
         }
         // Versions of this key that the writer knew before its write are older than the version written.
-        let Shown::Version(version) = self.facts.shown[read.id.0] else { return None };
+        let ObservedVersion::Version(version) = self.facts.shown[read.id.0] else { return None };
         for (writer, adoptions) in self.views.adopted_of.get(&(session, key)).into_iter().flatten() {
             self.steps += 1;
             let Some(adopted) = adoptions.before(began) else { continue };
             let known = self.views.of.get(&(*writer, key)).and_then(|view| view.first.get(&version));
             if let Some(known) = known.filter(|known| known.end < adopted.invoked) {
                 let reason = "its session knew that before it made the other".to_owned();
-                let older = Older { known: known.op, before: None, reason };
+                let older = OrderProof { known: known.op, before: None, reason };
                 return Some(self.violation(self.others(known.op), read, &older, Some(adopted)));
             }
         }
@@ -333,7 +334,7 @@ impl<'a> SessionChecker<'a> {
             return None;
         }
         let reason = format!("it has revision {revision}, and its session knew revision {highest}");
-        let older = Older { known: known.op, before: None, reason };
+        let older = OrderProof { known: known.op, before: None, reason };
         Some(self.violation(self.others(known.op), change, &older, None))
     }
 
@@ -343,32 +344,32 @@ impl<'a> SessionChecker<'a> {
     }
 
     /// Returns a proof that the version shown by a read is older than one that a view knew before a position.
-    fn older(&self, read: &'a Op, view: &View, limit: usize) -> Option<Older> {
+    fn older(&self, read: &'a Op, view: &View, limit: usize) -> Option<OrderProof> {
         let shown = self.facts.shown[read.id.0];
         if let (Some(at_most), Some((known, revision))) =
             (self.facts.revision_at_most(read.id), view.highest_before(limit))
             && at_most < revision
         {
             let reason = format!("it is of revision {at_most}, and revision {revision} was known");
-            return Some(Older { known: known.op, before: None, reason });
+            return Some(OrderProof { known: known.op, before: None, reason });
         }
         match shown {
-            Shown::Version(version) => {
+            ObservedVersion::Version(version) => {
                 let left = view.left.get(&version).filter(|left| left.end < limit)?;
                 let before = view.first.get(&version).map(|first| first.op);
                 let reason = "what it shows had been known before, and was left for another".to_owned();
-                Some(Older { known: left.op, before, reason })
+                Some(OrderProof { known: left.op, before, reason })
             }
-            Shown::Absent => {
+            ObservedVersion::Absent => {
                 let present = view.present_before(limit)?;
                 let (end, _) = read.answer()?;
-                let Shown::Version(version) = self.facts.shown[present.op.0] else { return None };
+                let ObservedVersion::Version(version) = self.facts.shown[present.op.0] else { return None };
                 let possible = |delete: &OpId| self.may_explain(*delete, version, view, limit, end.position);
                 if self.facts.deletes(read.action.key()).iter().rev().any(possible) {
                     return None;
                 }
                 let reason = "the key was there, and nothing deleted it since".to_owned();
-                Some(Older { known: present.op, before: None, reason })
+                Some(OrderProof { known: present.op, before: None, reason })
             }
             _ => None,
         }
@@ -388,8 +389,8 @@ impl<'a> SessionChecker<'a> {
         &self,
         guarantee: Guarantee,
         culprit: &Op,
-        older: &Older,
-        adopted: Option<Adopted>,
+        older: &OrderProof,
+        adopted: Option<AdoptedChange>,
     ) -> SessionViolation {
         let others = adopted.into_iter().flat_map(|adopted| [adopted.change, adopted.read.op]);
         let mut shown: Vec<OpId> =

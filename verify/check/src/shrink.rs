@@ -28,7 +28,7 @@ const GHOSTS_PER_STEP: u64 = 16;
 /// Number of writes of the same value that are shown, if a read can have seen only one of many.
 const WRITERS_MAX: usize = 2;
 
-struct Shrinking<'a> {
+struct Shrinker<'a> {
     keys: &'a [&'a str],
     ops: &'a [&'a Op],
     /// The loosened form of each operation; `None` if nothing remains of it.
@@ -40,7 +40,7 @@ struct Shrinking<'a> {
 /// operation that is only needed for a value that others saw is loosened.
 pub fn shrink(keys: &[&str], ops: &[&Op]) -> Vec<Op> {
     let loose = ops.iter().map(|op| loosened(op)).collect();
-    let mut shrinking = Shrinking { keys, ops, loose, work: 0 };
+    let mut shrinking = Shrinker { keys, ops, loose, work: 0 };
     let mut by_end: Vec<usize> = (0..ops.len()).filter(|&i| end(ops[i]).is_some()).collect();
     by_end.sort_by_key(|&i| end(ops[i]));
     let mut kept = shrinking.suffix(&by_end);
@@ -61,12 +61,12 @@ pub fn shrink(keys: &[&str], ops: &[&Op]) -> Vec<Op> {
 }
 
 /// A version or value that an operation saw or expected.
-enum Seen<'a> {
+enum Observation<'a> {
     Value(&'a str),
     Revision(u64),
 }
 
-impl Seen<'_> {
+impl Observation<'_> {
     fn is_of(&self, op: &Op) -> bool {
         let reported = match &op.completed {
             Some((_, Completion::Ok(Answer::Written { revision } | Answer::Deleted { revision, .. }))) => {
@@ -75,13 +75,13 @@ impl Seen<'_> {
             _ => None,
         };
         match self {
-            Seen::Value(value) => op.action.value() == Some(value),
-            Seen::Revision(revision) => reported == Some(*revision),
+            Observation::Value(value) => op.action.value() == Some(value),
+            Observation::Revision(revision) => reported == Some(*revision),
         }
     }
 }
 
-impl Shrinking<'_> {
+impl Shrinker<'_> {
     /// Returns enough of the operations that ended last.
     fn suffix(&mut self, by_end: &[usize]) -> Vec<usize> {
         let mut count = 2;
@@ -158,29 +158,29 @@ fn loosened(op: &Op) -> Option<Op> {
 }
 
 /// Returns the keys and versions that an operation saw or expected.
-fn named(op: &Op) -> Vec<(&str, Seen<'_>)> {
+fn named(op: &Op) -> Vec<(&str, Observation<'_>)> {
     let mut seen = Vec::new();
     let key = op.action.key();
     match (&op.action, op.completed.as_ref().map(|(_, completion)| completion)) {
         (Action::Read { .. }, Some(Completion::Ok(Answer::Read { value: Some(value), .. }))) => {
-            seen.push((key, Seen::Value(value)));
+            seen.push((key, Observation::Value(value)));
         }
         (Action::ReadMany { keys }, Some(Completion::Ok(Answer::ReadMany { values: reported }))) => {
             let present =
                 keys.iter().zip(reported).filter_map(|(key, value)| Some((key.as_str(), value.as_deref()?)));
-            seen.extend(present.map(|(key, value)| (key, Seen::Value(value))));
+            seen.extend(present.map(|(key, value)| (key, Observation::Value(value))));
         }
         (Action::CasValue { .. }, Some(Completion::Differs { current: Some(Some(current)) })) => {
-            seen.push((key, Seen::Value(current)));
+            seen.push((key, Observation::Value(current)));
         }
         (Action::CasValue { expected: Some(expected), .. }, Some(Completion::Ok(_))) => {
-            seen.push((key, Seen::Value(expected)));
+            seen.push((key, Observation::Value(expected)));
         }
         (Action::Cas { .. }, Some(Completion::Fail { current: Some(current) })) => {
-            seen.push((key, Seen::Revision(*current)));
+            seen.push((key, Observation::Revision(*current)));
         }
         (Action::Cas { expected_revision, .. }, Some(Completion::Ok(_))) => {
-            seen.push((key, Seen::Revision(*expected_revision)));
+            seen.push((key, Observation::Revision(*expected_revision)));
         }
         _ => {}
     }

@@ -10,14 +10,14 @@
 
 use std::collections::HashMap;
 
-use crate::facts::{Facts, Shown};
+use crate::facts::{Facts, ObservedVersion};
 use crate::history::{Action, Answer, Completion, History, Op, OpId};
 use crate::linearizable::{Verdict, Violation, check_linearizable};
 use crate::terms::Terms;
 
 /// The ages that reads must keep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ages {
+pub enum AgeBounds {
     /// The smaller one of the requested age and the age in the receipt.
     RequestedAndReported,
     /// The age in the receipt.
@@ -51,7 +51,7 @@ pub enum StalenessVerdict {
 }
 
 /// Returns the largest allowed age of a read in milliseconds; `None` if any age is allowed.
-fn age_ms(op: &Op, ages: Ages) -> Option<u64> {
+fn age_ms(op: &Op, ages: AgeBounds) -> Option<u64> {
     let (Action::Read { .. }, Some(_)) = (&op.action, op.answer()) else { return None };
     let receipt = op.receipt.as_ref();
     let reported = receipt.and_then(|receipt| receipt.staleness_ms);
@@ -59,13 +59,13 @@ fn age_ms(op: &Op, ages: Ages) -> Option<u64> {
     let excused = receipt.is_some_and(|receipt| {
         receipt.is_degraded() && receipt.delivered.is_none_or(|delivered| delivered > op.level())
     });
-    let asked = op.terms.bound_ms.filter(|_| ages == Ages::RequestedAndReported && !excused);
+    let asked = op.terms.bound_ms.filter(|_| ages == AgeBounds::RequestedAndReported && !excused);
     reported.into_iter().chain(asked).min()
 }
 
 /// Checks the ages of reads. `slack_ms` is the tolerance for clocks, and `budget` the number of steps for each key
 /// as in [`check_linearizable`].
-pub fn check_staleness(history: &History, ages: Ages, slack_ms: u64, budget: u64) -> StalenessVerdict {
+pub fn check_staleness(history: &History, ages: AgeBounds, slack_ms: u64, budget: u64) -> StalenessVerdict {
     let facts = Facts::of(history);
     let since_us = |op: &Op| {
         let age_us = age_ms(op, ages)?.saturating_add(slack_ms).saturating_mul(1000);
@@ -131,12 +131,12 @@ struct Line {
     /// End of each change in microseconds and as a position.
     acknowledged: Vec<(u64, usize, OpId)>,
     /// For each change, the latest of it and all before it.
-    latest: Vec<Latest>,
+    latest: Vec<LatestChange>,
 }
 
 /// The latest of several changes, by three measures.
 #[derive(Clone, Copy, Default)]
-struct Latest {
+struct LatestChange {
     /// The change that began last.
     begun: Option<OpId>,
     /// The change that began last among those that left a value.
@@ -148,7 +148,7 @@ struct Latest {
 struct Lines<'a>(HashMap<&'a str, Line>);
 
 /// A change that a read should have shown, and the version that it showed instead.
-struct Found {
+struct MissedChange {
     shown: Option<OpId>,
     newer: OpId,
 }
@@ -158,7 +158,7 @@ impl<'a> Lines<'a> {
         let mut lines: HashMap<&str, Line> = HashMap::new();
         for op in facts.history.ops() {
             if let Some((end, _)) = op.answer()
-                && facts.shown[op.id.0] == Shown::Version(op.id)
+                && facts.shown[op.id.0] == ObservedVersion::Version(op.id)
             {
                 let line = lines.entry(op.action.key()).or_default();
                 line.acknowledged.push((end.time_us, end.position, op.id));
@@ -166,7 +166,7 @@ impl<'a> Lines<'a> {
         }
         for line in lines.values_mut() {
             line.acknowledged.sort_unstable_by_key(|(_, position, _)| *position);
-            let mut latest = Latest::default();
+            let mut latest = LatestChange::default();
             for &(.., id) in &line.acknowledged {
                 latest.begun = latest.begun.max(Some(id));
                 if facts.is_value(id) {
@@ -180,27 +180,27 @@ impl<'a> Lines<'a> {
     }
 
     /// Returns the change that a read should have shown, if the version shown was overwritten before `since_us`.
-    fn overwritten(&self, facts: &Facts<'a>, read: &Op, since_us: u64) -> Option<Found> {
+    fn overwritten(&self, facts: &Facts<'a>, read: &Op, since_us: u64) -> Option<MissedChange> {
         let line = self.0.get(read.action.key())?;
         let before = line.acknowledged.partition_point(|(time_us, ..)| *time_us < since_us);
         let latest = line.latest[before.checked_sub(1)?];
         let version = match facts.shown[read.id.0] {
-            Shown::Version(version) => Some(version),
+            ObservedVersion::Version(version) => Some(version),
             _ => None,
         };
         if let (Some(of_read), Some((revision, newer))) = (facts.revision_at_most(read.id), latest.greatest)
             && of_read < revision
         {
-            return Some(Found { shown: version, newer });
+            return Some(MissedChange { shown: version, newer });
         }
         match facts.shown[read.id.0] {
-            Shown::Version(shown) => {
+            ObservedVersion::Version(shown) => {
                 let newer = latest.begun.filter(|newer| *newer != shown)?;
                 let (ended, _) = facts.op(shown).answer()?;
                 let overwritten = ended.position < facts.op(newer).invoked.position;
-                overwritten.then_some(Found { shown: Some(shown), newer })
+                overwritten.then_some(MissedChange { shown: Some(shown), newer })
             }
-            Shown::Absent => {
+            ObservedVersion::Absent => {
                 // An absent key was absent before this value, unless a delete can have come after it.
                 let value = latest.value?;
                 let (end, _) = read.answer()?;
@@ -211,24 +211,28 @@ impl<'a> Lines<'a> {
                     delete.invoked.position < end.position && ended.is_none_or(|ended| ended > began)
                 };
                 let explained = facts.deletes(read.action.key()).iter().rev().any(may_explain);
-                (!explained).then_some(Found { shown: None, newer: value })
+                (!explained).then_some(MissedChange { shown: None, newer: value })
             }
             _ => None,
         }
     }
 }
 
-fn explain(facts: &Facts<'_>, found: &Found, read: &Op, ages: Ages) -> StalenessViolation {
+fn explain(facts: &Facts<'_>, found: &MissedChange, read: &Op, ages: AgeBounds) -> StalenessViolation {
     let mut shown: Vec<OpId> = found.shown.into_iter().chain([found.newer, read.id]).collect();
     shown.sort_unstable();
     let newer = facts.op(found.newer);
     let ended_us = newer.answer().map_or(0, |(end, _)| end.time_us);
     let allowed =
         match (ages, read.terms.bound_ms, read.receipt.as_ref().and_then(|receipt| receipt.staleness_ms)) {
-            (Ages::RequestedAndReported, Some(bound_ms), Some(reported_ms)) if bound_ms <= reported_ms => {
+            (AgeBounds::RequestedAndReported, Some(bound_ms), Some(reported_ms))
+                if bound_ms <= reported_ms =>
+            {
                 format!("{bound_ms} ms were requested")
             }
-            (Ages::RequestedAndReported, Some(bound_ms), None) => format!("{bound_ms} ms were requested"),
+            (AgeBounds::RequestedAndReported, Some(bound_ms), None) => {
+                format!("{bound_ms} ms were requested")
+            }
             (_, _, reported_ms) => format!("its receipt says {} ms", reported_ms.unwrap_or(0)),
         };
     let mut text =

@@ -10,7 +10,7 @@ use etcd::pb::{etcdserverpb as pb, mvccpb};
 
 use crate::{
     members, queues,
-    users::{self, Who},
+    users::{self, Identity},
 };
 
 /// Represents a revision that was compacted before the run began.
@@ -58,7 +58,7 @@ pub enum Operation {
     /// A request about members and maintenance.
     Members(members::Call),
     /// An operation by a particular user.
-    As(Who, Box<Operation>),
+    As(Identity, Box<Operation>),
 }
 
 /// Formats a response for comparison.

@@ -29,7 +29,7 @@ use crate::{
     operation::{self, Operation, absolute, header, key_values, txn_answer, words},
     queues::Queues,
     users::{self, Users},
-    watching::Watching,
+    watching::WatchStream,
 };
 
 /// Time limit of a call. A timeout is a response that is compared.
@@ -45,7 +45,7 @@ pub struct Side {
     /// member.
     at: usize,
     caller: Caller,
-    watching: Option<Watching>,
+    watching: Option<WatchStream>,
     users: Users,
     queues: Queues,
     base: i64,
@@ -90,7 +90,7 @@ impl Side {
         self.base = deleted.header.map_or(0, |header| header.revision);
         let compact = pb::CompactionRequest { revision: self.base, physical: true };
         self.kv().compact(compact).await?;
-        self.watching = Some(Watching::open(self.through(&self.members[0].channel), self.base).await?);
+        self.watching = Some(WatchStream::open(self.through(&self.members[0].channel), self.base).await?);
         Ok(())
     }
 
@@ -358,7 +358,7 @@ impl Side {
         LeaseClient::new(self.transport())
     }
 
-    fn watching(&mut self) -> &mut Watching {
+    fn watching(&mut self) -> &mut WatchStream {
         self.watching.as_mut().expect("a run has begun")
     }
 }

@@ -33,9 +33,9 @@ const NO_PUT: i32 = 0;
 const NO_DELETE: i32 = 1;
 
 /// A stream of watches, with the task that reads it.
-pub struct Watching {
+pub struct WatchStream {
     ask: mpsc::Sender<pb::WatchRequest>,
-    shared: Arc<Shared>,
+    shared: Arc<WatchInbox>,
     reader: JoinHandle<()>,
     /// Active watches by ID.
     live: BTreeMap<i64, pb::WatchCreateRequest>,
@@ -44,13 +44,13 @@ pub struct Watching {
 }
 
 #[derive(Default)]
-struct Shared {
-    received: Mutex<Received>,
+struct WatchInbox {
+    received: Mutex<ReceivedEvents>,
     more: Notify,
 }
 
 #[derive(Default)]
-struct Received {
+struct ReceivedEvents {
     /// Formatted events of each watch.
     lines: BTreeMap<i64, Vec<String>>,
     /// The newest event of each watch: key, revision, and whether it is a deletion.
@@ -63,15 +63,15 @@ struct Received {
     over: Option<String>,
 }
 
-impl Watching {
+impl WatchStream {
     /// Opens the stream. `base` is the system's revision at the start of the run.
-    pub async fn open(transport: Transport, base: i64) -> Result<Watching, Status> {
+    pub async fn open(transport: Transport, base: i64) -> Result<WatchStream, Status> {
         let (ask, asked) = mpsc::channel(REQUESTS_MAX);
         // etcd sends the response header with the first message. This request leads to a message that is not
         // compared.
         let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
         ask.try_send(pb::WatchRequest { request_union: Some(progress) }).expect("it is empty");
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(WatchInbox::default());
         let reading = Arc::clone(&shared);
         let reader = tokio::spawn(async move {
             match WatchClient::new(transport).watch(ReceiverStream::new(asked)).await {
@@ -79,7 +79,7 @@ impl Watching {
                 Err(status) => reading.over(&status),
             }
         });
-        Ok(Watching { ask, shared, reader, live: BTreeMap::new(), spent: BTreeSet::new() })
+        Ok(WatchStream { ask, shared, reader, live: BTreeMap::new(), spent: BTreeSet::new() })
     }
 
     /// Requests a watch and waits for the response.
@@ -153,7 +153,7 @@ impl Watching {
         sent.map_err(|_| Status::unavailable("the watch stream is closed"))
     }
 
-    async fn until(&self, reached: impl Fn(&Received) -> bool) -> Result<(), Status> {
+    async fn until(&self, reached: impl Fn(&ReceivedEvents) -> bool) -> Result<(), Status> {
         let waiting = async {
             loop {
                 let more = self.shared.more.notified();
@@ -179,13 +179,13 @@ impl Watching {
     }
 }
 
-impl Drop for Watching {
+impl Drop for WatchStream {
     fn drop(&mut self) {
         self.reader.abort();
     }
 }
 
-impl Shared {
+impl WatchInbox {
     async fn read(&self, mut answers: Streaming<pb::WatchResponse>, base: i64) {
         loop {
             match answers.message().await {
@@ -206,7 +206,7 @@ impl Shared {
     }
 }
 
-impl Received {
+impl ReceivedEvents {
     fn add(&mut self, mut answer: pb::WatchResponse, base: i64) {
         let id = answer.watch_id;
         let lines = self.lines.entry(id).or_default();

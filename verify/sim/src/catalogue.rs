@@ -17,7 +17,7 @@ use raft_group::Planted;
 use serde::Serialize;
 
 use crate::{
-    checks::invariants::{FAMILIES, LeftOut},
+    checks::invariants::{FAMILIES, OmittedInvariants},
     lab,
     world::{
         Options,
@@ -177,7 +177,7 @@ impl Search {
 
 /// The first failure that a bug caused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Found {
+pub struct Detection {
     /// The seed of the failing world.
     pub seed: u64,
     /// The broken invariant.
@@ -190,7 +190,7 @@ pub struct Found {
 ///
 /// # Errors
 /// If the scenario cannot be read.
-pub fn options(like: Planted, bug: Option<Planted>, left_out: LeftOut) -> Result<Options, String> {
+pub fn options(like: Planted, bug: Option<Planted>, left_out: OmittedInvariants) -> Result<Options, String> {
     let looks = search(like);
     let file = |name: &str| {
         let folder = ["degrade", "streams", "threads"]
@@ -210,7 +210,11 @@ pub fn options(like: Planted, bug: Option<Planted>, left_out: LeftOut) -> Result
 ///
 /// # Errors
 /// If the scenario cannot be read.
-pub fn find(bug: Planted, seeds: Range<u64>, left_out: LeftOut) -> Result<Option<Found>, String> {
+pub fn find(
+    bug: Planted,
+    seeds: Range<u64>,
+    left_out: OmittedInvariants,
+) -> Result<Option<Detection>, String> {
     let looks = search(bug);
     let options =
         Options { untraced: !matches!(looks, Search::Twice(_)), ..options(bug, Some(bug), left_out)? };
@@ -220,7 +224,7 @@ pub fn find(bug: Planted, seeds: Range<u64>, left_out: LeftOut) -> Result<Option
         _ => Promise::Safety,
     };
     Ok(first(seeds, &|seed| {
-        let found = |invariant, message| Some(Found { seed, invariant, message });
+        let found = |invariant, message| Some(Detection { seed, invariant, message });
         if looks == Search::Experiments {
             let error_text = lab::confirm(&lab::any(seed), &options).err()?;
             return found("predictions", error_text);
@@ -241,9 +245,9 @@ pub fn find(bug: Planted, seeds: Range<u64>, left_out: LeftOut) -> Result<Option
 }
 
 /// Runs `look` for the seeds on all cores. Returns the result of the first seed that has one.
-fn first(seeds: Range<u64>, look: &(dyn Fn(u64) -> Option<Found> + Sync)) -> Option<Found> {
+fn first(seeds: Range<u64>, look: &(dyn Fn(u64) -> Option<Detection> + Sync)) -> Option<Detection> {
     let next = AtomicU64::new(seeds.start);
-    let found: Mutex<Option<Found>> = Mutex::new(None);
+    let found: Mutex<Option<Detection>> = Mutex::new(None);
     let threads = thread::available_parallelism().map_or(1, |cores| cores.get());
     thread::scope(|scope| {
         for _ in 0..threads {
@@ -300,7 +304,7 @@ pub fn measure(bug: Planted) -> Result<Row, String> {
         return Ok(row);
     }
     for start in STARTS {
-        let found = find(bug, start..start + SEEDS_MAX, LeftOut::NOTHING)?;
+        let found = find(bug, start..start + SEEDS_MAX, OmittedInvariants::NOTHING)?;
         row.seeds.push(found.as_ref().map(|found| found.seed - start + 1));
         row.caught_by.extend(found.map(|found| found.invariant));
     }
@@ -320,8 +324,8 @@ pub fn measure(bug: Planted) -> Result<Row, String> {
 /// # Errors
 /// If the scenario cannot be read.
 pub fn ablate(bug: Planted, seeds: Range<u64>) -> Result<Vec<&'static str>, String> {
-    let (mut found, mut left_out) = (Vec::new(), LeftOut::NOTHING);
-    while let Some(Found { invariant, .. }) = find(bug, seeds.clone(), left_out.clone())? {
+    let (mut found, mut left_out) = (Vec::new(), OmittedInvariants::NOTHING);
+    while let Some(Detection { invariant, .. }) = find(bug, seeds.clone(), left_out.clone())? {
         let family = family(invariant).ok_or_else(|| format!("{invariant} is of no family"))?;
         found.push(family);
         left_out.leave_out(&format!("family:{family}"))?;

@@ -20,11 +20,11 @@ mod world;
 pub use checks::invariants;
 pub use faults::kinds;
 pub use world::{
-    Options, Outcome, Until,
+    Options, Outcome, StopPoint,
     constrain::{Constraints, Cut},
     counts::Counts,
     failure::{Failure, Promise, Verdict},
-    injection::{Injected, Numbers},
+    injection::{FaultNumbers, InjectedFault},
     plan::NAMED_FAULTS,
     runner::{self, Summary, run_seed, run_seeds},
     shrink,

@@ -4,11 +4,11 @@
 #![cfg(feature = "planted")]
 
 use raft_group::Planted;
-use sim::{Options, Verdict, run_seed, run_seeds, runner::Extras, shrink};
+use sim::{Options, Verdict, run_seed, run_seeds, runner::RunnerOptions, shrink};
 
 fn failing() -> (u64, Options, sim::Failure) {
     let options = Options { planted: Some(Planted::AckBeforeFsync), ..Options::default() };
-    let extras = Extras { stop_at_violation: true, ..Extras::default() };
+    let extras = RunnerOptions { stop_at_violation: true, ..RunnerOptions::default() };
     let mut summary = run_seeds(0..100, &options, extras, &|_| {});
     let (seed, failure) = summary.failed.remove(0);
     (seed, options, failure)

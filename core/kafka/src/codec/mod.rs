@@ -9,14 +9,14 @@ mod reader;
 mod values;
 mod writer;
 
-pub use reader::{ITEMS_MAX, Malformed, Reader};
+pub use reader::{DecodeError, ITEMS_MAX, Reader};
 pub use values::{EmptyArray, Records, Uuid};
 pub use writer::Writer;
 
 /// A message, or the type of a field.
 pub trait Wire: Sized {
     /// Decodes a value in the reader's version.
-    fn read(reader: &mut Reader) -> Result<Self, Malformed>;
+    fn read(reader: &mut Reader) -> Result<Self, DecodeError>;
     /// Encodes the value in the writer's version.
     fn write(&self, writer: &mut Writer);
 }
@@ -55,7 +55,7 @@ macro_rules! messages {
         impl $(<$item: $crate::codec::Wire>)? $crate::codec::Structure for $name $(<$item>)? {}
 
         impl $(<$item: $crate::codec::Wire>)? $crate::codec::Wire for $name $(<$item>)? {
-            fn read(reader: &mut $crate::codec::Reader) -> Result<Self, $crate::codec::Malformed> {
+            fn read(reader: &mut $crate::codec::Reader) -> Result<Self, $crate::codec::DecodeError> {
                 let mut message = Self::default();
                 $(if $crate::codec::messages!(@plain reader.version() $(, $versions $(, $tag)?)?) {
                     message.$field = $crate::codec::Wire::read(reader)?;

@@ -10,9 +10,9 @@ pub const ITEMS_MAX: usize = 65_536;
 /// The reason why bytes are not a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed message: {0}")]
-pub struct Malformed(pub &'static str);
+pub struct DecodeError(pub &'static str);
 
-const TRUNCATED: Malformed = Malformed("it ends inside a field");
+const TRUNCATED: DecodeError = DecodeError("it ends inside a field");
 
 /// The unread part of a message.
 #[derive(Clone)]
@@ -39,17 +39,17 @@ impl Reader {
         self.bytes
     }
 
-    pub(super) fn fixed<const N: usize>(&mut self) -> Result<[u8; N], Malformed> {
+    pub(super) fn fixed<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
         let bytes = *self.bytes.first_chunk().ok_or(TRUNCATED)?;
         self.bytes.advance(N);
         Ok(bytes)
     }
 
-    pub(super) fn take(&mut self, length: usize) -> Result<Bytes, Malformed> {
+    pub(super) fn take(&mut self, length: usize) -> Result<Bytes, DecodeError> {
         if length > self.bytes.len() { Err(TRUNCATED) } else { Ok(self.bytes.split_to(length)) }
     }
 
-    fn varint(&mut self) -> Result<usize, Malformed> {
+    fn varint(&mut self) -> Result<usize, DecodeError> {
         let mut value = 0;
         for shift in [0, 7, 14, 21, 28] {
             let [byte] = self.fixed()?;
@@ -58,28 +58,29 @@ impl Reader {
                 return Ok(value);
             }
         }
-        Err(Malformed("a varint has more than 5 bytes"))
+        Err(DecodeError("a varint has more than 5 bytes"))
     }
 
     /// A length or count, which is an `L` unless the version is flexible. `None` is null.
-    pub(super) fn length<L: Wire + TryInto<usize>>(&mut self) -> Result<Option<usize>, Malformed> {
+    pub(super) fn length<L: Wire + TryInto<usize>>(&mut self) -> Result<Option<usize>, DecodeError> {
         Ok(if self.flexible { self.varint()?.checked_sub(1) } else { L::read(self)?.try_into().ok() })
     }
 
     /// Counts items against the bytes left and against [`ITEMS_MAX`].
-    pub(super) fn admit(&mut self, items: usize) -> Result<(), Malformed> {
+    pub(super) fn admit(&mut self, items: usize) -> Result<(), DecodeError> {
         if items > self.bytes.len() {
             return Err(TRUNCATED);
         }
-        self.items_left = self.items_left.checked_sub(items).ok_or(Malformed("it has over 65,536 items"))?;
+        self.items_left =
+            self.items_left.checked_sub(items).ok_or(DecodeError("it has over 65,536 items"))?;
         Ok(())
     }
 
     /// Passes each tagged field to `field`, which may ignore it.
     pub(crate) fn tagged(
         &mut self,
-        field: &mut dyn FnMut(usize, &mut Reader) -> Result<(), Malformed>,
-    ) -> Result<(), Malformed> {
+        field: &mut dyn FnMut(usize, &mut Reader) -> Result<(), DecodeError>,
+    ) -> Result<(), DecodeError> {
         let count = if self.flexible { self.varint()? } else { 0 };
         self.admit(count)?;
         for _ in 0..count {

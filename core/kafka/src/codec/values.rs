@@ -4,14 +4,14 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Malformed, Reader, Structure, Wire, Writer};
+use super::{DecodeError, Reader, Structure, Wire, Writer};
 
 const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
 macro_rules! integers {
     ($($type:ty),*) => {$(
         impl Wire for $type {
-            fn read(reader: &mut Reader) -> Result<Self, Malformed> {
+            fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
                 reader.fixed().map(Self::from_be_bytes)
             }
 
@@ -24,7 +24,7 @@ macro_rules! integers {
 integers!(i8, i16, i32, i64, u128);
 
 impl Wire for bool {
-    fn read(reader: &mut Reader) -> Result<Self, Malformed> {
+    fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         Ok(i8::read(reader)? != 0)
     }
 
@@ -38,7 +38,7 @@ impl Wire for bool {
 pub struct Uuid(pub u128);
 
 impl Wire for Uuid {
-    fn read(reader: &mut Reader) -> Result<Self, Malformed> {
+    fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         u128::read(reader).map(Uuid)
     }
 
@@ -49,14 +49,14 @@ impl Wire for Uuid {
 
 /// A value whose length precedes it.
 trait Sequence: Sized {
-    fn read_content(reader: &mut Reader, length: usize) -> Result<Self, Malformed>;
+    fn read_content(reader: &mut Reader, length: usize) -> Result<Self, DecodeError>;
     fn write_with_length(&self, writer: &mut Writer);
 }
 
 macro_rules! sequences {
     ($($type:ident $(<$item:ident>)? after $length:ty),*) => {$(
         impl $(<$item: Wire>)? Wire for $type $(<$item>)? {
-            fn read(reader: &mut Reader) -> Result<Self, Malformed> {
+            fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
                 Option::<Self>::read(reader).map(Option::unwrap_or_default)
             }
 
@@ -66,7 +66,7 @@ macro_rules! sequences {
         }
 
         impl $(<$item: Wire>)? Wire for Option<$type $(<$item>)?> {
-            fn read(reader: &mut Reader) -> Result<Self, Malformed> {
+            fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
                 reader.length::<$length>()?.map(|length| Sequence::read_content(reader, length)).transpose()
             }
 
@@ -82,11 +82,11 @@ macro_rules! sequences {
 sequences!(String after i16, Bytes after i32, Vec<T> after i32);
 
 impl Sequence for String {
-    fn read_content(reader: &mut Reader, length: usize) -> Result<Self, Malformed> {
+    fn read_content(reader: &mut Reader, length: usize) -> Result<Self, DecodeError> {
         if length > STRING_BYTES_MAX {
-            return Err(Malformed("a string has over 32,767 bytes"));
+            return Err(DecodeError("a string has over 32,767 bytes"));
         }
-        String::from_utf8(reader.take(length)?.to_vec()).map_err(|_| Malformed("a string is not UTF-8"))
+        String::from_utf8(reader.take(length)?.to_vec()).map_err(|_| DecodeError("a string is not UTF-8"))
     }
 
     /// An error message that quotes a client's string can be too long, and is cut.
@@ -98,7 +98,7 @@ impl Sequence for String {
 }
 
 impl Sequence for Bytes {
-    fn read_content(reader: &mut Reader, length: usize) -> Result<Self, Malformed> {
+    fn read_content(reader: &mut Reader, length: usize) -> Result<Self, DecodeError> {
         reader.take(length)
     }
 
@@ -109,7 +109,7 @@ impl Sequence for Bytes {
 }
 
 impl<T: Wire> Sequence for Vec<T> {
-    fn read_content(reader: &mut Reader, length: usize) -> Result<Self, Malformed> {
+    fn read_content(reader: &mut Reader, length: usize) -> Result<Self, DecodeError> {
         reader.admit(length)?;
         let mut items = Vec::with_capacity(length);
         for _ in 0..length {
@@ -127,7 +127,7 @@ impl<T: Wire> Sequence for Vec<T> {
 }
 
 impl<T: Structure> Wire for Option<T> {
-    fn read(reader: &mut Reader) -> Result<Self, Malformed> {
+    fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         if i8::read(reader)? < 0 { Ok(None) } else { T::read(reader).map(Some) }
     }
 
@@ -143,7 +143,7 @@ impl<T: Structure> Wire for Option<T> {
 pub struct Records(pub Vec<Bytes>);
 
 impl Wire for Records {
-    fn read(reader: &mut Reader) -> Result<Self, Malformed> {
+    fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Records(Some(Bytes::read(reader)?).into_iter().filter(|bytes| !bytes.is_empty()).collect()))
     }
 
@@ -160,8 +160,8 @@ impl Wire for Records {
 pub struct EmptyArray;
 
 impl Wire for EmptyArray {
-    fn read(reader: &mut Reader) -> Result<Self, Malformed> {
-        (reader.length::<i32>()? == Some(0)).then_some(EmptyArray).ok_or(Malformed("an array is not empty"))
+    fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        (reader.length::<i32>()? == Some(0)).then_some(EmptyArray).ok_or(DecodeError("an array is not empty"))
     }
 
     fn write(&self, writer: &mut Writer) {

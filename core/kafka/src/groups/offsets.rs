@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use stream::{Changed, Commit, Committed, GroupOffset, Partition, limits::METADATA_BYTES_MAX};
+use stream::{ChangeResult, Commit, CommittedOffset, GroupOffset, Partition, limits::METADATA_BYTES_MAX};
 
 use super::messages::{FetchedOffset, FetchedOffsets, NewOffset, PartitionCode, WantedOffsets};
 use crate::{Code, Failure, Role, Topics, codec::Topic};
@@ -18,8 +18,8 @@ impl Verdicts {
     }
 
     /// Records the outcome of a change of these partitions.
-    pub fn record(&mut self, partitions: Vec<Partition>, outcome: Changed) -> Result<(), Failure> {
-        let Changed::Each(results) = outcome else { return Err(Failure::unexpected()) };
+    pub fn record(&mut self, partitions: Vec<Partition>, outcome: ChangeResult) -> Result<(), Failure> {
+        let ChangeResult::Each(results) = outcome else { return Err(Failure::unexpected()) };
         for (at, result) in partitions.into_iter().zip(results) {
             let code = self.0.entry(at).or_default();
             if let Err(refusal) = result {
@@ -42,7 +42,7 @@ impl Verdicts {
                 self.refuse(at, Code::OFFSET_METADATA_TOO_LARGE);
             } else if let Ok(next) = u64::try_from(new.committed_offset) {
                 let leader_epoch = (new.committed_leader_epoch >= 0).then_some(new.committed_leader_epoch);
-                let offset = Committed { next, leader_epoch, metadata: new.committed_metadata.clone() };
+                let offset = CommittedOffset { next, leader_epoch, metadata: new.committed_metadata.clone() };
                 commits.push(Commit { at, offset });
             } else {
                 cleared.push(at);
@@ -85,7 +85,7 @@ pub fn fetched(
         let blank = FetchedOffset { partition_index: at.partition.cast_signed(), ..Default::default() };
         let offset = match committed {
             _ if staged && stable => FetchedOffset { error_code: Code::UNSTABLE_OFFSET_COMMIT, ..blank },
-            Some(Committed { next, leader_epoch, metadata }) => FetchedOffset {
+            Some(CommittedOffset { next, leader_epoch, metadata }) => FetchedOffset {
                 committed_offset: next.cast_signed(),
                 committed_leader_epoch: leader_epoch.unwrap_or(-1),
                 metadata,

@@ -6,13 +6,13 @@ use super::{Departure, effects::label, messages::LeavingMember};
 use crate::Code;
 
 /// A member of either protocol.
-pub(super) trait Identified {
+pub(super) trait GroupMember {
     fn instance(&self) -> Option<&str>;
 }
 
 /// The ID of the member that has an instance ID.
 pub(super) fn holder<'a>(
-    members: &'a BTreeMap<String, impl Identified>,
+    members: &'a BTreeMap<String, impl GroupMember>,
     instance: Option<&str>,
 ) -> Option<&'a String> {
     instance?;
@@ -21,7 +21,7 @@ pub(super) fn holder<'a>(
 
 /// Checks that a member exists, and that no other member has taken its instance ID.
 pub(super) fn check(
-    members: &BTreeMap<String, impl Identified>,
+    members: &BTreeMap<String, impl GroupMember>,
     id: &str,
     instance: Option<&str>,
 ) -> Result<(), Code> {
@@ -34,7 +34,7 @@ pub(super) fn check(
 
 /// The member that a LeaveGroup means. An admin client names only the instance ID.
 pub(super) fn leaver(
-    members: &BTreeMap<String, impl Identified>,
+    members: &BTreeMap<String, impl GroupMember>,
     leaving: &LeavingMember,
 ) -> Result<(String, Departure), Code> {
     let instance = leaving.group_instance_id.as_deref();

@@ -8,7 +8,7 @@ use kafka_protocol::{
 
 use super::*;
 use crate::{
-    Api, Request, Unanswerable,
+    Api, FrameError, Request,
     codec::{ITEMS_MAX, Reader, Records, Wire, Writer, oracle::agree},
 };
 
@@ -53,7 +53,7 @@ fn messages_agree_with_the_oracle() {
 }
 
 /// A request whose header the oracle encoded, with the number 9 as its body.
-fn request(key: theirs::ApiKey, version: i16) -> Result<Request, Unanswerable> {
+fn request(key: theirs::ApiKey, version: i16) -> Result<Request, FrameError> {
     let header = theirs::RequestHeader::default()
         .with_request_api_key(key as i16)
         .with_request_api_version(version)
@@ -104,7 +104,7 @@ fn only_api_versions_is_answered_in_an_unknown_version() {
         theirs::ApiVersionsResponse::decode(&mut Bytes::from(response.concat()).slice(8..), 0).unwrap();
     assert_eq!((response.error_code, response.api_keys.len()), (35, Api::ALL.len()));
     for (key, version) in [(theirs::ApiKey::Fetch, 17), (theirs::ApiKey::Vote, 0)] {
-        assert!(matches!(request(key, version), Err(Unanswerable::Unsupported { .. })));
+        assert!(matches!(request(key, version), Err(FrameError::Unsupported { .. })));
     }
 }
 

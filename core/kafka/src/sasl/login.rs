@@ -9,9 +9,9 @@ const PLAIN: &str = "PLAIN";
 pub const MECHANISMS: [&str; 3] = [PLAIN, Scram::Sha256.name(), Scram::Sha512.name()];
 
 /// An authentication that waits for the client's next message.
-pub struct Login(Awaited);
+pub struct Login(LoginStep);
 
-enum Awaited {
+enum LoginStep {
     Password,
     Name(Scram),
     Proof(Challenge),
@@ -30,7 +30,7 @@ impl Login {
     /// Begins an authentication with one of [`MECHANISMS`].
     pub fn new(mechanism: &str) -> Option<Login> {
         let scram = Scram::ALL.into_iter().find(|scram| scram.name() == mechanism);
-        scram.map(Awaited::Name).or((mechanism == PLAIN).then_some(Awaited::Password)).map(Login)
+        scram.map(LoginStep::Name).or((mechanism == PLAIN).then_some(LoginStep::Password)).map(Login)
     }
 
     /// Returns the reply to a message, and the rest of the login unless the client is authenticated now. `None`
@@ -38,17 +38,17 @@ impl Login {
     pub fn step(self, message: &[u8], users: &Users, entropy: &[u8]) -> Option<(String, Option<Login>)> {
         let message = str::from_utf8(message).ok()?;
         match self.0 {
-            Awaited::Password => {
+            LoginStep::Password => {
                 let (acts_as, rest) = message.split_once('\0')?;
                 let (user, password) = rest.split_once('\0')?;
                 let is_right = users.verifier(user, None).accepts_password(password);
                 (is_right && ["", user].contains(&acts_as)).then(|| (String::new(), None))
             }
-            Awaited::Name(scram) => {
+            LoginStep::Name(scram) => {
                 let (reply, challenge) = Challenge::new(scram, message, users, entropy)?;
-                Some((reply, Some(Login(Awaited::Proof(challenge)))))
+                Some((reply, Some(Login(LoginStep::Proof(challenge)))))
             }
-            Awaited::Proof(challenge) => Some((challenge.check(message)?, None)),
+            LoginStep::Proof(challenge) => Some((challenge.check(message)?, None)),
         }
     }
 }

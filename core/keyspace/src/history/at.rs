@@ -127,7 +127,7 @@ pub(crate) fn load(
 
 /// Progress of a walk.
 #[derive(Debug, Default)]
-pub(crate) struct Walked {
+pub(crate) struct WalkProgress {
     /// The first key that the visitor did not take; `None` after the last.
     pub next: Option<Vec<u8>>,
     /// Number of examined rows and versions.
@@ -135,7 +135,7 @@ pub(crate) struct Walked {
 }
 
 /// A key's version that was superseded later.
-struct Superseded {
+struct SupersededVersion {
     key: Vec<u8>,
     meta: RowMeta,
     version: Vec<u8>,
@@ -145,7 +145,7 @@ struct Superseded {
 
 /// Receives a key, its row at the revision, and the record with its value. Returns whether it took the
 /// key.
-type Visit<'a> = dyn FnMut(&[u8], RowMeta, Record<'_>) -> Result<bool, StoreError> + 'a;
+type RowVisitor<'a> = dyn FnMut(&[u8], RowMeta, Record<'_>) -> Result<bool, StoreError> + 'a;
 
 /// Visits the keys of a range as they were at a revision from the floor on, in key order. They come from the newest
 /// rows that are old enough, and from versions that were superseded later; each key has at most one of these. The
@@ -159,9 +159,9 @@ pub(crate) fn walk(
     revision: u64,
     range: &KeyRange,
     keys_max: usize,
-    visit: &mut Visit<'_>,
-) -> Result<Walked, StoreError> {
-    let mut walked = Walked::default();
+    visit: &mut RowVisitor<'_>,
+) -> Result<WalkProgress, StoreError> {
+    let mut walked = WalkProgress::default();
     let end = visible_end(range);
     if range.start.as_slice() >= end {
         return Ok(walked);
@@ -185,7 +185,7 @@ pub(crate) fn walk(
         walked.looked_at += 1;
         if mod_revision <= revision && revision < meta.mod_revision {
             let (by, meta, version) = (meta.mod_revision, RowMeta { mod_revision, ..meta }, version.to_vec());
-            superseded.push_back(Superseded { key, meta, version, by });
+            superseded.push_back(SupersededVersion { key, meta, version, by });
         }
         true
     })?;
@@ -209,8 +209,8 @@ pub(crate) fn walk(
     let (mut newest, mut proceed, mut full_at) = (0, true, None);
     rows.scan_meta(group, &range.start, Some(end), &mut |key, meta| {
         while proceed
-            && let Some(Superseded { key, meta, version, by }) =
-                superseded.pop_front_if(|earlier: &mut Superseded| earlier.key.as_slice() < key)
+            && let Some(SupersededVersion { key, meta, version, by }) =
+                superseded.pop_front_if(|earlier: &mut SupersededVersion| earlier.key.as_slice() < key)
         {
             proceed = show(&key, meta, (&version, by));
         }
@@ -225,7 +225,7 @@ pub(crate) fn walk(
         proceed
     })?;
     while proceed
-        && let Some(Superseded { key, meta, version, by }) =
+        && let Some(SupersededVersion { key, meta, version, by }) =
             superseded.pop_front_if(|later| later.key.as_slice() < end)
     {
         proceed = show(&key, meta, (&version, by));

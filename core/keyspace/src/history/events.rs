@@ -13,7 +13,7 @@ const EVENT_BYTES: usize = 64;
 
 /// Request for a page of the history.
 #[derive(Clone, Copy, Debug)]
-pub struct Wanted<'a> {
+pub struct PageRequest<'a> {
     /// Range of keys whose changes are requested.
     pub range: &'a KeyRange,
     /// Include the previous versions.
@@ -104,7 +104,7 @@ pub fn events(
     rows: &dyn ReadRows,
     group: GroupId,
     from: u64,
-    wanted: Wanted<'_>,
+    wanted: PageRequest<'_>,
 ) -> Result<Events, StoreError> {
     let newest = rows.state(group).revision;
     let floor = floor(rows, group)?;
@@ -143,22 +143,22 @@ pub fn events(
 struct Reader<'a> {
     rows: &'a dyn ReadRows,
     group: GroupId,
-    wanted: Wanted<'a>,
-    open: Option<Open>,
+    wanted: PageRequest<'a>,
+    open: Option<OpenRevision>,
     revisions: &'a mut Vec<Revision>,
     bytes: usize,
     failed: Option<StoreError>,
 }
 
 /// A revision whose events are being read.
-struct Open {
+struct OpenRevision {
     revision: Revision,
     prev_bytes: usize,
 }
 
 impl Reader<'_> {
     fn close(&mut self) {
-        if let Some(Open { revision, .. }) = self.open.take() {
+        if let Some(OpenRevision { revision, .. }) = self.open.take() {
             self.bytes += revision.bytes;
             self.revisions.push(revision);
         }
@@ -199,7 +199,7 @@ impl Reader<'_> {
                     .map(|row| Version::of(before, row));
             }
         }
-        let open = self.open.get_or_insert_with(|| Open {
+        let open = self.open.get_or_insert_with(|| OpenRevision {
             revision: Revision { revision, events: Vec::new(), bytes: 0 },
             prev_bytes: 0,
         });

@@ -28,7 +28,7 @@ mod record;
 
 pub use at::{NotReadable, at};
 pub use compact::{Floor, begin_above, count_records, floor};
-pub use events::{Events, KeyEvent, Revision, Version, Wanted, events};
+pub use events::{Events, KeyEvent, PageRequest, Revision, Version, events};
 pub use messages::RECLAIM_EVENTS_MAX;
 
 pub(crate) use at::{Record, has_no_version_after, load, not_readable, walk};

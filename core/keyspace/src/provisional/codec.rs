@@ -9,8 +9,8 @@ use types::{
 use values::codec::{decode_answers, encode_answers};
 
 use super::{
-    Base, Decision, Draw, Holder, ProvisionalCommand, ProvisionalId, ProvisionalOutcome, Verdict, Write,
-    key_of,
+    Base, Decision, Holder, ProvisionalCommand, ProvisionalId, ProvisionalOutcome, ReservationSpend, Verdict,
+    Write, key_of,
 };
 use crate::{
     Command, IdempotencyKey, Outcome,
@@ -236,7 +236,7 @@ impl Write {
             base,
             idempotency_key: body.idempotency_key.map(IdempotencyKey::new).transpose().map_err(malformed)?,
             rule: body.rule.map(rule_of).transpose()?,
-            draw: body.draw.map(|Pair(disk, amount)| Draw { disk, amount }),
+            draw: body.draw.map(|Pair(disk, amount)| ReservationSpend { disk, amount }),
             seen: body.seen.parse().map_err(malformed)?,
             client: body.client,
             request_id: body.request_id,

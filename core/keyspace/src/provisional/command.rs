@@ -103,8 +103,8 @@ pub enum ProvisionalOutcome {
 }
 
 impl ProvisionalCommand {
-    /// The key for the entry's [`crate::Once`], if the command may remember a write's idempotency key and therefore
-    /// needs the leader's time and limits. The command's own outcome is not remembered under this key.
+    /// The key for the entry's [`crate::IdempotencyTerms`], if the command may remember a write's idempotency key and
+    /// therefore needs the leader's time and limits. The command's own outcome is not remembered under this key.
     pub fn idempotency_key(&self) -> Option<IdempotencyKey> {
         match self {
             ProvisionalCommand::Reconcile { write, .. } => write.idempotency_key.clone(),

@@ -34,12 +34,12 @@ pub struct Difference {
     /// The provisional write.
     pub write: Write,
     /// The key as reconciliation found it; `None` if the key did not exist.
-    pub found: Option<Found>,
+    pub found: Option<PriorVersion>,
 }
 
 /// The version of a key that a provisional write met.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct PriorVersion {
     /// Modification revision of the version.
     pub revision: u64,
     /// Length of its value in bytes.
@@ -108,7 +108,7 @@ impl Records<'_> {
         Ok(Difference { decision, write, found })
     }
 
-    fn found(self, key: &[u8], body: FoundBody) -> Result<Found, StoreError> {
+    fn found(self, key: &[u8], body: FoundBody) -> Result<PriorVersion, StoreError> {
         let FoundBody { revision, value_bytes, mut value, found_at, lease } = body;
         if value.is_none() {
             let row = match history::at(self.rows, self.group, found_at, &Query::Get { key: key.to_vec() })? {
@@ -117,7 +117,7 @@ impl Records<'_> {
             };
             value = row.filter(|row| row.mod_revision == revision).map(|row| row.value);
         }
-        Ok(Found { revision, value_bytes, value, lease: lease.map(LeaseId) })
+        Ok(PriorVersion { revision, value_bytes, value, lease: lease.map(LeaseId) })
     }
 
     pub(super) fn row(self, key: &[u8]) -> Result<Option<Row>, StoreError> {
@@ -220,7 +220,7 @@ impl Shard<'_> {
         let outcome = match found {
             _ if !decision.verdict.has_effect() => self.run_write(&write, write.command.clone())?,
             None => self.run(Command::Delete { key, expect }, self.bounds)?,
-            Some(Found { value: Some(value), lease, .. }) => {
+            Some(PriorVersion { value: Some(value), lease, .. }) => {
                 self.run(Command::Put { key, value, expect, lease }, self.bounds)?
             }
             Some(_) => self.outcome(ProvisionalOutcome::ValueCompacted),

@@ -18,9 +18,9 @@ use types::GroupId;
 
 pub use command::{ProvisionalCommand, ProvisionalOutcome};
 pub use decision::{Decision, Reason, Verdict};
-pub use differences::{Difference, Found};
+pub use differences::{Difference, PriorVersion};
 pub use records::{OUTCOMES_MAX, Records, Totals};
-pub use reservations::{Draw, Holder, RESERVATIONS_MAX, Reservation};
+pub use reservations::{Holder, RESERVATIONS_MAX, Reservation, ReservationSpend};
 pub use write::{Base, Preview, ProvisionalId, Write, key_of, preview};
 
 pub(crate) use codec::{decode_command, decode_outcome, encode_command, encode_outcome};

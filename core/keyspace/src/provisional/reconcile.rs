@@ -6,7 +6,7 @@
 
 use storage::{Row, StoreError};
 use types::{clock::Dot, contract::Reconcile, limits::OUTCOME_BYTES_MAX};
-use values::{Operation, Refusal, Sight, codec::decode_value};
+use values::{Operation, Refusal, Visibility, codec::decode_value};
 
 use super::{
     Decision, ProvisionalId, ProvisionalOutcome, Reason, Records, Verdict, Write,
@@ -163,11 +163,11 @@ impl Shard<'_> {
         let operations = value.rebase(operations, &mut |Dot { actor, counter: revision }| {
             // Dots of another group were restored from a backup.
             if actor != records.group.0 || revision <= write.base.revision {
-                return Sight::Seen;
+                return Visibility::Seen;
             }
             match records.author(revision).map_err(|error| failed = Some(error)) {
-                Ok(Some(author)) if write.base.pending.contains(author) => Sight::Rebased,
-                _ => Sight::Unseen,
+                Ok(Some(author)) if write.base.pending.contains(author) => Visibility::Rebased,
+                _ => Visibility::Unseen,
             }
         });
         failed.map_or(Ok(operations), Err)

@@ -10,10 +10,10 @@ use super::{
     codec::{decode_numbers, encode_numbers},
 };
 use crate::{
-    ApplyError, Command, Effect, IdempotencyKey, Once, Outcome,
+    ApplyError, Command, Effect, IdempotencyKey, IdempotencyTerms, Outcome,
     apply::{self, Bounds},
     records::{self, record_key},
-    remembered::{self, Remembered},
+    remembered::{self, IdempotencyTable},
 };
 
 /// Number of the newest decisions that a shard keeps, besides those of listed differences.
@@ -241,7 +241,7 @@ impl<'a> Shard<'a> {
         outcome: &Outcome,
     ) -> Result<(), StoreError> {
         let Some(once) = self.bounds.once else { return Ok(()) };
-        let once = Once { key: key.clone(), ..*once };
+        let once = IdempotencyTerms { key: key.clone(), ..*once };
         self.remembered().record(&once, command, outcome).map_err(|error| self.records().failed(error))
     }
 
@@ -278,8 +278,8 @@ impl<'a> Shard<'a> {
         records::delete(self.rows, self.group, self.state, key).map(drop)
     }
 
-    fn remembered(&mut self) -> Remembered<'_> {
-        Remembered::of(self.rows, self.group, self.bounds.position.index, self.state)
+    fn remembered(&mut self) -> IdempotencyTable<'_> {
+        IdempotencyTable::of(self.rows, self.group, self.bounds.position.index, self.state)
     }
 }
 

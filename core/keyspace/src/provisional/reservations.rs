@@ -30,7 +30,7 @@ pub struct Holder {
 
 /// The part of a reservation that a provisional write takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Draw {
+pub struct ReservationSpend {
     /// [`Holder::disk`] of the write's node.
     pub disk: u64,
     /// The amount.
@@ -95,7 +95,11 @@ impl Shard<'_> {
     }
 
     /// Carries out a spend or a release.
-    pub fn draw(&mut self, write: &Write, Draw { disk, amount }: Draw) -> Result<Outcome, StoreError> {
+    pub fn draw(
+        &mut self,
+        write: &Write,
+        ReservationSpend { disk, amount }: ReservationSpend,
+    ) -> Result<Outcome, StoreError> {
         let (key, holder) = (write.key(), Holder { node: write.id.node, disk });
         let before = self.records().reserved(key, holder)?;
         let Some(remaining) = before.checked_sub(amount) else {

@@ -9,7 +9,7 @@ use types::{
 };
 use values::{Answer, Refusal, Stamp};
 
-use super::{Draw, ProvisionalCommand};
+use super::{ProvisionalCommand, ReservationSpend};
 use crate::{Command, Expect, IdempotencyKey, operate};
 
 /// Name of a provisional write within its keyspace. Its text is `p-NODE-SHARD-WRITER-NUMBER`, as in
@@ -83,7 +83,7 @@ pub struct Write {
     /// The rule that the request named instead of the contract's: `refuse` or `hold`.
     pub rule: Option<Reconcile>,
     /// The part of a reservation that a spend or a release takes.
-    pub draw: Option<Draw>,
+    pub draw: Option<ReservationSpend>,
     /// Whether the key existed on the writer's side. A retry on that side gets the same response.
     pub existed: bool,
     /// Results of the operations on that side's value.

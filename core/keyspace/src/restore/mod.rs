@@ -32,7 +32,7 @@ use crate::command::Outcome;
 use crate::history;
 use crate::lease::{self, LeaseOutcome, LeaseRecord, Records};
 use crate::records::{self, record_key};
-use crate::remembered::{self, Remembered};
+use crate::remembered::{self, IdempotencyTable};
 use crate::validate::{invalid, validate_key};
 
 /// Letter of the record that marks a running restore.
@@ -225,7 +225,7 @@ pub(crate) fn run(
             history::compact(rows, group, state, revision)?;
         }
         Restore::Once(records) => {
-            let restored = Remembered::of(rows, group, index, state).restore(records);
+            let restored = IdempotencyTable::of(rows, group, index, state).restore(records);
             restored.map_err(|error| match error {
                 ApplyError::Store(error) => error,
                 other => StoreError::Corrupt {

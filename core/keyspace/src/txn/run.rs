@@ -7,7 +7,7 @@ use types::GroupId;
 use types::LeaseId;
 use types::limits::TXN_SUPERSEDED_BYTES_MAX;
 
-use super::staged::{Change, Staged, Stop};
+use super::staged::{Change, StagedRows, TxnAbort};
 use super::{
     Compare, Keys, PutLease, PutValue, Relation, Target, Txn, TxnOp, TxnOutcome, TxnRefusal, TxnResult,
 };
@@ -26,16 +26,16 @@ pub(crate) fn apply(
     bounds: Bounds<'_>,
 ) -> Result<Outcome, StoreError> {
     let revision = state.revision + 1;
-    let mut staged = Staged::new(rows, group);
+    let mut staged = StagedRows::new(rows, group);
     let (succeeded, results) = match run(&mut staged, revision, txn) {
         Ok(done) => done,
-        Err(Stop::Refused(refusal)) => {
+        Err(TxnAbort::Refused(refusal)) => {
             return Ok(Outcome::Txn(TxnOutcome::Refused { revision: state.revision, refusal }));
         }
-        Err(Stop::NoLease(id)) => {
+        Err(TxnAbort::NoLease(id)) => {
             return Ok(Outcome::Lease(LeaseOutcome::NotFound { revision: state.revision, id }));
         }
-        Err(Stop::Store(error)) => return Err(error),
+        Err(TxnAbort::Store(error)) => return Err(error),
     };
     let changes = staged.into_changes();
     let changed = changes.values().any(|change| change.old.is_some() || change.new.is_some());
@@ -95,15 +95,15 @@ fn bytes_after(bytes: u64, changes: &BTreeMap<Vec<u8>, Change>) -> u64 {
 /// Answers a transaction that only reads.
 pub(crate) fn read(rows: &dyn ReadRows, group: GroupId, txn: &Txn) -> Result<TxnOutcome, StoreError> {
     let revision = rows.state(group).revision;
-    match run(&mut Staged::new(rows, group), revision + 1, txn) {
+    match run(&mut StagedRows::new(rows, group), revision + 1, txn) {
         Ok((succeeded, results)) => Ok(TxnOutcome::Done { revision, succeeded, results }),
-        Err(Stop::Refused(refusal)) => Ok(TxnOutcome::Refused { revision, refusal }),
-        Err(Stop::NoLease(id)) => unreachable!("a transaction that only reads names lease {id}"),
-        Err(Stop::Store(error)) => Err(error),
+        Err(TxnAbort::Refused(refusal)) => Ok(TxnOutcome::Refused { revision, refusal }),
+        Err(TxnAbort::NoLease(id)) => unreachable!("a transaction that only reads names lease {id}"),
+        Err(TxnAbort::Store(error)) => Err(error),
     }
 }
 
-fn run(staged: &mut Staged<'_>, revision: u64, txn: &Txn) -> Result<(bool, Vec<TxnResult>), Stop> {
+fn run(staged: &mut StagedRows<'_>, revision: u64, txn: &Txn) -> Result<(bool, Vec<TxnResult>), TxnAbort> {
     let mut decisions = VecDeque::new();
     decide(staged, txn, &mut decisions)?;
     check_puts(staged, txn, &mut decisions.iter().copied())?;
@@ -113,7 +113,7 @@ fn run(staged: &mut Staged<'_>, revision: u64, txn: &Txn) -> Result<(bool, Vec<T
 
 /// Evaluates the compares of a transaction, and of the nested ones in the branch that will run, in the order in
 /// which they will run.
-fn decide(staged: &mut Staged<'_>, txn: &Txn, decisions: &mut VecDeque<bool>) -> Result<(), Stop> {
+fn decide(staged: &mut StagedRows<'_>, txn: &Txn, decisions: &mut VecDeque<bool>) -> Result<(), TxnAbort> {
     let mut holds = true;
     for compare in &txn.compares {
         holds = holds && compare_holds(staged, compare)?;
@@ -130,22 +130,22 @@ fn decide(staged: &mut Staged<'_>, txn: &Txn, decisions: &mut VecDeque<bool>) ->
 /// Checks the requirements of all puts that will run before any operation runs, as etcd does. So a missing
 /// requirement is reported before other errors.
 fn check_puts(
-    staged: &mut Staged<'_>,
+    staged: &mut StagedRows<'_>,
     txn: &Txn,
     decisions: &mut impl Iterator<Item = bool>,
-) -> Result<(), Stop> {
+) -> Result<(), TxnAbort> {
     let holds = decisions.next().expect("every transaction that runs was decided");
     for op in if holds { &txn.then } else { &txn.otherwise } {
         match op {
             TxnOp::Put { key, value, lease, .. } => {
                 let keeps = *value == PutValue::Keep || *lease == PutLease::Keep;
                 if keeps && staged.meta(key)?.is_none() {
-                    return Err(Stop::Refused(TxnRefusal::KeyNotFound { key: key.clone() }));
+                    return Err(TxnAbort::Refused(TxnRefusal::KeyNotFound { key: key.clone() }));
                 }
                 if let PutLease::Given(Some(id)) = lease
                     && !staged.has_lease(*id)?
                 {
-                    return Err(Stop::NoLease(*id));
+                    return Err(TxnAbort::NoLease(*id));
                 }
             }
             TxnOp::Txn(nested) => check_puts(staged, nested, decisions)?,
@@ -155,7 +155,7 @@ fn check_puts(
     Ok(())
 }
 
-fn compare_holds(staged: &mut Staged<'_>, compare: &Compare) -> Result<bool, Stop> {
+fn compare_holds(staged: &mut StagedRows<'_>, compare: &Compare) -> Result<bool, TxnAbort> {
     let range = match &compare.keys {
         Keys::One(key) => {
             let meta = staged.meta(key)?;
@@ -187,11 +187,11 @@ fn compare_holds(staged: &mut Staged<'_>, compare: &Compare) -> Result<bool, Sto
 }
 
 fn one_holds(
-    staged: &mut Staged<'_>,
+    staged: &mut StagedRows<'_>,
     compare: &Compare,
     key: &[u8],
     meta: Option<RowMeta>,
-) -> Result<bool, Stop> {
+) -> Result<bool, TxnAbort> {
     match (&compare.target, meta) {
         (Target::Value(value), Some(_)) => {
             let row = staged.get(key)?;
@@ -224,21 +224,21 @@ fn relates<T: Ord>(relation: Relation, found: &T, given: &T) -> bool {
 
 /// Operations being run.
 struct Run<'a, 'b> {
-    staged: &'a mut Staged<'b>,
+    staged: &'a mut StagedRows<'b>,
     /// The revision of all changes.
     revision: u64,
     decisions: VecDeque<bool>,
 }
 
 impl Run<'_, '_> {
-    fn txn(&mut self, txn: &Txn) -> Result<(bool, Vec<TxnResult>), Stop> {
+    fn txn(&mut self, txn: &Txn) -> Result<(bool, Vec<TxnResult>), TxnAbort> {
         let succeeded = self.decisions.pop_front().expect("every transaction that runs was decided");
         let ops = if succeeded { &txn.then } else { &txn.otherwise };
-        let results: Result<Vec<TxnResult>, Stop> = ops.iter().map(|op| self.op(op)).collect();
+        let results: Result<Vec<TxnResult>, TxnAbort> = ops.iter().map(|op| self.op(op)).collect();
         Ok((succeeded, results?))
     }
 
-    fn op(&mut self, op: &TxnOp) -> Result<TxnResult, Stop> {
+    fn op(&mut self, op: &TxnOp) -> Result<TxnResult, TxnAbort> {
         match op {
             TxnOp::Put { key, value, lease, prev } => self.put(key, value, *lease, *prev),
             TxnOp::Increment { key, by } => {
@@ -265,12 +265,18 @@ impl Run<'_, '_> {
         }
     }
 
-    fn put(&mut self, key: &[u8], value: &PutValue, lease: PutLease, prev: bool) -> Result<TxnResult, Stop> {
+    fn put(
+        &mut self,
+        key: &[u8],
+        value: &PutValue,
+        lease: PutLease,
+        prev: bool,
+    ) -> Result<TxnResult, TxnAbort> {
         let old = self.staged.meta(key)?;
         let keeps = *value == PutValue::Keep || lease == PutLease::Keep;
         // The key existed before the first operation, and validation makes sure that no operation removes it.
         if keeps && old.is_none() {
-            return Err(Stop::Refused(TxnRefusal::KeyNotFound { key: key.to_vec() }));
+            return Err(TxnAbort::Refused(TxnRefusal::KeyNotFound { key: key.to_vec() }));
         }
         let reads = prev || *value == PutValue::Keep;
         let before = if reads { self.staged.get(key)? } else { None };
@@ -286,7 +292,7 @@ impl Run<'_, '_> {
         Ok(TxnResult::Put { create_revision, version, prev: before.filter(|_| prev) })
     }
 
-    fn set(&mut self, key: &[u8], value: Vec<u8>, lease: Option<LeaseId>) -> Result<(u64, u64), Stop> {
+    fn set(&mut self, key: &[u8], value: Vec<u8>, lease: Option<LeaseId>) -> Result<(u64, u64), TxnAbort> {
         let old = self.staged.meta(key)?;
         let create_revision = old.map_or(self.revision, |old| old.create_revision);
         let version = old.map_or(1, |old| old.version + 1);
@@ -295,8 +301,8 @@ impl Run<'_, '_> {
         Ok((create_revision, version))
     }
 
-    fn sum(&mut self, key: &[u8], by: i64) -> Result<i64, Stop> {
-        let refused = |refusal: TxnRefusal| Stop::Refused(refusal);
+    fn sum(&mut self, key: &[u8], by: i64) -> Result<i64, TxnAbort> {
+        let refused = |refusal: TxnRefusal| TxnAbort::Refused(refusal);
         let held = match self.staged.get(key)? {
             None => 0,
             Some(row) => {
@@ -306,7 +312,7 @@ impl Run<'_, '_> {
         held.checked_add(by).ok_or_else(|| refused(TxnRefusal::Overflow { key: key.to_vec() }))
     }
 
-    fn range(&mut self, range: &KeyRange, mut page: Page, keys_only: bool) -> Result<Page, Stop> {
+    fn range(&mut self, range: &KeyRange, mut page: Page, keys_only: bool) -> Result<Page, TxnAbort> {
         let mut found = Vec::new();
         self.staged
             .scan(range, &mut |key, meta| page.see(key, found.len(), || found.push((key.to_vec(), meta))))?;
@@ -328,7 +334,7 @@ impl Run<'_, '_> {
         range: &KeyRange,
         mut page: Page,
         keys_only: bool,
-    ) -> Result<Page, Stop> {
+    ) -> Result<Page, TxnAbort> {
         let mut found = Vec::new();
         self.staged.scan_at(revision, range, page.keys_max(), &mut |key, meta, (record, written)| {
             page.see(key, found.len(), || found.push((key.to_vec(), meta, record.to_vec(), written)))
@@ -345,7 +351,7 @@ impl Run<'_, '_> {
         Ok(page)
     }
 
-    fn delete(&mut self, keys: &Keys, prev: bool) -> Result<TxnResult, Stop> {
+    fn delete(&mut self, keys: &Keys, prev: bool) -> Result<TxnResult, TxnAbort> {
         let mut found = Vec::new();
         match keys {
             Keys::One(key) => found.extend(self.staged.meta(key)?.map(|meta| (key.clone(), meta))),

@@ -20,21 +20,21 @@ use crate::query::visible_end;
 const ROW_BYTES: u64 = 64;
 
 /// Reason why a transaction stops.
-pub(super) enum Stop {
+pub(super) enum TxnAbort {
     Refused(TxnRefusal),
     /// A put names a lease that does not exist.
     NoLease(LeaseId),
     Store(StoreError),
 }
 
-impl From<StoreError> for Stop {
-    fn from(error: StoreError) -> Stop {
-        Stop::Store(error)
+impl From<StoreError> for TxnAbort {
+    fn from(error: StoreError) -> TxnAbort {
+        TxnAbort::Store(error)
     }
 }
 
 /// Receives a key, its row at the revision, and the record with its value. Returns whether to continue.
-type VisitAt<'a> = dyn FnMut(&[u8], RowMeta, history::Record<'_>) -> bool + 'a;
+type PastRowVisitor<'a> = dyn FnMut(&[u8], RowMeta, history::Record<'_>) -> bool + 'a;
 
 /// One key's change.
 pub(super) struct Change {
@@ -45,7 +45,7 @@ pub(super) struct Change {
 }
 
 /// Rows with the transaction's changes over them.
-pub(super) struct Staged<'a> {
+pub(super) struct StagedRows<'a> {
     rows: &'a dyn ReadRows,
     group: GroupId,
     changes: BTreeMap<Vec<u8>, Change>,
@@ -53,10 +53,10 @@ pub(super) struct Staged<'a> {
     bytes_left: u64,
 }
 
-impl<'a> Staged<'a> {
-    pub fn new(rows: &'a dyn ReadRows, group: GroupId) -> Staged<'a> {
+impl<'a> StagedRows<'a> {
+    pub fn new(rows: &'a dyn ReadRows, group: GroupId) -> StagedRows<'a> {
         let (keys_left, bytes_left) = (TXN_KEYS_MAX, TXN_READ_BYTES_MAX);
-        Staged { rows, group, changes: BTreeMap::new(), keys_left, bytes_left }
+        StagedRows { rows, group, changes: BTreeMap::new(), keys_left, bytes_left }
     }
 
     /// Whether a lease exists.
@@ -69,7 +69,7 @@ impl<'a> Staged<'a> {
         self.changes
     }
 
-    pub fn meta(&self, key: &[u8]) -> Result<Option<RowMeta>, Stop> {
+    pub fn meta(&self, key: &[u8]) -> Result<Option<RowMeta>, TxnAbort> {
         match self.changes.get(key) {
             Some(change) => Ok(change.new.as_ref().map(RowMeta::of)),
             None => Ok(self.rows.meta(self.group, key)?),
@@ -77,7 +77,7 @@ impl<'a> Staged<'a> {
     }
 
     /// A row with its value. Its size counts against the read limit.
-    pub fn get(&mut self, key: &[u8]) -> Result<Option<Row>, Stop> {
+    pub fn get(&mut self, key: &[u8]) -> Result<Option<Row>, TxnAbort> {
         let Some(meta) = self.meta(key)? else { return Ok(None) };
         self.count_bytes(key, meta.value_bytes)?;
         match self.changes.get(key) {
@@ -92,12 +92,12 @@ impl<'a> Staged<'a> {
         &mut self,
         range: &KeyRange,
         visit: &mut dyn FnMut(&[u8], RowMeta) -> bool,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), TxnAbort> {
         let end = visible_end(range);
         if end <= range.start.as_slice() {
             return Ok(());
         }
-        let Staged { rows, group, changes, keys_left, .. } = self;
+        let StagedRows { rows, group, changes, keys_left, .. } = self;
         let mut changed =
             changes.range(range.start.clone()..).take_while(|(key, _)| key.as_slice() < end).peekable();
         let (over, proceed) = (Cell::new(false), Cell::new(true));
@@ -130,7 +130,7 @@ impl<'a> Staged<'a> {
                 }
             }
         }
-        if over.get() { Err(Stop::Refused(TxnRefusal::TooManyKeys)) } else { Ok(()) }
+        if over.get() { Err(TxnAbort::Refused(TxnRefusal::TooManyKeys)) } else { Ok(()) }
     }
 
     /// Visits the rows of a range at an earlier revision, without the transaction's changes: their metadata, and
@@ -140,10 +140,10 @@ impl<'a> Staged<'a> {
         revision: u64,
         range: &KeyRange,
         keys_max: usize,
-        visit: &mut VisitAt<'_>,
-    ) -> Result<(), Stop> {
+        visit: &mut PastRowVisitor<'_>,
+    ) -> Result<(), TxnAbort> {
         if let Some(refused) = history::not_readable(self.rows, self.group, revision)? {
-            return Err(Stop::Refused(TxnRefusal::NotReadable(refused)));
+            return Err(TxnAbort::Refused(TxnRefusal::NotReadable(refused)));
         }
         let mut range = range.clone();
         loop {
@@ -160,7 +160,7 @@ impl<'a> Staged<'a> {
                 },
             )?;
             let left = self.keys_left.checked_sub(walked.looked_at);
-            self.keys_left = left.ok_or(Stop::Refused(TxnRefusal::TooManyKeys))?;
+            self.keys_left = left.ok_or(TxnAbort::Refused(TxnRefusal::TooManyKeys))?;
             match walked.next {
                 Some(next) if proceed => range.start = next,
                 _ => return Ok(()),
@@ -169,21 +169,21 @@ impl<'a> Staged<'a> {
     }
 
     /// The row with this metadata, from a record. Its size counts against the read limit.
-    pub fn load(&mut self, key: &[u8], meta: RowMeta, record: history::Record<'_>) -> Result<Row, Stop> {
+    pub fn load(&mut self, key: &[u8], meta: RowMeta, record: history::Record<'_>) -> Result<Row, TxnAbort> {
         self.count_bytes(key, meta.value_bytes)?;
         Ok(history::load(self.rows, self.group, meta, record)?)
     }
 
     /// Counts the size of one read row.
-    pub fn count_bytes(&mut self, key: &[u8], value_bytes: u64) -> Result<(), Stop> {
+    pub fn count_bytes(&mut self, key: &[u8], value_bytes: u64) -> Result<(), TxnAbort> {
         let bytes = ROW_BYTES + key.len() as u64 + value_bytes;
         let left = self.bytes_left.checked_sub(bytes);
-        self.bytes_left = left.ok_or(Stop::Refused(TxnRefusal::TooManyBytes))?;
+        self.bytes_left = left.ok_or(TxnAbort::Refused(TxnRefusal::TooManyBytes))?;
         Ok(())
     }
 
     /// Stages the new row of a key; `None` removes it.
-    pub fn set(&mut self, key: &[u8], new: Option<Row>) -> Result<(), Stop> {
+    pub fn set(&mut self, key: &[u8], new: Option<Row>) -> Result<(), TxnAbort> {
         match self.changes.get_mut(key) {
             Some(change) => change.new = new,
             None => {

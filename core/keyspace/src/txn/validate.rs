@@ -15,7 +15,7 @@ use crate::validate::{invalid, validate_key, validate_range};
 
 /// Limits on the size of a transaction.
 #[derive(Clone, Copy)]
-struct Most {
+struct SizeLimits {
     /// Most elements of one list.
     elements: usize,
     /// Most compares and operations in total.
@@ -23,9 +23,9 @@ struct Most {
 }
 
 /// Limits for transactions that clients write themselves.
-const WRITTEN: Most = Most { elements: TXN_OPS_MAX, parts: TXN_PARTS_MAX };
+const WRITTEN: SizeLimits = SizeLimits { elements: TXN_OPS_MAX, parts: TXN_PARTS_MAX };
 /// Limits for transactions that are generated from a command on many keys: each key is compared and changed.
-const MADE: Most = Most { elements: TXN_KEYS_MAX as usize, parts: 2 * TXN_KEYS_MAX as usize };
+const MADE: SizeLimits = SizeLimits { elements: TXN_KEYS_MAX as usize, parts: 2 * TXN_KEYS_MAX as usize };
 
 impl Txn {
     /// Checks the limits of a transaction from a client, and that no key is changed twice. `INVALID_ARGUMENT` names
@@ -44,7 +44,7 @@ impl Txn {
     }
 
     fn check_keys(&self) -> Result<(), Problem> {
-        Touched::of(&self.then, "then").and(Touched::of(&self.otherwise, "else"))?;
+        WriteSet::of(&self.then, "then").and(WriteSet::of(&self.otherwise, "else"))?;
         Ok(())
     }
 
@@ -75,7 +75,7 @@ fn check_bytes(bytes: usize) -> Result<(), Problem> {
 
 /// Totals that count towards the limits.
 struct Totals {
-    most: Most,
+    most: SizeLimits,
     parts: usize,
     /// Bytes in compares, and in operations.
     compared_bytes: usize,
@@ -83,7 +83,7 @@ struct Totals {
 }
 
 impl Totals {
-    fn of(txn: &Txn, most: Most) -> Result<Totals, Problem> {
+    fn of(txn: &Txn, most: SizeLimits) -> Result<Totals, Problem> {
         let mut totals = Totals { most, parts: 0, compared_bytes: 0, bytes: 0 };
         totals.txn(txn, "", 1)?;
         if totals.parts <= most.parts {
@@ -207,17 +207,17 @@ impl Totals {
 
 /// Keys that a list of operations may change, whichever branches its nested transactions take.
 #[derive(Default)]
-struct Touched<'a> {
+struct WriteSet<'a> {
     puts: BTreeSet<&'a [u8]>,
     deletes: BTreeSet<&'a [u8]>,
     ranges: Vec<&'a KeyRange>,
 }
 
-impl<'a> Touched<'a> {
+impl<'a> WriteSet<'a> {
     /// The keys that `ops` may change. It is an error if two operations change the same key, unless both only
     /// delete it. The branches of one nested transaction exclude each other, so they may share keys.
-    fn of(ops: &'a [TxnOp], path: &str) -> Result<Touched<'a>, Problem> {
-        let mut touched = Touched::default();
+    fn of(ops: &'a [TxnOp], path: &str) -> Result<WriteSet<'a>, Problem> {
+        let mut touched = WriteSet::default();
         for (number, op) in ops.iter().enumerate() {
             let path = |field: &str| format!("{path}[{number}].{field}");
             match op {
@@ -229,8 +229,8 @@ impl<'a> Touched<'a> {
                 }
                 TxnOp::Get { .. } | TxnOp::Range { .. } => {}
                 TxnOp::Txn(txn) => {
-                    let mut inner = Touched::of(&txn.then, &path("txn.then"))?;
-                    inner.join(Touched::of(&txn.otherwise, &path("txn.else"))?);
+                    let mut inner = WriteSet::of(&txn.then, &path("txn.then"))?;
+                    inner.join(WriteSet::of(&txn.otherwise, &path("txn.else"))?);
                     // Each branch is compared with the keys before the nested transaction. Both are added only
                     // afterwards.
                     let path = || path("txn");
@@ -244,7 +244,7 @@ impl<'a> Touched<'a> {
         Ok(touched)
     }
 
-    fn join(&mut self, other: Touched<'a>) {
+    fn join(&mut self, other: WriteSet<'a>) {
         self.puts.extend(other.puts);
         self.deletes.extend(other.deletes);
         self.ranges.extend(other.ranges);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use keyspace::history::{Events, NotReadable, Version, Wanted, at, count_records, events, floor};
+use keyspace::history::{Events, NotReadable, PageRequest, Version, at, count_records, events, floor};
 use keyspace::{
     Command, Expect, KeyRange, Keys, LogCommand, Outcome, Query, QueryAnswer, Terms, Txn, TxnOp, apply, entry,
 };
@@ -96,7 +96,7 @@ impl Model {
         let mut position = from;
         let mut seen = Vec::new();
         loop {
-            let wanted = Wanted { range, prev: true, events_max, bytes_max };
+            let wanted = PageRequest { range, prev: true, events_max, bytes_max };
             let (revisions, next) = match events(&self.rows, GROUP, position, wanted).unwrap() {
                 Events::Compacted(at) => {
                     assert_eq!((at, position), (floor, from));

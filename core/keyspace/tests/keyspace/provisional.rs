@@ -2,10 +2,12 @@
 //! documented. The rules of reconciliation have their scripts in the crate `node`.
 
 use keyspace::{
-    Command, Effect, Expect, IdempotencyKey, Once, Terms, apply,
+    Command, Effect, Expect, IdempotencyKey, IdempotencyTerms, Terms, apply,
     codec::{decode_outcome, encode_outcome},
     entry::{decode_entry, encode_entry},
-    provisional::{Base, Draw, Holder, OUTCOMES_MAX, ProvisionalCommand, ProvisionalId, Records, Write},
+    provisional::{
+        Base, Holder, OUTCOMES_MAX, ProvisionalCommand, ProvisionalId, Records, ReservationSpend, Write,
+    },
 };
 use storage::ReadRows;
 use types::{
@@ -54,7 +56,12 @@ fn reconcile(write: Write, rule: Reconcile) -> ProvisionalCommand {
 }
 
 fn entry(command: ProvisionalCommand) -> Vec<u8> {
-    let once = command.idempotency_key().map(|key| Once { key, elapsed_ms: 5, ttl_ms: 1_000, keys_max: 10 });
+    let once = command.idempotency_key().map(|key| IdempotencyTerms {
+        key,
+        elapsed_ms: 5,
+        ttl_ms: 1_000,
+        keys_max: 10,
+    });
     let terms = Terms { once, values: Some(Values::Counter), at_least: Some(0), ..Terms::default() };
     encode_entry(&terms, &Command::Provisional(command))
 }
@@ -76,7 +83,7 @@ fn log() -> Vec<Vec<u8>> {
     };
     let (idempotency_key, seen) = (IdempotencyKey::new(b"k".to_vec()).ok(), "128:3".parse().unwrap());
     let draw = |number, command| Write {
-        draw: Some(Draw { disk: 9, amount: 2 }),
+        draw: Some(ReservationSpend { disk: 9, amount: 2 }),
         ..write(number, Command::Provisional(command))
     };
     let commands = [

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use keyspace::{Command, Effect, Outcome, Query, QueryAnswer, Terms, Txn, TxnOp, codec, entry::encode_entry};
 use serde::de::DeserializeOwned;
 use storage::{Files, MemFiles, ReadRows, Store, StoreOptions, segments::KEY_PREFIX};
-use stream::{Answer, Change, Changed, Fetch, FetchPart, NewRecord, Partition, Producer, batch};
+use stream::{Answer, Change, ChangeResult, Fetch, FetchPart, NewRecord, Partition, Producer, batch};
 use types::{GroupId, LogPosition, Now};
 
 const GROUP: GroupId = GroupId(64);
@@ -117,17 +117,19 @@ impl Shard {
         }
         let Outcome::Stream { result, .. } = self.apply(&command) else { panic!("another outcome") };
         match result {
-            Ok(Changed::Stream(stream)) => format!("id {} version {}", stream.id, stream.version),
-            Ok(Changed::Producer(Producer { id, epoch })) => {
+            Ok(ChangeResult::Stream(stream)) => format!("id {} version {}", stream.id, stream.version),
+            Ok(ChangeResult::Producer(Producer { id, epoch })) => {
                 self.producer = id;
                 format!("epoch {epoch}")
             }
-            Ok(Changed::Claimed { token }) => {
+            Ok(ChangeResult::Claimed { token }) => {
                 self.claims = [self.claims[1], token];
                 "claimed".to_owned()
             }
-            Ok(Changed::Appended(all)) => format!("{:?}", all.iter().map(|at| at.offset).collect::<Vec<_>>()),
-            Ok(Changed::Produced(all)) => {
+            Ok(ChangeResult::Appended(all)) => {
+                format!("{:?}", all.iter().map(|at| at.offset).collect::<Vec<_>>())
+            }
+            Ok(ChangeResult::Produced(all)) => {
                 format!("{:?}", all[0].as_ref().map(|at| (at.offset, at.duplicate)))
             }
             Ok(changed) => format!("{changed:?}"),

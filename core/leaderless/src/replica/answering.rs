@@ -1,14 +1,14 @@
 //! Responses to clients that waited for disks or copies, or whose deadline has passed.
 
 use super::Replica;
-use crate::requests::{Copying, Counting, Pending, Refused, Reply};
+use crate::requests::{CopiesWait, PendingChange, ReplicatingChange, Reply, RequestError};
 
 impl Replica {
     /// Responds to clients that wait for copies of the changes they have seen, once there are enough copies or the
     /// deadline is reached.
     pub(super) fn count(&mut self, late_ms: Option<u64>) {
         let (outbox, mut counted) = (&self.outbox, Vec::new());
-        self.requests.counting.retain(|Counting { pending, after }| {
+        self.requests.counting.retain(|CopiesWait { pending, after }| {
             let copies = outbox.copies_of(after);
             let done =
                 copies >= pending.copies || late_ms.is_some_and(|now_ms| pending.deadline_ms <= now_ms);
@@ -22,7 +22,7 @@ impl Replica {
     pub(super) fn copies_came(&mut self) {
         self.count(None);
         let outbox = &self.outbox;
-        for (copies, Copying { pending, answers, context }) in
+        for (copies, ReplicatingChange { pending, answers, context }) in
             self.requests.copied(|counter| outbox.copies(counter))
         {
             self.reply(pending.id, Ok(Reply::Changed { answers, changed: true, copies, context }));
@@ -34,22 +34,22 @@ impl Replica {
         self.count(Some(now_ms));
         for (id, request) in self.requests.without_causes(now_ms) {
             let refused = match request.age_ms_max() {
-                Some(asked_ms) => Refused::Old { asked_ms },
-                None if self.has_seen(request.after()) => Refused::Ahead,
-                None => Refused::Behind { seen: self.state.seen.clone() },
+                Some(asked_ms) => RequestError::Old { asked_ms },
+                None if self.has_seen(request.after()) => RequestError::Ahead,
+                None => RequestError::Behind { seen: self.state.seen.clone() },
             };
             self.reply(id, Err(refused));
         }
-        for (counter, Pending { id, copies: asked, .. }) in self.requests.without_copies(now_ms) {
+        for (counter, PendingChange { id, copies: asked, .. }) in self.requests.without_copies(now_ms) {
             let copies = self.outbox.copies(counter);
-            self.reply(id, Err(Refused::FewCopies { copies, asked }));
+            self.reply(id, Err(RequestError::FewCopies { copies, asked }));
         }
         self.end_reads(now_ms);
-        let is_late = |pending: &mut Pending| pending.deadline_ms <= now_ms;
+        let is_late = |pending: &mut PendingChange| pending.deadline_ms <= now_ms;
         let logging = self.unwritten.iter_mut().filter_map(|(_, pending)| pending.take_if(is_late));
-        for Pending { id, .. } in logging.collect::<Vec<_>>() {
+        for PendingChange { id, .. } in logging.collect::<Vec<_>>() {
             self.requests.logging -= 1;
-            self.reply(id, Err(Refused::LogSlow));
+            self.reply(id, Err(RequestError::LogSlow));
         }
     }
 }

@@ -6,7 +6,7 @@ use values::Value;
 use super::Replica;
 use crate::{
     api::MessageError,
-    message::{Known, Message},
+    message::{KnownChanges, Message},
 };
 
 impl Replica {
@@ -24,12 +24,12 @@ impl Replica {
             | Message::List(_)
             | Message::Listed(_)
             | Message::Read { .. } => {}
-            Message::Copy { known: Known { seen, after }, value, .. } => {
+            Message::Copy { known: KnownChanges { seen, after }, value, .. } => {
                 histories.extend([seen, after]);
                 histories.extend(value.iter().map(Value::seen));
             }
-            Message::Digests { known: Known { seen, after }, .. } => histories.extend([seen, after]),
-            Message::Leaves { known: Known { seen, after }, leaves, .. } => {
+            Message::Digests { known: KnownChanges { seen, after }, .. } => histories.extend([seen, after]),
+            Message::Leaves { known: KnownChanges { seen, after }, leaves, .. } => {
                 histories.extend([seen, after]);
                 histories
                     .extend(leaves.iter().flat_map(|leaf| leaf.values.iter().map(|(_, value)| value.seen())));

@@ -14,9 +14,9 @@ use values::Value;
 
 use super::Replica;
 use crate::{
-    message::{Known, Message},
-    requests::{Refused, Reply},
-    rows::{Failed, Rows},
+    message::{KnownChanges, Message},
+    requests::{Reply, RequestError},
+    rows::{ReplicaFailure, Rows},
 };
 
 /// Time after which a read is sent again to a replica that has not responded, in milliseconds.
@@ -27,7 +27,7 @@ const REFUSE_AFTER_MS: u64 = 1_000;
 
 /// A read that waits for copies.
 #[derive(Clone, Debug)]
-pub(crate) struct Reading {
+pub(crate) struct PendingRead {
     pub id: u64,
     pub key: Vec<u8>,
     /// Number of copies to merge, this replica's included.
@@ -43,16 +43,16 @@ pub(crate) struct Reading {
     heard: BTreeSet<NodeId>,
 }
 
-impl Reading {
+impl PendingRead {
     /// Begins with this replica's copy.
     pub fn new(
         (id, key, asked): (u64, Vec<u8>, u32),
         (begun_ms, deadline_ms): (u64, u64),
-        Known { seen, after }: Known,
+        KnownChanges { seen, after }: KnownChanges,
         value: Value,
-    ) -> Reading {
+    ) -> PendingRead {
         let heard = BTreeSet::new();
-        Reading { id, key, asked, deadline_ms, begun_ms, asked_ms: None, value, seen, after, heard }
+        PendingRead { id, key, asked, deadline_ms, begun_ms, asked_ms: None, value, seen, after, heard }
     }
 
     /// Number of copies that were merged.
@@ -73,7 +73,7 @@ impl Reading {
     ///
     /// # Errors
     /// When too many replicas changed it.
-    pub fn merge(&mut self, known: &Known, theirs: Option<&Value>) -> Result<(), VersionVectorError> {
+    pub fn merge(&mut self, known: &KnownChanges, theirs: Option<&Value>) -> Result<(), VersionVectorError> {
         let nothing = Value::new(self.value.kind());
         self.value.merge_of(&self.seen, theirs.unwrap_or(&nothing), &known.seen)?;
         self.seen.join(&known.seen)?;
@@ -102,10 +102,10 @@ impl Replica {
         (id, key, copies): (u64, Vec<u8>, u32),
         deadline_ms: u64,
         rows: &R,
-    ) -> Result<(), Failed<R::Error>> {
+    ) -> Result<(), ReplicaFailure<R::Error>> {
         let value = self.state.value(rows, &key)?.unwrap_or_else(|| Value::new(self.kind));
         let times = (now.mono_ms, deadline_ms);
-        let reading = Reading::new((id, key, copies), times, self.state.known(), value);
+        let reading = PendingRead::new((id, key, copies), times, self.state.known(), value);
         self.requests.reading.insert(self.clock.tick(now.wall_ms).0, reading);
         self.ask_for_copies(now.mono_ms);
         Ok(())
@@ -127,7 +127,7 @@ impl Replica {
         &self,
         question: u64,
         rows: &R,
-    ) -> Result<Option<Value>, Failed<R::Error>> {
+    ) -> Result<Option<Value>, ReplicaFailure<R::Error>> {
         let reading = self.requests.reading.get(&question);
         reading.map_or(Ok(None), |reading| self.state.value(rows, &reading.key))
     }
@@ -139,12 +139,12 @@ impl Replica {
         now_ms: u64,
         (from, question): (NodeId, u64),
         own: Option<&Value>,
-        known: &Known,
+        known: &KnownChanges,
         value: Option<&Value>,
     ) -> Result<(), VersionVectorError> {
         let (age_ms, own_known) = (self.age_ms(now_ms), self.state.known());
         let Entry::Occupied(mut reading) = self.requests.reading.entry(question) else { return Ok(()) };
-        types::planted!(let nothing = Known::default());
+        types::planted!(let nothing = KnownChanges::default());
         types::planted!(let (known, value) = match self.state.planted {
             Some(crate::Planted::CopiesNotMerged) => (&nothing, None),
             _ => (known, value),
@@ -164,7 +164,7 @@ impl Replica {
         let there = self.outbox.peers.values().filter(|peer| peer.is_there(now_ms)).count() as u32;
         let over = self.requests.reading.extract_if(.., |_, reading| reading.is_over(now_ms, 1 + there));
         for (_, reading) in over.collect::<Vec<_>>() {
-            let refused = Refused::FewAnswers { copies: reading.copies(), asked: reading.asked };
+            let refused = RequestError::FewAnswers { copies: reading.copies(), asked: reading.asked };
             self.reply(reading.id, Err(refused));
         }
     }

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use types::{NodeId, Now};
 
 use super::Replica;
-use crate::message::{Have, Message};
+use crate::message::{Message, ProgressReport};
 
 impl Replica {
     /// Sends a report. An urgent one requests a report in return.
     pub(super) fn tell(&mut self, to: NodeId, is_urgent: bool) {
         let Some(actor) = self.state.actor else { return };
         let (seen, hash) = (self.state.seen.clone(), self.state.hash());
-        let have = Have {
+        let have = ProgressReport {
             actor,
             seen,
             first: self.outbox.first(),

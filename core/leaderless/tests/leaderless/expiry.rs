@@ -39,7 +39,7 @@ fn set(value: u64) -> Operation {
 
 /// Effect of a request on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Did {
+enum KeyEffect {
     /// Set the key, permanently or with a time to live.
     Set(u64, bool),
     Expire,
@@ -49,7 +49,7 @@ enum Did {
 
 struct Run {
     world: World,
-    asked: BTreeMap<u64, (usize, u64, Did)>,
+    asked: BTreeMap<u64, (usize, u64, KeyEffect)>,
 }
 
 fn read(world: &mut World, at: usize, key: u64) -> Option<Value> {
@@ -70,8 +70,9 @@ impl Run {
             let random = &mut world.random;
             let (chance, at) = (random.below(200), random.below(world.machines.len() as u64) as usize);
             let (key, ttl_ms) = (random.below(KEYS), 1 + random.below(TTL_MS_MAX));
-            let answered =
-                |(id, (of, ..)): (&u64, &(usize, u64, Did))| *of != at || world.replies.contains_key(id);
+            let answered = |(id, (of, ..)): (&u64, &(usize, u64, KeyEffect))| {
+                *of != at || world.replies.contains_key(id)
+            };
             let expire = Operation::Expire { ttl_ms };
             let (request, did) = match chance {
                 0 => {
@@ -106,15 +107,15 @@ impl Run {
                     world.machines[at].wall_ms = 1_000_000 + world.random.below(500);
                     continue;
                 }
-                20..30 => (operate(key, vec![set(value), expire]), Did::Set(value, false)),
-                30..35 => (operate(key, vec![set(value)]), Did::Set(value, true)),
-                35..40 => (operate(key, vec![expire]), Did::Expire),
-                40..42 => (operate(key, vec![Operation::Persist]), Did::Persist),
+                20..30 => (operate(key, vec![set(value), expire]), KeyEffect::Set(value, false)),
+                30..35 => (operate(key, vec![set(value)]), KeyEffect::Set(value, true)),
+                35..40 => (operate(key, vec![expire]), KeyEffect::Expire),
+                40..42 => (operate(key, vec![Operation::Persist]), KeyEffect::Persist),
                 42..44 => {
                     let after = VersionVector::default();
                     (
                         Request::Change { key: name(key), change: Change::Delete, copies: 1, after },
-                        Did::Delete,
+                        KeyEffect::Delete,
                     )
                 }
                 _ => {
@@ -149,14 +150,15 @@ impl Run {
             // A value that was set with a time to live exists only if a client persisted it.
             let is_it =
                 |value: u64| shown.as_ref().is_some_and(|shown| value.to_string().as_bytes() == shown);
-            let persisted = of_key().any(|(_, did, _)| *did == Did::Persist);
-            let outlived = of_key().any(|(_, did, _)| matches!(did, Did::Set(value, false) if is_it(*value)));
+            let persisted = of_key().any(|(_, did, _)| *did == KeyEffect::Persist);
+            let outlived =
+                of_key().any(|(_, did, _)| matches!(did, KeyEffect::Set(value, false) if is_it(*value)));
             assert!(persisted || !outlived, "{shown:?} of {key} was there for a time");
             // A value that was set permanently exists unless a later or concurrent request set the key again, deleted
             // it, or gave it a time to live.
             let stays = of_key().any(|(_, did, seen)| {
                 let nothing_else = of_key().all(|(_, _, theirs)| theirs <= seen);
-                matches!(did, Did::Set(_, true)) && nothing_else
+                matches!(did, KeyEffect::Set(_, true)) && nothing_else
             });
             assert!(!stays || shown.is_some(), "{key} was set to stay, last of all, and is gone");
         }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leaderless::{Change, Limits, Refused, Reply, Request};
+use leaderless::{Change, Limits, Reply, Request, RequestError};
 use proptest::prelude::*;
 use types::clock::VersionVector;
 use values::{Answer, Body, Kind, Operation, Value};
@@ -26,11 +26,11 @@ struct Client {
     context: VersionVector,
     /// Marks that it must find, by key.
     known: BTreeSet<Mark>,
-    waits_for: Option<(u64, Asked)>,
+    waits_for: Option<(u64, PendingRequest)>,
 }
 
 #[derive(Clone, Debug)]
-enum Asked {
+enum PendingRequest {
     Mark {
         key: u64,
         mark: u64,
@@ -151,7 +151,7 @@ impl Run {
                     self.account.maybe_removed.insert((key, mark));
                 }
                 let operations = vec![within("sum", Operation::Add { by }), self.mark(mark)];
-                (Change::Operate(operations), Asked::Mark { key, mark, copies, at })
+                (Change::Operate(operations), PendingRequest::Mark { key, mark, copies, at })
             }
             5 if self.removals && !known.is_empty() => {
                 let mark = known[random.below(known.len() as u64) as usize];
@@ -161,13 +161,13 @@ impl Run {
                     true => Operation::RemoveField { field: field_of(mark) },
                     false => within("marks", Operation::Remove { members }),
                 }];
-                (Change::Operate(operations), Asked::Unmark { key, mark })
+                (Change::Operate(operations), PendingRequest::Unmark { key, mark })
             }
             6 if self.removals && random.percent(30) => {
                 // Every mark in the key may be removed, including marks that the client does not know.
                 let all = self.account.marks.keys().filter(|(of, _)| *of == key).copied();
                 self.account.maybe_removed.extend(all.collect::<Vec<_>>());
-                (Change::Delete, Asked::Delete)
+                (Change::Delete, PendingRequest::Delete)
             }
             _ => {
                 // Half of the reads are not causal, and require only a number of copies.
@@ -177,13 +177,14 @@ impl Run {
                 let age_ms_max = (by > 0 && !is_causal).then(|| 100 * by.unsigned_abs());
                 let request = Request::Read { key: name(key), copies, age_ms_max, after };
                 let id = self.world.request(at, request, 3_000);
-                self.clients[number].waits_for = Some((id, Asked::Read { key, due, is_causal, asked_ms }));
+                self.clients[number].waits_for =
+                    Some((id, PendingRequest::Read { key, due, is_causal, asked_ms }));
                 return;
             }
         };
         let request = Request::Change { key: name(key), change, copies, after };
         let id = self.world.request(at, request, 3_000);
-        if matches!(asked, Asked::Delete) {
+        if matches!(asked, PendingRequest::Delete) {
             self.account.deleting.insert(id, key);
         }
         self.clients[number].waits_for = Some((id, asked));
@@ -213,15 +214,18 @@ impl Run {
             }
             return;
         };
-        if !matches!(reply, Err(Refused::LogSlow)) {
+        if !matches!(reply, Err(RequestError::LogSlow)) {
             self.account.deleting.remove(&id);
         }
         let client = &mut self.clients[number];
         client.waits_for = None;
         match (asked, reply) {
-            (Asked::Read { .. }, Err(Refused::FewAnswers { .. } | Refused::Old { .. })) => {}
             (
-                Asked::Read { key, mut due, is_causal, asked_ms },
+                PendingRequest::Read { .. },
+                Err(RequestError::FewAnswers { .. } | RequestError::Old { .. }),
+            ) => {}
+            (
+                PendingRequest::Read { key, mut due, is_causal, asked_ms },
                 Ok(Reply::Value { value, age_ms, context, .. }),
             ) => {
                 // The reply was made at `asked_ms` at the earliest.
@@ -254,22 +258,25 @@ impl Run {
             (asked, Ok(Reply::Changed { answers, context, copies: got, .. })) => {
                 client.context.join(&context).unwrap();
                 match asked {
-                    Asked::Mark { key, mark, copies, at, .. } => {
+                    PendingRequest::Mark { key, mark, copies, at, .. } => {
                         assert!(got >= copies);
                         client.known.insert((key, mark));
                         self.account.acknowledged.insert((key, mark), (got, at));
                         self.account.known_ms.insert((key, mark), self.world.now_ms);
                     }
-                    Asked::Unmark { key, mark } if answers == [Answer::Removed { members: 1 }] => {
+                    PendingRequest::Unmark { key, mark } if answers == [Answer::Removed { members: 1 }] => {
                         self.account.removed.insert((key, mark));
                     }
                     _ => {}
                 }
             }
-            (Asked::Mark { key, mark, at, .. }, Err(Refused::FewCopies { copies, .. })) => {
+            (PendingRequest::Mark { key, mark, at, .. }, Err(RequestError::FewCopies { copies, .. })) => {
                 self.account.acknowledged.insert((key, mark), (copies, at));
             }
-            (_, Err(Refused::Behind { .. } | Refused::LogSlow | Refused::FewCopies { .. })) => {
+            (
+                _,
+                Err(RequestError::Behind { .. } | RequestError::LogSlow | RequestError::FewCopies { .. }),
+            ) => {
                 // Occasionally start a new session, so that a client is not stuck with one that no replica can serve.
                 if self.world.random.percent(5) {
                     *client = Client::default();

@@ -37,10 +37,10 @@ fn delete(key: u64) -> Request {
 }
 
 /// Keys, each with a value that it was set to.
-type Listed = BTreeSet<(Vec<u8>, Vec<u8>)>;
+type Assignments = BTreeSet<(Vec<u8>, Vec<u8>)>;
 
 /// The superseded writes that a replica lists, and the number of further writes.
-fn listed(world: &World, at: usize) -> (Listed, u64) {
+fn listed(world: &World, at: usize) -> (Assignments, u64) {
     let machine = &world.machines[at];
     let replica = machine.replica.as_ref().unwrap();
     let (mut all, mut after) = (BTreeSet::new(), Vec::new());

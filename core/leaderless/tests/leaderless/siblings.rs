@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leaderless::{Change, Limits, Refused, Reply, Request};
+use leaderless::{Change, Limits, Reply, Request, RequestError};
 use proptest::prelude::*;
 use types::clock::VersionVector;
 use values::{Body, Context, Kind, Operation, SIBLINGS_MAX, Value};
@@ -25,21 +25,21 @@ const SMALL: Limits = Limits {
 
 /// Result of a client's read of a key.
 #[derive(Clone, Debug, Default)]
-struct Shown {
+struct ReadResult {
     context: Context,
     values: BTreeSet<u64>,
 }
 
 #[derive(Clone, Debug)]
-enum Asked {
+enum PendingRequest {
     Read(u64),
     Write(u64),
 }
 
 #[derive(Clone, Debug, Default)]
 struct Client {
-    shown: BTreeMap<u64, Shown>,
-    waits_for: Option<(u64, Asked)>,
+    shown: BTreeMap<u64, ReadResult>,
+    waits_for: Option<(u64, PendingRequest)>,
 }
 
 struct Run {
@@ -55,12 +55,12 @@ fn name(key: u64) -> Vec<u8> {
     format!("key {key}").into_bytes()
 }
 
-fn shown(value: Option<&Value>) -> Shown {
-    let Some(value) = value else { return Shown::default() };
+fn shown(value: Option<&Value>) -> ReadResult {
+    let Some(value) = value else { return ReadResult::default() };
     let Body::Siblings(siblings) = value.body() else { panic!("they are siblings") };
     let number = |bytes: &[u8]| String::from_utf8_lossy(bytes).parse().unwrap();
     let values = siblings.values().into_iter().map(|(_, value)| number(value)).collect();
-    Shown { context: siblings.context(), values }
+    ReadResult { context: siblings.context(), values }
 }
 
 impl Run {
@@ -85,7 +85,7 @@ impl Run {
             let after = VersionVector::default();
             let request = Request::Read { key: name(key), copies: 1, age_ms_max: None, after };
             let id = self.world.request(at, request, PATIENCE_MS);
-            self.clients[client].waits_for = Some((id, Asked::Read(key)));
+            self.clients[client].waits_for = Some((id, PendingRequest::Read(key)));
             return;
         }
         let value = self.next;
@@ -94,7 +94,7 @@ impl Run {
         // Some clients have read nothing, or send no context.
         let read = match self.clients[client].shown.get(&key) {
             Some(shown) if what < 9 => shown.clone(),
-            _ => Shown::default(),
+            _ => ReadResult::default(),
         };
         let operation = match read.context.is_empty() {
             true => Operation::Assign { value: bytes },
@@ -106,7 +106,7 @@ impl Run {
         let id =
             self.world.request(at, Request::Change { key: name(key), change, copies: 1, after }, PATIENCE_MS);
         self.written.insert(value, (key, read.values));
-        self.clients[client].waits_for = Some((id, Asked::Write(value)));
+        self.clients[client].waits_for = Some((id, PendingRequest::Write(value)));
     }
 
     fn turn(&mut self, client: usize) {
@@ -120,16 +120,16 @@ impl Run {
         };
         self.clients[client].waits_for = None;
         match (asked, reply) {
-            (Asked::Read(key), Ok(Reply::Value { value, .. })) => {
+            (PendingRequest::Read(key), Ok(Reply::Value { value, .. })) => {
                 self.clients[client].shown.insert(key, shown(value.as_ref()));
             }
-            (Asked::Write(value), Ok(Reply::Changed { .. })) => {
+            (PendingRequest::Write(value), Ok(Reply::Changed { .. })) => {
                 self.acknowledged.insert(value);
             }
-            (Asked::Write(value), Err(Refused::Behind { .. } | Refused::Operation(_))) => {
+            (PendingRequest::Write(value), Err(RequestError::Behind { .. } | RequestError::Operation(_))) => {
                 self.written.remove(&value);
             }
-            (_, Err(Refused::LogSlow)) => {}
+            (_, Err(RequestError::LogSlow)) => {}
             (asked, reply) => panic!("{asked:?} was answered {reply:?}"),
         }
     }

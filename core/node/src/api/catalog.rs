@@ -10,7 +10,7 @@ pub enum CatalogOp {
     /// Change its contract.
     Alter {
         /// New contract.
-        to: Altered,
+        to: ContractChange,
         /// Version that the contract must have, if given.
         version: Option<u64>,
     },
@@ -31,7 +31,7 @@ pub enum CatalogOp {
 
 /// The new contract of a keyspace.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Altered {
+pub enum ContractChange {
     /// The current contract with these fields changed.
     But(Changes),
     /// A complete new contract.

@@ -9,7 +9,7 @@ pub struct Acquire {
     /// The lock, or the election.
     pub name: Vec<u8>,
     /// Lease of the lock.
-    pub under: Under,
+    pub under: LockLease,
     /// Value for the lock's key. `None` keeps an existing value, and leaves a new key empty.
     pub value: Option<Vec<u8>>,
     /// Whether to keep the place in the queue after the deadline, for a client that retries under its own lease.
@@ -18,7 +18,7 @@ pub struct Acquire {
 
 /// The lease of a requested lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Under {
+pub enum LockLease {
     /// A lease that the client has.
     Lease(LeaseId),
     /// A new lease with this time to live, in milliseconds.
@@ -27,7 +27,7 @@ pub enum Under {
 
 /// A lock that is held.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Acquired {
+pub struct HeldLock {
     /// The lease that it is held under.
     pub lease: LeaseId,
     /// The fencing token.

@@ -39,7 +39,7 @@ pub enum LostItem {
     /// A bound.
     Bound(LostBound),
     /// A count.
-    More(LostMore),
+    More(UnlistedLosses),
 }
 
 /// A write that is lost, or may be.
@@ -95,7 +95,7 @@ pub struct LostBound {
 
 /// A count of lost writes that are not listed one by one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LostMore {
+pub struct UnlistedLosses {
     /// The keyspace's group.
     pub group: GroupId,
     /// The keyspace.

@@ -4,9 +4,9 @@ pub(crate) mod catalog;
 pub(crate) mod locks;
 pub(crate) mod lost_writes;
 mod options;
+pub(crate) mod participation;
 pub(crate) mod provisional;
-pub(crate) mod room;
-pub(crate) mod standing;
+pub(crate) mod space_level;
 pub(crate) mod superseded;
 pub(crate) mod watch;
 
@@ -18,7 +18,7 @@ use keyspace::{
 };
 use storage::{
     CheckpointDone, CheckpointJob, InstallDone, InstallJob, ReclaimDone, ReclaimJob, ShrinkDone, ShrinkJob,
-    Shrunk,
+    ShrinkResult,
 };
 use types::{
     ClusterId, Degraded, GroupId, Limits, NodeId, Now, Problem, Receipt, Role, Timing, WriteBatch, WriteSeq,
@@ -28,11 +28,11 @@ use wire::PeerMessage;
 pub use self::options::{CLIENT_BYTES_MAX, Options};
 use self::{
     catalog::{CatalogAnswer, CatalogOp},
-    locks::{Acquire, Acquired},
+    locks::{Acquire, HeldLock},
     lost_writes::{LostAnswer, LostOp},
-    provisional::{Accepted, Lookup, LookupAnswer},
-    room::Room,
-    standing::Standing,
+    participation::Participation,
+    provisional::{Lookup, LookupAnswer, ProvisionalAck},
+    space_level::SpaceLevel,
     superseded::SupersededPage,
     watch::{WatchEvent, WatchRequest},
 };
@@ -141,7 +141,7 @@ pub enum Input {
         run: u64,
     },
     /// Sets whether this node takes part in elections and replication. It does by default.
-    Standing(Standing),
+    Standing(Participation),
     /// A client's request. Exactly one [`Output::Reply`] with this token follows, at the latest at the deadline.
     Client {
         /// Chosen by the driver, unique among the pending requests.
@@ -296,7 +296,7 @@ pub enum ReplyBody {
     /// To a command that was acknowledged before it was applied: its outcome is not known yet.
     Accepted,
     /// To [`Op::Acquire`].
-    Acquired(Acquired),
+    Acquired(HeldLock),
     /// To [`Op::Superseded`].
     Superseded(SupersededPage),
     /// To [`Op::Each`]: one result per operation, in their order.
@@ -304,11 +304,11 @@ pub enum ReplyBody {
     /// To [`Op::Copies`].
     Copies(u32),
     /// To a command that became a provisional write.
-    Provisional(Box<Accepted>),
+    Provisional(Box<ProvisionalAck>),
     /// To [`Op::Provisional`].
     Lookup(Box<LookupAnswer>),
     /// To [`Op::Fetch`].
-    Records(stream::Located),
+    Records(stream::LocatedBlocks),
 }
 
 /// Something the driver must do. Carry them out in the order given.
@@ -488,7 +488,7 @@ pub enum NodeEvent {
     /// The set of writes that the disk has room for changed.
     Room {
         /// Writes that the disk has room for.
-        room: Room,
+        room: SpaceLevel,
         /// Free space then, in bytes.
         free_bytes: u64,
     },
@@ -497,7 +497,7 @@ pub enum NodeEvent {
         /// Whether the shrink was requested.
         asked: bool,
         /// The result.
-        shrunk: Shrunk,
+        shrunk: ShrinkResult,
     },
     /// Applied writes up to these indexes are in the checkpoint.
     Checkpointed {

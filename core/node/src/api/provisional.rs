@@ -10,7 +10,7 @@ use values::Answer;
 
 /// Response to a write that was accepted provisionally.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Accepted {
+pub struct ProvisionalAck {
     /// Name of the write, under which its outcome appears.
     pub id: ProvisionalId,
     /// Nodes that are known to have the write on disk.
@@ -99,7 +99,7 @@ pub enum LookupAnswer {
         /// Counts of the whole shard on this node.
         status: ProvisionalStatus,
         /// Nodes that may hold further provisional writes.
-        absent: Vec<Absent>,
+        absent: Vec<UnreachableNode>,
     },
     /// Reservations.
     Reservations {
@@ -120,12 +120,12 @@ pub enum WriteState {
     /// The write was decided so long ago that the decision is no longer kept. It is not a listed difference.
     Expired,
     /// This node has not received the write. These nodes may hold it.
-    Unknown(Vec<Absent>),
+    Unknown(Vec<UnreachableNode>),
 }
 
 /// A node that this node cannot reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct Absent {
+pub struct UnreachableNode {
     /// The node.
     pub node: NodeId,
     /// Time of its last message, in milliseconds since the Unix epoch; `None` if none came since this node started.

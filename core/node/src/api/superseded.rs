@@ -1,6 +1,6 @@
 //! Pages of a leaderless keyspace's list of superseded writes.
 
-use leaderless::Superseded;
+use leaderless::SupersededRecord;
 use types::NodeId;
 
 /// A page of the list: shard by shard, the earliest writes first.
@@ -18,7 +18,7 @@ pub struct SupersededPage {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SupersededWrite {
     /// The write.
-    pub write: Superseded,
+    pub write: SupersededRecord,
     /// Node that made the write; `None` if that node has lost its disk since, or is unknown here.
     pub node: Option<NodeId>,
     /// Node that made the superseding write.

@@ -23,7 +23,7 @@ use crate::{
     directory::{Directory, Keyspace},
 };
 
-pub use crate::api::catalog::{Altered, CatalogAnswer, CatalogOp, KeyspaceInfo};
+pub use crate::api::catalog::{CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo};
 
 /// The cluster's list of keyspaces, as this node follows it, and its clients' requests about the list.
 #[derive(Debug, Default)]

@@ -19,7 +19,7 @@ use super::{
 use crate::{
     api::{
         NodeConfig, Op, Options, Reply, ReplyBody, Request,
-        catalog::{Altered, CatalogAnswer, CatalogOp, KeyspaceInfo},
+        catalog::{CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo},
     },
     clock::NodeClock,
     directory::{Directory, META_NAME},
@@ -48,7 +48,7 @@ pub(super) struct Task {
 
 /// Whether this node follows a change that is done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Followed {
+enum CatchUpState {
     Yes,
     NotYet,
     /// The keyspace was deleted since.
@@ -286,8 +286,8 @@ impl Catalog {
         };
         let nodes = config.nodes();
         let wanted = match to {
-            Altered::But(changes) => changes.apply(found.contract),
-            Altered::Whole(contract) => *contract,
+            ContractChange::But(changes) => changes.apply(found.contract),
+            ContractChange::Whole(contract) => *contract,
         };
         if let Some((field, reason)) = found.contract.refuses_change(&wanted.resolved(nodes)) {
             return Err(fixed(&found, field, reason));
@@ -318,7 +318,7 @@ impl Catalog {
         for (id, task) in &self.tasks {
             let Some((answer, _)) = &task.done else { continue };
             let followed = follows(directory, store, raft, answer);
-            if followed != Followed::NotYet || task.deadline_ms <= late_ms {
+            if followed != CatchUpState::NotYet || task.deadline_ms <= late_ms {
                 over.push((*id, followed));
             }
         }
@@ -326,37 +326,39 @@ impl Catalog {
             let task = self.tasks.remove(&id).expect("its number was just listed");
             let (answer, receipt) = task.done.expect("only those that are done were listed");
             let result = match (followed, answer) {
-                (Followed::Yes, answer) => Ok(Reply { body: ReplyBody::Catalog(answer), receipt }),
-                (Followed::Deleted, _) => Err(problems::keyspace_deleted(&task.name, Applied::Applied)),
-                (Followed::NotYet, CatalogAnswer::Created { .. }) => Err(problems::not_started(&task.name)),
-                (Followed::NotYet, _) => Err(problems::not_followed(&task.name)),
+                (CatchUpState::Yes, answer) => Ok(Reply { body: ReplyBody::Catalog(answer), receipt }),
+                (CatchUpState::Deleted, _) => Err(problems::keyspace_deleted(&task.name, Applied::Applied)),
+                (CatchUpState::NotYet, CatalogAnswer::Created { .. }) => {
+                    Err(problems::not_started(&task.name))
+                }
+                (CatchUpState::NotYet, _) => Err(problems::not_followed(&task.name)),
             };
             out.reply(task.token, result);
         }
     }
 }
 
-fn follows(directory: &Directory, store: &Store, raft: &RaftGroups, answer: &CatalogAnswer) -> Followed {
+fn follows(directory: &Directory, store: &Store, raft: &RaftGroups, answer: &CatalogAnswer) -> CatchUpState {
     let (wanted, leaders) = match answer {
         CatalogAnswer::Created { keyspace, .. } => (keyspace, true),
         CatalogAnswer::Altered { keyspace, .. } => (keyspace, false),
         CatalogAnswer::Deleted(keyspace) if directory.is_deleted(store, keyspace.group) => {
-            return Followed::Yes;
+            return CatchUpState::Yes;
         }
         CatalogAnswer::Upgraded(revision) if store.state(GroupId::META).revision >= *revision => {
-            return Followed::Yes;
+            return CatchUpState::Yes;
         }
-        _ => return Followed::NotYet,
+        _ => return CatchUpState::NotYet,
     };
     // Other groups need no leader, or are on other nodes.
     let led = |group| raft.get(group).is_none_or(|group| group.raft().leader().is_some());
     match directory.get(&wanted.name) {
         Some(own) if own.group == wanted.group => {
             let followed = own.version >= wanted.version && (!leaders || own.groups().all(led));
-            if followed { Followed::Yes } else { Followed::NotYet }
+            if followed { CatchUpState::Yes } else { CatchUpState::NotYet }
         }
-        _ if directory.is_deleted(store, wanted.group) => Followed::Deleted,
-        _ => Followed::NotYet,
+        _ if directory.is_deleted(store, wanted.group) => CatchUpState::Deleted,
+        _ => CatchUpState::NotYet,
     }
 }
 

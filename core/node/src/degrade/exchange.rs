@@ -17,7 +17,7 @@ use wire::{PeerBody, message::ProvisionalSync};
 
 use super::{Fallback, Replica, log::vector_of};
 use crate::{
-    api::{Fatal, room::Room},
+    api::{Fatal, space_level::SpaceLevel},
     engine::Host,
 };
 
@@ -84,7 +84,10 @@ impl Fallback {
         peer.durable = vector_of(durable.dots().chain(peer.durable.dots()));
         peer.asked_about = durable;
         let mut last = None;
-        if host.room() >= Room::Following && !host.is_memory_full() && self.log.knows_all(host, &after)? {
+        if host.room() >= SpaceLevel::Following
+            && !host.is_memory_full()
+            && self.log.knows_all(host, &after)?
+        {
             for (write, encoded) in writes {
                 last = Some(write.id.dot);
                 if !self.log.knows(host, write.id.dot)? {
@@ -127,7 +130,7 @@ impl Fallback {
         };
         peer.in_flight.take_if(is_over);
         let mut writes = Vec::new();
-        let has_room = host.peer_room(to) >= Room::Following;
+        let has_room = host.peer_room(to) >= SpaceLevel::Following;
         if peer.in_flight.is_none() && has_room && self.isolation.reaches(host.now, to) {
             for (write, _) in self.log.beyond(&peer.durable, BATCH_WRITES_MAX) {
                 let encoded = write.encode();

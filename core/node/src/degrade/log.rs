@@ -24,7 +24,7 @@ use types::{
 };
 
 use crate::{
-    api::{Fatal, room::Room},
+    api::{Fatal, space_level::SpaceLevel},
     disk::own_log::{OwnLog, RowChange},
     engine::Host,
 };
@@ -45,7 +45,7 @@ pub(super) fn order_of(write: &Write) -> Order {
 }
 
 #[derive(Debug)]
-struct Pending {
+struct PendingWrite {
     write: Write,
     /// Length of the encoded write.
     bytes: u64,
@@ -64,7 +64,7 @@ pub(super) struct PendingLog {
     /// [`Holder::disk`], with the index of the entry that stores it.
     disk: Option<(u64, u64)>,
     /// The writes of each writer, by number. Every writer here has at least one.
-    writers: BTreeMap<u64, BTreeMap<u64, Pending>>,
+    writers: BTreeMap<u64, BTreeMap<u64, PendingWrite>>,
     bytes: u64,
     /// The writes that change each key.
     by_key: BTreeMap<Vec<u8>, BTreeSet<Order>>,
@@ -109,7 +109,8 @@ impl PendingLog {
         let mut loaded = Ok(());
         host.store.scan(stored, &[WRITE_PREFIX], Some(&[WRITE_PREFIX + 1]), &mut |_, row| {
             let bytes = row.value.len() as u64;
-            loaded = Write::decode(&row.value).map(|write| log.insert(Pending { write, bytes, index: 0 }));
+            loaded =
+                Write::decode(&row.value).map(|write| log.insert(PendingWrite { write, bytes, index: 0 }));
             loaded.is_ok()
         })?;
         loaded.map(|()| log).map_err(|error| damaged(error.to_string()))
@@ -128,7 +129,7 @@ impl PendingLog {
         if dot.actor == self.last_own.actor {
             self.last_own = self.last_own.max(dot);
         }
-        self.insert(Pending { write, bytes, index });
+        self.insert(PendingWrite { write, bytes, index });
         Ok(())
     }
 
@@ -170,7 +171,7 @@ impl PendingLog {
         let checkpointed = host.store.checkpointed(self.group).applied_index;
         let due =
             self.reconciled.iter().take(SWEPT_MAX).take_while(|(index, _)| *index <= checkpointed).count();
-        if due > 0 && host.room() >= Room::Freeing && !host.is_memory_full() {
+        if due > 0 && host.room() >= SpaceLevel::Freeing && !host.is_memory_full() {
             let removals = self
                 .reconciled
                 .drain(..due)
@@ -287,7 +288,7 @@ impl PendingLog {
         (draw.disk == disk).then_some(draw.amount)
     }
 
-    fn insert(&mut self, pending: Pending) {
+    fn insert(&mut self, pending: PendingWrite) {
         let write = &pending.write;
         self.bytes += pending.bytes;
         self.last_time = self.last_time.max(write.time);
@@ -306,7 +307,7 @@ impl PendingLog {
         self.writers.entry(actor).or_default().insert(counter, pending);
     }
 
-    fn unindex(&mut self, Pending { write, bytes, .. }: &Pending) {
+    fn unindex(&mut self, PendingWrite { write, bytes, .. }: &PendingWrite) {
         self.bytes -= bytes;
         let key = write.key().to_vec();
         remove(&mut self.by_key, &key, order_of(write));

@@ -4,7 +4,7 @@ use keyspace::provisional::ProvisionalId;
 use storage::StoreError;
 use types::limits::{RANGE_BYTES_MAX, RANGE_ITEMS_MAX};
 
-use super::{Absent, Fallback, Lookup, LookupAnswer, WriteState};
+use super::{Fallback, Lookup, LookupAnswer, UnreachableNode, WriteState};
 use crate::engine::Host;
 
 /// Most items of a page.
@@ -61,12 +61,12 @@ impl Fallback {
 }
 
 /// The nodes that this node cannot reach.
-fn absent(host: &Host<'_>) -> Vec<Absent> {
+fn absent(host: &Host<'_>) -> Vec<UnreachableNode> {
     let peers = host.peers.status(host.now, host.config).into_iter();
     let limit_ms = host.config.timing.no_quorum_after_ms;
     let absent = peers.filter(|peer| {
         peer.silent_ms.is_none_or(|ms| ms >= limit_ms) || !host.peers.seems_there(host.now, peer.node)
     });
     let since_ms = |silent_ms| host.now.wall_ms.saturating_sub(silent_ms);
-    absent.map(|peer| Absent { node: peer.node, since_ms: peer.silent_ms.map(since_ms) }).collect()
+    absent.map(|peer| UnreachableNode { node: peer.node, since_ms: peer.silent_ms.map(since_ms) }).collect()
 }

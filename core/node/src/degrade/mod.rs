@@ -32,7 +32,9 @@ use storage::{ReadRows, wal::RecoveredGroup};
 use types::{Contract, Degraded, GroupId, NodeId, Now, Role};
 use wire::message::ProvisionalSync;
 
-pub use crate::api::provisional::{Absent, Accepted, Lookup, LookupAnswer, ProvisionalStatus, WriteState};
+pub use crate::api::provisional::{
+    Lookup, LookupAnswer, ProvisionalAck, ProvisionalStatus, UnreachableNode, WriteState,
+};
 pub(crate) use refusals::refuse_by_contract;
 pub(crate) use requests::{Step, may_degrade};
 
@@ -65,7 +67,7 @@ pub(crate) struct Fallback {
     exchange: exchange::Exchange,
     reconciler: reconcile::Reconciler,
     /// Accepted writes that wait for disks, by the number of their request.
-    unanswered: BTreeMap<u64, writes::Unanswered>,
+    unanswered: BTreeMap<u64, writes::PendingResponse>,
     /// Requests that wait for this replica to catch up, with the end of each wait.
     waits: BTreeMap<u64, u64>,
     /// The applied index of the replica that `log`, `view` and `totals` reflect.

@@ -16,7 +16,7 @@ use values::codec::encode_operations;
 
 use super::Fallback;
 use crate::{
-    api::{Op, Request, room::Room},
+    api::{Op, Request, space_level::SpaceLevel},
     engine::Host,
     problems,
 };
@@ -70,7 +70,7 @@ impl Fallback {
                 format!("{WITH_A_MAJORITY}; `quorate differences` lists the writes that wait for you");
             return Some(Problem::not_applied(ErrorCode::Overloaded, message, next_step));
         }
-        if host.room() < Room::Everything {
+        if host.room() < SpaceLevel::Everything {
             return Some(problems::no_space(&[host.config.node]));
         }
         host.is_memory_full()

@@ -8,7 +8,7 @@ use types::Guarantee;
 
 use super::{Fallback, Replica, refusals};
 use crate::{
-    api::{Fatal, Op, ReplyBody, Request, room::Room},
+    api::{Fatal, Op, ReplyBody, Request, space_level::SpaceLevel},
     engine::{Host, ReceiptFacts},
     problems,
 };
@@ -83,7 +83,7 @@ impl Fallback {
 
     /// Completes a request for a reservation with this node as its holder.
     fn name_holder(&mut self, host: &mut Host<'_>, id: u64, request: &Request) -> Result<Step, Fatal> {
-        if host.room() < Room::Everything {
+        if host.room() < SpaceLevel::Everything {
             host.refuse(id, problems::no_space(&[host.config.node]));
             return Ok(Step::Done);
         }

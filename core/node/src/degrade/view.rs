@@ -30,12 +30,12 @@ const KEY_CACHE_BYTES: usize = 256 * 1024;
 const CACHE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// A key's stored value; `None` if the key does not exist.
-type Stored = Option<Vec<u8>>;
+type StoredValue = Option<Vec<u8>>;
 
 /// Values of keys after some of their pending writes, so that a read does not repeat all operations.
 #[derive(Debug, Default)]
 pub(super) struct Cache {
-    values: BTreeMap<Vec<u8>, BTreeMap<Order, Stored>>,
+    values: BTreeMap<Vec<u8>, BTreeMap<Order, StoredValue>>,
     bytes: usize,
 }
 
@@ -53,7 +53,7 @@ impl Cache {
         }
     }
 
-    fn insert(&mut self, key: &[u8], order: Order, value: Stored) {
+    fn insert(&mut self, key: &[u8], order: Order, value: StoredValue) {
         if self.bytes >= CACHE_BYTES_MAX {
             self.clear();
         }
@@ -67,7 +67,7 @@ impl Cache {
     }
 }
 
-fn size(value: &Stored) -> usize {
+fn size(value: &StoredValue) -> usize {
     value.as_ref().map_or(0, Vec::len)
 }
 
@@ -108,7 +108,7 @@ impl View<'_> {
 
     /// A value after the commands that succeed on it: two nodes may accept operations that exclude each other. Commands
     /// run together where they can, since each run decodes and encodes the whole value.
-    fn replay(&self, value: Stored, commands: &[&Command]) -> Stored {
+    fn replay(&self, value: StoredValue, commands: &[&Command]) -> StoredValue {
         if let [command] = commands {
             return self.preview(value.as_deref(), command).map_or(value, |preview| preview.value);
         }

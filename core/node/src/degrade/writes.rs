@@ -5,12 +5,14 @@
 
 use keyspace::{
     Command, Effect, IdempotencyKey, Outcome,
-    provisional::{Base, Draw, ProvisionalCommand, ProvisionalId, ProvisionalOutcome, Write, key_of},
+    provisional::{
+        Base, ProvisionalCommand, ProvisionalId, ProvisionalOutcome, ReservationSpend, Write, key_of,
+    },
 };
 use storage::{ReadRows, StoreError};
 use types::{Acks, GroupId, Guarantee, NodeId, Problem, clock::Dot};
 
-use super::{Accepted, Fallback, Replica, Step, refusals};
+use super::{Fallback, ProvisionalAck, Replica, Step, refusals};
 use crate::{
     api::{Fatal, Op, ReplyBody, Request},
     engine::{Host, ReceiptFacts},
@@ -29,8 +31,8 @@ fn can_remember(answers: &[values::Answer]) -> bool {
 
 /// An accepted write whose response waits for disks.
 #[derive(Debug)]
-pub(super) struct Unanswered {
-    response: Accepted,
+pub(super) struct PendingResponse {
+    response: ProvisionalAck,
     /// Facts at the time of acceptance, without the disks.
     facts: ReceiptFacts,
     /// End of the wait for other disks.
@@ -40,7 +42,7 @@ pub(super) struct Unanswered {
 /// Result of admitting a write.
 enum Admission {
     /// The write is in the provisional log.
-    Accepted(Accepted),
+    Accepted(ProvisionalAck),
     /// No write was added: the request has this outcome in the replica.
     Answered(Outcome),
     Refused(Problem),
@@ -75,7 +77,7 @@ impl Fallback {
                 let wait_ms = COPIES_WAIT_MS.min(deadline_ms.saturating_sub(host.late_ms()) / 2);
                 let facts = ReceiptFacts { staleness_ms: None, ..facts };
                 self.unanswered
-                    .insert(id, Unanswered { response, facts, until_ms: host.now.mono_ms + wait_ms });
+                    .insert(id, PendingResponse { response, facts, until_ms: host.now.mono_ms + wait_ms });
                 return Ok(Step::Accepted);
             }
             Admission::Answered(outcome) => host.answer(id, ReplyBody::Outcome(outcome), facts),
@@ -109,7 +111,7 @@ impl Fallback {
         let drawn = amount.map(|amount| (amount, available));
         let (existed, answers) =
             self.log.get(id.dot).map(|write| (write.existed, write.answers.clone())).unwrap_or_default();
-        Ok(Some(Admission::Accepted(Accepted { id, disks: Vec::new(), existed, answers, drawn })))
+        Ok(Some(Admission::Accepted(ProvisionalAck { id, disks: Vec::new(), existed, answers, drawn })))
     }
 
     /// Checks a new write against this side's data and the limits, and adds it to the log.
@@ -126,7 +128,7 @@ impl Fallback {
         let (time, dot) = self.log.next_own(host.now);
         let id = ProvisionalId { node: host.config.node, shard: self.shard, dot };
         let mut response =
-            Accepted { id, disks: Vec::new(), existed: false, answers: Vec::new(), drawn: None };
+            ProvisionalAck { id, disks: Vec::new(), existed: false, answers: Vec::new(), drawn: None };
         let (mut draw, mut follows) = (None, None);
         if let Command::Provisional(own) = command {
             let available = self.log.available(host, key)?;
@@ -135,7 +137,7 @@ impl Fallback {
                 return Ok(Admission::Refused(refusals::not_reserved(id.node, available, amount)));
             };
             (draw, response.drawn) =
-                (Some(Draw { disk: holder.disk, amount }), Some((amount, available - amount)));
+                (Some(ReservationSpend { disk: holder.disk, amount }), Some((amount, available - amount)));
         } else if committed.is_some_and(|row| row.lease.is_some()) {
             return Ok(Admission::Refused(refusals::leased()));
         } else {
@@ -201,14 +203,15 @@ impl Fallback {
         let in_reach =
             |peer: &NodeId| self.isolation.reaches(now, *peer) && host.peers.seems_there(now, *peer);
         let in_reach: Vec<NodeId> = config.peers().filter(in_reach).collect();
-        let is_ready = |_: &u64, write: &mut Unanswered| {
+        let is_ready = |_: &u64, write: &mut PendingResponse| {
             let dot = write.response.id.dot;
             let is_shared =
                 replica.leader.is_none() && in_reach.iter().all(|peer| self.exchange.has(*peer, dot));
             self.log.get(dot).is_none()
                 || durable.contains(dot) && (is_shared || now.mono_ms >= write.until_ms)
         };
-        for (id, Unanswered { mut response, mut facts, .. }) in self.unanswered.extract_if(.., is_ready) {
+        for (id, PendingResponse { mut response, mut facts, .. }) in self.unanswered.extract_if(.., is_ready)
+        {
             let dot = response.id.dot;
             let members = config.members.iter().copied();
             response.disks =

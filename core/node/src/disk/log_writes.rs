@@ -67,7 +67,7 @@ impl LogWrites {
         if self.collected.is_empty() {
             return batches;
         }
-        let mut open = Open::default();
+        let mut open = OpenBatch::default();
         for ready in std::mem::take(&mut self.collected) {
             let parts = split(ready.write, self.batch_bytes_max);
             let last = parts.len() - 1;
@@ -92,7 +92,7 @@ impl LogWrites {
         batches
     }
 
-    fn close(&mut self, open: &mut Open, batches: &mut Vec<WriteBatch>) {
+    fn close(&mut self, open: &mut OpenBatch, batches: &mut Vec<WriteBatch>) {
         let open = std::mem::take(open);
         if open.groups.is_empty() {
             return;
@@ -120,7 +120,7 @@ impl LogWrites {
 }
 
 #[derive(Default)]
-struct Open {
+struct OpenBatch {
     bytes: u64,
     groups: BTreeMap<GroupId, GroupWrite>,
     readies: BTreeMap<GroupId, u64>,

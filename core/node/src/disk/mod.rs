@@ -29,7 +29,7 @@ pub(crate) struct Disk {
     /// Time that the log's syncs take.
     log_speed: LogSpeed,
     space: space::Space,
-    shrinking: shrink::Shrinking,
+    shrinking: shrink::ShrinkProgress,
     /// Earliest start of the next checkpoint, after one that found no space.
     checkpoint_not_before_ms: u64,
     /// Time of the next check for segment files that a checkpoint would remove.
@@ -47,7 +47,7 @@ impl Disk {
             log: log_writes::LogWrites::new(batch_bytes_max),
             log_speed: LogSpeed::default(),
             space: space::Space::default(),
-            shrinking: shrink::Shrinking::default(),
+            shrinking: shrink::ShrinkProgress::default(),
             checkpoint_not_before_ms: 0,
             sweep_at_ms: 0,
             unclaimed: logs,

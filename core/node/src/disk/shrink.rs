@@ -1,12 +1,12 @@
 //! Shortening of the state file: on request, and automatically once a good part of it is unused.
 
 use keyspace::history;
-use storage::{ShrinkDone, Shrunk};
+use storage::{ShrinkDone, ShrinkResult};
 use types::{GroupId, Now};
 
 use super::Disk;
 use crate::{
-    api::{Fatal, NodeConfig, NodeEvent, Output, room::Room},
+    api::{Fatal, NodeConfig, NodeEvent, Output, space_level::SpaceLevel},
     outbox::Outbox,
 };
 
@@ -21,19 +21,19 @@ const HISTORY_WAIT_MS: u64 = 10_000;
 
 /// Progress of shortening the state file.
 #[derive(Debug, Default)]
-pub(super) struct Shrinking {
-    asked: Option<Asked>,
+pub(super) struct ShrinkProgress {
+    asked: Option<ShrinkStage>,
     /// Start of the job under way, and whether an operator requested it.
     begun: Option<(u64, bool)>,
     not_before_ms: u64,
     /// Rows were written or removed since the last check.
     changed: bool,
     /// Result of the last attempt.
-    pub last: Option<Shrunk>,
+    pub last: Option<ShrinkResult>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Asked {
+enum ShrinkStage {
     /// Removed rows have to leave memory first.
     ForCheckpoint {
         since_ms: u64,
@@ -46,7 +46,7 @@ enum Asked {
 impl Disk {
     /// Notes an operator's request to shorten the state file.
     pub fn request_shrink(&mut self, now: Now) {
-        self.shrinking.asked.get_or_insert(Asked::ForCheckpoint { since_ms: now.mono_ms });
+        self.shrinking.asked.get_or_insert(ShrinkStage::ForCheckpoint { since_ms: now.mono_ms });
     }
 
     /// Begins to shorten the state file if that is due. Returns whether the caller must request a checkpoint first.
@@ -61,14 +61,15 @@ impl Disk {
             return Ok(false);
         }
         let mut must_checkpoint = false;
-        if let Some(Asked::ForCheckpoint { since_ms }) = self.shrinking.asked {
+        if let Some(ShrinkStage::ForCheckpoint { since_ms }) = self.shrinking.asked {
             if now.mono_ms < since_ms + HISTORY_WAIT_MS && self.has_compacted_history(raft_groups())? {
                 return Ok(false);
             }
             must_checkpoint = self.store.memtable_bytes() > 0 || self.store.checkpoint_running();
-            self.shrinking.asked = Some(if must_checkpoint { Asked::Checkpointing } else { Asked::Now });
+            self.shrinking.asked =
+                Some(if must_checkpoint { ShrinkStage::Checkpointing } else { ShrinkStage::Now });
         }
-        let asked = self.shrinking.asked == Some(Asked::Now);
+        let asked = self.shrinking.asked == Some(ShrinkStage::Now);
         let looks = self.shrinking.changed
             && now.mono_ms >= self.shrinking.not_before_ms
             && self.store.file_bytes() >= FILE_BYTES_MIN;
@@ -89,8 +90,8 @@ impl Disk {
     /// A checkpoint ended, or found no space.
     pub(super) fn shrink_after_checkpoint(&mut self) {
         self.shrinking.changed = true;
-        if self.shrinking.asked == Some(Asked::Checkpointing) {
-            self.shrinking.asked = Some(Asked::Now);
+        if self.shrinking.asked == Some(ShrinkStage::Checkpointing) {
+            self.shrinking.asked = Some(ShrinkStage::Now);
         }
     }
 
@@ -105,10 +106,10 @@ impl Disk {
             && let Some((before_bytes, after_bytes)) = self.store.compact()?
         {
             types::mark!("state_file_compacted_in_place");
-            shrunk = Shrunk { before_bytes, after_bytes, lacks_room: None };
+            shrunk = ShrinkResult { before_bytes, after_bytes, lacks_room: None };
         }
         let (usual_ms, short_ms) = LOOK_EVERY_MS;
-        let least_ms = if self.room() < Room::Everything { short_ms } else { usual_ms };
+        let least_ms = if self.room() < SpaceLevel::Everything { short_ms } else { usual_ms };
         let took_ms = now.mono_ms - begun_ms;
         self.shrinking.not_before_ms = now.mono_ms + least_ms.max(PAUSE_TIMES * took_ms);
         self.shrinking.last = Some(shrunk);

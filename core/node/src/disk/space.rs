@@ -16,7 +16,7 @@ use wire::message::NodeHeartbeat;
 
 use super::Disk;
 use crate::{
-    api::{NodeConfig, NodeEvent, room::Room},
+    api::{NodeConfig, NodeEvent, space_level::SpaceLevel},
     members::Peers,
     outbox::Outbox,
 };
@@ -33,7 +33,7 @@ pub struct DiskStatus {
     /// Puts are refused while less than this is free.
     pub required_bytes: u64,
     /// Writes that there is room for.
-    pub room: Room,
+    pub room: SpaceLevel,
     /// Length of the state file.
     pub state_file_bytes: u64,
     /// The free space that is needed to shorten the state file, if it was too little when last tried.
@@ -42,27 +42,27 @@ pub struct DiskStatus {
 
 /// Room of a peer's disk, by its last heartbeat.
 #[derive(Clone, Copy, Debug, Default)]
-struct PeerRoom {
-    room: Room,
+struct PeerSpace {
+    room: SpaceLevel,
     /// Counter that changes when the peer gains room for a snapshot that it had refused.
     news: u32,
 }
 
 /// Entries or a snapshot that a peer had no room for.
 #[derive(Clone, Copy, Debug)]
-struct Refused {
+struct ResendBackoff {
     /// For entries: end of the peer's log when it refused them. Once the log is longer, the peer accepts some.
     matched: u64,
     not_before_ms: u64,
     pause_ms: u64,
 }
 
-impl Refused {
-    fn again(now: Now, matched: u64, before: Option<Refused>) -> Refused {
+impl ResendBackoff {
+    fn again(now: Now, matched: u64, before: Option<ResendBackoff>) -> ResendBackoff {
         let (first_ms, most_ms) = RESEND_MS;
         let before = before.filter(|before| before.matched == matched);
         let pause_ms = before.map_or(first_ms, |before| (2 * before.pause_ms).min(most_ms));
-        Refused { matched, not_before_ms: now.mono_ms + pause_ms, pause_ms }
+        ResendBackoff { matched, not_before_ms: now.mono_ms + pause_ms, pause_ms }
     }
 }
 
@@ -71,13 +71,13 @@ impl Refused {
 pub(crate) struct Space {
     free_bytes: Option<u64>,
     log_is_full: bool,
-    room: Room,
-    peers: BTreeMap<NodeId, PeerRoom>,
+    room: SpaceLevel,
+    peers: BTreeMap<NodeId, PeerSpace>,
     /// Free space needed by a snapshot that this node refused.
     wanted_bytes: Option<u64>,
     news: u32,
-    entries: BTreeMap<(GroupId, NodeId), Refused>,
-    snapshots: BTreeMap<(GroupId, NodeId), Refused>,
+    entries: BTreeMap<(GroupId, NodeId), ResendBackoff>,
+    snapshots: BTreeMap<(GroupId, NodeId), ResendBackoff>,
 }
 
 /// Free space that deletes may consume before they free any, in bytes: enough for a checkpoint, and for the log's next
@@ -101,12 +101,12 @@ fn following_bytes(store: &Store, limits: &Limits) -> u64 {
 
 impl Space {
     /// Writes that this node's own disk has room for.
-    pub fn room(&self) -> Room {
+    pub fn room(&self) -> SpaceLevel {
         self.room
     }
 
     /// Writes that a peer has room for, by its last heartbeat.
-    pub fn peer_room(&self, peer: NodeId) -> Room {
+    pub fn peer_room(&self, peer: NodeId) -> SpaceLevel {
         self.peers.get(&peer).copied().unwrap_or_default().room
     }
 
@@ -122,14 +122,14 @@ impl Space {
             types::mark!("entries_kept_back");
             return true;
         }
-        self.entries.insert((group, to), Refused::again(now, matched, before));
+        self.entries.insert((group, to), ResendBackoff::again(now, matched, before));
         false
     }
 
     /// The peer had no room for a snapshot.
     pub fn snapshot_refused(&mut self, now: Now, group: GroupId, by: NodeId) {
         let before = self.snapshots.get(&(group, by)).copied();
-        self.snapshots.insert((group, by), Refused::again(now, 0, before));
+        self.snapshots.insert((group, by), ResendBackoff::again(now, 0, before));
     }
 
     /// Whether to wait before a peer is sent a snapshot.
@@ -141,7 +141,7 @@ impl Space {
     /// Whether there is room for a snapshot of `required_bytes`. If not, its sender is notified once there is room.
     pub fn has_room_for_snapshot(&mut self, required_bytes: u64) -> bool {
         let free_bytes = self.free_bytes.unwrap_or(u64::MAX);
-        let has_room = self.room >= Room::Freeing && free_bytes >= required_bytes;
+        let has_room = self.room >= SpaceLevel::Freeing && free_bytes >= required_bytes;
         if !has_room {
             types::mark!("snapshot_refused_for_room");
             let wanted = self.wanted_bytes.unwrap_or(0).max(required_bytes);
@@ -153,26 +153,26 @@ impl Space {
     /// A copy for a lane. `None` while a peer lacks room, since a group's turn then records the entries that it sent.
     pub fn for_lane(&self) -> Option<Space> {
         let Space { free_bytes, room, ref peers, .. } = *self;
-        let has_room = peers.values().all(|peer| peer.room >= Room::Following);
+        let has_room = peers.values().all(|peer| peer.room >= SpaceLevel::Following);
         has_room.then(|| Space { free_bytes, room, peers: peers.clone(), ..Space::default() })
     }
 
-    fn room_of(&self, free_bytes: u64, store: &Store, limits: &Limits) -> Room {
+    fn room_of(&self, free_bytes: u64, store: &Store, limits: &Limits) -> SpaceLevel {
         if self.log_is_full || free_bytes < store.next_checkpoint_bytes_required() {
-            Room::Nothing
+            SpaceLevel::Nothing
         } else if free_bytes >= required_bytes(store, limits) {
-            Room::Everything
+            SpaceLevel::Everything
         } else if free_bytes >= (limits.disk_free_bytes_min / 2).max(following_bytes(store, limits)) {
-            Room::Following
+            SpaceLevel::Following
         } else {
-            Room::Freeing
+            SpaceLevel::Freeing
         }
     }
 }
 
 impl Disk {
     /// Writes that this node's own disk has room for.
-    pub fn room(&self) -> Room {
+    pub fn room(&self) -> SpaceLevel {
         self.space.room
     }
 
@@ -191,7 +191,7 @@ impl Disk {
             room = self.space.room_of(free_bytes - free_bytes / 16, store, limits).max(before);
         }
         let wanted = self.space.wanted_bytes;
-        let news = room >= Room::Freeing && wanted.is_some_and(|wanted| free_bytes >= wanted);
+        let news = room >= SpaceLevel::Freeing && wanted.is_some_and(|wanted| free_bytes >= wanted);
         if news {
             self.space.wanted_bytes = None;
             self.space.news = self.space.news.wrapping_add(1);
@@ -220,7 +220,7 @@ impl Disk {
 
     /// Records a peer's room. If it has more than before, the peer is sent its missing data at once.
     pub fn on_peer_room(&mut self, from: NodeId, room: u32, news: u32) {
-        let now = PeerRoom { room: Room::from_wire(room), news };
+        let now = PeerSpace { room: SpaceLevel::from_wire(room), news };
         let before = self.space.peers.insert(from, now).unwrap_or_default();
         if now.room > before.room || now.news != before.news {
             self.space.entries.retain(|(_, peer), _| *peer != from);
@@ -239,7 +239,7 @@ impl Disk {
     /// they are refused already or an operator requested the copy.
     pub(super) fn copy_leaves_bytes(&self, config: &NodeConfig, asked: bool) -> u64 {
         let limits = &config.limits;
-        if asked || self.room() < Room::Everything {
+        if asked || self.room() < SpaceLevel::Everything {
             following_bytes(&self.store, limits)
         } else {
             required_bytes(&self.store, limits)
@@ -266,12 +266,12 @@ mod tests {
     #[test]
     fn refused_sends_back_off_until_one_is_accepted() {
         let now = Now { mono_ms: 1_000, ..Now::default() };
-        let mut refused = Refused::again(now, 7, None);
+        let mut refused = ResendBackoff::again(now, 7, None);
         assert_eq!(refused.not_before_ms, 1_200);
         for _ in 0..20 {
-            refused = Refused::again(now, 7, Some(refused));
+            refused = ResendBackoff::again(now, 7, Some(refused));
         }
         assert_eq!(refused.not_before_ms, 31_000);
-        assert_eq!(Refused::again(now, 8, Some(refused)).not_before_ms, 1_200);
+        assert_eq!(ResendBackoff::again(now, 8, Some(refused)).not_before_ms, 1_200);
     }
 }

@@ -9,7 +9,7 @@ use wire::message::{RaftKind, RaftMessage};
 
 use super::Host;
 use crate::{
-    api::{Op, room::Room},
+    api::{Op, space_level::SpaceLevel},
     directory::creates_keyspace,
     disk::space::required_bytes,
     problems,
@@ -70,12 +70,12 @@ fn entry_frees(group: GroupId, data: &[u8]) -> bool {
 
 impl Host<'_> {
     /// Writes that this node's own disk has room for.
-    pub(crate) fn room(&self) -> Room {
+    pub(crate) fn room(&self) -> SpaceLevel {
         self.space.room()
     }
 
     /// Writes that a peer has room for, as far as this node knows.
-    pub(crate) fn peer_room(&self, peer: NodeId) -> Room {
+    pub(crate) fn peer_room(&self, peer: NodeId) -> SpaceLevel {
         self.space.peer_room(peer)
     }
 
@@ -83,14 +83,14 @@ impl Host<'_> {
     /// committed.
     pub(crate) fn refuse_for_space(&self, group: GroupId, command: &Command) -> Option<Problem> {
         types::planted!(if self.has_bug(raft_group::Planted::DeletesNeedRoom)
-            && self.room() < Room::Everything
+            && self.room() < SpaceLevel::Everything
         {
             return Some(problems::no_space(&[self.config.node]));
         });
         if frees(group, command) {
-            return (self.room() < Room::Freeing).then(|| problems::no_space_left(self.config.node));
+            return (self.room() < SpaceLevel::Freeing).then(|| problems::no_space_left(self.config.node));
         }
-        if self.room() < Room::Everything {
+        if self.room() < SpaceLevel::Everything {
             return Some(problems::no_space(&[self.config.node]));
         }
         self.refuse_append(command).or_else(|| self.refuse_for_majority())
@@ -114,13 +114,14 @@ impl Host<'_> {
         let own = self.config.node;
         let room = |node: NodeId| if node == own { self.room() } else { self.peer_room(node) };
         let mut short = self.config.members.clone();
-        short.retain(|node| room(*node) < Room::Everything);
+        short.retain(|node| room(*node) < SpaceLevel::Everything);
         if short.is_empty() {
             return None;
         }
         let there = |peer: NodeId| self.peers.has_heard(peer) && self.peers.seems_there(self.now, peer);
         short.retain(|node| *node == own || there(*node));
-        let has_room = |node: &&NodeId| room(**node) == Room::Everything && (**node == own || there(**node));
+        let has_room =
+            |node: &&NodeId| room(**node) == SpaceLevel::Everything && (**node == own || there(**node));
         let with_room = self.config.members.iter().filter(has_room).count() as u32;
         (with_room < self.config.quorum() && !short.is_empty()).then(|| problems::no_space(&short))
     }
@@ -141,13 +142,13 @@ impl Host<'_> {
     /// them.
     pub(crate) fn entries_taken(&self, group: GroupId, append: &RaftMessage, held: usize) -> usize {
         match self.room() {
-            Room::Everything | Room::Following => append.entries.len(),
-            Room::Freeing if self.refuse_for_majority().is_some() => append.entries.len(),
-            Room::Freeing => {
+            SpaceLevel::Everything | SpaceLevel::Following => append.entries.len(),
+            SpaceLevel::Freeing if self.refuse_for_majority().is_some() => append.entries.len(),
+            SpaceLevel::Freeing => {
                 let new = append.entries[held..].iter();
                 held + new.take_while(|entry| entry_frees(group, &entry.data)).count()
             }
-            Room::Nothing => held,
+            SpaceLevel::Nothing => held,
         }
     }
 
@@ -161,8 +162,9 @@ impl Host<'_> {
     ) -> bool {
         let room = self.peer_room(to);
         let first = message.entries.first().filter(|_| message.kind == RaftKind::Append as i32);
-        let Some(first) = first.filter(|_| room < Room::Following) else { return false };
-        if room == Room::Freeing && (entry_frees(group, &first.data) || self.refuse_for_majority().is_some())
+        let Some(first) = first.filter(|_| room < SpaceLevel::Following) else { return false };
+        if room == SpaceLevel::Freeing
+            && (entry_frees(group, &first.data) || self.refuse_for_majority().is_some())
         {
             return false;
         }

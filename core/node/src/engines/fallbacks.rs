@@ -9,7 +9,7 @@ use types::{Degraded, GroupId};
 
 use super::Engines;
 use crate::{
-    api::{Fatal, standing::Standing},
+    api::{Fatal, participation::Participation},
     degrade::{self, Fallback},
     directory::Directory,
     engine::Host,
@@ -37,7 +37,7 @@ impl Engines {
     pub fn poll_fallback(
         &mut self,
         host: &mut Host<'_>,
-        standing: Standing,
+        standing: Participation,
         group: GroupId,
     ) -> Result<bool, Fatal> {
         let submitted = self.with_fallback(host, standing, group, Fallback::poll)?;
@@ -80,14 +80,14 @@ impl Engines {
     pub fn with_fallback<T>(
         &mut self,
         host: &mut Host<'_>,
-        standing: Standing,
+        standing: Participation,
         group: GroupId,
         call: impl FnOnce(&mut Fallback, &mut Host<'_>, &degrade::Replica) -> Result<T, Fatal>,
     ) -> Result<T, Fatal> {
         let raft = self.raft.get(group).expect("a fallback runs beside its Raft group");
         let replica = degrade::Replica {
             leader: raft.raft().leader(),
-            is_sound: standing == Standing::Member && raft.differs().is_none(),
+            is_sound: standing == Participation::Member && raft.differs().is_none(),
             is_behind: raft.known_index() > host.store.state(group).applied_index,
             facts: self.raft.watch_facts(host.store, host.config, host.now, group),
         };

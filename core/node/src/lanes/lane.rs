@@ -17,13 +17,13 @@ use crate::{
     outbox::Outbox,
     raft::{Message, RaftGroups, reads::Replicas},
     request::{Origin, Place, Submission},
-    request_path::{Borrowed, RequestPath},
+    request_path::{RequestPath, StepContext},
     router::Router,
 };
 
 /// State of the node that all lanes read. The fields are as in [`Host`].
 #[derive(Debug)]
-pub(crate) struct Shared {
+pub(crate) struct SharedState {
     pub now: Now,
     pub boot: u64,
     pub config: NodeConfig,
@@ -52,7 +52,7 @@ pub(crate) struct Parts {
 /// Some Raft groups of a node, with their inputs, requests and rows.
 #[derive(Debug)]
 pub struct Lane {
-    shared: Arc<Shared>,
+    shared: Arc<SharedState>,
     own: Parts,
     work: usize,
     /// An empty buffer, which saves an allocation in each call of the engine.
@@ -62,7 +62,7 @@ pub struct Lane {
 }
 
 impl Lane {
-    pub(crate) fn new(shared: Arc<Shared>, own: Parts, work: usize) -> Lane {
+    pub(crate) fn new(shared: Arc<SharedState>, own: Parts, work: usize) -> Lane {
         Lane { shared, own, work, spare_effects: Vec::new(), result: None }
     }
 
@@ -130,7 +130,7 @@ impl Lane {
 
     /// Gives a request to its group, or to the group's leader. Otherwise the node routes the request after the lanes.
     fn route(&mut self, id: u64) -> Result<(), Fatal> {
-        let Shared { now, ref config, ref directory, cluster_version, .. } = *self.shared;
+        let SharedState { now, ref config, ref directory, cluster_version, .. } = *self.shared;
         let Some(waiting) = self.own.router.get(id) else { return Ok(()) };
         let Ok(Some(group)) = waiting.destination(config, directory, cluster_version) else { return Ok(()) };
         self.give_to_raft(now, id, group).map(drop)
@@ -158,14 +158,14 @@ impl Lane {
 }
 
 impl RequestPath for Lane {
-    fn borrowed(&mut self) -> Borrowed<'_> {
-        let Shared { ref config, ref directory, cluster_version, .. } = *self.shared;
+    fn borrowed(&mut self) -> StepContext<'_> {
+        let SharedState { ref config, ref directory, cluster_version, .. } = *self.shared;
         let Parts { rows, raft, router, clock, outbox, .. } = &mut self.own;
-        Borrowed { config, directory, cluster_version, store: rows.store(), raft, router, clock, outbox }
+        StepContext { config, directory, cluster_version, store: rows.store(), raft, router, clock, outbox }
     }
 
     fn replicas(&self) -> Replicas<'_> {
-        let Shared { config, directory, .. } = &*self.shared;
+        let SharedState { config, directory, .. } = &*self.shared;
         Replicas { config, directory, store: self.own.rows.store(), raft: &self.own.raft }
     }
 

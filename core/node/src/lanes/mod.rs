@@ -17,7 +17,7 @@ use types::{GroupId, NodeId};
 use wire::PeerBody;
 
 pub use self::lane::Lane;
-pub(crate) use self::lane::{Parts, Shared};
+pub(crate) use self::lane::{Parts, SharedState};
 use crate::api::{NodeConfig, Request};
 
 /// The driver's threads.

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use keyspace::{Command, Item, Outcome, Query, QueryAnswer, ValueRow};
-use leaderless::{Refused, Reply};
+use leaderless::{Reply, RequestError};
 use storage::Row;
 use types::{
     Acks, Applied, ErrorCode, GroupId, Guarantee, NodeId, Problem, SessionToken, clock::VersionVector,
 };
 use values::{Answer, Body, Value, codec::encode_value};
 
-use super::{LeaderlessGroups, copies::CopiesNeeded};
+use super::{LeaderlessGroups, copies::CopyRequirement};
 use crate::{
     api::{Op, ReplyBody, Request},
     engine::{Host, ReceiptFacts},
@@ -49,12 +49,12 @@ impl AckSummary {
 }
 
 /// A replica's response to a request.
-pub(super) type ReplicaResult = Result<Reply, Refused>;
+pub(super) type ReplicaResult = Result<Reply, RequestError>;
 
 /// Why there is no answer to show.
-pub(super) enum Failed {
+pub(super) enum AnswerError {
     /// The replica refused the request.
-    Refused(Refused),
+    Refused(RequestError),
     /// The replica's node, or this one, refused the request.
     Problem(Problem),
 }
@@ -68,7 +68,7 @@ pub(super) struct Response {
 }
 
 /// The response to an operation.
-pub(super) fn response_to(op: &Op, result: Result<Reply, Failed>) -> Result<Response, Problem> {
+pub(super) fn response_to(op: &Op, result: Result<Reply, AnswerError>) -> Result<Response, Problem> {
     let (body, acks, context) = match result {
         Ok(Reply::Changed { answers, changed, copies, context }) => {
             let siblings = answers.iter().rev().find_map(|answer| match answer {
@@ -109,12 +109,12 @@ pub(super) fn response_to(op: &Op, result: Result<Reply, Failed>) -> Result<Resp
         Ok(Reply::Spread { copies }) => {
             (ReplyBody::Copies(copies), AckSummary::default(), VersionVector::default())
         }
-        Err(Failed::Refused(Refused::Operation(refusal))) => {
+        Err(AnswerError::Refused(RequestError::Operation(refusal))) => {
             let outcome = Outcome::OperateRefused { revision: 0, refusal };
             (ReplyBody::Outcome(outcome), AckSummary::changed(0), VersionVector::default())
         }
-        Err(Failed::Refused(refused)) => return Err(problem(&refused)),
-        Err(Failed::Problem(problem)) => return Err(problem),
+        Err(AnswerError::Refused(refused)) => return Err(problem(&refused)),
+        Err(AnswerError::Problem(problem)) => return Err(problem),
     };
     Ok(Response { body, acks, context })
 }
@@ -127,7 +127,7 @@ impl LeaderlessGroups {
         group: GroupId,
         id: u64,
         by: Option<NodeId>,
-        result: Result<Reply, Failed>,
+        result: Result<Reply, AnswerError>,
     ) {
         let Some(request) = self.requests.remove(&id) else { return self.part_came(host, group, id, result) };
         match response_to(&request.op, result) {
@@ -148,7 +148,7 @@ pub(super) fn receipt_facts(
     seen: &BTreeMap<GroupId, VersionVector>,
     acks: AckSummary,
 ) -> ReceiptFacts {
-    let copies = CopiesNeeded::new(host, request);
+    let copies = CopyRequirement::new(host, request);
     let requested = request.options.read.unwrap_or(host.directory.contract_of(request).read).guarantee();
     let delivered = if requested == Guarantee::Linearizable { Guarantee::Eventual } else { requested };
     let (required, got) = match acks {
@@ -199,20 +199,20 @@ fn item(key: Vec<u8>, value: &Value, keys_only: bool) -> Item {
     Item { key, row, value_bytes }
 }
 
-fn problem(refused: &Refused) -> Problem {
+fn problem(refused: &RequestError) -> Problem {
     let message = refused.to_string();
     match refused {
-        Refused::Behind { .. } => Problem::not_applied(
+        RequestError::Behind { .. } => Problem::not_applied(
             ErrorCode::TooStale,
             message,
             "use a node on the side of the network where the session was, or read without the session",
         ),
-        Refused::Ahead => Problem::not_applied(
+        RequestError::Ahead => Problem::not_applied(
             ErrorCode::TooStale,
             message,
             "use another node, retry later, or list with read=eventual",
         ),
-        Refused::FewCopies { .. } => Problem {
+        RequestError::FewCopies { .. } => Problem {
             applied: Applied::Applied,
             ..Problem::unknown(
                 ErrorCode::DeadlineExceeded,
@@ -220,18 +220,20 @@ fn problem(refused: &Refused) -> Problem {
                 "do not send it again: the other replicas receive it later; quorate status shows which nodes are missing",
             )
         },
-        Refused::Old { .. } => Problem::not_applied(
+        RequestError::Old { .. } => Problem::not_applied(
             ErrorCode::TooStale,
             message,
             "use a longer bound or read=eventual; quorate status shows which nodes are missing",
         ),
-        Refused::FewAnswers { .. } => Problem::not_applied(
+        RequestError::FewAnswers { .. } => Problem::not_applied(
             ErrorCode::NoQuorum,
             message,
             "use copies=one, or retry later; quorate status shows which nodes are missing",
         ),
-        Refused::LogSlow => problems::deadline_unknown(),
-        Refused::Overloaded { waiting } => problems::overloaded("requests waiting at this replica", waiting),
-        Refused::Operation(_) => unreachable!("it is an outcome"),
+        RequestError::LogSlow => problems::deadline_unknown(),
+        RequestError::Overloaded { waiting } => {
+            problems::overloaded("requests waiting at this replica", waiting)
+        }
+        RequestError::Operation(_) => unreachable!("it is an outcome"),
     }
 }

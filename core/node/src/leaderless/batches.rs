@@ -14,7 +14,7 @@ use types::{
 
 use super::{
     LeaderlessGroups,
-    answers::{AckSummary, Failed, receipt_facts, response_to},
+    answers::{AckSummary, AnswerError, receipt_facts, response_to},
     requests::cannot,
 };
 use crate::{
@@ -100,7 +100,7 @@ impl LeaderlessGroups {
         host: &mut Host<'_>,
         group: GroupId,
         part: u64,
-        result: Result<ReplicaReply, Failed>,
+        result: Result<ReplicaReply, AnswerError>,
     ) {
         let Some((_, batch, place)) = self.batches.find(part) else { return };
         let Op::Each(ops) = &batch.request.op else { unreachable!("only batches have parts") };

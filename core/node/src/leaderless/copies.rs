@@ -18,18 +18,18 @@ use crate::{
 };
 
 /// Copies behind one request.
-pub(super) struct CopiesNeeded<'a> {
+pub(super) struct CopyRequirement<'a> {
     contract: Contract,
     options: &'a Options,
     /// Number of nodes that have a copy.
     pub of: u32,
 }
 
-impl CopiesNeeded<'_> {
-    pub fn new<'a>(host: &Host<'_>, request: &'a Request) -> CopiesNeeded<'a> {
+impl CopyRequirement<'_> {
+    pub fn new<'a>(host: &Host<'_>, request: &'a Request) -> CopyRequirement<'a> {
         let contract = host.directory.contract_of(request);
         let of = contract.replicas.unwrap_or(host.config.nodes());
-        CopiesNeeded { contract, options: &request.options, of }
+        CopyRequirement { contract, options: &request.options, of }
     }
 
     fn majority(&self) -> u32 {
@@ -61,7 +61,7 @@ impl CopiesNeeded<'_> {
 /// request. A replica that has only just fallen silent counts as reachable: a request that needs it ends at its
 /// deadline, and the answer states the outcome. A replica that was never heard does not count.
 pub(super) fn refuse_side(host: &Host<'_>, group: GroupId, request: &Request, op: &Op) -> Option<Problem> {
-    let copies = CopiesNeeded::new(host, request);
+    let copies = CopyRequirement::new(host, request);
     let contract = copies.contract;
     let read = request.options.read.unwrap_or(contract.read);
     let needed = match op {

@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use leaderless::{Config, Failed, Input, Output, Replica};
+use leaderless::{Config, Input, Output, Replica, ReplicaFailure};
 use raft_group::GroupReady;
 use storage::{Store, StoreError, wal::RecoveredGroup};
 use types::{Entry, GroupId, GroupWrite, LogPosition, Now};
@@ -36,11 +36,11 @@ pub enum ReplicaError {
     },
 }
 
-impl From<Failed<StoreError>> for ReplicaError {
-    fn from(failed: Failed<StoreError>) -> ReplicaError {
+impl From<ReplicaFailure<StoreError>> for ReplicaError {
+    fn from(failed: ReplicaFailure<StoreError>) -> ReplicaError {
         match failed {
-            Failed::Rows(error) => ReplicaError::Store(error),
-            corrupt @ Failed::Corrupt { .. } => ReplicaError::Corrupt(corrupt.to_string()),
+            ReplicaFailure::Rows(error) => ReplicaError::Store(error),
+            corrupt @ ReplicaFailure::Corrupt { .. } => ReplicaError::Corrupt(corrupt.to_string()),
         }
     }
 }

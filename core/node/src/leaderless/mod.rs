@@ -36,12 +36,12 @@ use crate::{
     api::{Fatal, NodeEvent, Op, Request},
     engine::Host,
 };
-use answers::Failed;
+use answers::AnswerError;
 pub(crate) use batches::validate;
 use log::{ReplicaError, Replicas, Work};
 use long_messages::LongMessages;
 pub(crate) use requests::cannot;
-pub(crate) use rows::OnlyRead;
+pub(crate) use rows::ReadOnlyRows;
 
 /// Ticks before a request's deadline at which its replica reports how far the request got.
 const TICKS_BEFORE_DEADLINE: u64 = 4;
@@ -243,7 +243,7 @@ impl LeaderlessGroups {
                 Output::Send { to, bytes } => self.send(host, group, to, bytes.into()),
                 Output::Reply { id, reply } => {
                     if !self.tell_peer(host, group, id, &reply) {
-                        self.answer(host, group, id, None, reply.map_err(Failed::Refused));
+                        self.answer(host, group, id, None, reply.map_err(AnswerError::Refused));
                     }
                 }
                 Output::BadMessage { from, error } => host.disconnect(from, error.to_string()),

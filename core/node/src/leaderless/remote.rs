@@ -16,7 +16,7 @@ use wire::{
 
 use super::{
     LeaderlessGroups,
-    answers::{Failed, ReplicaResult},
+    answers::{AnswerError, ReplicaResult},
     requests::refuse_for_space,
 };
 use crate::{
@@ -30,16 +30,16 @@ use crate::{
 #[derive(Debug, Default)]
 pub(super) struct RemoteReplicas {
     /// Requests forwarded to other nodes, by the number of the attempt. Each attempt gets a new number.
-    forwarded: BTreeMap<u64, Forwarded>,
+    forwarded: BTreeMap<u64, ForwardedRequest>,
     /// Requests from other nodes, by their local number.
-    taken: BTreeMap<u64, Taken>,
+    taken: BTreeMap<u64, PeerRequest>,
     seen: ForwardsSeen,
     /// Random number of each peer's last start.
     boots: BTreeMap<NodeId, u64>,
 }
 
 #[derive(Clone, Debug)]
-struct Forwarded {
+struct ForwardedRequest {
     /// Number of the request, or of a part of one.
     id: u64,
     group: GroupId,
@@ -53,7 +53,7 @@ struct Forwarded {
     sent: Option<(NodeId, u64)>,
 }
 
-impl Forwarded {
+impl ForwardedRequest {
     fn is_read(&self) -> bool {
         !matches!(self.request, Ask::Change { .. })
     }
@@ -74,7 +74,7 @@ impl Forwarded {
 }
 
 #[derive(Debug)]
-struct Taken {
+struct PeerRequest {
     from: NodeId,
     boot: u64,
     id: u64,
@@ -96,8 +96,17 @@ impl LeaderlessGroups {
         }
         let holders = host.config.holders(group, replicas);
         let came_ms = host.now.mono_ms;
-        let forwarded =
-            Forwarded { id, group, values, holders, request, came_ms, deadline_ms, tries: 0, sent: None };
+        let forwarded = ForwardedRequest {
+            id,
+            group,
+            values,
+            holders,
+            request,
+            came_ms,
+            deadline_ms,
+            tries: 0,
+            sent: None,
+        };
         self.forward(host, forwarded);
         Ok(())
     }
@@ -116,7 +125,7 @@ impl LeaderlessGroups {
     }
 
     /// Sends a request to a reachable replica. Retries rotate through the replicas.
-    fn forward(&mut self, host: &mut Host<'_>, mut forwarded: Forwarded) {
+    fn forward(&mut self, host: &mut Host<'_>, mut forwarded: ForwardedRequest) {
         let there = self.askable(host, &forwarded.holders);
         let number = host.ids.take(1);
         // The node's id offsets the choice, so that nodes start with different replicas.
@@ -142,13 +151,13 @@ impl LeaderlessGroups {
         let now = host.now;
         let remote = &mut self.remote;
         remote.taken.retain(|_, taken| now.mono_ms < taken.deadline_ms + FORWARD_SILENCE_MS);
-        let due = |forwarded: &Forwarded| match forwarded.sent {
+        let due = |forwarded: &ForwardedRequest| match forwarded.sent {
             _ if now.mono_ms >= forwarded.deadline_ms => true,
             Some((_, sent_ms)) => forwarded.is_read() && now.mono_ms >= forwarded.patient_until_ms(sent_ms),
             None => true,
         };
         let no_quorum_after_ms = host.config.timing.no_quorum_after_ms;
-        let due: Vec<(u64, Forwarded)> =
+        let due: Vec<(u64, ForwardedRequest)> =
             remote.forwarded.extract_if(.., |_, forwarded| due(forwarded)).collect();
         for (_, forwarded) in due {
             let problem = if now.mono_ms >= forwarded.deadline_ms {
@@ -162,7 +171,7 @@ impl LeaderlessGroups {
                 self.forward(host, forwarded);
                 continue;
             };
-            self.answer(host, forwarded.group, forwarded.id, None, Err(Failed::Problem(problem)));
+            self.answer(host, forwarded.group, forwarded.id, None, Err(AnswerError::Problem(problem)));
         }
     }
 
@@ -182,16 +191,16 @@ impl LeaderlessGroups {
 
     /// Handles the requests in flight to a peer, which may be lost: reads are retried, and changes fail.
     fn unheard_from(&mut self, host: &mut Host<'_>, peer: NodeId) {
-        let asked = |forwarded: &Forwarded| forwarded.sent.is_some_and(|(to, _)| to == peer);
-        let lost: Vec<(u64, Forwarded)> =
+        let asked = |forwarded: &ForwardedRequest| forwarded.sent.is_some_and(|(to, _)| to == peer);
+        let lost: Vec<(u64, ForwardedRequest)> =
             self.remote.forwarded.extract_if(.., |_, forwarded| asked(forwarded)).collect();
         for (number, forwarded) in lost {
             if forwarded.is_read() {
                 // The next tick sends the read to another replica, under a new number.
-                self.remote.forwarded.insert(number, Forwarded { sent: None, ..forwarded });
+                self.remote.forwarded.insert(number, ForwardedRequest { sent: None, ..forwarded });
             } else {
                 let problem = problems::replica_lost(peer);
-                self.answer(host, forwarded.group, forwarded.id, None, Err(Failed::Problem(problem)));
+                self.answer(host, forwarded.group, forwarded.id, None, Err(AnswerError::Problem(problem)));
             }
         }
     }
@@ -231,7 +240,7 @@ impl LeaderlessGroups {
         }
         let id = host.ids.take(1);
         let deadline_ms = host.now.mono_ms + ask.timeout_ms.min(FORWARD_TIMEOUT_MS_MAX);
-        self.remote.taken.insert(id, Taken { from, boot: ask.boot, id: ask.id, deadline_ms });
+        self.remote.taken.insert(id, PeerRequest { from, boot: ask.boot, id: ask.id, deadline_ms });
         self.give(host, group, Input::Request { id, request, deadline_ms })
     }
 
@@ -244,7 +253,7 @@ impl LeaderlessGroups {
         id: u64,
         result: &ReplicaResult,
     ) -> bool {
-        let Some(Taken { from, boot, id, .. }) = self.remote.taken.remove(&id) else { return false };
+        let Some(PeerRequest { from, boot, id, .. }) = self.remote.taken.remove(&id) else { return false };
         let response =
             LeaderlessResponse { id, boot, told: Some(encode_reply(result).into()), no_space: false };
         host.send(group, from, PeerBody::LeaderlessResponse(response));
@@ -253,7 +262,7 @@ impl LeaderlessGroups {
 
     /// Handles a peer's response: its replica's result, or a notice that the replica has no space or has not started.
     pub(super) fn on_reply(&mut self, host: &mut Host<'_>, from: NodeId, answer: &LeaderlessResponse) {
-        let asked = |forwarded: &Forwarded| forwarded.sent.is_some_and(|(to, _)| to == from);
+        let asked = |forwarded: &ForwardedRequest| forwarded.sent.is_some_and(|(to, _)| to == from);
         let waits = self.remote.forwarded.get(&answer.id).is_some_and(asked);
         if answer.boot != host.boot || !waits {
             return;
@@ -261,13 +270,13 @@ impl LeaderlessGroups {
         let mut forwarded = self.remote.forwarded.remove(&answer.id).expect("it was just there");
         let result = match &answer.told {
             Some(encoded) => match decode_reply(encoded, forwarded.values) {
-                Ok(result) => result.map_err(Failed::Refused),
+                Ok(result) => result.map_err(AnswerError::Refused),
                 Err(error) => {
                     host.disconnect(from, format!("a replica's response cannot be decoded: {error}"));
-                    Err(Failed::Problem(forwarded.unheard()))
+                    Err(AnswerError::Problem(forwarded.unheard()))
                 }
             },
-            None if answer.no_space => Err(Failed::Problem(problems::no_space(&[from]))),
+            None if answer.no_space => Err(AnswerError::Problem(problems::no_space(&[from]))),
             None => {
                 // The request had no effect. The next tick retries it, at another replica or the same.
                 forwarded.sent = None;

@@ -13,10 +13,10 @@ use values::{Context, Operation, Part};
 
 use super::{
     LeaderlessGroups,
-    copies::{CopiesNeeded, refuse_side},
+    copies::{CopyRequirement, refuse_side},
 };
 use crate::{
-    api::{Op, Request, room::Room},
+    api::{Op, Request, space_level::SpaceLevel},
     engine::Host,
     problems,
     request::value_kinds::refuse_op,
@@ -61,7 +61,7 @@ impl LeaderlessGroups {
             ));
         }
         let after = with_what_was_read(after, op)?;
-        let copies = CopiesNeeded::new(host, request);
+        let copies = CopyRequirement::new(host, request);
         let change = |key: &Vec<u8>, change| Ask::Change {
             key: key.clone(),
             change,
@@ -126,9 +126,9 @@ pub(super) fn refuse_for_space(host: &Host<'_>, ask: &Ask) -> Option<Problem> {
     let node = host.config.node;
     match ask {
         Ask::Change { change: Change::Delete | Change::End, .. } => {
-            (host.room() < Room::Freeing).then(|| problems::no_space_left(node))
+            (host.room() < SpaceLevel::Freeing).then(|| problems::no_space_left(node))
         }
-        Ask::Change { .. } => (host.room() < Room::Everything).then(|| problems::no_space(&[node])),
+        Ask::Change { .. } => (host.room() < SpaceLevel::Everything).then(|| problems::no_space(&[node])),
         _ => None,
     }
 }

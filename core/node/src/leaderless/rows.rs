@@ -88,18 +88,18 @@ impl<'a> StoreRows<'a> {
         Ok(())
     }
 
-    fn read(&self) -> OnlyRead<'_> {
-        OnlyRead { rows: &*self.store, group: self.group }
+    fn read(&self) -> ReadOnlyRows<'_> {
+        ReadOnlyRows { rows: &*self.store, group: self.group }
     }
 }
 
 /// Read-only view of the same rows.
-pub(crate) struct OnlyRead<'a> {
+pub(crate) struct ReadOnlyRows<'a> {
     pub rows: &'a dyn ReadRows,
     pub group: GroupId,
 }
 
-impl OnlyRead<'_> {
+impl ReadOnlyRows<'_> {
     fn rest(&self, key: &[u8], value: &mut Vec<u8>) -> Result<(), StoreError> {
         for number in 1.. {
             if value.len() < number * ROW_PART_BYTES {
@@ -120,7 +120,7 @@ fn part_key(key: &[u8], number: usize) -> Vec<u8> {
     }
 }
 
-impl Rows for OnlyRead<'_> {
+impl Rows for ReadOnlyRows<'_> {
     type Error = StoreError;
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {

@@ -1,10 +1,10 @@
 //! This node's list of the superseded writes of a leaderless keyspace. The lists of nodes that meet converge (guarantee
-//! G-SUPERSEDED, [`leaderless::Superseded`]).
+//! G-SUPERSEDED, [`leaderless::SupersededRecord`]).
 
 use storage::Store;
 use types::{Problem, contract::Replication};
 
-use super::{LeaderlessGroups, fatal, rows::OnlyRead};
+use super::{LeaderlessGroups, fatal, rows::ReadOnlyRows};
 use crate::{
     api::{
         Fatal, NodeConfig,
@@ -45,7 +45,7 @@ impl LeaderlessGroups {
         let mut page = SupersededPage::default();
         for (shard, group) in (0_u32..).zip(groups) {
             let replica = self.replicas.get(group).expect("all are here");
-            let rows = OnlyRead { rows: store, group };
+            let rows = ReadOnlyRows { rows: store, group };
             let is_next = shard >= first && page.next.is_none();
             let after = if shard == first { place } else { &[] };
             let bytes_max = if is_next { PAGE_BYTES } else { 0 };

@@ -67,7 +67,7 @@ pub struct PeerStatus {
 
 /// Invariant: `total_ms` is the sum of `intervals_ms`, of which there are [`INTERVALS_MAX`] at most.
 #[derive(Clone, Debug)]
-struct Heard {
+struct ArrivalHistory {
     /// Time of the peer's last message.
     last_ms: u64,
     /// Time up to which the intervals include its messages.
@@ -82,7 +82,7 @@ struct Heard {
 pub struct Suspicion {
     heartbeat_ms: u64,
     ticked_ms: Option<u64>,
-    heard: BTreeMap<NodeId, Heard>,
+    heard: BTreeMap<NodeId, ArrivalHistory>,
     /// Times of this node's last message and last heartbeat to each peer.
     said_ms: BTreeMap<NodeId, (u64, Option<u64>)>,
 }
@@ -139,7 +139,7 @@ impl Suspicion {
 
     /// Notes a message from a peer. Messages within one heartbeat count once, so load does not change the intervals.
     pub fn on_message(&mut self, now: Now, from: NodeId) {
-        let new = || Heard {
+        let new = || ArrivalHistory {
             last_ms: now.mono_ms,
             noted_ms: now.mono_ms,
             intervals_ms: VecDeque::new(),
@@ -188,7 +188,7 @@ impl Suspicion {
     }
 }
 
-impl Heard {
+impl ArrivalHistory {
     fn note(&mut self, interval_ms: u64) {
         self.intervals_ms.push_back(interval_ms);
         self.total_ms += interval_ms;

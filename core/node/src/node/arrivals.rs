@@ -9,7 +9,7 @@ use crate::{
         watch::{WatchEvent, WatchRequest},
     },
     request::{Origin, Submission},
-    router::unknown_keyspaces::{Arrival, Arrived},
+    router::unknown_keyspaces::{Arrival, DeferredRequest},
 };
 
 impl Node {
@@ -51,15 +51,17 @@ impl Node {
         let released = self.unknown.release(now, &self.config, &self.directory, &self.engines.raft, followed);
         for (Arrival { token, deadline_ms, what, .. }, refusal) in released {
             match (what, refusal) {
-                (Arrived::Request(request), None) => {
+                (DeferredRequest::Request(request), None) => {
                     self.submit(Submission::new(Origin::Client { token }, *request, deadline_ms));
                 }
-                (Arrived::Watch(request, asks), None) => {
+                (DeferredRequest::Watch(request, asks), None) => {
                     self.admit_watch(token, request);
                     (0..asks).for_each(|_| self.watches.ask(token));
                 }
-                (Arrived::Request(_), Some(problem)) => self.outbox.reply(token, Err(problem)),
-                (Arrived::Watch(..), Some(problem)) => self.outbox.notify(token, WatchEvent::Ended(problem)),
+                (DeferredRequest::Request(_), Some(problem)) => self.outbox.reply(token, Err(problem)),
+                (DeferredRequest::Watch(..), Some(problem)) => {
+                    self.outbox.notify(token, WatchEvent::Ended(problem))
+                }
             }
         }
         if let Some(submission) = self.unknown.request_proof(now, &self.config) {

@@ -5,7 +5,7 @@ use wire::{PeerBody, PeerMessage};
 
 use super::Node;
 use crate::{
-    api::{Fatal, Input, standing::Standing},
+    api::{Fatal, Input, participation::Participation},
     lanes::LaneInput,
     problems,
     request_path::RequestPath,
@@ -29,7 +29,7 @@ impl Node {
             Input::Tick => self.on_tick(now)?,
             Input::Standing(standing) => self.standing = standing,
             // This node's answer could depend on a vote that it has forgotten.
-            Input::Peer { .. } if self.standing != Standing::Member => {}
+            Input::Peer { .. } if self.standing != Participation::Member => {}
             Input::Peer { from, message } => {
                 self.clock.observe(Hlc(message.hlc));
                 self.on_peer(now, from, message)?;
@@ -101,7 +101,7 @@ impl Node {
         self.with_engines(now, |engines, host| engines.leaderless.tick(host))?;
         let keep_alives = self.router.due_keep_alives(now);
         self.submit_all(keep_alives);
-        let takes_part = self.standing == Standing::Member;
+        let takes_part = self.standing == Participation::Member;
         self.with_engines(now, |engines, host| engines.raft.tick(host, takes_part))
     }
 
@@ -176,7 +176,7 @@ impl Node {
 
     fn on_space(&mut self, now: Now, free_bytes: u64, log_is_full: bool) {
         types::planted!(if self.config.has_bug(raft_group::Planted::RoomNeverNoticed)
-            && self.disk.room() == crate::Room::Nothing
+            && self.disk.room() == crate::SpaceLevel::Nothing
         {
             return;
         });

@@ -13,13 +13,13 @@ use crate::{
         Fatal,
         catalog::{Fact, KeyspaceInfo},
         lost_writes::LostItem,
-        room::Room,
+        space_level::SpaceLevel,
         superseded::SupersededPage,
     },
     catalog,
     members::suspicion::PeerStatus,
     problems,
-    raft::{compare::Compared, group::Group, lost_writes, slow_log::LogStatus},
+    raft::{compare::ComparisonResult, group::Group, lost_writes, slow_log::LogStatus},
     status::NodeStatus,
 };
 
@@ -42,7 +42,7 @@ impl Node {
             leaderless: engines.leaderless_status(now, directory, store),
             paxos: engines.paxos_status(config, directory, store, peers),
             pending_requests: self.router.len() as u64,
-            disk_has_space: self.disk.room() == Room::Everything,
+            disk_has_space: self.disk.room() == SpaceLevel::Everything,
             disk: self.disk.status(config),
             lost_writes: self.engines.raft.lost_writes(),
             hlc: self.clock.last(),
@@ -55,7 +55,7 @@ impl Node {
     }
 
     /// The last comparison of a group's replicas.
-    pub fn compared(&self, now: Now, group: GroupId) -> Option<Compared> {
+    pub fn compared(&self, now: Now, group: GroupId) -> Option<ComparisonResult> {
         self.engines.raft.compared(now, &self.config, group)
     }
 

@@ -7,10 +7,10 @@ use wire::PeerBody;
 
 use super::Node;
 use crate::{
-    api::{Fatal, Request, standing::Standing},
+    api::{Fatal, Request, participation::Participation},
     disk::space::Space,
     engine::SPARE_ITEMS_MAX,
-    lanes::{Lane, LaneInput, Lanes, Parts, Shared, counts_pending},
+    lanes::{Lane, LaneInput, Lanes, Parts, SharedState, counts_pending},
     members::Peers,
     outbox::Outbox,
     router::routing::{is_for_fallback, only_group_of},
@@ -25,7 +25,7 @@ struct Plan {
 impl Node {
     /// The group of a client's request, if a lane can handle the request.
     pub(super) fn lane_group_of_request(&self, request: &Request) -> Option<GroupId> {
-        if self.config.lanes == 1 || self.standing != Standing::Member || counts_pending(request) {
+        if self.config.lanes == 1 || self.standing != Participation::Member || counts_pending(request) {
             return None;
         }
         only_group_of(&self.directory, request).filter(|group| {
@@ -109,7 +109,7 @@ impl Node {
 
     fn run_lanes(&mut self, now: Now, lanes: &mut dyn Lanes, plan: Plan, space: &Space) -> Result<(), Fatal> {
         types::mark!("lanes_ran");
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedState {
             now,
             boot: self.boot,
             config: self.config.clone(),
@@ -131,7 +131,7 @@ impl Node {
         self.take_back(now, parts)
     }
 
-    fn lend(&mut self, shared: &Arc<Shared>, plan: Plan, space: &Space) -> Vec<Lane> {
+    fn lend(&mut self, shared: &Arc<SharedState>, plan: Plan, space: &Space) -> Vec<Lane> {
         let busy = plan.groups.into_iter().enumerate().filter(|(lane, _)| plan.work[*lane] > 0);
         let (numbers, groups): (Vec<_>, Vec<_>) = busy.unzip();
         types::planted!(let first_numbers = self.router.lend_ids().clone());

@@ -23,11 +23,11 @@ mod requests;
 use keyspace::{Query, Txn};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
-use storage::{Store, wal::Recovered};
+use storage::{Store, wal::RecoveredWal};
 use types::{GroupId, Now};
 
 use crate::{
-    api::{Fatal, NodeConfig, Op, Request, standing::Standing},
+    api::{Fatal, NodeConfig, Op, Request, participation::Participation},
     catalog::Catalog,
     clock::NodeClock,
     degrade::{self, Fallback},
@@ -50,7 +50,7 @@ pub struct Node {
     config: NodeConfig,
     /// Random number of this start.
     boot: u64,
-    standing: Standing,
+    standing: Participation,
     clock: NodeClock,
     directory: Directory,
     unknown: UnknownKeyspaces,
@@ -72,12 +72,12 @@ impl Node {
     ///
     /// # Errors
     /// When the log and the state store do not fit together. Nothing on disk is changed.
-    pub fn recover(now: Now, config: NodeConfig, log: Recovered, store: Store) -> Result<Node, Fatal> {
+    pub fn recover(now: Now, config: NodeConfig, log: RecoveredWal, store: Store) -> Result<Node, Fatal> {
         types::planted!(storage::planted::plant(config.planted.map(|bug| format!("{bug:?}")).as_deref()));
         let boot = ChaCha8Rng::seed_from_u64(config.seed).next_u64();
         let mut node = Node {
             boot,
-            standing: Standing::default(),
+            standing: Participation::default(),
             clock: NodeClock::default(),
             directory: Directory::default(),
             unknown: UnknownKeyspaces::default(),

@@ -4,8 +4,8 @@ use types::{ErrorCode, GroupId, NodeId, Now, Problem, SessionToken, contract::Re
 
 use super::Node;
 use crate::{
-    api::standing::Standing,
-    backup::{self, Viewed},
+    api::participation::Participation,
+    backup::{self, ViewOutcome},
     directory::META_NAME,
     problems,
 };
@@ -80,8 +80,8 @@ impl Node {
         shard: u32,
         session: &SessionToken,
         index: Option<u64>,
-    ) -> Result<Viewed, Problem> {
-        if self.standing == Standing::Refused {
+    ) -> Result<ViewOutcome, Problem> {
+        if self.standing == Participation::Refused {
             return Err(problems::disk_refused(self.config.node));
         }
         backup::view(

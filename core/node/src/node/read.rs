@@ -5,7 +5,7 @@ use types::{GroupId, Now, contract::Read};
 
 use super::Node;
 use crate::{
-    api::{Fatal, Op, Reply, Request, standing::Standing},
+    api::{Fatal, Op, Reply, Request, participation::Participation},
     raft::read_proof::ReadProof,
     request_path::RequestPath,
     router::routing,
@@ -47,7 +47,7 @@ impl Node {
     /// The group of a valid read of one key, unless a fallback must see the read.
     pub fn group_of_read(&self, request: &Request) -> Option<GroupId> {
         let (directory, version) = (&self.directory, self.cluster_version());
-        if !matches!(request.op, Op::Query(Query::Get { .. })) || self.standing != Standing::Member {
+        if !matches!(request.op, Op::Query(Query::Get { .. })) || self.standing != Participation::Member {
             return None;
         }
         self.router.check(&self.config, directory, version, request).ok()?;

@@ -9,13 +9,13 @@ use types::{Acks, GroupId, Guarantee, Hlc, Now, Problem};
 
 use super::Node;
 use crate::{
-    api::{Fatal, Op, Reply, ReplyBody, Request, standing::Standing},
+    api::{Fatal, Op, Reply, ReplyBody, Request, participation::Participation},
     degrade::Step,
     engine::{Host, ReceiptFacts},
     problems,
     raft::{RaftGroups, lost_writes, reads::Replicas},
     request::{Origin, Place, Submission},
-    request_path::{Borrowed, RequestPath},
+    request_path::{RequestPath, StepContext},
     router::Router,
 };
 
@@ -23,7 +23,7 @@ impl Node {
     /// Accepts a request, or refuses it at once. An operation of several steps is replaced by its first step.
     pub(super) fn submit(&mut self, submission: Submission) {
         let Submission { origin, deadline_ms, .. } = submission;
-        if self.standing == Standing::Refused {
+        if self.standing == Participation::Refused {
             return self.reply(origin, Err(problems::disk_refused(self.config.node)));
         }
         let Origin::Client { token } = origin else { return self.admit(submission) };
@@ -158,8 +158,8 @@ impl Node {
 }
 
 impl RequestPath for Node {
-    fn borrowed(&mut self) -> Borrowed<'_> {
-        Borrowed {
+    fn borrowed(&mut self) -> StepContext<'_> {
+        StepContext {
             config: &self.config,
             directory: &self.directory,
             cluster_version: self.catalog.cluster_version(),

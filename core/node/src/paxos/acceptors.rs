@@ -5,7 +5,7 @@
 //! ([`super::deletions`]). Beside it is a record of two ballots: the highest promised, and that of the register. Both
 //! change in one entry. One more record is the floor of all keys without a register.
 
-use paxos::{Acceptor, AcceptorState, Ballot, Floor, KEY_BYTES_MAX, Question, Register, Reply};
+use paxos::{Acceptor, AcceptorRequest, AcceptorState, Ballot, Floor, KEY_BYTES_MAX, Register, Reply};
 use storage::{ReadRows, Store, StoreError};
 use types::{
     GroupId, NodeId,
@@ -15,7 +15,7 @@ use wire::message::PaxosAsk;
 
 use super::{AcceptorError, PaxosGroups, messages};
 use crate::{
-    api::{Fatal, room::Room},
+    api::{Fatal, space_level::SpaceLevel},
     disk::own_log::RowChange,
     engine::Host,
 };
@@ -66,7 +66,7 @@ pub(super) fn acceptor(store: &Store, group: GroupId, key: &[u8]) -> Result<(Acc
 }
 
 /// A batch of keys, and the key to continue at; `None` after the last.
-type SomeKeys = (Vec<Vec<u8>>, Option<Vec<u8>>);
+type KeyBatch = (Vec<Vec<u8>>, Option<Vec<u8>>);
 
 /// The next keys for which this node's acceptors have state, at most `max`.
 pub(super) fn keys_from(
@@ -74,7 +74,7 @@ pub(super) fn keys_from(
     group: GroupId,
     start: &[u8],
     max: usize,
-) -> Result<SomeKeys, StoreError> {
+) -> Result<KeyBatch, StoreError> {
     let (prefix, end) = (record_key(&[]), [&RESERVED_KEY_PREFIX[..], &[BALLOTS + 1]].concat());
     let start = [&prefix, start].concat();
     let (mut keys, mut next) = (Vec::new(), None);
@@ -145,31 +145,31 @@ impl PaxosGroups {
         host: &mut Host<'_>,
         group: GroupId,
         key: &[u8],
-        question: Question,
+        question: AcceptorRequest,
     ) -> Result<Option<(u64, Reply)>, AcceptorError> {
         let (mut acceptor, index) = acceptor(host.store, group, key)?;
         let before = acceptor;
         let memtable_full = host.is_memory_full();
         let needed = match &question {
-            Question::Accept { register, .. } => {
+            AcceptorRequest::Accept { register, .. } => {
                 let held_bytes = host.store.meta(group, key)?.map_or(0, |row| row.value_bytes);
                 let grows = register.len() as u64 > held_bytes + DELETION_BYTES;
-                if grows { Room::Following } else { Room::Freeing }
+                if grows { SpaceLevel::Following } else { SpaceLevel::Freeing }
             }
-            _ => Room::Freeing,
+            _ => SpaceLevel::Freeing,
         };
         let has_room = host.room() >= needed && !memtable_full;
-        types::planted!(if matches!(question, Question::Accept { .. })
+        types::planted!(if matches!(question, AcceptorRequest::Accept { .. })
             && host.has_bug(raft_group::Planted::OldBallotAccepted)
         {
             acceptor = Acceptor::default();
         });
         let mut changes = Vec::new();
         let reply = match question {
-            Question::Look => {
+            AcceptorRequest::Look => {
                 return Ok(Some((index, Reply::Holds { accepted: acceptor.accepted, register: None })));
             }
-            Question::Prepare { ballot, known } => match acceptor.prepare(ballot) {
+            AcceptorRequest::Prepare { ballot, known } => match acceptor.prepare(ballot) {
                 Ok(()) => {
                     let accepted = acceptor.accepted;
                     let sent = if accepted == known { None } else { Some(register(host.store, group, key)?) };
@@ -177,7 +177,7 @@ impl PaxosGroups {
                 }
                 Err(refused) => Reply::Refused { promised: refused.promised },
             },
-            Question::Accept { ballot, next, register } => match acceptor.accept(ballot, next) {
+            AcceptorRequest::Accept { ballot, next, register } => match acceptor.accept(ballot, next) {
                 Ok(new) => {
                     if new {
                         let value = (!register.is_empty()).then(|| register.to_vec());
@@ -187,10 +187,10 @@ impl PaxosGroups {
                 }
                 Err(refused) => Reply::Refused { promised: refused.promised },
             },
-            Question::Settle { ballot, register } => {
+            AcceptorRequest::Settle { ballot, register } => {
                 return self.settle(host, group, key, ballot, register, has_room);
             }
-            Question::Forget { ballot } => return self.forget_key(host, group, key, ballot, has_room),
+            AcceptorRequest::Forget { ballot } => return self.forget_key(host, group, key, ballot, has_room),
         };
         if acceptor == before {
             return Ok(Some((index, reply)));
@@ -300,10 +300,10 @@ impl PaxosGroups {
     }
 }
 
-fn fits(key: &[u8], question: &Question) -> bool {
+fn fits(key: &[u8], question: &AcceptorRequest) -> bool {
     let register_bytes = match question {
-        Question::Accept { register, .. } | Question::Settle { register, .. } => register.len(),
-        Question::Look | Question::Prepare { .. } | Question::Forget { .. } => 0,
+        AcceptorRequest::Accept { register, .. } | AcceptorRequest::Settle { register, .. } => register.len(),
+        AcceptorRequest::Look | AcceptorRequest::Prepare { .. } | AcceptorRequest::Forget { .. } => 0,
     };
     (1..=KEY_BYTES_MAX).contains(&key.len()) && !is_reserved_key(key) && register_bytes <= VALUE_BYTES_MAX
 }

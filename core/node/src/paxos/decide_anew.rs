@@ -20,15 +20,15 @@ const FIRST_ID: u64 = 1 << 63;
 
 /// Progress of deciding all registers anew.
 #[derive(Debug, Default)]
-pub(super) struct DecideAnew {
+pub(super) struct RedecisionProgress {
     /// The last run that ended.
     done: u64,
-    running: Option<Running>,
+    running: Option<RedecisionRun>,
     last_id: u64,
 }
 
 #[derive(Debug)]
-struct Running {
+struct RedecisionRun {
     run: u64,
     /// Remaining groups, with the current group last.
     groups: Vec<GroupId>,
@@ -37,7 +37,7 @@ struct Running {
     open: BTreeSet<u64>,
 }
 
-impl DecideAnew {
+impl RedecisionProgress {
     /// Notes that an operation was decided. Returns whether it belongs to deciding anew.
     pub(super) fn decided(&mut self, id: u64) -> bool {
         if let Some(running) = &mut self.running {
@@ -67,7 +67,7 @@ impl PaxosGroups {
             return;
         }
         let groups = self.groups();
-        self.anew.running = Some(Running { run, groups, next: Vec::new(), open: BTreeSet::new() });
+        self.anew.running = Some(RedecisionRun { run, groups, next: Vec::new(), open: BTreeSet::new() });
     }
 
     /// Continues to decide keys anew.

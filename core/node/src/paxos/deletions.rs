@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use paxos::{Ballot, Question, Register, Reply};
+use paxos::{AcceptorRequest, Ballot, Register, Reply};
 use storage::ReadRows;
 use types::{GroupId, NodeId, limits::RESERVED_KEY_PREFIX};
 
@@ -31,11 +31,11 @@ pub(super) struct Deletions {
     next: Vec<u8>,
     looked_ms: u64,
     /// Deletions that acceptors were asked to settle, by the number of the round.
-    settling: BTreeMap<u64, Settling>,
+    settling: BTreeMap<u64, PendingDeletion>,
 }
 
 #[derive(Debug)]
-struct Settling {
+struct PendingDeletion {
     key: Vec<u8>,
     ballot: Ballot,
     silent: BTreeSet<NodeId>,
@@ -58,8 +58,11 @@ impl PaxosGroups {
         for (key, ballot, register) in deleted {
             self.rounds += 1;
             let (round, silent) = (self.rounds, host.config.members.iter().copied().collect());
-            self.keys(group).deletions.settling.insert(round, Settling { key: key.clone(), ballot, silent });
-            self.ask_all(host, group, round, &key, &Question::Settle { ballot, register })?;
+            self.keys(group)
+                .deletions
+                .settling
+                .insert(round, PendingDeletion { key: key.clone(), ballot, silent });
+            self.ask_all(host, group, round, &key, &AcceptorRequest::Settle { ballot, register })?;
         }
         Ok(())
     }
@@ -110,8 +113,8 @@ impl PaxosGroups {
             own.silent.remove(&from);
         }
         if own.silent.is_empty() {
-            let Settling { key, ballot, .. } = settling.remove(&round).expect("it was just there");
-            self.ask_all(host, group, round, &key, &Question::Forget { ballot })?;
+            let PendingDeletion { key, ballot, .. } = settling.remove(&round).expect("it was just there");
+            self.ask_all(host, group, round, &key, &AcceptorRequest::Forget { ballot })?;
         }
         Ok(true)
     }
@@ -122,7 +125,7 @@ impl PaxosGroups {
         group: GroupId,
         round: u64,
         key: &[u8],
-        question: &Question,
+        question: &AcceptorRequest,
     ) -> Result<(), Fatal> {
         let ask = messages::write_ask(host.boot, round, key, question);
         for to in host.config.members.clone() {

@@ -2,7 +2,7 @@
 //! here.
 
 use bytes::Bytes;
-use paxos::{Ballot, COUNTER_MAX, Question, Reply};
+use paxos::{AcceptorRequest, Ballot, COUNTER_MAX, Reply};
 use types::NodeId;
 use wire::message::{PaxosAsk, PaxosKind, PaxosReply, WireBallot};
 
@@ -18,34 +18,34 @@ fn read_ballot(ballot: Option<WireBallot>) -> Result<Ballot, String> {
     Ok(Ballot { counter, node: NodeId(node), boot })
 }
 
-pub(super) fn write_ask(boot: u64, round: u64, key: &[u8], question: &Question) -> PaxosAsk {
+pub(super) fn write_ask(boot: u64, round: u64, key: &[u8], question: &AcceptorRequest) -> PaxosAsk {
     let (kind, ballot, other, register) = match question {
-        Question::Look => (PaxosKind::Look, None, None, Bytes::new()),
-        Question::Prepare { ballot, known } => {
+        AcceptorRequest::Look => (PaxosKind::Look, None, None, Bytes::new()),
+        AcceptorRequest::Prepare { ballot, known } => {
             (PaxosKind::Prepare, write_ballot(*ballot), write_ballot(*known), Bytes::new())
         }
-        Question::Accept { ballot, next, register } => {
+        AcceptorRequest::Accept { ballot, next, register } => {
             (PaxosKind::Accept, write_ballot(*ballot), write_ballot(*next), register.clone())
         }
-        Question::Settle { ballot, register } => {
+        AcceptorRequest::Settle { ballot, register } => {
             (PaxosKind::Settle, write_ballot(*ballot), None, register.clone())
         }
-        Question::Forget { ballot } => (PaxosKind::Forget, write_ballot(*ballot), None, Bytes::new()),
+        AcceptorRequest::Forget { ballot } => (PaxosKind::Forget, write_ballot(*ballot), None, Bytes::new()),
     };
     let (kind, key) = (kind as i32, Bytes::copy_from_slice(key));
     PaxosAsk { kind, round, boot, key, ballot, other, register }
 }
 
-pub(super) fn read_ask(from: NodeId, ask: PaxosAsk) -> Result<Question, String> {
+pub(super) fn read_ask(from: NodeId, ask: PaxosAsk) -> Result<AcceptorRequest, String> {
     let (ballot, other) = (read_ballot(ask.ballot)?, read_ballot(ask.other)?);
     let question = match ask.kind() {
-        PaxosKind::Look => return Ok(Question::Look),
-        PaxosKind::Prepare => Question::Prepare { ballot, known: other },
+        PaxosKind::Look => return Ok(AcceptorRequest::Look),
+        PaxosKind::Prepare => AcceptorRequest::Prepare { ballot, known: other },
         PaxosKind::Accept if other.node == from => {
-            Question::Accept { ballot, next: other, register: ask.register }
+            AcceptorRequest::Accept { ballot, next: other, register: ask.register }
         }
-        PaxosKind::Settle => Question::Settle { ballot, register: ask.register },
-        PaxosKind::Forget => Question::Forget { ballot },
+        PaxosKind::Settle => AcceptorRequest::Settle { ballot, register: ask.register },
+        PaxosKind::Forget => AcceptorRequest::Forget { ballot },
         PaxosKind::Accept => return Err("a ballot is to be promised to another node".into()),
         PaxosKind::Unspecified => return Err("a question to an acceptor of an unknown kind".into()),
     };

@@ -20,7 +20,7 @@ use std::{
     sync::Arc,
 };
 
-use paxos::{Ballots, Proposer, REPEAT_MS, RegisterError, Reply, Situation};
+use paxos::{Ballots, Proposer, ProposerContext, REPEAT_MS, RegisterError, Reply};
 use rand_chacha::ChaCha8Rng;
 use rand_core::SeedableRng;
 use storage::{StoreError, wal::RecoveredGroup};
@@ -56,7 +56,7 @@ pub(crate) struct PaxosGroups {
     /// Number of the last round.
     rounds: u64,
     random: ChaCha8Rng,
-    anew: decide_anew::DecideAnew,
+    anew: decide_anew::RedecisionProgress,
     /// A tick passed since the last poll, so timers must be checked.
     ticked: bool,
 }
@@ -121,7 +121,7 @@ impl PaxosGroups {
             ballots: Ballots::new(node, boot),
             rounds: 0,
             random: ChaCha8Rng::seed_from_u64(boot),
-            anew: decide_anew::DecideAnew::default(),
+            anew: decide_anew::RedecisionProgress::default(),
             ticked: false,
         }
     }
@@ -354,7 +354,7 @@ impl PaxosGroups {
         let PaxosGroups { ballots, rounds, random, keys, .. } = self;
         let Some(keys) = keys.get_mut(&group) else { return Ok(()) };
         let Some(proposer) = keys.proposers.get_mut(key) else { return Ok(()) };
-        let mut at = Situation {
+        let mut at = ProposerContext {
             now_ms: host.now.mono_ms,
             wall_ms: host.now.wall_ms,
             members: &host.config.members,

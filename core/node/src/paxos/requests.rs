@@ -2,7 +2,7 @@
 //! keys. All others are refused with the reason, and with an alternative.
 
 use keyspace::{Command, Query};
-use paxos::{Change, KEY_BYTES_MAX, Once, Operation, VALUE_BYTES_MAX, restored};
+use paxos::{Change, IdempotencyTerms, KEY_BYTES_MAX, Operation, VALUE_BYTES_MAX, restored};
 use types::{Contract, ErrorCode, Problem, contract::Ack};
 
 use crate::api::{Op, Request};
@@ -44,7 +44,7 @@ pub(super) fn operation(request: &Request, contract: &Contract) -> Result<(Vec<u
         Op::Command(command) => (command, None),
         Op::Once(key, command) => {
             let ttl_ms = contract.idempotency_ttl_s.saturating_mul(1_000);
-            (command, Some(Once { key: key.clone(), ttl_ms }))
+            (command, Some(IdempotencyTerms { key: key.clone(), ttl_ms }))
         }
         other => return Err(refuse(other)),
     };

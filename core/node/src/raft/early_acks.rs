@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use keyspace::{Command, Early, Expect};
+use keyspace::{Command, EarlyAck, Expect};
 use types::{Acks, ErrorCode, Guarantee, Problem, Role, contract::Ack};
 
 use crate::{
@@ -104,9 +104,9 @@ pub(crate) fn receipt_facts(acks: Acks, role: Role, term: u64) -> ReceiptFacts {
 }
 
 /// Metadata for the log entry of a write with `ack = leader`; `None` for any other write.
-pub(super) fn early(host: &Host<'_>, request: &Request) -> Option<Early> {
+pub(super) fn early(host: &Host<'_>, request: &Request) -> Option<EarlyAck> {
     let options = &request.options;
-    (ack_of(host.directory, request) == Ack::Leader).then(|| Early {
+    (ack_of(host.directory, request) == Ack::Leader).then(|| EarlyAck {
         leader: host.config.node,
         wall_ms: host.now.wall_ms,
         client: options.client.clone(),

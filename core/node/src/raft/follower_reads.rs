@@ -16,8 +16,8 @@ use crate::{
     api::{Op, Reply, locks::needs_leader},
     engine::{Effect, Host},
     raft::{
-        Asked, RaftGroups,
-        group::{Confirmed, Group, ReadEvidence},
+        RaftGroups, RoutedRequest,
+        group::{ConfirmedReads, Group, ReadEvidence},
     },
     request::Origin,
 };
@@ -41,7 +41,12 @@ pub(crate) struct ReadIndexAnswer {
 
 impl RaftGroups {
     /// Whether a read that needs the leader's confirmation can still be answered by this replica.
-    pub(super) fn may_read_at_follower(&self, host: &Host<'_>, asked: &Asked, group: GroupId) -> bool {
+    pub(super) fn may_read_at_follower(
+        &self,
+        host: &Host<'_>,
+        asked: &RoutedRequest,
+        group: GroupId,
+    ) -> bool {
         let Op::Query(query) = &asked.request.op else { return false };
         let leased = host.directory.get(&asked.request.keyspace).is_none_or(|at| at.contract.lease_reads);
         // Only the leader answers queries about lease times and lock queues, and reads that its read lease covers.
@@ -102,7 +107,7 @@ impl RaftGroups {
             match found {
                 Some(LogPosition { index, term }) => {
                     let backing = ReadEvidence::ReadIndex { answered_ms: host.now.mono_ms };
-                    group.reads.confirmed.push_back(Confirmed { index, term, asked_ms, ids, backing });
+                    group.reads.confirmed.push_back(ConfirmedReads { index, term, asked_ms, ids, backing });
                 }
                 None => ids.into_iter().for_each(|id| self.retry(host, id)),
             }

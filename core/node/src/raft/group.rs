@@ -10,9 +10,9 @@ use crate::{
     directory::Directory,
     engine::{Host, ReceiptFacts},
     raft::{
-        blocked_reads::BlockedReads, compare::Comparing, early_acks::EarlyWrites,
-        history_retention::HistoryRetention, lag::Appended, leases::Leases, lost_writes::LostOfGroup,
-        pending_acks::PendingAck, snapshots::Receiving, staleness::Staleness, streams::Streams,
+        blocked_reads::BlockedReads, compare::ComparisonState, early_acks::EarlyWrites,
+        history_retention::HistoryRetention, lag::AppendTimes, leases::Leases, lost_writes::LostOfGroup,
+        pending_acks::PendingAck, snapshots::IncomingSnapshot, staleness::Staleness, streams::Streams,
     },
     request::forwards_seen::ForwardsSeen,
 };
@@ -36,16 +36,16 @@ pub(crate) struct Group {
     /// Early-acknowledged writes that are lost, until they are listed.
     pub(super) lost: LostOfGroup,
     /// Times at which entries entered this leader's log.
-    pub(super) appended: Appended,
+    pub(super) appended: AppendTimes,
     pub(super) reads: Reads,
     /// Reads that wait for a condition that the state does not meet yet.
     pub(super) blocked: BlockedReads,
     /// The time of leases, while this node leads.
     pub(super) leases: Leases,
     /// A snapshot being received.
-    pub(super) receiving: Option<Receiving>,
+    pub(super) receiving: Option<IncomingSnapshot>,
     /// A snapshot being installed; the group's log writes wait for it.
-    pub(super) installing: Option<Installing>,
+    pub(super) installing: Option<Installation>,
     /// Time since which this node has known no leader.
     pub(super) no_leader_since_ms: Option<u64>,
     /// The connection to the leader was lost, and no leader was heard since. That node may have restarted, and know
@@ -75,7 +75,7 @@ pub(crate) struct Group {
     /// Age of the group's history, while this node leads.
     pub(super) retention: HistoryRetention,
     /// Comparison of this replica with the others.
-    pub(super) comparing: Comparing,
+    pub(super) comparing: ComparisonState,
     pub(super) streams: Streams,
     pub(super) pace: super::streams::pace::Pace,
 }
@@ -98,12 +98,12 @@ pub(crate) struct Reads {
     /// Number of the last ReadIndex request.
     pub last_read_index: u64,
     /// Confirmed reads that wait for the state to reach an index.
-    pub confirmed: VecDeque<Confirmed>,
+    pub confirmed: VecDeque<ConfirmedReads>,
 }
 
 /// Reads whose leader is confirmed.
 #[derive(Debug)]
-pub(crate) struct Confirmed {
+pub(crate) struct ConfirmedReads {
     /// Index that the state must have applied.
     pub index: u64,
     /// The term that was confirmed.
@@ -162,7 +162,7 @@ impl Reads {
 
 /// An installation under way.
 #[derive(Debug)]
-pub(crate) struct Installing {
+pub(crate) struct Installation {
     pub position: LogPosition,
     /// Sender of the snapshot, which is notified when it is installed.
     pub from: NodeId,
@@ -186,7 +186,7 @@ impl Group {
             pending_acks: VecDeque::new(),
             early: EarlyWrites::default(),
             lost: LostOfGroup::default(),
-            appended: Appended::default(),
+            appended: AppendTimes::default(),
             reads: Reads::default(),
             blocked: BlockedReads::default(),
             leases: Leases::default(),
@@ -207,7 +207,7 @@ impl Group {
             settled_at_ms: 0,
             wants_checkpoint: false,
             retention: HistoryRetention::default(),
-            comparing: Comparing::default(),
+            comparing: ComparisonState::default(),
             streams: Streams::default(),
             pace: Default::default(),
         }

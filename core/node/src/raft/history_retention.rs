@@ -12,7 +12,7 @@ use storage::ReadRows;
 use types::{GroupId, Role};
 
 use crate::{
-    api::{Fatal, room::Room},
+    api::{Fatal, space_level::SpaceLevel},
     engine::Host,
     raft::{RaftGroups, group::Group},
 };
@@ -76,7 +76,7 @@ impl RaftGroups {
         let state = host.store.state(group.id);
         let old = group.retention.old(host.now.mono_ms, state.revision, history_ms);
         let memtable_full = host.is_memory_full();
-        if host.room() < Room::Freeing || memtable_full {
+        if host.room() < SpaceLevel::Freeing || memtable_full {
             return Ok(());
         }
         let floor = history::floor(host.store, group.id)?;

@@ -11,12 +11,12 @@ const MOMENT_MS: u64 = 20;
 
 /// Times at which entries entered the leader's log.
 #[derive(Debug, Default)]
-pub(crate) struct Appended {
+pub(crate) struct AppendTimes {
     /// Samples of the last index and the time at which it was first seen; both ascending.
     moments: VecDeque<(u64, u64)>,
 }
 
-impl Appended {
+impl AppendTimes {
     /// Records the current end of the leader's log.
     pub fn note(&mut self, role: Role, last_index: u64, now_ms: u64) {
         if role != Role::Leader {
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn a_replica_lags_since_the_first_entry_that_it_lacks() {
-        let mut appended = Appended::default();
+        let mut appended = AppendTimes::default();
         for (index, at_ms) in [(5, 1_000), (6, 1_010), (9, 1_100), (9, 1_150), (12, 1_200)] {
             appended.note(Role::Leader, index, at_ms);
         }

@@ -38,7 +38,7 @@ use storage::{ReadRows, StoreError};
 use types::{LeaseId, Now, Role, limits::LEASE_KEYS_MAX};
 
 use crate::{
-    api::room::Room,
+    api::space_level::SpaceLevel,
     engine::Host,
     raft::{RaftGroups, group::Group},
 };
@@ -52,7 +52,7 @@ const SWEPT_MAX: usize = 1_024;
 
 /// Timer of one lease.
 #[derive(Clone, Copy, Debug)]
-struct Timed {
+struct LeaseTimer {
     ttl_ms: u64,
     granted: u64,
     /// End of the lease, on this node's monotonic clock.
@@ -63,7 +63,7 @@ struct Timed {
 
 /// Outcome of a keep-alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kept {
+pub(crate) enum KeepAliveOutcome {
     /// The lease lives for this many milliseconds from when the request was sent.
     Alive(u64),
     /// The end of the lease is proposed.
@@ -86,7 +86,7 @@ pub(crate) struct Leases {
     /// Set while the leases that existed at the election are being read, a batch in each poll. It has the last lease
     /// that was read.
     reading: Option<Read>,
-    timed: BTreeMap<LeaseId, Timed>,
+    timed: BTreeMap<LeaseId, LeaseTimer>,
     /// Leases whose end is not proposed, by the time of their end.
     ends: BTreeSet<(u64, LeaseId)>,
     /// Keep-alives of leases whose end is proposed.
@@ -148,7 +148,7 @@ impl Leases {
 
     fn insert_until(&mut self, id: LeaseId, ttl_ms: u64, granted: u64, ends_ms: u64) {
         self.remove(id);
-        self.timed.insert(id, Timed { ttl_ms, granted, ends_ms, expiring: false });
+        self.timed.insert(id, LeaseTimer { ttl_ms, granted, ends_ms, expiring: false });
         self.ends.insert((ends_ms, id));
     }
 
@@ -181,11 +181,11 @@ impl Leases {
     }
 
     /// Renews a lease. A round that began at `asked_ms` has confirmed this leader.
-    pub(crate) fn keep_alive(&mut self, id: LeaseId, asked_ms: u64) -> Kept {
-        let Some(timed) = self.timed.get_mut(&id) else { return Kept::Unknown };
+    pub(crate) fn keep_alive(&mut self, id: LeaseId, asked_ms: u64) -> KeepAliveOutcome {
+        let Some(timed) = self.timed.get_mut(&id) else { return KeepAliveOutcome::Unknown };
         if timed.expiring {
             types::mark!("keep_alive_of_ending_lease");
-            return Kept::Ending;
+            return KeepAliveOutcome::Ending;
         }
         let ends_ms = asked_ms.saturating_add(timed.ttl_ms);
         if ends_ms > timed.ends_ms {
@@ -193,7 +193,7 @@ impl Leases {
             timed.ends_ms = ends_ms;
             self.ends.insert((ends_ms, id));
         }
-        Kept::Alive(timed.ttl_ms)
+        KeepAliveOutcome::Alive(timed.ttl_ms)
     }
 
     /// Keeps a keep-alive waiting for the end of its lease.
@@ -250,9 +250,9 @@ pub(crate) fn tell_time(
     let QueryAnswer::Lease(LeaseAnswer::Lease { remaining_ms, .. }) = answer else { return None };
     match query {
         LeaseQuery::KeepAlive { id } => match leases.keep_alive(*id, asked_ms) {
-            Kept::Alive(ttl_ms) => *remaining_ms = Some(ttl_ms),
-            Kept::Ending => return Some(*id),
-            Kept::Unknown => {}
+            KeepAliveOutcome::Alive(ttl_ms) => *remaining_ms = Some(ttl_ms),
+            KeepAliveOutcome::Ending => return Some(*id),
+            KeepAliveOutcome::Unknown => {}
         },
         LeaseQuery::Show { id } => *remaining_ms = leases.remaining_ms(*id, now.mono_ms),
         _ => {}
@@ -355,7 +355,7 @@ fn sweep_leases(host: &Host<'_>, group: &mut Group) -> Result<(), StoreError> {
 fn end_leases(host: &Host<'_>, now: Now, group: &mut Group, term: u64) -> Result<(), StoreError> {
     let memtable_full = host.is_memory_full();
     let mut due = group.leases.due(now.mono_ms);
-    if due.is_empty() || memtable_full || host.room() < Room::Freeing {
+    if due.is_empty() || memtable_full || host.room() < SpaceLevel::Freeing {
         return Ok(());
     }
     let (mut keys, mut ended) = (0, 0);
@@ -409,13 +409,13 @@ mod tests {
         let mut leases = Leases::default();
         leases.begin(4);
         leases.renew(0, vec![(A, record(500))], None);
-        assert_eq!(leases.keep_alive(A, 300), Kept::Alive(500));
+        assert_eq!(leases.keep_alive(A, 300), KeepAliveOutcome::Alive(500));
         assert_eq!(leases.due(799), []);
         assert_eq!(leases.due(800), [(A, 3)]);
         // Rounds may end in another order than they began in. No round shortens the lease.
-        assert_eq!(leases.keep_alive(A, 200), Kept::Alive(500));
+        assert_eq!(leases.keep_alive(A, 200), KeepAliveOutcome::Alive(500));
         assert_eq!(leases.due(799), []);
-        assert_eq!(leases.keep_alive(B, 300), Kept::Unknown);
+        assert_eq!(leases.keep_alive(B, 300), KeepAliveOutcome::Unknown);
     }
 
     #[test]
@@ -432,7 +432,7 @@ mod tests {
         assert!(leases.counts_in(4));
         assert_eq!(leases.due(1_329), []);
         assert_eq!(leases.due(1_330), [(B, 3)]);
-        assert_eq!(leases.keep_alive(A, 1_031), Kept::Unknown);
+        assert_eq!(leases.keep_alive(A, 1_031), KeepAliveOutcome::Unknown);
     }
 
     #[test]
@@ -441,13 +441,13 @@ mod tests {
         leases.begin(4);
         leases.renew(0, vec![(A, record(500)), (B, record(500))], None);
         leases.expiring(A);
-        assert_eq!(leases.keep_alive(A, 499), Kept::Ending);
+        assert_eq!(leases.keep_alive(A, 499), KeepAliveOutcome::Ending);
         assert_eq!(leases.remaining_ms(A, 100), Some(0));
         leases.hold(A, 7);
         assert_eq!(leases.due(600), [(B, 3)]);
         assert_eq!(leases.applied(510, &ended(B)), [0_u64; 0]);
         assert_eq!(leases.applied(510, &ended(A)), [7]);
-        assert_eq!(leases.keep_alive(A, 499), Kept::Unknown);
+        assert_eq!(leases.keep_alive(A, 499), KeepAliveOutcome::Unknown);
     }
 
     #[test]
@@ -460,7 +460,7 @@ mod tests {
         let granted = LeaseOutcome::Granted { revision: 1, id: A, ttl_ms: 300, granted: 9 };
         assert_eq!(leases.applied(600, &granted), [7]);
         assert_eq!(leases.due(900), [(A, 9)]);
-        assert_eq!(leases.keep_alive(A, 700), Kept::Alive(300));
+        assert_eq!(leases.keep_alive(A, 700), KeepAliveOutcome::Alive(300));
     }
 
     #[test]
@@ -477,6 +477,6 @@ mod tests {
             leases.applied(0, &LeaseOutcome::Granted { revision: 1, id: B, ttl_ms: 1, granted: 1 }),
             [0_u64; 0]
         );
-        assert_eq!(leases.keep_alive(B, 0), Kept::Unknown);
+        assert_eq!(leases.keep_alive(B, 0), KeepAliveOutcome::Unknown);
     }
 }

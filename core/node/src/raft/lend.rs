@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use types::{GroupId, Now, Role};
 
-use super::{RaftGroups, group::Group, lost_writes::Lost};
+use super::{RaftGroups, group::Group, lost_writes::LostSummary};
 use crate::{api::Fatal, engine::Host};
 
 impl Group {
@@ -31,7 +31,7 @@ impl RaftGroups {
     pub fn lend(&mut self, now: Now, lane: usize, ids: &[GroupId]) -> RaftGroups {
         let answers = self.read_index_answers.extract_if(.., |answer| ids.contains(&answer.group));
         let mut lent = RaftGroups {
-            lost: Lost { writes: self.lost.writes, ..Lost::default() },
+            lost: LostSummary { writes: self.lost.writes, ..LostSummary::default() },
             read_index_answers: answers.collect(),
             postponed_snapshots: Some(Vec::new()),
             key_use: self.key_use,

@@ -52,18 +52,18 @@ use crate::{
 use follower_reads::ReadIndexAnswer;
 use group::Group;
 use groups::Groups;
-use lost_writes::Lost;
-use requests::{Requests, Stage, Taken};
+use lost_writes::LostSummary;
+use requests::{ActiveRequest, Requests, Stage};
 use slow_log::LeadershipTransfers;
-use snapshots::Sending;
+use snapshots::OutgoingSnapshots;
 
 /// All Raft groups of a node, the meta group included.
 #[derive(Debug)]
 pub(crate) struct RaftGroups {
     groups: Groups,
     requests: Requests,
-    lost: Lost,
-    sending: Sending,
+    lost: LostSummary,
+    sending: OutgoingSnapshots,
     /// Answers of leaders to ReadIndex requests, until their groups' turns.
     read_index_answers: Vec<ReadIndexAnswer>,
     /// Replicas that were found to differ before the last stop, with the index, until their groups start.
@@ -81,7 +81,7 @@ pub(crate) struct RaftGroups {
 }
 
 /// A client's request, and the ways in which it may be handled.
-pub(crate) struct Asked {
+pub(crate) struct RoutedRequest {
     pub request: Arc<Request>,
     pub deadline_ms: u64,
     /// A peer forwarded it, in a term in which this node led when it arrived. It is not forwarded again.
@@ -94,7 +94,7 @@ pub(crate) struct Asked {
 
 /// The next step with a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Next {
+pub(crate) enum NextStep {
     /// The engine works on it.
     Kept,
     /// The request was answered or refused, or has to wait.
@@ -118,8 +118,8 @@ impl RaftGroups {
         RaftGroups {
             groups: Groups::default(),
             requests: Requests::default(),
-            lost: Lost { dirty: true, ..Lost::default() },
-            sending: Sending::new(now.wall_ms << 16),
+            lost: LostSummary { dirty: true, ..LostSummary::default() },
+            sending: OutgoingSnapshots::new(now.wall_ms << 16),
             read_index_answers: Vec::new(),
             differing,
             applied_bytes: 0,
@@ -197,10 +197,10 @@ impl RaftGroups {
         host: &mut Host<'_>,
         group_id: GroupId,
         id: u64,
-        asked: &Asked,
-    ) -> Result<Next, Fatal> {
+        asked: &RoutedRequest,
+    ) -> Result<NextStep, Fatal> {
         types::planted!(if planted::keep_alive(self, host, group_id, id, asked)? {
-            return Ok(Next::Done);
+            return Ok(NextStep::Done);
         });
         if group_id != GroupId::META {
             self.key_use.note(host.now.mono_ms, &asked.request.op);
@@ -212,7 +212,7 @@ impl RaftGroups {
             return Ok(self.route_around(host, id, group_id, asked));
         }
         if asked.may_read_here && self.read_here(host, id, group_id, &asked.request)? {
-            return Ok(Next::Done);
+            return Ok(NextStep::Done);
         }
         let asks_leader = self.may_read_at_follower(host, asked, group_id);
         let group = self.groups.get_mut(group_id).expect("a keyspace's group runs");
@@ -221,7 +221,7 @@ impl RaftGroups {
                 Op::Command(command) | Op::Once(_, command) => {
                     if let Some(problem) = host.refuse_for_space(group_id, command) {
                         host.refuse(id, problem);
-                        return Ok(Next::Done);
+                        return Ok(NextStep::Done);
                     }
                     group.proposing.push_back(id);
                     Stage::Queued
@@ -234,11 +234,11 @@ impl RaftGroups {
             },
             (_, leader) if asked.from_peer => {
                 host.refuse(id, problems::not_leader(leader));
-                return Ok(Next::Done);
+                return Ok(NextStep::Done);
             }
             (_, Some(leader)) if !group.leader_down && host.peers.seems_there(host.now, leader) => {
                 if !asks_leader {
-                    return Ok(Next::Forward(leader));
+                    return Ok(NextStep::Forward(leader));
                 }
                 group.reads.for_read_index.push(id);
                 types::planted!(if host.has_bug(raft_group::Planted::QuestionJoined) {
@@ -246,11 +246,15 @@ impl RaftGroups {
                 });
                 Stage::ReadIndex
             }
-            _ => return Ok(Next::NoLeader),
+            _ => return Ok(NextStep::NoLeader),
         };
         let (request, deadline_ms) = (asked.request.clone(), asked.deadline_ms);
-        self.requests.insert(host.config.lane_of(group_id), id, Taken { request, deadline_ms, stage });
-        Ok(Next::Kept)
+        self.requests.insert(
+            host.config.lane_of(group_id),
+            id,
+            ActiveRequest { request, deadline_ms, stage },
+        );
+        Ok(NextStep::Kept)
     }
 
     /// Whether to take a request that a peer forwarded. `None`: it is a copy, which must be dropped without an answer.
@@ -376,7 +380,7 @@ impl RaftGroups {
     /// Whether a request has had its effect, as far as this node can tell.
     pub fn effect_of(&self, request: u64) -> Applied {
         match self.requests.get(request) {
-            Some(Taken { stage: Stage::PendingAck(_), .. }) => Applied::Applied,
+            Some(ActiveRequest { stage: Stage::PendingAck(_), .. }) => Applied::Applied,
             Some(taken) if matches!(taken.stage, Stage::Proposed(_)) && !taken.is_query() => Applied::Unknown,
             _ => Applied::NotApplied,
         }

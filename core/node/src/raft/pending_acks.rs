@@ -11,7 +11,7 @@ use crate::{
         RaftGroups,
         apply::AckSummary,
         group::Group,
-        requests::{Stage, Taken},
+        requests::{ActiveRequest, Stage},
     },
 };
 
@@ -31,7 +31,7 @@ pub(crate) struct PendingAck {
 
 impl RaftGroups {
     /// Replicas that must have a write on disk before it is answered.
-    fn required_acks(host: &Host<'_>, taken: &Taken) -> u32 {
+    fn required_acks(host: &Host<'_>, taken: &ActiveRequest) -> u32 {
         let keyspace = host.directory.get(&taken.request.keyspace);
         let of_contract = keyspace.map_or(contract::Ack::Quorum, |keyspace| keyspace.contract.ack);
         match taken.request.options.ack.unwrap_or(of_contract) {

@@ -12,10 +12,10 @@ use types::{Acks, Contract, Entry, GroupId, LeaseId, Now, Role, limits::RESERVED
 use values::Operation;
 
 use super::{
-    Asked, RaftGroups,
-    group::{Confirmed, Group, ReadEvidence, Reads},
+    RaftGroups, RoutedRequest,
+    group::{ConfirmedReads, Group, ReadEvidence, Reads},
     leases::{Leases, tell_time},
-    requests::{Stage, Taken},
+    requests::{ActiveRequest, Stage},
 };
 use crate::{
     api::{Fatal, NodeConfig, Op, ReplyBody, Request},
@@ -113,7 +113,7 @@ pub(super) fn keep_alive(
     host: &mut Host<'_>,
     id: GroupId,
     request: u64,
-    asked: &Asked,
+    asked: &RoutedRequest,
 ) -> Result<bool, Fatal> {
     let Op::Query(query @ Query::Lease(LeaseQuery::KeepAlive { .. })) = &asked.request.op else {
         return Ok(false);
@@ -130,7 +130,7 @@ pub(super) fn keep_alive(
         engine.requests.insert(
             host.config.lane_of(id),
             request,
-            Taken { request: taken, deadline_ms, stage: Stage::Reading },
+            ActiveRequest { request: taken, deadline_ms, stage: Stage::Reading },
         );
         engine.answer_confirmed(host, request, &group, ReplyBody::Answer(answer), (Role::Leader, term));
     }
@@ -159,7 +159,7 @@ pub(super) fn unconfirmed(engine: &RaftGroups, host: &Host<'_>, group: &mut Grou
         taken.is_some_and(|taken| !matches!(taken.request.op, Op::Query(Query::Lease(_))))
     };
     let ids = group.reads.waiting.extract_if(.., asks_no_time).collect();
-    group.reads.confirmed.push_back(Confirmed {
+    group.reads.confirmed.push_back(ConfirmedReads {
         index,
         term,
         asked_ms: host.now.mono_ms,

@@ -1,13 +1,13 @@
 //! Commands on their way into the log: all that wait become one proposal.
 
-use keyspace::{Command, IdempotencyKey, LeaseCommand, Once, Terms, entry::encode_entry};
+use keyspace::{Command, IdempotencyKey, IdempotencyTerms, LeaseCommand, Terms, entry::encode_entry};
 use raft_group::ProposeError;
 use types::{GroupId, versions};
 
 use super::{
     RaftGroups, early_acks,
     group::Group,
-    requests::{Stage, Taken},
+    requests::{ActiveRequest, Stage},
     streams::appends,
 };
 use crate::{api::Op, engine::Host, problems, request::value_kinds::typed_contract};
@@ -31,8 +31,8 @@ impl RaftGroups {
         while let Some(&id) = group.proposing.front() {
             // A request that was answered meanwhile, or is about to be refused since its deadline passed, must no
             // longer take effect.
-            let in_time = |waiting: &&Taken| waiting.deadline_ms > late_ms;
-            let Some(Taken { request, .. }) = self.requests.get(id).filter(in_time) else {
+            let in_time = |waiting: &&ActiveRequest| waiting.deadline_ms > late_ms;
+            let Some(ActiveRequest { request, .. }) = self.requests.get(id).filter(in_time) else {
                 group.proposing.pop_front();
                 continue;
             };
@@ -157,7 +157,7 @@ fn ids_from_of(host: &Host<'_>, group: &Group, command: &Command) -> Option<u64>
 /// Idempotency terms of an entry. The first such entry of a proposal carries the time since the last stamped proposal
 /// of this leader's term. Proposals of one term are committed in order, and terms follow each other, so no time is ever
 /// counted twice.
-fn once(host: &Host<'_>, group: &Group, key: &IdempotencyKey, stamped: bool) -> Once {
+fn once(host: &Host<'_>, group: &Group, key: &IdempotencyKey, stamped: bool) -> IdempotencyTerms {
     let elapsed_ms = match group.once_stamped {
         Some((term, at_ms)) if term == group.raft.term() && !stamped => {
             host.now.mono_ms.saturating_sub(at_ms)
@@ -168,5 +168,5 @@ fn once(host: &Host<'_>, group: &Group, key: &IdempotencyKey, stamped: bool) -> 
     let contract = host.directory.get(&group.name).map(|keyspace| keyspace.contract).unwrap_or_default();
     let ttl_ms = contract.idempotency_ttl_s.saturating_mul(1_000);
     types::planted!(let key = &super::planted::remembered_key(host, group, key));
-    Once { key: key.clone(), elapsed_ms, ttl_ms, keys_max: limits.idempotency_keys_max }
+    IdempotencyTerms { key: key.clone(), elapsed_ms, ttl_ms, keys_max: limits.idempotency_keys_max }
 }

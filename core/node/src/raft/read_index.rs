@@ -9,9 +9,9 @@ use storage::ReadRows;
 use types::Role;
 
 use super::{
-    Asked, RaftGroups,
+    RaftGroups, RoutedRequest,
     blocked_reads::ends_wait,
-    group::{Confirmed, Group, ReadEvidence},
+    group::{ConfirmedReads, Group, ReadEvidence},
     leases::tell_time,
     shared_keep_alives,
 };
@@ -33,7 +33,7 @@ const READS_ANSWERED_MAX: usize = 1_024;
 impl Group {
     /// Takes a strong read at the leader. The read waits for a confirmation, unless the follower that forwarded it
     /// completes a majority.
-    pub(super) fn take_read(&mut self, host: &Host<'_>, id: u64, asked: &Asked) {
+    pub(super) fn take_read(&mut self, host: &Host<'_>, id: u64, asked: &RoutedRequest) {
         let is_majority = host.config.quorum() <= 2
             || types::has_bug!(host.has_bug(raft_group::Planted::FollowerIsMajority));
         // With read leases, reads must go through the queue, since they renew the lease.
@@ -44,7 +44,7 @@ impl Group {
         };
         types::mark!("read_confirmed_by_forward");
         let (term, asked_ms, backing) = (self.raft.term(), host.now.mono_ms, ReadEvidence::Majority);
-        self.reads.confirmed.push_back(Confirmed { index, term, asked_ms, ids: vec![id], backing });
+        self.reads.confirmed.push_back(ConfirmedReads { index, term, asked_ms, ids: vec![id], backing });
     }
 }
 

@@ -19,7 +19,7 @@ use crate::{
     raft::{
         RaftGroups,
         apply::AckSummary,
-        group::{Confirmed, Group, ReadEvidence},
+        group::{ConfirmedReads, Group, ReadEvidence},
     },
 };
 
@@ -51,7 +51,7 @@ impl RaftGroups {
         let lease =
             ReadLease { left_ms: leased.left_ms, clock_drift_percent_max: (100 / READ_LEASE_DRIFT) as u32 };
         let (index, term, asked_ms) = (leased.index, group.raft.term(), host.now.mono_ms);
-        group.reads.confirmed.push_back(Confirmed {
+        group.reads.confirmed.push_back(ConfirmedReads {
             index,
             term,
             asked_ms,

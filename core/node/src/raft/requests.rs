@@ -25,13 +25,13 @@ pub(super) enum Stage {
 
 /// A request that the engine works on.
 #[derive(Debug)]
-pub(super) struct Taken {
+pub(super) struct ActiveRequest {
     pub request: Arc<Request>,
     pub deadline_ms: u64,
     pub stage: Stage,
 }
 
-impl Taken {
+impl ActiveRequest {
     pub fn is_query(&self) -> bool {
         matches!(self.request.op, Op::Query(_))
     }
@@ -44,18 +44,18 @@ impl Taken {
 
 /// All requests that are with the engine: by the lane of their group, and by number.
 #[derive(Debug, Default)]
-pub(super) struct Requests(Vec<BTreeMap<u64, Taken>>);
+pub(super) struct Requests(Vec<BTreeMap<u64, ActiveRequest>>);
 
 impl Requests {
-    pub fn insert(&mut self, lane: usize, id: u64, taken: Taken) {
+    pub fn insert(&mut self, lane: usize, id: u64, taken: ActiveRequest) {
         self.of_lane(lane).insert(id, taken);
     }
 
-    pub fn get(&self, id: u64) -> Option<&Taken> {
+    pub fn get(&self, id: u64) -> Option<&ActiveRequest> {
         self.0.iter().find_map(|requests| requests.get(&id))
     }
 
-    pub fn remove(&mut self, id: u64) -> Option<Taken> {
+    pub fn remove(&mut self, id: u64) -> Option<ActiveRequest> {
         self.0.iter_mut().find_map(|requests| requests.remove(&id))
     }
 
@@ -76,7 +76,7 @@ impl Requests {
         std::mem::swap(self.of_lane(lane), other.of_lane(lane));
     }
 
-    fn of_lane(&mut self, lane: usize) -> &mut BTreeMap<u64, Taken> {
+    fn of_lane(&mut self, lane: usize) -> &mut BTreeMap<u64, ActiveRequest> {
         if self.0.len() <= lane {
             self.0.resize_with(lane + 1, BTreeMap::new);
         }

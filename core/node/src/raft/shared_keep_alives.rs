@@ -12,7 +12,7 @@ use keyspace::{LeaseAnswer, LeaseQuery, Query, QueryAnswer};
 use storage::StoreError;
 use types::LeaseId;
 
-use super::{group::Group, leases::Kept};
+use super::{group::Group, leases::KeepAliveOutcome};
 use crate::{
     api::{Op, Reply, ReplyBody, Request},
     engine::Host,
@@ -65,7 +65,7 @@ pub(super) fn renew(
     for &id in request.options.also_renew.iter().take(LEASES_MAX) {
         let found = keyspace::answer(host.store, group.id, &Query::Lease(LeaseQuery::KeepAlive { id }))?;
         if let QueryAnswer::Lease(LeaseAnswer::Lease { lease: Some(lease), .. }) = found
-            && group.leases.keep_alive(id, asked_ms) == Kept::Alive(lease.ttl_ms)
+            && group.leases.keep_alive(id, asked_ms) == KeepAliveOutcome::Alive(lease.ttl_ms)
         {
             also_renewed.push((id, lease));
         }

@@ -20,7 +20,7 @@ use types::{GroupId, NodeId, Role};
 
 use super::RaftGroups;
 use crate::{
-    api::{NodeEvent, room::Room},
+    api::{NodeEvent, space_level::SpaceLevel},
     engine::Host,
 };
 
@@ -62,7 +62,7 @@ impl RaftGroups {
     pub fn transfer_when_slow(&mut self, host: &mut Host<'_>, own_us: Option<u64>) {
         let Some(own_us) = own_us.filter(|own_us| *own_us >= SLOW_US) else { return };
         // A log that waits for disk space is handled separately.
-        if host.room() < Room::Everything {
+        if host.room() < SpaceLevel::Everything {
             return;
         }
         let peers = host.peers.status(host.now, host.config).into_iter().filter(|peer| !peer.suspected);

@@ -10,7 +10,7 @@ use types::{GroupId, NodeId, Now, Problem, Role};
 
 use super::{RaftGroups, group::Group};
 use crate::{
-    api::{NodeConfig, room::Room},
+    api::{NodeConfig, space_level::SpaceLevel},
     engine::Host,
     members::Peers,
     problems,
@@ -78,12 +78,13 @@ impl RaftGroups {
 
     /// Transfers the leadership of this node's groups to nodes with room, while its disk is full.
     pub fn transfer_when_full(&mut self, host: &Host<'_>) {
-        if host.room() == Room::Everything || host.now.mono_ms < self.transfer_not_before_ms {
+        if host.room() == SpaceLevel::Everything || host.now.mono_ms < self.transfer_not_before_ms {
             return;
         }
         self.transfer_not_before_ms = host.now.mono_ms + TRANSFER_EVERY_MS;
         let members = host.config.members.iter().copied();
-        let roomy: Vec<NodeId> = members.filter(|peer| host.peer_room(*peer) == Room::Everything).collect();
+        let roomy: Vec<NodeId> =
+            members.filter(|peer| host.peer_room(*peer) == SpaceLevel::Everything).collect();
         for group in self.groups.values_mut().filter(|group| group.raft.role() == Role::Leader) {
             if let Some(to) = successor(&group.raft, host.config.node, |to| roomy.contains(&to)) {
                 group.raft.transfer_leader(to);

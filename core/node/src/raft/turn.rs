@@ -8,7 +8,7 @@ use wire::PeerBody;
 
 use super::{
     RaftGroups,
-    group::{Confirmed, Group, ReadEvidence},
+    group::{ConfirmedReads, Group, ReadEvidence},
 };
 use crate::{
     api::Fatal,
@@ -107,7 +107,7 @@ impl RaftGroups {
                 group.staleness.prove(index, asked_ms, applied);
                 group.reads.last_round_ms = host.now.mono_ms.saturating_sub(asked_ms);
                 let term = group.raft.term();
-                group.reads.confirmed.push_back(Confirmed {
+                group.reads.confirmed.push_back(ConfirmedReads {
                     index,
                     term,
                     asked_ms,

@@ -19,7 +19,7 @@ use super::Router;
 use crate::{
     api::{
         NodeConfig, Op, Options, Reply, ReplyBody, Request,
-        locks::{Acquire, Acquired, Under},
+        locks::{Acquire, HeldLock, LockLease},
     },
     outbox::Outbox,
     problems,
@@ -55,7 +55,7 @@ struct Task {
 impl Task {
     /// The lease that this node granted for the request; `None` if the client brought its own.
     fn granted(&self) -> Option<LeaseId> {
-        self.lease.filter(|_| matches!(self.acquire.under, Under::Ttl(_)))
+        self.lease.filter(|_| matches!(self.acquire.under, LockLease::Ttl(_)))
     }
 }
 
@@ -76,8 +76,8 @@ impl Router {
             return Err(problems::overloaded("requests waiting on this node", limit));
         }
         let (lease, op) = match acquire.under {
-            Under::Lease(lease) => (Some(lease), enter(&acquire, lease)),
-            Under::Ttl(ttl_ms) => {
+            LockLease::Lease(lease) => (Some(lease), enter(&acquire, lease)),
+            LockLease::Ttl(ttl_ms) => {
                 let grant = LeaseCommand::Grant { id: None, ttl_ms, beside: acquire.name.clone() };
                 (None, Op::Command(Command::Lease(grant)))
             }
@@ -182,7 +182,7 @@ impl Router {
     pub fn due_keep_alives(&mut self, now: Now) -> Vec<Submission> {
         let mut kept = Vec::new();
         for task in self.acquires.tasks.values_mut() {
-            let (Some(id), Under::Ttl(ttl_ms)) = (task.lease, task.acquire.under) else { continue };
+            let (Some(id), LockLease::Ttl(ttl_ms)) = (task.lease, task.acquire.under) else { continue };
             if task.place.is_some() && now.mono_ms >= task.keep_alive_ms {
                 task.keep_alive_ms = now.mono_ms + ttl_ms / KEEP_ALIVES_PER_TTL;
                 let request = Request::new(
@@ -197,7 +197,7 @@ impl Router {
 }
 
 fn acquired(lease: LeaseId, token: u64, reply: Reply) -> Reply {
-    Reply { body: ReplyBody::Acquired(Acquired { lease, token }), ..reply }
+    Reply { body: ReplyBody::Acquired(HeldLock { lease, token }), ..reply }
 }
 
 fn enter(acquire: &Acquire, lease: LeaseId) -> Op {

@@ -2,7 +2,7 @@
 
 use types::{GroupId, Now, Problem, contract::Read};
 
-use super::{Router, routing::group_of, waiting::Waiting};
+use super::{Router, routing::group_of, waiting::PendingRequest};
 use crate::{
     api::NodeConfig, directory::Directory, engines::Engines, problems, raft::RaftGroups, request::Place,
 };
@@ -87,7 +87,7 @@ impl Router {
 }
 
 /// Why a request that found no leader in time is refused.
-fn why_no_leader(directory: &Directory, waiting: &Waiting) -> Problem {
+fn why_no_leader(directory: &Directory, waiting: &PendingRequest) -> Problem {
     let name = &waiting.request.keyspace;
     match directory.read_level(&waiting.request) {
         level @ (Read::Causal | Read::Bounded(_)) if waiting.is_query() => problems::too_stale(name, level),

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use keyspace::{Query, QueryAnswer, merge_pages, shard_limit};
 use types::{GroupId, Problem, Receipt};
 
-use super::{Router, waiting::Waiting};
+use super::{Router, waiting::PendingRequest};
 use crate::{
     api::{Op, Reply, ReplyBody, Request},
     directory::Directory,
@@ -79,7 +79,7 @@ impl Router {
         };
         let task = self.gathers.tasks.remove(&id).expect("it was just there");
         for other in self.of_gather(id) {
-            if let Some(Waiting { place: Place::Raft(_), .. }) = self.remove(other) {
+            if let Some(PendingRequest { place: Place::Raft(_), .. }) = self.remove(other) {
                 raft.forget(other);
             }
         }

@@ -3,7 +3,7 @@
 use keyspace::Placement;
 use types::{GroupId, Problem};
 
-use super::waiting::Waiting;
+use super::waiting::PendingRequest;
 use crate::{
     api::{NodeConfig, Op, Request},
     degrade,
@@ -11,11 +11,11 @@ use crate::{
     engines::Engines,
     leaderless::cannot,
     problems,
-    raft::Asked,
+    raft::RoutedRequest,
     request::{Origin, value_kinds, versions::refuse_restore},
 };
 
-impl Waiting {
+impl PendingRequest {
     /// The request's group; `None` while its keyspace is in the configuration and not yet created. Refuses a request
     /// that the group cannot carry out in any state.
     pub fn destination(
@@ -42,8 +42,8 @@ impl Waiting {
     }
 
     /// The request as the Raft engine takes it.
-    pub fn for_raft(&self) -> Asked {
-        Asked {
+    pub fn for_raft(&self) -> RoutedRequest {
+        RoutedRequest {
             request: self.request.clone(),
             deadline_ms: self.deadline_ms,
             from_peer: matches!(self.origin, Origin::Peer { .. }),

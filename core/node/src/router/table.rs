@@ -5,11 +5,11 @@ use std::{
     iter,
 };
 
-use super::waiting::Waiting;
+use super::waiting::PendingRequest;
 
 #[derive(Debug, Default)]
 struct Table {
-    waiting: BTreeMap<u64, Waiting>,
+    waiting: BTreeMap<u64, PendingRequest>,
     /// Deadline and number of each request.
     deadlines: BTreeSet<(u64, u64)>,
 }
@@ -34,21 +34,21 @@ impl Tables {
         self.all().map(|table| table.waiting.len()).sum()
     }
 
-    pub fn insert(&mut self, id: u64, waiting: Waiting) {
+    pub fn insert(&mut self, id: u64, waiting: PendingRequest) {
         self.own.deadlines.insert((waiting.deadline_ms, id));
         self.own.waiting.insert(id, waiting);
     }
 
-    pub fn get(&self, id: u64) -> Option<&Waiting> {
+    pub fn get(&self, id: u64) -> Option<&PendingRequest> {
         self.all().find_map(|table| table.waiting.get(&id))
     }
 
     /// The caller must not change the deadline.
-    pub fn get_mut(&mut self, id: u64) -> Option<&mut Waiting> {
+    pub fn get_mut(&mut self, id: u64) -> Option<&mut PendingRequest> {
         self.all_mut().find_map(|table| table.waiting.get_mut(&id))
     }
 
-    pub fn remove(&mut self, id: u64) -> Option<Waiting> {
+    pub fn remove(&mut self, id: u64) -> Option<PendingRequest> {
         self.all_mut().find_map(|table| {
             let waiting = table.waiting.remove(&id)?;
             table.deadlines.remove(&(waiting.deadline_ms, id));
@@ -57,7 +57,7 @@ impl Tables {
     }
 
     /// Requests that `wanted` picks, in the order of their numbers.
-    pub fn which(&self, wanted: impl Fn(&Waiting) -> bool) -> Vec<u64> {
+    pub fn which(&self, wanted: impl Fn(&PendingRequest) -> bool) -> Vec<u64> {
         let found = self.all().flat_map(|table| &table.waiting).filter(|(_, waiting)| wanted(waiting));
         let mut ids: Vec<u64> = found.map(|(id, _)| *id).collect();
         ids.sort_unstable();
@@ -70,7 +70,7 @@ impl Tables {
     }
 
     /// Returns a request if a lane admitted it.
-    pub fn get_of_lane(&self, id: u64) -> Option<&Waiting> {
+    pub fn get_of_lane(&self, id: u64) -> Option<&PendingRequest> {
         self.lanes.iter().find_map(|table| table.waiting.get(&id))
     }
 

@@ -48,21 +48,21 @@ pub(crate) struct Arrival {
     came_ms: u64,
     pub deadline_ms: u64,
     pub token: u64,
-    pub what: Arrived,
+    pub what: DeferredRequest,
 }
 
 #[derive(Debug)]
-pub(crate) enum Arrived {
+pub(crate) enum DeferredRequest {
     Request(Box<Request>),
     /// A watch, with the number of its requests for progress.
     Watch(WatchRequest, u32),
 }
 
-impl Arrived {
+impl DeferredRequest {
     fn keyspace(&self) -> &str {
         match self {
-            Arrived::Request(request) => &request.keyspace,
-            Arrived::Watch(request, _) => &request.keyspace,
+            DeferredRequest::Request(request) => &request.keyspace,
+            DeferredRequest::Watch(request, _) => &request.keyspace,
         }
     }
 }
@@ -100,13 +100,13 @@ impl UnknownKeyspaces {
             came_ms: now.mono_ms,
             deadline_ms,
             token,
-            what: Arrived::Request(Box::new(request)),
+            what: DeferredRequest::Request(Box::new(request)),
         });
     }
 
     /// Lets a watch wait.
     pub fn hold_watch(&mut self, now: Now, token: u64, request: WatchRequest) {
-        let (came_ms, what) = (now.mono_ms, Arrived::Watch(request, 0));
+        let (came_ms, what) = (now.mono_ms, DeferredRequest::Watch(request, 0));
         self.arrivals.push(Arrival { came_ms, deadline_ms: came_ms + WATCH_WAIT_MS, token, what });
     }
 
@@ -147,7 +147,7 @@ impl UnknownKeyspaces {
     /// Counts a request for the progress of a waiting watch. Returns false if the watch does not wait here.
     pub fn ask(&mut self, asked: u64) -> bool {
         let waiting = self.arrivals.iter_mut().find_map(|arrival| match &mut arrival.what {
-            Arrived::Watch(_, asks) if arrival.token == asked => Some(asks),
+            DeferredRequest::Watch(_, asks) if arrival.token == asked => Some(asks),
             _ => None,
         });
         waiting.map(|asks| *asks = asks.saturating_add(1)).is_some()
@@ -155,7 +155,8 @@ impl UnknownKeyspaces {
 
     /// A client stopped listening to a watch.
     pub fn unwatch(&mut self, ended: u64) {
-        self.arrivals.retain(|arrival| arrival.token != ended || !matches!(arrival.what, Arrived::Watch(..)));
+        self.arrivals
+            .retain(|arrival| arrival.token != ended || !matches!(arrival.what, DeferredRequest::Watch(..)));
     }
 
     /// Takes the result of the request from [`UnknownKeyspaces::request_proof`].

@@ -15,7 +15,7 @@ use crate::{
 
 /// A request that waits for its answer.
 #[derive(Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct PendingRequest {
     pub origin: Origin,
     /// Shared with the engine that works on it.
     pub request: Arc<Request>,
@@ -34,7 +34,7 @@ pub(crate) struct Waiting {
     pub place: Place,
 }
 
-impl Waiting {
+impl PendingRequest {
     pub(crate) fn is_query(&self) -> bool {
         matches!(self.request.op, Op::Query(_))
     }
@@ -62,7 +62,7 @@ impl Router {
         let id = self.ids.take(1);
         self.unrouted.insert(id);
         let place = Place::Unrouted;
-        let waiting = Waiting {
+        let waiting = PendingRequest {
             origin,
             request: Arc::new(request),
             group,
@@ -77,11 +77,11 @@ impl Router {
         id
     }
 
-    pub(crate) fn get(&self, id: u64) -> Option<&Waiting> {
+    pub(crate) fn get(&self, id: u64) -> Option<&PendingRequest> {
         self.waiting.get(id)
     }
 
-    pub(crate) fn remove(&mut self, id: u64) -> Option<Waiting> {
+    pub(crate) fn remove(&mut self, id: u64) -> Option<PendingRequest> {
         let waiting = self.waiting.remove(id)?;
         self.unrouted.remove(&id);
         Some(waiting)
@@ -143,7 +143,8 @@ impl Router {
 
     /// Requests to route now: not those whose deadline is at or before `late_ms`, which are refused instead.
     pub(crate) fn routable(&self, now_ms: u64, late_ms: u64) -> Vec<u64> {
-        let wanted = |waiting: &Waiting| waiting.not_before_ms <= now_ms && waiting.deadline_ms > late_ms;
+        let wanted =
+            |waiting: &PendingRequest| waiting.not_before_ms <= now_ms && waiting.deadline_ms > late_ms;
         self.unrouted.iter().filter(|id| self.get(**id).is_some_and(wanted)).copied().collect()
     }
 
@@ -154,7 +155,7 @@ impl Router {
 
     /// Writes that were forwarded to a leader of the group, and may not be repeated.
     pub(super) fn forwarded_for_good(&self, group: GroupId) -> Vec<u64> {
-        let sent = |waiting: &Waiting| matches!(waiting.place, Place::Forwarded(of, _) if of == group);
+        let sent = |waiting: &PendingRequest| matches!(waiting.place, Place::Forwarded(of, _) if of == group);
         self.which(|waiting| sent(waiting) && !waiting.is_repeatable())
     }
 
@@ -172,7 +173,7 @@ impl Router {
     }
 
     /// Requests that `wanted` picks.
-    pub(super) fn which(&self, wanted: impl Fn(&Waiting) -> bool) -> Vec<u64> {
+    pub(super) fn which(&self, wanted: impl Fn(&PendingRequest) -> bool) -> Vec<u64> {
         self.waiting.which(wanted)
     }
 

@@ -10,9 +10,9 @@
 //! bounded pages. Data in flight to a client is bounded by credit, which the driver gives back as the client takes it.
 //! A poll visits only the watches that may need an event (`due`).
 
-mod due;
 mod recent;
 mod registry;
+mod schedule;
 mod selections;
 
 use keyspace::history;
@@ -20,7 +20,7 @@ use storage::ReadRows;
 use types::{GroupId, Now, Problem, contract::Replication};
 
 use crate::{
-    api::{Fatal, NodeConfig, standing::Standing},
+    api::{Fatal, NodeConfig, participation::Participation},
     clock::NodeClock,
     directory::Directory,
     leaderless,
@@ -28,7 +28,7 @@ use crate::{
     paxos, problems,
     raft::{RaftGroups, reads::Replicas},
 };
-use registry::{Served, Sources, Watcher};
+use registry::{ServeOutcome, Sources, Watcher};
 use selections::Selections;
 
 pub use crate::api::watch::{WatchEvent, WatchRequest};
@@ -46,12 +46,12 @@ impl Watches {
         config: &NodeConfig,
         directory: &Directory,
         raft: &RaftGroups,
-        standing: Standing,
+        standing: Participation,
         token: u64,
         request: WatchRequest,
     ) -> Result<(), Problem> {
         request.validate()?;
-        if standing == Standing::Refused {
+        if standing == Participation::Refused {
             return Err(problems::disk_refused(config.node));
         }
         let limit = config.limits.watchers_max;
@@ -105,7 +105,7 @@ impl Watches {
         now: Now,
         replicas: Replicas<'_>,
         clock: &mut NodeClock,
-        (id, watched): (GroupId, &mut registry::Watched),
+        (id, watched): (GroupId, &mut registry::GroupWatches),
         pages: &mut usize,
         out: &mut Outbox,
     ) -> Result<(), Fatal> {
@@ -149,8 +149,8 @@ impl Watches {
                 *position = crate::planted::watch_position(config, *position, watched.recent.from(), floor);
             });
             let served = watcher.serve(&watched.recent, &mut sources, |event| out.notify(token, event))?;
-            watched.unfinished |= served == Served::Behind;
-            if served == Served::Ended {
+            watched.unfinished |= served == ServeOutcome::Behind;
+            if served == ServeOutcome::Ended {
                 watched.remove(token);
                 self.forget(token);
                 continue;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use keyspace::{
     KeyRange,
-    history::{self, Events, Revision, Wanted},
+    history::{self, Events, PageRequest, Revision},
 };
 use storage::{ReadRows, StoreError};
 use types::{GroupId, limits::WATCH_RECENT_BYTES_MAX};
@@ -13,17 +13,17 @@ use super::PAGE_EVENTS_MAX;
 
 /// Invariant: every change of a revision from `from` up to, not including, `next` is here.
 #[derive(Debug, Default)]
-pub(super) struct Recent {
+pub(super) struct RecentRevisions {
     revisions: VecDeque<Revision>,
     from: u64,
     next: u64,
     bytes: usize,
 }
 
-impl Recent {
+impl RecentRevisions {
     /// An empty cache that begins after this revision.
-    pub(super) fn after(revision: u64) -> Recent {
-        Recent { from: revision + 1, next: revision + 1, ..Recent::default() }
+    pub(super) fn after(revision: u64) -> RecentRevisions {
+        RecentRevisions { from: revision + 1, next: revision + 1, ..RecentRevisions::default() }
     }
 
     /// The first revision that is here; those before must be read from the store.
@@ -48,11 +48,11 @@ impl Recent {
             return Ok(());
         }
         if revision - self.next > PAGE_EVENTS_MAX as u64 {
-            *self = Recent::after(revision);
+            *self = RecentRevisions::after(revision);
             return Ok(());
         }
         let all = KeyRange::default();
-        let wanted = Wanted {
+        let wanted = PageRequest {
             range: &all,
             prev: true,
             events_max: PAGE_EVENTS_MAX,
@@ -66,7 +66,7 @@ impl Recent {
                     self.revisions.push_back(revision);
                 }
             }
-            Events::Page { .. } | Events::Compacted(_) => *self = Recent::after(revision),
+            Events::Page { .. } | Events::Compacted(_) => *self = RecentRevisions::after(revision),
         }
         while self.bytes > WATCH_RECENT_BYTES_MAX
             && let Some(oldest) = self.revisions.pop_front()
@@ -78,7 +78,7 @@ impl Recent {
         Ok(())
     }
 
-    /// The revisions from this one on, which is not before [`Recent::from`].
+    /// The revisions from this one on, which is not before [`RecentRevisions::from`].
     pub(super) fn since(&self, revision: u64) -> impl Iterator<Item = &Revision> {
         assert!(revision >= self.from, "revision {revision} is not among the recent ones");
         let start = self.revisions.partition_point(|one| one.revision < revision);

@@ -4,12 +4,15 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use keyspace::{
     KeyRange,
-    history::{self, Events, Revision, Wanted},
+    history::{self, Events, PageRequest, Revision},
 };
 use storage::{ReadRows, StoreError};
 use types::GroupId;
 
-use super::{PAGE_EVENTS_MAX, WatchEvent, WatchRequest, due::Due, recent::Recent, selections::Selections};
+use super::{
+    PAGE_EVENTS_MAX, WatchEvent, WatchRequest, recent::RecentRevisions, schedule::WatchSchedule,
+    selections::Selections,
+};
 use crate::problems;
 
 /// Longest time in which a watch receives nothing though there are new revisions.
@@ -18,16 +21,16 @@ const PROGRESS_MS: u64 = 1_000;
 /// All watches, by group.
 #[derive(Debug, Default)]
 pub(crate) struct Watches {
-    groups: BTreeMap<GroupId, Watched>,
+    groups: BTreeMap<GroupId, GroupWatches>,
     tokens: BTreeMap<u64, GroupId>,
 }
 
 /// The watches of one group.
 #[derive(Debug, Default)]
-pub(super) struct Watched {
+pub(super) struct GroupWatches {
     pub(super) watchers: BTreeMap<u64, Watcher>,
-    pub(super) recent: Recent,
-    pub(super) due: Due,
+    pub(super) recent: RecentRevisions,
+    pub(super) due: WatchSchedule,
     /// Every idle watch has received all its changes before this revision.
     idle_from: u64,
     /// The group's revision when they were last served.
@@ -62,7 +65,7 @@ const _: () = assert!(size_of::<Watcher>() <= 320);
 
 /// State of a watch after it was served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Served {
+pub(super) enum ServeOutcome {
     /// The watch has received all events that its credit allows.
     Done,
     /// The watch has further events, and credit for them.
@@ -151,7 +154,7 @@ impl Watches {
     }
 
     /// Takes out the watches of a group if any of them may need an event.
-    pub(super) fn take_due(&mut self, group: GroupId, revision: u64) -> Option<Watched> {
+    pub(super) fn take_due(&mut self, group: GroupId, revision: u64) -> Option<GroupWatches> {
         let watched = self.groups.get(&group)?;
         if watched.revision == revision && !watched.unfinished {
             return None;
@@ -161,17 +164,17 @@ impl Watches {
         Some(watched)
     }
 
-    pub(super) fn put_back(&mut self, group: GroupId, watched: Watched) {
+    pub(super) fn put_back(&mut self, group: GroupId, watched: GroupWatches) {
         if !watched.watchers.is_empty() {
             self.groups.insert(group, watched);
         }
     }
 }
 
-impl Watched {
-    /// Returns the tokens to visit after [`Recent::fill`], beginning with another token each time. Each watch that
-    /// still exists needs [`Watcher::wake`] with the returned revision, and then [`Watcher::schedule`] or
-    /// [`Watched::remove`].
+impl GroupWatches {
+    /// Returns the tokens to visit after [`RecentRevisions::fill`], beginning with another token each time. Each watch
+    /// that still exists needs [`Watcher::wake`] with the returned revision, and then [`Watcher::schedule`] or
+    /// [`GroupWatches::remove`].
     pub(super) fn in_turn(&mut self, now_ms: u64, floor: u64) -> (Vec<u64>, u64) {
         let idle_from = std::mem::replace(&mut self.idle_from, self.recent.next());
         if idle_from < self.recent.from() || idle_from <= floor {
@@ -223,7 +226,13 @@ impl Watcher {
     }
 
     /// Schedules the next visit of the watch, which has this token.
-    pub(super) fn schedule(&mut self, token: u64, now_ms: u64, recent: &Recent, due: &mut Due) {
+    pub(super) fn schedule(
+        &mut self,
+        token: u64,
+        now_ms: u64,
+        recent: &RecentRevisions,
+        due: &mut WatchSchedule,
+    ) {
         let is_current = self.position.is_some_and(|position| position >= recent.next());
         self.is_idle = is_current && self.credit > 0 && self.asked == 0;
         match self.last_event_ms + PROGRESS_MS {
@@ -236,26 +245,26 @@ impl Watcher {
     /// Passes the next events to `notify`, within the watch's credit.
     pub(super) fn serve(
         &mut self,
-        recent: &Recent,
+        recent: &RecentRevisions,
         sources: &mut Sources<'_>,
         mut notify: impl FnMut(WatchEvent),
-    ) -> Result<Served, StoreError> {
+    ) -> Result<ServeOutcome, StoreError> {
         let Sources { rows, group, floor, ref mut selections, ref mut pages } = *sources;
-        let mut served = Served::Done;
+        let mut served = ServeOutcome::Done;
         let Some(mut position) = self.position else { return Ok(served) };
         if position <= floor {
             types::mark!("watch_overtaken");
             notify(WatchEvent::Ended(problems::compacted(floor, position)));
-            return Ok(Served::Ended);
+            return Ok(ServeOutcome::Ended);
         }
         while self.credit > 0 && position < recent.from() {
             if **pages == 0 {
-                served = Served::Behind;
+                served = ServeOutcome::Behind;
                 break;
             }
             types::mark!("watch_fell_behind");
             **pages -= 1;
-            let wanted = Wanted {
+            let wanted = PageRequest {
                 range: &self.range,
                 prev: self.request.prev,
                 events_max: PAGE_EVENTS_MAX,

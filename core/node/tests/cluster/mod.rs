@@ -10,7 +10,7 @@ use keyspace::{Command, Expect, Query};
 use node::{
     Fatal, Input, Lane, Lanes, Node, NodeConfig, NodeEvent, Op, Output, Reply, Request, Timing, WatchEvent,
 };
-use storage::{Files, Identity, MemFiles, Shrunk, Store, StoreOptions, Wal, WalOptions};
+use storage::{Files, Identity, MemFiles, ShrinkResult, Store, StoreOptions, Wal, WalOptions};
 use types::{ClusterId, GroupId, Limits, NodeId, Now, Problem, Role, WriteBatch, versions};
 use wire::{PeerBody, PeerMessage};
 
@@ -33,18 +33,18 @@ pub struct Machine {
     unwritten: Vec<WriteBatch>,
 }
 
-/// Number of lanes in a cluster with [`InTurn`].
+/// Number of lanes in a cluster with [`SequentialLanes`].
 const LANES: usize = 3;
 
 /// Runs one lane after the other.
-pub struct InTurn {
+pub struct SequentialLanes {
     /// Whether the last lane runs first.
     pub backwards: bool,
     /// Number of entries that the lanes have applied.
     pub entries: u64,
 }
 
-impl Lanes for InTurn {
+impl Lanes for SequentialLanes {
     fn is_worth(&mut self, work: &[usize]) -> bool {
         work.iter().any(|work| *work > 0)
     }
@@ -91,13 +91,13 @@ pub struct Cluster {
     /// For how long all nodes have to run a newer version until it is finalized.
     pub finalize_after_s: u64,
     /// Results of requests to shorten a state file, with their nodes.
-    pub shrunk: Vec<(NodeId, Shrunk)>,
+    pub shrunk: Vec<(NodeId, ShrinkResult)>,
     /// Whether a node has reported a leaderless value that is too long to replicate.
     pub saw_too_long: bool,
     /// Number of times that a node has reported replicas that differ.
     pub differences: usize,
     /// The lanes of all nodes.
-    pub lanes: Option<InTurn>,
+    pub lanes: Option<SequentialLanes>,
     limits: Limits,
     members: Vec<NodeId>,
     network: VecDeque<(NodeId, NodeId, PeerMessage)>,
@@ -133,7 +133,7 @@ impl Cluster {
 
     /// Restarts all nodes with several lanes.
     pub fn with_lanes(mut self, backwards: bool) -> Cluster {
-        self.lanes = Some(InTurn { backwards, entries: 0 });
+        self.lanes = Some(SequentialLanes { backwards, entries: 0 });
         for node in self.members.clone() {
             let files = self.kill(node);
             self.boot(node, files);

@@ -6,7 +6,7 @@ use keyspace::{
 };
 use node::{
     Op, ReplyBody, WatchEvent, WatchRequest,
-    backup::{ShardView, Viewed},
+    backup::{ShardView, ViewOutcome},
 };
 use storage::ReadRows;
 use types::{LeaseId, Limits, NodeId, SessionToken};
@@ -31,8 +31,8 @@ fn view(
     for _ in 0..100 {
         let machine = cluster.machines.get_mut(&at).expect("it runs");
         match machine.node.view_shard("default", 0, session, index).expect("there is such a shard") {
-            Viewed::Now(view) => return *view,
-            Viewed::Later(entry) => index = Some(entry),
+            ViewOutcome::Now(view) => return *view,
+            ViewOutcome::Later(entry) => index = Some(entry),
         }
         meanwhile(cluster);
         cluster.run_ms(20);

@@ -2,7 +2,7 @@
 //! requests.
 
 use keyspace::{KeyRange, Query, QueryAnswer};
-use node::{Altered, CatalogOp, Op, Options, ReplyBody};
+use node::{CatalogOp, ContractChange, Op, Options, ReplyBody};
 use types::{
     Applied, Contract, ErrorCode, Limits, NodeId,
     contract::{Ack, Copies, OnPartition, Read, Replication},
@@ -86,7 +86,7 @@ fn reads_ask_a_majority_whatever_writes_wait_for() {
     cluster.run_ms(5_000);
     refuses(&mut cluster, NodeId(0), put("k", "b"), Options::default());
     let changes = serde_json::from_str(r#"{"ack":"quorum"}"#).expect("changes of a contract");
-    let alter = Op::Catalog(CatalogOp::Alter { to: Altered::But(changes), version: None });
+    let alter = Op::Catalog(CatalogOp::Alter { to: ContractChange::But(changes), version: None });
     assert!(call(&mut cluster, NodeId(0), "votes", alter).is_ok());
     cluster.run_ms(1_000);
     assert!(call(&mut cluster, NodeId(0), "votes", put("new", "b")).is_ok());

@@ -1,6 +1,6 @@
 //! Altering and deleting keyspaces while nodes are down, restart and catch up by snapshots.
 
-use node::{Altered, CatalogAnswer, CatalogOp, KeyspaceInfo, Op, ReplyBody};
+use node::{CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo, Op, ReplyBody};
 use types::{
     Applied, Contract, ErrorCode, GroupId, Limits, NodeId,
     contract::{Ack, Changes, Read},
@@ -23,7 +23,7 @@ pub fn changes(json: &str) -> Changes {
 }
 
 fn alter(json: &str, version: Option<u64>) -> Op {
-    Op::Catalog(CatalogOp::Alter { to: Altered::But(changes(json)), version })
+    Op::Catalog(CatalogOp::Alter { to: ContractChange::But(changes(json)), version })
 }
 
 fn delete(version: Option<u64>) -> Op {
@@ -123,7 +123,7 @@ fn invalid_contract_changes_are_refused_with_the_reason() {
     let configured = call(&mut cluster, NodeId(1), "default", delete(None)).expect_err("it is configured");
     assert!(configured.message.contains("configuration"), "{configured}");
     let whole = Contract { ack: Ack::All, read: Read::Causal, ..Contract::default() };
-    let op = CatalogOp::Alter { to: Altered::Whole(whole), version: Some(1) };
+    let op = CatalogOp::Alter { to: ContractChange::Whole(whole), version: Some(1) };
     let (keyspace, _) = altered(call(&mut cluster, NodeId(1), "orders", Op::Catalog(op)));
     assert_eq!(keyspace.contract, whole.resolved(3), "what is left out has its default");
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use node::{Compared, GroupStatus, Op, Options, Request};
+use node::{ComparisonResult, GroupStatus, Op, Options, Request};
 use storage::{GroupState, MemFiles, ReadRows, Store, StoreOptions, WriteRows, rows::row_hash};
 use types::{ErrorCode, GroupId, Limits, NodeId, contract::Read};
 
@@ -46,7 +46,7 @@ fn status(cluster: &Cluster, node: NodeId) -> GroupStatus {
     groups.into_iter().find(|group| group.keyspace == "default").expect("it runs")
 }
 
-fn compared(cluster: &Cluster, node: NodeId) -> Compared {
+fn compared(cluster: &Cluster, node: NodeId) -> ComparisonResult {
     status(cluster, node).compared.expect("the replicas were compared")
 }
 

@@ -8,7 +8,7 @@ use keyspace::{
     provisional::{Difference, ProvisionalCommand, ProvisionalId, ProvisionalOutcome},
 };
 use node::{
-    Altered, CatalogOp, Op, Options, Reply, ReplyBody,
+    CatalogOp, ContractChange, Op, Options, Reply, ReplyBody,
     degrade::{Lookup, LookupAnswer, WriteState},
 };
 use types::{Contract, ErrorCode, Limits, NodeId, SessionToken, contract::OnPartition};
@@ -167,7 +167,7 @@ impl Shop {
         match *words {
             ["create", json] => Op::Catalog(CatalogOp::Create(serde_json::from_str(json).unwrap())),
             ["alter", json] => Op::Catalog(CatalogOp::Alter {
-                to: Altered::But(serde_json::from_str(json).unwrap()),
+                to: ContractChange::But(serde_json::from_str(json).unwrap()),
                 version: None,
             }),
             ["contract"] => Op::Catalog(CatalogOp::Show),

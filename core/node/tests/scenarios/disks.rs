@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use node::{
-    Mismatch, Roster, Standing,
-    roster::{Replacement, Report, Seen, Unmet},
+    Mismatch, Participation, Roster,
+    roster::{DiskKnowledge, Replacement, ReplacementError, Report},
 };
 use storage::{OwnDisk, PeerRecords};
-use types::{ClusterId, DiskId, NodeId, Starts};
+use types::{ClusterId, DiskId, NodeId, StartHistory};
 use wire::{Features, Hello};
 
 /// A machine: its disk's identity and records, and its running process.
@@ -65,7 +65,7 @@ impl Machines {
         let (own, records) = match machine.disk.take() {
             Some((own, records)) => (OwnDisk { starts: own.starts.next(boot), ..own }, Some(records)),
             None => {
-                let starts = Starts::first(DiskId([boot as u8; 16]), boot);
+                let starts = StartHistory::first(DiskId([boot as u8; 16]), boot);
                 (OwnDisk { starts, members: machine.members.clone() }, None)
             }
         };
@@ -117,7 +117,7 @@ impl Machines {
         }
     }
 
-    fn standing(&self, node: usize) -> Standing {
+    fn standing(&self, node: usize) -> Participation {
         self.all[node].roster.as_ref().unwrap().standing()
     }
 }
@@ -127,10 +127,10 @@ fn two_wait_for_the_third(mut machines: Machines) -> bool {
     machines.start(0);
     machines.start(1);
     assert_eq!(machines.meet(0, 1, 0), [Ok(()), Ok(())]);
-    let wait = [0, 1].map(|node| machines.standing(node)) == [Standing::Waiting; 2];
+    let wait = [0, 1].map(|node| machines.standing(node)) == [Participation::Waiting; 2];
     machines.start(2);
     machines.all_meet();
-    assert_eq!([0, 1, 2].map(|node| machines.standing(node)), [Standing::Member; 3], "all are new");
+    assert_eq!([0, 1, 2].map(|node| machines.standing(node)), [Participation::Member; 3], "all are new");
     wait
 }
 
@@ -152,9 +152,9 @@ fn two_emptied_disks_do_not_begin_anew() {
     for node in [1, 2] {
         let refused = [Err(Mismatch::PeerDisk { peer: NodeId(node as u64) }), Err(own_disk(node))];
         assert_eq!(machines.meet(0, node, 0), refused);
-        assert_eq!(machines.standing(node), Standing::Refused);
+        assert_eq!(machines.standing(node), Participation::Refused);
     }
-    assert_eq!(machines.standing(0), Standing::Member);
+    assert_eq!(machines.standing(0), Participation::Member);
 }
 
 fn own_disk(node: usize) -> Mismatch {
@@ -175,10 +175,10 @@ fn an_old_copy_is_refused_however_often_it_starts() {
         let [here, there] = machines.meet(2, 0, 0);
         assert_eq!(there, Err(Mismatch::PeerCopy { peer: NodeId(2) }));
         assert_eq!(here, Err(Mismatch::OwnCopy { by: NodeId(0), node: NodeId(2) }));
-        assert_eq!(machines.standing(2), Standing::Refused);
+        assert_eq!(machines.standing(2), Participation::Refused);
         // Another peer missed the later start; the copy remembers that it was refused.
         assert_eq!(machines.meet(2, 1, 0), [Ok(()), Ok(())]);
-        assert_eq!(machines.standing(2), Standing::Refused);
+        assert_eq!(machines.standing(2), Participation::Refused);
     }
 }
 
@@ -248,15 +248,15 @@ fn an_empty_disk_takes_the_place_of_a_lost_one() {
     };
     let begin = |reports| Replacement::begin(NodeId(1), &members, &reports);
     let soon = begin(reports(&machines, 5_999));
-    assert!(matches!(soon, Err(Unmet::TooSoon { for_ms: 999, .. })), "{soon:?}");
+    assert!(matches!(soon, Err(ReplacementError::TooSoon { for_ms: 999, .. })), "{soon:?}");
     let mut one = reports(&machines, 6_000);
     one.remove(&NodeId(2));
-    assert_eq!(begin(one).unwrap_err(), Unmet::Silent(NodeId(2)));
+    assert_eq!(begin(one).unwrap_err(), ReplacementError::Silent(NodeId(2)));
     let begun = begin(reports(&machines, 6_000)).expect("all conditions are met");
     for other in [0, 2] {
         machines.all[other].roster.as_mut().unwrap().accept(NodeId(1), begun.start());
-        assert!(matches!(reports(&machines, 6_000)[&NodeId(other as u64)].peer, Seen::Accepted(_)));
+        assert!(matches!(reports(&machines, 6_000)[&NodeId(other as u64)].peer, DiskKnowledge::Accepted(_)));
         assert_eq!(machines.meet(other, 1, 6_000), [Ok(()), Ok(())]);
     }
-    assert_eq!(machines.standing(1), Standing::Member);
+    assert_eq!(machines.standing(1), Participation::Member);
 }

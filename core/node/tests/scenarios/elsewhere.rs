@@ -3,7 +3,7 @@
 use keyspace::{Command, Expect, Query, QueryAnswer};
 use node::{CatalogOp, Op, ReplyBody, Request};
 use types::{Applied, Contract, ErrorCode, Limits, NodeId, contract::Values, placement::holders};
-use values::{Body, Operation, Part, Shown};
+use values::{Body, Operation, Part, ReadResult};
 use wire::PeerBody;
 
 use super::{
@@ -43,7 +43,7 @@ fn read() -> Op {
 fn total(cluster: &mut Cluster, at: NodeId) -> i128 {
     match call(cluster, at, "counts", read()).expect("it is read").body {
         ReplyBody::Answer(QueryAnswer::Value { row: Some(row), .. }) => match row.shown {
-            Shown::Value(value) => match value.body() {
+            ReadResult::Value(value) => match value.body() {
                 Body::Counter(counter) => counter.get(),
                 other => panic!("not a counter: {other:?}"),
             },

@@ -102,7 +102,7 @@ fn lease_ids_of_a_deleted_keyspace_are_not_granted_again() {
 fn stream_ids_of_a_deleted_keyspace_are_not_used_again() {
     let create = stream::Change::Create { stream: "s".into(), contract: Box::default() };
     let ids = in_each_life(&Command::Stream(create.into())).map(|outcome| match outcome {
-        Outcome::Stream { result: Ok(stream::Changed::Stream(stream)), .. } => stream.id,
+        Outcome::Stream { result: Ok(stream::ChangeResult::Stream(stream)), .. } => stream.id,
         other => panic!("{other:?}"),
     });
     assert!(ids.is_sorted_by(|old, new| old < new), "{ids:?}");

@@ -6,7 +6,7 @@ use types::{
     Applied, Contract, ErrorCode, Guarantee, Limits, NodeId, SessionToken,
     contract::{Ack, Copies, OnPartition, Read, Replication, Values},
 };
-use values::{Body, Operation, Part, Shown};
+use values::{Body, Operation, Part, ReadResult};
 
 use super::keyspaces::{call, call_with, created};
 use crate::cluster::{Cluster, get, put};
@@ -54,7 +54,7 @@ fn total(cluster: &mut Cluster, at: NodeId) -> i128 {
     let query = Query::Value { key: "n".into(), part: Part::Whole };
     match call(cluster, at, "counts", Op::Query(query)).expect("it is read").body {
         ReplyBody::Answer(QueryAnswer::Value { row: Some(row), .. }) => match row.shown {
-            Shown::Value(value) => match value.body() {
+            ReadResult::Value(value) => match value.body() {
                 Body::Counter(counter) => counter.get(),
                 other => panic!("not a counter: {other:?}"),
             },

@@ -5,7 +5,8 @@ use keyspace::{
     QueryAnswer,
 };
 use node::{
-    Acquire, Acquired, CatalogOp, Input, Op, Options, ReplyBody, Request, Under, leave, shared_keep_alives,
+    Acquire, CatalogOp, HeldLock, Input, LockLease, Op, Options, ReplyBody, Request, leave,
+    shared_keep_alives,
 };
 use types::{Contract, ErrorCode, LeaseId, Limits, NodeId, contract};
 
@@ -65,11 +66,11 @@ fn a_follower_refuses_to_show_a_lease_whose_keys_exceed_a_frame() {
     assert!(problem.next_step.ends_with(&format!("node {leader}")), "{problem:?}");
 }
 
-fn acquire(name: &str, under: Under) -> Op {
+fn acquire(name: &str, under: LockLease) -> Op {
     Op::Acquire(Acquire { name: name.into(), under, value: None, keep_place: false })
 }
 
-fn acquired(answer: &Answer) -> Acquired {
+fn acquired(answer: &Answer) -> HeldLock {
     match &answer.as_ref().expect("the lock is held").body {
         ReplyBody::Acquired(acquired) => acquired.clone(),
         other => panic!("{other:?}"),
@@ -216,15 +217,15 @@ fn locks_are_had_in_the_order_of_asking() {
     let leader = cluster.elect();
     let [one, two] = others(leader);
     let leases = [leader, one, two].map(|node| grant(&mut cluster, node, 60_000));
-    let first = cluster.call(leader, acquire("job", Under::Lease(leases[0])));
+    let first = cluster.call(leader, acquire("job", LockLease::Lease(leases[0])));
     let first = acquired(&first);
-    let second = cluster.ask(one, acquire("job", Under::Lease(leases[1])), 5_000);
+    let second = cluster.ask(one, acquire("job", LockLease::Lease(leases[1])), 5_000);
     cluster.run_ms(40);
-    let third = cluster.ask(two, acquire("job", Under::Lease(leases[2])), 5_000);
+    let third = cluster.ask(two, acquire("job", LockLease::Lease(leases[2])), 5_000);
     cluster.run_ms(500);
     assert!(cluster.answer(one, second).is_none() && cluster.answer(two, third).is_none());
     // Acquiring the lock again under the holder's lease returns the same token.
-    let again = cluster.call(two, acquire("job", Under::Lease(leases[0])));
+    let again = cluster.call(two, acquire("job", LockLease::Lease(leases[0])));
     assert_eq!(acquired(&again), first);
     let written = fenced(&mut cluster, one, put("data", "1"), "job", first.token).expect("it is answered");
     assert!(matches!(written.body, ReplyBody::Outcome(Outcome::Put { .. })));
@@ -252,9 +253,9 @@ fn a_waiter_that_gives_up_leaves_the_queue() {
     let mut cluster = Cluster::new(3, Limits::default());
     let leader = cluster.elect();
     let [one, _] = others(leader);
-    let holder = acquired(&cluster.call(leader, acquire("job", Under::Ttl(10_000))));
+    let holder = acquired(&cluster.call(leader, acquire("job", LockLease::Ttl(10_000))));
     let lease = grant(&mut cluster, one, 60_000);
-    for under in [Under::Lease(lease), Under::Ttl(500)] {
+    for under in [LockLease::Lease(lease), LockLease::Ttl(500)] {
         let token = cluster.ask(one, acquire("job", under), 2_000);
         cluster.run_ms(1_700);
         assert!(cluster.answer(one, token).is_none(), "a lease that waits is kept alive");
@@ -284,14 +285,14 @@ fn a_place_that_was_asked_for_again_is_kept() {
     let mut cluster = Cluster::new(3, Limits::default());
     let leader = cluster.elect();
     let [one, two] = others(leader);
-    let holder = acquired(&cluster.call(leader, acquire("job", Under::Ttl(60_000))));
+    let holder = acquired(&cluster.call(leader, acquire("job", LockLease::Ttl(60_000))));
     let lease = grant(&mut cluster, one, 60_000);
-    let late = cluster.ask(one, acquire("job", Under::Lease(lease)), 2_000);
+    let late = cluster.ask(one, acquire("job", LockLease::Lease(lease)), 2_000);
     cluster.run_ms(500);
     cluster.isolate(one);
     cluster.run_ms(1_600);
     cluster.answer(one, late).expect("its deadline passed").as_ref().expect_err("another holds it");
-    let again = cluster.ask(two, acquire("job", Under::Lease(lease)), 5_000);
+    let again = cluster.ask(two, acquire("job", LockLease::Lease(lease)), 5_000);
     cluster.call(leader, Op::from(leave(b"job", holder.lease, Some(holder.token)))).expect("it is released");
     cluster.run_ms(40);
     let held = acquired(cluster.answer(two, again).expect("its turn has come"));
@@ -327,7 +328,7 @@ fn an_election_is_observed() {
     let lease = grant(&mut cluster, one, 60_000);
     let campaign = Acquire {
         name: b"chief".to_vec(),
-        under: Under::Lease(lease),
+        under: LockLease::Lease(lease),
         value: Some(b"me".to_vec()),
         keep_place: false,
     };
@@ -358,12 +359,12 @@ fn leases_locks_and_fences_are_of_one_shard() {
     let ttl_ms = 60_000;
     for tag in ["{a}", "{b}", "{c}"] {
         let name = format!("{tag}/lock");
-        let held = call(&mut cluster, NodeId(1), "wide", acquire(&name, Under::Ttl(ttl_ms)));
+        let held = call(&mut cluster, NodeId(1), "wide", acquire(&name, LockLease::Ttl(ttl_ms)));
         let held = acquired(&held);
         let key = format!("{tag}/data");
         call(&mut cluster, NodeId(2), "wide", put_leased(&key, held.lease)).expect("they have one tag");
     }
-    let refused = call(&mut cluster, NodeId(1), "wide", acquire("lock", Under::Ttl(ttl_ms)));
+    let refused = call(&mut cluster, NodeId(1), "wide", acquire("lock", LockLease::Ttl(ttl_ms)));
     assert_eq!(refused.expect_err("it has no tag").code, ErrorCode::InvalidArgument);
     let beside = b"{a}".to_vec();
     let grant = Op::Command(Command::Lease(LeaseCommand::Grant { id: None, ttl_ms, beside }));

@@ -1,7 +1,7 @@
 //! Strong reads by the leader's lease: which keyspaces have them, what their receipts say, and when there are none.
 
 use keyspace::QueryAnswer;
-use node::{Altered, CatalogOp, Op, Reply, ReplyBody};
+use node::{CatalogOp, ContractChange, Op, Reply, ReplyBody};
 use types::{
     Contract, Guarantee, Limits, NodeId, ReadLease, Role,
     contract::Changes,
@@ -18,7 +18,7 @@ fn create(lease_reads: bool) -> Op {
 fn change(lease_reads: bool) -> Op {
     let changes: Changes =
         serde_json::from_str(&format!(r#"{{"lease_reads":{lease_reads}}}"#)).expect("a change");
-    Op::Catalog(CatalogOp::Alter { to: Altered::But(changes), version: None })
+    Op::Catalog(CatalogOp::Alter { to: ContractChange::But(changes), version: None })
 }
 
 /// A cluster with a keyspace "quotes", and the leader of its group.

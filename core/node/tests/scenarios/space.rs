@@ -1,7 +1,7 @@
 //! Disks that get full: refused requests, requests that still work, and messages to a node without room.
 
 use keyspace::{Command, Expect, Keys, Txn, TxnOp};
-use node::{Altered, CatalogOp, Op};
+use node::{CatalogOp, ContractChange, Op};
 use types::{Applied, Contract, ErrorCode, Limits, NodeId};
 use wire::PeerBody;
 
@@ -44,7 +44,7 @@ fn writes_that_free_space_have_a_reserve() {
     cluster.call(others(leader)[0], txn.into()).expect("a transaction that only deletes, at any node");
     cluster.call(leader, Op::Command(Command::Compact { revision: 4, shard: None })).expect("compaction");
     let shorter = changes(r#"{"history_ttl_s": 60}"#);
-    let alter = CatalogOp::Alter { to: Altered::But(shorter), version: None };
+    let alter = CatalogOp::Alter { to: ContractChange::But(shorter), version: None };
     cluster.call(leader, Op::Catalog(alter)).expect("a contract is changed");
     let token =
         cluster.ask_keyspace(leader, "new", Op::Catalog(CatalogOp::Create(Contract::default())), 5_000);

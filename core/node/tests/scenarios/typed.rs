@@ -5,12 +5,12 @@ use keyspace::{
     Command, Expect, Fence, IdempotencyKey, LeaseCommand, LeaseOutcome, Outcome, Query, QueryAnswer, Txn,
     TxnOp,
 };
-use node::{Acquire, CatalogOp, Op, Options, ReplyBody, Under};
+use node::{Acquire, CatalogOp, LockLease, Op, Options, ReplyBody};
 use types::{
     Applied, Contract, ErrorCode, LeaseId, Limits, NodeId,
     contract::{Ack, Read, Values},
 };
-use values::{Answer, Body, Operation, Part, Refusal, Shown};
+use values::{Answer, Body, Operation, Part, ReadResult, Refusal};
 
 use super::keyspaces::{call, call_with};
 use crate::cluster::{self, Cluster, put};
@@ -55,7 +55,7 @@ fn count(cluster: &mut Cluster, at: NodeId, keyspace: &str, key: &str, options: 
     let answer = call_with(cluster, at, keyspace, Op::Query(query), options);
     match answer.expect("it is read").body {
         ReplyBody::Answer(QueryAnswer::Value { row: Some(row), .. }) => match row.shown {
-            Shown::Value(value) => match value.body() {
+            ReadResult::Value(value) => match value.body() {
                 Body::Counter(counter) => counter.get(),
                 other => panic!("{other:?}"),
             },
@@ -200,7 +200,7 @@ fn an_addition_under_a_token_that_is_not_the_holders_is_refused() {
     let mut cluster = likes();
     let leader = cluster.elect();
     let acquire =
-        Acquire { name: b"lock".to_vec(), under: Under::Ttl(60_000), value: None, keep_place: false };
+        Acquire { name: b"lock".to_vec(), under: LockLease::Ttl(60_000), value: None, keep_place: false };
     let token = match call(&mut cluster, leader, "likes", Op::Acquire(acquire)).expect("it is free").body {
         ReplyBody::Acquired(acquired) => acquired.token,
         other => panic!("{other:?}"),
@@ -219,7 +219,7 @@ fn a_key_of_a_lock_is_no_value_and_is_not_changed_into_one() {
     let mut cluster = likes();
     let leader = cluster.elect();
     let acquire =
-        Acquire { name: b"lock".to_vec(), under: Under::Ttl(60_000), value: None, keep_place: false };
+        Acquire { name: b"lock".to_vec(), under: LockLease::Ttl(60_000), value: None, keep_place: false };
     let lease = match call(&mut cluster, leader, "likes", Op::Acquire(acquire)).expect("it is free").body {
         ReplyBody::Acquired(acquired) => acquired.lease,
         other => panic!("{other:?}"),

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use paxos::{
-    Acceptor, AcceptorState, Answer, Ballot, Ballots, Floor, Operation, Output, Proposer, Question, Register,
-    RegisterError, Reply, Situation,
+    Acceptor, AcceptorRequest, AcceptorState, Answer, Ballot, Ballots, Floor, Operation, Output, Proposer,
+    ProposerContext, Register, RegisterError, Reply,
 };
 use rand_chacha::{ChaCha8Rng, rand_core::SeedableRng};
 use types::NodeId;
@@ -44,7 +44,7 @@ pub struct Envelope {
 
 #[derive(Clone, Debug)]
 pub enum Body {
-    Question(Question),
+    Question(AcceptorRequest),
     Reply(Reply),
 }
 
@@ -162,14 +162,14 @@ impl Cluster {
         node: u64,
         step: impl FnOnce(
             &mut Proposer,
-            &mut Situation<'_>,
+            &mut ProposerContext<'_>,
             AcceptorState,
             &mut Vec<Output>,
         ) -> Result<(), RegisterError>,
     ) {
         let member = &mut self.members[node as usize];
         let own = member.now.own();
-        let mut situation = Situation {
+        let mut situation = ProposerContext {
             now_ms: self.now_ms,
             wall_ms: self.now_ms,
             members: &self.ids,
@@ -205,7 +205,7 @@ impl Cluster {
             return;
         }
         match body {
-            Body::Question(Question::Forget { ballot }) => self.forget_deleted(to, ballot),
+            Body::Question(AcceptorRequest::Forget { ballot }) => self.forget_deleted(to, ballot),
             Body::Question(question) => {
                 let reply = self.accept(to, question);
                 let answer = Envelope { from: to, to: from, boot, round, body: Body::Reply(reply) };
@@ -238,7 +238,7 @@ impl Cluster {
         member.rounds += 1;
         let (boot, round) = (member.boot, member.rounds);
         member.settling = Some((round, own.accepted, all.clone()));
-        let question = Question::Settle { ballot: own.accepted, register: own.register };
+        let question = AcceptorRequest::Settle { ballot: own.accepted, register: own.register };
         let ask = |to| Envelope { from: node, to, boot, round, body: Body::Question(question.clone()) };
         self.network.extend(all.into_iter().map(ask));
     }
@@ -256,7 +256,7 @@ impl Cluster {
             let (round, ballot) = (*round, *ballot);
             member.settling = None;
             for to in 0..self.members.len() as u64 {
-                let body = Body::Question(Question::Forget { ballot });
+                let body = Body::Question(AcceptorRequest::Forget { ballot });
                 self.network.push(Envelope { from: node, to, boot, round, body });
             }
         }
@@ -274,16 +274,16 @@ impl Cluster {
         }
     }
 
-    fn accept(&mut self, node: u64, question: Question) -> Reply {
+    fn accept(&mut self, node: u64, question: AcceptorRequest) -> Reply {
         let bug = self.bug;
         let is_idle = self.members[node as usize].proposer.is_idle();
         let AcceptorState { promised, accepted, register: held } = self.members[node as usize].now.own();
         let Disk { acceptor, register, floor } = &mut self.members[node as usize].now;
         (*acceptor, *register) = (Acceptor { promised, accepted }, held);
         match question {
-            Question::Forget { .. } => unreachable!("it has no answer"),
-            Question::Settle { .. } if !is_idle => Reply::Refused { promised },
-            Question::Settle { ballot, register: deleted } => {
+            AcceptorRequest::Forget { .. } => unreachable!("it has no answer"),
+            AcceptorRequest::Settle { .. } if !is_idle => Reply::Refused { promised },
+            AcceptorRequest::Settle { ballot, register: deleted } => {
                 if accepted != Ballot::NONE {
                     match acceptor.accept(ballot, ballot) {
                         Ok(true) => *register = deleted.clone(),
@@ -296,15 +296,15 @@ impl Cluster {
                 }
                 Reply::Accepted
             }
-            Question::Look => Reply::Holds { accepted: acceptor.accepted, register: None },
-            Question::Prepare { ballot, known } => match acceptor.prepare(ballot) {
+            AcceptorRequest::Look => Reply::Holds { accepted: acceptor.accepted, register: None },
+            AcceptorRequest::Prepare { ballot, known } => match acceptor.prepare(ballot) {
                 Ok(()) => {
                     let register = (known != acceptor.accepted).then(|| register.clone());
                     Reply::Holds { accepted: acceptor.accepted, register }
                 }
                 Err(refused) => Reply::Refused { promised: refused.promised },
             },
-            Question::Accept { ballot, next, register: proposed } => {
+            AcceptorRequest::Accept { ballot, next, register: proposed } => {
                 if bug == Bug::OldBallotAccepted {
                     *acceptor = Acceptor::default();
                 }

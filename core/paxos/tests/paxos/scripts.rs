@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use keyspace::{Command, Expect, Outcome};
-use paxos::{Answer, Ballot, Change, ChangeOutcome, Operation, Question, Register, Response};
+use paxos::{AcceptorRequest, Answer, Ballot, Change, ChangeOutcome, Operation, Register, Response};
 
 use crate::cluster::{Body, Bug, Cluster, Envelope};
 
@@ -126,7 +126,7 @@ impl Script {
 
     fn pass(&mut self, envelope: Envelope) {
         let Envelope { from, to, body, .. } = &envelope;
-        let is_accept = matches!(body, Body::Question(Question::Accept { .. }));
+        let is_accept = matches!(body, Body::Question(AcceptorRequest::Accept { .. }));
         if self.holding.contains(&(*from, *to)) && is_accept {
             self.held.push(envelope);
         } else if from == to || !(self.cut.contains(from) || self.cut.contains(to)) {

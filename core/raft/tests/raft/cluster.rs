@@ -382,7 +382,7 @@ impl Cluster {
         &mut self,
         node: u64,
         data: &[&str],
-    ) -> Result<raft_group::Proposed, raft_group::ProposeError> {
+    ) -> Result<raft_group::ProposalPosition, raft_group::ProposeError> {
         let commands = data.iter().map(|data| data.to_string().into()).collect();
         self.with(node, |group| group.propose(commands)).expect("the node is up")
     }

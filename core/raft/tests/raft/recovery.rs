@@ -96,8 +96,8 @@ fn contradictions_are_refused() {
 
 #[test]
 fn contradictory_configurations_are_refused() {
-    type Spoil = fn(&mut GroupConfig);
-    let cases: [(Spoil, &str); 6] = [
+    type ConfigEdit = fn(&mut GroupConfig);
+    let cases: [(ConfigEdit, &str); 6] = [
         (|c| c.voters.push(NodeId(1)), "a voter is listed twice"),
         (|c| c.node = NodeId(9), "this node is not among the voters"),
         (|c| c.voters.push(NodeId(u64::MAX)), "the highest node number is reserved"),

@@ -30,7 +30,7 @@ impl Store {
         group: GroupId,
         start: &[u8],
         end: Option<&[u8]>,
-        visit: &mut Visit<'_>,
+        visit: &mut RowVisitor<'_>,
     ) -> Result<(), StoreError> {
         debug_assert!(self.has_rows_of(group), "group {group} was not lent");
         if end.is_some_and(|end| end <= start) {
@@ -56,9 +56,9 @@ impl Store {
             let change = frozen.next_if(|_| in_frozen);
             let change = active.next_if(|_| in_active).or(change);
             let proceed = match (change, &at) {
-                (Some((key, Change::Put(row))), _) => visit(key, Found::Overlaid(row))?,
+                (Some((key, Change::Put(row))), _) => visit(key, RowSource::Overlaid(row))?,
                 (Some((_, Change::Delete)), _) => true,
-                (None, Some(at)) => visit(at.key(), Found::Stored(at))?,
+                (None, Some(at)) => visit(at.key(), RowSource::Stored(at))?,
                 (None, None) => unreachable!("the smallest key is in one of the layers"),
             };
             if !proceed {
@@ -78,13 +78,13 @@ impl Store {
 }
 
 /// Layer in which the newest version of a row was found.
-enum Found<'a> {
+enum RowSource<'a> {
     Overlaid(&'a StoredRow),
     Stored(&'a ViewRow),
 }
 
 /// Called with a key and its row. Returns whether to continue.
-type Visit<'a> = dyn FnMut(&[u8], Found<'_>) -> Result<bool, StoreError> + 'a;
+type RowVisitor<'a> = dyn FnMut(&[u8], RowSource<'_>) -> Result<bool, StoreError> + 'a;
 
 impl ReadRows for Store {
     fn state(&self, group: GroupId) -> GroupState {
@@ -131,8 +131,8 @@ impl ReadRows for Store {
     ) -> Result<(), StoreError> {
         self.walk(group, start, end, &mut |key, found| {
             let row = match found {
-                Found::Overlaid(row) => self.view().load_stored(group, key, row)?,
-                Found::Stored(at) => self.view().row(group, at)?,
+                RowSource::Overlaid(row) => self.view().load_stored(group, key, row)?,
+                RowSource::Stored(at) => self.view().row(group, at)?,
             };
             Ok(visit(key, row))
         })
@@ -147,8 +147,8 @@ impl ReadRows for Store {
     ) -> Result<(), StoreError> {
         self.walk(group, start, end, &mut |key, found| {
             let meta = match found {
-                Found::Overlaid(row) => row.meta,
-                Found::Stored(at) => self.view().row_meta(at)?,
+                RowSource::Overlaid(row) => row.meta,
+                RowSource::Stored(at) => self.view().row_meta(at)?,
             };
             Ok(visit(key, meta))
         })

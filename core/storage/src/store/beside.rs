@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use types::GroupId;
 
-use super::view::{LastFound, View};
+use super::view::{LookupCache, View};
 use crate::{GroupState, ReadRows, Row, RowMeta, StoreError};
 
 /// A readable checkpoint. All groups are from the same moment, and do not change with the store. While a clone
@@ -19,7 +19,7 @@ impl ReadRows for Checkpoint {
     }
 
     fn meta(&self, group: GroupId, key: &[u8]) -> Result<Option<RowMeta>, StoreError> {
-        self.0.meta(&LastFound::default(), group, key, 0)
+        self.0.meta(&LookupCache::default(), group, key, 0)
     }
 
     fn get(&self, group: GroupId, key: &[u8]) -> Result<Option<Row>, StoreError> {

@@ -39,7 +39,7 @@ pub(super) fn is_staging_file(name: &str) -> bool {
 
 /// A snapshot that is being received. It does not survive a restart: opening a store removes the file.
 #[derive(Debug)]
-pub struct Staging {
+pub struct StagedSnapshot {
     group: GroupId,
     name: String,
     files: Arc<dyn Files>,
@@ -51,12 +51,21 @@ pub struct Staging {
     pub(super) blocks: Vec<(Vec<u8>, Block)>,
 }
 
-impl Staging {
-    pub(super) fn create(files: Arc<dyn Files>, group: GroupId) -> Result<Staging, StoreError> {
+impl StagedSnapshot {
+    pub(super) fn create(files: Arc<dyn Files>, group: GroupId) -> Result<StagedSnapshot, StoreError> {
         let name = staging_file(group);
         let file = files.create(&name)?;
         let decoder = SnapshotDecoder::new(group);
-        Ok(Staging { group, name, files, file, file_bytes: 0, decoder, failed: false, blocks: Vec::new() })
+        Ok(StagedSnapshot {
+            group,
+            name,
+            files,
+            file,
+            file_bytes: 0,
+            decoder,
+            failed: false,
+            blocks: Vec::new(),
+        })
     }
 
     /// Adds the next piece, complete and as [`crate::SnapshotReader::next_chunk`] returned it.
@@ -147,7 +156,7 @@ fn position(state: GroupState) -> LogPosition {
 pub struct InstallJob {
     pub(super) slot: Arc<Slot>,
     pub(super) segments: Arc<SegmentFiles>,
-    pub(super) staged: Staging,
+    pub(super) staged: StagedSnapshot,
     pub(super) state: GroupState,
     pub(super) allowed: Format,
     pub(super) number: u64,

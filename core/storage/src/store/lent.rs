@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use types::GroupId;
 
-use super::{Store, memtable::Memtable, view::LastFound};
+use super::{Store, memtable::Memtable, view::LookupCache};
 
 /// The memtables of some groups, with shared access to the two layers below them.
 #[derive(Debug)]
@@ -12,7 +12,7 @@ pub struct LentRows(Store);
 
 /// Size of the active memtable's changes that a lent store does not hold. Limits on memory and disk space count them.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Elsewhere {
+pub(super) struct ExternalUsage {
     pub changes: u64,
     pub bytes: u64,
     pub tail_bytes: u64,
@@ -46,8 +46,8 @@ impl Store {
                 segments: self.segments.clone(),
                 touched: BTreeSet::new(),
                 view: self.view.clone(),
-                last_found: LastFound::default(),
-                elsewhere: Elsewhere {
+                last_found: LookupCache::default(),
+                elsewhere: ExternalUsage {
                     changes: changes - active.changes(),
                     bytes: bytes - active.bytes(),
                     tail_bytes: tail_bytes - active.tail_bytes(),

@@ -43,18 +43,18 @@ pub use beside::Checkpoint;
 pub use checkpoint::{CheckpointDone, CheckpointJob};
 pub use engine::STATE_FILE;
 pub use format::Format;
-pub use install::{InstallDone, InstallJob, Staging};
+pub use install::{InstallDone, InstallJob, StagedSnapshot};
 pub use lent::LentRows;
 pub use reclaim::{ReclaimDone, ReclaimJob};
 pub use scrub::ScrubJob;
-pub use shrink::{LacksRoom, ShrinkDone, ShrinkJob, Shrunk};
+pub use shrink::{ShrinkDone, ShrinkJob, ShrinkResult, SpaceShortage};
 
 use crate::{Files, GroupState, SnapshotReader, StoreError, segments::SegmentFiles};
 use engine::{Engine, required_bytes};
-use lent::Elsewhere;
+use lent::ExternalUsage;
 use memtable::Memtable;
 use shrink::Slot;
-use view::{LastFound, View};
+use view::{LookupCache, View};
 
 /// Options of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,13 +73,13 @@ pub struct Store {
     /// Rows of the last checkpoint. `None` only within [`Store::compact`], and after it failed.
     view: Option<Arc<View>>,
     /// Replaced together with `view`.
-    last_found: LastFound,
+    last_found: LookupCache,
     active: Memtable,
     /// The only groups of a [lent](Store::lend) store.
     lent: Option<Vec<GroupId>>,
     /// Zero unless this store is lent.
-    elsewhere: Elsewhere,
-    frozen: Option<Frozen>,
+    elsewhere: ExternalUsage,
+    frozen: Option<ImmutableMemtable>,
     /// Groups with an unfinished installation, each with the job's number.
     installing: BTreeMap<GroupId, u64>,
     /// Number of the unfinished job that removes rows of a deleted group.
@@ -97,7 +97,7 @@ pub struct Store {
 
 /// The memtable that a checkpoint job is writing.
 #[derive(Clone, Debug)]
-struct Frozen {
+struct ImmutableMemtable {
     memtable: Arc<Memtable>,
     job: u64,
     /// Groups that began an installation after the checkpoint began. Their rows in this memtable are obsolete.
@@ -119,10 +119,10 @@ impl Store {
             touched: BTreeSet::new(),
             slot: Arc::new(Slot::new(engine.clone(), options)),
             view: Some(Arc::new(View::open(engine)?)),
-            last_found: LastFound::default(),
+            last_found: LookupCache::default(),
             active: Memtable::default(),
             lent: None,
-            elsewhere: Elsewhere::default(),
+            elsewhere: ExternalUsage::default(),
             frozen: None,
             installing: BTreeMap::new(),
             reclaiming: None,
@@ -217,7 +217,8 @@ impl Store {
         }
         let memtable = Arc::new(std::mem::take(&mut self.active));
         let number = self.next_job();
-        self.frozen = Some(Frozen { memtable: memtable.clone(), job: number, void: BTreeSet::new() });
+        self.frozen =
+            Some(ImmutableMemtable { memtable: memtable.clone(), job: number, void: BTreeSet::new() });
         self.check_invariants();
         Some(CheckpointJob {
             slot: self.slot.clone(),
@@ -273,12 +274,12 @@ impl Store {
     ///
     /// # Errors
     /// [`StoreError::BadSnapshot`] while another snapshot of the group is being installed.
-    pub fn begin_staging(&mut self, group: GroupId) -> Result<Staging, StoreError> {
+    pub fn begin_staging(&mut self, group: GroupId) -> Result<StagedSnapshot, StoreError> {
         if self.installing.contains_key(&group) {
             let reason = "another one is being installed".to_owned();
             return Err(StoreError::BadSnapshot { group, reason });
         }
-        Staging::create(self.slot.engine().files.clone(), group)
+        StagedSnapshot::create(self.slot.engine().files.clone(), group)
     }
 
     /// Begins to replace the group's rows with a received snapshot. Until [`Store::finish_install`], the group has
@@ -294,7 +295,7 @@ impl Store {
     pub fn begin_install(
         &mut self,
         group: GroupId,
-        staged: Staging,
+        staged: StagedSnapshot,
         expected: LogPosition,
     ) -> Result<InstallJob, StoreError> {
         assert_eq!(staged.group(), group, "a snapshot is installed in its own group");
@@ -403,7 +404,7 @@ impl Store {
             return Ok(None);
         }
         let before_bytes = self.file_bytes();
-        (self.view, self.last_found) = (None, LastFound::default());
+        (self.view, self.last_found) = (None, LookupCache::default());
         let compacted = self.slot.compact()?;
         self.view = Some(Arc::new(View::open(self.slot.engine())?));
         Ok(compacted.then(|| (before_bytes, self.file_bytes())))
@@ -421,7 +422,7 @@ impl Store {
     fn replace_view(&mut self, job: u64, view: View) {
         assert!(job > self.job_finished, "jobs are finished in the order in which they were begun");
         self.job_finished = job;
-        (self.view, self.last_found) = (Some(Arc::new(view)), LastFound::default());
+        (self.view, self.last_found) = (Some(Arc::new(view)), LookupCache::default());
         self.check_invariants();
     }
 

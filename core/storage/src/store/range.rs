@@ -50,7 +50,7 @@ pub(crate) struct ViewRange {
     rows: Option<Range<'static, &'static [u8], &'static [u8]>>,
     /// The table's next row, if it was read already.
     ahead: Option<ViewRow>,
-    runs: BinaryHeap<Lowest>,
+    runs: BinaryHeap<HeapCursor>,
     /// The key at which the runs end.
     end: Option<Vec<u8>>,
 }
@@ -63,7 +63,7 @@ impl ViewRange {
         end: Option<&[u8]>,
     ) -> ViewRange {
         let end = end.filter(|_| !cursors.is_empty()).map(<[u8]>::to_vec);
-        let runs = cursors.into_iter().map(|cursor| Lowest(Box::new(cursor))).collect();
+        let runs = cursors.into_iter().map(|cursor| HeapCursor(Box::new(cursor))).collect();
         ViewRange { rows: Some(rows), ahead: None, runs, end }
     }
 
@@ -73,7 +73,7 @@ impl ViewRange {
                 self.ahead = self.next_of_table()?;
             }
             let limit = self.ahead.as_ref().map(ViewRow::key).or(self.end.as_deref());
-            let is_next = |run: &PeekMut<'_, Lowest>| limit.is_none_or(|limit| run.0.key() < limit);
+            let is_next = |run: &PeekMut<'_, HeapCursor>| limit.is_none_or(|limit| run.0.key() < limit);
             let Some(mut run) = self.runs.peek_mut().filter(is_next) else { return Ok(self.ahead.take()) };
             let (head, inline) = run.0.row();
             let row = Source::Packed { key: run.0.key().to_vec(), head, inline: inline.to_vec() };
@@ -98,24 +98,24 @@ impl ViewRange {
 }
 
 /// A cursor in a heap whose top has the lowest key.
-struct Lowest(Box<Cursor>);
+struct HeapCursor(Box<Cursor>);
 
-impl Ord for Lowest {
-    fn cmp(&self, other: &Lowest) -> Ordering {
+impl Ord for HeapCursor {
+    fn cmp(&self, other: &HeapCursor) -> Ordering {
         other.0.key().cmp(self.0.key())
     }
 }
 
-impl PartialOrd for Lowest {
-    fn partial_cmp(&self, other: &Lowest) -> Option<Ordering> {
+impl PartialOrd for HeapCursor {
+    fn partial_cmp(&self, other: &HeapCursor) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl PartialEq for Lowest {
-    fn eq(&self, other: &Lowest) -> bool {
+impl PartialEq for HeapCursor {
+    fn eq(&self, other: &HeapCursor) -> bool {
         self.cmp(other).is_eq()
     }
 }
 
-impl Eq for Lowest {}
+impl Eq for HeapCursor {}

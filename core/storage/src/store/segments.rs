@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use types::GroupId;
 
-use super::{Staging, Store};
+use super::{StagedSnapshot, Store};
 use crate::{
     ReadRows, StoreError,
     segments::{Block, BlockRead, SegmentChange, SegmentFiles, block_key},
@@ -51,7 +51,7 @@ impl Store {
 
     /// The blocks that a snapshot has described since the last call, and that the last checkpoint does not have. They
     /// must be [restored](SegmentFiles::restore) before the snapshot is installed.
-    pub fn missing_blocks(&self, staging: &mut Staging) -> Result<Vec<Block>, StoreError> {
+    pub fn missing_blocks(&self, staging: &mut StagedSnapshot) -> Result<Vec<Block>, StoreError> {
         let (group, mut missing) = (staging.group(), Vec::new());
         for (key, block) in staging.blocks.drain(..) {
             self.segments.hold(group);

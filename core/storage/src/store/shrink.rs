@@ -85,23 +85,23 @@ pub struct ShrinkJob {
 pub struct ShrinkDone {
     pub(super) number: u64,
     pub(super) view: Option<View>,
-    shrunk: Shrunk,
+    shrunk: ShrinkResult,
 }
 
 /// Result of shortening the state file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shrunk {
+pub struct ShrinkResult {
     /// Length of the file before, in bytes.
     pub before_bytes: u64,
     /// Length of the file after, in bytes.
     pub after_bytes: u64,
     /// Set if the disk had too little free space for a copy. Then the file is unchanged.
-    pub lacks_room: Option<LacksRoom>,
+    pub lacks_room: Option<SpaceShortage>,
 }
 
 /// Free space that a copy needs, and the free space that the disk had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LacksRoom {
+pub struct SpaceShortage {
     /// Free space that the copy needs, in bytes.
     pub required_bytes: u64,
     /// Free space of the disk, in bytes.
@@ -110,20 +110,20 @@ pub struct LacksRoom {
 
 impl ShrinkDone {
     /// Returns the change of the file's length.
-    pub fn shrunk(&self) -> Shrunk {
+    pub fn shrunk(&self) -> ShrinkResult {
         self.shrunk
     }
 }
 
 /// Reason why a copy ended early.
-enum Ended {
+enum CopyError {
     LacksRoom,
     Failed(StoreError),
 }
 
-impl From<StoreError> for Ended {
-    fn from(error: StoreError) -> Ended {
-        Ended::Failed(error)
+impl From<StoreError> for CopyError {
+    fn from(error: StoreError) -> CopyError {
+        CopyError::Failed(error)
     }
 }
 
@@ -142,7 +142,7 @@ impl ShrinkJob {
         let old = self.slot.engine();
         let before_bytes = old.file_bytes()?;
         let done = |view, after_bytes, lacks_room| {
-            let shrunk = Shrunk { before_bytes, after_bytes, lacks_room };
+            let shrunk = ShrinkResult { before_bytes, after_bytes, lacks_room };
             ShrinkDone { number: self.number, view, shrunk }
         };
         let live_bytes = guarded(|| old.live_bytes())?;
@@ -153,7 +153,7 @@ impl ShrinkJob {
         }
         let required_bytes = live_bytes + live_bytes / 8 + self.leaves_bytes;
         let free_bytes = old.files.free_bytes()?;
-        let lacks_room = Some(LacksRoom { required_bytes, free_bytes });
+        let lacks_room = Some(SpaceShortage { required_bytes, free_bytes });
         if free_bytes < required_bytes {
             return Ok(done(None, before_bytes, lacks_room));
         }
@@ -162,8 +162,8 @@ impl ShrinkJob {
             Err(ended) => {
                 old.files.remove(NEW_STATE_FILE)?;
                 return match ended {
-                    Ended::LacksRoom => Ok(done(None, before_bytes, lacks_room)),
-                    Ended::Failed(error) => Err(error),
+                    CopyError::LacksRoom => Ok(done(None, before_bytes, lacks_room)),
+                    CopyError::Failed(error) => Err(error),
                 };
             }
         };
@@ -191,7 +191,7 @@ fn has_lost_data(file_bytes: u64, live_bytes: u64) -> bool {
 }
 
 /// Copies all tables to a new file. After `Ok`, the copy is durable under its temporary name.
-fn copy(old: &Engine, options: StoreOptions, leaves_bytes: u64) -> Result<Engine, Ended> {
+fn copy(old: &Engine, options: StoreOptions, leaves_bytes: u64) -> Result<Engine, CopyError> {
     let new = Engine::create(old.files.clone(), options)?;
     let copied = guarded(|| {
         let write = new.begin_write()?;
@@ -205,17 +205,17 @@ fn copy(old: &Engine, options: StoreOptions, leaves_bytes: u64) -> Result<Engine
     });
     match copied {
         Ok(true) => Ok(new),
-        Ok(false) => Err(Ended::LacksRoom),
+        Ok(false) => Err(CopyError::LacksRoom),
         // The old file was only read, so it is unchanged.
-        Err(error) if is_out_of_space(&error) => Err(Ended::LacksRoom),
-        Err(error) => Err(Ended::Failed(error)),
+        Err(error) if is_out_of_space(&error) => Err(CopyError::LacksRoom),
+        Err(error) => Err(CopyError::Failed(error)),
     }
 }
 
 /// Copies the tables. Returns false if the disk became too full.
 fn copy_tables(old: &Engine, write: &WriteTransaction, leaves_bytes: u64) -> Result<bool, StoreError> {
     let read = old.database.begin_read().map_err(engine_error)?;
-    let mut room = Room { engine: old, leaves_bytes, copied_bytes: 0 };
+    let mut room = SpaceMonitor { engine: old, leaves_bytes, copied_bytes: 0 };
     let format = read_format(&read)?;
     create_tables(write, format)?;
     let mut copied = copy_table(&read, write, GROUPS, &mut room)?
@@ -234,7 +234,7 @@ fn copy_table<K: Key + 'static>(
     read: &ReadTransaction,
     write: &WriteTransaction,
     table: TableDefinition<'_, K, &'static [u8]>,
-    room: &mut Room<'_>,
+    room: &mut SpaceMonitor<'_>,
 ) -> Result<bool, StoreError> {
     let mut copy = write.open_table(table).map_err(engine_error)?;
     for entry in read.open_table(table).map_err(engine_error)?.iter().map_err(engine_error)? {
@@ -248,13 +248,13 @@ fn copy_table<K: Key + 'static>(
 }
 
 /// Checks the free space from time to time.
-struct Room<'a> {
+struct SpaceMonitor<'a> {
     engine: &'a Engine,
     leaves_bytes: u64,
     copied_bytes: u64,
 }
 
-impl Room<'_> {
+impl SpaceMonitor<'_> {
     fn is_left_after(&mut self, bytes: usize) -> Result<bool, DiskError> {
         self.copied_bytes += bytes as u64;
         if self.copied_bytes < LOOK_EVERY_BYTES {

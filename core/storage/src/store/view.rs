@@ -46,11 +46,11 @@ pub(crate) struct View {
 
 /// The last lookup in one view. A write looks its key up three times in a row.
 #[derive(Debug, Default)]
-pub(super) struct LastFound(Mutex<Found>);
+pub(super) struct LookupCache(Mutex<CachedLookup>);
 
 /// Result of a lookup: the head of the row and its inline value.
 #[derive(Debug, Default)]
-struct Found {
+struct CachedLookup {
     row_key: Vec<u8>,
     row: Option<(Head, Vec<u8>)>,
 }
@@ -99,7 +99,7 @@ impl View {
     /// Returns a key's row without its value. A search in the history starts at `revision`.
     pub(super) fn meta(
         &self,
-        last: &LastFound,
+        last: &LookupCache,
         group: GroupId,
         key: &[u8],
         revision: u64,
@@ -135,7 +135,7 @@ impl View {
     /// Returns a key's row for the memtable. A value that is not inline stays in the file.
     pub(super) fn stored(
         &self,
-        last: &LastFound,
+        last: &LookupCache,
         group: GroupId,
         key: &[u8],
     ) -> Result<Option<StoredRow>, StoreError> {
@@ -148,7 +148,7 @@ impl View {
     /// Passes the head of a key's row and its inline value to `take`.
     fn find<T>(
         &self,
-        last: &LastFound,
+        last: &LookupCache,
         group: GroupId,
         key: &[u8],
         revision: u64,
@@ -158,7 +158,7 @@ impl View {
         if last.row_key.strip_prefix(&group.0.to_be_bytes()) != Some(key) {
             let row_key = row_key(group, key);
             let row = guarded(|| self.look_up(group, key, &row_key, revision))?;
-            *last = Found { row_key, row };
+            *last = CachedLookup { row_key, row };
         }
         Ok(last.row.as_ref().map(|(head, inline)| take(*head, inline)))
     }

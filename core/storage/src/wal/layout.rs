@@ -135,7 +135,7 @@ pub(super) fn end_frame(out: &mut Vec<u8>, at: usize, epoch: u64, offset: u64, s
 
 /// Content at a position where a frame may begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Found<'a> {
+pub(super) enum FrameSlot<'a> {
     /// A complete frame.
     Frame { payload: &'a [u8], end: u64 },
     /// The zero header after the last frame, or no space for another frame.
@@ -145,12 +145,12 @@ pub(super) enum Found<'a> {
 }
 
 /// Examines `offset` in a segment, of which `segment` has all bytes.
-pub(super) fn look(segment: &[u8], epoch: u64, offset: u64) -> Found<'_> {
+pub(super) fn look(segment: &[u8], epoch: u64, offset: u64) -> FrameSlot<'_> {
     let at = offset as usize;
     let payload_at = at + FRAME_HEADER_BYTES as usize;
-    let Some(header) = segment.get(at..payload_at) else { return Found::End };
+    let Some(header) = segment.get(at..payload_at) else { return FrameSlot::End };
     if header.iter().all(|byte| *byte == 0) {
-        return Found::End;
+        return FrameSlot::End;
     }
     let payload_bytes = u32_at(header, 4);
     let frame_bytes = frame_bytes(u64::from(payload_bytes));
@@ -159,13 +159,13 @@ pub(super) fn look(segment: &[u8], epoch: u64, offset: u64) -> Found<'_> {
         || !fits
         || u32_at(header, 8) != header_crc(epoch, offset, payload_bytes)
     {
-        return Found::Bad { frame_bytes: None };
+        return FrameSlot::Bad { frame_bytes: None };
     }
     let payload = &segment[payload_at..payload_at + payload_bytes as usize];
     if u32_at(header, 12) != payload_crc(epoch, offset, payload) {
-        return Found::Bad { frame_bytes: Some(frame_bytes) };
+        return FrameSlot::Bad { frame_bytes: Some(frame_bytes) };
     }
-    Found::Frame { payload, end: offset + frame_bytes }
+    FrameSlot::Frame { payload, end: offset + frame_bytes }
 }
 
 /// The first position after `offset` with a valid frame header of this epoch. A frame is begun only after all
@@ -178,7 +178,10 @@ pub(super) fn next_header(segment: &[u8], epoch: u64, offset: u64) -> Option<u64
             at += ZEROS.len() as u64;
             continue;
         }
-        if matches!(look(segment, epoch, at), Found::Frame { .. } | Found::Bad { frame_bytes: Some(_) }) {
+        if matches!(
+            look(segment, epoch, at),
+            FrameSlot::Frame { .. } | FrameSlot::Bad { frame_bytes: Some(_) }
+        ) {
             return Some(at);
         }
         at += ALIGNMENT_BYTES;

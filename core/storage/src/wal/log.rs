@@ -9,7 +9,7 @@ use super::{
     groups::Groups,
     layout::{self, FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader},
     record,
-    recovery::{self, Recovered},
+    recovery::{self, RecoveredWal},
     spares::Spares,
 };
 use crate::{DiskError, File, Files, Identity};
@@ -32,7 +32,7 @@ pub struct WalOptions {
     pub boot_nonce: u64,
     /// Planted bug: the treatment of a log that is damaged in its middle.
     #[cfg(feature = "planted")]
-    pub planted: Option<super::planted::AtDamage>,
+    pub planted: Option<super::planted::DamageBehaviour>,
 }
 
 /// Statistics for status and metrics.
@@ -79,7 +79,7 @@ impl Wal {
         files: Arc<dyn Files>,
         identity: &Identity,
         options: WalOptions,
-    ) -> Result<(Wal, Recovered), OpenError> {
+    ) -> Result<(Wal, RecoveredWal), OpenError> {
         let sizes = SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX;
         let aligned = options.segment_bytes.is_multiple_of(4096);
         assert!(
@@ -315,7 +315,7 @@ fn begin_segment(
 /// Rewrites the last frame with the zero header that ends the log, which cuts off an interrupted append, and syncs
 /// the file. Otherwise the frame may have been read only from the operating system's cache, after a killed process
 /// or a failed sync, which may even mark it as clean.
-fn make_end_durable(file: &dyn File, active: &recovery::Active) -> Result<(), DiskError> {
+fn make_end_durable(file: &dyn File, active: &recovery::ActiveSegment) -> Result<(), DiskError> {
     let mut bytes = active.last_frame.clone();
     let terminator_bytes = FRAME_HEADER_BYTES.min(active.header.segment_bytes - active.end);
     bytes.resize(bytes.len() + terminator_bytes as usize, 0);

@@ -6,7 +6,7 @@ use crate::{Files, Identity};
 
 /// Behaviour of a log with a planted bug where it is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AtDamage {
+pub enum DamageBehaviour {
     /// It treats the damage as a torn write, as if the rest had never been synced, and continues.
     CutsOff,
     /// It reports the damage, but leaves a file on the disk.
@@ -15,15 +15,15 @@ pub enum AtDamage {
 
 /// Names of the files that the log then uses.
 pub(super) fn open(
-    bug: Option<AtDamage>,
+    bug: Option<DamageBehaviour>,
     files: &dyn Files,
     names: Vec<String>,
     identity: &Identity,
 ) -> Result<Vec<String>, OpenError> {
     match bug {
         None => Ok(names),
-        Some(AtDamage::CutsOff) => cut(files, names, identity),
-        Some(AtDamage::LeavesNote) => {
+        Some(DamageBehaviour::CutsOff) => cut(files, names, identity),
+        Some(DamageBehaviour::LeavesNote) => {
             if let Err(OpenError::Corrupt { .. }) = recovery::read_log(files, &names, identity) {
                 files.create("damaged")?;
             }

@@ -10,14 +10,14 @@ use types::{Entry, GroupId, HardState, LogPosition};
 use super::{
     error::OpenError,
     groups::Groups,
-    layout::{self, FORMAT_VERSION, FRAME_HEADER_BYTES, Found, SEGMENT_HEADER_BYTES, SegmentHeader},
+    layout::{self, FORMAT_VERSION, FRAME_HEADER_BYTES, FrameSlot, SEGMENT_HEADER_BYTES, SegmentHeader},
     record::{self, LoggedWrite},
 };
 use crate::{Files, Identity};
 
 /// Content of a log when it is opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Recovered {
+pub struct RecoveredWal {
     /// All groups that have ever written.
     pub groups: BTreeMap<GroupId, RecoveredGroup>,
     /// The append that a crash interrupted, if it left a trace. It was cut off.
@@ -51,14 +51,14 @@ pub struct TornTail {
 #[derive(Debug)]
 pub(super) struct ReadLog {
     pub groups: Groups,
-    pub recovered: Recovered,
+    pub recovered: RecoveredWal,
     /// The newest segment; `None` when there is no segment.
-    pub active: Option<Active>,
+    pub active: Option<ActiveSegment>,
 }
 
 /// The newest segment, and the end of its frames.
 #[derive(Debug)]
-pub(super) struct Active {
+pub(super) struct ActiveSegment {
     pub name: String,
     pub header: SegmentHeader,
     pub end: u64,
@@ -76,7 +76,7 @@ pub(super) fn read_log(
     let headers = read_headers(files, names, identity)?;
     let mut reader = Reader { groups: Groups::default(), entries: BTreeMap::new(), previous: None };
     let newest = headers.len().checked_sub(1);
-    let mut read = ReadLog { groups: Groups::default(), recovered: Recovered::default(), active: None };
+    let mut read = ReadLog { groups: Groups::default(), recovered: RecoveredWal::default(), active: None };
     for (number, (name, header)) in headers.into_iter().enumerate() {
         let mut bytes = vec![0; header.segment_bytes as usize];
         files.open(&name)?.read_at(0, &mut bytes)?;
@@ -84,7 +84,7 @@ pub(super) fn read_log(
         if Some(number) == newest {
             read.recovered.truncated = check_tail(&name, &header, &bytes, end)?;
             let last_frame = bytes[last_frame_at as usize..end as usize].to_vec();
-            read.active = Some(Active { name, header, end, last_frame_at, last_frame });
+            read.active = Some(ActiveSegment { name, header, end, last_frame_at, last_frame });
         }
     }
     read.recovered.groups = reader.recovered_groups();
@@ -155,12 +155,12 @@ fn check_tail(
         ));
     }
     Ok(match layout::look(bytes, header.epoch, end) {
-        Found::Bad { frame_bytes } => {
+        FrameSlot::Bad { frame_bytes } => {
             types::mark!("torn_tail");
             let bytes = frame_bytes.unwrap_or(FRAME_HEADER_BYTES);
             Some(TornTail { file: name.to_owned(), offset: end, bytes })
         }
-        Found::End | Found::Frame { .. } => None,
+        FrameSlot::End | FrameSlot::Frame { .. } => None,
     })
 }
 
@@ -181,13 +181,13 @@ impl Reader {
         bytes: &[u8],
     ) -> Result<(u64, u64), OpenError> {
         let first = layout::look(bytes, header.epoch, SEGMENT_HEADER_BYTES);
-        let Found::Frame { payload, mut end } = first else {
+        let FrameSlot::Frame { payload, mut end } = first else {
             return Err(corrupt(name, SEGMENT_HEADER_BYTES, "the first frame of the segment is damaged"));
         };
         self.read_head(name, payload)?;
         self.groups.begin_segment(header.sequence, header.segment_bytes);
         let mut last_frame_at = SEGMENT_HEADER_BYTES;
-        while let Found::Frame { payload, end: next } = layout::look(bytes, header.epoch, end) {
+        while let FrameSlot::Frame { payload, end: next } = layout::look(bytes, header.epoch, end) {
             let damaged =
                 |reason| corrupt(name, end, format!("a frame with a valid checksum is malformed: {reason}"));
             let writes = record::read_writes(payload).map_err(damaged)?;

@@ -65,7 +65,7 @@ enum Job {
     Install(Box<InstallJob>, GroupModel),
 }
 
-enum Done {
+enum JobResult {
     Checkpoint(CheckpointDone),
     Install(InstallDone, GroupModel),
 }
@@ -83,7 +83,7 @@ struct World {
     durable: Model,
     installing: BTreeSet<GroupId>,
     jobs: VecDeque<Job>,
-    done: VecDeque<(Done, Model)>,
+    done: VecDeque<(JobResult, Model)>,
     salt: u64,
 }
 
@@ -155,11 +155,11 @@ impl World {
         let done = match self.jobs.pop_front() {
             Some(Job::Checkpoint(job, model)) => {
                 self.durable.extend(model);
-                Done::Checkpoint(job.run().unwrap())
+                JobResult::Checkpoint(job.run().unwrap())
             }
             Some(Job::Install(job, model)) => {
                 self.durable.insert(job.group(), model.clone());
-                Done::Install(job.run().unwrap(), model)
+                JobResult::Install(job.run().unwrap(), model)
             }
             None => return,
         };
@@ -168,11 +168,11 @@ impl World {
 
     fn finish_job(&mut self) {
         match self.done.pop_front() {
-            Some((Done::Checkpoint(done), durable)) => {
+            Some((JobResult::Checkpoint(done), durable)) => {
                 self.store.finish_checkpoint(done);
                 self.viewed = durable;
             }
-            Some((Done::Install(done, model), durable)) => {
+            Some((JobResult::Install(done, model), durable)) => {
                 self.installing.remove(&done.group());
                 self.current.insert(done.group(), model);
                 self.store.finish_install(done);

@@ -1,7 +1,7 @@
 //! The space of deleted rows returns to the file system while the store is used, even if the machine stops at any
 //! point.
 
-use storage::{MemFiles, Shrunk, Store};
+use storage::{MemFiles, ShrinkResult, Store};
 use types::GroupId;
 
 use crate::support::{GroupModel, apply, checkpoint, open, random, read, value};
@@ -27,7 +27,7 @@ fn mostly_deleted(files: &MemFiles, rows: u64) -> (Store, GroupModel) {
     (store, model)
 }
 
-fn shrink(store: &mut Store) -> Shrunk {
+fn shrink(store: &mut Store) -> ShrinkResult {
     let job = store.begin_shrink(true, LEAVES_BYTES).expect("none is under way");
     let done = job.run().expect("the disk works");
     let shrunk = done.shrunk();

@@ -249,5 +249,5 @@ fn jobs_and_readers_are_send() {
     send::<storage::InstallJob>();
     send::<storage::InstallDone>();
     send::<storage::ScrubJob>();
-    send::<storage::Staging>();
+    send::<storage::StagedSnapshot>();
 }

@@ -19,7 +19,7 @@ impl From<Change> for Command {
     }
 }
 
-/// The changes. Each comment names the variant of [`Changed`] that answers it, unless that is `Done`.
+/// The changes. Each comment names the variant of [`ChangeResult`] that answers it, unless that is `Done`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// Advances the clock, and runs the timers that are due. The leader proposes it.
@@ -45,12 +45,12 @@ pub enum Change {
         at: Partition,
         before: Option<u64>,
     },
-    /// `Appended`. Appends all records or none.
+    /// `RecordPosition`. Appends all records or none.
     Append {
         stream: String,
         records: Vec<NewRecord>,
     },
-    /// `Produced`. Appends each batch by itself. The caller has checked checksums and records. With `joins`, a
+    /// `BatchPosition`. Appends each batch by itself. The caller has checked checksums and records. With `joins`, a
     /// transactional batch adds its partition to the transaction (Kafka's transaction version 2).
     Produce {
         batches: Vec<(Partition, Bytes)>,
@@ -155,15 +155,15 @@ pub enum Change {
 
 /// The result of a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Changed {
+pub enum ChangeResult {
     Done,
     Stream(Box<Stream>),
     Trimmed {
         start: u64,
     },
     /// One for each record. For a transaction: for each append of the branch that ran.
-    Appended(Vec<Appended>),
-    Produced(Vec<Result<Produced, Refusal>>),
+    Appended(Vec<RecordPosition>),
+    Produced(Vec<Result<BatchPosition, Refusal>>),
     Producer(Producer),
     Each(Vec<Result<(), Refusal>>),
     Claimed {
@@ -204,7 +204,7 @@ pub struct NewRecord {
 
 /// Position of an appended record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Appended {
+pub struct RecordPosition {
     pub partition: u32,
     /// `None` for a delayed record.
     pub offset: Option<u64>,
@@ -212,7 +212,7 @@ pub struct Appended {
 
 /// Position of an appended batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Produced {
+pub struct BatchPosition {
     pub offset: u64,
     /// The partition's log start offset.
     pub start: u64,
@@ -245,12 +245,12 @@ pub struct Transactional {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Commit {
     pub at: Partition,
-    pub offset: Committed,
+    pub offset: CommittedOffset,
 }
 
 /// A committed offset.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Committed {
+pub struct CommittedOffset {
     /// Offset of the next record to process.
     pub next: u64,
     pub leader_epoch: Option<i32>,

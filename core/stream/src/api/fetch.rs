@@ -26,7 +26,7 @@ pub struct FetchPart {
 
 /// The batches of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fetched {
+pub struct FetchedBatches {
     /// ID of the stream.
     pub id: u64,
     pub bounds: Bounds,
@@ -39,4 +39,4 @@ pub struct Fetched {
 }
 
 /// The result for each part of a fetch, in order.
-pub type FetchResults = Vec<Result<Fetched, Refusal>>;
+pub type FetchResults = Vec<Result<FetchedBatches, Refusal>>;

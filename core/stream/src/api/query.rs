@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Committed, Contract, GroupSummary, Partition};
+use super::{CommittedOffset, Contract, GroupSummary, Partition};
 
 /// The queries. Each is answered by the variant of [`Answer`] with its name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,7 +127,7 @@ pub struct Bounds {
 pub struct GroupOffset {
     pub at: Partition,
     pub bounds: Bounds,
-    pub committed: Option<Committed>,
+    pub committed: Option<CommittedOffset>,
     /// Wall time of the last commit.
     pub committed_ms: Option<u64>,
     /// Whether an open transaction has staged an offset.

@@ -16,7 +16,7 @@ pub use codec::Codec;
 pub use encode::{emptied, encode, encode_from, marker};
 pub use header::{HEADER_BYTES, Header, set_append_time, set_position};
 pub use partitioner::partition_of;
-pub use records::{Record, RecordRef, Unpacked};
+pub use records::{Record, RecordRef, UnpackedBatch};
 pub use verify::verify;
 
 /// Largest size of a batch's records after decompression, in bytes.

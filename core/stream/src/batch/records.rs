@@ -21,7 +21,7 @@ pub struct Record {
     pub headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// A record inside an [`Unpacked`] batch.
+/// A record inside an [`UnpackedBatch`] batch.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordRef<'a> {
     /// Position in the partition.
@@ -61,16 +61,16 @@ impl RecordRef<'_> {
 
 /// A decompressed batch.
 #[derive(Clone, Debug)]
-pub struct Unpacked {
+pub struct UnpackedBatch {
     header: Header,
     body: Bytes,
 }
 
-impl Unpacked {
+impl UnpackedBatch {
     /// Decompresses the first batch of `batch`. Uncompressed records are not copied.
-    pub fn new(batch: &Bytes) -> Result<Unpacked, BatchError> {
+    pub fn new(batch: &Bytes) -> Result<UnpackedBatch, BatchError> {
         let header = Header::parse(batch)?;
-        Ok(Unpacked { header, body: header.codec()?.unpack(batch.slice(HEADER_BYTES..header.bytes))? })
+        Ok(UnpackedBatch { header, body: header.codec()?.unpack(batch.slice(HEADER_BYTES..header.bytes))? })
     }
 
     /// The records in order, up to the first error.

@@ -21,7 +21,7 @@ fn at(timestamp_ms: u64) -> NewRecord {
 }
 
 fn decoded(batch: impl Into<Bytes>) -> Vec<NewRecord> {
-    let unpacked = Unpacked::new(&batch.into()).unwrap();
+    let unpacked = UnpackedBatch::new(&batch.into()).unwrap();
     let records = unpacked.records().map(|record| record.unwrap().to_record());
     records
         .map(|Record { key, value, headers, timestamp_ms, .. }| NewRecord {
@@ -55,7 +55,7 @@ fn every_codec_is_verified_decoded_and_packed_again() {
     });
     for (batch, codec) in foreign().into_iter().zip(Codec::ALL).chain([(raw_snappy, Codec::Snappy)]) {
         assert_eq!(verify(&batch, false).unwrap().as_ptr(), batch.as_ptr(), "{codec:?}");
-        let second = Unpacked::new(&batch).unwrap().repack(codec, |record| record.offset == 1).unwrap();
+        let second = UnpackedBatch::new(&batch).unwrap().repack(codec, |record| record.offset == 1).unwrap();
         let header = Header::parse(&second).unwrap();
         assert_eq!(
             (header.codec(), header.records, header.end(), header.max_timestamp),

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::encode::NO_TIMESTAMP;
 use super::header::{APPEND_TIME, is_sealed};
-use super::{BatchError, HEADER_BYTES, HEADERS_MAX, Header, Unpacked};
+use super::{BatchError, HEADER_BYTES, HEADERS_MAX, Header, UnpackedBatch};
 
 /// Checks that `batch` is exactly one valid batch of a producer, and returns the batch to append. `needs_keys` is
 /// for compacted streams.
@@ -30,7 +30,7 @@ pub fn verify(batch: &Bytes, needs_keys: bool) -> Result<Bytes, BatchError> {
     }
 
     let (mut records, mut max_timestamp) = (0, NO_TIMESTAMP);
-    for record in Unpacked::new(batch)?.records() {
+    for record in UnpackedBatch::new(batch)?.records() {
         let record = record?;
         require(record.offset_delta == records, "the offsets of its records are not consecutive")?;
         require(record.key.is_some() || !needs_keys, "each record of a compacted stream needs a key")?;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::batch::{BatchError, RecordRef, Unpacked};
-use crate::consume::scan::Stored;
+use crate::batch::{BatchError, RecordRef, UnpackedBatch};
+use crate::consume::scan::StoredBatch;
 
 /// The records that are known to be superseded.
 #[derive(Clone, Default)]
@@ -31,9 +31,9 @@ impl Keys {
     }
 
     /// Adds the records from offset `from`, until the map is full.
-    pub(super) fn with(mut self, from: u64, batches: &[Stored]) -> Result<Keys, BatchError> {
+    pub(super) fn with(mut self, from: u64, batches: &[StoredBatch]) -> Result<Keys, BatchError> {
         for batch in batches.iter().filter(|batch| batch.is_visible()) {
-            for record in Unpacked::new(&batch.bytes)?.records() {
+            for record in UnpackedBatch::new(&batch.bytes)?.records() {
                 let record = record?;
                 let Some(hash) = record.key.filter(|_| record.offset >= from).map(xxh3_128) else { continue };
                 if self.newest.len() == self.keys_max && !self.newest.contains_key(&hash) {
@@ -46,9 +46,9 @@ impl Keys {
     }
 
     /// Marks the superseded records of these batches for later rounds.
-    pub(super) fn marking(mut self, batches: &[Stored]) -> Result<Keys, BatchError> {
+    pub(super) fn marking(mut self, batches: &[StoredBatch]) -> Result<Keys, BatchError> {
         for batch in batches.iter().filter(|batch| batch.is_visible()) {
-            for record in Unpacked::new(&batch.bytes)?.records() {
+            for record in UnpackedBatch::new(&batch.bytes)?.records() {
                 let record = record?;
                 if let Some((byte, bit)) = self.mark_of(&record).filter(|_| self.supersedes(&record)) {
                     self.marks.resize(self.marks.len().max(byte + 1), 0);

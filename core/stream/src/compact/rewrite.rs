@@ -9,10 +9,10 @@ use super::Pass;
 use super::keys::Keys;
 use super::sieve::{Sieve, Survey};
 use crate::batch::{self, BatchError};
-use crate::consume::scan::{Stored, unreadable};
+use crate::consume::scan::{StoredBatch, unreadable};
 use crate::consume::{Streams, mismatch};
 use crate::limits::REWRITE_SEGMENTS_MAX;
-use crate::{Change, Changed, Cleanup, Contract, SegmentInfo};
+use crate::{Change, ChangeResult, Cleanup, Contract, SegmentInfo};
 
 /// Most bytes of a `Rewrite` with several batches. Other writes of the keyspace wait behind each entry.
 const ENTRY_BYTES: usize = 512 * 1024;
@@ -95,7 +95,8 @@ impl<S: Streams> Pass<'_, S> {
 
     /// Copies the remaining records into a new segment, and returns its file.
     async fn copy(&self, Run { mut sieve, segments }: Run, end: u64) -> Result<u64, S::Error> {
-        let Changed::Rewriting { file } = self.change(Change::BeginRewrite { at: self.at.clone() }).await?
+        let ChangeResult::Rewriting { file } =
+            self.change(Change::BeginRewrite { at: self.at.clone() }).await?
         else {
             return Err(mismatch());
         };
@@ -130,13 +131,13 @@ impl<S: Streams> Pass<'_, S> {
         Ok(())
     }
 
-    async fn change(&self, change: Change) -> Result<Changed, S::Error> {
+    async fn change(&self, change: Change) -> Result<ChangeResult, S::Error> {
         Ok(self.streams.command(change.into()).await??)
     }
 }
 
 /// Filters the batches. The batch that ends at `end` is kept even without records, so that readers advance to `end`.
-fn sift(mut sieve: Sieve, batches: &[Stored], end: u64) -> Result<(Sieve, Vec<Bytes>), BatchError> {
+fn sift(mut sieve: Sieve, batches: &[StoredBatch], end: u64) -> Result<(Sieve, Vec<Bytes>), BatchError> {
     let mut kept = Vec::new();
     for stored in batches {
         let last = || (stored.header.end() == end).then(|| batch::emptied(&stored.header).into());

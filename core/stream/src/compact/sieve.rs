@@ -6,8 +6,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::keys::Keys;
-use crate::batch::{BatchError, RecordRef, Unpacked};
-use crate::consume::scan::Stored;
+use crate::batch::{BatchError, RecordRef, UnpackedBatch};
+use crate::consume::scan::StoredBatch;
 
 /// The effect that a rewrite would have on a segment.
 #[derive(Clone, Copy, Default)]
@@ -48,16 +48,16 @@ impl Sieve {
     }
 
     /// Adds batches to the survey.
-    pub(super) fn examine(mut self, batches: &[Stored]) -> Result<Sieve, BatchError> {
+    pub(super) fn examine(mut self, batches: &[StoredBatch]) -> Result<Sieve, BatchError> {
         for batch in batches {
-            self.count(batch, &Unpacked::new(&batch.bytes)?)?;
+            self.count(batch, &UnpackedBatch::new(&batch.bytes)?)?;
         }
         Ok(self)
     }
 
     /// The batch without its removed records; `None` if nothing is kept.
-    pub(super) fn sift(&mut self, batch: &Stored) -> Result<Option<Bytes>, BatchError> {
-        let unpacked = Unpacked::new(&batch.bytes)?;
+    pub(super) fn sift(&mut self, batch: &StoredBatch) -> Result<Option<Bytes>, BatchError> {
+        let unpacked = UnpackedBatch::new(&batch.bytes)?;
         Ok(match self.count(batch, &unpacked)? {
             0 => None,
             // A copy, since a slice would keep its whole fetch in memory.
@@ -67,7 +67,7 @@ impl Sieve {
     }
 
     /// Counts the records that stay.
-    fn count(&mut self, batch: &Stored, unpacked: &Unpacked) -> Result<u32, BatchError> {
+    fn count(&mut self, batch: &StoredBatch, unpacked: &UnpackedBatch) -> Result<u32, BatchError> {
         let (header, mut kept) = (&batch.header, 0);
         if header.is_control() {
             let is_needed = self.unmarked.remove(&header.producer_id) && !has_bug!(MarkersFirst);

@@ -7,11 +7,11 @@ mod read;
 pub(crate) mod scan;
 mod seek;
 
-pub use poll::{Claim, Poll, Polled, poll};
-pub use read::{Page, Wanted, read};
-pub use seek::{Found, seek};
+pub use poll::{Claim, Poll, PollResult, poll};
+pub use read::{Page, PageLimits, read};
+pub use seek::{SeekResult, seek};
 
-use crate::{Answer, Changed, Command, Fetch, FetchResults, Query, Refusal};
+use crate::{Answer, ChangeResult, Command, Fetch, FetchResults, Query, Refusal};
 
 /// Access to the streams of one keyspace. Each request must see everything that earlier answers saw.
 pub trait Streams {
@@ -22,7 +22,7 @@ pub trait Streams {
     fn command(
         &self,
         command: Command,
-    ) -> impl Future<Output = Result<Result<Changed, Refusal>, Self::Error>>;
+    ) -> impl Future<Output = Result<Result<ChangeResult, Refusal>, Self::Error>>;
 
     /// Answers a query.
     fn query(&self, query: Query) -> impl Future<Output = Result<Answer, Self::Error>>;

@@ -5,10 +5,10 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::read::read_within;
-use super::{Page, Streams, Wanted, mismatch};
+use super::{Page, PageLimits, Streams, mismatch};
 use crate::batch::Record;
 use crate::{
-    Answer, Change, Changed, Contract, Delivery, Fetch, FetchPart, NewRecord, Offer, Partition, Purpose,
+    Answer, Change, ChangeResult, Contract, Delivery, Fetch, FetchPart, NewRecord, Offer, Partition, Purpose,
     Query, Refusal,
 };
 
@@ -31,12 +31,12 @@ pub struct Poll {
     /// Time after which other members can get the records, in milliseconds.
     pub lease_ms: u64,
     /// Limits of the page.
-    pub wanted: Wanted,
+    pub wanted: PageLimits,
 }
 
 /// The result of a poll.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Polled {
+pub struct PollResult {
     /// The stream's rule for commits.
     pub delivery: Delivery,
     /// `None` if no records were available.
@@ -61,7 +61,7 @@ pub struct Claim {
 }
 
 /// Claims the next records of one partition. It may return without records before its wait is over.
-pub async fn poll<S: Streams>(streams: &S, poll: &Poll) -> Result<Polled, S::Error> {
+pub async fn poll<S: Streams>(streams: &S, poll: &Poll) -> Result<PollResult, S::Error> {
     let until_ms = streams.now_ms().saturating_add(poll.wanted.wait_ms);
     let query =
         Query::Offer { group: poll.group.clone(), stream: poll.stream.clone(), member: poll.member.clone() };
@@ -75,10 +75,10 @@ pub async fn poll<S: Streams>(streams: &S, poll: &Poll) -> Result<Polled, S::Err
             let claim = claim(streams, poll, &contract, offer).await?;
             offers += 1;
             if claim.is_some() || offers == OFFERS_MAX {
-                return Ok(Polled { delivery: contract.delivery, more: claim.is_none(), claim });
+                return Ok(PollResult { delivery: contract.delivery, more: claim.is_none(), claim });
             }
         } else if left_ms == 0 {
-            return Ok(Polled { delivery: contract.delivery, claim: None, more: false });
+            return Ok(PollResult { delivery: contract.delivery, claim: None, more: false });
         } else {
             let wait_ms = if idle.len() < contract.partitions as usize { BUSY_WAIT_MS } else { IDLE_WAIT_MS };
             // The next offer reports any refusal.
@@ -111,7 +111,7 @@ async fn claim<S: Streams>(
     // dead letters.
     let is_single = contract.attempts_max.is_some_and(|max| attempts > 0 || max == 1);
     let records = if is_single { 1 } else { poll.wanted.records };
-    let wanted = Wanted { records, wait_ms: 0, ..poll.wanted };
+    let wanted = PageLimits { records, wait_ms: 0, ..poll.wanted };
     let Some(page) = read_offered(streams, &at, from..until, wanted).await? else { return Ok(None) };
     let mut is_dead = contract.attempts_max.is_some_and(|max| attempts >= max);
     if is_dead && page.next < until {
@@ -128,7 +128,7 @@ async fn claim<S: Streams>(
     let delivers = matches!(purpose, Purpose::Deliver { .. });
     let change = Change::Claim { group: poll.group.clone(), at, token, until: page.next, purpose };
     match streams.command(change.into()).await? {
-        Ok(Changed::Claimed { token }) => Ok(delivers.then_some(Claim {
+        Ok(ChangeResult::Claimed { token }) => Ok(delivers.then_some(Claim {
             partition,
             token,
             attempt: attempts.saturating_add(1),
@@ -146,7 +146,7 @@ async fn read_offered<S: Streams>(
     streams: &S,
     at: &Partition,
     offsets: Range<u64>,
-    wanted: Wanted,
+    wanted: PageLimits,
 ) -> Result<Option<Page>, S::Error> {
     match read_within(streams, at, offsets, wanted).await? {
         Err(Refusal::OutOfRange { .. }) => Ok(None),

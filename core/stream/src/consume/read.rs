@@ -3,16 +3,16 @@
 use std::ops::Range;
 
 use super::Streams;
-use super::scan::{Stored, fetch_one, unreadable};
-use crate::batch::{BatchError, Record, Unpacked};
-use crate::{Bounds, FetchPart, Fetched, Partition, Refusal};
+use super::scan::{StoredBatch, fetch_one, unreadable};
+use crate::batch::{BatchError, Record, UnpackedBatch};
+use crate::{Bounds, FetchPart, FetchedBatches, Partition, Refusal};
 
 /// Most bytes that are fetched for each wanted record, so that a small page reads little from the disk.
 const BYTES_PER_RECORD: usize = 16 * 1024;
 
 /// Limits of a page. Its first record may exceed them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wanted {
+pub struct PageLimits {
     /// Most records.
     pub records: usize,
     /// Most memory of the decoded records.
@@ -41,7 +41,7 @@ pub async fn read<S: Streams>(
     streams: &S,
     at: &Partition,
     from: u64,
-    wanted: Wanted,
+    wanted: PageLimits,
 ) -> Result<Page, S::Error> {
     Ok(read_within(streams, at, from..u64::MAX, wanted).await??)
 }
@@ -50,7 +50,7 @@ pub(super) async fn read_within<S: Streams>(
     streams: &S,
     at: &Partition,
     offsets: Range<u64>,
-    wanted: Wanted,
+    wanted: PageLimits,
 ) -> Result<Result<Page, Refusal>, S::Error> {
     let max_bytes = wanted.bytes.min(wanted.records.saturating_mul(BYTES_PER_RECORD)) as u64;
     let part = FetchPart { at: at.clone(), offset: offsets.start, max_bytes };
@@ -58,17 +58,17 @@ pub(super) async fn read_within<S: Streams>(
     Ok(streams.compute(move || decode(fetched?, offsets, wanted).map_err(unreadable)).await)
 }
 
-fn decode(fetched: Fetched, offsets: Range<u64>, wanted: Wanted) -> Result<Page, BatchError> {
-    let Fetched { id, bounds, appended_ms, .. } = fetched;
+fn decode(fetched: FetchedBatches, offsets: Range<u64>, wanted: PageLimits) -> Result<Page, BatchError> {
+    let FetchedBatches { id, bounds, appended_ms, .. } = fetched;
     let (mut records, mut bytes, mut next) = (Vec::new(), 0, offsets.start);
     let records_max = wanted.records.max(1);
     // A full page still moves past markers, so that a consumer of the last record has no lag.
-    'batches: for batch in Stored::all(fetched)? {
+    'batches: for batch in StoredBatch::all(fetched)? {
         if batch.is_visible() {
             if records.len() == records_max {
                 break;
             }
-            for record in Unpacked::new(&batch.bytes)?.records() {
+            for record in UnpackedBatch::new(&batch.bytes)?.records() {
                 let record = record?;
                 if record.offset < offsets.start {
                     continue;

@@ -7,22 +7,22 @@ use bytes::Bytes;
 
 use super::{Streams, mismatch};
 use crate::batch::{BatchError, Header};
-use crate::{Fetch, FetchPart, Fetched, Partition, Refusal};
+use crate::{Fetch, FetchPart, FetchedBatches, Partition, Refusal};
 
 /// Bytes of one step of a [`Scan`].
 const STEP_BYTES: u64 = 1024 * 1024;
 
 /// A stored batch.
-pub(crate) struct Stored {
+pub(crate) struct StoredBatch {
     pub(crate) header: Header,
     pub(crate) bytes: Bytes,
     /// Whether it has records of an aborted transaction.
     pub(crate) aborted: bool,
 }
 
-impl Stored {
+impl StoredBatch {
     /// The batches of a fetch.
-    pub(super) fn all(fetched: Fetched) -> Result<Vec<Stored>, BatchError> {
+    pub(super) fn all(fetched: FetchedBatches) -> Result<Vec<StoredBatch>, BatchError> {
         let mut ahead = fetched.aborted.into_iter().peekable();
         let (mut aborting, mut all) = (BTreeSet::new(), Vec::new());
         for mut rest in fetched.batches {
@@ -35,7 +35,7 @@ impl Stored {
                     aborting.remove(&header.producer_id);
                 }
                 let aborted = header.is_transactional() && aborting.contains(&header.producer_id);
-                all.push(Stored { header, bytes: rest.split_to(header.bytes), aborted });
+                all.push(StoredBatch { header, bytes: rest.split_to(header.bytes), aborted });
             }
         }
         Ok(all)
@@ -69,7 +69,7 @@ impl<'a, S: Streams> Scan<'a, S> {
     }
 
     /// The first offset of the next batches, and those batches; `None` at the end.
-    pub(crate) async fn next(&mut self) -> Result<Option<(u64, Vec<Stored>)>, S::Error> {
+    pub(crate) async fn next(&mut self) -> Result<Option<(u64, Vec<StoredBatch>)>, S::Error> {
         while !self.left.is_empty() {
             let from = self.left.start;
             let part = FetchPart { at: self.at.clone(), offset: from, max_bytes: STEP_BYTES };
@@ -84,7 +84,7 @@ impl<'a, S: Streams> Scan<'a, S> {
                 return Err(Refusal::Taken.into());
             }
             self.left.end = self.left.end.min(fetched.bounds.end);
-            let mut batches = Stored::all(fetched).map_err(unreadable)?;
+            let mut batches = StoredBatch::all(fetched).map_err(unreadable)?;
             batches.retain(|batch| batch.header.base_offset < self.left.end);
             let Some(last) = batches.last() else { break };
             self.left.start = last.header.end();
@@ -99,7 +99,7 @@ pub(super) async fn fetch_one<S: Streams>(
     part: FetchPart,
     wait_ms: u64,
     committed: bool,
-) -> Result<Result<Fetched, Refusal>, S::Error> {
+) -> Result<Result<FetchedBatches, Refusal>, S::Error> {
     let fetch = Fetch { max_bytes: part.max_bytes, parts: vec![part], min_bytes: 1, wait_ms, committed };
     streams.fetch(fetch).await?.pop().ok_or_else(mismatch)
 }

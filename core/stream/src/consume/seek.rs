@@ -1,13 +1,13 @@
 //! Finds a record by its timestamp.
 
-use super::scan::{Scan, Stored, unreadable};
+use super::scan::{Scan, StoredBatch, unreadable};
 use super::{Streams, mismatch};
-use crate::batch::{BatchError, Unpacked};
+use crate::batch::{BatchError, UnpackedBatch};
 use crate::{Answer, Partition, Query};
 
 /// The record that [`seek`] found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct SeekResult {
     /// Offset of the record.
     pub offset: u64,
     /// Timestamp of the record.
@@ -23,7 +23,7 @@ pub async fn seek<S: Streams>(
     at: &Partition,
     time_ms: Option<i64>,
     committed: bool,
-) -> Result<Option<Found>, S::Error> {
+) -> Result<Option<SeekResult>, S::Error> {
     let Answer::Seek(block) = streams.query(Query::Seek { at: at.clone(), time_ms }).await? else {
         return Err(mismatch());
     };
@@ -44,7 +44,7 @@ struct Search {
     least: i64,
     /// Lowest timestamp that ends the search.
     enough: i64,
-    best: Option<Found>,
+    best: Option<SeekResult>,
 }
 
 impl Search {
@@ -52,15 +52,15 @@ impl Search {
         self.best.is_some_and(|best| best.timestamp_ms >= self.enough)
     }
 
-    fn through(mut self, from: u64, batches: &[Stored]) -> Result<Search, BatchError> {
-        for Stored { header, bytes, .. } in batches {
+    fn through(mut self, from: u64, batches: &[StoredBatch]) -> Result<Search, BatchError> {
+        for StoredBatch { header, bytes, .. } in batches {
             if header.is_control() || header.max_timestamp < self.least {
                 continue;
             }
-            for record in Unpacked::new(bytes)?.records() {
+            for record in UnpackedBatch::new(bytes)?.records() {
                 let (offset, timestamp_ms) = record.map(|record| (record.offset, record.timestamp_ms))?;
                 if offset >= from && timestamp_ms >= self.least {
-                    self.best = Some(Found { offset, timestamp_ms, leader_epoch: header.leader_epoch });
+                    self.best = Some(SeekResult { offset, timestamp_ms, leader_epoch: header.leader_epoch });
                     if self.is_done() {
                         return Ok(self);
                     }

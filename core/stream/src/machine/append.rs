@@ -6,11 +6,11 @@ use super::{
     Machine, Step,
     catalog::place_of,
     log::check_size,
-    schema::{Delayed, Place, key},
+    schema::{DelayedBatch, Place, key},
     within,
 };
 use crate::{
-    Appended, Cleanup, NewRecord, Refusal, Stream, batch,
+    Cleanup, NewRecord, RecordPosition, Refusal, Stream, batch,
     limits::{DELAY_MS_MAX, DELAYED_BYTES_MAX, DELAYED_MAX},
 };
 
@@ -18,7 +18,7 @@ use crate::{
 const RELEASED_PER_TICK: (usize, usize) = (1_024, 2 * 1024 * 1024);
 
 impl Machine<'_> {
-    pub(super) fn append(&mut self, name: &str, records: &[NewRecord]) -> Step<Vec<Appended>> {
+    pub(super) fn append(&mut self, name: &str, records: &[NewRecord]) -> Step<Vec<RecordPosition>> {
         let stream = self.rows.stream(name)?;
         if stream.contract.cleanup.contains(&Cleanup::Compact)
             && records.iter().any(|record| record.key.is_none())
@@ -37,7 +37,7 @@ impl Machine<'_> {
         stream: &Stream,
         records: &[NewRecord],
         bytes_max: u64,
-    ) -> Step<Vec<Appended>> {
+    ) -> Step<Vec<RecordPosition>> {
         let partitions = stream.contract.partitions;
         let any = batch::partition_of(&self.next_id().to_be_bytes(), partitions);
         let mut appended = Vec::with_capacity(records.len());
@@ -46,7 +46,7 @@ impl Machine<'_> {
             let by_key = || record.key.as_ref().map_or(any, |key| batch::partition_of(key, partitions));
             let partition = record.partition.unwrap_or_else(by_key);
             let place = place_of(stream, partition)?;
-            appended.push(Appended { partition, offset: None });
+            appended.push(RecordPosition { partition, offset: None });
             match record.deliver_at_ms.filter(|due_wall_ms| *due_wall_ms > self.wall_ms) {
                 Some(due_wall_ms) => self.delay(place, record, due_wall_ms, bytes_max)?,
                 None => batches.entry(place).or_default().push(number),
@@ -75,7 +75,7 @@ impl Machine<'_> {
         check_size(batch.len(), bytes_max.min(DELAYED_BYTES_MAX as u64))?;
         self.head.due_wall_ms = self.head.due_wall_ms.min(due_wall_ms);
         let key = key::delayed(due_wall_ms, self.next_id());
-        self.rows.put(key, &Delayed { due_wall_ms, place, batch: batch.into() });
+        self.rows.put(key, &DelayedBatch { due_wall_ms, place, batch: batch.into() });
         Ok(())
     }
 

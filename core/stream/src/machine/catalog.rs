@@ -7,7 +7,7 @@ use super::{
     within,
 };
 use crate::{
-    Changed, Contract, Partition, Refusal, Stream,
+    ChangeResult, Contract, Partition, Refusal, Stream,
     limits::{PARTITIONS_MAX, STREAMS_MAX},
 };
 
@@ -42,7 +42,7 @@ pub(super) fn place_of(stream: &Stream, partition: u32) -> Step<Place> {
 }
 
 impl Machine<'_> {
-    pub(super) fn create(&mut self, name: String, contract: Contract) -> Step<Changed> {
+    pub(super) fn create(&mut self, name: String, contract: Contract) -> Step<ChangeResult> {
         require(self.rows.get(&key::stream(&name))?.is_none(), Refusal::Exists(name.clone()))?;
         self.head.streams += 1;
         within(self.head.streams, STREAMS_MAX, "streams of a keyspace")?;
@@ -51,7 +51,12 @@ impl Machine<'_> {
         self.record(Stream { name, id, version: 1, contract }, 0)
     }
 
-    pub(super) fn alter(&mut self, name: &str, expected: (u64, u64), contract: Contract) -> Step<Changed> {
+    pub(super) fn alter(
+        &mut self,
+        name: &str,
+        expected: (u64, u64),
+        contract: Contract,
+    ) -> Step<ChangeResult> {
         let old = self.rows.stream(name)?;
         require((old.id, old.version) == expected, Refusal::OtherVersion(old.version))?;
         let partitions = old.contract.partitions;
@@ -65,7 +70,7 @@ impl Machine<'_> {
         self.record(Stream { version: old.version + 1, contract, ..old }, partitions)
     }
 
-    fn record(&mut self, stream: Stream, partitions_before: u32) -> Step<Changed> {
+    fn record(&mut self, stream: Stream, partitions_before: u32) -> Step<ChangeResult> {
         if let Some(name) = &stream.contract.dead_letter {
             require(
                 *name != stream.name,
@@ -79,7 +84,7 @@ impl Machine<'_> {
         within(self.head.partitions, PARTITIONS_MAX, "partitions of a keyspace")?;
         self.head.version += 1;
         self.rows.put(key::stream(&stream.name), &stream);
-        Ok(Changed::Stream(Box::new(stream)))
+        Ok(ChangeResult::Stream(Box::new(stream)))
     }
 
     pub(super) fn delete(&mut self, name: &str, version: Option<u64>) -> Step {

@@ -10,7 +10,7 @@ use super::{
     schema::{Lease, Log, Place, Progress, Timer, key},
 };
 use crate::{
-    Answer, Changed, Delivery, NewRecord, Offer, Partition, Purpose, Refusal, batch,
+    Answer, ChangeResult, Delivery, NewRecord, Offer, Partition, Purpose, Refusal, batch,
     limits::COMMAND_BYTES_MAX,
 };
 
@@ -67,7 +67,7 @@ impl Machine<'_> {
         stamp: u64,
         until: u64,
         purpose: Purpose,
-    ) -> Step<Changed> {
+    ) -> Step<ChangeResult> {
         let (stream, log) = self.rows.partition(at)?;
         self.rows.native_group(group)?;
         let mut progress = self.use_group(group, &stream, log.place)?;
@@ -96,7 +96,7 @@ impl Machine<'_> {
             }
         }
         self.save_progress(progress);
-        Ok(Changed::Claimed { token })
+        Ok(ChangeResult::Claimed { token })
     }
 
     pub(super) fn settle(

@@ -12,8 +12,8 @@ use super::{
     within,
 };
 use crate::{
-    Changed, Cleanup, Commit, Committed, Delivery, GroupSummary, OffsetCompare, Partition, Refusal, Relation,
-    Stream,
+    ChangeResult, Cleanup, Commit, CommittedOffset, Delivery, GroupSummary, OffsetCompare, Partition,
+    Refusal, Relation, Stream,
     limits::{GROUP_EMPTY_MS, GROUP_IDLE_MS, GROUPS_MAX},
 };
 
@@ -107,7 +107,12 @@ impl Machine<'_> {
     }
 
     /// Commits an offset. The caller saves the progress.
-    pub(super) fn set_offset(&mut self, stream: &Stream, progress: &mut Progress, offset: Committed) -> Step {
+    pub(super) fn set_offset(
+        &mut self,
+        stream: &Stream,
+        progress: &mut Progress,
+        offset: CommittedOffset,
+    ) -> Step {
         if offset.next < progress.next() {
             self.void_claim(progress);
         }
@@ -127,7 +132,7 @@ impl Machine<'_> {
     }
 
     pub(super) fn set_next(&mut self, stream: &Stream, progress: &mut Progress, next: u64) -> Step {
-        self.set_offset(stream, progress, Committed { next, ..Committed::default() })
+        self.set_offset(stream, progress, CommittedOffset { next, ..CommittedOffset::default() })
     }
 
     pub(super) fn commit(&mut self, group: &str, Commit { at, offset }: Commit, reset: bool) -> Step {
@@ -195,7 +200,7 @@ impl Machine<'_> {
         Ok(())
     }
 
-    pub(super) fn delete_offsets(&mut self, name: &str, partitions: Vec<Partition>) -> Step<Changed> {
+    pub(super) fn delete_offsets(&mut self, name: &str, partitions: Vec<Partition>) -> Step<ChangeResult> {
         let mut group = self.rows.group(name)?;
         let mut streams = std::collections::BTreeSet::new();
         let results = self.each(partitions, |machine, at| {
@@ -215,7 +220,7 @@ impl Machine<'_> {
             }
         }
         self.save_group(&mut group);
-        Ok(Changed::Each(results))
+        Ok(ChangeResult::Each(results))
     }
 
     pub(super) fn store_group(&mut self, name: &str, summary: GroupSummary, membership: &Bytes) -> Step {

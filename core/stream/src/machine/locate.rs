@@ -14,7 +14,7 @@ use super::{
     split,
 };
 use crate::{
-    Fetch, FetchPart, FetchResults, Fetched, Refusal, Stream, batch::Header, limits::FETCH_BYTES_MAX,
+    Fetch, FetchPart, FetchResults, FetchedBatches, Refusal, Stream, batch::Header, limits::FETCH_BYTES_MAX,
 };
 
 /// Most blocks of one fetch.
@@ -22,7 +22,7 @@ const BLOCKS_MAX: usize = 2_048;
 
 /// The blocks of a fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Located {
+pub struct LocatedBlocks {
     parts: Vec<Result<Part, Refusal>>,
     max_bytes: u64,
     /// Bytes that loading holds in memory.
@@ -37,7 +37,7 @@ pub struct Located {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Part {
     /// The part's result, still without its batches.
-    fetched: Fetched,
+    fetched: FetchedBatches,
     partition: u32,
     from: u64,
     until: u64,
@@ -53,10 +53,10 @@ enum Source {
 }
 
 /// Finds the blocks of a fetch, without reading segments.
-pub fn locate(store: &Store, group: GroupId, fetch: &Fetch) -> Result<Located, StoreError> {
+pub fn locate(store: &Store, group: GroupId, fetch: &Fetch) -> Result<LocatedBlocks, StoreError> {
     let max_bytes = fetch.max_bytes.min(FETCH_BYTES_MAX);
     let located =
-        Located { parts: Vec::new(), max_bytes, bytes: 0, useful_bytes: 0, blocks: 0, is_cut: false };
+        LocatedBlocks { parts: Vec::new(), max_bytes, bytes: 0, useful_bytes: 0, blocks: 0, is_cut: false };
     let (mut search, rows) = (Search { store, group, located, stream: None }, Rows::new(store, group));
     for part in &fetch.parts {
         let part = split(search.part(&rows, part, fetch.committed))?;
@@ -68,7 +68,7 @@ pub fn locate(store: &Store, group: GroupId, fetch: &Fetch) -> Result<Located, S
 struct Search<'a> {
     store: &'a Store,
     group: GroupId,
-    located: Located,
+    located: LocatedBlocks,
     /// The stream of the previous part.
     stream: Option<Stream>,
 }
@@ -84,7 +84,8 @@ impl Search<'_> {
             (log.start..=log.end).contains(&offset),
             Refusal::OutOfRange { offset, start: log.start, end: log.end },
         )?;
-        let fetched = Fetched { id, bounds, batches: Vec::new(), aborted: Vec::new(), appended_ms: None };
+        let fetched =
+            FetchedBatches { id, bounds, batches: Vec::new(), aborted: Vec::new(), appended_ms: None };
         let until = if committed { bounds.stable } else { bounds.end };
         types::planted!(let until = bounds.end.min(until + u64::from(has_bug!(LastStableOffsetIncluded))));
         let mut part =
@@ -110,7 +111,7 @@ impl Search<'_> {
     }
 
     fn has_room(&self, useful_max: u64) -> bool {
-        let Located { bytes, useful_bytes, blocks, .. } = self.located;
+        let LocatedBlocks { bytes, useful_bytes, blocks, .. } = self.located;
         blocks == 0 || useful_bytes < useful_max && bytes < FETCH_BYTES_MAX && blocks < BLOCKS_MAX
     }
 
@@ -154,13 +155,13 @@ fn aborted(rows: &Rows<'_>, log: &Log, from: u64, until: u64) -> Step<Vec<(i64, 
     Ok(list)
 }
 
-impl Located {
+impl LocatedBlocks {
     /// The memory that the loaded batches take, in bytes.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 
-    /// Whether [`Located::load`] reads files.
+    /// Whether [`LocatedBlocks::load`] reads files.
     pub fn reads_disk(&self) -> bool {
         self.parts
             .iter()
@@ -188,7 +189,7 @@ impl Located {
 
 impl Part {
     /// `taken` counts the bytes of all parts.
-    fn load(self, taken: &mut u64, max_bytes: u64) -> Result<Fetched, Refusal> {
+    fn load(self, taken: &mut u64, max_bytes: u64) -> Result<FetchedBatches, Refusal> {
         let (mut fetched, max_bytes) = (self.fetched, max_bytes.min(taken.saturating_add(self.max_bytes)));
         for source in self.sources {
             let pieces = match source {

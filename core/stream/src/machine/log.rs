@@ -11,7 +11,7 @@ use super::{
     schema::{BLOCK_BYTES, BLOCK_MS, BlockRow, LAST_BLOCK, Log, SEGMENT_BLOCKS_MAX, Segment, Span, key},
 };
 use crate::{
-    Contract, Produced, Refusal, Timestamps,
+    BatchPosition, Contract, Refusal, Timestamps,
     batch::{self, Header},
 };
 
@@ -68,7 +68,7 @@ impl Machine<'_> {
         contract: &Contract,
         log: &mut Log,
         mut batch: Vec<u8>,
-    ) -> Step<Produced> {
+    ) -> Step<BatchPosition> {
         if has_bug!(OffsetOutlivesData) && log.term != self.head.term && log.open.is_empty() {
             log.end =
                 log.active.take_if(|active| active.start >= log.start).map_or(log.end, |lost| lost.start);
@@ -102,7 +102,7 @@ impl Machine<'_> {
         }
         self.save_log(log);
         self.touched.insert(log.place);
-        Ok(Produced { offset, start: log.start, append_ms, duplicate: false })
+        Ok(BatchPosition { offset, start: log.start, append_ms, duplicate: false })
     }
 
     pub(super) fn new_segment(&mut self, start: u64) -> Segment {

@@ -25,31 +25,31 @@ use std::collections::{BTreeMap, BTreeSet};
 use storage::{ReadRows, StoreError, segments::SegmentChange};
 use types::{GroupId, Now};
 
-pub use locate::{Located, locate};
+pub use locate::{LocatedBlocks, locate};
 pub use queries::answer;
 pub use timers::wants_tick;
 
-use crate::{Change, Changed, Command, OffsetCompare, Refusal, Relation, TxnPart, TxnStep};
+use crate::{Change, ChangeResult, Command, OffsetCompare, Refusal, Relation, TxnPart, TxnStep};
 use rows::Rows;
 use schema::{Head, key};
 
 /// The end of a command or query before its result.
 #[derive(Debug, thiserror::Error)]
-enum Stop {
+enum MachineError {
     #[error(transparent)]
     Refused(#[from] Refusal),
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-type Step<T = ()> = Result<T, Stop>;
+type Step<T = ()> = Result<T, MachineError>;
 
 /// Separates a refusal, which is a result, from a failure of the store.
 fn split<T>(step: Step<T>) -> Result<Result<T, Refusal>, StoreError> {
     match step {
         Ok(result) => Ok(Ok(result)),
-        Err(Stop::Refused(refusal)) => Ok(Err(refusal)),
-        Err(Stop::Store(error)) => Err(error),
+        Err(MachineError::Refused(refusal)) => Ok(Err(refusal)),
+        Err(MachineError::Store(error)) => Err(error),
     }
 }
 
@@ -113,7 +113,7 @@ impl<'a> Machine<'a> {
     }
 
     /// Runs a command.
-    pub fn run(mut self, command: Command) -> Result<Result<(Changed, Writes), Refusal>, StoreError> {
+    pub fn run(mut self, command: Command) -> Result<Result<(ChangeResult, Writes), Refusal>, StoreError> {
         if command.term.is_some_and(|term| term != self.head.term) {
             return Ok(Err(Refusal::OtherTerm));
         }
@@ -125,7 +125,7 @@ impl<'a> Machine<'a> {
         mut self,
         part: TxnPart,
         keys_hold: bool,
-    ) -> Result<Result<Transacted, Refusal>, StoreError> {
+    ) -> Result<Result<TxnEffects, Refusal>, StoreError> {
         let (mut succeeded, mut appended) = (keys_hold, Vec::new());
         let run = || -> Step {
             for compare in &part.compares {
@@ -149,32 +149,34 @@ impl<'a> Machine<'a> {
             }
             Ok(())
         };
-        Ok(split(run())?.map(|()| Transacted { succeeded, appended, writes: self.finish() }))
+        Ok(split(run())?.map(|()| TxnEffects { succeeded, appended, writes: self.finish() }))
     }
 
-    fn change(&mut self, change: Change) -> Step<Changed> {
-        let done = |()| Changed::Done;
+    fn change(&mut self, change: Change) -> Step<ChangeResult> {
+        let done = |()| ChangeResult::Done;
         match change {
             Change::Tick => self.run_timers().and_then(|()| self.release_delayed()).map(done),
             Change::Expire => self.run_timers().map(done),
             Change::Create { stream, contract } => self.create(stream, *contract),
             Change::Alter { stream, id, version, contract } => self.alter(&stream, (id, version), *contract),
             Change::Delete { stream, version } => self.delete(&stream, version).map(done),
-            Change::Trim { at, before } => self.trim(&at, before).map(|start| Changed::Trimmed { start }),
-            Change::Append { stream, records } => self.append(&stream, &records).map(Changed::Appended),
+            Change::Trim { at, before } => {
+                self.trim(&at, before).map(|start| ChangeResult::Trimmed { start })
+            }
+            Change::Append { stream, records } => self.append(&stream, &records).map(ChangeResult::Appended),
             Change::Produce { batches, joins } => self
                 .each(batches, |machine, (at, batch)| machine.produce(&at, batch, joins))
-                .map(Changed::Produced),
-            Change::NewProducer => self.new_producer().map(|row| Changed::Producer(row.producer)),
+                .map(ChangeResult::Produced),
+            Change::NewProducer => self.new_producer().map(|row| ChangeResult::Producer(row.producer)),
             Change::InitTransactions { id, timeout_ms, current } => {
-                self.init_transactions(id, timeout_ms, current).map(Changed::Producer)
+                self.init_transactions(id, timeout_ms, current).map(ChangeResult::Producer)
             }
             Change::Join { by, partitions } => self.join(&by, &partitions).map(done),
             Change::Stage { by, group, offsets, joins } => self.stage(&by, &group, offsets, joins),
-            Change::End { by, commit, bumps } => self.end(&by, commit, bumps).map(Changed::Producer),
-            Change::Commit { group, offsets, reset } => {
-                self.each(offsets, |machine, commit| machine.commit(&group, commit, reset)).map(Changed::Each)
-            }
+            Change::End { by, commit, bumps } => self.end(&by, commit, bumps).map(ChangeResult::Producer),
+            Change::Commit { group, offsets, reset } => self
+                .each(offsets, |machine, commit| machine.commit(&group, commit, reset))
+                .map(ChangeResult::Each),
             Change::Reset { group, offsets, backwards } => self.reset(&group, &offsets, backwards).map(done),
             Change::DeleteOffsets { group, partitions } => self.delete_offsets(&group, partitions),
             Change::StoreGroup { group, summary, membership } => {
@@ -187,7 +189,9 @@ impl<'a> Machine<'a> {
             Change::Settle { group, at, token, next, retry_in_ms } => {
                 self.settle(&group, &at, token, next, retry_in_ms).map(done)
             }
-            Change::BeginRewrite { at } => self.begin_rewrite(&at).map(|file| Changed::Rewriting { file }),
+            Change::BeginRewrite { at } => {
+                self.begin_rewrite(&at).map(|file| ChangeResult::Rewriting { file })
+            }
             Change::Rewrite { at, file, position, batches } => {
                 self.rewrite(&at, file, position, batches).map(done)
             }
@@ -223,11 +227,11 @@ impl<'a> Machine<'a> {
 
 /// The result of [`Machine::transact`].
 #[derive(Debug)]
-pub struct Transacted {
+pub struct TxnEffects {
     /// Whether all compares held.
     pub succeeded: bool,
     /// Positions of the appends of the branch that ran.
-    pub appended: Vec<crate::Appended>,
+    pub appended: Vec<crate::RecordPosition>,
     /// Changes that the transaction made.
     pub writes: Writes,
 }

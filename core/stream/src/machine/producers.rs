@@ -8,11 +8,11 @@ use super::{
     Machine, Step,
     log::{check_size, header_of},
     require,
-    schema::{ProducerRow, RECENT_BATCHES, Sent, Sequence, Timer, USE_NOTED_MS, key},
+    schema::{ProducedBatch, ProducerRow, RECENT_BATCHES, Sequence, Timer, USE_NOTED_MS, key},
     within,
 };
 use crate::{
-    Partition, Produced, Producer, Refusal,
+    BatchPosition, Partition, Producer, Refusal,
     limits::{PRODUCER_EVICTED_MS, PRODUCER_IDLE_MS, PRODUCERS_MAX, TRANSACTIONAL_IDLE_MS},
 };
 
@@ -64,7 +64,7 @@ impl Machine<'_> {
         self.rows.put(key::producer(row.producer.id), row);
     }
 
-    pub(super) fn produce(&mut self, at: &Partition, batch: Bytes, joins: bool) -> Step<Produced> {
+    pub(super) fn produce(&mut self, at: &Partition, batch: Bytes, joins: bool) -> Step<BatchPosition> {
         let (stream, mut log) = self.rows.partition(at)?;
         check_size(batch.len(), stream.contract.batch_bytes_max)?;
         let header = header_of(&batch)?;
@@ -104,12 +104,12 @@ impl Machine<'_> {
             }
             _ => (Vec::new(), 0),
         };
-        if let Some(&Sent { offset, append_ms, .. }) =
+        if let Some(&ProducedBatch { offset, append_ms, .. }) =
             recent.iter().find(|sent| (sent.first, sent.next) == (first, next))
             && !has_bug!(DuplicateIsAGap)
         {
             types::mark!("batch_repeated");
-            return Ok(Produced { offset, start: log.start, append_ms, duplicate: true });
+            return Ok(BatchPosition { offset, start: log.start, append_ms, duplicate: true });
         }
         require(first == expected, Refusal::OutOfOrder { expected })?;
 
@@ -124,7 +124,7 @@ impl Machine<'_> {
         if recent.len() == RECENT_BATCHES {
             recent.remove(0);
         }
-        recent.push(Sent { first, next, offset: produced.offset, append_ms: produced.append_ms });
+        recent.push(ProducedBatch { first, next, offset: produced.offset, append_ms: produced.append_ms });
         self.rows.put(key, &Sequence { epoch: producer.epoch, recent });
         Ok(produced)
     }

@@ -12,7 +12,8 @@ use super::{
     split,
 };
 use crate::{
-    Answer, Committed, GroupOffset, Partition, Query, Refusal, SegmentInfo, Stream, limits::PAGE_BYTES_MAX,
+    Answer, CommittedOffset, GroupOffset, Partition, Query, Refusal, SegmentInfo, Stream,
+    limits::PAGE_BYTES_MAX,
 };
 
 /// Most items of a page. It bounds the time for which a query occupies the node.
@@ -154,7 +155,7 @@ impl Rows<'_> {
             attempts: progress.delivered(from).1,
             committed: progress
                 .committed
-                .or(is_added.then(|| Committed { next: from, ..Committed::default() })),
+                .or(is_added.then(|| CommittedOffset { next: from, ..CommittedOffset::default() })),
             committed_ms: progress.committed_wall_ms,
             staged: !progress.staged.is_empty(),
             owner: progress.lease.and_then(|lease| lease.member),
@@ -162,7 +163,7 @@ impl Rows<'_> {
             oldest_ms: if from < log.records_end { self.appended_ms(&log, from)? } else { None },
         };
         if has_bug!(OffsetUnloaded) && self.get(&key::head())?.is_some_and(|head| head.term != log.term) {
-            return Ok(GroupOffset { committed: Some(Committed::default()), ..offset });
+            return Ok(GroupOffset { committed: Some(CommittedOffset::default()), ..offset });
         }
         Ok(offset)
     }

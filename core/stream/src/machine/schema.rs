@@ -8,7 +8,7 @@ use storage::segments::Block;
 use types::Now;
 
 use super::rows::Value;
-use crate::{Bounds, Committed, GroupSummary, Producer};
+use crate::{Bounds, CommittedOffset, GroupSummary, Producer};
 
 /// Size from which a block takes no further batch.
 pub const BLOCK_BYTES: u32 = 128 * 1024;
@@ -57,7 +57,7 @@ pub mod key {
     pub fn epoch((stream, partition): Place, epoch: u64) -> Key<u64> {
         Key::new(b'e', &[stream, partition.into(), epoch], &[])
     }
-    pub fn aborted((stream, partition): Place, marker: u64) -> Key<Aborted> {
+    pub fn aborted((stream, partition): Place, marker: u64) -> Key<AbortedTxn> {
         Key::new(b'a', &[stream, partition.into(), marker], &[])
     }
     pub fn producer(id: i64) -> Key<ProducerRow> {
@@ -82,7 +82,7 @@ pub mod key {
     pub fn timer(timer: TimerId) -> Key<(TimerId, Timer)> {
         Key::new(b't', &[timer.due_ms, timer.id], &[])
     }
-    pub fn delayed(due_wall_ms: u64, id: u64) -> Key<Delayed> {
+    pub fn delayed(due_wall_ms: u64, id: u64) -> Key<DelayedBatch> {
         Key::new(b'd', &[due_wall_ms, id], &[])
     }
 }
@@ -213,7 +213,7 @@ impl Value for BlockRow {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Aborted {
+pub struct AbortedTxn {
     pub producer: i64,
     pub first: u64,
     /// The last stable offset after the marker. No later aborted transaction begins below it.
@@ -252,11 +252,11 @@ pub struct Transaction {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sequence {
     pub epoch: i16,
-    pub recent: Vec<Sent>,
+    pub recent: Vec<ProducedBatch>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Sent {
+pub struct ProducedBatch {
     pub first: i32,
     /// Sequence number of the following batch.
     pub next: i32,
@@ -280,10 +280,10 @@ pub struct Group {
 pub struct Progress {
     pub group: u64,
     pub place: Place,
-    pub committed: Option<Committed>,
+    pub committed: Option<CommittedOffset>,
     pub committed_wall_ms: Option<u64>,
     /// Offsets of open transactions, by producer.
-    pub staged: Vec<(i64, Committed)>,
+    pub staged: Vec<(i64, CommittedOffset)>,
     /// Changes with every write of the row, so that a claim can verify its offer.
     pub stamp: u64,
     /// Token and end of the last claim.
@@ -340,7 +340,7 @@ pub enum Timer {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Delayed {
+pub struct DelayedBatch {
     pub due_wall_ms: u64,
     pub place: Place,
     pub batch: Bytes,

@@ -5,11 +5,11 @@
 
 use super::{
     Machine, Step, require,
-    schema::{Aborted, Log, Place, ProducerRow, Timer, Transaction, key},
+    schema::{AbortedTxn, Log, Place, ProducerRow, Timer, Transaction, key},
     within,
 };
 use crate::{
-    Changed, Commit, Partition, Producer, Refusal, Transactional, batch,
+    ChangeResult, Commit, Partition, Producer, Refusal, Transactional, batch,
     limits::{PRODUCER_IDLE_MS, TRANSACTION_PARTS_MAX},
 };
 
@@ -139,7 +139,7 @@ impl Machine<'_> {
         group: &str,
         offsets: Vec<Commit>,
         joins: bool,
-    ) -> Step<Changed> {
+    ) -> Step<ChangeResult> {
         let mut row = self.sender(by)?;
         row.check(by.producer)?;
         if !joins {
@@ -161,7 +161,7 @@ impl Machine<'_> {
             Ok(())
         })?;
         self.save_producer(&mut row);
-        Ok(Changed::Each(results))
+        Ok(ChangeResult::Each(results))
     }
 
     pub(super) fn end(&mut self, by: &Transactional, commit: bool, bumps: bool) -> Step<Producer> {
@@ -211,7 +211,7 @@ impl Machine<'_> {
             let marker = self.append_batch(&stream.contract, &mut log, marker)?.offset;
             if !commit {
                 self.rows
-                    .put(key::aborted(place, marker), &Aborted { producer, first, stable: log.stable() });
+                    .put(key::aborted(place, marker), &AbortedTxn { producer, first, stable: log.stable() });
             }
         }
         types::planted!(let commit = commit || has_bug!(StagedOffsetWins));

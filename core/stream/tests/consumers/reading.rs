@@ -1,7 +1,7 @@
 //! Pages, searches by time, and polls.
 
 use stream::batch::Codec;
-use stream::consume::{self, Page, Poll, Polled, Streams, Wanted};
+use stream::consume::{self, Page, PageLimits, Poll, PollResult, Streams};
 use stream::{Change, Contract, NewRecord, Partition};
 
 use crate::replica::{ALL, Replica, at, done, record};
@@ -21,9 +21,9 @@ fn a_page_has_only_committed_records_within_its_limits() {
     replica.end(open, false);
     replica.end(replica.begin("t", &one), true);
     assert_eq!(read(0, ALL), (vec![1, 2, 3, 5], 7));
-    assert_eq!(read(0, Wanted { bytes: 2_500, ..ALL }), (vec![1, 2], 3));
-    assert_eq!(read(2, Wanted { bytes: 1, ..ALL }), (vec![2], 3));
-    assert_eq!(read(3, Wanted { records: 1, ..ALL }), (vec![3], 5));
+    assert_eq!(read(0, PageLimits { bytes: 2_500, ..ALL }), (vec![1, 2], 3));
+    assert_eq!(read(2, PageLimits { bytes: 1, ..ALL }), (vec![2], 3));
+    assert_eq!(read(3, PageLimits { records: 1, ..ALL }), (vec![3], 5));
 }
 
 #[test]
@@ -47,7 +47,7 @@ fn a_search_finds_the_exact_record_above_the_start() {
 fn a_poll_skips_aborted_records_and_waits_for_the_end_of_a_lease() {
     let (replica, _) = Replica::with(Contract::default());
     let poll = |member: &str, wait_ms| {
-        let wanted = Wanted { wait_ms, ..ALL };
+        let wanted = PageLimits { wait_ms, ..ALL };
         let poll =
             Poll { group: "g".into(), stream: at().stream, member: member.into(), lease_ms: 500, wanted };
         let claim = done(consume::poll(&replica, &poll)).unwrap().claim;
@@ -62,7 +62,7 @@ fn a_poll_skips_aborted_records_and_waits_for_the_end_of_a_lease() {
     assert!(replica.now_ms() <= 5_600);
 }
 
-fn poll_at_once(replica: &Replica) -> Polled {
+fn poll_at_once(replica: &Replica) -> PollResult {
     let poll =
         Poll { group: "g".into(), stream: at().stream, member: "a".into(), lease_ms: 500, wanted: ALL };
     done(consume::poll(replica, &poll)).unwrap()

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use storage::{MemFiles, Row, Store, StoreOptions, WriteRows};
-use stream::batch::{self, Codec, Record, Unpacked};
-use stream::consume::{self, Streams, Wanted};
+use stream::batch::{self, Codec, Record, UnpackedBatch};
+use stream::consume::{self, PageLimits, Streams};
 use stream::*;
 use types::{GroupId, Now};
 
 const GROUP: GroupId = GroupId(64);
-pub const ALL: Wanted = Wanted { records: 1_000, bytes: 1 << 20, wait_ms: 0 };
+pub const ALL: PageLimits = PageLimits { records: 1_000, bytes: 1 << 20, wait_ms: 0 };
 
 pub struct Replica {
     store: RefCell<Store>,
@@ -41,7 +41,7 @@ impl Replica {
     pub fn with(contract: Contract) -> (Replica, Stream) {
         let store = Store::open(Arc::new(MemFiles::new()), StoreOptions { cache_bytes: 1 << 20 }).unwrap();
         let replica = Replica { store: store.into(), now_ms: 0.into(), commands_left: usize::MAX.into() };
-        let Changed::Stream(stream) =
+        let ChangeResult::Stream(stream) =
             replica.change(Change::Create { stream: at().stream, contract: contract.into() })
         else {
             panic!("not a stream")
@@ -49,7 +49,7 @@ impl Replica {
         (replica, *stream)
     }
 
-    pub fn change(&self, change: Change) -> Changed {
+    pub fn change(&self, change: Change) -> ChangeResult {
         done(self.command(change.into())).unwrap().unwrap()
     }
 
@@ -64,7 +64,7 @@ impl Replica {
 
     pub fn append(&self, records: &[NewRecord], codec: Codec) {
         let plain = batch::encode(&Vec::from_iter(records), 0).into();
-        self.produce(at(), Unpacked::new(&plain).unwrap().repack(codec, |_| true).unwrap());
+        self.produce(at(), UnpackedBatch::new(&plain).unwrap().repack(codec, |_| true).unwrap());
     }
 
     /// Opens a transaction with these records. All transactions of an ID have the same producer ID.
@@ -75,7 +75,7 @@ impl Replica {
     pub fn begin_at(&self, at: Partition, id: &str, records: &[NewRecord]) -> Transactional {
         let init =
             Change::InitTransactions { id: id.into(), timeout_ms: limits::TRANSACTION_MS_MAX, current: None };
-        let Changed::Producer(producer) = self.change(init) else { panic!("not a producer") };
+        let ChangeResult::Producer(producer) = self.change(init) else { panic!("not a producer") };
         self.produce(at, batch::encode_from(producer, 0, true, &Vec::from_iter(records), 0));
         Transactional { id: id.into(), producer, connection: 1 }
     }
@@ -86,14 +86,14 @@ impl Replica {
 
     fn produce(&self, at: Partition, batch: Vec<u8>) {
         let produced = self.change(Change::Produce { batches: vec![(at, batch.into())], joins: true });
-        assert!(matches!(&produced, Changed::Produced(each) if each[0].is_ok()), "{produced:?}");
+        assert!(matches!(&produced, ChangeResult::Produced(each) if each[0].is_ok()), "{produced:?}");
     }
 
     /// All committed records, read in small pages.
     pub fn records(&self) -> Vec<Record> {
         let (mut records, mut from) = (Vec::new(), 0);
         loop {
-            let page = done(consume::read(self, &at(), from, Wanted { bytes: 600, ..ALL })).unwrap();
+            let page = done(consume::read(self, &at(), from, PageLimits { bytes: 600, ..ALL })).unwrap();
             records.extend(page.records);
             if page.next == page.bounds.stable {
                 return records;
@@ -107,7 +107,7 @@ impl Replica {
 impl Streams for Replica {
     type Error = Refusal;
 
-    async fn command(&self, command: Command) -> Result<Result<Changed, Refusal>, Refusal> {
+    async fn command(&self, command: Command) -> Result<Result<ChangeResult, Refusal>, Refusal> {
         self.commands_left.set(self.commands_left.get().checked_sub(1).ok_or(Refusal::OtherTerm)?);
         command.validate()?;
         let mut store = self.store.borrow_mut();

@@ -8,7 +8,7 @@ use crate::limits::READ_LEASE_DRIFT;
 use super::{Ack, Contract, OnPartition, Read, Replication};
 use crate::{
     NodeId,
-    plan::{self, Asked, Budget, Case, Faults, Outcome},
+    plan::{self, Budget, Case, Faults, Operation, Outcome},
 };
 
 /// Behaviour under failures. Of `n` replicas, `f = floor((n - 1) / 2)` may fail while a majority remains.
@@ -81,7 +81,7 @@ impl Contract {
         let faults = Faults { lost: (0..u64::from(down)).map(NodeId).collect(), ..Faults::default() };
         let survivor = NodeId(u64::from(replicas) - 1);
         let (continues, serves_all, may_lose) = self.planned(replicas, &faults, |case| {
-            let all = case.outcome(survivor, Asked::Write(Ack::All));
+            let all = case.outcome(survivor, Operation::Write(Ack::All));
             (!case.reach().leaders().who.is_empty(), all.is_served(), plan::loss(case, self.ack).possible)
         });
         if self.on_partition == OnPartition::Accept {
@@ -173,7 +173,7 @@ impl Contract {
         }
         // All nodes are equivalent: either another node leads, or the slow one does.
         let faults = Faults { slow: [(NodeId(0), 1)].into(), ..Faults::default() };
-        let write = Asked::Write(self.ack);
+        let write = Operation::Write(self.ack);
         let added_ms = self.planned(replicas, &faults, |case| {
             let led_by = |leader| Case { leader: Some(leader), ..case.clone() }.outcome(leader, write);
             match led_by(NodeId(1)) {

@@ -11,7 +11,7 @@ mod support;
 pub use alter::Changes;
 pub use check::Refusal;
 pub use explain::Explanation;
-pub use support::Unsupported;
+pub use support::UnsupportedSetting;
 
 use std::fmt;
 

@@ -44,7 +44,7 @@ impl<'de> Visitor<'de> for Table {
         let mut contract = Contract::default();
         let mut seen: Vec<String> = Vec::new();
         while let Some(field) = map.next_key::<String>()? {
-            let value = map.next_value::<Plain>()?;
+            let value = map.next_value::<UntypedValue>()?;
             contract.set(&field, value).map_err(A::Error::custom)?;
             if seen.contains(&field) {
                 return Err(A::Error::custom(format!("field {field:?} is set twice")));
@@ -77,23 +77,23 @@ impl FieldValue {
     }
 }
 
-impl From<FieldValue> for Plain {
-    fn from(given: FieldValue) -> Plain {
+impl From<FieldValue> for UntypedValue {
+    fn from(given: FieldValue) -> UntypedValue {
         match given {
-            FieldValue::Number(number) => Plain::Number(number),
-            FieldValue::Text(text) => Plain::Text(text),
-            FieldValue::Truth(truth) => Plain::Truth(truth),
-            FieldValue::Nothing => Plain::Nothing(()),
+            FieldValue::Number(number) => UntypedValue::Number(number),
+            FieldValue::Text(text) => UntypedValue::Text(text),
+            FieldValue::Truth(truth) => UntypedValue::Truth(truth),
+            FieldValue::Nothing => UntypedValue::Nothing(()),
         }
     }
 }
 
 impl<'de> Deserialize<'de> for FieldValue {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<FieldValue, D::Error> {
-        match Plain::deserialize(deserializer)? {
-            Plain::Text(text) => Ok(FieldValue::Text(text)),
-            Plain::Truth(truth) => Ok(FieldValue::Truth(truth)),
-            Plain::Nothing(()) => Ok(FieldValue::Nothing),
+        match UntypedValue::deserialize(deserializer)? {
+            UntypedValue::Text(text) => Ok(FieldValue::Text(text)),
+            UntypedValue::Truth(truth) => Ok(FieldValue::Truth(truth)),
+            UntypedValue::Nothing(()) => Ok(FieldValue::Nothing),
             number => self::number("a field", number).map(FieldValue::Number).map_err(|_| {
                 D::Error::custom("a field is a word, a whole number without a sign, true or false, or null")
             }),
@@ -104,7 +104,7 @@ impl<'de> Deserialize<'de> for FieldValue {
 /// A value before its field's type is known.
 #[derive(Deserialize)]
 #[serde(untagged)]
-pub(super) enum Plain {
+pub(super) enum UntypedValue {
     Number(u64),
     /// JSON has only one type of number: `5.0` is a whole number too.
     Fraction(f64),
@@ -157,7 +157,7 @@ impl Contract {
     }
 
     /// Sets a field from a value of any type.
-    pub(super) fn set(&mut self, field: &str, value: Plain) -> Result<(), String> {
+    pub(super) fn set(&mut self, field: &str, value: UntypedValue) -> Result<(), String> {
         match field {
             "replication" => self.replication = word(field, value, Replication::ALL, Replication::name)?,
             "on_partition" => self.on_partition = word(field, value, OnPartition::ALL, OnPartition::name)?,
@@ -188,37 +188,45 @@ impl Contract {
 }
 
 /// The value of an optional field; JSON's `null` unsets it.
-fn optional<T>(value: Plain, parse: impl Fn(Plain) -> Result<T, String>) -> Result<Option<T>, String> {
+fn optional<T>(
+    value: UntypedValue,
+    parse: impl Fn(UntypedValue) -> Result<T, String>,
+) -> Result<Option<T>, String> {
     match value {
-        Plain::Nothing(()) => Ok(None),
+        UntypedValue::Nothing(()) => Ok(None),
         value => parse(value).map(Some),
     }
 }
 
-fn number(field: &str, value: Plain) -> Result<u64, String> {
+fn number(field: &str, value: UntypedValue) -> Result<u64, String> {
     match value {
-        Plain::Number(value) => Ok(value),
-        Plain::Fraction(value) if value.fract() == 0.0 && (0.0..=EXACT_MAX).contains(&value) => {
+        UntypedValue::Number(value) => Ok(value),
+        UntypedValue::Fraction(value) if value.fract() == 0.0 && (0.0..=EXACT_MAX).contains(&value) => {
             Ok(value as u64)
         }
         _ => Err(format!("{field} must be a whole number, without a sign")),
     }
 }
 
-fn small(field: &str, value: Plain) -> Result<u32, String> {
+fn small(field: &str, value: UntypedValue) -> Result<u32, String> {
     u32::try_from(number(field, value)?).map_err(|_| format!("{field} must be a number below 4294967296"))
 }
 
-fn truth(field: &str, value: Plain) -> Result<bool, String> {
+fn truth(field: &str, value: UntypedValue) -> Result<bool, String> {
     match value {
-        Plain::Truth(truth) => Ok(truth),
+        UntypedValue::Truth(truth) => Ok(truth),
         _ => Err(format!("{field} must be true or false")),
     }
 }
 
-fn word<T: Copy>(field: &str, value: Plain, all: &[T], name: fn(T) -> &'static str) -> Result<T, String> {
+fn word<T: Copy>(
+    field: &str,
+    value: UntypedValue,
+    all: &[T],
+    name: fn(T) -> &'static str,
+) -> Result<T, String> {
     let names: Vec<&str> = all.iter().map(|value| name(*value)).collect();
-    let Plain::Text(text) = value else {
+    let UntypedValue::Text(text) = value else {
         return Err(format!("{field} must be one of {}", names.join(", ")));
     };
     let found = all.iter().copied().find(|value| name(*value) == text);
@@ -232,7 +240,7 @@ impl FromStr for Ack {
 
     /// Parses the name in contracts.
     fn from_str(text: &str) -> Result<Ack, String> {
-        word("ack", Plain::Text(text.into()), Ack::ALL, Ack::name)
+        word("ack", UntypedValue::Text(text.into()), Ack::ALL, Ack::name)
     }
 }
 
@@ -241,7 +249,7 @@ impl FromStr for Copies {
 
     /// Parses the name in requests.
     fn from_str(text: &str) -> Result<Copies, String> {
-        word("copies", Plain::Text(text.into()), Copies::ALL, Copies::name)
+        word("copies", UntypedValue::Text(text.into()), Copies::ALL, Copies::name)
     }
 }
 
@@ -250,7 +258,7 @@ impl FromStr for Reconcile {
 
     /// Parses the name in contracts.
     fn from_str(text: &str) -> Result<Reconcile, String> {
-        word("reconcile", Plain::Text(text.into()), Reconcile::ALL, Reconcile::name)
+        word("reconcile", UntypedValue::Text(text.into()), Reconcile::ALL, Reconcile::name)
     }
 }
 
@@ -265,9 +273,9 @@ impl FromStr for Read {
 
 const READS: [&str; 4] = ["strong", "causal", "bounded(5s)", "eventual"];
 
-fn read(value: Plain) -> Result<Read, String> {
+fn read(value: UntypedValue) -> Result<Read, String> {
     match value {
-        Plain::Text(text) => read_word(&text),
+        UntypedValue::Text(text) => read_word(&text),
         _ => Err(format!("read must be one of {}", READS.join(", "))),
     }
 }

@@ -6,7 +6,7 @@ use super::{Ack, Contract, OnPartition, Read, Replication};
 /// A valid setting that this version does not support yet.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field} = {asked} is not supported yet; use {field} = {works}")]
-pub struct Unsupported {
+pub struct UnsupportedSetting {
     /// The field.
     pub field: &'static str,
     /// The requested value.
@@ -17,7 +17,7 @@ pub struct Unsupported {
 
 impl Contract {
     /// The first field of a contract that this version does not support in a cluster of this many nodes.
-    pub fn unsupported(&self, nodes: u32) -> Option<Unsupported> {
+    pub fn unsupported(&self, nodes: u32) -> Option<UnsupportedSetting> {
         let replicas = self.replicas.unwrap_or(nodes);
         let (paxos, merged) =
             (self.replication == Replication::Paxos, self.replication == Replication::Leaderless);
@@ -56,6 +56,6 @@ impl Contract {
             ),
         ];
         let refused = kept.into_iter().find(|(_, keeps, ..)| !keeps);
-        refused.map(|(field, _, asked, works): (_, _, _, String)| Unsupported { field, asked, works })
+        refused.map(|(field, _, asked, works): (_, _, _, String)| UnsupportedSetting { field, asked, works })
     }
 }

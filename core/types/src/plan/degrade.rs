@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::{Asked, Case, words::named};
+use super::{Case, Operation, words::named};
 use crate::{NodeId, contract::Reconcile};
 
 /// The degradation of one node.
@@ -54,9 +54,9 @@ impl Case<'_> {
     }
 
     /// Response of a degraded node to this operation, if the operation is the contract's default.
-    pub(super) fn fallback(&self, asked: Asked) -> Option<Fallback> {
+    pub(super) fn fallback(&self, asked: Operation) -> Option<Fallback> {
         asked.is_by_contract(&self.contract).then_some(match asked {
-            Asked::Write(_) => Fallback::AcceptedProvisionally,
+            Operation::Write(_) => Fallback::AcceptedProvisionally,
             _ => Fallback::ServedStale,
         })
     }

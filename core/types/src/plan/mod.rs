@@ -11,10 +11,10 @@
 //!
 //! Today the replica set is always all nodes, but the functions take any set.
 
-mod asked;
 mod degrade;
 mod faults;
 mod losses;
+mod operation;
 mod outcome;
 mod reach;
 mod unled;
@@ -24,14 +24,14 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-pub use asked::Asked;
 pub use degrade::{Degradation, Fallback};
 pub use faults::{FaultError, Faults, SLOW_MS_MAX};
 pub use losses::Loss;
 pub(crate) use losses::of as loss;
-pub use outcome::{Outcome, Stale};
+pub use operation::Operation;
+pub use outcome::{Outcome, Staleness};
 use reach::Leaders;
-pub(crate) use reach::Reach;
+pub(crate) use reach::Reachability;
 pub use reach::UNEVEN_NODES_MAX;
 
 use crate::{Contract, NodeId, Timing, contract::Ack};
@@ -92,8 +92,8 @@ pub struct NodePlan {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Answer {
     /// The operation.
-    #[serde(serialize_with = "asked::as_text")]
-    pub asked: Asked,
+    #[serde(serialize_with = "operation::as_text")]
+    pub asked: Operation,
     /// Whether the operation is the contract's default, which a request without options gets.
     pub by_contract: bool,
     /// The outcome.
@@ -123,8 +123,13 @@ pub struct Budget {
 }
 
 impl Case<'_> {
-    pub(crate) fn reach(&self) -> Reach<'_> {
-        Reach { replicas: self.replicas, faults: self.faults, timing: self.timing, leader: self.leader }
+    pub(crate) fn reach(&self) -> Reachability<'_> {
+        Reachability {
+            replicas: self.replicas,
+            faults: self.faults,
+            timing: self.timing,
+            leader: self.leader,
+        }
     }
 
     /// Makes the prediction.
@@ -164,7 +169,7 @@ impl Case<'_> {
 
     /// Whether writes with this acknowledgement are possible.
     fn has(&self, ack: Ack) -> bool {
-        self.operations().contains(&Asked::Write(ack))
+        self.operations().contains(&Operation::Write(ack))
     }
 
     fn node_plan(&self, node: NodeId) -> NodePlan {

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, fmt};
 
 use serde::Serialize;
 
-use super::{Asked, Case};
+use super::{Case, Operation};
 use crate::{Applied, Contract, ErrorCode, NodeId, Timing, contract::Ack};
 
 /// Outcome of an operation.
@@ -22,7 +22,7 @@ pub enum Outcome {
         /// Whether it may be rejected with `NO_QUORUM` during that wait.
         or_refused_first: bool,
         /// Staleness of the response.
-        stale: Stale,
+        stale: Staleness,
     },
     /// Reads succeed while the replica can prove that its staleness is within the bound. After at most this time
     /// from the beginning of the faults they are rejected with `TOO_STALE`.
@@ -54,13 +54,13 @@ pub enum Outcome {
 /// Staleness of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Stale {
+pub enum Staleness {
     /// It is current, or the operation is not a read.
     No,
     /// It is within the requested bound.
     Bound,
-    /// It has everything that the session knows. Otherwise it is like [`Stale::Lag`], or like [`Stale::Cut`] behind
-    /// a partition.
+    /// It has everything that the session knows. Otherwise it is like [`Staleness::Lag`], or like [`Staleness::Cut`]
+    /// behind a partition.
     Session,
     /// It lags as much as a replica that follows a leader.
     Lag,
@@ -69,7 +69,7 @@ pub enum Stale {
 }
 
 impl Outcome {
-    pub(super) fn served(added_ms: u64, stale: Stale) -> Outcome {
+    pub(super) fn served(added_ms: u64, stale: Staleness) -> Outcome {
         Outcome::Served {
             added_ms_min: added_ms,
             added_ms_max: added_ms,
@@ -131,7 +131,7 @@ impl fmt::Display for Outcome {
                     (min, max) if min == max => write!(f, ", +{max} ms")?,
                     (min, max) => write!(f, ", +{min} to {max} ms")?,
                 }
-                if *stale == Stale::Cut { f.write_str(", old") } else { Ok(()) }
+                if *stale == Staleness::Cut { f.write_str(", old") } else { Ok(()) }
             }
             Outcome::Until { ms } => write!(f, "served up to {ms} ms, then TOO_STALE"),
             Outcome::Silent => f.write_str("open, without events"),
@@ -151,12 +151,12 @@ impl fmt::Display for Outcome {
 
 impl Case<'_> {
     /// Outcome of an operation at a node.
-    pub fn outcome(&self, node: NodeId, asked: Asked) -> Outcome {
+    pub fn outcome(&self, node: NodeId, asked: Operation) -> Outcome {
         if self.faults.is_down(node) {
             return Outcome::Down;
         }
         // The catalog of keyspaces has its own group, with its own leader.
-        if asked == Asked::Keyspaces && (self.leader.is_some() || !self.is_led()) {
+        if asked == Operation::Keyspaces && (self.leader.is_some() || !self.is_led()) {
             return Case { leader: None, contract: Contract::default(), ..self.clone() }.outcome(node, asked);
         }
         if !self.is_led() {
@@ -189,16 +189,16 @@ impl Case<'_> {
         }
     }
 
-    fn needs_leader(&self, asked: Asked) -> bool {
+    fn needs_leader(&self, asked: Operation) -> bool {
         match asked {
-            Asked::Write(ack) => self.acknowledged(ack) != Ack::None,
-            Asked::Causal | Asked::Eventual | Asked::Watch => false,
+            Operation::Write(ack) => self.acknowledged(ack) != Ack::None,
+            Operation::Causal | Operation::Eventual | Operation::Watch => false,
             _ => true,
         }
     }
 
     /// Outcome at the running `node` if `leader` leads; `None` means that there is no leader.
-    pub fn led(&self, leader: Option<NodeId>, node: NodeId, asked: Asked) -> Outcome {
+    pub fn led(&self, leader: Option<NodeId>, node: NodeId, asked: Operation) -> Outcome {
         let reach = self.reach();
         let Some(leader) = leader.filter(|leader| reach.linked(node, *leader)) else {
             return self.leaderless(asked);
@@ -209,10 +209,10 @@ impl Case<'_> {
         let majority_ms = there_ms + circle.get(reach.majority() - 1).copied().unwrap_or(0);
         let read_ms = if node == leader { majority_ms } else { Timing::forwarded_within_ms(majority_ms) };
         match asked {
-            Asked::Write(ack) => match self.acknowledged(ack) {
-                Ack::None => Outcome::served(0, Stale::No),
-                Ack::Leader => Outcome::served(there_ms, Stale::No),
-                Ack::Quorum => Outcome::served(majority_ms, Stale::No),
+            Operation::Write(ack) => match self.acknowledged(ack) {
+                Ack::None => Outcome::served(0, Staleness::No),
+                Ack::Leader => Outcome::served(there_ms, Staleness::No),
+                Ack::Quorum => Outcome::served(majority_ms, Staleness::No),
                 Ack::All if circle.len() < self.replicas.len() => Outcome::Refused {
                     code: ErrorCode::DeadlineExceeded,
                     // The leader's response may arrive too late over a slow link.
@@ -221,52 +221,52 @@ impl Case<'_> {
                 },
                 Ack::All => {
                     let last_ms = circle.last().copied().unwrap_or(0);
-                    Outcome::served(there_ms + last_ms, Stale::No)
+                    Outcome::served(there_ms + last_ms, Staleness::No)
                 }
             },
-            Asked::Transaction | Asked::Lock => Outcome::served(majority_ms, Stale::No),
+            Operation::Transaction | Operation::Lock => Outcome::served(majority_ms, Staleness::No),
             // A leader with a lease needs no other node.
-            Asked::Strong | Asked::KeepAlive if self.contract.lease_reads => {
-                Outcome::served(there_ms, Stale::No).or_slower(read_ms)
+            Operation::Strong | Operation::KeepAlive if self.contract.lease_reads => {
+                Outcome::served(there_ms, Staleness::No).or_slower(read_ms)
             }
             // A follower's request confirms the leader, unless the leader is new, or the operation is a write.
-            Asked::Strong | Asked::KeepAlive | Asked::Keyspaces
+            Operation::Strong | Operation::KeepAlive | Operation::Keyspaces
                 if node != leader && reach.majority() <= 2 =>
             {
-                Outcome::served(there_ms, Stale::No).or_slower(read_ms)
+                Outcome::served(there_ms, Staleness::No).or_slower(read_ms)
             }
-            Asked::Strong | Asked::KeepAlive | Asked::Keyspaces => {
-                Outcome::served(majority_ms, Stale::No).or_slower(read_ms)
+            Operation::Strong | Operation::KeepAlive | Operation::Keyspaces => {
+                Outcome::served(majority_ms, Staleness::No).or_slower(read_ms)
             }
-            Asked::Causal => Outcome::served(0, Stale::Session),
+            Operation::Causal => Outcome::served(0, Staleness::Session),
             // The node's own replica may have caught up, or can prove its age. Otherwise the leader serves the
             // read.
-            Asked::CausalBeyond => Outcome::served(0, Stale::Session).or_slower(read_ms),
-            Asked::Bounded(_) => Outcome::served(0, Stale::Bound).or_slower(read_ms),
-            Asked::Eventual | Asked::Watch => Outcome::served(0, Stale::Lag),
+            Operation::CausalBeyond => Outcome::served(0, Staleness::Session).or_slower(read_ms),
+            Operation::Bounded(_) => Outcome::served(0, Staleness::Bound).or_slower(read_ms),
+            Operation::Eventual | Operation::Watch => Outcome::served(0, Staleness::Lag),
         }
     }
 
     /// Outcome at a running node that knows no leader.
-    fn leaderless(&self, asked: Asked) -> Outcome {
+    fn leaderless(&self, asked: Operation) -> Outcome {
         let refused = |code| Outcome::Refused {
             code,
             applied: Applied::NotApplied,
             within_ms: Some(self.timing.refused_within_ms()),
         };
         match asked {
-            Asked::Write(ack) if self.acknowledged(ack) == Ack::None => Outcome::served(0, Stale::No),
-            Asked::Write(_)
-            | Asked::Transaction
-            | Asked::Strong
-            | Asked::Lock
-            | Asked::KeepAlive
-            | Asked::Keyspaces => refused(ErrorCode::NoQuorum),
-            Asked::Causal => Outcome::served(0, Stale::Session),
-            Asked::CausalBeyond => refused(ErrorCode::TooStale),
-            Asked::Bounded(ms) => Outcome::Until { ms },
-            Asked::Eventual => Outcome::served(0, Stale::Cut),
-            Asked::Watch => Outcome::Silent,
+            Operation::Write(ack) if self.acknowledged(ack) == Ack::None => Outcome::served(0, Staleness::No),
+            Operation::Write(_)
+            | Operation::Transaction
+            | Operation::Strong
+            | Operation::Lock
+            | Operation::KeepAlive
+            | Operation::Keyspaces => refused(ErrorCode::NoQuorum),
+            Operation::Causal => Outcome::served(0, Staleness::Session),
+            Operation::CausalBeyond => refused(ErrorCode::TooStale),
+            Operation::Bounded(ms) => Outcome::Until { ms },
+            Operation::Eventual => Outcome::served(0, Staleness::Cut),
+            Operation::Watch => Outcome::Silent,
         }
     }
 }
@@ -274,6 +274,6 @@ impl Case<'_> {
 impl Outcome {
     /// The same outcome with an additional latency of up to `added_ms`.
     fn or_slower(self, added_ms: u64) -> Outcome {
-        self.or(Outcome::served(added_ms, Stale::No))
+        self.or(Outcome::served(added_ms, Staleness::No))
     }
 }

@@ -11,7 +11,7 @@ pub const UNEVEN_NODES_MAX: usize = 14;
 
 /// A replica set under faults.
 #[derive(Clone, Debug)]
-pub(crate) struct Reach<'a> {
+pub(crate) struct Reachability<'a> {
     pub replicas: &'a BTreeSet<NodeId>,
     pub faults: &'a Faults,
     pub timing: Timing,
@@ -30,7 +30,7 @@ pub(crate) struct Leaders {
     pub election: Option<u64>,
 }
 
-impl Reach<'_> {
+impl Reachability<'_> {
     /// Number of replicas in a majority.
     pub fn majority(&self) -> usize {
         self.replicas.len() / 2 + 1

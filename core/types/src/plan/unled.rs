@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Asked, Budget, Case, Faults, Outcome, Plan, Stale, words};
+use super::{Budget, Case, Faults, Operation, Outcome, Plan, Staleness, words};
 use crate::{
     Applied, ErrorCode, NodeId,
     contract::{Ack, Replication},
@@ -20,50 +20,59 @@ impl Case<'_> {
     }
 
     /// The operations that the keyspace supports.
-    pub(super) fn operations(&self) -> Vec<Asked> {
+    pub(super) fn operations(&self) -> Vec<Operation> {
         let Case { contract, .. } = self;
         match contract.replication {
-            Replication::Raft => Asked::all(contract.read),
+            Replication::Raft => Operation::all(contract.read),
             Replication::Paxos => {
-                vec![Asked::Write(Ack::Quorum), Asked::Strong, Asked::Eventual, Asked::Keyspaces]
+                vec![
+                    Operation::Write(Ack::Quorum),
+                    Operation::Strong,
+                    Operation::Eventual,
+                    Operation::Keyspaces,
+                ]
             }
             Replication::Leaderless => vec![
-                Asked::Write(Ack::Leader),
-                Asked::Write(Ack::Quorum),
-                Asked::Write(Ack::All),
-                Asked::Causal,
-                Asked::CausalBeyond,
-                Asked::Eventual,
-                Asked::Keyspaces,
+                Operation::Write(Ack::Leader),
+                Operation::Write(Ack::Quorum),
+                Operation::Write(Ack::All),
+                Operation::Causal,
+                Operation::CausalBeyond,
+                Operation::Eventual,
+                Operation::Keyspaces,
             ],
         }
     }
 
     /// Outcome at a running node.
-    pub(super) fn unled(&self, node: NodeId, asked: Asked) -> Outcome {
+    pub(super) fn unled(&self, node: NodeId, asked: Operation) -> Outcome {
         let (reach, circle) = (self.reach(), self.reach().circle(node));
         let with = |copies: usize| circle.get(copies - 1).copied();
         if self.contract.replication == Replication::Paxos {
             let applied =
-                if matches!(asked, Asked::Write(_)) { Applied::Unknown } else { Applied::NotApplied };
+                if matches!(asked, Operation::Write(_)) { Applied::Unknown } else { Applied::NotApplied };
             let within_ms = Some(self.timing.refused_within_ms());
             return match with(reach.majority()) {
-                Some(ms) => Outcome::served(ms, Stale::No).or(Outcome::served(ROUNDS_MAX * ms, Stale::No)),
+                Some(ms) => {
+                    Outcome::served(ms, Staleness::No).or(Outcome::served(ROUNDS_MAX * ms, Staleness::No))
+                }
                 None => Outcome::Refused { code: ErrorCode::NoQuorum, applied, within_ms },
             };
         }
         let whole = reach.sides().len() == 1;
         let late = |code, applied| Outcome::Refused { code, applied, within_ms: None };
         let copies = match asked {
-            Asked::Write(Ack::Quorum) => reach.majority(),
-            Asked::Write(Ack::All) => self.replicas.len(),
-            Asked::CausalBeyond if !whole => return late(ErrorCode::TooStale, Applied::NotApplied),
-            Asked::Causal | Asked::CausalBeyond => return Outcome::served(0, Stale::Session),
-            Asked::Eventual => return Outcome::served(0, if whole { Stale::Lag } else { Stale::Cut }),
+            Operation::Write(Ack::Quorum) => reach.majority(),
+            Operation::Write(Ack::All) => self.replicas.len(),
+            Operation::CausalBeyond if !whole => return late(ErrorCode::TooStale, Applied::NotApplied),
+            Operation::Causal | Operation::CausalBeyond => return Outcome::served(0, Staleness::Session),
+            Operation::Eventual => {
+                return Outcome::served(0, if whole { Staleness::Lag } else { Staleness::Cut });
+            }
             _ => 1,
         };
         match with(copies) {
-            Some(ms) => Outcome::served(ms, Stale::No),
+            Some(ms) => Outcome::served(ms, Staleness::No),
             None => late(ErrorCode::DeadlineExceeded, Applied::Applied),
         }
     }
@@ -91,8 +100,8 @@ impl Case<'_> {
     /// The prediction as sentences.
     pub(super) fn unled_words(&self, plan: &Plan) -> Vec<String> {
         let asked = match self.contract.replication {
-            Replication::Paxos => Asked::Strong,
-            _ => Asked::Write(Ack::Quorum),
+            Replication::Paxos => Operation::Strong,
+            _ => Operation::Write(Ack::Quorum),
         };
         let up = self.replicas.iter().copied().filter(|node| !self.faults.is_down(*node));
         let (with, without): (Vec<NodeId>, Vec<NodeId>) =

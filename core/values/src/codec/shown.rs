@@ -7,7 +7,7 @@ use super::{
     operations::read_score,
     values::{decode_value, encode_value},
 };
-use crate::read::{Part, Shown};
+use crate::read::{Part, ReadResult};
 
 /// Encodes the requested part.
 pub fn encode_part(part: &Part) -> Vec<u8> {
@@ -68,26 +68,26 @@ pub fn decode_part(data: &[u8]) -> Result<Part, CodecError> {
 }
 
 /// Encodes the result of a read.
-pub fn encode_shown(shown: &Shown) -> Vec<u8> {
+pub fn encode_shown(shown: &ReadResult) -> Vec<u8> {
     let mut to = Writer::default();
     match shown {
-        Shown::Value(value) => {
+        ReadResult::Value(value) => {
             to.byte(1);
             to.bytes(&encode_value(value));
         }
-        Shown::Member { present, score, rank } => {
+        ReadResult::Member { present, score, rank } => {
             to.byte(2);
             to.flag(*present);
             to.option(*score, |to, score| to.fixed(score.to_bits()));
             to.option(*rank, Writer::number);
         }
-        Shown::Members { members, total, next } => {
+        ReadResult::Members { members, total, next } => {
             to.byte(3);
             to.list(members.iter(), |to, member| to.bytes(member));
             to.number(*total);
             to.option(next.as_deref(), Writer::bytes);
         }
-        Shown::Scores { scores, total, next } => {
+        ReadResult::Scores { scores, total, next } => {
             to.byte(4);
             to.list(scores.iter(), |to, (member, score)| {
                 to.bytes(member);
@@ -96,11 +96,11 @@ pub fn encode_shown(shown: &Shown) -> Vec<u8> {
             to.number(*total);
             to.option(*next, Writer::number);
         }
-        Shown::NotOf { kind } => {
+        ReadResult::NotOf { kind } => {
             to.byte(5);
             to.byte(kind_number(*kind));
         }
-        Shown::Expiry { at_ms } => {
+        ReadResult::Expiry { at_ms } => {
             to.byte(6);
             to.option(*at_ms, Writer::number);
         }
@@ -112,27 +112,27 @@ pub fn encode_shown(shown: &Shown) -> Vec<u8> {
 ///
 /// # Errors
 /// If the bytes are anything else.
-pub fn decode_shown(data: &[u8]) -> Result<Shown, CodecError> {
+pub fn decode_shown(data: &[u8]) -> Result<ReadResult, CodecError> {
     let mut from = Reader(data);
     let shown = match from.byte()? {
-        1 => Shown::Value(decode_value(from.bytes()?)?),
-        2 => Shown::Member {
+        1 => ReadResult::Value(decode_value(from.bytes()?)?),
+        2 => ReadResult::Member {
             present: from.flag()?,
             score: from.option(read_score)?,
             rank: from.option(Reader::number)?,
         },
-        3 => Shown::Members {
+        3 => ReadResult::Members {
             members: from.list(|from| Ok(from.bytes()?.to_vec()))?,
             total: from.number()?,
             next: from.option(|from| Ok(from.bytes()?.to_vec()))?,
         },
-        4 => Shown::Scores {
+        4 => ReadResult::Scores {
             scores: from.list(|from| Ok((from.bytes()?.to_vec(), read_score(from)?)))?,
             total: from.number()?,
             next: from.option(Reader::number)?,
         },
-        5 => Shown::NotOf { kind: kind_of_number(from.byte()?).ok_or(malformed("the kind of value"))? },
-        6 => Shown::Expiry { at_ms: from.option(Reader::number)? },
+        5 => ReadResult::NotOf { kind: kind_of_number(from.byte()?).ok_or(malformed("the kind of value"))? },
+        6 => ReadResult::Expiry { at_ms: from.option(Reader::number)? },
         _ => return Err(malformed("what is shown")),
     };
     from.end()?;

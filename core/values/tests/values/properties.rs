@@ -5,8 +5,8 @@ use crdts::{CmRDT, CvRDT};
 use proptest::{collection::vec, prelude::*, sample::select};
 use types::{Hlc, clock::Dot, limits::VALUE_BYTES_MAX};
 use values::{
-    Answer, Body, Context, Delta, Kind, MEMBERS_MAX, Operation, Part, Refusal, SIBLINGS_MAX, Shown, Stamp,
-    Value,
+    Answer, Body, Context, Delta, Kind, MEMBERS_MAX, Operation, Part, ReadResult, Refusal, SIBLINGS_MAX,
+    Stamp, Value,
     codec::{self, decode_operations, decode_value, encode_operations, encode_value},
 };
 
@@ -305,7 +305,7 @@ proptest! {
         let mut expected: Vec<(i32, Vec<u8>)> = scores.iter().map(|(member, score)| (*score, member.clone())).collect();
         expected.sort();
         for (rank, (_, member)) in expected.iter().enumerate() {
-            let Shown::Member { rank: shown, .. } = (Part::Member { member: member.clone() }).of(&sorted) else {
+            let ReadResult::Member { rank: shown, .. } = (Part::Member { member: member.clone() }).of(&sorted) else {
                 panic!("it has members")
             };
             prop_assert_eq!(shown, Some(rank as u64));
@@ -316,7 +316,7 @@ proptest! {
         let (mut read, mut skip) = (Vec::new(), Some(0));
         while let Some(from) = skip {
             let part = Part::Scores { min: None, max: None, skip: from, limit, descending };
-            let Shown::Scores { scores, next, total } = part.of(&sorted) else { panic!("it has scores") };
+            let ReadResult::Scores { scores, next, total } = part.of(&sorted) else { panic!("it has scores") };
             prop_assert!(scores.len() <= limit as usize && total == expected.len() as u64);
             read.extend(scores.into_iter().map(|(member, _)| member));
             skip = next;
@@ -324,7 +324,7 @@ proptest! {
         prop_assert_eq!(read, expected.into_iter().map(|(_, member)| member).collect::<Vec<_>>());
         let (mut read, mut start) = (Vec::new(), Some(Vec::new()));
         while let Some(from) = start {
-            let Shown::Members { members, next, .. } = (Part::Members { start: from, limit }).of(&set) else {
+            let ReadResult::Members { members, next, .. } = (Part::Members { start: from, limit }).of(&set) else {
                 panic!("it has members")
             };
             read.extend(members);

@@ -1,7 +1,7 @@
 //! Runs `testdata/*.txt`: each command's result follows it on the same line, after ` -> `. `UPDATE=1` rewrites the
 //! results.
 
-use values::{Body, Kind, Operation, Part, Shown, codec::encode_value};
+use values::{Body, Kind, Operation, Part, ReadResult, codec::encode_value};
 
 use crate::replicas::{World, score};
 
@@ -40,7 +40,8 @@ fn step(world: &mut World, words: &[&str]) -> Option<String> {
         ["scores", name, skip, limit] => {
             let (skip, limit) = (skip.parse().unwrap(), limit.parse().unwrap());
             let part = Part::Scores { min: None, max: None, skip, limit, descending: true };
-            let Shown::Scores { scores, total, next } = part.of(&world.replicas[replica(name)].value) else {
+            let ReadResult::Scores { scores, total, next } = part.of(&world.replicas[replica(name)].value)
+            else {
                 panic!("a sorted set has scores")
             };
             let scores: Vec<String> =

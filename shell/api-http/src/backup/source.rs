@@ -9,14 +9,16 @@
 
 use std::{io, time::Duration};
 
-use backup::{Filling, Kind, Lease, LeaseTime, Once, Row, Section, Shard, ShardEnd, Users};
+use backup::{
+    IdempotencyRecord, Kind, Lease, LeaseTime, Row, Section, SectionBuilder, Shard, ShardEnd, Users,
+};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use gateway::NodeHandle;
 use keyspace::{LeaseAnswer, LeaseQuery, Query, QueryAnswer, lease, restore};
 use node::{
     Op, Options, Reply, ReplyBody, Request,
-    backup::{ShardView, Viewed, no_checkpoint},
+    backup::{ShardView, ViewOutcome, no_checkpoint},
 };
 use storage::{ReadRows, StoreError};
 use tokio::{
@@ -82,9 +84,9 @@ pub(crate) async fn stream(
     let mut index = None;
     let view = loop {
         match node.view_shard(keyspace.clone(), shard, session.clone(), index).await? {
-            Viewed::Now(view) => break view,
-            Viewed::Later(_) if Instant::now() >= deadline => return Err(no_checkpoint()),
-            Viewed::Later(entry) => index = Some(entry),
+            ViewOutcome::Now(view) => break view,
+            ViewOutcome::Later(_) if Instant::now() >= deadline => return Err(no_checkpoint()),
+            ViewOutcome::Later(entry) => index = Some(entry),
         }
         sleep(LOOK_EVERY).await;
     };
@@ -194,7 +196,7 @@ impl Shipment {
     }
 
     fn send_leases(&self) -> Result<Vec<LeaseId>, Stopped> {
-        let (mut filling, mut ids) = (Filling::new(Kind::Leases), Vec::new());
+        let (mut filling, mut ids) = (SectionBuilder::new(Kind::Leases), Vec::new());
         loop {
             let mut full = None;
             lease::leases(&self.view.rows, self.view.group, ids.last().copied(), &mut |id, record| {
@@ -212,7 +214,7 @@ impl Shipment {
 
     fn send_rows(&mut self) -> Result<(), Stopped> {
         let (rows, group) = (self.view.rows.clone(), self.view.group);
-        let (mut filling, mut next) = (Filling::new(Kind::Rows), Some(Vec::new()));
+        let (mut filling, mut next) = (SectionBuilder::new(Kind::Rows), Some(Vec::new()));
         while let Some(from) = next {
             let mut full = None;
             next = restore::rows(&rows, group, &from, &mut |restored| {
@@ -236,13 +238,13 @@ impl Shipment {
     }
 
     fn send_once(&self) -> Result<(), Stopped> {
-        let (mut filling, mut from) = (Filling::new(Kind::Once), None);
+        let (mut filling, mut from) = (SectionBuilder::new(Kind::Once), None);
         loop {
             let mut full = None;
             from = restore::once(&self.view.rows, self.view.group, from.as_deref(), &mut |once| {
                 let restore::RestoredOnce { key, fingerprint, outcome, age_ms } = once;
                 let fingerprint = fingerprint.to_le_bytes().to_vec();
-                full = filling.push(&Once { key, fingerprint, outcome, age_ms });
+                full = filling.push(&IdempotencyRecord { key, fingerprint, outcome, age_ms });
                 full.is_none()
             })?;
             self.send(full)?;
@@ -254,7 +256,7 @@ impl Shipment {
 
     /// Only the leader knows the remaining times of leases.
     fn send_times(&self, leases: &[LeaseId]) -> Result<(), Stopped> {
-        let mut filling = Filling::new(Kind::Times);
+        let mut filling = SectionBuilder::new(Kind::Times);
         for some in leases.chunks(AT_ONCE) {
             let until = Instant::now() + ASK_AGAIN_FOR;
             let query = |id: &LeaseId| Query::Lease(LeaseQuery::Show { id: *id });
@@ -276,7 +278,7 @@ impl Shipment {
 
     fn send_values(&mut self) -> Result<(), Stopped> {
         let view = self.view.clone();
-        let (mut filling, mut from) = (Filling::new(Kind::Rows), None);
+        let (mut filling, mut from) = (SectionBuilder::new(Kind::Rows), None);
         loop {
             let mut full = None;
             from = view.values(from.as_deref(), &mut |key, value| {
@@ -293,7 +295,7 @@ impl Shipment {
     }
 
     fn send_decided(&mut self) -> Result<(), Stopped> {
-        let (mut filling, mut next) = (Filling::new(Kind::Rows), Some(Vec::new()));
+        let (mut filling, mut next) = (SectionBuilder::new(Kind::Rows), Some(Vec::new()));
         while let Some(from) = next {
             let mut keys = Vec::new();
             next = self.view.held_keys(&from, &mut |key| {

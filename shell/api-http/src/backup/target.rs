@@ -7,7 +7,8 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use backup::{
-    Kind, Lease, LeaseTime, Once, REVISIONS_SKIPPED, Row, Section, SectionError, Shard, ShardEnd, Users,
+    IdempotencyRecord, Kind, Lease, LeaseTime, REVISIONS_SKIPPED, Row, Section, SectionError, Shard,
+    ShardEnd, Users,
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 use gateway::NodeHandle;
@@ -127,9 +128,9 @@ pub(crate) async fn take(
             (times.len(), Restore::Times(times.iter().map(time).collect()))
         }
         Kind::Once => {
-            let records: Vec<Once> = all(section)?;
+            let records: Vec<IdempotencyRecord> = all(section)?;
             let count = records.len();
-            let once = |Once { key, fingerprint, outcome, age_ms }| {
+            let once = |IdempotencyRecord { key, fingerprint, outcome, age_ms }| {
                 let fingerprint = fingerprint.try_into().map(u128::from_le_bytes);
                 let fingerprint =
                     fingerprint.map_err(|_| invalid("a fingerprint has another length".to_owned()))?;

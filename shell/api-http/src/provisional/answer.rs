@@ -2,7 +2,7 @@
 
 use keyspace::{
     Command,
-    provisional::{Decision, Difference, Found, ProvisionalCommand, ProvisionalId, Verdict, Write},
+    provisional::{Decision, Difference, PriorVersion, ProvisionalCommand, ProvisionalId, Verdict, Write},
 };
 use node::degrade::WriteState;
 use quorate_api::{
@@ -56,8 +56,11 @@ pub(super) fn report(id: ProvisionalId, state: &WriteState, kind: Values, receip
     }
 }
 
-pub(super) fn absent(nodes: &[node::degrade::Absent]) -> Vec<Absent> {
-    nodes.iter().map(|&node::degrade::Absent { node, since_ms }| Absent { node: node.0, since_ms }).collect()
+pub(super) fn absent(nodes: &[node::degrade::UnreachableNode]) -> Vec<Absent> {
+    nodes
+        .iter()
+        .map(|&node::degrade::UnreachableNode { node, since_ms }| Absent { node: node.0, since_ms })
+        .collect()
 }
 
 /// A difference in a keyspace with this kind of values.
@@ -70,7 +73,7 @@ pub(super) fn difference(difference: &Difference, kind: Values) -> api::Differen
 }
 
 /// A version of a key.
-pub(super) fn version(found: &Found, kind: Values) -> api::Found {
+pub(super) fn version(found: &PriorVersion, kind: Values) -> api::Found {
     let value = found.value.as_ref().map(|value| stored(value, kind));
     api::Found { revision: found.revision, value_bytes: found.value_bytes, value }
 }

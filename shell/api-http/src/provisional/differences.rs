@@ -7,7 +7,7 @@ use axum::{
 use gateway::unexpected;
 use keyspace::{
     Outcome, Query, QueryAnswer,
-    provisional::{Difference, Found, ProvisionalCommand, ProvisionalId, ProvisionalOutcome, Verdict},
+    provisional::{Difference, PriorVersion, ProvisionalCommand, ProvisionalId, ProvisionalOutcome, Verdict},
 };
 use node::{
     Op, Reply, ReplyBody,
@@ -249,7 +249,7 @@ async fn changed(call: &Call, difference: &Difference, receipt: Receipt) -> Resu
     let reply = call.read(Op::Query(Query::Get { key: difference.write.key().to_vec() })).await?;
     let ReplyBody::Answer(QueryAnswer::Get { row, .. }) = reply.body else { return Err(unexpected()) };
     let revision = row.as_ref().map_or(0, |row| row.mod_revision);
-    let current = row.map(|row| Found {
+    let current = row.map(|row| PriorVersion {
         revision,
         value_bytes: row.value.len() as u64,
         value: Some(row.value),

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use gateway::unexpected;
 use quorate_api::streams::{AppendRequest, Appended, AppendedAll, Position};
 use stream::{
-    Change, Changed, NewRecord,
+    Change, ChangeResult, NewRecord,
     limits::{APPEND_RECORDS_MAX, BATCH_BYTES_MAX},
 };
 use types::Receipt;
@@ -72,7 +72,7 @@ async fn one(WithQuery(call, mut query): WithQuery, body: Body) -> Result<Respon
     let (bytes, value) = (body.bytes.len(), Some(mem::take(&mut body.bytes).into()));
     let record = NewRecord { partition, key, value, deliver_at_ms, ..NewRecord::default() };
     let (appended, receipt) = append(&call, vec![record], bytes).await?;
-    let &stream::Appended { partition, offset } = appended.first().ok_or_else(unexpected)?;
+    let &stream::RecordPosition { partition, offset } = appended.first().ok_or_else(unexpected)?;
     let position = append_position(call.name(), &appended);
     Ok(respond_at(position, &receipt, |receipt| Appended { partition, offset, receipt }))
 }
@@ -88,8 +88,9 @@ async fn many(call: Call, body: Body) -> Result<Response, HttpProblem> {
     let records = records.map(|(number, record)| new_record(record, &format!("records[{number}]")));
     let (appended, receipt) = append(&call, records.collect::<Result<_, _>>()?, body.bytes.len()).await?;
     let position = append_position(call.name(), &appended);
-    let records =
-        appended.into_iter().map(|stream::Appended { partition, offset }| Position { partition, offset });
+    let records = appended
+        .into_iter()
+        .map(|stream::RecordPosition { partition, offset }| Position { partition, offset });
     Ok(respond_at(position, &receipt, |receipt| AppendedAll { records: records.collect(), receipt }))
 }
 
@@ -97,9 +98,9 @@ async fn append(
     call: &Call,
     records: Vec<NewRecord>,
     bytes: usize,
-) -> Result<(Vec<stream::Appended>, Receipt), HttpProblem> {
+) -> Result<(Vec<stream::RecordPosition>, Receipt), HttpProblem> {
     match call.change(Change::Append { stream: call.name(), records }, bytes).await? {
-        (Changed::Appended(appended), receipt) => Ok((appended, receipt)),
+        (ChangeResult::Appended(appended), receipt) => Ok((appended, receipt)),
         _ => Err(unexpected().into()),
     }
 }

@@ -11,7 +11,7 @@ use gateway::{connections::Stopped, streams::NodeStreams};
 use keyspace::{Command, Outcome};
 use node::{Options, Reply, ReplyBody};
 use serde::de::DeserializeOwned;
-use stream::{Change, Changed, Refusal};
+use stream::{Change, ChangeResult, Refusal};
 use tokio::time::Instant;
 use types::{ErrorCode, Problem, Receipt, contract::Read};
 
@@ -123,7 +123,7 @@ impl Call {
         &self,
         change: Change,
         bytes: usize,
-    ) -> Result<(Result<Changed, Refusal>, Receipt), HttpProblem> {
+    ) -> Result<(Result<ChangeResult, Refusal>, Receipt), HttpProblem> {
         let (key, command) = (idempotency::key(&self.headers)?, Command::Stream(change.into()));
         let (keyspace, options) = (self.keyspace.clone(), self.options.clone());
         let time_limit = self.deadline.saturating_duration_since(Instant::now());
@@ -140,7 +140,7 @@ impl Call {
         &self,
         change: Change,
         bytes: usize,
-    ) -> Result<(Changed, Receipt), HttpProblem> {
+    ) -> Result<(ChangeResult, Receipt), HttpProblem> {
         match self.try_change(change, bytes).await? {
             (Ok(changed), receipt) => Ok((changed, receipt)),
             (Err(refusal), receipt) => Err(refused(refusal, receipt)),

@@ -11,7 +11,7 @@ use quorate_api::streams::{
 };
 use serde_json::{Value, json};
 use stream::{
-    Answer, Bounds, Change, Changed, Contract, Partition, Query, Refusal, Stream, consume::Streams,
+    Answer, Bounds, Change, ChangeResult, Contract, Partition, Query, Refusal, Stream, consume::Streams,
 };
 use types::{ErrorCode, Problem, Receipt};
 
@@ -102,7 +102,7 @@ async fn create(call: Call, body: Body) -> Result<Response, HttpProblem> {
         .try_change(Change::Create { stream: call.name(), contract: Box::new(contract.clone()) }, 0)
         .await?
     {
-        (Ok(Changed::Stream(stream)), receipt) => {
+        (Ok(ChangeResult::Stream(stream)), receipt) => {
             let mut response = changed(*stream, &receipt);
             *response.status_mut() = StatusCode::CREATED;
             Ok(response)
@@ -133,7 +133,7 @@ async fn alter(call: Call, body: Body) -> Result<Response, HttpProblem> {
         return Ok(changed(stream, &receipt));
     }
     let change = Change::Alter { stream: stream.name, id: stream.id, version, contract: Box::new(contract) };
-    let (Changed::Stream(stream), receipt) = call.change(change, 0).await? else {
+    let (ChangeResult::Stream(stream), receipt) = call.change(change, 0).await? else {
         return Err(unexpected().into());
     };
     Ok(changed(*stream, &receipt))
@@ -150,7 +150,7 @@ async fn delete(call: Call) -> Result<Response, HttpProblem> {
 async fn trim(call: Call, body: Body) -> Result<Response, HttpProblem> {
     let TrimRequest { partition, before } = call.document(body).await?;
     let change = Change::Trim { at: Partition::new(call.name(), partition), before: Some(before) };
-    let (Changed::Trimmed { start }, receipt) = call.change(change, 0).await? else {
+    let (ChangeResult::Trimmed { start }, receipt) = call.change(change, 0).await? else {
         return Err(unexpected().into());
     };
     Ok(receipt::ok(&receipt, |receipt| Trimmed { start, receipt }))

@@ -7,7 +7,7 @@ use quorate_api::streams::{
 };
 use stream::{
     Change, Delivery, Partition,
-    consume::{self, Poll, Polled},
+    consume::{self, Poll, PollResult},
     limits::LEASE_MS_MAX,
 };
 use types::{Applied, Problem};
@@ -62,7 +62,7 @@ async fn poll(call: Call, body: Body) -> Result<Response, HttpProblem> {
     };
     let call = call.strong().waiting(wanted.wait_ms);
     let (access, poll) = (call.streams()?, Poll { group: call.name(), stream, member, lease_ms, wanted });
-    let Polled { delivery, claim, more } = tokio::select! {
+    let PollResult { delivery, claim, more } = tokio::select! {
         polled = consume::poll(&access, &poll) => polled?,
         // The poll may already have proposed a claim, so its outcome is unknown.
         problem = call.stopped(), if wanted.wait_ms > 0 => {

@@ -84,7 +84,7 @@ pub(super) fn unknown_position(name: String) -> StreamReceipt {
 }
 
 /// The position of an append. It is known only if all records went to one partition.
-pub(super) fn append_position(name: String, appended: &[stream::Appended]) -> StreamReceipt {
+pub(super) fn append_position(name: String, appended: &[stream::RecordPosition]) -> StreamReceipt {
     let first = appended.first().map(|first| first.partition);
     if appended.iter().any(|record| Some(record.partition) != first) {
         return unknown_position(name);

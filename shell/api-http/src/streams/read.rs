@@ -10,7 +10,7 @@ use quorate_api::streams::{RECORDS_DEFAULT, RECORDS_MAX, ReadStarted, Records, W
 use serde_json::json;
 use stream::{
     Answer, Bounds, Partition, Query, Refusal,
-    consume::{self, Page, Streams, Wanted},
+    consume::{self, Page, PageLimits, Streams},
 };
 use types::{ErrorCode, Problem};
 
@@ -34,7 +34,7 @@ use crate::{
 /// Size at which a page ends, in decoded bytes.
 const PAGE_BYTES: usize = 1024 * 1024;
 /// The pages of server-sent events. A fetch whose client has disconnected stays in the node for this wait.
-const EVENTS: Wanted = Wanted { records: RECORDS_MAX as usize, bytes: PAGE_BYTES, wait_ms: 10_000 };
+const EVENTS: PageLimits = PageLimits { records: RECORDS_MAX as usize, bytes: PAGE_BYTES, wait_ms: 10_000 };
 
 #[derive(Clone, Copy, PartialEq)]
 enum Start {
@@ -96,7 +96,7 @@ async fn get(WithQuery(call, mut query): WithQuery) -> Result<Response, HttpProb
 
     if accepts_events(call.headers()) {
         let (events, access) = (call.events(duration)?, call.streams()?);
-        let (from, page) = first_page(&access, &at, start, Wanted { wait_ms: 0, ..EVENTS }).await?;
+        let (from, page) = first_page(&access, &at, start, PageLimits { wait_ms: 0, ..EVENTS }).await?;
         let receipt = access.receipt()?;
         // With this ID, a client that reconnects before its first record misses nothing.
         let started = frame(
@@ -125,10 +125,10 @@ async fn get(WithQuery(call, mut query): WithQuery) -> Result<Response, HttpProb
 }
 
 /// The limits of a page, from the request's `max` and `wait_ms`.
-pub(super) fn wanted(max: Option<u64>, wait_ms: Option<u64>) -> Result<Wanted, HttpProblem> {
+pub(super) fn wanted(max: Option<u64>, wait_ms: Option<u64>) -> Result<PageLimits, HttpProblem> {
     let message = match (max.unwrap_or(RECORDS_DEFAULT), wait_ms.unwrap_or(0)) {
         (records @ 1..=RECORDS_MAX, wait_ms @ ..=WAIT_MS_MAX) => {
-            return Ok(Wanted { records: records as usize, bytes: PAGE_BYTES, wait_ms });
+            return Ok(PageLimits { records: records as usize, bytes: PAGE_BYTES, wait_ms });
         }
         (1..=RECORDS_MAX, wait_ms) => format!("wait_ms is {wait_ms}, more than the limit of {WAIT_MS_MAX}"),
         (records, _) => format!("max is {records}, which is not within 1 to {RECORDS_MAX}"),
@@ -141,7 +141,7 @@ async fn first_page(
     access: &NodeStreams,
     at: &Partition,
     start: Start,
-    wanted: Wanted,
+    wanted: PageLimits,
 ) -> Result<(u64, Page), Problem> {
     loop {
         // Every case runs a query, since the read gets its consistency level from that query.

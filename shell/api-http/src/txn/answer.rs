@@ -6,7 +6,7 @@ use quorate_api::{
     streams::Position,
     txn::{TxnAnswer, TxnResponse},
 };
-use stream::{Appended, TxnStep};
+use stream::{RecordPosition, TxnStep};
 use types::Receipt;
 
 use super::request::Steps;
@@ -28,10 +28,10 @@ pub(super) fn of(
 pub(super) fn with_streams(
     mut answer: TxnAnswer,
     steps: Steps,
-    appended: Vec<Appended>,
+    appended: Vec<RecordPosition>,
 ) -> Option<TxnAnswer> {
     let mut appended =
-        appended.into_iter().map(|Appended { partition, offset }| Position { partition, offset });
+        appended.into_iter().map(|RecordPosition { partition, offset }| Position { partition, offset });
     for (position, step) in steps {
         let response = match step {
             TxnStep::Append { .. } => TxnResponse::Append(appended.next()?),

@@ -10,7 +10,9 @@ use quorate_api::{
 };
 use serde_json::{Value as Json, json};
 use types::Receipt;
-use values::{Answer, Body, Context, Counter, Field, Kind, Operation, Score, Shown, Stamp, Value, codec};
+use values::{
+    Answer, Body, Context, Counter, Field, Kind, Operation, ReadResult, Score, Stamp, Value, codec,
+};
 
 use crate::receipt;
 
@@ -76,7 +78,7 @@ fn result(answer: &Answer) -> OperationResult {
 pub(super) fn of_read(row: &ValueRow, receipt: &Receipt) -> Option<ValueAnswer> {
     let none = ValuePart::default();
     let part = match &row.shown {
-        Shown::Value(value) => {
+        ReadResult::Value(value) => {
             let context = match value.body() {
                 Body::Siblings(siblings) => Some(siblings.context().to_string()),
                 _ => None,
@@ -84,26 +86,26 @@ pub(super) fn of_read(row: &ValueRow, receipt: &Receipt) -> Option<ValueAnswer> 
             let kind = Some(value.kind().name().to_owned());
             ValuePart { kind, value: Some(content(value).into()), context, ..none }
         }
-        Shown::Member { present, score, rank } => ValuePart {
+        ReadResult::Member { present, score, rank } => ValuePart {
             present: Some(*present),
             score: Some(score.map(Score::get)),
             rank: Some(*rank),
             ..none
         },
-        Shown::Members { members, total, next } => ValuePart {
+        ReadResult::Members { members, total, next } => ValuePart {
             members: Some(members.iter().cloned().map(Text).collect()),
             total: Some(*total),
             next: Some(next.clone().map(Text).map(PageStart::Member)),
             ..none
         },
-        Shown::Scores { scores, total, next } => ValuePart {
+        ReadResult::Scores { scores, total, next } => ValuePart {
             scores: Some(scores.iter().map(|(member, score)| scored(member, *score)).collect()),
             total: Some(*total),
             next: Some(next.map(PageStart::Skip)),
             ..none
         },
-        Shown::Expiry { at_ms } => ValuePart { expires_ms: Some(*at_ms), ..none },
-        Shown::NotOf { .. } => return None,
+        ReadResult::Expiry { at_ms } => ValuePart { expires_ms: Some(*at_ms), ..none },
+        ReadResult::NotOf { .. } => return None,
     };
     let ValueRow { create_revision, mod_revision, version, .. } = *row;
     Some(ValueAnswer { part, create_revision, mod_revision, version, receipt: receipt::in_body(receipt) })

@@ -6,7 +6,7 @@ use kafka::{
     Code, Failure, Role,
     groups::{Group, State, messages::*},
 };
-use stream::{Change, Changed, Refusal};
+use stream::{Change, ChangeResult, Refusal};
 
 use super::LedTerm;
 
@@ -117,7 +117,7 @@ pub(super) async fn delete(term: LedTerm, request: DeleteGroupsRequest) -> Delet
     response
 }
 
-async fn delete_one(term: LedTerm, name: &str) -> Result<Changed, Failure> {
+async fn delete_one(term: LedTerm, name: &str) -> Result<ChangeResult, Failure> {
     let (term, change) = (term?, Change::DeleteGroup { group: name.to_owned() });
     let outcome = term.slot(name)?.with(|group| group.is_empty().then(|| term.submit(change))).await?;
     outcome.ok_or(Refusal::GroupBusy)?.await

@@ -12,7 +12,7 @@ use kafka::{
     },
 };
 use stream::{
-    Answer, Change, Changed, Commit, Delivery, GroupOffset, Partition, Query, Refusal, Transactional,
+    Answer, Change, ChangeResult, Commit, Delivery, GroupOffset, Partition, Query, Refusal, Transactional,
     limits::COMMITTED_PARTITIONS_MAX,
 };
 use types::contract::Read;
@@ -78,7 +78,7 @@ async fn try_commit(term: LedTerm, request: &OffsetCommitRequest) -> Result<Verd
         let Some((partitions, outcome)) = submitted else { continue };
         let outcome = match outcome.await {
             // A group that does not exist has no offsets to clear.
-            Err(Failure::Refused(Refusal::NoGroup(_))) => Changed::Each(vec![Ok(()); partitions.len()]),
+            Err(Failure::Refused(Refusal::NoGroup(_))) => ChangeResult::Each(vec![Ok(()); partitions.len()]),
             outcome => outcome?,
         };
         verdicts.record(partitions, outcome)?;

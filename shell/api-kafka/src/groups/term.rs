@@ -10,7 +10,7 @@ use futures_util::{FutureExt, future::maybe_done};
 use gateway::LogLimit;
 use kafka::{Code, Failure, groups::Group};
 use stream::{
-    Answer, Change, Changed, GroupSummary, Query, Refusal,
+    Answer, Change, ChangeResult, GroupSummary, Query, Refusal,
     limits::{GROUPS_MAX, NAME_BYTES_MAX},
 };
 
@@ -135,7 +135,7 @@ impl Term {
 
     /// Gives a change its place in the log before it returns. A change that is submitted under its group's lock thus
     /// precedes every store that would have fenced it.
-    pub(super) fn submit(&self, change: Change) -> impl Future<Output = Result<Changed, Failure>> {
+    pub(super) fn submit(&self, change: Change) -> impl Future<Output = Result<ChangeResult, Failure>> {
         let mut outcome = Box::pin(maybe_done(self.leader.change(change)));
         // The first poll queues the change. It is unconstrained, so that an exhausted tokio budget cannot defer it.
         tokio::task::unconstrained(outcome.as_mut()).now_or_never();

@@ -6,7 +6,7 @@ use std::{
     path::Path,
 };
 
-use backup::{Contents, Found, Sections};
+use backup::{Contents, LocatedSection, Sections};
 use comfy_table::{Table, presets};
 use indicatif::HumanBytes;
 use serde_json::json;
@@ -61,7 +61,7 @@ impl Input {
     ///
     /// # Errors
     /// If the file cannot be read, or the rest is not a complete backup.
-    pub fn take(&mut self) -> Result<Option<Found>, Failure> {
+    pub fn take(&mut self) -> Result<Option<LocatedSection>, Failure> {
         loop {
             if let Some(found) = self.sections.take().map_err(|damage| self.refused(&damage))? {
                 return Ok(Some(found));

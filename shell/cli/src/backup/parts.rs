@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use backup::{Contents, Filling, Found, Kind, Row, Section, Sections, Shard, ShardEnd};
+use backup::{Contents, Kind, LocatedSection, Row, Section, SectionBuilder, Sections, Shard, ShardEnd};
 use http_body_util::BodyExt;
 use quorate::{
     Client,
@@ -188,13 +188,13 @@ impl<'a> ShardCopier<'a> {
                             .map_err(|error| lost(error.to_string()))?;
                         for section in rest {
                             let bytes = section.encode().into();
-                            self.take(Found { section, bytes, ..found.clone() }, output, contents)?;
+                            self.take(LocatedSection { section, bytes, ..found.clone() }, output, contents)?;
                         }
                         continue;
                     }
                     Kind::ShardEnd if known.is_some() => {
                         let section = Section::of(Kind::ShardEnd, &sum);
-                        found = Found { bytes: section.encode().into(), section, ..found };
+                        found = LocatedSection { bytes: section.encode().into(), section, ..found };
                     }
                     _ => {}
                 }
@@ -207,7 +207,12 @@ impl<'a> ShardCopier<'a> {
         }
     }
 
-    fn take(&self, found: Found, output: &mut Output, contents: &mut Contents) -> Result<(), ShardError> {
+    fn take(
+        &self,
+        found: LocatedSection,
+        output: &mut Output,
+        contents: &mut Contents,
+    ) -> Result<(), ShardError> {
         contents.take(&found).map_err(|damage| lost(damage.to_string()))?;
         if found.section.kind() == Kind::Rows {
             self.progress.add_paths(found.section.records::<Row>().count() as u64);
@@ -223,7 +228,7 @@ fn without(
     known: &mut BTreeSet<u128>,
     sum: &mut ShardEnd,
 ) -> Result<Vec<Section>, backup::SectionError> {
-    let (mut filling, mut sections) = (Filling::new(Kind::Rows), Vec::new());
+    let (mut filling, mut sections) = (SectionBuilder::new(Kind::Rows), Vec::new());
     for row in section.records::<Row>() {
         let row = row?;
         if known.insert(xxh3_128(&row.key)) {

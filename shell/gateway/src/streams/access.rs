@@ -7,7 +7,9 @@ use std::{
 
 use keyspace::{Outcome, QueryAnswer};
 use node::{GroupStatus, Op, Options, Reply, ReplyBody, Request};
-use stream::{Answer, Changed, Command, Fetch, FetchResults, GroupOffset, Query, Refusal, consume::Streams};
+use stream::{
+    Answer, ChangeResult, Command, Fetch, FetchResults, GroupOffset, Query, Refusal, consume::Streams,
+};
 use tokio::time::{Instant, timeout_at};
 use types::{
     ErrorCode, Problem, Receipt, Role, SessionToken,
@@ -134,7 +136,7 @@ impl NodeStreams {
 impl Streams for NodeStreams {
     type Error = Problem;
 
-    async fn command(&self, command: Command) -> Result<Result<Changed, Refusal>, Problem> {
+    async fn command(&self, command: Command) -> Result<Result<ChangeResult, Refusal>, Problem> {
         let command = keyspace::Command::Stream(Command { term: command.term.or(self.term), ..command });
         match self.request(Op::Command(command), Options { ack: self.ack, ..Options::default() }).await? {
             ReplyBody::Outcome(Outcome::Stream { result, .. }) => Ok(result),

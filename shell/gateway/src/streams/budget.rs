@@ -2,7 +2,7 @@
 
 use std::{panic::resume_unwind, sync::Arc};
 
-use stream::{FetchResults, Located};
+use stream::{FetchResults, LocatedBlocks};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     task::spawn_blocking,
@@ -44,7 +44,7 @@ impl FetchBudget {
     }
 
     /// Waits until the batches fit into the budget, and reads them. The caller must hold no other reservation.
-    pub async fn load(&self, located: Located) -> (FetchResults, FetchReservation) {
+    pub async fn load(&self, located: LocatedBlocks) -> (FetchResults, FetchReservation) {
         let reserved = acquire(&self.bytes, located.bytes().min(BYTES_MAX.into()) as u32).await;
         let reads_disk = located.reads_disk();
         let load = move || (located.load(), reserved);

@@ -6,7 +6,7 @@ use std::{
     time::Instant,
 };
 
-use node::{Mismatch, Roster, Standing};
+use node::{Mismatch, Participation, Roster};
 use storage::{Files, PeerRecords};
 use tokio::task::spawn_blocking;
 use types::NodeId;
@@ -15,7 +15,7 @@ use wire::{Hello, Introduction};
 use super::Refusal;
 
 /// Called when the node starts or stops taking part in the cluster.
-pub type StandingSink = Box<dyn Fn(Standing) + Send + Sync>;
+pub type StandingSink = Box<dyn Fn(Participation) + Send + Sync>;
 
 /// The roster: records that this node and its peers keep of each other's disks. No change is used before it is in
 /// the file `PEERS`.
@@ -30,7 +30,7 @@ struct State {
     roster: Roster,
     /// Records in the file.
     saved: PeerRecords,
-    standing: Standing,
+    standing: Participation,
 }
 
 impl fmt::Debug for Disks {
@@ -43,7 +43,7 @@ impl Disks {
     /// The roster of a starting node. `tell` is called immediately if the node does not take part yet.
     pub fn new(files: Arc<dyn Files>, roster: Roster, tell: StandingSink) -> Disks {
         let standing = roster.standing();
-        if standing != Standing::Member {
+        if standing != Participation::Member {
             log_standing(standing, &roster);
             tell(standing);
         }
@@ -102,13 +102,13 @@ impl Disks {
     }
 }
 
-fn log_standing(standing: Standing, roster: &Roster) {
+fn log_standing(standing: Participation, roster: &Roster) {
     match standing {
-        Standing::Member => tracing::info!("this node participates in elections and replication"),
-        Standing::Waiting => tracing::info!(
+        Participation::Member => tracing::info!("this node participates in elections and replication"),
+        Participation::Waiting => tracing::info!(
             "the data directory is new: this node votes when all other members have confirmed that they are new too"
         ),
-        Standing::Refused => {
+        Participation::Refused => {
             let reason = roster.refusal().unwrap_or_default();
             tracing::error!(%reason, "this node's disk is refused: it neither votes nor serves");
         }

@@ -1,7 +1,7 @@
 //! Log messages for the node's events.
 
-use node::{NodeEvent, Room};
-use storage::Shrunk;
+use node::{NodeEvent, SpaceLevel};
+use storage::ShrinkResult;
 
 pub(super) fn log_event(event: &NodeEvent) {
     match event {
@@ -59,16 +59,16 @@ pub(super) fn log_event(event: &NodeEvent) {
         NodeEvent::LogIsSlow { group, to, sync_us, to_sync_us } => {
             tracing::warn!(%group, %to, sync_us, to_sync_us, "this node's log is slow: transferring leadership to a node with a faster log");
         }
-        NodeEvent::Room { room: Room::Everything, free_bytes } => {
+        NodeEvent::Room { room: SpaceLevel::Everything, free_bytes } => {
             tracing::info!(free_bytes, "the disk has space again: all writes are accepted");
         }
-        NodeEvent::Room { room: Room::Nothing, free_bytes } => {
+        NodeEvent::Room { room: SpaceLevel::Nothing, free_bytes } => {
             tracing::error!(free_bytes, "the disk is full: all writes are rejected, including deletes");
         }
         NodeEvent::Room { free_bytes, .. } => {
             tracing::error!(free_bytes, "the disk is nearly full: only writes that free space are accepted");
         }
-        NodeEvent::Shrunk { shrunk: Shrunk { before_bytes, after_bytes, lacks_room }, .. } => {
+        NodeEvent::Shrunk { shrunk: ShrinkResult { before_bytes, after_bytes, lacks_room }, .. } => {
             match lacks_room {
                 Some(lacks) => {
                     let (required_bytes, free_bytes) = (lacks.required_bytes, lacks.free_bytes);

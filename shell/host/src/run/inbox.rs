@@ -13,9 +13,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use node::{Compared, Input, NodeStatus, Reply, Request, WatchRequest, backup::Viewed};
+use node::{ComparisonResult, Input, NodeStatus, Reply, Request, WatchRequest, backup::ViewOutcome};
 use prost::Message;
-use storage::{GroupState, ScrubJob, Shrunk};
+use storage::{GroupState, ScrubJob, ShrinkResult};
 use tokio::sync::{Notify, Semaphore, oneshot};
 use types::{NodeId, Problem, SessionToken};
 use wire::PeerMessage;
@@ -56,7 +56,7 @@ pub(crate) enum NodeMessage {
     /// Requests the replacement of this node's replica of a keyspace with a snapshot from its leader.
     Rebuild { keyspace: String, reply: oneshot::Sender<Result<(), Problem>> },
     /// Requests that unused space of the state file is returned.
-    Shrink(oneshot::Sender<Shrunk>),
+    Shrink(oneshot::Sender<ShrinkResult>),
     /// Requests a shard in a checkpoint that includes a session's state and the entry at `index`.
     View { keyspace: String, shard: u32, session: SessionToken, index: Option<u64>, reply: ViewReply },
     /// Requests the transfer of this node's leadership of a keyspace to a member.
@@ -66,7 +66,7 @@ pub(crate) enum NodeMessage {
 }
 
 /// Channel for the response to a [`NodeMessage::View`].
-pub(crate) type ViewReply = oneshot::Sender<Result<Viewed, Problem>>;
+pub(crate) type ViewReply = oneshot::Sender<Result<ViewOutcome, Problem>>;
 
 /// A client's request, and the channel for its response.
 #[derive(Debug)]
@@ -86,7 +86,7 @@ pub struct Scrub {
     /// The state that the checkpoint must have.
     pub expected: GroupState,
     /// The last comparison of the replicas.
-    pub compared: Option<Compared>,
+    pub compared: Option<ComparisonResult>,
 }
 
 /// Reason why a message was rejected.

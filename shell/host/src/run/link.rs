@@ -9,8 +9,8 @@ use std::{
 };
 
 use keyspace::Query;
-use node::{Input, NodeStatus, Op, ReadProof, Reply, Request, backup::Viewed, shared_keep_alives};
-use storage::Shrunk;
+use node::{Input, NodeStatus, Op, ReadProof, Reply, Request, backup::ViewOutcome, shared_keep_alives};
+use storage::ShrinkResult;
 use tokio::{
     runtime::Handle,
     sync::oneshot,
@@ -266,7 +266,7 @@ impl NodeLink {
     }
 
     /// Returns unused space of the state file to the file system.
-    pub async fn shrink(&self) -> Result<Shrunk, Problem> {
+    pub async fn shrink(&self) -> Result<ShrinkResult, Problem> {
         let (reply, answer) = oneshot::channel();
         self.push(NodeMessage::Shrink(reply))?;
         match timeout(SHRINK_TIMEOUT, answer).await {
@@ -286,7 +286,7 @@ impl NodeLink {
         shard: u32,
         session: SessionToken,
         index: Option<u64>,
-    ) -> Result<Viewed, Problem> {
+    ) -> Result<ViewOutcome, Problem> {
         let (reply, answer) = oneshot::channel();
         self.push(NodeMessage::View { keyspace, shard, session, index, reply })?;
         own_answer(answer, STATUS_TIMEOUT).await?

@@ -8,7 +8,7 @@ use std::{
 };
 
 use node::{Fact, Fatal, Input, Lanes, Node, NodeEvent, NodeStatus, Output, ReadProof, Reply, Request};
-use storage::Shrunk;
+use storage::ShrinkResult;
 use tokio::sync::{oneshot, watch};
 use types::{Contract, GroupId, NodeId, Now, Problem};
 use wire::PeerMessage;
@@ -85,7 +85,7 @@ pub(super) struct Rounds {
     proven: Vec<(ReadProof, Sharers)>,
     watches: watch_queue::Senders,
     /// Requests to shorten the state file that wait for its end.
-    shrinks: Vec<oneshot::Sender<Shrunk>>,
+    shrinks: Vec<oneshot::Sender<ShrinkResult>>,
     /// Statuses that were taken before this round's poll. They are sent after the poll's events are published, so that
     /// a node does not report itself ready before its client APIs know the leaders.
     statuses: Vec<(oneshot::Sender<NodeStatus>, NodeStatus)>,

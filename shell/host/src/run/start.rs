@@ -6,7 +6,7 @@ use node::{Input, Node, Roster};
 use storage::{Files, wal::Wal};
 use tokio::{sync::watch, task::spawn_blocking};
 use types::{ClusterId, NodeId};
-use wire::{PeerBody, PeerMessage, message::Published};
+use wire::{PeerBody, PeerMessage, message::ChannelMessage};
 
 use super::{
     Clock, Members, NodeLink, NodeView, inbox::Inbox, lanes, log_thread, node_thread, rounds, stop,
@@ -61,7 +61,7 @@ pub struct PeerNetwork {
     /// Whether messages are compressed.
     pub compress: bool,
     /// Receives the messages that clients of other nodes have published. It must not block.
-    pub published: Arc<dyn Fn(Published) + Send + Sync>,
+    pub published: Arc<dyn Fn(ChannelMessage) + Send + Sync>,
 }
 
 /// A running node with its threads and peers.

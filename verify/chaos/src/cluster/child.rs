@@ -23,7 +23,7 @@ const LAST_WORDS_BYTES: u64 = 2 * 1024;
 
 /// Program, arguments and environment of a process.
 #[derive(Clone, Debug)]
-pub struct Recipe {
+pub struct ProcessSpec {
     /// The program.
     pub program: PathBuf,
     /// The arguments.
@@ -48,7 +48,7 @@ impl Process {
     ///
     /// # Errors
     /// If it cannot be started.
-    pub fn start(recipe: &Recipe) -> io::Result<Process> {
+    pub fn start(recipe: &ProcessSpec) -> io::Result<Process> {
         let log = File::options().create(true).append(true).open(&recipe.log)?;
         let mut child = Command::new(&recipe.program)
             .args(&recipe.arguments)

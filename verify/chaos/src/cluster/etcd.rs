@@ -10,7 +10,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use super::{Addresses, Cluster, Node, Recipe, SmallDisks, Wanted, at_home, network_of};
+use super::{Addresses, Cluster, ClusterNeeds, Node, ProcessSpec, SmallDisks, at_home, network_of};
 use crate::{
     ChaosError,
     network::{Network, Place},
@@ -28,7 +28,7 @@ pub async fn start_etcd(
     dir: PathBuf,
     nodes: usize,
     seed: u64,
-    wanted: Wanted,
+    wanted: ClusterNeeds,
 ) -> Result<Cluster, ChaosError> {
     let (mut network, Addresses { clients, peers, .. }) = network_of(wanted.links, nodes)?;
     let homes: Vec<PathBuf> = (0..nodes).map(|node| dir.join(format!("node-{node}"))).collect();
@@ -72,7 +72,7 @@ pub async fn start_etcd(
             format!("--initial-cluster-token=chaos-{seed}"),
             "--initial-cluster-state=new".to_owned(),
         ];
-        let recipe = Recipe {
+        let recipe = ProcessSpec {
             program: binary.to_owned(),
             arguments: arguments.to_vec(),
             environment: Vec::new(),

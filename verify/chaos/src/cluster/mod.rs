@@ -17,21 +17,21 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     ChaosError,
-    network::{Network, Place, Whose},
-    wish::{Entrance, Links},
+    network::{Network, Place, SocketNamespace},
+    plan::{ClientApi, Links},
 };
 
-pub use child::{Recipe, last_words};
+pub use child::{ProcessSpec, last_words};
 pub use clocks::FakeClocks;
 pub use disks::SmallDisks;
 pub use etcd::{join_etcd, start_etcd};
-pub use node::{Life, Node};
+pub use node::{Node, ProcessState};
 pub use ports::free;
 pub use quorate::start;
 
 /// Requirements of a run for its cluster.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Wanted {
+pub struct ClusterNeeds {
     /// Whether faults need adjustable wall clocks.
     pub clocks: bool,
     /// Whether faults need small disks.
@@ -39,7 +39,7 @@ pub struct Wanted {
     /// Kind of the links between nodes.
     pub links: Links,
     /// The API that clients use.
-    pub entrance: Entrance,
+    pub entrance: ClientApi,
     /// Whether the nodes have several lanes, and a keyspace for each history.
     pub threads: bool,
 }
@@ -73,13 +73,13 @@ fn network_of(links: Links, nodes: usize) -> Result<(Network, Addresses), ChaosE
 
 /// Wraps the start of a node in `ip netns exec` if the node belongs in a namespace. The command is replaced by the
 /// program that it starts, so the process ID is that of the node.
-fn at_home(network: &Network, node: usize, recipe: Recipe) -> Recipe {
+fn at_home(network: &Network, node: usize, recipe: ProcessSpec) -> ProcessSpec {
     let Some(namespaces) = network.namespaces() else { return recipe };
-    let name = namespaces.name(Whose::Of(Place::Node(node)));
+    let name = namespaces.name(SocketNamespace::Of(Place::Node(node)));
     let program = recipe.program.display().to_string();
     let before = ["netns".to_owned(), "exec".to_owned(), name, program];
     let arguments = before.into_iter().chain(recipe.arguments).collect();
-    Recipe { program: "ip".into(), arguments, ..recipe }
+    ProcessSpec { program: "ip".into(), arguments, ..recipe }
 }
 
 /// A running cluster.

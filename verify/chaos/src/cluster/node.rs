@@ -10,11 +10,11 @@ use std::{
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::Mutex as AsyncMutex;
 
-use super::child::{Process, Recipe, last_words};
+use super::child::{Process, ProcessSpec, last_words};
 
 /// State of a node's process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Life {
+pub enum ProcessState {
     /// The process is running.
     Up,
     /// The process is paused by a signal.
@@ -26,22 +26,22 @@ pub enum Life {
 
 /// A process that another program started. Faults may pause it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Foreign {
+struct ForeignProcess {
     pid: u32,
     /// Start time in the kernel's units. Another process with the same ID has another start time.
     began: u64,
 }
 
-impl Foreign {
-    fn of(pid: u32) -> Option<Foreign> {
+impl ForeignProcess {
+    fn of(pid: u32) -> Option<ForeignProcess> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
         // The program's name may contain spaces and brackets. It ends with the last bracket.
         let began = stat.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()?;
-        Some(Foreign { pid, began })
+        Some(ForeignProcess { pid, began })
     }
 
     fn is_there(self) -> bool {
-        Foreign::of(self.pid) == Some(self)
+        ForeignProcess::of(self.pid) == Some(self)
     }
 
     fn signal(self, signal: Signal) {
@@ -56,11 +56,11 @@ impl Foreign {
 /// The process of a node, with the faults that affect it.
 #[derive(Debug)]
 pub struct Node {
-    recipe: Recipe,
-    foreign: Option<Foreign>,
+    recipe: ProcessSpec,
+    foreign: Option<ForeignProcess>,
     process_id: Mutex<Option<u32>>,
     state: AsyncMutex<State>,
-    life: Mutex<Life>,
+    life: Mutex<ProcessState>,
 }
 
 #[derive(Debug, Default)]
@@ -74,7 +74,7 @@ struct State {
 
 impl Node {
     /// Creates a node that is not running.
-    pub fn new(recipe: Recipe) -> Node {
+    pub fn new(recipe: ProcessSpec) -> Node {
         let (process_id, state, life) = Default::default();
         Node { recipe, foreign: None, process_id, state, life }
     }
@@ -84,15 +84,15 @@ impl Node {
     /// # Errors
     /// If the process does not exist.
     pub fn foreign(pid: u32) -> Result<Node, String> {
-        let foreign = Foreign::of(pid).ok_or_else(|| format!("process {pid} does not exist"))?;
-        let recipe = Recipe {
+        let foreign = ForeignProcess::of(pid).ok_or_else(|| format!("process {pid} does not exist"))?;
+        let recipe = ProcessSpec {
             program: PathBuf::new(),
             arguments: Vec::new(),
             environment: Vec::new(),
             log: PathBuf::new(),
         };
         let node = Node { foreign: Some(foreign), ..Node::new(recipe) };
-        node.set_life(Life::Up);
+        node.set_life(ProcessState::Up);
         Ok(node)
     }
 
@@ -102,11 +102,11 @@ impl Node {
     }
 
     /// Returns the state of the process.
-    pub fn life(&self) -> Life {
+    pub fn life(&self) -> ProcessState {
         *self.life.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn set_life(&self, life: Life) {
+    fn set_life(&self, life: ProcessState) {
         *self.life.lock().unwrap_or_else(PoisonError::into_inner) = life;
     }
 
@@ -133,7 +133,7 @@ impl Node {
         *self.process_id.lock().unwrap_or_else(PoisonError::into_inner) = process.id();
         state.process = Some(process);
         state.starts += 1;
-        self.set_life(Life::Up);
+        self.set_life(ProcessState::Up);
         Ok(())
     }
 
@@ -144,7 +144,7 @@ impl Node {
         state.downs += 1;
         state.pauses = 0;
         let Some(process) = state.process.take() else { return true };
-        self.set_life(Life::Down);
+        self.set_life(ProcessState::Down);
         if in_order {
             process.stop().await
         } else {
@@ -172,7 +172,7 @@ impl Node {
             (None, None) => return,
         }
         state.pauses += 1;
-        self.set_life(Life::Paused);
+        self.set_life(ProcessState::Paused);
     }
 
     /// Ends a fault that paused the process. If it was the last, the process continues.
@@ -190,19 +190,19 @@ impl Node {
             (None, Some(foreign)) => foreign.signal(Signal::CONT),
             (None, None) => return,
         }
-        self.set_life(Life::Up);
+        self.set_life(ProcessState::Up);
     }
 
     /// If the process has ended by itself, starts it again and returns its exit status with the end of its log.
     pub async fn ended_by_itself(&self) -> Option<String> {
         let mut state = self.state.lock().await;
         if self.foreign.is_some_and(|foreign| !foreign.is_there()) {
-            self.set_life(Life::Down);
+            self.set_life(ProcessState::Down);
             return Some("it ended, and this command did not start it".to_owned());
         }
         let status = state.process.as_mut()?.ended()?;
         state.process = None;
-        self.set_life(Life::Down);
+        self.set_life(ProcessState::Down);
         let said = format!("it ended by itself, {status}; its last output: {}", last_words(self.log()));
         match self.start_locked(&mut state) {
             Ok(()) => Some(said),
@@ -229,7 +229,7 @@ impl Node {
             return true;
         }
         let process = self.state.lock().await.process.take();
-        self.set_life(Life::Down);
+        self.set_life(ProcessState::Down);
         match process {
             Some(process) if in_order => process.stop().await,
             Some(process) => {

@@ -13,8 +13,10 @@ use server::{
 };
 use types::{ClusterId, NodeId};
 
-use super::{Addresses, Cluster, FakeClocks, Node, Recipe, SmallDisks, Wanted, at_home, network_of};
-use crate::{ChaosError, crew, network::Place, threads, wish::Entrance};
+use super::{
+    Addresses, Cluster, ClusterNeeds, FakeClocks, Node, ProcessSpec, SmallDisks, at_home, network_of,
+};
+use crate::{ChaosError, client_pool, network::Place, plan::ClientApi, threads};
 
 /// Files and caches are small, so that log rotation, checkpoints and snapshots occur within minutes.
 const SEGMENT_BYTES: u64 = 8 * 1024 * 1024;
@@ -33,11 +35,11 @@ pub async fn start(
     dir: PathBuf,
     nodes: usize,
     seed: u64,
-    wanted: Wanted,
+    wanted: ClusterNeeds,
 ) -> Result<Cluster, ChaosError> {
     let (mut network, addresses) = network_of(wanted.links, nodes)?;
     let Addresses { clients: http, peers, etcd } = addresses;
-    let has_etcd = wanted.entrance == Entrance::Etcd;
+    let has_etcd = wanted.entrance == ClientApi::Etcd;
     let mut dice = fastrand::Rng::with_seed(seed);
     let mut id = [0; 16];
     id.fill_with(|| dice.u8(..));
@@ -69,7 +71,7 @@ pub async fn start(
         config.limits.disk_free_bytes_min = Some(DISK_FREE_BYTES_MIN);
         if wanted.threads {
             config.limits.lanes = Some(threads::LANES);
-            config.keyspaces = crew::keyspaces(true).into_iter().map(str::to_owned).collect();
+            config.keyspaces = client_pool::keyspaces(true).into_iter().map(str::to_owned).collect();
         }
         for member in 0..nodes {
             let peer = if member == node || nodes == 1 {
@@ -91,7 +93,7 @@ pub async fn start(
         let door = if has_etcd { etcd[node] } else { http[node] };
         doors.push(network.link(Place::Clients, Place::Node(node), door).await.map_err(no_link)?);
         direct.push(network.look(http[node]).await.map_err(no_link)?);
-        let recipe = Recipe {
+        let recipe = ProcessSpec {
             program: binary.to_owned(),
             arguments: ["server", "--exit-on-stdin-close", "--config", &path.display().to_string()]
                 .map(str::to_owned)

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 use tokio_stream::StreamExt;
 
-use super::{Answer, Door, Etcd, Quorate, etcd, grpc::Trouble};
+use super::{Answer, Door, Etcd, Quorate, etcd, grpc::CallError};
 
 /// Changes in order, each with its revision and the written value, and the revision from which to continue.
 pub type Changes = (Vec<(u64, String)>, u64);
@@ -107,7 +107,7 @@ impl Etcd {
         let requests = tokio_stream::once(request).chain(tokio_stream::pending());
         let deadline = Instant::now() + within;
         let ask = |channel| async { WatchClient::new(channel).watch(requests).await };
-        let mut answers = self.channels.call(node, within, ask).await.map_err(Trouble::code)?;
+        let mut answers = self.channels.call(node, within, ask).await.map_err(CallError::code)?;
         let (mut changes, mut next) = (Vec::new(), from);
         // The changes received before the end are valid, whatever the reason for the end.
         while let Ok(answer) = timeout_at(deadline, answers.message()).await {

@@ -17,7 +17,7 @@ use etcd::pb::{
 };
 use etcd_rpc::etcdserverpb::{kv_client::KvClient, maintenance_client::MaintenanceClient};
 
-use super::{OpOutcome, Seen, TxnOutcome, grpc::Channels, grpc::Trouble};
+use super::{KeyState, OpOutcome, TxnOutcome, grpc::CallError, grpc::Channels};
 
 /// Longest wait for a response. etcd itself gives up a request after about 7 seconds, which is too long for these
 /// clients.
@@ -82,12 +82,12 @@ impl Etcd {
         &self,
         node: SocketAddr,
         request: RangeRequest,
-    ) -> Result<RangeResponse, Trouble> {
+    ) -> Result<RangeResponse, CallError> {
         let ask = |channel| async { KvClient::new(channel).range(request).await };
         self.channels.call(node, ANSWER_WITHIN, ask).await
     }
 
-    pub(super) async fn txn(&self, node: SocketAddr, request: TxnRequest) -> Result<TxnResponse, Trouble> {
+    pub(super) async fn txn(&self, node: SocketAddr, request: TxnRequest) -> Result<TxnResponse, CallError> {
         let ask = |channel| async { KvClient::new(channel).txn(request).await };
         self.channels.call(node, ANSWER_WITHIN, ask).await
     }
@@ -104,7 +104,7 @@ impl Etcd {
     }
 
     /// Returns the values and revisions that this node itself has for some keys, however old they are.
-    pub async fn local(&self, node: SocketAddr, keys: &[String]) -> Option<Vec<Seen>> {
+    pub async fn local(&self, node: SocketAddr, keys: &[String]) -> Option<Vec<KeyState>> {
         let mut all = Vec::new();
         for key in keys {
             let said = self.range(node, RangeRequest { serializable: true, ..self.get(key) }).await.ok()?;
@@ -118,7 +118,7 @@ impl Etcd {
             // A read changes nothing, so its outcome is never unknown.
             Err(trouble) => OpOutcome::Refused(trouble.code()),
             Ok(said) => {
-                let Seen { value, revision } = seen(said.kvs.first());
+                let KeyState { value, revision } = seen(said.kvs.first());
                 OpOutcome::Value { value, revision: Some(revision).filter(|revision| *revision > 0) }
             }
         }
@@ -161,10 +161,14 @@ impl Etcd {
         }
     }
 
-    pub(super) async fn read_together(&self, node: SocketAddr, keys: &[String]) -> Result<Vec<Seen>, String> {
+    pub(super) async fn read_together(
+        &self,
+        node: SocketAddr,
+        keys: &[String],
+    ) -> Result<Vec<KeyState>, String> {
         let gets = keys.iter().map(|key| step(Request::RequestRange(self.get(key)))).collect();
         let said = self.txn(node, TxnRequest { success: gets, ..TxnRequest::default() }).await;
-        let all = ranges(&said.map_err(Trouble::code)?).filter(|all| all.len() == keys.len());
+        let all = ranges(&said.map_err(CallError::code)?).filter(|all| all.len() == keys.len());
         all.ok_or_else(|| super::MALFORMED.to_owned())
     }
 
@@ -177,8 +181,8 @@ impl Etcd {
         let compare = expected.iter().map(|(key, revision)| self.unchanged(key, *revision)).collect();
         let puts = puts.iter().map(|(key, value)| step(Request::RequestPut(self.put(key, value))));
         match self.txn(node, TxnRequest { compare, success: puts.collect(), failure: Vec::new() }).await {
-            Err(Trouble::NotDone(code)) => TxnOutcome::Refused(code),
-            Err(Trouble::Unknown(code)) => TxnOutcome::Unknown(code),
+            Err(CallError::NotDone(code)) => TxnOutcome::Refused(code),
+            Err(CallError::Unknown(code)) => TxnOutcome::Unknown(code),
             Ok(said) if said.succeeded => TxnOutcome::Committed,
             Ok(_) => TxnOutcome::Overtaken,
         }
@@ -207,8 +211,8 @@ pub(super) fn revision_of(header: Option<&ResponseHeader>) -> Option<u64> {
     Some(unsigned(header?.revision))
 }
 
-fn seen(item: Option<&KeyValue>) -> Seen {
-    item.map_or_else(Seen::default, |item| Seen {
+fn seen(item: Option<&KeyValue>) -> KeyState {
+    item.map_or_else(KeyState::default, |item| KeyState {
         value: Some(text_of(&item.value)),
         revision: unsigned(item.mod_revision),
     })
@@ -219,7 +223,7 @@ pub(super) fn text_of(value: &[u8]) -> String {
 }
 
 /// Returns the result of each range read of a transaction, if it contains only range reads.
-fn ranges(said: &TxnResponse) -> Option<Vec<Seen>> {
+fn ranges(said: &TxnResponse) -> Option<Vec<KeyState>> {
     let range = |response: &Option<Response>| match response {
         Some(Response::ResponseRange(said)) => Some(seen(said.kvs.first())),
         _ => None,
@@ -236,8 +240,8 @@ mod tests {
     #[test]
     fn a_key_that_is_not_there_is_at_revision_zero() {
         let item = KeyValue { key: "x".into(), mod_revision: 7, ..KeyValue::default() };
-        assert_eq!(seen(Some(&item)), Seen { value: Some(String::new()), revision: 7 });
-        assert_eq!(seen(None), Seen::default());
+        assert_eq!(seen(Some(&item)), KeyState { value: Some(String::new()), revision: 7 });
+        assert_eq!(seen(None), KeyState::default());
     }
 
     #[test]
@@ -246,7 +250,7 @@ mod tests {
         let range = || op(Response::ResponseRange(RangeResponse::default()));
         let put = op(Response::ResponsePut(PutResponse::default()));
         let of = |responses| ranges(&TxnResponse { responses, ..TxnResponse::default() });
-        assert_eq!(of(vec![range(), range()]), Some(vec![Seen::default(); 2]));
+        assert_eq!(of(vec![range(), range()]), Some(vec![KeyState::default(); 2]));
         assert_eq!(of(vec![range(), put]), None);
         assert_eq!(of(vec![ResponseOp { response: None }]), None);
     }

@@ -14,7 +14,7 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use super::{Lost, OpOutcome};
+use super::{OpOutcome, TransportError};
 
 /// Longest time for making a connection.
 const CONNECT_WITHIN: Duration = Duration::from_secs(2);
@@ -37,40 +37,40 @@ pub struct Channels {
 
 /// Reason for a missing result.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Trouble {
+pub enum CallError {
     /// The request had no effect.
     NotDone(String),
     /// The request may have taken effect.
     Unknown(String),
 }
 
-impl Trouble {
+impl CallError {
     pub(super) fn code(self) -> String {
         match self {
-            Trouble::NotDone(code) | Trouble::Unknown(code) => code,
+            CallError::NotDone(code) | CallError::Unknown(code) => code,
         }
     }
 
     pub(super) fn outcome(self) -> OpOutcome {
         match self {
-            Trouble::NotDone(code) => OpOutcome::Refused(code),
-            Trouble::Unknown(code) => OpOutcome::Unknown(code),
+            CallError::NotDone(code) => OpOutcome::Refused(code),
+            CallError::Unknown(code) => OpOutcome::Unknown(code),
         }
     }
 
-    fn of(status: &Status) -> Trouble {
+    fn of(status: &Status) -> CallError {
         // The client library's own errors about a broken connection have a source, whatever their code is.
         if is_lost(status) {
-            return Trouble::Unknown(Lost::Broken.code().to_owned());
+            return CallError::Unknown(TransportError::Broken.code().to_owned());
         }
         let code = match status.message().trim_start_matches("etcdserver: ") {
             "" => format!("GRPC_{}", status.code() as i32),
             words => words.to_ascii_uppercase().replace([' ', ','], "_"),
         };
         match NOT_DONE.contains(&status.code()) {
-            true => Trouble::NotDone(code),
+            true => CallError::NotDone(code),
             // etcd does not say whether the error came after the proposal.
-            false => Trouble::Unknown(code),
+            false => CallError::Unknown(code),
         }
     }
 }
@@ -90,7 +90,7 @@ impl Channels {
         node: SocketAddr,
         within: Duration,
         ask: impl FnOnce(Channel) -> R,
-    ) -> Result<T, Trouble>
+    ) -> Result<T, CallError>
     where
         R: Future<Output = Result<Response<T>, Status>>,
     {
@@ -101,24 +101,24 @@ impl Channels {
         timeout(within, asked).await.unwrap_or_else(|_| {
             // The connection may never work again, so the next request uses a new one.
             self.leave(node);
-            Err(Trouble::Unknown(Lost::Late.code().to_owned()))
+            Err(CallError::Unknown(TransportError::Late.code().to_owned()))
         })
     }
 
     /// Interprets an error response. If the connection has failed, the next request uses a new one.
-    pub fn refused(&self, node: SocketAddr, status: &Status) -> Trouble {
+    pub fn refused(&self, node: SocketAddr, status: &Status) -> CallError {
         if is_lost(status) {
             self.leave(node);
         }
-        Trouble::of(status)
+        CallError::of(status)
     }
 
-    async fn channel(&self, node: SocketAddr) -> Result<Channel, Trouble> {
+    async fn channel(&self, node: SocketAddr) -> Result<Channel, CallError> {
         let made = self.made.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned();
         if let Some(channel) = made {
             return Ok(channel);
         }
-        let not_sent = |_| Trouble::NotDone(Lost::NotSent.code().to_owned());
+        let not_sent = |_| CallError::NotDone(TransportError::NotSent.code().to_owned());
         let endpoint = Endpoint::from_shared(format!("http://{node}")).map_err(not_sent)?;
         let connecting = endpoint.connect_timeout(CONNECT_WITHIN).tcp_nodelay(true);
         let channel = connecting.connect().await.map_err(not_sent)?;
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn a_refusal_is_taken_for_not_done_only_if_it_must_be() {
-        let outcome = |code, words: &str| Trouble::of(&Status::new(code, words)).outcome();
+        let outcome = |code, words: &str| CallError::of(&Status::new(code, words)).outcome();
         assert_eq!(
             outcome(Code::NotFound, "etcdserver: requested lease not found"),
             OpOutcome::Refused("REQUESTED_LEASE_NOT_FOUND".into())
@@ -155,7 +155,7 @@ mod tests {
     #[test]
     fn a_broken_connection_is_never_a_refusal() {
         let broken = made_here();
-        assert_eq!(Trouble::of(&broken), Trouble::Unknown("CONNECTION_LOST".into()));
+        assert_eq!(CallError::of(&broken), CallError::Unknown("CONNECTION_LOST".into()));
     }
 
     /// Returns a status that tonic makes of a local error, with a code that a node may also return.
@@ -170,6 +170,6 @@ mod tests {
         let free = std::net::TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("bound");
         let never = |_| async { unreachable!("there is no connection to ask on") };
         let result = Channels::default().call::<(), _>(free, Duration::from_secs(9), never).await;
-        assert_eq!(result, Err(Trouble::NotDone("NO_CONNECTION".into())));
+        assert_eq!(result, Err(CallError::NotDone("NO_CONNECTION".into())));
     }
 }

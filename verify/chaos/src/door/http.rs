@@ -37,7 +37,7 @@ impl Answer {
 
 /// Reason for a missing response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lost {
+pub enum TransportError {
     /// No connection was made, so nothing was sent.
     NotSent,
     /// The connection failed.
@@ -46,13 +46,13 @@ pub enum Lost {
     Late,
 }
 
-impl Lost {
+impl TransportError {
     /// Returns the name of the reason in the report.
     pub fn code(self) -> &'static str {
         match self {
-            Lost::NotSent => "NO_CONNECTION",
-            Lost::Broken => "CONNECTION_LOST",
-            Lost::Late => "CLIENT_TIMEOUT",
+            TransportError::NotSent => "NO_CONNECTION",
+            TransportError::Broken => "CONNECTION_LOST",
+            TransportError::Late => "CLIENT_TIMEOUT",
         }
     }
 }
@@ -61,7 +61,7 @@ impl Http {
     /// Sends a request and returns the response.
     ///
     /// # Errors
-    /// If there is no response. Only [`Lost::NotSent`] proves that the request had no effect.
+    /// If there is no response. Only [`TransportError::NotSent`] proves that the request had no effect.
     pub async fn send(
         &self,
         node: SocketAddr,
@@ -70,16 +70,18 @@ impl Http {
         headers: &[(&str, String)],
         body: impl Into<Bytes>,
         within: Duration,
-    ) -> Result<Answer, Lost> {
-        let endpoint = format!("http://{node}").parse().map_err(|_| Lost::NotSent)?;
+    ) -> Result<Answer, TransportError> {
+        let endpoint = format!("http://{node}").parse().map_err(|_| TransportError::NotSent)?;
         let headers = headers.iter().map(|(name, value)| name.parse().ok().zip(value.parse().ok()));
-        let headers = headers.collect::<Option<_>>().ok_or(Lost::NotSent)?;
+        let headers = headers.collect::<Option<_>>().ok_or(TransportError::NotSent)?;
         let request = Request { method, path: path.to_owned(), headers, body: body.into() };
         match self.transport.send_verbatim(&endpoint, &request, within).await {
             Ok(Reply { status, headers, body }) => Ok(Answer { status, headers, body }),
-            Err(AttemptError::Unreachable { .. } | AttemptError::Unsendable { .. }) => Err(Lost::NotSent),
-            Err(AttemptError::TimedOut) => Err(Lost::Late),
-            Err(_) => Err(Lost::Broken),
+            Err(AttemptError::Unreachable { .. } | AttemptError::Unsendable { .. }) => {
+                Err(TransportError::NotSent)
+            }
+            Err(AttemptError::TimedOut) => Err(TransportError::Late),
+            Err(_) => Err(TransportError::Broken),
         }
     }
 }
@@ -109,7 +111,7 @@ mod tests {
         let http = Http::default();
         let send = || http.send(node, Method::DELETE, "/", &[], "", Duration::from_secs(60));
         assert_eq!(send().await.expect("a response").header("quorate-error"), Some("X"));
-        assert_eq!(send().await.err(), Some(Lost::Broken));
+        assert_eq!(send().await.err(), Some(TransportError::Broken));
         serving.await.expect("the server read both requests");
     }
 }

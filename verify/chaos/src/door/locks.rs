@@ -21,7 +21,7 @@ use serde_json::json;
 use super::{
     Answer, Door, Etcd, OpOutcome, Quorate,
     etcd::{ANSWER_WITHIN, revision_of, signed, step, unsigned},
-    grpc::Trouble,
+    grpc::CallError,
 };
 
 /// Outcome of a request.
@@ -42,12 +42,12 @@ pub struct Grant {
     pub token: u64,
     /// Time for which the lock is held without a keep-alive, in milliseconds.
     pub ttl_ms: u64,
-    by: By,
+    by: LockOwner,
 }
 
 /// The lease or key that holds the lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum By {
+enum LockOwner {
     /// A lease in Quorate.
     Lease(String),
     /// A key with a lease in etcd.
@@ -57,15 +57,15 @@ enum By {
 impl Grant {
     fn lease(&self) -> &str {
         match &self.by {
-            By::Lease(lease) => lease,
-            By::Key { .. } => "",
+            LockOwner::Lease(lease) => lease,
+            LockOwner::Key { .. } => "",
         }
     }
 
     fn key(&self) -> (Bytes, i64) {
         match &self.by {
-            By::Lease(_) => (Bytes::new(), 0),
-            By::Key { key, lease } => (key.clone(), *lease),
+            LockOwner::Lease(_) => (Bytes::new(), 0),
+            LockOwner::Key { key, lease } => (key.clone(), *lease),
         }
     }
 }
@@ -139,7 +139,7 @@ impl Quorate {
         let extract = |answer: &Answer| {
             let said = answer.json();
             let (token, lease) = (said["token"].as_u64()?, said["lease"].as_str()?.to_owned());
-            Some(Grant { token, ttl_ms, by: By::Lease(lease) })
+            Some(Grant { token, ttl_ms, by: LockOwner::Lease(lease) })
         };
         self.change(node, Method::POST, &path, &[], body, extract).await
     }
@@ -171,10 +171,10 @@ impl Quorate {
 const LEASE_NOT_FOUND: &str = "LEASE_NOT_FOUND";
 
 impl<T> CallOutcome<T> {
-    fn of(trouble: Trouble) -> CallOutcome<T> {
+    fn of(trouble: CallError) -> CallOutcome<T> {
         match trouble {
-            Trouble::NotDone(code) => CallOutcome::Refused(code),
-            Trouble::Unknown(code) => CallOutcome::Unknown(code),
+            CallError::NotDone(code) => CallOutcome::Refused(code),
+            CallError::Unknown(code) => CallOutcome::Unknown(code),
         }
     }
 }
@@ -185,17 +185,17 @@ impl Etcd {
         node: SocketAddr,
         name: &str,
         ttl_ms: u64,
-    ) -> Result<CallOutcome<Grant>, Trouble> {
+    ) -> Result<CallOutcome<Grant>, CallError> {
         let lease = LeaseGrantRequest { ttl: signed(ttl_ms.div_ceil(1_000)), id: 0 };
         let ask = |channel| async { LeaseClient::new(channel).lease_grant(lease).await };
         // A lease without a lock needs no release, since no other client waits for it.
         let granted = self.channels.call(node, ANSWER_WITHIN, ask).await;
-        let lease = granted.map_err(|trouble| Trouble::NotDone(trouble.code()))?.id;
+        let lease = granted.map_err(|trouble| CallError::NotDone(trouble.code()))?.id;
         let lock = LockRequest { name: self.key(name), lease };
         let ask = |channel| async { LockClient::new(channel).lock(lock).await };
         let key = self.channels.call(node, ANSWER_WITHIN, ask).await?.key;
         // From here on the client holds the lock. Only its token may be unknown.
-        let unknown = |trouble: Trouble| Trouble::Unknown(trouble.code());
+        let unknown = |trouble: CallError| CallError::Unknown(trouble.code());
         let get = RangeRequest { key: key.clone(), ..RangeRequest::default() };
         let seen = self.range(node, get).await.map_err(unknown)?;
         let Some(item) = seen.kvs.first() else {
@@ -203,11 +203,11 @@ impl Etcd {
         };
         // The wait may have taken longer than the time to live, so a keep-alive determines how long the lock is
         // held.
-        let by = By::Key { key, lease };
+        let by = LockOwner::Key { key, lease };
         Ok(CallOutcome::Done(Grant { token: unsigned(item.create_revision), ttl_ms: 0, by }))
     }
 
-    async fn keep_alive(&self, node: SocketAddr, grant: &Grant) -> Result<CallOutcome<u64>, Trouble> {
+    async fn keep_alive(&self, node: SocketAddr, grant: &Grant) -> Result<CallOutcome<u64>, CallError> {
         let request = LeaseKeepAliveRequest { id: grant.key().1 };
         let ask = |channel| async {
             let requests = tokio_stream::once(request);
@@ -230,7 +230,7 @@ impl Etcd {
         grant: &Grant,
         resource: &str,
         value: &str,
-    ) -> Result<CallOutcome<u64>, Trouble> {
+    ) -> Result<CallOutcome<u64>, CallError> {
         let held = Compare {
             key: grant.key().0,
             target: CompareTarget::Create.into(),

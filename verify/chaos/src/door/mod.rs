@@ -10,7 +10,7 @@ mod quorate;
 
 use std::net::SocketAddr;
 
-pub use self::http::{Answer, Http, Lost};
+pub use self::http::{Answer, Http, TransportError};
 pub use etcd::Etcd;
 pub use locks::{CallOutcome, Grant};
 pub use quorate::Quorate;
@@ -76,7 +76,7 @@ pub enum TxnOutcome {
 
 /// State of a key as a transaction read it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Seen {
+pub struct KeyState {
     /// The value; `None` if the key does not exist.
     pub value: Option<String>,
     /// The revision; 0 if the key does not exist.
@@ -145,7 +145,7 @@ impl Door {
     ///
     /// # Errors
     /// The error code, if there was no response. A read has no effect.
-    pub async fn read_together(&self, node: SocketAddr, keys: &[String]) -> Result<Vec<Seen>, String> {
+    pub async fn read_together(&self, node: SocketAddr, keys: &[String]) -> Result<Vec<KeyState>, String> {
         match self {
             Door::Quorate(door) => door.read_together(node, keys).await,
             Door::Etcd(door) => door.read_together(node, keys).await,

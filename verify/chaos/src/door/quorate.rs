@@ -7,7 +7,7 @@ use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
-use super::{Answer, Http, Lost, OpOutcome, Seen, TxnOutcome};
+use super::{Answer, Http, KeyState, OpOutcome, TransportError, TxnOutcome};
 
 /// Time limit for a node's response. A node that cannot answer in time returns an error.
 const ANSWER_WITHIN: Duration = Duration::from_millis(3_000);
@@ -22,7 +22,7 @@ pub struct Quorate {
 }
 
 /// Additional headers.
-pub type Extra<'a> = &'a [(&'a str, String)];
+pub type ExtraHeaders<'a> = &'a [(&'a str, String)];
 
 impl Quorate {
     /// Creates a client with its own connections.
@@ -54,9 +54,9 @@ impl Quorate {
         node: SocketAddr,
         method: Method,
         path: &str,
-        extra: Extra<'_>,
+        extra: ExtraHeaders<'_>,
         body: String,
-    ) -> Result<Answer, Lost> {
+    ) -> Result<Answer, TransportError> {
         let mut headers = vec![("quorate-timeout-ms", ANSWER_WITHIN.as_millis().to_string())];
         headers.extend(extra.iter().cloned());
         self.http.send(node, method, path, &headers, body, ANSWER_WITHIN + PATIENCE).await
@@ -125,10 +125,10 @@ impl Quorate {
     }
 
     /// Returns the outcome of a change without a response.
-    pub fn not_answered(lost: Lost) -> OpOutcome {
+    pub fn not_answered(lost: TransportError) -> OpOutcome {
         match lost {
-            Lost::NotSent => OpOutcome::Refused(lost.code().to_owned()),
-            Lost::Broken | Lost::Late => OpOutcome::Unknown(lost.code().to_owned()),
+            TransportError::NotSent => OpOutcome::Refused(lost.code().to_owned()),
+            TransportError::Broken | TransportError::Late => OpOutcome::Unknown(lost.code().to_owned()),
         }
     }
 
@@ -140,7 +140,11 @@ impl Quorate {
         }
     }
 
-    pub(super) async fn read_together(&self, node: SocketAddr, keys: &[String]) -> Result<Vec<Seen>, String> {
+    pub(super) async fn read_together(
+        &self,
+        node: SocketAddr,
+        keys: &[String],
+    ) -> Result<Vec<KeyState>, String> {
         let gets: Vec<Value> = keys.iter().map(|key| json!({"get": {"key": key}})).collect();
         let body = json!({"compares": [], "then": gets, "else": []}).to_string();
         let answer = self.ask(node, Method::POST, &self.path("txn"), &[], body).await;
@@ -149,19 +153,19 @@ impl Quorate {
             return Err(code(&answer));
         }
         let said = answer.json();
-        let seen = |response: &Value| -> Option<Seen> {
+        let seen = |response: &Value| -> Option<KeyState> {
             let item = &response["get"]["item"];
             if item.is_null() {
-                return Some(Seen::default());
+                return Some(KeyState::default());
             }
             let bytes = BASE64_STANDARD.decode(item["value_base64"].as_str()?).ok()?;
-            Some(Seen {
+            Some(KeyState {
                 value: Some(String::from_utf8_lossy(&bytes).into_owned()),
                 revision: item["mod_revision"].as_u64()?,
             })
         };
         let responses = said["responses"].as_array().filter(|responses| responses.len() == keys.len());
-        let seen: Option<Vec<Seen>> = responses.and_then(|all| all.iter().map(seen).collect());
+        let seen: Option<Vec<KeyState>> = responses.and_then(|all| all.iter().map(seen).collect());
         seen.ok_or_else(|| super::MALFORMED.to_owned())
     }
 

@@ -12,19 +12,19 @@ use tokio::{
 };
 
 use super::{
-    Planned, Whom, pairs,
-    partitions::{self, Loses},
+    PlannedFault, Victim, pairs,
+    partitions::{self, LossMode},
 };
 use crate::{
     clock::Clock,
-    cluster::{Cluster, Life},
-    network::{Effect, Hurt, Place},
-    watching::Watching,
+    cluster::{Cluster, ProcessState},
+    network::{Disturbance, Effect, Place},
+    observer::Observer,
 };
 
 /// A fault that happened.
 #[derive(Clone, Debug)]
-pub struct Happened {
+pub struct FaultRecord {
     /// Kind of the fault.
     pub fault: Fault,
     /// Number of the lane.
@@ -39,32 +39,32 @@ pub struct Happened {
 
 /// Injects the faults of a schedule and records them.
 #[derive(Clone, Debug)]
-pub struct Hand {
+pub struct Injector {
     cluster: Arc<Cluster>,
-    watching: Arc<Watching>,
+    observer: Arc<Observer>,
     clock: Clock,
     /// Becomes true when all faults must end.
     over: watch::Receiver<bool>,
-    happened: Arc<Mutex<Vec<Happened>>>,
+    happened: Arc<Mutex<Vec<FaultRecord>>>,
     problems: Arc<Mutex<Vec<String>>>,
     said: mpsc::UnboundedSender<String>,
 }
 
-impl Hand {
+impl Injector {
     /// Creates an injector for this cluster, which reports each fault on the channel.
     pub fn new(
         cluster: Arc<Cluster>,
-        watching: Arc<Watching>,
+        observer: Arc<Observer>,
         clock: Clock,
         over: watch::Receiver<bool>,
         said: mpsc::UnboundedSender<String>,
-    ) -> Hand {
+    ) -> Injector {
         let (happened, problems) = Default::default();
-        Hand { cluster, watching, clock, over, happened, problems, said }
+        Injector { cluster, observer, clock, over, happened, problems, said }
     }
 
     /// Returns the faults that have happened so far.
-    pub fn happened(&self) -> Vec<Happened> {
+    pub fn happened(&self) -> Vec<FaultRecord> {
         self.happened.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
@@ -77,7 +77,7 @@ impl Hand {
     }
 
     /// Injects the faults of one lane, in order.
-    pub async fn run(self, planned: Vec<Planned>) {
+    pub async fn run(self, planned: Vec<PlannedFault>) {
         for planned in planned {
             let wait = planned.at.saturating_sub(self.clock.elapsed());
             if !self.rest(wait).await {
@@ -94,10 +94,10 @@ impl Hand {
         timeout(time, over.wait_for(|over| *over)).await.is_err()
     }
 
-    async fn one(&self, planned: &Planned) {
+    async fn one(&self, planned: &PlannedFault) {
         let victim = match planned.whom {
-            Whom::Node(node) => node,
-            Whom::Leader(node) => self.watching.leader().unwrap_or(node),
+            Victim::Node(node) => node,
+            Victim::Leader(node) => self.observer.leader().unwrap_or(node),
         };
         let mut dice = fastrand::Rng::with_seed(planned.dice);
         let index = self.begin(planned);
@@ -107,9 +107,9 @@ impl Hand {
         happened[index].words = words;
     }
 
-    fn begin(&self, planned: &Planned) -> usize {
+    fn begin(&self, planned: &PlannedFault) -> usize {
         let mut happened = self.happened.lock().unwrap_or_else(PoisonError::into_inner);
-        happened.push(Happened {
+        happened.push(FaultRecord {
             fault: planned.fault,
             lane: planned.lane,
             began_ms: self.clock.ms(),
@@ -133,7 +133,7 @@ impl Hand {
 
     async fn suffer(
         &self,
-        planned: &Planned,
+        planned: &PlannedFault,
         victim: usize,
         index: usize,
         dice: &mut fastrand::Rng,
@@ -161,11 +161,11 @@ impl Hand {
     }
 
     /// Returns the disturbed links of a fault that does not change while it is active, with a description.
-    fn hurts(&self, fault: Fault, victim: usize, dice: &mut fastrand::Rng) -> (Vec<Hurt>, String) {
+    fn hurts(&self, fault: Fault, victim: usize, dice: &mut fastrand::Rng) -> (Vec<Disturbance>, String) {
         let nodes = self.cluster.size();
         let others: Vec<usize> = (0..nodes).filter(|node| *node != victim).collect();
         let around = |effect| partitions::between(&[victim], &others, effect);
-        let everywhere = |effect: Effect| -> Vec<Hurt> {
+        let everywhere = |effect: Effect| -> Vec<Disturbance> {
             pairs(nodes).map(|(a, b)| (Place::Node(a), Place::Node(b), effect)).collect()
         };
         let ms = Duration::from_millis;
@@ -214,14 +214,20 @@ impl Hand {
     }
 
     /// Returns whether bytes sent over a silent link are lost.
-    fn loses(&self) -> Loses {
+    fn loses(&self) -> LossMode {
         match self.cluster.network.namespaces() {
-            Some(_) => Loses::Packets,
-            None => Loses::ByChance,
+            Some(_) => LossMode::Packets,
+            None => LossMode::ByChance,
         }
     }
 
-    async fn flap(&self, planned: &Planned, victim: usize, index: usize, dice: &mut fastrand::Rng) -> String {
+    async fn flap(
+        &self,
+        planned: &PlannedFault,
+        victim: usize,
+        index: usize,
+        dice: &mut fastrand::Rng,
+    ) -> String {
         let end = self.clock.elapsed() + planned.lasts;
         let (hurts, words) = partitions::of(Fault::Flapping, victim, self.cluster.size(), self.loses(), dice);
         self.tell(index, &words);
@@ -240,7 +246,7 @@ impl Hand {
 
     async fn one_process(
         &self,
-        planned: &Planned,
+        planned: &PlannedFault,
         victim: usize,
         index: usize,
         dice: &mut fastrand::Rng,
@@ -290,7 +296,7 @@ impl Hand {
         }
     }
 
-    async fn all_processes(&self, planned: &Planned, index: usize) -> String {
+    async fn all_processes(&self, planned: &PlannedFault, index: usize) -> String {
         let nodes = self.cluster.size();
         let words = format!("all {nodes} nodes");
         self.tell(index, &words);
@@ -313,7 +319,7 @@ impl Hand {
             }
             self.released(node).await;
             // The next node stops when this one serves again, as in an operator's rolling restart.
-            let back = self.watching.wait_until_serving(node, Duration::from_secs(10));
+            let back = self.observer.wait_until_serving(node, Duration::from_secs(10));
             let continues = tokio::select! {
                 () = back => true,
                 continues = self.rest(Duration::from_secs(20)) => continues,
@@ -341,7 +347,7 @@ impl Hand {
 
     async fn clock(
         &self,
-        planned: &Planned,
+        planned: &PlannedFault,
         victim: usize,
         index: usize,
         dice: &mut fastrand::Rng,
@@ -373,7 +379,7 @@ impl Hand {
     pub async fn watch_over_processes(self, mut done: watch::Receiver<bool>) {
         loop {
             for (number, node) in self.cluster.nodes.iter().enumerate() {
-                if node.life() != Life::Down
+                if node.life() != ProcessState::Down
                     && let Some(said) = node.ended_by_itself().await
                 {
                     self.problem(format!("node {number}: {said}"));

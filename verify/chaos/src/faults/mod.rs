@@ -5,6 +5,6 @@ pub mod kind;
 mod partitions;
 mod schedule;
 
-pub use act::{Hand, Happened};
+pub use act::{FaultRecord, Injector};
 pub use partitions::pairs;
-pub use schedule::{Palette, Planned, Whom, draw};
+pub use schedule::{Palette, PlannedFault, Victim, draw};

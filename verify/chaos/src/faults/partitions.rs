@@ -2,11 +2,11 @@
 
 use scenario::Fault;
 
-use crate::network::{Effect, Hurt, Place};
+use crate::network::{Disturbance, Effect, Place};
 
 /// Effect of a silent link on the bytes sent over it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Loses {
+pub enum LossMode {
     /// The bytes arrive late or never. This is drawn for each fault.
     ByChance,
     /// Packets are dropped, and TCP determines the result.
@@ -18,16 +18,16 @@ pub fn of(
     fault: Fault,
     victim: usize,
     nodes: usize,
-    loses: Loses,
+    loses: LossMode,
     dice: &mut fastrand::Rng,
-) -> (Vec<Hurt>, String) {
+) -> (Vec<Disturbance>, String) {
     // The number is drawn in any case, so that a seed cuts the same links in both kinds of network.
     let lost = dice.bool();
     let silent = Effect::Silent { lost };
     let gone = match loses {
-        Loses::Packets => "dropped",
-        Loses::ByChance if lost => "lost",
-        Loses::ByChance => "late",
+        LossMode::Packets => "dropped",
+        LossMode::ByChance if lost => "lost",
+        LossMode::ByChance => "late",
     };
     let others: Vec<usize> = (0..nodes).filter(|node| *node != victim).collect();
     match fault {
@@ -97,7 +97,7 @@ pub fn of(
 }
 
 /// Disturbs all links between two sides, in both directions.
-pub fn between(left: &[usize], right: &[usize], effect: Effect) -> Vec<Hurt> {
+pub fn between(left: &[usize], right: &[usize], effect: Effect) -> Vec<Disturbance> {
     let ways = left.iter().flat_map(|a| right.iter().flat_map(|b| [(*a, *b), (*b, *a)]));
     ways.map(|(from, to)| (Place::Node(from), Place::Node(to), effect)).collect()
 }
@@ -118,7 +118,7 @@ mod tests {
 
     use super::*;
 
-    fn heard(hurts: &[Hurt], nodes: usize, node: usize) -> BTreeSet<usize> {
+    fn heard(hurts: &[Disturbance], nodes: usize, node: usize) -> BTreeSet<usize> {
         let cut = |from: usize, to: usize| {
             hurts.iter().any(|(a, b, _)| (*a, *b) == (Place::Node(from), Place::Node(to)))
         };
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn in_a_ring_every_node_hears_a_majority_and_no_two_the_same() {
-        let (hurts, _) = of(Fault::MajorityRing, 0, 5, Loses::Packets, &mut fastrand::Rng::with_seed(1));
+        let (hurts, _) = of(Fault::MajorityRing, 0, 5, LossMode::Packets, &mut fastrand::Rng::with_seed(1));
         let sets: BTreeSet<BTreeSet<usize>> = (0..5).map(|node| heard(&hurts, 5, node)).collect();
         assert_eq!(sets.len(), 5);
         assert!(sets.iter().all(|set| set.len() == 3), "{sets:?}");
@@ -135,14 +135,15 @@ mod tests {
 
     #[test]
     fn a_bridge_hears_all_and_each_half_does_not_hear_the_other() {
-        let (hurts, _) = of(Fault::Bridge, 2, 5, Loses::ByChance, &mut fastrand::Rng::with_seed(1));
+        let (hurts, _) = of(Fault::Bridge, 2, 5, LossMode::ByChance, &mut fastrand::Rng::with_seed(1));
         assert_eq!(heard(&hurts, 5, 2).len(), 5);
         assert!([0, 1, 3, 4].iter().all(|node| heard(&hurts, 5, *node).len() == 3));
     }
 
     #[test]
     fn split_in_three_nobody_has_a_majority() {
-        let (hurts, words) = of(Fault::SplitInThree, 3, 5, Loses::Packets, &mut fastrand::Rng::with_seed(1));
+        let (hurts, words) =
+            of(Fault::SplitInThree, 3, 5, LossMode::Packets, &mut fastrand::Rng::with_seed(1));
         let mut sides: Vec<usize> = (0..5).map(|node| heard(&hurts, 5, node).len()).collect();
         sides.sort_unstable();
         assert_eq!((sides, heard(&hurts, 5, 3).len()), (vec![1, 2, 2, 2, 2], 1), "{words}");
@@ -153,7 +154,7 @@ mod tests {
         for seed in 0..100 {
             for nodes in [3, 5] {
                 let (hurts, words) =
-                    of(Fault::Split, 1, nodes, Loses::ByChance, &mut fastrand::Rng::with_seed(seed));
+                    of(Fault::Split, 1, nodes, LossMode::ByChance, &mut fastrand::Rng::with_seed(seed));
                 let largest = (0..nodes).map(|node| heard(&hurts, nodes, node).len()).max();
                 assert!(largest > Some(nodes / 2) && !hurts.is_empty(), "{words}");
             }
@@ -162,7 +163,7 @@ mod tests {
 
     #[test]
     fn one_way_leaves_the_other_way() {
-        let (hurts, _) = of(Fault::OneWay, 0, 3, Loses::ByChance, &mut fastrand::Rng::with_seed(1));
+        let (hurts, _) = of(Fault::OneWay, 0, 3, LossMode::ByChance, &mut fastrand::Rng::with_seed(1));
         assert_eq!(hurts.len(), 2);
         assert!(hurts.iter().all(|(a, b, _)| !hurts.iter().any(|(c, d, _)| (a, b) == (d, c))));
     }

@@ -7,7 +7,7 @@ use scenario::Fault;
 
 /// Target of a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Whom {
+pub enum Victim {
     /// The leader at that time, or the given node if there is no leader.
     Leader(usize),
     /// This node.
@@ -16,7 +16,7 @@ pub enum Whom {
 
 /// A scheduled fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Planned {
+pub struct PlannedFault {
     /// Number in the schedule, from 0.
     pub number: usize,
     /// Number of the lane. Faults of different lanes may be active at the same time.
@@ -28,16 +28,16 @@ pub struct Planned {
     /// Kind of the fault.
     pub fault: Fault,
     /// Target of the fault.
-    pub whom: Whom,
+    pub whom: Victim,
     /// Seed for all other random choices, such as further nodes, directions and amounts.
     pub dice: u64,
 }
 
-impl fmt::Display for Planned {
+impl fmt::Display for PlannedFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let whom = match self.whom {
-            Whom::Leader(_) => "the leader".to_owned(),
-            Whom::Node(node) => format!("node {node}"),
+            Victim::Leader(_) => "the leader".to_owned(),
+            Victim::Node(node) => format!("node {node}"),
         };
         let (at, lasts) = (self.at.as_secs_f64(), self.lasts.as_secs_f64());
         write!(f, "{at:7.1} s  {:<16} {whom}, for {lasts:.1} s", self.fault.name())
@@ -67,7 +67,7 @@ const FIRST_AFTER: Duration = Duration::from_millis(2_000);
 const FAULTS_MAX: usize = 10_000;
 
 /// Draws a schedule, in order of time.
-pub fn draw(palette: &Palette, seed: u64) -> Vec<Planned> {
+pub fn draw(palette: &Palette, seed: u64) -> Vec<PlannedFault> {
     let mut planned = Vec::new();
     if palette.faults.is_empty() {
         return planned;
@@ -85,10 +85,10 @@ pub fn draw(palette: &Palette, seed: u64) -> Vec<Planned> {
             let fault = bag.pop().expect("it was just filled");
             let lasts = between(&mut dice, palette.lasting.unwrap_or(length(fault))).min(palette.total - at);
             let node = dice.usize(0..palette.nodes);
-            let whom = if dice.bool() { Whom::Leader(node) } else { Whom::Node(node) };
-            let whom = if fault == Fault::IsolateLeader { Whom::Leader(node) } else { whom };
+            let whom = if dice.bool() { Victim::Leader(node) } else { Victim::Node(node) };
+            let whom = if fault == Fault::IsolateLeader { Victim::Leader(node) } else { whom };
             let number = 0;
-            planned.push(Planned { number, lane, at, lasts, fault, whom, dice: dice.u64(..) });
+            planned.push(PlannedFault { number, lane, at, lasts, fault, whom, dice: dice.u64(..) });
             at += lasts + between(&mut dice, palette.gap);
         }
     }
@@ -147,7 +147,7 @@ mod tests {
     fn faults_of_a_lane_do_not_overlap_and_all_end_in_time() {
         for seed in 0..50 {
             for lane in 0..2 {
-                let planned: Vec<Planned> =
+                let planned: Vec<PlannedFault> =
                     draw(&palette(2), seed).into_iter().filter(|planned| planned.lane == lane).collect();
                 assert!(planned.len() > 5, "seed {seed}");
                 assert!(

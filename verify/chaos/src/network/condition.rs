@@ -48,7 +48,7 @@ impl Effect {
 
 /// State of one direction of a link. By default all bytes pass without delay.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Way {
+pub struct DirectionState {
     /// Whether no bytes pass.
     pub silent: bool,
     /// Whether connections are closed and refused.
@@ -65,8 +65,8 @@ pub struct Way {
     pub lost_per_mille: u16,
 }
 
-impl Way {
-    pub(super) fn with(mut self, effect: Effect) -> Way {
+impl DirectionState {
+    pub(super) fn with(mut self, effect: Effect) -> DirectionState {
         match effect {
             Effect::Silent { .. } => self.silent = true,
             Effect::Late { delay, jitter } => {
@@ -90,9 +90,9 @@ impl Way {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Condition {
     /// From the dialer to the target.
-    pub out: Way,
+    pub out: DirectionState,
     /// From the target to the dialer.
-    pub back: Way,
+    pub back: DirectionState,
 }
 
 impl Condition {

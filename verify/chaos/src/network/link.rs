@@ -21,8 +21,8 @@ use tokio::{
 };
 
 use super::{
-    Namespaces, Whose,
-    condition::{Condition, Way},
+    Namespaces, SocketNamespace,
+    condition::{Condition, DirectionState},
 };
 
 /// Largest number of bytes read at once.
@@ -41,12 +41,16 @@ const CLOSE_WITHIN: Duration = Duration::from_secs(30);
 pub struct Target {
     address: SocketAddr,
     /// Namespace from which the target is dialed; `None` for this program's own.
-    from: Option<(Arc<Namespaces>, Whose)>,
+    from: Option<(Arc<Namespaces>, SocketNamespace)>,
 }
 
 impl Target {
     /// Creates a target that is dialed from a namespace.
-    pub fn from_namespace(namespaces: Arc<Namespaces>, whose: Whose, address: SocketAddr) -> Target {
+    pub fn from_namespace(
+        namespaces: Arc<Namespaces>,
+        whose: SocketNamespace,
+        address: SocketAddr,
+    ) -> Target {
         Target { address, from: Some((namespaces, whose)) }
     }
 
@@ -66,7 +70,7 @@ impl From<SocketAddr> for Target {
 
 /// The state of the link, which all its connections observe.
 #[derive(Clone, Copy, Debug, Default)]
-struct Orders {
+struct LinkState {
     condition: Condition,
     /// Number of resets. Connections made before the last reset are closed.
     resets: u64,
@@ -78,13 +82,13 @@ struct Orders {
 #[derive(Debug)]
 pub struct Link {
     address: SocketAddr,
-    orders: watch::Sender<Orders>,
+    orders: watch::Sender<LinkState>,
     /// The listener. Links with the same address share it, and it ends with the last of them.
-    _accepting: Arc<Accepting>,
+    _accepting: Arc<AcceptTask>,
 }
 
 #[derive(Debug)]
-struct Accepting(JoinHandle<()>);
+struct AcceptTask(JoinHandle<()>);
 
 impl Link {
     /// Listens on a free port of 127.0.0.1.
@@ -108,8 +112,8 @@ impl Link {
     ) -> io::Result<Vec<Link>> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let address = listener.local_addr()?;
-        let orders: Vec<_> = (0..count).map(|_| watch::channel(Orders::default())).collect();
-        let (whole, always) = watch::channel(Orders::default());
+        let orders: Vec<_> = (0..count).map(|_| watch::channel(LinkState::default())).collect();
+        let (whole, always) = watch::channel(LinkState::default());
         let seen: Vec<_> = orders.iter().map(|(_, seen)| seen.clone()).collect();
         let accepting = tokio::spawn(async move {
             let orders_of =
@@ -117,7 +121,7 @@ impl Link {
             accept(listener, target, orders_of).await;
             drop(whole);
         });
-        let accepting = Arc::new(Accepting(accepting));
+        let accepting = Arc::new(AcceptTask(accepting));
         let link = |orders| Link { address, orders, _accepting: Arc::clone(&accepting) };
         Ok(orders.into_iter().map(|(orders, _)| link(orders)).collect())
     }
@@ -147,7 +151,7 @@ impl Link {
     }
 }
 
-impl Drop for Accepting {
+impl Drop for AcceptTask {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -156,7 +160,7 @@ impl Drop for Accepting {
 async fn accept(
     listener: TcpListener,
     target: Target,
-    orders_of: impl Fn(SocketAddr) -> watch::Receiver<Orders>,
+    orders_of: impl Fn(SocketAddr) -> watch::Receiver<LinkState>,
 ) {
     // When this task is dropped, all connections end with it.
     let mut connections = JoinSet::new();
@@ -174,7 +178,7 @@ async fn accept(
     }
 }
 
-async fn serve(near: TcpStream, target: Target, mut orders: watch::Receiver<Orders>) {
+async fn serve(near: TcpStream, target: Target, mut orders: watch::Receiver<LinkState>) {
     let born = *orders.borrow();
     if born.condition.refused() {
         return;
@@ -187,7 +191,12 @@ async fn serve(near: TcpStream, target: Target, mut orders: watch::Receiver<Orde
     }
 }
 
-async fn carry(mut near: TcpStream, target: Target, born: Orders, orders: &mut watch::Receiver<Orders>) {
+async fn carry(
+    mut near: TcpStream,
+    target: Target,
+    born: LinkState,
+    orders: &mut watch::Receiver<LinkState>,
+) {
     // No connection can be made over a silent link.
     if orders.wait_for(|orders| !orders.condition.silent()).await.is_err() {
         return;
@@ -240,8 +249,8 @@ enum End {
 async fn pump(
     mut from: ReadHalf<'_>,
     mut to: WriteHalf<'_>,
-    mut orders: watch::Receiver<Orders>,
-    way: fn(&Condition) -> Way,
+    mut orders: watch::Receiver<LinkState>,
+    way: fn(&Condition) -> DirectionState,
 ) -> End {
     let (chunks, mut arriving) = mpsc::channel::<(Instant, Vec<u8>)>(CHUNKS_MAX);
     let reading = orders.clone();
@@ -253,7 +262,7 @@ async fn pump(
                 Ok(bytes) => bytes,
                 Err(_) => return End::Failed,
             };
-            let Way { delay, jitter, .. } = way(&reading.borrow().condition);
+            let DirectionState { delay, jitter, .. } = way(&reading.borrow().condition);
             let due = Instant::now() + delay + jitter.mul_f64(fastrand::f64());
             if chunks.send((due, buffer[..bytes].to_vec())).await.is_err() {
                 return End::Failed;

@@ -20,9 +20,9 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-pub use condition::{Condition, Effect, Way};
+pub use condition::{Condition, DirectionState, Effect};
 pub use link::{Link, Target};
-pub use namespaces::{Namespaces, Whose};
+pub use namespaces::{Namespaces, SocketNamespace};
 
 /// An end of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -34,7 +34,7 @@ pub enum Place {
 }
 
 /// A disturbance: the sender, the receiver and the effect on bytes between them.
-pub type Hurt = (Place, Place, Effect);
+pub type Disturbance = (Place, Place, Effect);
 
 /// The links between nodes and from clients to nodes.
 #[derive(Debug, Default)]
@@ -42,21 +42,21 @@ pub struct Network {
     links: BTreeMap<(Place, Place), Link>,
     /// Relays into namespaces, which are never disturbed themselves.
     entries: Vec<Link>,
-    active: Arc<Mutex<Active>>,
+    active: Arc<Mutex<ActiveDisturbances>>,
     namespaces: Option<Arc<Namespaces>>,
     /// Errors of the commands that disturb the kernel's links.
     problems: Mutex<Vec<String>>,
 }
 
 #[derive(Debug, Default)]
-struct Active {
+struct ActiveDisturbances {
     next: u64,
-    hurts: BTreeMap<u64, Vec<Hurt>>,
+    hurts: BTreeMap<u64, Vec<Disturbance>>,
 }
 
 /// Identifies the disturbances of a call of [`Network::apply`], for [`Network::lift`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Applied(u64);
+pub struct DisturbanceId(u64);
 
 impl Network {
     /// Creates a network of the kernel's own links, with a namespace for each node. The default network consists of
@@ -85,7 +85,7 @@ impl Network {
                 // The kernel's link exists already.
                 Place::Node(_) => Ok(target),
                 Place::Clients => {
-                    self.enter(Target::from_namespace(namespaces, Whose::Of(from), target)).await
+                    self.enter(Target::from_namespace(namespaces, SocketNamespace::Of(from), target)).await
                 }
             };
         }
@@ -103,7 +103,7 @@ impl Network {
         match &self.namespaces {
             None => Ok(target),
             Some(namespaces) => {
-                let target = Target::from_namespace(Arc::clone(namespaces), Whose::Looking, target);
+                let target = Target::from_namespace(Arc::clone(namespaces), SocketNamespace::Looking, target);
                 self.enter(target).await
             }
         }
@@ -140,7 +140,7 @@ impl Network {
     }
 
     /// Disturbs links until [`Network::lift`] is called.
-    pub async fn apply(&self, hurts: Vec<Hurt>) -> Applied {
+    pub async fn apply(&self, hurts: Vec<Disturbance>) -> DisturbanceId {
         let number = {
             let mut active = self.active.lock().unwrap_or_else(PoisonError::into_inner);
             let number = active.next;
@@ -155,11 +155,11 @@ impl Network {
             }
         }
         self.renew_namespaces().await;
-        Applied(number)
+        DisturbanceId(number)
     }
 
     /// Ends these disturbances. Connections that lost bytes are closed.
-    pub async fn lift(&self, applied: Applied) {
+    pub async fn lift(&self, applied: DisturbanceId) {
         let lifted = {
             let mut active = self.active.lock().unwrap_or_else(PoisonError::into_inner);
             let lifted = active.hurts.remove(&applied.0).unwrap_or_default();
@@ -187,7 +187,7 @@ impl Network {
     }
 
     /// Returns the present state of the link between two places, for the report.
-    pub fn way(&self, from: Place, to: Place) -> Way {
+    pub fn way(&self, from: Place, to: Place) -> DirectionState {
         let active = self.active.lock().unwrap_or_else(PoisonError::into_inner);
         way(&active, from, to)
     }
@@ -209,7 +209,7 @@ impl Network {
         }
     }
 
-    fn renew(&self, active: &Active) {
+    fn renew(&self, active: &ActiveDisturbances) {
         for ((from, to), link) in &self.links {
             link.set(Condition { out: way(active, *from, *to), back: way(active, *to, *from) });
         }
@@ -233,9 +233,9 @@ impl Network {
     }
 }
 
-fn way(active: &Active, from: Place, to: Place) -> Way {
+fn way(active: &ActiveDisturbances, from: Place, to: Place) -> DirectionState {
     let concerned = active.hurts.values().flatten().filter(|(a, b, _)| (*a, *b) == (from, to));
-    concerned.fold(Way::default(), |way, (_, _, effect)| way.with(*effect))
+    concerned.fold(DirectionState::default(), |way, (_, _, effect)| way.with(*effect))
 }
 
 #[cfg(test)]

@@ -134,5 +134,5 @@ async fn effects_overlap_and_each_ends_with_its_own() {
     assert_eq!(network.way(A, B).delay, Duration::from_millis(20));
     assert_eq!(network.way(B, A).delay, Duration::ZERO);
     network.lift(short).await;
-    assert_eq!(network.way(A, B), super::Way::default());
+    assert_eq!(network.way(A, B), super::DirectionState::default());
 }

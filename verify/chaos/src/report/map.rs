@@ -9,8 +9,8 @@ use super::panels::{lags, link_state, place, state_of};
 use crate::{
     faults::pairs,
     network::Place,
+    observer::{LinkMark, Sample},
     run::Outcome,
-    watching::{LinkMark, Sample},
 };
 
 const SIZE: f64 = 360.0;

@@ -10,9 +10,9 @@ mod text;
 use std::fmt::Write as _;
 
 use crate::{
+    plan::Links,
     run::Outcome,
-    verdict::{Verdict, Word},
-    wish::Links,
+    verdict::{Validity, Verdict},
 };
 use text::{escape, number};
 
@@ -74,12 +74,14 @@ fn head(page: &mut String, outcome: &Outcome) {
     let operations: u64 = outcome.counts.values().map(|counts| counts.invoked).sum();
     let clients: usize = outcome.clients.values().sum();
     let said = match outcome.word {
-        Word::Valid => format!(
+        Validity::Valid => format!(
             "All responses to {clients} clients in {} operations are consistent with the system's guarantees.",
             number(operations)
         ),
-        Word::Invalid => "The system violated its guarantees: see below.".to_owned(),
-        Word::Unknown => "The result is undecided, which is not a pass: see below for the reason.".to_owned(),
+        Validity::Invalid => "The system violated its guarantees: see below.".to_owned(),
+        Validity::Unknown => {
+            "The result is undecided, which is not a pass: see below for the reason.".to_owned()
+        }
     };
     let early = if outcome.interrupted { " The user ended the run early." } else { "" };
     let _ = write!(
@@ -114,7 +116,7 @@ fn head(page: &mut String, outcome: &Outcome) {
             "Clients",
             format!(
                 "{clients}, each with its own connections, and a random node for each request; values of up to {} bytes",
-                number(outcome.manner.value_bytes as u64)
+                number(outcome.settings.value_bytes as u64)
             ),
         ),
         ("Seed", outcome.seed.to_string()),
@@ -147,7 +149,7 @@ fn verdicts(page: &mut String, outcome: &Outcome) {
 
 fn counterexamples(page: &mut String, outcome: &Outcome) {
     let found: Vec<&Verdict> =
-        outcome.verdicts.iter().filter(|verdict| verdict.word != Word::Valid).collect();
+        outcome.verdicts.iter().filter(|verdict| verdict.word != Validity::Valid).collect();
     if found.is_empty() {
         return;
     }

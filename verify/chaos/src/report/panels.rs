@@ -9,11 +9,11 @@ use super::{
     text::{escape, seconds},
 };
 use crate::{
-    cluster::Life,
-    faults::{Happened, kind},
-    network::{Place, Way},
+    cluster::ProcessState,
+    faults::{FaultRecord, kind},
+    network::{DirectionState, Place},
+    observer::Sample,
     run::Outcome,
-    watching::Sample,
 };
 
 const LANE: f64 = 22.0;
@@ -97,7 +97,7 @@ pub fn draw(outcome: &Outcome) -> String {
     )
 }
 
-fn ended(fault: &Happened, outcome: &Outcome) -> u64 {
+fn ended(fault: &FaultRecord, outcome: &Outcome) -> u64 {
     fault.ended_ms.unwrap_or(outcome.healed_ms)
 }
 
@@ -123,7 +123,7 @@ fn faults(page: &mut Page, outcome: &Outcome) {
         if lanes > 1 {
             page.name(&format!("at once, {}", lane + 1), y + 15.0);
         }
-        let of_lane: Vec<&Happened> = outcome.happened.iter().filter(|fault| fault.lane == lane).collect();
+        let of_lane: Vec<&FaultRecord> = outcome.happened.iter().filter(|fault| fault.lane == lane).collect();
         for (place, fault) in of_lane.iter().enumerate() {
             let to = ended(fault, outcome);
             let tip =
@@ -216,8 +216,8 @@ fn latency(page: &mut Page, outcome: &Outcome) {
 /// Returns the state of a node at a sample, as a CSS class and in words.
 pub fn state_of(sample: &Sample) -> (&'static str, &'static str) {
     match (sample.life, sample.said) {
-        (Some(Life::Down), _) => ("down", "down"),
-        (Some(Life::Paused), _) => ("paused", "paused"),
+        (Some(ProcessState::Down), _) => ("down", "down"),
+        (Some(ProcessState::Paused), _) => ("paused", "paused"),
         (_, None) => ("mute", "no answer"),
         (_, Some(said)) if said.leads => ("leader", "leader"),
         (_, Some(said)) if said.stands => ("candidate", "candidate"),
@@ -314,7 +314,7 @@ pub fn lags(outcome: &Outcome) -> Vec<Vec<(u64, u64)>> {
 }
 
 /// Returns the state of a link, as a CSS class and in words; `None` if the link was not disturbed.
-pub fn link_state(way: &Way) -> Option<(&'static str, String)> {
+pub fn link_state(way: &DirectionState) -> Option<(&'static str, String)> {
     if way.silent {
         return Some(("silent", "silent".to_owned()));
     }

@@ -6,7 +6,7 @@ use super::{
     panels::{family, lags},
     text::{escape, number, seconds},
 };
-use crate::{cluster::Life, faults::kind, run::Outcome};
+use crate::{cluster::ProcessState, faults::kind, run::Outcome};
 
 fn table(heads: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let mut html = String::from("<div class=\"wide\"><table><tr>");
@@ -112,7 +112,7 @@ pub fn skipped(outcome: &Outcome) -> String {
 pub fn nodes(outcome: &Outcome) -> String {
     let lags = lags(outcome);
     let rows = outcome.samples.iter().enumerate().map(|(node, samples)| {
-        let share = |wanted: &dyn Fn(&crate::watching::Sample) -> bool| {
+        let share = |wanted: &dyn Fn(&crate::observer::Sample) -> bool| {
             let count = samples.iter().filter(|sample| wanted(sample)).count();
             format!("{:.0} %", 100.0 * count as f64 / samples.len().max(1) as f64)
         };
@@ -123,8 +123,8 @@ pub fn nodes(outcome: &Outcome) -> String {
             format!("node {node}"),
             outcome.starts.get(node).map_or_else(|| "not ours".to_owned(), u32::to_string),
             share(&|sample| sample.said.is_some_and(|said| said.leads)),
-            share(&|sample| sample.life == Some(Life::Down)),
-            share(&|sample| sample.life == Some(Life::Paused)),
+            share(&|sample| sample.life == Some(ProcessState::Down)),
+            share(&|sample| sample.life == Some(ProcessState::Paused)),
             number(most.unwrap_or(0)),
             number(last),
             term.to_string(),

@@ -6,23 +6,23 @@ use scenario::Fault;
 
 use super::html;
 use crate::{
-    cluster::Life,
-    faults::Happened,
-    measure::Second,
-    network::{Place, Way},
+    cluster::ProcessState,
+    faults::FaultRecord,
+    measure::SecondStats,
+    network::{DirectionState, Place},
+    observer::{LinkMark, NodeReport, Sample},
+    plan::Links,
     record::Counts,
     run::Outcome,
-    verdict::{Verdict, Word},
-    watching::{LinkMark, Said, Sample},
-    wish::Links,
-    work::Manner,
+    verdict::{Validity, Verdict},
+    work::ClientSettings,
 };
 
-fn outcome(word: Word, words: &str) -> Outcome {
-    let said = Said { leads: true, stands: false, term: 3, commit: 9, applied: 7 };
+fn outcome(word: Validity, words: &str) -> Outcome {
+    let said = NodeReport { leads: true, stands: false, term: 3, commit: 9, applied: 7 };
     let sample = |ms, life, said| Sample { ms, life: Some(life), said };
-    let samples = vec![sample(500, Life::Up, Some(said)), sample(1_000, Life::Down, None)];
-    let silent = Way { silent: true, ..Way::default() };
+    let samples = vec![sample(500, ProcessState::Up, Some(said)), sample(1_000, ProcessState::Down, None)];
+    let silent = DirectionState { silent: true, ..DirectionState::default() };
     let mark = |ms, way| LinkMark { ms, from: Place::Node(0), to: Place::Node(1), way };
     let verdict = Verdict {
         checker: "linearizable".into(),
@@ -30,7 +30,7 @@ fn outcome(word: Word, words: &str) -> Outcome {
         asks: "whether it is".into(),
         word,
         words: words.into(),
-        svg: (word == Word::Invalid).then(|| "<svg>drawn</svg>".into()),
+        svg: (word == Validity::Invalid).then(|| "<svg>drawn</svg>".into()),
     };
     let troubles = BTreeMap::from([("NO_QUORUM".to_owned(), 4)]);
     Outcome {
@@ -44,7 +44,7 @@ fn outcome(word: Word, words: &str) -> Outcome {
         seed: 7,
         again: "quorate chaos run x --seed 7".into(),
         planned: Vec::new(),
-        happened: vec![Happened {
+        happened: vec![FaultRecord {
             fault: Fault::Split,
             lane: 0,
             began_ms: 600,
@@ -57,21 +57,29 @@ fn outcome(word: Word, words: &str) -> Outcome {
             "registers".to_owned(),
             Counts { invoked: 1_234, ok: 1_230, fail: 3, unknown: 1 },
         )]),
-        seconds: vec![Second { latencies_us: vec![900, 1_100], done: 2, troubles }, Second::default()],
+        seconds: vec![
+            SecondStats { latencies_us: vec![900, 1_100], done: 2, troubles },
+            SecondStats::default(),
+        ],
         samples: vec![samples.clone(), samples],
-        marks: vec![mark(700, silent), mark(1_500, Way::default())],
+        marks: vec![mark(700, silent), mark(1_500, DirectionState::default())],
         healed_ms: 2_000,
         ended_ms: 2_500,
         starts: vec![1, 2],
         interrupted: false,
         kept: None,
-        manner: Manner { keys: 3, value_bytes: 40, think: std::time::Duration::ZERO, hot_key_per_mille: 0 },
+        settings: ClientSettings {
+            keys: 3,
+            value_bytes: 40,
+            think: std::time::Duration::ZERO,
+            hot_key_per_mille: 0,
+        },
     }
 }
 
 #[test]
 fn it_needs_nothing_else_and_nothing_recorded_becomes_markup() {
-    let page = html(&outcome(Word::Invalid, "<i>lost</i>"));
+    let page = html(&outcome(Validity::Invalid, "<i>lost</i>"));
     for outside in ["http://", "https://", "src=", "@import", "url(http"] {
         assert!(!page.contains(outside), "{outside}");
     }
@@ -83,14 +91,14 @@ fn it_needs_nothing_else_and_nothing_recorded_becomes_markup() {
 
 #[test]
 fn an_unknown_verdict_is_no_pass() {
-    let page = html(&outcome(Word::Unknown, "the search was given up"));
+    let page = html(&outcome(Validity::Unknown, "the search was given up"));
     assert!(page.contains("not a pass") && page.contains("the search was given up"));
     assert!(!page.contains("badge valid"));
 }
 
 #[test]
 fn every_panel_is_there_and_no_figure_is_broken() {
-    let page = html(&outcome(Word::Valid, ""));
+    let page = html(&outcome(Validity::Valid, ""));
     for panel in
         ["Faults", "Requests per second", "Latency", "Nodes, with terms", "Entries behind", "Disturbed links"]
     {

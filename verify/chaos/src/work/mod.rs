@@ -38,7 +38,7 @@ pub const EPOCH: Duration = Duration::from_secs(10);
 
 /// Behaviour of the clients.
 #[derive(Clone, Debug)]
-pub struct Manner {
+pub struct ClientSettings {
     /// Number of keys in use at the same time.
     pub keys: usize,
     /// Length of the longest usual value, in bytes.
@@ -59,7 +59,7 @@ pub struct Client {
     /// Addresses of the nodes.
     pub nodes: Vec<SocketAddr>,
     /// Behaviour of the client.
-    pub manner: Manner,
+    pub settings: ClientSettings,
     /// The client's history.
     pub recorder: Arc<Recorder>,
     /// Counts of responses and latencies.
@@ -80,15 +80,15 @@ impl Client {
 
     /// Returns a random key of those in use now.
     pub fn any_key(&mut self, prefix: &str) -> String {
-        let hot = self.dice.u16(0..1000) < self.manner.hot_key_per_mille;
-        let key = if hot { 0 } else { self.dice.usize(0..self.manner.keys) };
+        let hot = self.dice.u16(0..1000) < self.settings.hot_key_per_mille;
+        let key = if hot { 0 } else { self.dice.usize(0..self.settings.keys) };
         let epoch = self.clock.elapsed().as_secs() / EPOCH.as_secs();
         format!("{prefix}{epoch}-{key}")
     }
 
     /// Pauses. Returns false when the client must stop or its history is full.
     pub async fn think(&mut self) -> bool {
-        let pause = self.manner.think.mul_f64(self.dice.f64() * 2.0);
+        let pause = self.settings.think.mul_f64(self.dice.f64() * 2.0);
         // An error means that the sender was dropped, which also stops the client.
         timeout(pause, self.stop.wait_for(|stop| *stop)).await.is_err() && !self.recorder.is_full()
     }

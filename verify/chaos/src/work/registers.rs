@@ -49,7 +49,7 @@ impl Registers {
     fn value(&mut self) -> (String, String) {
         self.written += 1;
         let token = format!("{}.{}", self.client.process, self.written);
-        let length = self.client.dice.usize(0..=self.client.manner.value_bytes);
+        let length = self.client.dice.usize(0..=self.client.settings.value_bytes);
         let value = value_of(&token, length);
         (token, value)
     }

@@ -81,7 +81,7 @@ impl Sessions {
     async fn write(&mut self, key: &str) {
         self.written += 1;
         let token = format!("{}.{}", self.client.process, self.written);
-        let length = self.client.dice.usize(0..=self.client.manner.value_bytes.min(1_000));
+        let length = self.client.dice.usize(0..=self.client.settings.value_bytes.min(1_000));
         let value = registers::value_of(&token, length);
         let once = self.client.dice.bool().then(|| format!("s-{token}"));
         let path = self.door.key_path(key);

@@ -41,7 +41,7 @@ impl Transactions {
 
     async fn one(&mut self) {
         let generation = self.generation.load(Ordering::Relaxed);
-        let mut numbers: Vec<usize> = (0..self.client.manner.keys.max(2)).collect();
+        let mut numbers: Vec<usize> = (0..self.client.settings.keys.max(2)).collect();
         self.client.dice.shuffle(&mut numbers);
         numbers.truncate(self.client.dice.usize(1..=KEYS_MAX.min(numbers.len())));
         let keys: Vec<String> = numbers.iter().map(|number| format!("t{generation}-{number}")).collect();

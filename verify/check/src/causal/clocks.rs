@@ -10,14 +10,14 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::facts::{Facts, Shown, is_change};
+use crate::facts::{Facts, ObservedVersion, is_change};
 use crate::history::{Action, Op, OpId};
 use crate::terms::Level;
 
 use super::{CLOCK_ENTRIES_MAX, EDGES_MAX};
 
 /// A limit of the search was reached; the text says which.
-pub struct Full(pub String);
+pub struct LimitError(pub String);
 
 /// A vector clock: for each chain, the number of its changes among the causes. Missing numbers at the end are 0.
 #[derive(Clone, Debug, Default)]
@@ -105,7 +105,7 @@ impl<'a> Causes<'a> {
         let ops = facts.history.ops();
         let (mut seen, mut events) = (vec![false; ops.len()], Vec::new());
         for op in ops {
-            if let Shown::Version(change) = facts.shown[op.id.0] {
+            if let ObservedVersion::Version(change) = facts.shown[op.id.0] {
                 seen[change.0] = true;
             }
             events.push((op.invoked.position, Event::Invoked(op.id)));
@@ -133,7 +133,7 @@ impl<'a> Causes<'a> {
     }
 
     /// Advances to the next answered read that must be causal, with its causes known.
-    pub fn next_read(&mut self) -> Result<Option<&'a Op>, Full> {
+    pub fn next_read(&mut self) -> Result<Option<&'a Op>, LimitError> {
         while let Some((_, event)) = self.events.get(self.next) {
             self.next += 1;
             if let Some(read) = self.checked_read.take() {
@@ -156,12 +156,12 @@ impl<'a> Causes<'a> {
         Ok(None)
     }
 
-    fn invoked(&mut self, id: OpId) -> Result<(), Full> {
+    fn invoked(&mut self, id: OpId) -> Result<(), LimitError> {
         let op = self.facts.op(id);
         let session = self.facts.sessions[id.0];
-        let acknowledged = self.facts.shown[id.0] == Shown::Version(id);
+        let acknowledged = self.facts.shown[id.0] == ObservedVersion::Version(id);
         let happened = acknowledged || (is_change(op) && self.seen[id.0]);
-        if self.facts.shown[id.0] == Shown::Nothing && !happened {
+        if self.facts.shown[id.0] == ObservedVersion::Nothing && !happened {
             return Ok(());
         }
         self.clocks[id.0] = self.sessions[session].clone();
@@ -175,7 +175,7 @@ impl<'a> Causes<'a> {
                 self.facts.history.ops().len(),
                 self.lengths.len()
             );
-            return Err(Full(reason));
+            return Err(LimitError(reason));
         }
         let chain = if acknowledged { self.chain_of(session, op.process) } else { self.chain_of_unknown(id) };
         self.lengths[chain] += 1;
@@ -206,8 +206,8 @@ impl<'a> Causes<'a> {
     }
 
     fn answered(&mut self, op: &Op) {
-        let Shown::Version(change) = self.facts.shown[op.id.0] else {
-            if self.facts.shown[op.id.0] != Shown::Nothing {
+        let ObservedVersion::Version(change) = self.facts.shown[op.id.0] else {
+            if self.facts.shown[op.id.0] != ObservedVersion::Nothing {
                 self.sessions[self.facts.sessions[op.id.0]].join(&self.clocks[op.id.0]);
             }
             return;
@@ -252,14 +252,14 @@ impl<'a> Causes<'a> {
     }
 
     /// Records which changes must precede the change that a read shows.
-    pub fn note_conflicts(&mut self, read: &Op) -> Result<(), Full> {
-        let Shown::Version(after) = self.facts.shown[read.id.0] else { return Ok(()) };
+    pub fn note_conflicts(&mut self, read: &Op) -> Result<(), LimitError> {
+        let ObservedVersion::Version(after) = self.facts.shown[read.id.0] else { return Ok(()) };
         let earlier = self.known(read).filter(|&before| before != after && !self.is_before(before, after));
         let new: Vec<OpId> = earlier.collect();
         self.conflicts.extend(new.into_iter().map(|before| Conflict { before, after, read: read.id }));
         if self.conflicts.len() > EDGES_MAX {
             let reason = format!("what reads tell of the order of changes is more than {EDGES_MAX} pairs");
-            return Err(Full(reason));
+            return Err(LimitError(reason));
         }
         Ok(())
     }

@@ -3,10 +3,10 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use crate::facts::{Facts, Shown, is_change};
+use crate::facts::{Facts, ObservedVersion, is_change};
 use crate::history::OpId;
 
-use super::clocks::{Conflict, Full};
+use super::clocks::{Conflict, LimitError};
 use super::words::{self, Link};
 use super::{CausalViolation, EDGES_MAX};
 
@@ -71,7 +71,7 @@ impl Graph {
 }
 
 /// Searches for a cycle in the required order of changes.
-pub fn find(facts: &Facts<'_>, conflicts: Vec<Conflict>) -> Result<Option<CausalViolation>, Full> {
+pub fn find(facts: &Facts<'_>, conflicts: Vec<Conflict>) -> Result<Option<CausalViolation>, LimitError> {
     let mut graph = Graph { edges: vec![Vec::new(); facts.history.ops().len()], count: 0 };
     causes(facts, &mut graph)?;
     let mut known = revisions(facts);
@@ -112,12 +112,12 @@ fn joined(facts: &Facts<'_>, cycle: Vec<(OpId, Link)>) -> Vec<(OpId, Link)> {
 }
 
 /// Adds the order of operations within sessions, and the order between each change and its reads.
-fn causes(facts: &Facts<'_>, graph: &mut Graph) -> Result<(), Full> {
+fn causes(facts: &Facts<'_>, graph: &mut Graph) -> Result<(), LimitError> {
     let mut events = Vec::new();
     for op in facts.history.ops() {
         events.push((op.invoked.position, false, op));
         if let Some((end, _)) = op.answer()
-            && facts.shown[op.id.0] != Shown::Nothing
+            && facts.shown[op.id.0] != ObservedVersion::Nothing
         {
             events.push((end.position, true, op));
         }
@@ -133,7 +133,7 @@ fn causes(facts: &Facts<'_>, graph: &mut Graph) -> Result<(), Full> {
             }
             if graph.count > EDGES_MAX {
                 let reason = format!("sessions of many processes have more than {EDGES_MAX} steps");
-                return Err(Full(reason));
+                return Err(LimitError(reason));
             }
             continue;
         }
@@ -141,7 +141,7 @@ fn causes(facts: &Facts<'_>, graph: &mut Graph) -> Result<(), Full> {
             Some((_, before)) => *before = op.id,
             None => last.push((op.process, op.id)),
         }
-        if let Shown::Version(change) = facts.shown[op.id.0]
+        if let ObservedVersion::Version(change) = facts.shown[op.id.0]
             && change != op.id
         {
             graph.add(change, op.id, Link::Read);

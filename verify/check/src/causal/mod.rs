@@ -17,11 +17,11 @@ mod words;
 
 use std::fmt;
 
-use crate::facts::{Facts, Shown};
+use crate::facts::{Facts, ObservedVersion};
 use crate::history::{History, Op, OpId};
 use crate::timeline::Arrow;
 
-use clocks::{Causes, Full};
+use clocks::{Causes, LimitError};
 
 /// Largest number of entries in vector clocks, of four bytes each. With more, the checker gives up.
 pub const CLOCK_ENTRIES_MAX: usize = 100_000_000;
@@ -103,11 +103,11 @@ pub fn check_causal(history: &History, agreement: Agreement) -> CausalVerdict {
             None => CausalVerdict::Valid,
         },
         Ok(Some(violation)) => CausalVerdict::Invalid(violation),
-        Err(Full(reason)) => CausalVerdict::Unknown { reason },
+        Err(LimitError(reason)) => CausalVerdict::Unknown { reason },
     }
 }
 
-fn find(facts: &Facts<'_>, agreement: Agreement) -> Result<Option<CausalViolation>, Full> {
+fn find(facts: &Facts<'_>, agreement: Agreement) -> Result<Option<CausalViolation>, LimitError> {
     if let Some(violation) = read_of_nothing(facts) {
         return Ok(Some(violation));
     }
@@ -133,13 +133,13 @@ fn read_of_nothing(facts: &Facts<'_>) -> Option<CausalViolation> {
     let mut thin = None;
     for op in ops {
         match facts.shown[op.id.0] {
-            Shown::Future(write) => {
+            ObservedVersion::Future(write) => {
                 if let Some(path) = words::path(facts, op.id, write) {
                     return Some(words::cyclic(facts, &path));
                 }
                 thin = thin.or(Some((op.id, Some(write))));
             }
-            Shown::Nobody => thin = thin.or(Some((op.id, None))),
+            ObservedVersion::Nobody => thin = thin.or(Some((op.id, None))),
             _ => {}
         }
     }
@@ -149,12 +149,12 @@ fn read_of_nothing(facts: &Facts<'_>) -> Option<CausalViolation> {
 /// Checks whether one of the read's causes had overwritten the version that the read shows.
 fn overwritten(facts: &Facts<'_>, causes: &Causes<'_>, read: &Op) -> Option<CausalViolation> {
     match facts.shown[read.id.0] {
-        Shown::Version(version) => {
+        ObservedVersion::Version(version) => {
             let newer =
                 causes.known(read).find(|&change| change != version && causes.is_before(version, change))?;
             Some(words::overwritten(facts, Some(version), newer, read.id))
         }
-        Shown::Absent => {
+        ObservedVersion::Absent => {
             let values: Vec<OpId> = causes.known_values(read).collect();
             let newest = *values.first()?;
             let (end, _) = read.answer()?;

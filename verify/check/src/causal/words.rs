@@ -4,7 +4,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::fmt::Write as _;
 
-use crate::facts::{Facts, Shown};
+use crate::facts::{Facts, ObservedVersion};
 use crate::history::OpId;
 use crate::timeline::Arrow;
 
@@ -42,7 +42,7 @@ pub fn path(facts: &Facts<'_>, from: OpId, to: OpId) -> Option<Path> {
     let mut sessions = vec![Vec::new(); facts.session_count];
     for op in facts.history.ops() {
         if let Some((end, _)) = op.answer()
-            && facts.shown[op.id.0] != Shown::Nothing
+            && facts.shown[op.id.0] != ObservedVersion::Nothing
         {
             sessions[facts.sessions[op.id.0]].push((end.position, op.id));
         }
@@ -59,7 +59,7 @@ pub fn path(facts: &Facts<'_>, from: OpId, to: OpId) -> Option<Path> {
                 waiting.push_back(cause);
             }
         };
-        if let Shown::Version(write) | Shown::Future(write) = facts.shown[id.0]
+        if let ObservedVersion::Version(write) | ObservedVersion::Future(write) = facts.shown[id.0]
             && write != id
         {
             reach(write, Link::Read);

@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Of;
+use super::LogEntry;
 use super::form::Semantics;
 use super::view::{Log, Poll, View};
 use crate::history::OpId;
-use crate::ledger::Found;
+use crate::ledger::Finding;
 
 /// Checks all groups that read a log.
-pub fn check(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
+pub fn check(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Finding> {
     let mut groups: BTreeMap<&str, Vec<&Poll<'_>>> = BTreeMap::new();
     for poll in &log.polls {
         if let Some(group) = poll.group {
@@ -24,12 +24,12 @@ pub fn check(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
     })
 }
 
-fn redelivered(text: String, shown: Vec<OpId>) -> Option<Found> {
-    Some(Found { anomaly: "redelivered", text, shown, culprits: 1 })
+fn redelivered(text: String, shown: Vec<OpId>) -> Option<Finding> {
+    Some(Finding { anomaly: "redelivered", text, shown, culprits: 1 })
 }
 
 /// At most once: no group receives a message twice.
-pub fn twice(name: &str, group: &str, polls: &[&Poll<'_>]) -> Option<Found> {
+pub fn twice(name: &str, group: &str, polls: &[&Poll<'_>]) -> Option<Finding> {
     let mut delivered: BTreeMap<u64, OpId> = BTreeMap::new();
     for poll in polls {
         for (offset, value) in poll.messages {
@@ -44,7 +44,7 @@ pub fn twice(name: &str, group: &str, polls: &[&Poll<'_>]) -> Option<Found> {
 }
 
 /// Exactly once: no group receives a message below the offset that it had committed before the request.
-fn again(name: &str, log: &Log<'_>, group: &str, polls: &[&Poll<'_>]) -> Option<Found> {
+fn again(name: &str, log: &Log<'_>, group: &str, polls: &[&Poll<'_>]) -> Option<Finding> {
     let mut commits: Vec<(usize, u64, OpId)> = log
         .commits
         .iter()
@@ -70,7 +70,7 @@ fn again(name: &str, log: &Log<'_>, group: &str, polls: &[&Poll<'_>]) -> Option<
 }
 
 /// At least once and exactly once: a group has received every message below its position.
-fn skipped(name: &str, log: &Log<'_>, group: &str, polls: &[&Poll<'_>]) -> Option<Found> {
+fn skipped(name: &str, log: &Log<'_>, group: &str, polls: &[&Poll<'_>]) -> Option<Finding> {
     let unanswered = log.unanswered.iter().filter(|(of, _)| *of == group).map(|(_, from)| *from);
     let start = polls.iter().filter_map(|poll| poll.from).chain(unanswered).min()?;
     let commits = log.commits.iter().filter(|commit| commit.is_acknowledged_for(group));
@@ -91,14 +91,14 @@ fn skipped(name: &str, log: &Log<'_>, group: &str, polls: &[&Poll<'_>]) -> Optio
         let text = format!(
             "{value:?} at {offset} of {name:?} was skipped by group {group:?}, and was never delivered to it."
         );
-        return Some(Found { anomaly: "skipped", text, shown: vec![place.id, by.id], culprits: 1 });
+        return Some(Finding { anomaly: "skipped", text, shown: vec![place.id, by.id], culprits: 1 });
     }
     None
 }
 
 /// Whether the log certainly contains the message: the message was acknowledged outside of transactions, or was
 /// read.
-fn stays(log: &Log<'_>, value: &str, place: &Of) -> bool {
+fn stays(log: &Log<'_>, value: &str, place: &LogEntry) -> bool {
     let Some(message) = log.messages.get(value) else { return false };
     let acknowledged =
         message.sends.iter().any(|send| send.transaction.is_none() && send.entry.ok().is_some());

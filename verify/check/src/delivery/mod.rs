@@ -21,7 +21,7 @@ use view::View;
 /// A history of requests to logs, and the responses.
 pub type DeliveryHistory = Ledger<LogForm>;
 
-type Of = Entry<LogForm>;
+type LogEntry = Entry<LogForm>;
 
 /// The rules by which the history is checked.
 #[derive(Clone, Copy, Default)]

@@ -4,34 +4,34 @@ use std::collections::BTreeMap;
 
 use super::view::{Log, Message, View};
 use crate::history::OpId;
-use crate::ledger::Found;
+use crate::ledger::Finding;
 
 /// Checks the order of messages in one log.
-pub fn check(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
+pub fn check(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Finding> {
     duplicate(view, name, log).or_else(|| misordered(view, name, log))
 }
 
 /// Messages must be in the order in which they were sent.
-pub fn misordered(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
+pub fn misordered(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Finding> {
     real_time(view, name, log).or_else(|| numbered(name, log))
 }
 
 /// Each message must be at one offset only.
-pub fn duplicate(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
+pub fn duplicate(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Finding> {
     for (value, message) in log.messages.iter().filter(|(_, message)| !view.terms.may_repeat(message)) {
         let mut offsets = message.offsets.iter();
         if let (Some((first, by)), Some((second, again))) = (offsets.next(), offsets.next()) {
             let text = format!("{value:?} is at {first} and at {second} of {name:?}.");
             let sends = message.sends.iter().map(|send| send.entry.id);
             let shown = sends.chain([by.id, again.id]).collect();
-            return Some(Found { anomaly: "duplicate", text, shown, culprits: 1 });
+            return Some(Finding { anomaly: "duplicate", text, shown, culprits: 1 });
         }
     }
     None
 }
 
 /// A message that was acknowledged before another was sent must precede it in the log.
-fn real_time(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
+fn real_time(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Finding> {
     // Known offsets of messages whose sending had ended: the acknowledged offset, or the only offset at which the
     // message was found.
     let mut ended: Vec<(usize, u64, OpId)> = Vec::new();
@@ -65,11 +65,11 @@ fn real_time(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
 }
 
 /// A message's number, its offset, and the operation that sent it.
-type Numbered = (u64, u64, OpId);
+type NumberedMessage = (u64, u64, OpId);
 
 /// The messages of a producer must be in the order of their numbers.
-fn numbered(name: &str, log: &Log<'_>) -> Option<Found> {
-    let mut producers: BTreeMap<(Option<&str>, u64), Vec<Numbered>> = BTreeMap::new();
+fn numbered(name: &str, log: &Log<'_>) -> Option<Finding> {
+    let mut producers: BTreeMap<(Option<&str>, u64), Vec<NumberedMessage>> = BTreeMap::new();
     for message in log.messages.values() {
         let Some((&offset, _)) = message.offsets.first_key_value() else { continue };
         for send in &message.sends {
@@ -92,12 +92,12 @@ fn numbered(name: &str, log: &Log<'_>) -> Option<Found> {
 
 /// Describes two messages in the wrong order. It also shows the operations that reported the offsets, if the
 /// acknowledgements did not.
-fn misplaced(log: &Log<'_>, text: String, earlier: OpId, later: OpId) -> Found {
+fn misplaced(log: &Log<'_>, text: String, earlier: OpId, later: OpId) -> Finding {
     let witness = |id: OpId| {
         let of = |message: &&Message<'_>| message.sends.iter().any(|send| send.entry.id == id);
         let message = log.messages.values().find(of)?;
         message.offsets.first_key_value().map(|(_, by)| by.id)
     };
     let shown = witness(earlier).into_iter().chain(witness(later)).chain([earlier, later]).collect();
-    Found { anomaly: "out-of-order", text, shown, culprits: 1 }
+    Finding { anomaly: "out-of-order", text, shown, culprits: 1 }
 }

@@ -1,12 +1,12 @@
 //! Compares each response to a poll with everything else that is known about its log.
 
-use super::Of;
+use super::LogEntry;
 use super::view::{Log, Message, Poll, View};
 use crate::history::OpId;
-use crate::ledger::Found;
+use crate::ledger::Finding;
 
 /// Checks all polls of a log.
-pub fn check(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
+pub fn check(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Finding> {
     let polls = || log.polls.iter();
     polls()
         .find_map(backwards)
@@ -17,12 +17,12 @@ pub fn check(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
         .or_else(|| polls().filter(|_| view.terms.dense).find_map(hole))
 }
 
-pub fn found(anomaly: &'static str, text: String, shown: Vec<OpId>) -> Option<Found> {
-    Some(Found { anomaly, text, shown, culprits: 1 })
+pub fn found(anomaly: &'static str, text: String, shown: Vec<OpId>) -> Option<Finding> {
+    Some(Finding { anomaly, text, shown, culprits: 1 })
 }
 
 /// The offsets in a response must rise, and none may be below the consumer's position.
-pub fn backwards(poll: &Poll<'_>) -> Option<Found> {
+pub fn backwards(poll: &Poll<'_>) -> Option<Finding> {
     let mut least = poll.from.unwrap_or(0);
     for (offset, value) in poll.messages {
         if *offset < least || *offset >= poll.next {
@@ -36,7 +36,7 @@ pub fn backwards(poll: &Poll<'_>) -> Option<Found> {
 }
 
 /// Each message read must have been sent before, without a failure, and its transaction must not be aborted.
-pub fn unjustified(view: &View<'_>, name: &str, log: &Log<'_>, poll: &Poll<'_>) -> Option<Found> {
+pub fn unjustified(view: &View<'_>, name: &str, log: &Log<'_>, poll: &Poll<'_>) -> Option<Finding> {
     for (offset, value) in poll.messages {
         let poll_id = poll.entry.id;
         let Some(message) = log.messages.get(value.as_str()) else {
@@ -85,7 +85,7 @@ pub fn unjustified(view: &View<'_>, name: &str, log: &Log<'_>, poll: &Poll<'_>) 
 }
 
 /// All responses about an offset must name the same message.
-pub fn disagreement(name: &str, log: &Log<'_>) -> Option<Found> {
+pub fn disagreement(name: &str, log: &Log<'_>) -> Option<Finding> {
     let delivered = log.polls.iter().flat_map(|poll| {
         poll.messages.iter().map(move |(offset, value)| (*offset, value.as_str(), poll.entry))
     });
@@ -103,29 +103,31 @@ pub fn disagreement(name: &str, log: &Log<'_>) -> Option<Found> {
 }
 
 /// Reason why the log must contain a message at its known offset.
-enum Due<'a> {
+enum PresenceReason<'a> {
     /// The message was acknowledged, and its transaction, if any, was committed.
-    Acknowledged(Vec<&'a Of>),
+    Acknowledged(Vec<&'a LogEntry>),
     /// Another message of the same transaction was read.
-    Transaction(Vec<&'a Of>),
+    Transaction(Vec<&'a LogEntry>),
     /// The message was read.
     Seen,
 }
 
-fn due<'a>(view: &View<'a>, message: &Message<'a>, by: &'a Of) -> Option<Due<'a>> {
+fn due<'a>(view: &View<'a>, message: &Message<'a>, by: &'a LogEntry) -> Option<PresenceReason<'a>> {
     let mut torn = None;
     for send in message.sends.iter().filter(|send| send.entry.ok().is_some()) {
-        let Some(name) = send.transaction else { return Some(Due::Acknowledged(vec![send.entry])) };
+        let Some(name) = send.transaction else {
+            return Some(PresenceReason::Acknowledged(vec![send.entry]));
+        };
         let Some(transaction) = view.transactions.get(name) else { continue };
         if let Some(committed) = transaction.committed {
-            return Some(Due::Acknowledged(vec![send.entry, committed]));
+            return Some(PresenceReason::Acknowledged(vec![send.entry, committed]));
         }
         if let Some(seen) = transaction.seen {
-            torn = Some(Due::Transaction(vec![send.entry, seen]));
+            torn = Some(PresenceReason::Transaction(vec![send.entry, seen]));
         }
     }
     let seen = message.sends.iter().all(|send| send.entry.id != by.id);
-    torn.or(seen.then_some(Due::Seen))
+    torn.or(seen.then_some(PresenceReason::Seen))
 }
 
 /// Each poll must deliver all messages that the log certainly contains in the range that the poll covers, as far as
@@ -135,7 +137,7 @@ pub fn missing<'a>(
     name: &'a str,
     log: &'a Log<'a>,
     poll: &'a Poll<'a>,
-) -> impl Iterator<Item = Found> {
+) -> impl Iterator<Item = Finding> {
     let from = poll.from.unwrap_or(poll.next);
     log.at.range(from..poll.next.max(from)).filter_map(move |(&offset, &(value, by))| {
         if poll.delivers(offset) || poll.compacts(offset) {
@@ -143,19 +145,19 @@ return None; }
 let message = log.messages.get(value).filter(|message| poll.wants(message))?;
 let due = due(view, message, by).filter(|_| !log.may_compact(offset, message))?;
         let read = format!("a read from {from} to {} does not include it", poll.next - 1);
-        let ids = |entries: Vec<&Of>| entries.iter().map(|entry| entry.id).chain([poll.entry.id]).collect();
+        let ids = |entries: Vec<&LogEntry>| entries.iter().map(|entry| entry.id).chain([poll.entry.id]).collect();
         match due {
-            Due::Acknowledged(by) => {
+            PresenceReason::Acknowledged(by) => {
                 let text = format!("{value:?} is acknowledged at {offset} of {name:?}, and {read}.");
                 found("lost", text, ids(by))
             }
-            Due::Transaction(by) => {
+            PresenceReason::Transaction(by) => {
                 let text = format!(
                     "{value:?} at {offset} of {name:?} belongs to a transaction that was partly visible, and {read}."
                 );
                 found("torn-transaction", text, ids(by))
             }
-            Due::Seen => {
+            PresenceReason::Seen => {
                 let text = format!("{value:?} stands at {offset} of {name:?}, and {read}.");
                 found("disagreement", text, ids(vec![by]))
             }
@@ -163,12 +165,12 @@ let due = due(view, message, by).filter(|_| !log.may_compact(offset, message))?;
 }
 
 /// A poll that reports the log's end must be at or after every message that was acknowledged or read earlier.
-pub fn cut_off(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
+pub fn cut_off(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Finding> {
     let mut known: Vec<(usize, u64, OpId)> = Vec::new();
     for send in log.messages.values().flat_map(|message| &message.sends) {
         let committed = send.transaction.map(|name| {
             let transaction = view.transactions.get(name);
-            transaction.and_then(|transaction| transaction.committed).map_or(usize::MAX, Of::known_at)
+            transaction.and_then(|transaction| transaction.committed).map_or(usize::MAX, LogEntry::known_at)
         });
         if let (Some(offset), Some(_)) = (send.offset, send.entry.ok()) {
             let end = send.entry.known_at().max(committed.unwrap_or(0));
@@ -200,7 +202,7 @@ pub fn cut_off(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
 
 /// Every offset in the range must have a message or be reported as having none. This does not apply to polls that
 /// select messages by key.
-fn hole(poll: &Poll<'_>) -> Option<Found> {
+fn hole(poll: &Poll<'_>) -> Option<Finding> {
     let from = poll.from.filter(|_| poll.keys.is_none())?;
     let mut hole = from;
     while hole < poll.next {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::form::{LogForm, Semantics, Span};
-use super::{Of, Terms};
+use super::{LogEntry, Terms};
 use crate::history::OpId;
 
 /// A message, with all operations that sent it.
@@ -12,7 +12,7 @@ pub struct Message<'a> {
     /// The operations that sent it, in order.
     pub sends: Vec<Send<'a>>,
     /// Known offsets of the message, each with the first operation that reported it.
-    pub offsets: BTreeMap<u64, &'a Of>,
+    pub offsets: BTreeMap<u64, &'a LogEntry>,
     /// Whether a poll delivered the message.
     pub is_read: bool,
 }
@@ -24,7 +24,7 @@ impl<'a> Message<'a> {
 }
 
 pub struct Send<'a> {
-    pub entry: &'a Of,
+    pub entry: &'a LogEntry,
     pub key: Option<&'a str>,
     pub producer: Option<&'a str>,
     pub seq: Option<u64>,
@@ -37,7 +37,7 @@ pub struct Send<'a> {
 
 /// A request to commit an offset.
 pub struct Commit<'a> {
-    pub entry: &'a Of,
+    pub entry: &'a LogEntry,
     pub group: &'a str,
     pub offset: u64,
     pub transaction: Option<&'a str>,
@@ -53,7 +53,7 @@ impl Commit<'_> {
 
 /// An answered read of a committed offset.
 pub struct Assign<'a> {
-    pub entry: &'a Of,
+    pub entry: &'a LogEntry,
     pub group: &'a str,
     pub offset: Option<u64>,
     pub end: Option<u64>,
@@ -61,7 +61,7 @@ pub struct Assign<'a> {
 
 /// An answered read of a group's effects.
 pub struct Sum<'a> {
-    pub entry: &'a Of,
+    pub entry: &'a LogEntry,
     pub group: &'a str,
     pub offset: u64,
     pub total: u64,
@@ -69,7 +69,7 @@ pub struct Sum<'a> {
 
 /// An answered poll.
 pub struct Poll<'a> {
-    pub entry: &'a Of,
+    pub entry: &'a LogEntry,
     /// The first offset that the poll covers; `None` if it is unknown.
     pub from: Option<u64>,
     /// The consumer's previous poll, if that determined the first offset.
@@ -105,7 +105,7 @@ impl Poll<'_> {
 pub struct Log<'a> {
     pub messages: BTreeMap<&'a str, Message<'a>>,
     /// The message at each offset, with the first operation that reported it.
-    pub at: BTreeMap<u64, (&'a str, &'a Of)>,
+    pub at: BTreeMap<u64, (&'a str, &'a LogEntry)>,
     /// Answered polls, in order of invocation.
     pub polls: Vec<Poll<'a>>,
     /// Committed offsets in order of invocation.
@@ -115,7 +115,7 @@ pub struct Log<'a> {
     pub assigns: Vec<Assign<'a>>,
     pub sums: Vec<Sum<'a>>,
     /// Requests to remove the messages below an offset.
-    pub trims: Vec<(&'a Of, u64)>,
+    pub trims: Vec<(&'a LogEntry, u64)>,
     /// Notes of dead letters, by group and message.
     pub dead_letters: BTreeMap<(&'a str, &'a str), Vec<OpId>>,
     pub retention_ms: Option<u64>,
@@ -148,13 +148,13 @@ impl<'a> Log<'a> {
 #[derive(Default)]
 pub struct Transaction<'a> {
     /// The first request to commit the transaction.
-    pub asked: Option<&'a Of>,
+    pub asked: Option<&'a LogEntry>,
     /// An acknowledged commit.
-    pub committed: Option<&'a Of>,
+    pub committed: Option<&'a LogEntry>,
     /// An acknowledged abort, or a failed commit.
-    pub aborted: Option<&'a Of>,
+    pub aborted: Option<&'a LogEntry>,
     /// An operation that read a message of the transaction.
-    pub seen: Option<&'a Of>,
+    pub seen: Option<&'a LogEntry>,
 }
 
 /// Next offset of each consumer in each log, with the poll that set it. A consumer is identified by its name or its
@@ -173,7 +173,7 @@ pub struct View<'a> {
 
 impl<'a> View<'a> {
     /// Sorts the operations of a history.
-    pub fn of(entries: &'a [Of]) -> View<'a> {
+    pub fn of(entries: &'a [LogEntry]) -> View<'a> {
         let mut view = View::default();
         let mut positions = Positions::new();
         for entry in entries {
@@ -224,7 +224,7 @@ impl<'a> View<'a> {
         self.logs.entry(name).or_default()
     }
 
-    fn add(&mut self, entry: &'a Of, positions: &mut Positions<'a>) {
+    fn add(&mut self, entry: &'a LogEntry, positions: &mut Positions<'a>) {
         match &entry.form {
             LogForm::DeliveryTerms { semantics, dense } => {
                 self.terms = Terms { semantics: *semantics, dense: *dense };
@@ -338,7 +338,7 @@ impl<'a> View<'a> {
 }
 
 fn poll<'a>(
-    entry: &'a Of,
+    entry: &'a LogEntry,
     position: Option<u64>,
     group: Option<&'a str>,
     keys: Option<&'a [String]>,

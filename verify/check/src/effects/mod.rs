@@ -11,25 +11,25 @@ pub use form::EffectForm;
 
 use crate::checkers::CheckResult;
 use crate::history::OpId;
-use crate::ledger::{End, Entry, Found, Ledger};
+use crate::ledger::{End, Entry, Finding, Ledger};
 
 /// A history of requests with idempotency keys, their responses and their effects.
 pub type EffectHistory = Ledger<EffectForm>;
 
-type Of = Entry<EffectForm>;
+type EffectEntry = Entry<EffectForm>;
 
 /// The operations on one key.
 #[derive(Default)]
 struct Key<'a> {
     attempts: Vec<Attempt<'a>>,
     /// Recorded effects: the request and its result.
-    noted: Vec<(&'a Of, &'a str, Option<&'a str>)>,
+    noted: Vec<(&'a EffectEntry, &'a str, Option<&'a str>)>,
     /// Reads of all effects, in the order of their requests.
-    reads: Vec<(&'a Of, &'a [String])>,
+    reads: Vec<(&'a EffectEntry, &'a [String])>,
 }
 
 struct Attempt<'a> {
-    entry: &'a Of,
+    entry: &'a EffectEntry,
     body: &'a str,
     result: Option<&'a str>,
     reused: bool,
@@ -59,7 +59,7 @@ pub fn check_effects(history: &EffectHistory) -> CheckResult {
     found.map_or(CheckResult::Valid, |found| CheckResult::Invalid(found.explained(history)))
 }
 
-fn check(name: &str, key: &Key<'_>, all_noted: bool) -> Option<Found> {
+fn check(name: &str, key: &Key<'_>, all_noted: bool) -> Option<Finding> {
     invented(name, key)
         .or_else(|| repeated(name, key))
         .or_else(|| answers(name, key))
@@ -71,10 +71,10 @@ fn check(name: &str, key: &Key<'_>, all_noted: bool) -> Option<Found> {
 impl<'a> Key<'a> {
     /// Returns every known effect: the operation that shows it, the request, and the position at which it was
     /// known.
-    fn effects(&self) -> impl Iterator<Item = (&'a Of, &'a str)> {
+    fn effects(&self) -> impl Iterator<Item = (&'a EffectEntry, &'a str)> {
         let noted = self.noted.iter().map(|(entry, body, _)| (*entry, *body));
         noted.chain(self.reads.iter().flat_map(|(entry, bodies)| {
-            let entry: &'a Of = entry;
+            let entry: &'a EffectEntry = entry;
             let bodies: &'a [String] = bodies;
             bodies.iter().map(move |body| (entry, body.as_str()))
         }))
@@ -93,26 +93,26 @@ impl<'a> Key<'a> {
 }
 
 /// A request that took effect must have been sent, and at least one of its attempts must not have failed.
-fn invented(name: &str, key: &Key<'_>) -> Option<Found> {
+fn invented(name: &str, key: &Key<'_>) -> Option<Finding> {
     for (seen, body) in key.effects() {
         let asked = || key.attempts.iter().filter(|attempt| attempt.body == body);
         let before = |attempt: &&Attempt<'_>| attempt.entry.invoked.position < seen.known_at();
         if !asked().any(|attempt| before(&attempt)) {
             let text = format!("{body:?} took effect under key {name:?}, before or without a request.");
             let shown = asked().take(1).map(|attempt| attempt.entry.id).chain([seen.id]).collect();
-            return Some(Found { anomaly: "invented-effect", text, shown, culprits: 1 });
+            return Some(Finding { anomaly: "invented-effect", text, shown, culprits: 1 });
         }
         if !asked().filter(before).any(|attempt| attempt.entry.possible()) {
             let text = format!("{body:?} took effect under key {name:?}, and every attempt at it failed.");
             let shown = asked().filter(before).map(|attempt| attempt.entry.id).chain([seen.id]).collect();
-            return Some(Found { anomaly: "failed-effect", text, shown, culprits: 1 });
+            return Some(Finding { anomaly: "failed-effect", text, shown, culprits: 1 });
         }
     }
     None
 }
 
 /// A key must have at most one effect.
-fn repeated(name: &str, key: &Key<'_>) -> Option<Found> {
+fn repeated(name: &str, key: &Key<'_>) -> Option<Finding> {
     let twice = |first: OpId, second: OpId, bodies: (&str, &str)| {
         let (anomaly, text) = if bodies.0 == bodies.1 {
             ("repeated-effect", format!("{:?} took effect twice under key {name:?}.", bodies.0))
@@ -124,7 +124,7 @@ fn repeated(name: &str, key: &Key<'_>) -> Option<Found> {
             ("reused-key-carried-out", text)
         };
         let shown = key.asker(bodies.0).chain(key.asker(bodies.1)).chain([first, second]).collect();
-        Some(Found { anomaly, text, shown, culprits: 1 })
+        Some(Finding { anomaly, text, shown, culprits: 1 })
     };
     if let [(first, body, _), (second, other, _), ..] = &key.noted[..] {
         return twice(first.id, second.id, (body, other));
@@ -140,7 +140,7 @@ fn repeated(name: &str, key: &Key<'_>) -> Option<Found> {
 }
 
 /// All responses under a key must be the same, and belong to the request that took effect.
-fn answers(name: &str, key: &Key<'_>) -> Option<Found> {
+fn answers(name: &str, key: &Key<'_>) -> Option<Finding> {
     let mut acknowledged = key.acknowledged();
     let first = acknowledged.next()?;
     if let Some(other) = acknowledged.find(|other| other.body != first.body) {
@@ -149,13 +149,13 @@ fn answers(name: &str, key: &Key<'_>) -> Option<Found> {
             first.body, other.body
         );
         let shown = vec![first.entry.id, other.entry.id];
-        return Some(Found { anomaly: "reused-key-carried-out", text, shown, culprits: 1 });
+        return Some(Finding { anomaly: "reused-key-carried-out", text, shown, culprits: 1 });
     }
     if let Some((seen, body)) = key.effects().find(|(_, body)| *body != first.body) {
         let text =
             format!("{:?} is acknowledged under key {name:?}, under which {body:?} took effect.", first.body);
         let shown = key.asker(body).chain([first.entry.id, seen.id]).collect();
-        return Some(Found { anomaly: "reused-key-carried-out", text, shown, culprits: 1 });
+        return Some(Finding { anomaly: "reused-key-carried-out", text, shown, culprits: 1 });
     }
     let reported = key.acknowledged().filter_map(|attempt| Some((attempt.entry.id, attempt.result?)));
     let noted = key.noted.iter().filter_map(|(entry, _, result)| Some((entry.id, (*result)?)));
@@ -164,11 +164,11 @@ fn answers(name: &str, key: &Key<'_>) -> Option<Found> {
     let (other_id, other) = results.find(|(_, other)| *other != result)?;
     let text = format!("key {name:?} has two answers, {result:?} and {other:?}.");
     let shown = key.asker(first.body).chain([id, other_id]).collect();
-    Some(Found { anomaly: "different-answers", text, shown, culprits: 1 })
+    Some(Finding { anomaly: "different-answers", text, shown, culprits: 1 })
 }
 
 /// A node may only reject a key as used if another request used it.
-fn refusals(name: &str, key: &Key<'_>) -> Option<Found> {
+fn refusals(name: &str, key: &Key<'_>) -> Option<Finding> {
     for refused in key.attempts.iter().filter(|attempt| attempt.reused) {
         let own =
             key.acknowledged().find(|attempt| attempt.body == refused.body).map(|attempt| attempt.entry);
@@ -184,26 +184,27 @@ fn refusals(name: &str, key: &Key<'_>) -> Option<Found> {
         }
         let text = format!("key {name:?} is refused as another's, and is that of {:?}.", refused.body);
         let shown = key.asker(refused.body).chain(own.map(|own| own.id)).chain([refused.entry.id]).collect();
-        return Some(Found { anomaly: "refused-without-reuse", text, shown, culprits: 1 });
+        return Some(Finding { anomaly: "refused-without-reuse", text, shown, culprits: 1 });
     }
     None
 }
 
 /// An effect that was acknowledged or seen must be in all later reads.
-fn lost(name: &str, key: &Key<'_>) -> Option<Found> {
+fn lost(name: &str, key: &Key<'_>) -> Option<Finding> {
     let acknowledged = key.acknowledged().map(|attempt| (attempt.entry, attempt.body));
     let (first, body) = acknowledged.chain(key.effects()).min_by_key(|(entry, _)| entry.known_at())?;
-    let without =
-        |(read, bodies): &&(&Of, &[String])| read.invoked.position > first.known_at() && bodies.is_empty();
+    let without = |(read, bodies): &&(&EffectEntry, &[String])| {
+        read.invoked.position > first.known_at() && bodies.is_empty()
+    };
     let (read, _) = key.reads.iter().find(without)?;
     let text = format!("{body:?} was visible or acknowledged under key {name:?}, and is missing later.");
     let shown = key.asker(body).chain([first.id, read.id]).collect();
-    Some(Found { anomaly: "lost-effect", text, shown, culprits: 1 })
+    Some(Finding { anomaly: "lost-effect", text, shown, culprits: 1 })
 }
 
 /// If the history records every effect, each acknowledged request must have one.
-fn unnoted(name: &str, key: &Key<'_>) -> Option<Found> {
+fn unnoted(name: &str, key: &Key<'_>) -> Option<Finding> {
     let first = key.acknowledged().next().filter(|_| key.noted.is_empty())?;
     let text = format!("{:?} is acknowledged under key {name:?}, and never took effect.", first.body);
-    Some(Found { anomaly: "lost-effect", text, shown: vec![first.entry.id], culprits: 1 })
+    Some(Finding { anomaly: "lost-effect", text, shown: vec![first.entry.id], culprits: 1 })
 }

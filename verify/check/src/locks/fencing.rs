@@ -8,14 +8,14 @@
 
 use std::collections::BTreeMap;
 
-use super::{LockForm, Of};
+use super::{LockEntry, LockForm};
 use crate::history::OpId;
-use crate::ledger::{End, Found};
+use crate::ledger::{End, Finding};
 
 /// A write and the reads that saw its value.
 struct Cluster<'a> {
     /// The write; `None` for the state before any write.
-    write: Option<&'a Of>,
+    write: Option<&'a LockEntry>,
     token: Option<u64>,
     /// Position and number of the operation that ended first.
     ended: (usize, OpId),
@@ -30,9 +30,9 @@ struct Cluster<'a> {
 /// If the history does not show which of several writes a read saw.
 pub fn check(
     resource: &str,
-    entries: &[&Of],
+    entries: &[&LockEntry],
     grants: &[(usize, u64, OpId)],
-) -> Result<Option<Found>, String> {
+) -> Result<Option<Finding>, String> {
     let clusters = match clusters(resource, entries)? {
         Ok(clusters) => clusters,
         Err(found) => return Ok(Some(found)),
@@ -44,9 +44,12 @@ pub fn check(
 }
 
 /// Returns the clusters of all operations that certainly took effect.
-fn clusters<'a>(resource: &str, entries: &[&'a Of]) -> Result<Result<Vec<Cluster<'a>>, Found>, String> {
-    let mut writes: BTreeMap<&str, Vec<&'a Of>> = BTreeMap::new();
-    let mut seen: BTreeMap<Option<&str>, Vec<&'a Of>> = BTreeMap::new();
+fn clusters<'a>(
+    resource: &str,
+    entries: &[&'a LockEntry],
+) -> Result<Result<Vec<Cluster<'a>>, Finding>, String> {
+    let mut writes: BTreeMap<&str, Vec<&'a LockEntry>> = BTreeMap::new();
+    let mut seen: BTreeMap<Option<&str>, Vec<&'a LockEntry>> = BTreeMap::new();
     for entry in entries {
         match &entry.form {
             LockForm::GuardedWrite { value, .. } => writes.entry(value).or_default().push(entry),
@@ -75,7 +78,7 @@ fn clusters<'a>(resource: &str, entries: &[&'a Of]) -> Result<Result<Vec<Cluster
         }
         let read = reads[0];
         let found =
-            |anomaly, text| Ok(Err(Found { anomaly, text, shown: vec![write.id, read.id], culprits: 1 }));
+            |anomaly, text| Ok(Err(Finding { anomaly, text, shown: vec![write.id, read.id], culprits: 1 }));
         if write.end() == End::Fail {
             return found(
                 "fenced-write-seen",
@@ -85,31 +88,31 @@ fn clusters<'a>(resource: &str, entries: &[&'a Of]) -> Result<Result<Vec<Cluster
         if let Some(early) = reads.iter().find(|read| read.known_at() < write.invoked.position) {
             let text = format!("{value:?} is read, and written only after that.");
             let shown = vec![write.id, early.id];
-            return Ok(Err(Found { anomaly: "invented", text, shown, culprits: 1 }));
+            return Ok(Err(Finding { anomaly: "invented", text, shown, culprits: 1 }));
         }
         clusters.push(cluster(Some(write), token(write), &reads));
     }
     if let Some((value, reads)) = seen.into_iter().next() {
         let text =
             format!("{:?} was read, but no client wrote it to {resource:?}.", value.unwrap_or_default());
-        return Ok(Err(Found { anomaly: "invented", text, shown: vec![reads[0].id], culprits: 1 }));
+        return Ok(Err(Finding { anomaly: "invented", text, shown: vec![reads[0].id], culprits: 1 }));
     }
     Ok(Ok(clusters))
 }
 
-fn token(write: &Of) -> Option<u64> {
+fn token(write: &LockEntry) -> Option<u64> {
     match write.form {
         LockForm::GuardedWrite { token, .. } => Some(token),
         _ => None,
     }
 }
 
-fn alone<'a>(write: &'a Of) -> Cluster<'a> {
+fn alone<'a>(write: &'a LockEntry) -> Cluster<'a> {
     cluster(Some(write), token(write), &[])
 }
 
 /// Builds a cluster. The cluster without a write is the state at the start of the history, so it precedes everything.
-fn cluster<'a>(write: Option<&'a Of>, token: Option<u64>, reads: &[&'a Of]) -> Cluster<'a> {
+fn cluster<'a>(write: Option<&'a LockEntry>, token: Option<u64>, reads: &[&'a LockEntry]) -> Cluster<'a> {
     let all = || write.iter().chain(reads);
     let ended = all().map(|entry| (entry.known_at(), entry.id)).min();
     let began = all().map(|entry| (entry.invoked.position, entry.id)).max();
@@ -121,7 +124,7 @@ fn cluster<'a>(write: Option<&'a Of>, token: Option<u64>, reads: &[&'a Of]) -> C
 }
 
 /// Writes must take effect in the order of their revisions, as far as these are known.
-fn by_revision(resource: &str, entries: &[&Of]) -> Option<Found> {
+fn by_revision(resource: &str, entries: &[&LockEntry]) -> Option<Finding> {
     let mut reported: Vec<(u64, u64, OpId)> = Vec::new();
     for entry in entries {
         if let LockForm::GuardedWrite { token, revision: Some(revision), .. } = entry.form {
@@ -144,12 +147,12 @@ fn by_revision(resource: &str, entries: &[&Of]) -> Option<Found> {
     None
 }
 
-fn stale(text: String, shown: Vec<OpId>) -> Found {
-    Found { anomaly: "stale-token-accepted", text, shown, culprits: 1 }
+fn stale(text: String, shown: Vec<OpId>) -> Finding {
+    Finding { anomaly: "stale-token-accepted", text, shown, culprits: 1 }
 }
 
 /// A resource must not accept a write under a token after a greater token was granted.
-fn against_grants(resource: &str, entries: &[&Of], grants: &[(usize, u64, OpId)]) -> Option<Found> {
+fn against_grants(resource: &str, entries: &[&LockEntry], grants: &[(usize, u64, OpId)]) -> Option<Finding> {
     let mut grants: Vec<_> = grants.to_vec();
     grants.sort_unstable();
     let (mut grants, mut greatest) = (grants.into_iter().peekable(), None);
@@ -171,7 +174,7 @@ fn against_grants(resource: &str, entries: &[&Of], grants: &[(usize, u64, OpId)]
 }
 
 /// A cluster must not come after a cluster with a greater token.
-fn against_tokens(resource: &str, clusters: &[Cluster<'_>]) -> Option<Found> {
+fn against_tokens(resource: &str, clusters: &[Cluster<'_>]) -> Option<Finding> {
     let mut sorted: Vec<&Cluster<'_>> = clusters.iter().collect();
     sorted.sort_by_key(|cluster| std::cmp::Reverse(cluster.token));
     // Of the clusters with a greater token, the one with the earliest end of an operation.
@@ -195,7 +198,7 @@ fn earlier<'a, 'b>(one: Option<&'a Cluster<'b>>, other: Option<&'a Cluster<'b>>)
 }
 
 /// Describes the contradiction of two clusters. `before` has the greater token but comes first.
-fn contradiction(resource: &str, before: &Cluster<'_>, after: &Cluster<'_>) -> Found {
+fn contradiction(resource: &str, before: &Cluster<'_>, after: &Cluster<'_>) -> Finding {
     let greater = before.token.unwrap_or(0);
     let shown = |culprit: OpId| {
         let writes = before.write.iter().chain(after.write.iter()).map(|write| write.id);
@@ -216,17 +219,17 @@ fn contradiction(resource: &str, before: &Cluster<'_>, after: &Cluster<'_>) -> F
                 "a write to {resource:?} under token {token} was read after a write under token {greater} was \
                  visible."
             );
-            Found { anomaly: "stale-token-seen", text, shown: shown(after.began.1), culprits: 1 }
+            Finding { anomaly: "stale-token-seen", text, shown: shown(after.began.1), culprits: 1 }
         }
         (None, _) => {
             let text = format!("{resource:?} is read as never written, after a write took effect.");
-            Found { anomaly: "stale-read", text, shown: shown(after.began.1), culprits: 1 }
+            Finding { anomaly: "stale-read", text, shown: shown(after.began.1), culprits: 1 }
         }
     }
 }
 
 /// Two clusters with the same token must not each precede the other.
-fn against_time(resource: &str, clusters: &[Cluster<'_>]) -> Option<Found> {
+fn against_time(resource: &str, clusters: &[Cluster<'_>]) -> Option<Finding> {
     let mut of_token: BTreeMap<Option<u64>, Vec<&Cluster<'_>>> = BTreeMap::new();
     for cluster in clusters {
         of_token.entry(cluster.token).or_default().push(cluster);
@@ -249,7 +252,7 @@ fn against_time(resource: &str, clusters: &[Cluster<'_>]) -> Option<Found> {
             let text = format!("{resource:?} is read as it was before what had been written or read since.");
             let writes = zone.write.iter().chain(other.write.iter()).map(|write| write.id);
             let shown = writes.chain([zone.ended.1, other.ended.1, other.began.1, zone.began.1]).collect();
-            return Some(Found { anomaly: "stale-read", text, shown, culprits: 1 });
+            return Some(Finding { anomaly: "stale-read", text, shown, culprits: 1 });
         }
     }
     None

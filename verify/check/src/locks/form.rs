@@ -7,7 +7,7 @@ use crate::ledger::{End, Form, Kind};
 /// Rule by which a resource rejects a write.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum FencedBy {
+pub enum FencingRule {
     /// The resource knows the greatest token with which it was written.
     #[default]
     Writes,
@@ -29,7 +29,7 @@ pub enum LockForm {
         clock_error_per_mille: u64,
         /// Rule by which resources reject writes.
         #[serde(default)]
-        fenced_by: FencedBy,
+        fenced_by: FencingRule,
     },
     /// Acquire a lock.
     Acquire {
@@ -150,8 +150,8 @@ impl Form for LockForm {
         match self {
             LockForm::LockTerms { clock_error_per_mille, fenced_by } => {
                 let by = match fenced_by {
-                    FencedBy::Writes => "the greatest token that wrote",
-                    FencedBy::Holder => "the holder's token",
+                    FencingRule::Writes => "the greatest token that wrote",
+                    FencingRule::Holder => "the holder's token",
                 };
                 format!("clocks err by {clock_error_per_mille} per mille, resources know {by}")
             }

@@ -5,21 +5,21 @@
 
 use std::collections::BTreeMap;
 
-use super::{LockForm, Of};
+use super::{LockEntry, LockForm};
 use crate::history::OpId;
-use crate::ledger::{End, Found};
+use crate::ledger::{End, Finding};
 
 /// One period for which a process holds the lock, with or without a token.
 struct Tenure<'a> {
     token: Option<u64>,
-    acquire: &'a Of,
+    acquire: &'a LockEntry,
     /// The latest promised end in microseconds, with the response that promised it. Without a token and a time, the
     /// period has no end.
-    promise: (u64, &'a Of),
+    promise: (u64, &'a LockEntry),
     /// The first release that may have taken effect.
-    release: Option<&'a Of>,
+    release: Option<&'a LockEntry>,
     /// A release that took effect.
-    released: Option<&'a Of>,
+    released: Option<&'a LockEntry>,
 }
 
 impl Tenure<'_> {
@@ -35,7 +35,7 @@ impl Tenure<'_> {
 }
 
 /// Checks one lock.
-pub fn check(entries: &[&Of], clock_error_per_mille: u64) -> Option<Found> {
+pub fn check(entries: &[&LockEntry], clock_error_per_mille: u64) -> Option<Finding> {
     match tenures(entries, clock_error_per_mille) {
         Err(found) => Some(found),
         Ok(tenures) => {
@@ -51,12 +51,12 @@ pub fn check(entries: &[&Of], clock_error_per_mille: u64) -> Option<Found> {
 }
 
 /// Returns all periods in the order of their responses. Fails if two processes got the same token.
-fn tenures<'a>(entries: &[&'a Of], clock_error_per_mille: u64) -> Result<Vec<Tenure<'a>>, Found> {
-    let until = |entry: &Of, ttl_ms: u64| {
+fn tenures<'a>(entries: &[&'a LockEntry], clock_error_per_mille: u64) -> Result<Vec<Tenure<'a>>, Finding> {
+    let until = |entry: &LockEntry, ttl_ms: u64| {
         let lives_us = u128::from(ttl_ms) * u128::from(1_000 - clock_error_per_mille);
         entry.invoked.time_us.saturating_add(u64::try_from(lives_us).unwrap_or(u64::MAX))
     };
-    let mut ended: Vec<&'a Of> = entries.to_vec();
+    let mut ended: Vec<&'a LockEntry> = entries.to_vec();
     ended.sort_by_key(|entry| entry.known_at());
     let mut tenures: Vec<Tenure<'a>> = Vec::new();
     // The latest period of each token, or of each process without a token.
@@ -112,13 +112,13 @@ fn tenures<'a>(entries: &[&'a Of], clock_error_per_mille: u64) -> Result<Vec<Ten
     Ok(tenures)
 }
 
-fn later<'a>(one: (u64, &'a Of), other: (u64, &'a Of)) -> (u64, &'a Of) {
+fn later<'a>(one: (u64, &'a LockEntry), other: (u64, &'a LockEntry)) -> (u64, &'a LockEntry) {
     if other.0 > one.0 { other } else { one }
 }
 
 /// Two processes must not get the same token, and one process must not get it again after a release. A process that
 /// acquires a lock it already holds gets its token again.
-fn shared(token: u64, before: &Tenure<'_>, entry: &Of) -> Result<(), Found> {
+fn shared(token: u64, before: &Tenure<'_>, entry: &LockEntry) -> Result<(), Finding> {
     let anew = before.released.filter(|released| released.known_at() < entry.invoked.position);
     if before.acquire.process == entry.process && anew.is_none() {
         return Ok(());
@@ -128,13 +128,13 @@ fn shared(token: u64, before: &Tenure<'_>, entry: &Of) -> Result<(), Found> {
         None => format!("token {token} was granted to two holders."),
     };
     let shown = anew.map(|release| release.id).into_iter().chain([before.acquire.id, entry.id]).collect();
-    Err(Found { anomaly: "shared-token", text, shown, culprits: 2 })
+    Err(Finding { anomaly: "shared-token", text, shown, culprits: 2 })
 }
 
 /// Determines the first release of each period that may have taken effect.
-fn releases<'a>(entries: &[&'a Of], tenures: &mut [Tenure<'a>]) {
-    let mut of_token: BTreeMap<u64, &'a Of> = BTreeMap::new();
-    let mut of_process: BTreeMap<u64, Vec<&'a Of>> = BTreeMap::new();
+fn releases<'a>(entries: &[&'a LockEntry], tenures: &mut [Tenure<'a>]) {
+    let mut of_token: BTreeMap<u64, &'a LockEntry> = BTreeMap::new();
+    let mut of_process: BTreeMap<u64, Vec<&'a LockEntry>> = BTreeMap::new();
     for entry in entries.iter().copied().filter(|entry| entry.possible()) {
         match entry.form {
             LockForm::Release { token: Some(token), .. } => {
@@ -157,8 +157,8 @@ fn releases<'a>(entries: &[&'a Of], tenures: &mut [Tenure<'a>]) {
 }
 
 /// A token must be greater than all tokens that were granted before its request.
-fn backwards(entries: &[&Of]) -> Option<Found> {
-    let token = |entry: &Of| match entry.form {
+fn backwards(entries: &[&LockEntry]) -> Option<Finding> {
+    let token = |entry: &LockEntry| match entry.form {
         LockForm::Acquire { token, .. } => token,
         _ => None,
     };
@@ -178,7 +178,7 @@ fn backwards(entries: &[&Of]) -> Option<Found> {
         if let Some((earlier, id)) = greatest
             && later < earlier
         {
-            return Some(Found {
+            return Some(Finding {
                 anomaly: "tokens-backwards",
                 text: format!("token {later} was granted after token {earlier} had been granted."),
                 shown: vec![id, entry.id],
@@ -191,9 +191,9 @@ fn backwards(entries: &[&Of]) -> Option<Found> {
 
 /// A lock must not be kept alive under its token after it was granted under a greater token, or after it was
 /// released.
-fn kept_after_loss(entries: &[&Of]) -> Option<Found> {
+fn kept_after_loss(entries: &[&LockEntry]) -> Option<Finding> {
     // Responses that had arrived before the present request: the greatest granted token, and the released tokens.
-    let mut ended: Vec<&Of> = entries.iter().copied().filter(|entry| entry.ok().is_some()).collect();
+    let mut ended: Vec<&LockEntry> = entries.iter().copied().filter(|entry| entry.ok().is_some()).collect();
     ended.sort_by_key(|entry| entry.known_at());
     let (mut ended, mut greatest, mut released) = (ended.into_iter().peekable(), None, BTreeMap::new());
     for entry in entries {
@@ -216,11 +216,21 @@ fn kept_after_loss(entries: &[&Of]) -> Option<Found> {
             && other > token
         {
             let text = format!("token {token} was kept alive, after token {other} had been granted.");
-            return Some(Found { anomaly: "kept-after-loss", text, shown: vec![id, entry.id], culprits: 1 });
+            return Some(Finding {
+                anomaly: "kept-after-loss",
+                text,
+                shown: vec![id, entry.id],
+                culprits: 1,
+            });
         }
         if let Some(id) = released.get(&token) {
             let text = format!("token {token} was kept alive, after it was released.");
-            return Some(Found { anomaly: "kept-after-loss", text, shown: vec![*id, entry.id], culprits: 1 });
+            return Some(Finding {
+                anomaly: "kept-after-loss",
+                text,
+                shown: vec![*id, entry.id],
+                culprits: 1,
+            });
         }
     }
     None
@@ -228,7 +238,7 @@ fn kept_after_loss(entries: &[&Of]) -> Option<Found> {
 
 /// The lock must not be granted under a greater token while it is promised under a smaller one. The periods are in
 /// the order of their tokens.
-fn granted_while_promised(tenures: &[&Tenure<'_>]) -> Option<Found> {
+fn granted_while_promised(tenures: &[&Tenure<'_>]) -> Option<Finding> {
     let mut longest: Option<&Tenure<'_>> = None;
     for tenure in tenures {
         if let Some(before) = longest
@@ -242,7 +252,7 @@ fn granted_while_promised(tenures: &[&Tenure<'_>]) -> Option<Found> {
                 before.token.unwrap_or(0),
             );
             let shown = vec![before.acquire.id, promise.id, tenure.acquire.id];
-            return Some(Found { anomaly: "granted-while-promised", text, shown, culprits: 1 });
+            return Some(Finding { anomaly: "granted-while-promised", text, shown, culprits: 1 });
         }
         if longest.is_none_or(|longest| longest.until_us() < tenure.until_us()) {
             longest = Some(tenure);
@@ -252,7 +262,7 @@ fn granted_while_promised(tenures: &[&Tenure<'_>]) -> Option<Found> {
 }
 
 /// Two processes must not hold the lock at once without tokens to distinguish them.
-fn overlapping(mut tenures: Vec<&Tenure<'_>>) -> Option<Found> {
+fn overlapping(mut tenures: Vec<&Tenure<'_>>) -> Option<Finding> {
     tenures.sort_by_key(|tenure| tenure.acquire.known_at());
     // The period with the latest end, and the latest one of any other process.
     let (mut longest, mut second): (Option<&Tenure<'_>>, Option<&Tenure<'_>>) = (None, None);
@@ -269,7 +279,12 @@ fn overlapping(mut tenures: Vec<&Tenure<'_>>) -> Option<Found> {
                 "two clients hold the lock at the same time, and no fencing tokens protect the resource."
                     .to_owned();
             let shown = ended.into_iter().chain([before.acquire.id, before.promise.1.id, tenure.acquire.id]);
-            return Some(Found { anomaly: "overlapping-holders", text, shown: shown.collect(), culprits: 1 });
+            return Some(Finding {
+                anomaly: "overlapping-holders",
+                text,
+                shown: shown.collect(),
+                culprits: 1,
+            });
         }
         if longest.is_none_or(|longest| longest.until_us() <= tenure.until_us()) {
             second = if longest.as_ref().is_some_and(same) { second } else { longest };

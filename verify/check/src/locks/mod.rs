@@ -12,31 +12,31 @@ mod leases;
 
 use std::collections::BTreeMap;
 
-pub use form::{FencedBy, LockForm};
+pub use form::{FencingRule, LockForm};
 
 use crate::checkers::CheckResult;
 use crate::history::OpId;
-use crate::ledger::{Entry, Found, Ledger};
+use crate::ledger::{Entry, Finding, Ledger};
 
 /// A history of requests to locks and guarded resources, and the responses.
 pub type LockHistory = Ledger<LockForm>;
 
-type Of = Entry<LockForm>;
+type LockEntry = Entry<LockForm>;
 
 /// Returns the rules of a history, or the defaults if the history states none.
-fn terms(history: &LockHistory) -> (u64, FencedBy) {
+fn terms(history: &LockHistory) -> (u64, FencingRule) {
     match history.entries().first().map(|entry| &entry.form) {
         Some(LockForm::LockTerms { clock_error_per_mille, fenced_by }) => {
             (*clock_error_per_mille, *fenced_by)
         }
-        _ => (0, FencedBy::default()),
+        _ => (0, FencingRule::default()),
     }
 }
 
 /// Checks that each lock has one holder at a time. The time is that of sorting the operations.
 pub fn check_locks(history: &LockHistory) -> CheckResult {
     let (clock_error_per_mille, _) = terms(history);
-    let mut locks: BTreeMap<&str, Vec<&Of>> = BTreeMap::new();
+    let mut locks: BTreeMap<&str, Vec<&LockEntry>> = BTreeMap::new();
     for entry in history.entries() {
         if let LockForm::Acquire { lock, .. }
         | LockForm::KeepAlive { lock, .. }
@@ -53,14 +53,14 @@ pub fn check_locks(history: &LockHistory) -> CheckResult {
 /// operations.
 pub fn check_fencing(history: &LockHistory) -> CheckResult {
     let (_, fenced_by) = terms(history);
-    let mut resources: BTreeMap<(&str, &str), Vec<&Of>> = BTreeMap::new();
+    let mut resources: BTreeMap<(&str, &str), Vec<&LockEntry>> = BTreeMap::new();
     let mut grants: BTreeMap<&str, Vec<(usize, u64, OpId)>> = BTreeMap::new();
     for entry in history.entries() {
         match &entry.form {
             LockForm::GuardedWrite { lock, resource, .. } | LockForm::GuardedRead { lock, resource, .. } => {
                 resources.entry((lock, resource)).or_default().push(entry);
             }
-            LockForm::Acquire { lock, token: Some(token), .. } if fenced_by == FencedBy::Holder => {
+            LockForm::Acquire { lock, token: Some(token), .. } if fenced_by == FencingRule::Holder => {
                 let granted = (entry.known_at(), *token, entry.id);
                 grants.entry(lock).or_default().push(granted);
             }
@@ -78,6 +78,6 @@ pub fn check_fencing(history: &LockHistory) -> CheckResult {
     CheckResult::Valid
 }
 
-fn result_of(history: &LockHistory, found: Option<Found>) -> CheckResult {
+fn result_of(history: &LockHistory, found: Option<Finding>) -> CheckResult {
     found.map_or(CheckResult::Valid, |found| CheckResult::Invalid(found.explained(history)))
 }

@@ -14,7 +14,7 @@ use std::fmt;
 use crate::facts::Facts;
 use crate::history::{Action, History, Op, OpId};
 use crate::linearizable::{Verdict, check_linearizable};
-use crate::staleness::{Ages, StalenessVerdict, check_staleness};
+use crate::staleness::{AgeBounds, StalenessVerdict, check_staleness};
 use crate::strong::strong_part;
 use crate::terms::Level;
 
@@ -127,7 +127,7 @@ pub fn check_receipts(history: &History, slack_ms: u64, budget: u64) -> ReceiptV
     if let Some(violation) = simple.or_else(|| pairs::check(&facts)) {
         return ReceiptVerdict::Invalid(violation);
     }
-    let staleness = match check_staleness(history, Ages::Reported, slack_ms, budget) {
+    let staleness = match check_staleness(history, AgeBounds::Reported, slack_ms, budget) {
         StalenessVerdict::Invalid(found) => {
             return ReceiptVerdict::Invalid(ReceiptViolation {
                 claim: Claim::Staleness,

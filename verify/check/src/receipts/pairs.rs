@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::facts::{Facts, Shown};
+use crate::facts::{Facts, ObservedVersion};
 use crate::history::{Action, Answer, Op, OpId};
 use crate::receipt::{Hlc, Receipt, Role};
 use crate::terms::Level;
@@ -136,9 +136,9 @@ fn states(facts: &Facts<'_>) -> Option<ReceiptViolation> {
             continue;
         };
         let missed = match facts.shown[op.id.0] {
-            Shown::Version(shown) => facts.revision(shown).is_some_and(|shown| shown < *newest),
+            ObservedVersion::Version(shown) => facts.revision(shown).is_some_and(|shown| shown < *newest),
             // A delete with an unknown revision may be between the two.
-            Shown::Absent => {
+            ObservedVersion::Absent => {
                 let unknown = |delete: &&OpId| facts.revision(**delete).is_none();
                 facts.is_value(*change) && !facts.deletes(key).iter().any(|delete| unknown(&delete))
             }

@@ -1,7 +1,7 @@
 //! Legend: samples of the colours and borders of a drawing, with their meaning.
 
-use super::{Arrow, CHARACTER, Look, MARGIN, look, rim};
-use crate::recorded::Ending;
+use super::{Arrow, BarStyle, CHARACTER, MARGIN, look, rim};
+use crate::recorded::OpEnd;
 
 /// Height of the legend.
 pub(super) const HEIGHT: usize = 52;
@@ -10,11 +10,11 @@ const SAMPLE_HIGH: usize = 12;
 /// Distances from a sample to its meaning, and from there to the next sample.
 const GAPS: (usize, usize) = (6, 20);
 
-const SAMPLES: [(Ending, bool, &str); 4] = [
-    (Ending::Ok, false, "was answered"),
-    (Ending::Ok, true, "contradicts"),
-    (Ending::Failed, false, "failed: has no effect"),
-    (Ending::Unknown, false, "unknown: may have an effect, even later"),
+const SAMPLES: [(OpEnd, bool, &str); 4] = [
+    (OpEnd::Ok, false, "was answered"),
+    (OpEnd::Ok, true, "contradicts"),
+    (OpEnd::Failed, false, "failed: has no effect"),
+    (OpEnd::Unknown, false, "unknown: may have an effect, even later"),
 ];
 const ARROW: &str = "has to come before";
 const REASONS: &str = "ww: overwrote it, wr: saw it, rw: saw what was overwritten.";
@@ -41,7 +41,7 @@ pub(super) fn draw(top: usize, arrows: &[Arrow]) -> Vec<String> {
         *x += step(meaning);
     };
     for (ending, culprit, meaning) in SAMPLES {
-        let Look { fill, stroke, dashes, .. } = look(ending, culprit);
+        let BarStyle { fill, stroke, dashes, .. } = look(ending, culprit);
         let outline = rim(ending, x, x + SAMPLE, top, bottom);
         let sample =
             format!(r#"<path d="{outline}" fill="{fill}" stroke="{stroke}" stroke-width="1.5"{dashes}/>"#);

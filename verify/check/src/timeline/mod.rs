@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 
 use crate::checkers::Counterexample;
 use crate::history::OpId;
-use crate::recorded::{Described, Ending, Recorded};
+use crate::recorded::{AnyHistory, OpDescription, OpEnd};
 pub use arrows::Arrow;
 use arrows::Routes;
 use text::{escape, times, what, wrap};
@@ -49,11 +49,11 @@ struct Lane {
 }
 
 /// Draws a counterexample as a self-contained SVG document.
-pub fn timeline(recorded: &Recorded, found: &Counterexample) -> String {
-    let ops: BTreeMap<OpId, Described> =
+pub fn timeline(recorded: &AnyHistory, found: &Counterexample) -> String {
+    let ops: BTreeMap<OpId, OpDescription> =
         found.shown.iter().chain(&found.culprits).map(|&id| (id, recorded.describe(id))).collect();
     // A bar with an unknown end fills its lane, so the process continues in another lane.
-    let lane_of = |op: &Described| {
+    let lane_of = |op: &OpDescription| {
         let open = ops.values().filter(|open| open.process == op.process && open.ended.is_none());
         (op.process, open.filter(|open| open.invoked < op.invoked).count())
     };
@@ -136,40 +136,40 @@ fn summary(found: &Counterexample) -> &str {
 }
 
 /// Returns the text of a bar, without the process, which the lane shows, and without the times, which are below.
-fn lines(op: &Described) -> Vec<String> {
+fn lines(op: &OpDescription) -> Vec<String> {
     let mut lines = wrap(what(&op.text), LINE_MAX, LINES_MAX);
     lines.extend(wrap(times(&op.text), LINE_MAX, 1));
     lines
 }
 
 /// Colours and border of a bar.
-struct Look {
+struct BarStyle {
     class: &'static str,
     fill: &'static str,
     stroke: &'static str,
     dashes: &'static str,
 }
 
-fn look(ending: Ending, culprit: bool) -> Look {
+fn look(ending: OpEnd, culprit: bool) -> BarStyle {
     let (class, fill, stroke) = match (culprit, ending) {
         (true, _) => ("contradicts", "#fde0dd", "#b3261e"),
-        (false, Ending::Failed) => ("failed", "#eeeeee", "#767676"),
-        (false, Ending::Ok | Ending::Unknown) => ("fits", "#e3edf7", "#4a6f94"),
+        (false, OpEnd::Failed) => ("failed", "#eeeeee", "#767676"),
+        (false, OpEnd::Ok | OpEnd::Unknown) => ("fits", "#e3edf7", "#4a6f94"),
     };
-    let dashes = if ending == Ending::Unknown { r#" stroke-dasharray="5 3""# } else { "" };
-    Look { class, fill, stroke, dashes }
+    let dashes = if ending == OpEnd::Unknown { r#" stroke-dasharray="5 3""# } else { "" };
+    BarStyle { class, fill, stroke, dashes }
 }
 
 /// Draws the border of a bar. A bar with an unknown end has no right border.
-fn rim(ending: Ending, left: usize, right: usize, top: usize, bottom: usize) -> String {
+fn rim(ending: OpEnd, left: usize, right: usize, top: usize, bottom: usize) -> String {
     match ending {
-        Ending::Unknown => format!("M{right} {top}H{left}V{bottom}H{right}"),
-        Ending::Ok | Ending::Failed => format!("M{left} {top}H{right}V{bottom}H{left}Z"),
+        OpEnd::Unknown => format!("M{right} {top}H{left}V{bottom}H{right}"),
+        OpEnd::Ok | OpEnd::Failed => format!("M{left} {top}H{right}V{bottom}H{left}Z"),
     }
 }
 
-fn draw(op: &Described, bar: &Bar, lane: &Lane, culprit: bool) -> String {
-    let Look { class, fill, stroke, dashes } = look(op.ending, culprit);
+fn draw(op: &OpDescription, bar: &Bar, lane: &Lane, culprit: bool) -> String {
+    let BarStyle { class, fill, stroke, dashes } = look(op.ending, culprit);
     let (tooltip, outline) = (escape(&op.text), rim(op.ending, bar.left, bar.right, lane.top, lane.bottom));
     let mut element = format!(
         r#"<g class="{class}"><title>{tooltip}</title><path d="{outline}" fill="{fill}" stroke="{stroke}" stroke-width="1.5"{dashes}/>"#
@@ -185,8 +185,8 @@ fn draw(op: &Described, bar: &Bar, lane: &Lane, culprit: bool) -> String {
 
 /// Determines the horizontal place of each event, so that every bar has space for its text. Returns the places by
 /// position, and the right end.
-fn places(ops: &BTreeMap<OpId, Described>, start: usize) -> (BTreeMap<usize, usize>, usize) {
-    let room = |op: &Described| {
+fn places(ops: &BTreeMap<OpId, OpDescription>, start: usize) -> (BTreeMap<usize, usize>, usize) {
+    let room = |op: &OpDescription| {
         lines(op).iter().map(|line| line.chars().count()).max().unwrap_or(0) * CHARACTER + 2 * PADDING
     };
     // For each position, the position at which the operation ending there began, and the width of its bar.

@@ -29,7 +29,7 @@ pub enum Kind {
 
 /// Evidence for a dependency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Why {
+pub enum Evidence {
     /// The order of a list. The number is that of the elements before the dependency.
     List(u32),
     /// The second transaction read the value.
@@ -69,13 +69,13 @@ pub struct Edge {
     pub kind: Kind,
     /// Number of the key; 0 for the order of events.
     pub key: u32,
-    pub why: Why,
+    pub why: Evidence,
 }
 
 impl Edge {
     /// Returns the round in which the edge was inferred; 0 if the history shows it directly.
     pub fn round(&self) -> u32 {
-        if let Why::Inferred { round, .. } = self.why { round } else { 0 }
+        if let Evidence::Inferred { round, .. } = self.why { round } else { 0 }
     }
 }
 
@@ -153,7 +153,7 @@ pub fn node(id: OpId) -> u32 {
 struct Edges(Vec<Edge>);
 
 impl Edges {
-    fn add(&mut self, from: OpId, to: OpId, kind: Kind, key: u32, why: Why) -> Option<()> {
+    fn add(&mut self, from: OpId, to: OpId, kind: Kind, key: u32, why: Evidence) -> Option<()> {
         if from != to {
             self.0.push(Edge { from: node(from), to: node(to), kind, key, why });
         }
@@ -161,8 +161,9 @@ impl Edges {
     }
 
     fn list(&mut self, key: u32, list: &List<'_>) -> Option<()> {
-        let at =
-            |position: usize| Why::List(u32::try_from(position).expect("a list is shorter than a history"));
+        let at = |position: usize| {
+            Evidence::List(u32::try_from(position).expect("a list is shorter than a history"))
+        };
         let end = list.writers.len();
         for (pair, position) in list.writers.windows(2).zip(1..) {
             self.add(pair[0], pair[1], Kind::Ww, key, at(position))?;
@@ -187,22 +188,22 @@ impl Edges {
 
     fn register(&mut self, key: u32, register: &Register<'_>) -> Option<()> {
         // For each version, the transactions known to have overwritten it, with the evidence.
-        let mut overwriters: HashMap<Option<OpId>, Vec<(OpId, Why)>> = HashMap::new();
+        let mut overwriters: HashMap<Option<OpId>, Vec<(OpId, Evidence)>> = HashMap::new();
         let mut revised: Vec<(u64, OpId)> = Vec::new();
         for writer in &register.writers {
             revised.extend(writer.revision.map(|revision| (revision, writer.by)));
             for version in writer.after.iter().filter(|version| **version != Some(writer.by)) {
-                overwriters.entry(*version).or_default().push((writer.by, Why::ReadBefore));
+                overwriters.entry(*version).or_default().push((writer.by, Evidence::ReadBefore));
             }
         }
         revised.sort_unstable();
         for pair in revised.windows(2) {
-            overwriters.entry(Some(pair[0].1)).or_default().push((pair[1].1, Why::Revisions));
+            overwriters.entry(Some(pair[0].1)).or_default().push((pair[1].1, Evidence::Revisions));
         }
         for writer in &register.writers {
             let first = revised.first().is_none_or(|(_, by)| *by == writer.by);
             if writer.after.is_empty() && (first || writer.revision.is_none()) {
-                overwriters.entry(None).or_default().push((writer.by, Why::Absent));
+                overwriters.entry(None).or_default().push((writer.by, Evidence::Absent));
             }
         }
         for (version, writers) in &overwriters {
@@ -214,7 +215,7 @@ impl Edges {
         }
         for &(reader, version) in &register.readings {
             if let Some(writer) = version {
-                self.add(writer, reader, Kind::Wr, key, Why::Seen)?;
+                self.add(writer, reader, Kind::Wr, key, Evidence::Seen)?;
             }
             for &(writer, why) in overwriters.get(&version).into_iter().flatten() {
                 self.add(reader, writer, Kind::Rw, key, why)?;
@@ -237,7 +238,7 @@ impl Edges {
             let ended = transaction.completed.filter(|(_, outcome)| *outcome == Outcome::Committed);
             (transaction.invoked.position, ended.map_or(usize::MAX, |(moment, _)| moment.position))
         };
-        let why = |rule| Why::Inferred { round: 1, rule, split: false };
+        let why = |rule| Evidence::Inferred { round: 1, rule, split: false };
         let mut begins: Vec<(usize, OpId)> =
             register.writers.iter().map(|writer| (span(writer.by).0, writer.by)).collect();
         let mut ends: Vec<(usize, OpId)> =
@@ -283,7 +284,7 @@ impl Edges {
                 frontier.push(id);
             } else {
                 for &from in &frontier {
-                    self.add(from, id, Kind::RealTime, 0, Why::Time)?;
+                    self.add(from, id, Kind::RealTime, 0, Evidence::Time)?;
                 }
                 before.insert(id, frontier.clone());
             }

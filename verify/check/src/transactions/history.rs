@@ -27,13 +27,13 @@ pub enum Step {
         /// The key.
         key: String,
         /// The result; `None` until the transaction is known to have committed.
-        seen: Option<Seen>,
+        seen: Option<ReadResult>,
     },
 }
 
 /// Result of a read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Seen {
+pub enum ReadResult {
     /// A whole list.
     List(Vec<String>),
     /// A register.
@@ -161,7 +161,7 @@ impl TransactionHistory {
                 ));
             }
             let impossible = |step: &Step| match step {
-                Step::Read { seen: Some(Seen::Register { value, revision }), .. } => {
+                Step::Read { seen: Some(ReadResult::Register { value, revision }), .. } => {
                     *revision == Some(0) || (value.is_none() && revision.is_some())
                 }
                 _ => false,
@@ -190,11 +190,13 @@ impl fmt::Display for Step {
             Step::Append { key, value } => write!(f, "append {key:?} {value:?}"),
             Step::Write { key, value } => write!(f, "write {key:?} {value:?}"),
             Step::Read { key, seen: None } => write!(f, "read {key:?}"),
-            Step::Read { key, seen: Some(Seen::List(list)) } => write!(f, "read {key:?} -> {}", Shown(list)),
-            Step::Read { key, seen: Some(Seen::Register { value: None, .. }) } => {
+            Step::Read { key, seen: Some(ReadResult::List(list)) } => {
+                write!(f, "read {key:?} -> {}", ListDisplay(list))
+            }
+            Step::Read { key, seen: Some(ReadResult::Register { value: None, .. }) } => {
                 write!(f, "read {key:?} -> absent")
             }
-            Step::Read { key, seen: Some(Seen::Register { value: Some(value), revision }) } => {
+            Step::Read { key, seen: Some(ReadResult::Register { value: Some(value), revision }) } => {
                 write!(f, "read {key:?} -> {value:?}")?;
                 revision.map_or(Ok(()), |revision| write!(f, " at revision {revision}"))
             }
@@ -203,12 +205,12 @@ impl fmt::Display for Step {
 }
 
 /// Formats a list. Only the last elements are shown.
-pub(crate) struct Shown<'a>(pub(crate) &'a [String]);
+pub(crate) struct ListDisplay<'a>(pub(crate) &'a [String]);
 
 /// Number of elements that are shown.
 const ELEMENTS_SHOWN: usize = 8;
 
-impl fmt::Display for Shown<'_> {
+impl fmt::Display for ListDisplay<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let left_out = self.0.len().saturating_sub(ELEMENTS_SHOWN);
         if left_out == 0 {

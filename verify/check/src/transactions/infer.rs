@@ -14,7 +14,7 @@
 use std::collections::HashMap;
 
 use super::cycles::ALL;
-use super::graph::{Edge, Graph, Kind, Rule, Why, node};
+use super::graph::{Edge, Evidence, Graph, Kind, Rule, node};
 use super::versions::{Key, Versions};
 use super::view::View;
 
@@ -25,7 +25,7 @@ pub const WORDS_MAX: u64 = 4_000_000_000;
 
 /// A key without a complete order of its versions.
 #[derive(Clone, Debug)]
-pub struct Free {
+pub struct UnorderedKey {
     pub key: u32,
     pub writers: Vec<u32>,
     /// Reads of the key: reader and version. A version is given by the place of its writer; `None` is the initial
@@ -34,14 +34,14 @@ pub struct Free {
 }
 
 /// Returns the keys about which something can be inferred.
-pub fn free(versions: &Versions<'_>) -> Vec<Free> {
+pub fn free(versions: &Versions<'_>) -> Vec<UnorderedKey> {
     let mut found = Vec::new();
     for ((_, key), number) in versions.keys.iter().zip(0..) {
         match key {
             // The readers of a list precede the elements that no transaction read, and that is known already.
             Key::List(list) if list.unseen.len() > 1 => {
                 let writers = list.unseen.iter().copied().map(node).collect();
-                found.push(Free { key: number, writers, readings: Vec::new() });
+                found.push(UnorderedKey { key: number, writers, readings: Vec::new() });
             }
             Key::Register(register) if !register.writers.is_empty() => {
                 let writers: Vec<u32> = register.writers.iter().map(|writer| node(writer.by)).collect();
@@ -52,7 +52,7 @@ pub fn free(versions: &Versions<'_>) -> Vec<Free> {
                     Some((node(*reader), version.map_or(Some(None), |place| place.map(Some))?))
                 };
                 let readings = register.readings.iter().filter_map(reading).collect();
-                found.push(Free { key: number, writers, readings });
+                found.push(UnorderedKey { key: number, writers, readings });
             }
             Key::List(_) | Key::Register(_) => {}
         }
@@ -62,7 +62,7 @@ pub fn free(versions: &Versions<'_>) -> Vec<Free> {
 
 /// Result of the inference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Inferred {
+pub enum InferenceResult {
     /// Nothing more follows.
     All,
     /// The dependencies contain a cycle.
@@ -73,24 +73,30 @@ pub enum Inferred {
 
 /// Adds the inferred dependencies to the graph. `round` continues the numbers of rounds, and `words` is the
 /// remaining budget.
-pub fn infer(graph: &mut Graph, free: &[Free], split: bool, round: &mut u32, words: &mut u64) -> Inferred {
+pub fn infer(
+    graph: &mut Graph,
+    free: &[UnorderedKey],
+    split: bool,
+    round: &mut u32,
+    words: &mut u64,
+) -> InferenceResult {
     loop {
         let view = View { graph, kinds: ALL, split, rounds: u32::MAX };
-        let Some(order) = view.sorted() else { return Inferred::Cycle };
+        let Some(order) = view.sorted() else { return InferenceResult::Cycle };
         *round += 1;
         let mut pass = Pass::new(view, &order, free, *round);
         if !pass.all(words) {
-            return Inferred::GaveUp;
+            return InferenceResult::GaveUp;
         }
         let mut more = pass.more;
         more.sort_unstable();
         more.dedup_by_key(|edge| (edge.from, edge.to, edge.kind));
         let before = graph.edges.len();
         if graph.extend(more).is_none() {
-            return Inferred::GaveUp;
+            return InferenceResult::GaveUp;
         }
         if graph.edges.len() == before {
-            return Inferred::All;
+            return InferenceResult::All;
         }
     }
 }
@@ -107,7 +113,7 @@ struct Pass<'g> {
 
 /// The writers of a key, as columns of bits in the order of their commits.
 struct Columns<'g> {
-    free: &'g Free,
+    free: &'g UnorderedKey,
     first: usize,
     /// Writer of each column.
     writers: Vec<u32>,
@@ -116,7 +122,7 @@ struct Columns<'g> {
 }
 
 impl<'g> Pass<'g> {
-    fn new(view: View<'g>, order: &'g [u32], free: &'g [Free], round: u32) -> Pass<'g> {
+    fn new(view: View<'g>, order: &'g [u32], free: &'g [UnorderedKey], round: u32) -> Pass<'g> {
         let mut places = vec![0; order.len()];
         for (&moment, place) in order.iter().zip(0..) {
             places[moment as usize] = place;
@@ -245,7 +251,7 @@ impl<'g> Pass<'g> {
     }
 
     fn edge(&self, from: u32, to: u32, kind: Kind, key: &Columns<'_>, rule: Rule) -> Edge {
-        let why = Why::Inferred { round: self.round, rule, split: self.view.split };
+        let why = Evidence::Inferred { round: self.round, rule, split: self.view.split };
         Edge { from, to, kind, key: key.free.key, why }
     }
 }
@@ -266,10 +272,11 @@ impl Block {
     }
 
     /// Returns the columns of a range that are set in a row, or all columns without a row.
-    fn rest(&self, range: &std::ops::Range<usize>, row: Option<&[u64]>) -> Rest {
+    fn rest(&self, range: &std::ops::Range<usize>, row: Option<&[u64]>) -> RemainingColumns {
         let (start, end) = (range.start - self.from, range.end - self.from);
         let words = start / 64..end.div_ceil(64);
-        let mut rest = Rest { from: self.from, at: words.start, words: vec![u64::MAX; words.len()] };
+        let mut rest =
+            RemainingColumns { from: self.from, at: words.start, words: vec![u64::MAX; words.len()] };
         if let Some(row) = row {
             rest.words.copy_from_slice(&row[words]);
         }
@@ -284,7 +291,7 @@ impl Block {
 }
 
 /// Columns that still have to be examined.
-struct Rest {
+struct RemainingColumns {
     /// First column of the block.
     from: usize,
     /// Index of the first word in the block.
@@ -292,7 +299,7 @@ struct Rest {
     words: Vec<u64>,
 }
 
-impl Rest {
+impl RemainingColumns {
     /// Removes the columns that are set in a row.
     fn clear(&mut self, row: &[u64]) {
         for (word, other) in self.words.iter_mut().zip(&row[self.at..]) {

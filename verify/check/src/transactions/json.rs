@@ -7,7 +7,7 @@ use std::io::{self, BufRead, Write};
 
 use serde::{Deserialize, Serialize};
 
-use super::history::{Outcome, Seen, Step, TransactionHistory};
+use super::history::{Outcome, ReadResult, Step, TransactionHistory};
 use crate::json_lines::{EventLines, Kind, ParseError};
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -75,10 +75,10 @@ impl From<StepForm> for Step {
             StepForm::Asked(_, key) => Step::Read { key, seen: None },
             StepForm::Append(_, key, value) => Step::Append { key, value },
             StepForm::Write(_, key, value) => Step::Write { key, value },
-            StepForm::List(_, key, list) => read(key, Seen::List(list)),
-            StepForm::Register(_, key, value) => read(key, Seen::Register { value, revision: None }),
+            StepForm::List(_, key, list) => read(key, ReadResult::List(list)),
+            StepForm::Register(_, key, value) => read(key, ReadResult::Register { value, revision: None }),
             StepForm::Revision(_, key, value, revision) => {
-                read(key, Seen::Register { value: Some(value), revision: Some(revision) })
+                read(key, ReadResult::Register { value: Some(value), revision: Some(revision) })
             }
         }
     }
@@ -91,12 +91,12 @@ impl From<&Step> for StepForm {
             Step::Append { key, value } => StepForm::Append(AppendWord::Append, key, value),
             Step::Write { key, value } => StepForm::Write(WriteWord::Write, key, value),
             Step::Read { key, seen: None } => StepForm::Asked(word, key),
-            Step::Read { key, seen: Some(Seen::List(list)) } => StepForm::List(word, key, list),
+            Step::Read { key, seen: Some(ReadResult::List(list)) } => StepForm::List(word, key, list),
             Step::Read {
                 key,
-                seen: Some(Seen::Register { value: Some(value), revision: Some(revision) }),
+                seen: Some(ReadResult::Register { value: Some(value), revision: Some(revision) }),
             } => StepForm::Revision(word, key, value, revision),
-            Step::Read { key, seen: Some(Seen::Register { value, .. }) } => {
+            Step::Read { key, seen: Some(ReadResult::Register { value, .. }) } => {
                 StepForm::Register(word, key, value)
             }
         }

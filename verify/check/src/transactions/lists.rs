@@ -3,8 +3,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::history::{Outcome, Seen, Shown, Step, TransactionHistory};
-use super::versions::{Direct, KeyFindings};
+use super::history::{ListDisplay, Outcome, ReadResult, Step, TransactionHistory};
+use super::versions::{DirectAnomaly, KeyFindings};
 use super::{Anomaly, Isolation};
 use crate::history::OpId;
 
@@ -43,7 +43,7 @@ impl<'a> List<'a> {
     }
 
     /// Records a transaction's steps on the list. Returns an anomaly within the transaction, if there is one.
-    pub fn note(&mut self, name: &str, by: OpId, steps: &[&'a Step]) -> Option<Direct> {
+    pub fn note(&mut self, name: &str, by: OpId, steps: &[&'a Step]) -> Option<DirectAnomaly> {
         let appends = steps.iter().filter_map(|step| match step {
             Step::Append { value, .. } => Some(value.as_str()),
             _ => None,
@@ -61,7 +61,7 @@ impl<'a> List<'a> {
         for step in steps {
             match step {
                 Step::Append { .. } => appended += 1,
-                Step::Read { seen: Some(Seen::List(seen)), .. } => {
+                Step::Read { seen: Some(ReadResult::List(seen)), .. } => {
                     wrong = wrong.or_else(|| internal(name, by, seen, &own, appended, base));
                     let found = seen.len().saturating_sub(appended);
                     if base.is_none() && !own.is_empty() {
@@ -100,7 +100,7 @@ impl<'a> List<'a> {
             return KeyFindings { found: Vec::new(), unclear: Some(unclear) };
         }
         let longest = self.longest_by.and_then(|by| self.read(name, history, by, self.longest));
-        let mut found: Vec<Direct> = longest.clone().into_iter().collect();
+        let mut found: Vec<DirectAnomaly> = longest.clone().into_iter().collect();
         for &(by, seen) in &self.reads {
             // If a list is faulty only at its end, its prefixes are correct.
             let beginning = longest.is_none() && self.longest.starts_with(seen);
@@ -138,8 +138,14 @@ impl<'a> List<'a> {
     }
 
     /// Checks a read.
-    fn read(&self, name: &str, history: &TransactionHistory, by: OpId, seen: &[String]) -> Option<Direct> {
-        let direct = |anomaly, text, transactions| Some(Direct::new(anomaly, text, transactions));
+    fn read(
+        &self,
+        name: &str,
+        history: &TransactionHistory,
+        by: OpId,
+        seen: &[String],
+    ) -> Option<DirectAnomaly> {
+        let direct = |anomaly, text, transactions| Some(DirectAnomaly::new(anomaly, text, transactions));
         if let Some(invented) = seen.iter().find(|element| !self.appends.contains_key(element.as_str())) {
             let text = format!("{name:?} is read with {invented:?}, which no client appended to it");
             return direct(Anomaly::Invented, text, vec![by]);
@@ -152,8 +158,8 @@ impl<'a> List<'a> {
         if !self.longest.starts_with(seen) {
             let text = format!(
                 "{name:?} is read as {} and as {}, and neither is the beginning of the other",
-                Shown(seen),
-                Shown(self.longest)
+                ListDisplay(seen),
+                ListDisplay(self.longest)
             );
             let transactions =
                 std::iter::once(by).chain(self.longest_by.filter(|other| *other != by)).collect();
@@ -179,30 +185,30 @@ impl<'a> List<'a> {
     }
 
     /// Checks whether a read saw some appends of a transaction without the others.
-    fn unfinished(&self, name: &str, by: OpId, seen: &[String]) -> Option<Direct> {
+    fn unfinished(&self, name: &str, by: OpId, seen: &[String]) -> Option<DirectAnomaly> {
         let last = seen.last()?;
         let append = self.appends[last.as_str()];
         (append.by != by && append.nth + 1 < append.of).then(|| {
             let text = format!(
                 "{name:?} is read with {last:?} at its end, after which its transaction appended more"
             );
-            Direct::new(Anomaly::G1b, text, vec![append.by, by])
+            DirectAnomaly::new(Anomaly::G1b, text, vec![append.by, by])
         })
     }
 
     /// Checks that the appends of each transaction are in the list in their order, without gaps.
-    fn own_order(&self, name: &str) -> Option<Direct> {
+    fn own_order(&self, name: &str) -> Option<DirectAnomaly> {
         let mut next: HashMap<OpId, usize> = HashMap::new();
         for append in self.longest.iter().filter_map(|element| self.appends.get(element.as_str())) {
             let expected = next.entry(append.by).or_default();
             if append.nth != *expected {
                 let text = format!(
                     "a transaction's appends to {name:?} are not there in the order in which it made them: {}",
-                    Shown(self.longest)
+                    ListDisplay(self.longest)
                 );
                 let transactions =
                     std::iter::once(append.by).chain(self.longest_by.filter(|by| *by != append.by));
-                return Some(Direct::new(Anomaly::Internal, text, transactions.collect()));
+                return Some(DirectAnomaly::new(Anomaly::Internal, text, transactions.collect()));
             }
             *expected += 1;
         }
@@ -219,7 +225,7 @@ fn internal(
     own: &[&str],
     appended: usize,
     base: Option<&[String]>,
-) -> Option<Direct> {
+) -> Option<DirectAnomaly> {
     let before = seen.len().checked_sub(appended);
     // The read must end with the transaction's earlier appends, and contain none of its appends before that.
     let sees_own = before.is_some_and(|before| {
@@ -232,9 +238,9 @@ fn internal(
     }
     let text = format!(
         "a transaction reads {name:?} as {}, which is not what it read or appended itself before",
-        Shown(seen)
+        ListDisplay(seen)
     );
     // Under read committed, a list may grow between two reads.
     let from = if sees_own { Isolation::SnapshotIsolation } else { Isolation::ReadCommitted };
-    Some(Direct { from, ..Direct::new(Anomaly::Internal, text, vec![by]) })
+    Some(DirectAnomaly { from, ..DirectAnomaly::new(Anomaly::Internal, text, vec![by]) })
 }

@@ -26,16 +26,16 @@ mod words;
 
 use std::fmt;
 
-pub use history::{Outcome, Seen, Step, Transaction, TransactionHistory};
+pub use history::{Outcome, ReadResult, Step, Transaction, TransactionHistory};
 pub(crate) use json::add;
 
 use crate::history::OpId;
 use crate::timeline::Arrow;
 use cycles::Cycle;
-use graph::{Edge, Graph, Kind, Why, node};
-use infer::{Inferred, WORDS_MAX};
-use versions::{Direct, LostUpdate, Versions};
-use words::Words;
+use graph::{Edge, Evidence, Graph, Kind, node};
+use infer::{InferenceResult, WORDS_MAX};
+use versions::{DirectAnomaly, LostUpdate, Versions};
+use words::CycleExplainer;
 
 /// Largest number of dependencies that are examined.
 pub const EDGES_MAX: usize = 10_000_000;
@@ -268,24 +268,24 @@ impl Search<'_> {
                 break;
             }
             match infer::infer(&mut graph, &free, split, &mut round, &mut words) {
-                Inferred::Cycle => {
+                InferenceResult::Cycle => {
                     if let Some(cycle) = cycles::inferred(&graph, split) {
                         return Ok(worse(found, Some(self.contradiction(&graph, &cycle))));
                     }
                 }
-                Inferred::GaveUp if found.is_none() => {
+                InferenceResult::GaveUp if found.is_none() => {
                     return Err(
                         "too much follows from what was seen, and no order was found before".to_owned()
                     );
                 }
-                Inferred::All | Inferred::GaveUp => {}
+                InferenceResult::All | InferenceResult::GaveUp => {}
             }
         }
         if found.is_some() || order(&graph, split) || (split && order(&graph, false)) {
             return Ok(found);
         }
         if let Some(mut timed) = timed
-            && infer::infer(&mut timed, &free, false, &mut round, &mut words) == Inferred::All
+            && infer::infer(&mut timed, &free, false, &mut round, &mut words) == InferenceResult::All
             && order(&timed, false)
         {
             return Ok(None);
@@ -298,7 +298,7 @@ impl Search<'_> {
     fn lost_update(&self, graph: &Graph) -> Option<Contradiction> {
         let lost = self.versions.lost_update().filter(|_| self.isolation >= Isolation::SnapshotIsolation)?;
         let LostUpdate { key, transactions: [first, second], position } = lost;
-        let why = Why::Both(u32::try_from(position).expect("a list is shorter than a history"));
+        let why = Evidence::Both(u32::try_from(position).expect("a list is shorter than a history"));
         let key = u32::try_from(key).expect("a history has fewer keys");
         let edge = |from, to| Edge { from: node(from), to: node(to), kind: Kind::Rw, key, why };
         let edges = vec![edge(first, second), edge(second, first)];
@@ -306,7 +306,7 @@ impl Search<'_> {
     }
 
     fn contradiction(&self, graph: &Graph, cycle: &Cycle) -> Contradiction {
-        let words = Words { history: self.history, versions: self.versions, graph };
+        let words = CycleExplainer { history: self.history, versions: self.versions, graph };
         let explained = words.explain(cycle);
         Contradiction {
             anomaly: cycle.anomaly,
@@ -322,7 +322,7 @@ fn worse(one: Option<Contradiction>, other: Option<Contradiction>) -> Option<Con
     [one, other].into_iter().flatten().min_by_key(|found| found.anomaly)
 }
 
-fn of_direct(history: &TransactionHistory, direct: &Direct) -> Contradiction {
+fn of_direct(history: &TransactionHistory, direct: &DirectAnomaly) -> Contradiction {
     let mut explanation = format!("{}: {}", direct.anomaly, direct.text);
     for id in &direct.transactions {
         explanation.push_str(&format!("\n  {}", history.transactions()[id.0]));

@@ -10,7 +10,7 @@ use std::collections::{BinaryHeap, HashMap};
 use super::cycles::ALL;
 use super::graph::Graph;
 use super::history::{Outcome, TransactionHistory};
-use super::infer::Free;
+use super::infer::UnorderedKey;
 use super::view::View;
 
 /// Priority of a moment: commits first, then starts whose commits wait for nothing else, then the transactions that
@@ -44,7 +44,7 @@ struct Work {
 pub fn found(
     history: &TransactionHistory,
     graph: &Graph,
-    free: &[Free],
+    free: &[UnorderedKey],
     split: bool,
     happened: &[bool],
 ) -> bool {
@@ -68,7 +68,7 @@ struct Run<'g> {
 }
 
 impl<'g> Run<'g> {
-    fn new(history: &TransactionHistory, view: View<'g>, free: &[Free], order: &[u32]) -> Run<'g> {
+    fn new(history: &TransactionHistory, view: View<'g>, free: &[UnorderedKey], order: &[u32]) -> Run<'g> {
         let mut works: Vec<Work> = Vec::new();
         works.resize_with(view.graph.transactions(), Work::default);
         let mut keys = Vec::new();

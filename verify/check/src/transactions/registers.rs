@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::history::{Outcome, Seen, Step, TransactionHistory};
-use super::versions::{Direct, KeyFindings};
+use super::history::{Outcome, ReadResult, Step, TransactionHistory};
+use super::versions::{DirectAnomaly, KeyFindings};
 use super::{Anomaly, Isolation};
 use crate::history::OpId;
 
@@ -54,7 +54,7 @@ pub struct Register<'a> {
 
 impl<'a> Register<'a> {
     /// Records a transaction's steps on the register. Returns an anomaly within the transaction, if there is one.
-    pub fn note(&mut self, name: &str, by: OpId, steps: &[&'a Step]) -> Option<Direct> {
+    pub fn note(&mut self, name: &str, by: OpId, steps: &[&'a Step]) -> Option<DirectAnomaly> {
         let written = |step: &&'a Step| match step {
             Step::Write { value, .. } => Some(value.as_str()),
             _ => None,
@@ -73,7 +73,7 @@ impl<'a> Register<'a> {
         for step in steps {
             match step {
                 Step::Write { value, .. } => known = Some((Some(value), true)),
-                Step::Read { seen: Some(Seen::Register { value, revision }), .. } => {
+                Step::Read { seen: Some(ReadResult::Register { value, revision }), .. } => {
                     let value = value.as_deref();
                     if let Some((before, own)) = known
                         && before != value
@@ -139,7 +139,7 @@ impl<'a> Register<'a> {
         history: &TransactionHistory,
         read: &Read<'_>,
         value: &str,
-    ) -> Result<Option<Write>, Direct> {
+    ) -> Result<Option<Write>, DirectAnomaly> {
         let writes = self.writes.get(value).map_or(&[][..], Vec::as_slice);
         let others: Vec<Write> = writes.iter().filter(|write| write.by != read.by).copied().collect();
         if others.is_empty() {
@@ -148,7 +148,7 @@ impl<'a> Register<'a> {
                 false => (Anomaly::Internal, "which it writes itself, later"),
             };
             let text = format!("a transaction reads {name:?} as {value:?}, {what}");
-            return Err(Direct::new(anomaly, text, vec![read.by]));
+            return Err(DirectAnomaly::new(anomaly, text, vec![read.by]));
         }
         let revision_of = |write: &Write| match history.transactions()[write.by.0].outcome() {
             // A value that was read with two revisions may have been written twice.
@@ -172,7 +172,7 @@ impl<'a> Register<'a> {
                     "{name:?} is read as {value:?} at revision {}, and that value has another revision",
                     read.revision.unwrap_or_default()
                 );
-                Err(Direct::new(Anomaly::IncompatibleOrder, text, vec![others[0].by, read.by]))
+                Err(DirectAnomaly::new(Anomaly::IncompatibleOrder, text, vec![others[0].by, read.by]))
             }
             _ => Ok(None),
         }
@@ -185,7 +185,7 @@ impl<'a> Register<'a> {
         name: &str,
         history: &TransactionHistory,
         happened: &[bool],
-    ) -> Vec<Direct> {
+    ) -> Vec<DirectAnomaly> {
         let mut after: HashMap<OpId, Vec<Option<OpId>>> = HashMap::new();
         for (by, version) in &self.readings {
             after.entry(*by).or_default().push(*version);
@@ -203,7 +203,7 @@ impl<'a> Register<'a> {
                     value(other),
                     value(by)
                 );
-                found.push(Direct::new(Anomaly::IncompatibleOrder, text, vec![other, by]));
+                found.push(DirectAnomaly::new(Anomaly::IncompatibleOrder, text, vec![other, by]));
             }
             self.writers.push(Writer { by, revision, after: after.remove(&by).unwrap_or_default() });
         }
@@ -232,7 +232,7 @@ pub fn last_written<'a>(history: &'a TransactionHistory, by: OpId, name: &str) -
     })
 }
 
-fn internal(name: &str, by: OpId, value: Option<&str>, known: Option<&str>, own: bool) -> Direct {
+fn internal(name: &str, by: OpId, value: Option<&str>, known: Option<&str>, own: bool) -> DirectAnomaly {
     let shown = |value: Option<&str>| value.map_or("absent".to_owned(), |value| format!("{value:?}"));
     let before = if own { "wrote" } else { "read" };
     let text = format!(
@@ -242,7 +242,7 @@ fn internal(name: &str, by: OpId, value: Option<&str>, known: Option<&str>, own:
     );
     // Under read committed, other transactions may write between two reads.
     let from = if own { Isolation::ReadCommitted } else { Isolation::SnapshotIsolation };
-    Direct { from, ..Direct::new(Anomaly::Internal, text, vec![by]) }
+    DirectAnomaly { from, ..DirectAnomaly::new(Anomaly::Internal, text, vec![by]) }
 }
 
 /// Checks a read of another transaction's value.
@@ -252,20 +252,20 @@ fn dirty(
     read: &Read<'_>,
     value: &str,
     write: Write,
-) -> Option<Direct> {
+) -> Option<DirectAnomaly> {
     let transactions = vec![write.by, read.by];
     if history.transactions()[write.by.0].outcome() == Outcome::Aborted {
         if read.updates {
             let text = format!(
                 "{name:?} is read as {value:?}, whose transaction was aborted, and written by who read that"
             );
-            return Some(Direct::new(Anomaly::DirtyUpdate, text, transactions));
+            return Some(DirectAnomaly::new(Anomaly::DirtyUpdate, text, transactions));
         }
         let text = format!("{name:?} is read as {value:?}, whose transaction was aborted");
-        return Some(Direct::new(Anomaly::G1a, text, transactions));
+        return Some(DirectAnomaly::new(Anomaly::G1a, text, transactions));
     }
     (!write.last).then(|| {
         let text = format!("{name:?} is read as {value:?}, after which its transaction wrote more");
-        Direct::new(Anomaly::G1b, text, transactions)
+        DirectAnomaly::new(Anomaly::G1b, text, transactions)
     })
 }

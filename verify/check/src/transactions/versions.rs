@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::history::{Outcome, Seen, Step, Transaction, TransactionHistory};
+use super::history::{Outcome, ReadResult, Step, Transaction, TransactionHistory};
 use super::lists::List;
 use super::registers::Register;
 use super::{Anomaly, Isolation};
@@ -10,7 +10,7 @@ use crate::history::OpId;
 
 /// An anomaly that involves only one or two transactions.
 #[derive(Clone, Debug)]
-pub struct Direct {
+pub struct DirectAnomaly {
     pub anomaly: Anomaly,
     /// The weakest isolation level that excludes the anomaly.
     pub from: Isolation,
@@ -18,10 +18,10 @@ pub struct Direct {
     pub transactions: Vec<OpId>,
 }
 
-impl Direct {
+impl DirectAnomaly {
     /// Creates an anomaly that even read committed excludes.
-    pub fn new(anomaly: Anomaly, text: String, transactions: Vec<OpId>) -> Direct {
-        Direct { anomaly, from: Isolation::ReadCommitted, text, transactions }
+    pub fn new(anomaly: Anomaly, text: String, transactions: Vec<OpId>) -> DirectAnomaly {
+        DirectAnomaly { anomaly, from: Isolation::ReadCommitted, text, transactions }
     }
 }
 
@@ -48,7 +48,7 @@ pub struct Versions<'a> {
     pub keys: Vec<(&'a str, Key<'a>)>,
     /// Whether each transaction took effect: its response says so, or its writes were read.
     pub happened: Vec<bool>,
-    found: Vec<Direct>,
+    found: Vec<DirectAnomaly>,
     /// Reason why the history cannot be called valid, if its information is incomplete.
     pub unclear: Option<String>,
 }
@@ -91,8 +91,10 @@ impl<'a> Versions<'a> {
         for step in history.transactions().iter().flat_map(|transaction| &transaction.steps) {
             let used = uses.entry(step.key()).or_default();
             match step {
-                Step::Append { .. } | Step::Read { seen: Some(Seen::List(_)), .. } => used[0] = true,
-                Step::Write { .. } | Step::Read { seen: Some(Seen::Register { .. }), .. } => used[1] = true,
+                Step::Append { .. } | Step::Read { seen: Some(ReadResult::List(_)), .. } => used[0] = true,
+                Step::Write { .. } | Step::Read { seen: Some(ReadResult::Register { .. }), .. } => {
+                    used[1] = true
+                }
                 Step::Read { seen: None, .. } => {}
             }
         }
@@ -125,7 +127,7 @@ impl<'a> Versions<'a> {
     }
 
     /// Returns the first of the worst anomalies in single reads.
-    pub fn worst(&self, isolation: Isolation) -> Option<&Direct> {
+    pub fn worst(&self, isolation: Isolation) -> Option<&DirectAnomaly> {
         let excluded = self.found.iter().filter(|direct| direct.from <= isolation);
         excluded.min_by_key(|direct| direct.anomaly)
     }
@@ -145,6 +147,6 @@ impl<'a> Versions<'a> {
 /// Result of checking a key's reads.
 #[derive(Debug, Default)]
 pub struct KeyFindings {
-    pub found: Vec<Direct>,
+    pub found: Vec<DirectAnomaly>,
     pub unclear: Option<String>,
 }

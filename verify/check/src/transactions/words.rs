@@ -3,8 +3,8 @@
 
 use super::Anomaly;
 use super::cycles::{ALL, Cycle, Search};
-use super::graph::{Edge, Graph, Kind, Rule, Why};
-use super::history::{Seen, Step, Transaction, TransactionHistory};
+use super::graph::{Edge, Evidence, Graph, Kind, Rule};
+use super::history::{ReadResult, Step, Transaction, TransactionHistory};
 use super::registers::last_written;
 use super::versions::{Key, Versions};
 use super::view::View;
@@ -15,23 +15,23 @@ use crate::timeline::Arrow;
 const LINES_MAX: usize = 40;
 
 /// Explains the cycles of a history.
-pub struct Words<'a> {
+pub struct CycleExplainer<'a> {
     pub history: &'a TransactionHistory,
     pub versions: &'a Versions<'a>,
     pub graph: &'a Graph,
 }
 
 /// An explanation.
-pub struct Explained {
+pub struct CycleExplanation {
     pub text: String,
     /// All transactions that the explanation names, beginning with those of the cycle.
     pub transactions: Vec<OpId>,
     pub arrows: Vec<Arrow>,
 }
 
-impl Words<'_> {
+impl CycleExplainer<'_> {
     /// Explains a cycle.
-    pub fn explain(&self, cycle: &Cycle) -> Explained {
+    pub fn explain(&self, cycle: &Cycle) -> CycleExplanation {
         let mut named: Vec<u32> = cycle.edges.iter().map(|edge| edge.from).collect();
         let mut lines = Vec::new();
         for edge in &cycle.edges {
@@ -46,7 +46,11 @@ impl Words<'_> {
             text.push_str(&format!("\n{line}"));
         }
         let transactions = named.iter().map(|&number| OpId(number as usize)).collect();
-        Explained { text, transactions, arrows: cycle.edges.iter().map(|edge| self.arrow(edge)).collect() }
+        CycleExplanation {
+            text,
+            transactions,
+            arrows: cycle.edges.iter().map(|edge| self.arrow(edge)).collect(),
+        }
     }
 
     fn transaction(&self, number: u32) -> &Transaction {
@@ -85,7 +89,7 @@ impl Words<'_> {
             Key::List(list) => self.list(edge, list.longest, &from, &to),
             Key::Register(_) => self.register(edge, &from, &to),
         };
-        let Why::Inferred { round, rule, split } = edge.why else {
+        let Evidence::Inferred { round, rule, split } = edge.why else {
             lines.push(format!("{indent}{sentence}"));
             return;
         };
@@ -128,12 +132,12 @@ impl Words<'_> {
             last_written(self.history, OpId(transaction as usize), key).unwrap_or_default()
         };
         let at = |transaction: u32| match (edge.why, self.transaction(transaction).revision) {
-            (Why::Revisions, Some(revision)) => format!(" at revision {revision}"),
+            (Evidence::Revisions, Some(revision)) => format!(" at revision {revision}"),
             _ => String::new(),
         };
         match (edge.kind, edge.why) {
             (Kind::Wr, _) => format!("{to} read {key:?} as {:?} of {from} (wr)", written(edge.from)),
-            (Kind::Rw, Why::ReadBefore) => format!(
+            (Kind::Rw, Evidence::ReadBefore) => format!(
                 "{from} read {key:?} as {}, which {to} had read too before it wrote {:?} (rw)",
                 self.read(edge.from, key),
                 written(edge.to)
@@ -144,7 +148,7 @@ impl Words<'_> {
                 written(edge.to),
                 at(edge.to)
             ),
-            (_, Why::ReadBefore) => format!(
+            (_, Evidence::ReadBefore) => format!(
                 "{from} wrote {:?} to {key:?}, and {to} had read that before it wrote {:?} (ww)",
                 written(edge.from),
                 written(edge.to)
@@ -162,7 +166,7 @@ impl Words<'_> {
     /// Describes the value that a transaction read in a register before it wrote to it.
     fn read(&self, transaction: u32, name: &str) -> String {
         let seen = self.transaction(transaction).steps.iter().find_map(|step| match step {
-            Step::Read { key, seen: Some(Seen::Register { value, .. }) } if key == name => Some(value),
+            Step::Read { key, seen: Some(ReadResult::Register { value, .. }) } if key == name => Some(value),
             _ => None,
         });
         seen.and_then(Option::as_ref).map_or("absent".to_owned(), |value| format!("{value:?}"))
@@ -179,18 +183,18 @@ impl Words<'_> {
             Some(last) => format!("up to {}", written(last)),
         };
         match (edge.kind, edge.why) {
-            (Kind::Wr, Why::List(position)) => {
+            (Kind::Wr, Evidence::List(position)) => {
                 format!("{to} read {key:?} with {} of {from} (wr)", written(position as usize - 1))
             }
-            (Kind::Rw, Why::Both(position)) => {
+            (Kind::Rw, Evidence::Both(position)) => {
                 format!("{from} read {key:?} {}, before {to} appended to it (rw)", up_to(position as usize))
             }
-            (Kind::Rw, Why::List(position)) => format!(
+            (Kind::Rw, Evidence::List(position)) => format!(
                 "{from} read {key:?} {}, before {to} appended {} (rw)",
                 up_to(position as usize),
                 written(position as usize)
             ),
-            (Kind::Ww, Why::List(position)) => format!(
+            (Kind::Ww, Evidence::List(position)) => format!(
                 "{from} appended {} to {key:?}, before {to} appended {} (ww)",
                 written(position as usize - 1),
                 written(position as usize)

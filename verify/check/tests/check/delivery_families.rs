@@ -28,7 +28,7 @@ enum State {
     Aborted,
 }
 
-struct Stored {
+struct StoredMessage {
     value: String,
     key: Option<String>,
     transaction: Option<String>,
@@ -38,7 +38,7 @@ struct Stored {
 /// One log, whose first offset is 1.
 #[derive(Default)]
 struct Store {
-    all: Vec<Stored>,
+    all: Vec<StoredMessage>,
     /// Offsets below this one are compacted.
     floor: u64,
 }
@@ -60,7 +60,7 @@ impl Service {
                 for _ in 0..if single || dice.chance(80) { 1 } else { 2 } {
                     let (value, key, transaction) = (value.clone(), key.clone(), transaction.clone());
                     let state = if transaction.is_some() { State::Pending } else { State::Visible };
-                    log.all.push(Stored { value, key, transaction, state });
+                    log.all.push(StoredMessage { value, key, transaction, state });
                 }
                 *offset = Some(log.all.len() as u64);
             }

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::Path;
 
-use check::{BUDGET_DEFAULT, CheckResult, Checker, Recorded, check_history, timeline};
+use check::{AnyHistory, BUDGET_DEFAULT, CheckResult, Checker, check_history, timeline};
 
 use crate::drawn;
 
@@ -27,7 +27,7 @@ fn drawings() {
 
 /// Draws the first anomaly that the default checkers of a history find.
 fn draw(path: &Path) -> String {
-    let recorded = Recorded::parse(fs::read(path).unwrap().as_slice()).unwrap();
+    let recorded = AnyHistory::parse(fs::read(path).unwrap().as_slice()).unwrap();
     let checkers = Checker::of(&recorded).iter().chain(&[Checker::StrictSerializable]);
     let mut found = checkers.filter_map(|checker| match check_history(&recorded, *checker, BUDGET_DEFAULT) {
         CheckResult::Invalid(found) => Some(timeline(&recorded, &found)),

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use check::{BUDGET_DEFAULT, CheckResult, Checker, Recorded, check_history, timeline};
+use check::{AnyHistory, BUDGET_DEFAULT, CheckResult, Checker, check_history, timeline};
 use serde_json::{Map, Value, json};
 
 use crate::drawn;
@@ -57,11 +57,11 @@ fn run(lines: &[&str]) -> String {
         writeln!(events, "{event}").unwrap();
     }
     let recorded =
-        Recorded::parse(events.as_bytes()).unwrap_or_else(|error| panic!("{error}:\n{}", lines.join("\n")));
+        AnyHistory::parse(events.as_bytes()).unwrap_or_else(|error| panic!("{error}:\n{}", lines.join("\n")));
     verdicts(&recorded)
 }
 
-fn verdicts(recorded: &Recorded) -> String {
+fn verdicts(recorded: &AnyHistory) -> String {
     let mut text = String::new();
     for &checker in Checker::of(recorded) {
         match check_history(recorded, checker, BUDGET_DEFAULT) {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use check::ledger::Kind;
-use check::locks::FencedBy;
+use check::locks::FencingRule;
 use check::{LockForm, check_fencing, check_locks};
 
 use crate::families::{Dice, Event, append, family, operations};
@@ -14,7 +14,7 @@ const LOCK: &str = "l";
 
 /// A correct lock service with one lock and one resource.
 struct Service {
-    fenced_by: FencedBy,
+    fenced_by: FencingRule,
     tokens: bool,
     lives: bool,
     now_us: u64,
@@ -65,8 +65,8 @@ impl Service {
             },
             LockForm::GuardedWrite { token, value, revision, .. } => {
                 let accepted = match self.fenced_by {
-                    FencedBy::Writes => *token >= self.greatest,
-                    FencedBy::Holder => self.held().is_some_and(|(_, held, _)| held == *token),
+                    FencingRule::Writes => *token >= self.greatest,
+                    FencingRule::Holder => self.held().is_some_and(|(_, held, _)| held == *token),
                 };
                 if !accepted {
                     return Kind::Fail;
@@ -85,7 +85,7 @@ impl Service {
 
 /// Draws a correct run with a few processes.
 fn run(dice: &mut Dice) -> Events {
-    let fenced_by = if dice.chance(50) { FencedBy::Writes } else { FencedBy::Holder };
+    let fenced_by = if dice.chance(50) { FencingRule::Writes } else { FencingRule::Holder };
     let tokens = dice.chance(75);
     let lives = tokens || dice.chance(50);
     let clock_error_per_mille = dice.below(2) * 20;
@@ -314,7 +314,7 @@ fn invented(_: &mut Dice, events: &mut Events) -> bool {
 }
 
 fn lost_holder_writes(dice: &mut Dice, events: &mut Events) -> bool {
-    let holder = matches!(events[0].3, LockForm::LockTerms { fenced_by: FencedBy::Holder, .. });
+    let holder = matches!(events[0].3, LockForm::LockTerms { fenced_by: FencingRule::Holder, .. });
     let given = grants(events);
     let Some((one, _)) = pair(dice, &given, |one, other| one.3.is_some() && one.3 < other.3) else {
         return false;

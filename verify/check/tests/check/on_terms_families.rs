@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use check::receipt::Role;
 use check::{
-    Action, Agreement, BUDGET_DEFAULT, CausalVerdict, CheckResult, Checker, Claim, Completion, History,
-    Level, Receipt, ReceiptVerdict, Recorded, SessionVerdict, StalenessVerdict, Terms, check_causal,
+    Action, Agreement, AnyHistory, BUDGET_DEFAULT, CausalVerdict, CheckResult, Checker, Claim, Completion,
+    History, Level, Receipt, ReceiptVerdict, SessionVerdict, StalenessVerdict, Terms, check_causal,
     check_history, check_receipts, check_sessions, staleness,
 };
 
@@ -46,7 +46,7 @@ fn correct_runs_are_valid() {
                     !run.session_broken && !run.causes_broken && !run.too_old && !run.age_hidden,
                     "seed {seed}"
                 );
-                let recorded = Recorded::Operations(run.history);
+                let recorded = AnyHistory::Operations(run.history);
                 for checker in checkers {
                     let result = check_history(&recorded, checker, BUDGET_DEFAULT);
                     assert_eq!(result, CheckResult::Valid, "seed {seed} of {setup:?}, {checker}");
@@ -120,7 +120,7 @@ fn reads_that_are_too_stale_are_found() {
     for (bug, level) in [(Bug::IgnoresBounds, Level::Bounded), (Bug::HidesAge, Level::Eventual)] {
         let setup = Setup { steps: 50, ..setup(bug, level) };
         for (seed, run) in runs(0..300, setup) {
-            let ages = staleness::Ages::RequestedAndReported;
+            let ages = staleness::AgeBounds::RequestedAndReported;
             let verdict = check::check_staleness(&run.history, ages, 0, BUDGET_DEFAULT);
             match run.too_old || run.age_hidden {
                 true => {
@@ -335,7 +335,8 @@ fn claims_to_be_strong_are_held_to_it() {
                 (terms.level, receipt.requested) = (None, Some(Level::Strong));
             });
         }
-        let linearizable = check_history(&Recorded::Operations(asked), Checker::Linearizable, BUDGET_DEFAULT);
+        let linearizable =
+            check_history(&AnyHistory::Operations(asked), Checker::Linearizable, BUDGET_DEFAULT);
         let verdict = check_receipts(&lie, 0, BUDGET_DEFAULT);
         match &verdict {
             ReceiptVerdict::Valid => good += 1,

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use check::receipt::Acks;
 use check::{
-    Action, Answer, BUDGET_DEFAULT, CheckResult, Checker, Completion, History, Level, Receipt, Recorded,
+    Action, Answer, AnyHistory, BUDGET_DEFAULT, CheckResult, Checker, Completion, History, Level, Receipt,
     Terms, check_history,
 };
 
@@ -66,7 +66,7 @@ fn history(dice: &mut Dice) -> History {
 
 #[test]
 fn a_hundred_thousand_operations_are_checked() {
-    let recorded = Recorded::Operations(history(&mut Dice(1)));
+    let recorded = AnyHistory::Operations(history(&mut Dice(1)));
     for checker in
         [Checker::Sessions, Checker::Causal, Checker::CausalConvergent, Checker::Bounded, Checker::Receipts]
     {

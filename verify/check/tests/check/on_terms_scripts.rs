@@ -5,7 +5,7 @@
 //! `once=KEY` (an idempotency key), an `ok` with a receipt `{...}`. `wait 500` lets 500 milliseconds pass.
 
 use check::{Action, Answer, BUDGET_DEFAULT, CheckResult, Checker, Completion, History, Level, Receipt};
-use check::{Recorded, Terms, check_history, timeline};
+use check::{AnyHistory, Terms, check_history, timeline};
 
 use crate::drawn;
 
@@ -46,7 +46,7 @@ fn verdicts(history: History) -> String {
     let mut lines = Vec::new();
     history.write(&mut lines).unwrap();
     assert_eq!(History::parse(lines.as_slice()).unwrap(), history);
-    let recorded = Recorded::Operations(history);
+    let recorded = AnyHistory::Operations(history);
     let mut text = Vec::new();
     for checker in CHECKERS {
         match check_history(&recorded, checker, BUDGET_DEFAULT) {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use check::{
-    Action, Answer, BUDGET_DEFAULT, CheckResult, Checker, Completion, History, Recorded, Verdict,
+    Action, Answer, AnyHistory, BUDGET_DEFAULT, CheckResult, Checker, Completion, History, Verdict,
     check_history, check_linearizable, check_linearizable_map,
 };
 
@@ -177,7 +177,7 @@ fn settled(seed: u64, wrong: Option<&str>) -> History {
 fn convergence() {
     let ways = ["lost", "older", "invented", "one replica is behind", "one replica has nothing"];
     let converged =
-        |history| check_history(&Recorded::Operations(history), Checker::Converged, BUDGET_DEFAULT);
+        |history| check_history(&AnyHistory::Operations(history), Checker::Converged, BUDGET_DEFAULT);
     for seed in 0..HISTORIES {
         assert_eq!(converged(settled(seed, None)), CheckResult::Valid, "seed {seed}");
         let way = ways[(seed % 5) as usize];

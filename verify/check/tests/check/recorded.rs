@@ -1,7 +1,7 @@
 //! Detection of a history's kind, rejected histories, and the line that an error names.
 
 use check::json_lines::LINE_BYTES_MAX;
-use check::{BUDGET_DEFAULT, CheckResult, Checker, Recorded, check_history};
+use check::{AnyHistory, BUDGET_DEFAULT, CheckResult, Checker, check_history};
 
 const READ: &str = r#"{"process":1,"type":"invoke","time_us":1,"op":{"f":"read","key":"x"}}"#;
 const TXN: &str =
@@ -12,14 +12,14 @@ const LOG: &str = r#"{"process":1,"type":"invoke","time_us":1,"op":{"f":"send","
 const LOCK: &str = r#"{"process":1,"type":"invoke","time_us":1,"op":{"f":"acquire","lock":"x"}}"#;
 
 fn refusal(lines: &[&str]) -> String {
-    Recorded::parse(lines.join("\n").as_bytes()).expect_err("it is no history").to_string()
+    AnyHistory::parse(lines.join("\n").as_bytes()).expect_err("it is no history").to_string()
 }
 
 #[test]
 fn the_first_event_says_which_kind_it_is() {
-    assert!(matches!(Recorded::parse(READ.as_bytes()), Ok(Recorded::Operations(_))));
-    assert!(matches!(Recorded::parse(TXN.as_bytes()), Ok(Recorded::Transactions(_))));
-    assert!(matches!(Recorded::parse(LOCK.as_bytes()), Ok(Recorded::Locks(_))));
+    assert!(matches!(AnyHistory::parse(READ.as_bytes()), Ok(AnyHistory::Operations(_))));
+    assert!(matches!(AnyHistory::parse(TXN.as_bytes()), Ok(AnyHistory::Transactions(_))));
+    assert!(matches!(AnyHistory::parse(LOCK.as_bytes()), Ok(AnyHistory::Locks(_))));
     let kinds = [
         (READ, "single operations"),
         (TXN, "transactions"),
@@ -81,7 +81,7 @@ fn the_wrong_line_is_named() {
 
 #[test]
 fn a_checker_of_another_kind_does_not_pass() {
-    let recorded = [READ, TXN, LOCK, EFFECT, LOG].map(|line| Recorded::parse(line.as_bytes()).unwrap());
+    let recorded = [READ, TXN, LOCK, EFFECT, LOG].map(|line| AnyHistory::parse(line.as_bytes()).unwrap());
     for checker in Checker::ALL {
         assert_eq!(Checker::named(checker.name()), Some(checker));
         for recorded in &recorded {

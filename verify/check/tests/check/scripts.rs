@@ -10,7 +10,7 @@
 use std::fmt::Write as _;
 
 use check::{
-    Action, Answer, BUDGET_DEFAULT, CheckResult, Checker, Completion, History, Recorded, check_history,
+    Action, Answer, AnyHistory, BUDGET_DEFAULT, CheckResult, Checker, Completion, History, check_history,
     check_linearizable, check_linearizable_map, check_revisions,
 };
 
@@ -49,7 +49,7 @@ fn verdict_text(history: &History) -> String {
         write!(text, "\nrevisions: {violation}").unwrap();
     }
     if asks(|action| matches!(action, Action::Final { .. })) {
-        match check_history(&Recorded::Operations(parsed), Checker::Converged, BUDGET_DEFAULT) {
+        match check_history(&AnyHistory::Operations(parsed), Checker::Converged, BUDGET_DEFAULT) {
             CheckResult::Valid => text.push_str("\nconverged: valid"),
             CheckResult::Invalid(found) => {
                 write!(text, "\nconverged: INVALID, {}: {}", found.anomaly, found.explanation).unwrap();

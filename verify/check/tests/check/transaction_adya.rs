@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use check::{Anomaly, Isolation, Outcome, Seen, Step, TransactionVerdict};
+use check::{Anomaly, Isolation, Outcome, ReadResult, Step, TransactionVerdict};
 use fastrand::Rng;
 use serde_json::{Value, json};
 
@@ -46,8 +46,8 @@ fn step(step: &Step) -> Value {
         Step::Append { key, value } => json!(["append", key, value]),
         Step::Write { key, value } => json!(["w", key, value]),
         Step::Read { key, seen: None } => json!(["r", key, null]),
-        Step::Read { key, seen: Some(Seen::List(list)) } => json!(["r", key, list]),
-        Step::Read { key, seen: Some(Seen::Register { value, .. }) } => json!(["r", key, value]),
+        Step::Read { key, seen: Some(ReadResult::List(list)) } => json!(["r", key, list]),
+        Step::Read { key, seen: Some(ReadResult::Register { value, .. }) } => json!(["r", key, value]),
     }
 }
 

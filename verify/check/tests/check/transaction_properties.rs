@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use check::{
-    Arrow, Counterexample, Isolation, Outcome, Recorded, Seen, Step, TransactionHistory, TransactionVerdict,
-    check_transactions, timeline,
+    AnyHistory, Arrow, Counterexample, Isolation, Outcome, ReadResult, Step, TransactionHistory,
+    TransactionVerdict, check_transactions, timeline,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -46,7 +46,7 @@ fn execute(lists: &mut BTreeMap<String, Vec<String>>, steps: &[Step]) -> Vec<Ste
             step.clone()
         }
         Step::Read { key, .. } => {
-            let seen = Seen::List(lists.get(key).cloned().unwrap_or_default());
+            let seen = ReadResult::List(lists.get(key).cloned().unwrap_or_default());
             Step::Read { key: key.clone(), seen: Some(seen) }
         }
         Step::Write { .. } => panic!("lists alone"),
@@ -98,7 +98,7 @@ fn reads(events: &Events) -> Vec<(usize, usize, String, Vec<String>)> {
     let mut reads = Vec::new();
     for (event, (_, _, steps)) in events.iter().enumerate() {
         for (number, step) in steps.iter().enumerate() {
-            if let Step::Read { key, seen: Some(Seen::List(seen)) } = step {
+            if let Step::Read { key, seen: Some(ReadResult::List(seen)) } = step {
                 reads.push((event, number, key.clone(), seen.clone()));
             }
         }
@@ -108,7 +108,7 @@ fn reads(events: &Events) -> Vec<(usize, usize, String, Vec<String>)> {
 
 fn set(events: &mut Events, event: usize, step: usize, list: Vec<String>) {
     let Step::Read { seen, .. } = &mut events[event].2[step] else { panic!("a read") };
-    *seen = Some(Seen::List(list));
+    *seen = Some(ReadResult::List(list));
 }
 
 fn check_events(events: &Events, isolation: Isolation) -> TransactionVerdict {
@@ -172,7 +172,7 @@ proptest! {
 
     #[test]
     fn any_text_is_parsed_or_refused(text in "[\\[\\]{}\":,a-z0-9\n]{0,200}") {
-        let _ = Recorded::parse(text.as_bytes());
+        let _ = AnyHistory::parse(text.as_bytes());
     }
 }
 
@@ -266,9 +266,9 @@ fn a_drawing_is_the_same_every_time_and_holds_no_markup_of_its_own() {
         (1, None, append.clone()),
         (1, Some(Outcome::Committed), append),
         (2, None, read(None)),
-        (2, Some(Outcome::Committed), read(Some(Seen::List(vec!["<b>".to_owned()])))),
+        (2, Some(Outcome::Committed), read(Some(ReadResult::List(vec!["<b>".to_owned()])))),
     ];
-    let recorded = Recorded::Transactions(history(&events));
+    let recorded = AnyHistory::Transactions(history(&events));
     let ids = vec![check::OpId(0), check::OpId(1)];
     let found = Counterexample {
         anomaly: "<script>".to_owned(),

@@ -9,8 +9,8 @@
 use std::fmt::Write as _;
 
 use check::{
-    BUDGET_DEFAULT, CheckResult, Checker, Isolation, Outcome, Recorded, Seen, Step, TransactionHistory,
-    TransactionVerdict, check_transactions, timeline,
+    AnyHistory, BUDGET_DEFAULT, CheckResult, Checker, Isolation, Outcome, ReadResult, Step,
+    TransactionHistory, TransactionVerdict, check_transactions, timeline,
 };
 
 use crate::drawn;
@@ -85,15 +85,17 @@ fn parse_steps(words: &[&str]) -> Vec<Step> {
     }
 }
 
-fn parse_seen(text: &str) -> Seen {
+fn parse_seen(text: &str) -> ReadResult {
     if let Some(inside) = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')) {
-        return Seen::List(inside.split(',').filter(|value| !value.is_empty()).map(str::to_owned).collect());
+        return ReadResult::List(
+            inside.split(',').filter(|value| !value.is_empty()).map(str::to_owned).collect(),
+        );
     }
     let (value, revision) = match text.split_once('@') {
         Some((value, revision)) => (value, Some(revision.parse().unwrap())),
         None => (text, None),
     };
-    Seen::Register { value: (value != "-").then(|| value.to_owned()), revision }
+    ReadResult::Register { value: (value != "-").then(|| value.to_owned()), revision }
 }
 
 /// Returns the verdicts on a history. They must stay the same after it is written and read as JSON lines.
@@ -101,8 +103,8 @@ fn verdict_text(history: &TransactionHistory) -> String {
     let mut lines = Vec::new();
     history.write(&mut lines).unwrap();
     assert_eq!(TransactionHistory::parse(lines.as_slice()).unwrap(), *history);
-    let recorded = Recorded::Transactions(history.clone());
-    assert_eq!(Recorded::parse(lines.as_slice()).unwrap(), recorded);
+    let recorded = AnyHistory::Transactions(history.clone());
+    assert_eq!(AnyHistory::parse(lines.as_slice()).unwrap(), recorded);
     if let CheckResult::Invalid(found) =
         check::check_history(&recorded, Checker::StrictSerializable, BUDGET_DEFAULT)
     {

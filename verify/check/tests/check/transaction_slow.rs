@@ -5,12 +5,12 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use check::{Anomaly, Isolation, Outcome, Seen, Step, TransactionVerdict};
+use check::{Anomaly, Isolation, Outcome, ReadResult, Step, TransactionVerdict};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::{Config, TestRunner};
 
-use crate::transactions::{Event, Slow, check_events, history};
+use crate::transactions::{Event, ExhaustiveSearch, check_events, history};
 
 const KEYS: [&str; 2] = ["x", "y"];
 const LEVELS: [Isolation; 3] =
@@ -96,7 +96,7 @@ fn lists(draws: &[Draw], picks: &[u8]) -> Vec<Event> {
             if let Step::Read { key, seen } = step {
                 let list = finals.get(key).cloned().unwrap_or_default();
                 let length = usize::from(picks.next().unwrap()) % (list.len() + 1);
-                *seen = Some(Seen::List(list[..length].to_vec()));
+                *seen = Some(ReadResult::List(list[..length].to_vec()));
             }
         }
     }
@@ -135,7 +135,7 @@ fn registers(draws: &[Draw], picks: &[u8], mode: RegisterMode) -> Vec<Event> {
                     let tell = mode == RegisterMode::Revisions && value.is_some() && pick % 3 == 0;
                     let revision = tell
                         .then(|| 1 + value.as_ref().unwrap().parse::<u64>().unwrap() * (1 + pick as u64 % 2));
-                    *seen = Some(Seen::Register { value, revision });
+                    *seen = Some(ReadResult::Register { value, revision });
                 }
                 Step::Append { .. } => {}
             }
@@ -163,7 +163,7 @@ fn compare(
         let events = make(&draws, &picks);
         let history = history(&events);
         for isolation in LEVELS {
-            let explained = Slow::explains(&history, registers, isolation);
+            let explained = ExhaustiveSearch::explains(&history, registers, isolation);
             let verdict = check_events(&events, isolation);
             let place = match (&verdict, explained) {
                 (TransactionVerdict::Valid, true) => 0,

@@ -1,6 +1,6 @@
 //! Random requests about members, between changes of keys that both systems must share.
 
-use super::{Call, Which};
+use super::{Call, MemberRole};
 use crate::{generate::Generator, operation::Operation};
 
 /// Returns `count` random operations on members.
@@ -10,7 +10,7 @@ pub fn operations(seed: u64, count: usize) -> Vec<Operation> {
 }
 
 fn operation(dice: &mut Generator) -> Operation {
-    let which = [Which::Leader, Which::Follower, Which::Nobody];
+    let which = [MemberRole::Leader, MemberRole::Follower, MemberRole::Nobody];
     Operation::Members(match dice.below(100) {
         0..10 => Call::Status,
         10..14 => Call::List { linearizable: dice.one_in(2) },

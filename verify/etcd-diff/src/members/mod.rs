@@ -24,7 +24,7 @@ const NO_MEMBER: u64 = 12_345;
 
 /// A member, selected by its present role.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Which {
+pub enum MemberRole {
     /// The leader.
     Leader,
     /// The first member that does not lead.
@@ -49,7 +49,7 @@ pub enum Call {
     /// Release unused space in a member's file.
     Defragment,
     /// Transfer the leadership.
-    MoveLeader { asked: Which, to: Which },
+    MoveLeader { asked: MemberRole, to: MemberRole },
     /// Cancel a downgrade although none was begun.
     CancelDowngrade,
     /// Request a downgrade to an invalid version.
@@ -143,7 +143,7 @@ async fn leader(member: &Transport) -> Result<(u64, u64), Status> {
     Ok((status.header.map_or(0, |header| header.member_id), status.leader))
 }
 
-async fn move_leader(members: &[Transport], asked: Which, to: Which) -> Result<String, Status> {
+async fn move_leader(members: &[Transport], asked: MemberRole, to: MemberRole) -> Result<String, Status> {
     let (_, leads) = leader(&members[0]).await?;
     let (mut leading, mut following) = (None, None);
     for member in members {
@@ -152,9 +152,9 @@ async fn move_leader(members: &[Transport], asked: Which, to: Which) -> Result<S
         place.get_or_insert((id, member));
     }
     let of = |which| match which {
-        Which::Leader => leading,
-        Which::Follower => following,
-        Which::Nobody => None,
+        MemberRole::Leader => leading,
+        MemberRole::Follower => following,
+        MemberRole::Nobody => None,
     };
     let Some((_, asked)) = of(asked) else { return Ok("there is no such member".to_owned()) };
     let target_id = of(to).map_or(NO_MEMBER, |(id, _)| id);

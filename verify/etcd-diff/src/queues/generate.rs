@@ -19,11 +19,11 @@ const RECENT: u32 = 8;
 pub fn operations(seed: u64, count: usize) -> Vec<Operation> {
     let leases = 1..=i64::from(LEASES);
     let planned = leases.map(granted).collect();
-    let mut drawing = Drawing { dice: Generator::new(seed), planned, calls: 0 };
+    let mut drawing = QueueGenerator { dice: Generator::new(seed), planned, calls: 0 };
     (0..count).map(|_| drawing.operation()).collect()
 }
 
-struct Drawing {
+struct QueueGenerator {
     dice: Generator,
     /// Planned operations, which come before any drawn ones.
     planned: VecDeque<Operation>,
@@ -31,7 +31,7 @@ struct Drawing {
     calls: usize,
 }
 
-impl Drawing {
+impl QueueGenerator {
     fn operation(&mut self) -> Operation {
         if let Some(planned) = self.planned.pop_front() {
             return planned;

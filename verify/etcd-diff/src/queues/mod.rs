@@ -24,7 +24,7 @@ use tokio::{
 use tonic::Status;
 
 pub use self::generate::operations;
-use self::observing::Observing;
+use self::observing::ElectionObserver;
 use crate::{
     caller::Transport,
     operation::{header, key_values, relative, words},
@@ -65,17 +65,17 @@ pub enum Call {
 #[derive(Debug, Default)]
 pub struct Queues {
     /// Waiting calls by number.
-    waiting: BTreeMap<usize, Waiting>,
+    waiting: BTreeMap<usize, QueuedCall>,
     /// Keys of elected leaders, by name and lease.
     leaders: BTreeMap<(&'static str, i64), election::LeaderKey>,
-    observing: BTreeMap<&'static str, Observing>,
+    observing: BTreeMap<&'static str, ElectionObserver>,
 }
 
 type Answer = Result<(String, Option<election::LeaderKey>), Status>;
 
 /// A call that has a queue place and whose response was not processed yet.
 #[derive(Debug)]
-struct Waiting {
+struct QueuedCall {
     name: &'static str,
     lease: i64,
     campaigns: bool,
@@ -156,7 +156,7 @@ impl Queues {
                 Ok(words(&answer))
             }
             Call::Observe(name) => {
-                self.observing.insert(name, Observing::begin(elections, name));
+                self.observing.insert(name, ElectionObserver::begin(elections, name));
                 Ok("begun".to_owned())
             }
             Call::Observed(name) => {
@@ -206,7 +206,7 @@ impl Queues {
             }
             sleep(LOOK_EVERY).await;
         };
-        self.waiting.insert(number, Waiting { name, lease, campaigns, since, answer });
+        self.waiting.insert(number, QueuedCall { name, lease, campaigns, since, answer });
         Ok("it has its place".to_owned())
     }
 
@@ -236,7 +236,7 @@ impl Queues {
     pub async fn settle(&mut self, transport: Transport) -> Result<String, Status> {
         let mut lines = String::new();
         while let Some(number) = self.next_due(transport.clone()).await? {
-            let Waiting { name, lease, campaigns, answer, .. } =
+            let QueuedCall { name, lease, campaigns, answer, .. } =
                 self.waiting.remove(&number).expect("it waits");
             let answer = due(answer).await?;
             // etcd answers a candidate whose lease has expired that it leads (docs/concepts/etcd.md).

@@ -12,14 +12,14 @@ use crate::{caller::Transport, operation::key_values};
 
 /// An observer of an election, with all events so far.
 #[derive(Debug)]
-pub struct Observing {
+pub struct ElectionObserver {
     observed: Arc<Mutex<Vec<KeyValue>>>,
     reader: JoinHandle<()>,
 }
 
-impl Observing {
+impl ElectionObserver {
     /// Starts an observer. The connection must have no time limit for calls.
-    pub fn begin(mut elections: ElectionClient<Transport>, name: &'static str) -> Observing {
+    pub fn begin(mut elections: ElectionClient<Transport>, name: &'static str) -> ElectionObserver {
         let observed = Arc::new(Mutex::new(Vec::new()));
         let telling = Arc::clone(&observed);
         let reader = tokio::spawn(async move {
@@ -30,7 +30,7 @@ impl Observing {
                 telling.lock().unwrap_or_else(PoisonError::into_inner).extend(answer.kv);
             }
         });
-        Observing { observed, reader }
+        ElectionObserver { observed, reader }
     }
 
     /// Waits until the observer has received this leader.
@@ -56,7 +56,7 @@ impl Observing {
     }
 }
 
-impl Drop for Observing {
+impl Drop for ElectionObserver {
     fn drop(&mut self) {
         self.reader.abort();
     }

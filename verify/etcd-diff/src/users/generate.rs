@@ -10,7 +10,7 @@ use etcd::pb::{
 };
 use pb::{compare::TargetUnion, request_op::Request};
 
-use super::{Call, PASSWORDS, ROOT, Who};
+use super::{Call, Identity, PASSWORDS, ROOT};
 use crate::{generate::Generator, members, operation::Operation, queues};
 
 const USERS: &[&str] = &[ROOT, "alice", "bob", "carol"];
@@ -25,18 +25,18 @@ const TTL_SECONDS: i64 = 5_000;
 
 /// Returns `count` random operations on users. Authentication is enabled for most of them.
 pub fn operations(seed: u64, count: usize) -> Vec<Operation> {
-    let mut drawing = Drawing { dice: Generator::new(seed), planned: VecDeque::new() };
+    let mut drawing = UserGenerator { dice: Generator::new(seed), planned: VecDeque::new() };
     drawing.begin();
     (0..count).map(|_| drawing.operation()).collect()
 }
 
-struct Drawing {
+struct UserGenerator {
     dice: Generator,
     /// Planned operations, which come before any drawn ones.
     planned: VecDeque<Operation>,
 }
 
-impl Drawing {
+impl UserGenerator {
     /// Plans the first operations: create root and other users with some permissions, enable authentication, and
     /// log in all users.
     fn begin(&mut self) {
@@ -65,10 +65,10 @@ impl Drawing {
             return planned;
         }
         let who = match self.dice.below(40) {
-            0 => Who::User("nobody"),
-            1 => Who::Forged,
-            2..18 => Who::User(ROOT),
-            _ => Who::User(self.dice.pick(&USERS[1..])),
+            0 => Identity::User("nobody"),
+            1 => Identity::Forged,
+            2..18 => Identity::User(ROOT),
+            _ => Identity::User(self.dice.pick(&USERS[1..])),
         };
         let operation = match self.dice.below(100) {
             0 => {

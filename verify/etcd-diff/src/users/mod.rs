@@ -20,7 +20,7 @@ const ROOT: &str = "root";
 
 /// The identity with which an operation is sent.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Who {
+pub enum Identity {
     /// The latest token of this user, whether it is still valid or not. No token if the user never got one.
     User(&'static str),
     /// A token that the system never issued.
@@ -84,10 +84,10 @@ macro_rules! response_text {
 
 impl Users {
     /// Returns the token for an identity.
-    pub fn token(&self, who: Who) -> Option<AsciiMetadataValue> {
+    pub fn token(&self, who: Identity) -> Option<AsciiMetadataValue> {
         match who {
-            Who::User(name) => self.tokens.get(name).cloned(),
-            Who::Forged => Some(AsciiMetadataValue::from_static("nobody.was.given.this")),
+            Identity::User(name) => self.tokens.get(name).cloned(),
+            Identity::Forged => Some(AsciiMetadataValue::from_static("nobody.was.given.this")),
         }
     }
 

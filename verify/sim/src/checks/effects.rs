@@ -14,8 +14,8 @@ use types::{Entry, GroupId, LeaseId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    checks::leases::{At, Step, Tenure},
-    world::failure::Broken,
+    checks::leases::{EntryPosition, Step, Tenure},
+    world::failure::Violation,
 };
 
 /// Replays the committed log of each group, to check revisions and that no request takes effect twice.
@@ -60,7 +60,7 @@ impl Effects {
     ///
     /// # Errors
     /// If a request takes effect for the second time.
-    pub fn on_commit(&mut self, group: GroupId, from: u64, entry: &Entry) -> Result<(), Broken> {
+    pub fn on_commit(&mut self, group: GroupId, from: u64, entry: &Entry) -> Result<(), Violation> {
         if self.ignored.contains(&group) {
             return Ok(());
         }
@@ -107,18 +107,18 @@ impl Effects {
         group: GroupId,
         index: u64,
         revision: u64,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let Some(model) = self.groups.get(&group) else { return Ok(()) };
         let expected = index.checked_sub(1).and_then(|at| model.revisions.get(at as usize));
         match (expected, model.tenure.first_fenced(index)) {
-            (Some(expected), Some(fenced)) if *expected < revision => Err(Broken::safety(
+            (Some(expected), Some(fenced)) if *expected < revision => Err(Violation::safety(
                 "no_two_holders_write",
                 format!(
                     "{at}: entry {fenced} is under the token of no holder, and took effect: revision {revision} at \
                      {index}, where {expected} is due"
                 ),
             )),
-            (Some(expected), _) if *expected != revision => Err(Broken::safety(
+            (Some(expected), _) if *expected != revision => Err(Violation::safety(
                 "revisions_follow_the_log",
                 format!("{at}: entries up to {index} come to revision {expected}, and it has {revision}"),
             )),
@@ -140,7 +140,7 @@ impl Model {
         term: u64,
         data: &[u8],
         expired: &mut Option<LeaseId>,
-    ) -> Result<bool, Broken> {
+    ) -> Result<bool, Violation> {
         // An entry without a command is the one with which a leader begins its term.
         let Ok(LogCommand { terms, command }) = decode_entry(data) else { return Ok(false) };
         let used = terms.once.map(|once| once.key.as_bytes().to_vec());
@@ -150,7 +150,12 @@ impl Model {
         if terms.fence.is_some_and(|fence| !self.tenure.admits(index, &fence.name, fence.token)) {
             return Ok(false);
         }
-        let at = At { index, term, shards: terms.shards.unwrap_or(1), ids_from: terms.ids_from.unwrap_or(0) };
+        let at = EntryPosition {
+            index,
+            term,
+            shards: terms.shards.unwrap_or(1),
+            ids_from: terms.ids_from.unwrap_or(0),
+        };
         let (key, expect) = match &command {
             Command::Put { key, expect, .. }
             | Command::Delete { key, expect }
@@ -201,10 +206,10 @@ impl Model {
     }
 
     /// Records that a value was written, and fails if it was written before.
-    fn written_once(&mut self, group: GroupId, index: u64, value: &[u8]) -> Result<(), Broken> {
+    fn written_once(&mut self, group: GroupId, index: u64, value: &[u8]) -> Result<(), Violation> {
         match self.effects.insert(xxh3_64(value), index) {
             None => Ok(()),
-            Some(before) => Err(Broken::safety(
+            Some(before) => Err(Violation::safety(
                 "one_effect_per_request",
                 format!("group {group}: the put of entry {before} takes effect again in entry {index}"),
             )),
@@ -218,7 +223,7 @@ impl Model {
         group: GroupId,
         index: u64,
         (key, created, value): (&[u8], u64, &[u8]),
-    ) -> Result<bool, Broken> {
+    ) -> Result<bool, Violation> {
         if self.tenure.created(key) != Some(created) {
             return Ok(false);
         }
@@ -231,10 +236,10 @@ impl Model {
 
     /// Replays operations on a value. They always take effect, since clients send no operations that a value
     /// rejects, and they may take effect only once.
-    fn operate(&mut self, group: GroupId, index: u64, command: &Command) -> Result<(), Broken> {
+    fn operate(&mut self, group: GroupId, index: u64, command: &Command) -> Result<(), Violation> {
         let Command::Operate { key, .. } = command else { return Ok(()) };
         if let Some(before) = self.effects.insert(xxh3_64(&encode_command(command)), index) {
-            return Err(Broken::safety(
+            return Err(Violation::safety(
                 "one_effect_per_request",
                 format!("group {group}: the operations of entry {before} take effect again in entry {index}"),
             ));
@@ -251,7 +256,12 @@ impl Model {
     }
 
     /// Replays a command about leases or locks. Returns whether it changed a row.
-    fn tenure_changes(&mut self, at: At, command: &Command, expired: &mut Option<LeaseId>) -> bool {
+    fn tenure_changes(
+        &mut self,
+        at: EntryPosition,
+        command: &Command,
+        expired: &mut Option<LeaseId>,
+    ) -> bool {
         let command = match command {
             Command::Lease(command) => command,
             Command::Txn(txn) => {

@@ -8,12 +8,12 @@ use storage::StoreError;
 use types::{GroupId, NodeId, versions};
 
 use crate::{
-    checks::invariants::UnlessLeftOut,
-    clients::{Errand, Task, transactions::TOGETHER},
+    checks::invariants::CheckOutcome,
+    clients::{Task, TaskOp, transactions::TOGETHER},
     world::{
         World,
         event::Event,
-        failure::Broken,
+        failure::Violation,
         plan::{CONFIGURED, KEYSPACES, MS, PLAIN, SHARDED, SHARDS},
     },
 };
@@ -52,11 +52,11 @@ impl World {
         self.leaderless_clients.begin_last(&left);
         for node in left.into_iter().filter(|_| self.plan.has_usual_keyspaces()) {
             for keyspace in CONFIGURED..KEYSPACES.len() {
-                let (key, errand) = (String::new(), Errand::Create);
+                let (key, errand) = (String::new(), TaskOp::Create);
                 self.clients.tasks.push_front(Task { node, keyspace, key, errand });
             }
             for keyspace in 0..PLAIN {
-                for errand in [Errand::Write, Errand::Read] {
+                for errand in [TaskOp::Write, TaskOp::Read] {
                     let key = format!("probe{node}");
                     self.clients.tasks.push_back(Task { node, keyspace, key, errand });
                 }
@@ -65,7 +65,7 @@ impl World {
         self.queue.push(self.now_us + LOOK_EVERY_US, Event::Converge);
     }
 
-    pub(crate) fn on_converge(&mut self) -> Result<(), Broken> {
+    pub(crate) fn on_converge(&mut self) -> Result<(), Violation> {
         let busy = self.clients.all_waiting().next().is_some()
             || !self.clients.tasks.is_empty()
             || self.clients.any_keyed()
@@ -86,7 +86,7 @@ impl World {
                 let left = self.oracle.effects.leases();
                 if self.now_us > by_us {
                     let message = format!("{left} leases that nobody renews have not ended");
-                    Err(Broken::liveness("dead_leases_end", message)).unless_left_out()?;
+                    Err(Violation::liveness("dead_leases_end", message)).unless_left_out()?;
                     self.begin_reading(by_us);
                 }
                 (by_us, String::new())
@@ -114,7 +114,7 @@ impl World {
         if self.now_us > by_us {
             let stage = self.stage;
             let message = format!("{stage:?}: {missing}");
-            Err(Broken::liveness("healed_cluster_comes_together", message)).unless_left_out()?;
+            Err(Violation::liveness("healed_cluster_comes_together", message)).unless_left_out()?;
             // The stage will never end, and nothing else is left to check.
             self.stage = Stage::Done;
             return Ok(());
@@ -134,17 +134,17 @@ impl World {
                 let left: Vec<NodeId> =
                     self.hosts.iter().filter(|host| !host.gone).map(|host| host.id).collect();
                 let node = self.dice.pick(&left);
-                self.clients.tasks.push_back(Task { node, keyspace, key, errand: Errand::Read });
+                self.clients.tasks.push_back(Task { node, keyspace, key, errand: TaskOp::Read });
             }
         }
     }
 
-    fn check_lost(&mut self) -> Result<(), Broken> {
+    fn check_lost(&mut self) -> Result<(), Violation> {
         let Some(process) = self.hosts.iter().find_map(|host| host.process.as_ref()) else { return Ok(()) };
         let listed = process
             .node
             .known_lost()
-            .map_err(|reason| Broken::safety("lost_writes_are_listed", format!("no list: {reason}")))?;
+            .map_err(|reason| Violation::safety("lost_writes_are_listed", format!("no list: {reason}")))?;
         let living = process.node.groups().into_iter().collect();
         self.early.check_list(&self.oracle, &self.hosts, &listed, &living)?;
         self.counts.add("early_writes_lost", self.early.lost);
@@ -157,7 +157,7 @@ impl World {
         let waiting = self
             .clients
             .all_waiting()
-            .map(|(_, waiting)| format!("{:?} at node {}", waiting.wish, waiting.node));
+            .map(|(_, waiting)| format!("{:?} at node {}", waiting.client_op, waiting.node));
         let open = self.clients.tasks.iter().map(|task| format!("{task:?}"));
         waiting.chain(open).collect::<Vec<_>>().join("; ")
     }
@@ -221,7 +221,7 @@ impl World {
     }
 
     /// Checks that the rows of each node's last checkpoint are intact and match a past state of the group.
-    fn scrub(&mut self) -> Result<(), Broken> {
+    fn scrub(&mut self) -> Result<(), Violation> {
         let mut damage = 0;
         for host in &self.hosts {
             let Some(process) = &host.process else { continue };
@@ -235,7 +235,7 @@ impl World {
                     continue;
                 }
                 if !known {
-                    return Err(Broken::safety(
+                    return Err(Violation::safety(
                         "checkpoints_hold_past_states",
                         format!("node {} group {group}: {found:x?}", host.id),
                     ));

@@ -3,20 +3,20 @@
 //! Guarantee: a violation of an omitted invariant is not reported and does not end a world. Its consequences may
 //! still be reported. So an invariant is needed exactly if some bug goes unnoticed without it.
 //!
-//! A world runs on one thread, and its checks are spread over the code. So [`LeftOut::apply`] stores the selection in
-//! the thread, and [`UnlessLeftOut::unless_left_out`] consults it after a violation.
+//! A world runs on one thread, and its checks are spread over the code. So [`OmittedInvariants::apply`] stores the
+//! selection in the thread, and [`CheckOutcome::unless_left_out`] consults it after a violation.
 
 use std::{cell::RefCell, collections::BTreeSet};
 
 pub use super::families::{FAMILIES, Family, MEANINGS, Meaning};
-use crate::world::failure::Broken;
+use crate::world::failure::Violation;
 
 /// Names of the invariants that are left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LeftOut(BTreeSet<&'static str>);
+pub struct OmittedInvariants(BTreeSet<&'static str>);
 
 thread_local! {
-    static LEFT_OUT: RefCell<LeftOut> = const { RefCell::new(LeftOut(BTreeSet::new())) };
+    static LEFT_OUT: RefCell<OmittedInvariants> = const { RefCell::new(OmittedInvariants(BTreeSet::new())) };
 }
 
 /// Returns the names of all invariants.
@@ -43,17 +43,17 @@ pub fn named(name: &str) -> Result<Vec<&'static str>, String> {
     })
 }
 
-impl LeftOut {
+impl OmittedInvariants {
     /// The empty set: all invariants are checked.
-    pub const NOTHING: LeftOut = LeftOut(BTreeSet::new());
+    pub const NOTHING: OmittedInvariants = OmittedInvariants(BTreeSet::new());
 
     /// Leaves out all invariants except these. Without names, nothing is left out.
     ///
     /// # Errors
     /// As for [`named`].
-    pub fn all_but(names: &[String]) -> Result<LeftOut, String> {
+    pub fn all_but(names: &[String]) -> Result<OmittedInvariants, String> {
         if names.is_empty() {
-            return Ok(LeftOut::NOTHING);
+            return Ok(OmittedInvariants::NOTHING);
         }
         let mut left_out: BTreeSet<_> = all().collect();
         for name in names {
@@ -61,7 +61,7 @@ impl LeftOut {
                 left_out.remove(invariant);
             }
         }
-        Ok(LeftOut(left_out))
+        Ok(OmittedInvariants(left_out))
     }
 
     /// Leaves out another invariant, or a family as `family:NAME`.
@@ -74,8 +74,8 @@ impl LeftOut {
     }
 
     /// Returns the union of both sets.
-    pub fn and(&self, other: &LeftOut) -> LeftOut {
-        LeftOut(self.0.union(&other.0).copied().collect())
+    pub fn and(&self, other: &OmittedInvariants) -> OmittedInvariants {
+        OmittedInvariants(self.0.union(&other.0).copied().collect())
     }
 
     /// Whether an invariant is left out.
@@ -100,12 +100,12 @@ pub fn is_left_out(invariant: &str) -> bool {
 }
 
 /// Result of a check.
-pub trait UnlessLeftOut {
+pub trait CheckOutcome {
     /// Returns success if the result only breaks an invariant that is left out, otherwise the unchanged result.
     fn unless_left_out(self) -> Self;
 }
 
-impl UnlessLeftOut for Result<(), Broken> {
+impl CheckOutcome for Result<(), Violation> {
     fn unless_left_out(self) -> Self {
         self.or_else(|broken| if is_left_out(broken.invariant) { Ok(()) } else { Err(broken) })
     }

@@ -12,7 +12,7 @@ use types::{ErrorCode, GroupId, NodeId, Problem};
 use crate::{
     machine::host::Host,
     world::{
-        failure::Broken,
+        failure::Violation,
         plan::{KEYSPACES, SECOND},
     },
 };
@@ -38,7 +38,7 @@ pub struct Catalog {
 
 impl Catalog {
     /// Records the groups that a node runs after a poll.
-    pub fn after_poll(&mut self, now_us: u64, node: NodeId, state: &Node) -> Result<(), Broken> {
+    pub fn after_poll(&mut self, now_us: u64, node: NodeId, state: &Node) -> Result<(), Violation> {
         for (at, name) in KEYSPACES.into_iter().enumerate() {
             if let Some(group) =
                 state.known_keyspace_group(name).filter(|group| self.checked[at] != Some(*group))
@@ -64,7 +64,7 @@ impl Catalog {
         name: &str,
         waited_us: u64,
         problem: &Problem,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let known = self.since_us.get(name).filter(|_| problem.code == ErrorCode::KeyspaceNotFound);
         match known {
             Some(since_us) if since_us + waited_us + YOUNG_US < now_us => {
@@ -76,7 +76,7 @@ impl Catalog {
     }
 
     /// Checks a response that a keyspace exists, and whether this request created it.
-    pub fn on_created(&mut self, keyspace: &KeyspaceInfo, created: bool) -> Result<(), Broken> {
+    pub fn on_created(&mut self, keyspace: &KeyspaceInfo, created: bool) -> Result<(), Violation> {
         self.see(&"an answer", &keyspace.name, keyspace.group)?;
         if created && !self.created.insert(keyspace.name.clone()) {
             return Err(broken("keyspaces_are_created_once", format!("{:?} was, twice", keyspace.name)));
@@ -90,7 +90,7 @@ impl Catalog {
 
     /// Checks the nodes after all faults are healed: every node must know the same keyspaces, including all
     /// acknowledged ones.
-    pub fn check_healed(&self, hosts: &[Host]) -> Result<(), Broken> {
+    pub fn check_healed(&self, hosts: &[Host]) -> Result<(), Violation> {
         let mut first: Option<Vec<KeyspaceInfo>> = None;
         for host in hosts {
             let Some(process) = &host.process else { continue };
@@ -113,7 +113,7 @@ impl Catalog {
         Ok(())
     }
 
-    fn see(&mut self, who: &dyn fmt::Display, name: &str, group: GroupId) -> Result<(), Broken> {
+    fn see(&mut self, who: &dyn fmt::Display, name: &str, group: GroupId) -> Result<(), Violation> {
         let known = match self.groups.get(name) {
             Some(known) => *known,
             None => *self.groups.entry(name.to_string()).or_insert(group),
@@ -127,6 +127,6 @@ impl Catalog {
     }
 }
 
-fn broken(invariant: &'static str, message: String) -> Broken {
-    Broken::safety(invariant, message)
+fn broken(invariant: &'static str, message: String) -> Violation {
+    Violation::safety(invariant, message)
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use keyspace::{Keys, LeaseCommand, PutLease, PutValue, Relation, Target, Txn, TxnOp};
 use types::{GroupId, LeaseId, shard_of};
 
-use crate::world::failure::Broken;
+use crate::world::failure::Violation;
 
 /// The leases and locks of one group, computed from its log.
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ pub struct Tenure {
 
 /// Position of an entry.
 #[derive(Clone, Copy, Debug)]
-pub struct At {
+pub struct EntryPosition {
     /// Index of the entry.
     pub index: u64,
     /// Term of the entry.
@@ -106,7 +106,7 @@ impl Tenure {
     }
 
     /// Applies a command about leases. The caller changes the rows.
-    pub fn run(&mut self, at: At, command: &LeaseCommand) -> Step {
+    pub fn run(&mut self, at: EntryPosition, command: &LeaseCommand) -> Step {
         match command {
             LeaseCommand::Grant { id, beside, .. } => {
                 let shard = shard_of(beside, at.shards);
@@ -235,7 +235,7 @@ impl Lifetimes {
     ///
     /// # Errors
     /// If the lease expired before that time.
-    pub fn promise(&mut self, group: GroupId, lease: LeaseId, until_us: u64) -> Result<(), Broken> {
+    pub fn promise(&mut self, group: GroupId, lease: LeaseId, until_us: u64) -> Result<(), Violation> {
         let promised = self.promised.entry((group, lease)).or_default();
         *promised = until_us.max(*promised);
         self.check(group, lease)
@@ -245,15 +245,15 @@ impl Lifetimes {
     ///
     /// # Errors
     /// If the lease was promised to live longer.
-    pub fn expire(&mut self, group: GroupId, lease: LeaseId, now_us: u64) -> Result<(), Broken> {
+    pub fn expire(&mut self, group: GroupId, lease: LeaseId, now_us: u64) -> Result<(), Violation> {
         self.expired.insert((group, lease), now_us);
         self.check(group, lease)
     }
 
-    fn check(&self, group: GroupId, lease: LeaseId) -> Result<(), Broken> {
+    fn check(&self, group: GroupId, lease: LeaseId) -> Result<(), Violation> {
         let of = (group, lease);
         match (self.promised.get(&of), self.expired.get(&of)) {
-            (Some(promised_us), Some(expired_us)) if expired_us < promised_us => Err(Broken::safety(
+            (Some(promised_us), Some(expired_us)) if expired_us < promised_us => Err(Violation::safety(
                 "leases_live_as_long_as_promised",
                 format!(
                     "group {group}: lease {lease} was promised until {promised_us} us, and ended at {expired_us} us"

@@ -15,24 +15,24 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::{
     checks::{
         effects::Effects,
-        invariants::UnlessLeftOut,
+        invariants::CheckOutcome,
         keyspaces::Catalog,
         leases::Lifetimes,
-        past::{Compaction, Past},
+        past::{Compaction, RevisionHistory},
         read_leases,
     },
-    clients::{keyspaces::Briefs, transactions, typed_values},
-    faults::foreign::Foreign,
+    clients::{keyspaces::TransientKeyspaces, transactions, typed_values},
+    faults::foreign::ForeignRow,
     machine::{durable::DurableLog, host::Host},
     world::{
-        failure::Broken,
+        failure::Violation,
         plan::{CONFIGURED, HISTORY_TTL_S, KEYSPACES, LIMITED, Plan, QUOTA_BYTES, SECOND, SHARDS},
     },
 };
 
 /// State of a group on a node, as seen at the node's last poll in this boot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Seen {
+struct ObservedState {
     term: u64,
     commit: u64,
     applied: u64,
@@ -43,9 +43,9 @@ struct Seen {
 
 /// Node and group of an observation, formatted only for error messages.
 #[derive(Clone, Copy)]
-struct At(NodeId, GroupId);
+struct ReplicaLabel(NodeId, GroupId);
 
-impl fmt::Display for At {
+impl fmt::Display for ReplicaLabel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "node {} group {}", self.0, self.1)
     }
@@ -72,7 +72,7 @@ pub struct Oracle {
     committed: BTreeMap<(GroupId, u64), (u64, Option<u64>)>,
     /// Revision and state hash of each group at each applied index.
     states: BTreeMap<(GroupId, u64), (u64, u128)>,
-    seen: BTreeMap<(NodeId, GroupId), (u64, Seen)>,
+    seen: BTreeMap<(NodeId, GroupId), (u64, ObservedState)>,
     /// Time at which any node first had each revision of a group, in virtual microseconds.
     revisions: BTreeMap<(GroupId, u64), u64>,
     /// Places of each written value in the logs, by the value's hash.
@@ -80,15 +80,15 @@ pub struct Oracle {
     /// The keyspaces of the configuration and those that clients create.
     pub catalog: Catalog,
     /// The keyspaces that come and go.
-    pub briefs: Briefs,
+    pub briefs: TransientKeyspaces,
     /// A second replay of the committed entries, which checks their effects.
     pub effects: Effects,
     /// The changes of every revision.
-    pub past: Past,
+    pub past: RevisionHistory,
     /// The promised and actual lifetimes of leases.
     pub lifetimes: Lifetimes,
     /// The row that a fault has written into a replica's state, until that state is replaced.
-    pub(crate) foreign: Option<Foreign>,
+    pub(crate) foreign: Option<ForeignRow>,
     /// Number of elections won.
     pub elections: u64,
 }
@@ -98,7 +98,7 @@ impl Oracle {
     pub fn new(look_inside: bool, plan: &Plan) -> Oracle {
         let (history_revisions_max, clock_drift_ppm) =
             (plan.limits.history_revisions_max, plan.clock_drift_ppm);
-        let briefs = Briefs::new(plan.briefs);
+        let briefs = TransientKeyspaces::new(plan.briefs);
         Oracle { look_inside, history_revisions_max, clock_drift_ppm, briefs, ..Oracle::default() }
     }
 
@@ -112,7 +112,7 @@ impl Oracle {
 
     /// Records batches that are durable on a node. Entries with the same index and term must be equal, and so must
     /// their predecessors (log matching, Raft paper, figure 3).
-    pub fn on_durable(&mut self, log: &DurableLog, batches: &[WriteBatch]) -> Result<(), Broken> {
+    pub fn on_durable(&mut self, log: &DurableLog, batches: &[WriteBatch]) -> Result<(), Violation> {
         for write in batches.iter().flat_map(|batch| &batch.groups) {
             if self.own_logs.contains(&write.group) || write.group.provisional_log_of().is_some() {
                 continue;
@@ -132,7 +132,7 @@ impl Oracle {
 
     /// Records the entries that a leader sends, with the checks of [`Oracle::on_durable`], before any disk has
     /// them.
-    pub fn on_send(&mut self, message: &PeerMessage) -> Result<(), Broken> {
+    pub fn on_send(&mut self, message: &PeerMessage) -> Result<(), Violation> {
         let Some(PeerBody::Raft(raft)) = &message.body else { return Ok(()) };
         if raft.kind() != RaftKind::Append {
             return Ok(());
@@ -153,7 +153,7 @@ impl Oracle {
         term: u64,
         data: &[u8],
         previous: u64,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let new = (xxh3_64(data), previous);
         let known = *self.entries.entry((group, index, term)).or_insert_with(|| {
             let values = match keyspace::entry::decode_entry(data).map(|entry| entry.command) {
@@ -170,7 +170,7 @@ impl Oracle {
         if known == new {
             return Ok(());
         }
-        Err(Broken::safety(
+        Err(Violation::safety(
             "log_matching",
             format!(
                 "group {group} index {index} term {term}: two entries or predecessors, {known:?} and {new:?}"
@@ -178,12 +178,12 @@ impl Oracle {
         ))
     }
 
-    fn check_quota(&self, node: NodeId, group: GroupId, bytes: u64) -> Result<(), Broken> {
+    fn check_quota(&self, node: NodeId, group: GroupId, bytes: u64) -> Result<(), Violation> {
         if self.catalog.group(KEYSPACES[LIMITED]) != Some(group) || bytes <= QUOTA_BYTES {
             return Ok(());
         }
         let message = format!("node {node} has {bytes} bytes where {QUOTA_BYTES} may be");
-        Err(Broken::safety("quotas_hold", message))
+        Err(Violation::safety("quotas_hold", message))
     }
 
     /// Returns, of the revisions above this one, the one that a node had first, and the time at which it had it.
@@ -217,7 +217,7 @@ impl Oracle {
     }
 
     /// Checks everything that a node's poll may have changed.
-    pub fn after_poll(&mut self, now_us: u64, hosts: &[Host], number: usize) -> Result<(), Broken> {
+    pub fn after_poll(&mut self, now_us: u64, hosts: &[Host], number: usize) -> Result<(), Violation> {
         let host = &hosts[number];
         let Some(process) = &host.process else { return Ok(()) };
         self.catalog.after_poll(now_us, host.id, &process.node).unless_left_out()?;
@@ -253,7 +253,7 @@ impl Oracle {
         group: GroupId,
         shard: u32,
         reply: &Reply,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let first = self.catalog.group(&reply.receipt.keyspace);
         let of_group = first.is_some_and(|first| first.shard(shard) == group);
         let answered = matches!(reply.body, ReplyBody::Answer(_)) && reply.receipt.served_by == node;
@@ -261,12 +261,12 @@ impl Oracle {
             return Ok(());
         }
         let message = format!("node {node} answers from group {group}, whose state differs: {reply:?}");
-        Err(Broken::safety("differing_replicas_do_not_answer", message))
+        Err(Violation::safety("differing_replicas_do_not_answer", message))
     }
 
     /// Checks that a leader compacts on its own initiative only revisions that are old enough, or more than the
     /// history may hold.
-    fn check_compaction(&self, now_us: u64, group: GroupId, compaction: Compaction) -> Result<(), Broken> {
+    fn check_compaction(&self, now_us: u64, group: GroupId, compaction: Compaction) -> Result<(), Violation> {
         let Compaction { floor, revision } = compaction;
         let seen_us = self.revisions.get(&(group, floor)).copied();
         let short = KEYSPACES[CONFIGURED..]
@@ -282,7 +282,7 @@ impl Oracle {
                 "group {group} at revision {revision}: a leader compacts to {floor}, seen first {:?} us ago",
                 seen_us.map(|seen_us| now_us - seen_us)
             );
-            return Err(Broken::safety("history_lives_its_time", message));
+            return Err(Violation::safety("history_lives_its_time", message));
         }
         Ok(())
     }
@@ -295,18 +295,22 @@ impl Oracle {
         group: GroupId,
         raft: &RaftGroup,
         node: &Node,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let (boot, before) = self.seen.get(&(host.id, group)).copied().unwrap_or_default();
-        let before = if boot == host.boot { before } else { Seen { term: before.term, ..Seen::default() } };
+        let before = if boot == host.boot {
+            before
+        } else {
+            ObservedState { term: before.term, ..ObservedState::default() }
+        };
         let state = node.group_state(group);
-        let now = Seen {
+        let now = ObservedState {
             term: raft.term(),
             commit: raft.commit_index(),
             applied: raft.applied_index(),
             leads: raft.role() == Role::Leader,
             state: (state.applied_index, state.revision, state.state_hash),
         };
-        let at = At(host.id, group);
+        let at = ReplicaLabel(host.id, group);
         if boot == host.boot && before == now {
             // Most groups do not change in most polls. The read lease must still be checked, since other nodes may
             // have changed.
@@ -320,7 +324,7 @@ impl Oracle {
             && (now.term < before.term || now.commit < before.commit || now.applied < before.applied)
         {
             let message = format!("{at}: {before:?} then {now:?}");
-            Err(Broken::safety("monotonic", message)).unless_left_out()?;
+            Err(Violation::safety("monotonic", message)).unless_left_out()?;
         }
         if now.leads && !(before.leads && before.term == now.term) {
             self.check_leader(host.id, group, now.term, raft).unless_left_out()?;
@@ -343,7 +347,7 @@ impl Oracle {
         let index = state.applied_index;
         if index > now.commit {
             let message = format!("{at}: applied {index}, {now:?}");
-            Err(Broken::safety("applied_is_committed", message)).unless_left_out()?;
+            Err(Violation::safety("applied_is_committed", message)).unless_left_out()?;
         }
         self.effects.check_revision(&at, group, index, state.revision).unless_left_out()?;
         // A keyspace that was deleted and created again has a state before its first entry: the revision at which
@@ -363,7 +367,7 @@ impl Oracle {
                 let message = format!(
                     "{at}: at applied index {index} revision and hash are {found:?}, elsewhere {known:?}"
                 );
-                Err(Broken::safety("states_agree", message)).unless_left_out()?;
+                Err(Violation::safety("states_agree", message)).unless_left_out()?;
             }
         }
         self.seen.insert((host.id, group), (host.boot, now));
@@ -379,7 +383,7 @@ impl Oracle {
         group: GroupId,
         term: u64,
         raft: &RaftGroup,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let leader = match self.leaders.get(&(group, term)) {
             Some(leader) => *leader,
             None => {
@@ -390,7 +394,7 @@ impl Oracle {
         };
         if leader != node {
             let message = format!("group {group} term {term}: nodes {leader} and {node} both lead");
-            Err(Broken::safety("one_leader_per_term", message)).unless_left_out()?;
+            Err(Violation::safety("one_leader_per_term", message)).unless_left_out()?;
         }
         let last = self.committed.range((group, 0)..=(group, u64::MAX)).next_back();
         if let Some((&(_, index), &(committed_term, _))) = last
@@ -398,7 +402,7 @@ impl Oracle {
             && index >= raft.status().first_index
             && raft.term_at(index) != Some(committed_term)
         {
-            return Err(Broken::safety(
+            return Err(Violation::safety(
                 "leader_completeness",
                 format!(
                     "group {group}: node {node} leads term {term} without entry {index} of term {committed_term}, which \
@@ -413,11 +417,11 @@ impl Oracle {
     fn check_commit(
         &mut self,
         hosts: &[Host],
-        at: At,
+        at: ReplicaLabel,
         group: GroupId,
         index: u64,
         raft: &RaftGroup,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let Some(term) = raft.term_at(index) else { return Ok(()) };
         let hash = raft.entry(index).map(|entry| xxh3_64(&entry.data));
         let Some((known_term, known_hash)) = self.committed.get_mut(&(group, index)) else {
@@ -426,7 +430,7 @@ impl Oracle {
         };
         let differs = matches!((*known_hash, hash), (Some(known), Some(hash)) if known != hash);
         if *known_term != term || differs {
-            return Err(Broken::safety(
+            return Err(Violation::safety(
                 "committed_never_changes",
                 format!(
                     "{at}: entry {index} is of term {term}, and was committed with term {known_term} before"
@@ -447,7 +451,7 @@ impl Oracle {
     ///
     /// # Errors
     /// If an entry was never written.
-    pub fn check_adopted(&self, node: NodeId, log: &DurableLog) -> Result<(), Broken> {
+    pub fn check_adopted(&self, node: NodeId, log: &DurableLog) -> Result<(), Violation> {
         for (group, index, term, hash) in log.entries() {
             let written = match self.entries.get(&(group, index, term)) {
                 Some((known, _)) => *known == hash,
@@ -457,7 +461,7 @@ impl Oracle {
             if !written {
                 let message =
                     format!("node {node} group {group} has entry {index} of term {term} on its disk");
-                return Err(Broken::safety("damage_is_not_taken_for_data", message));
+                return Err(Violation::safety("damage_is_not_taken_for_data", message));
             }
         }
         Ok(())
@@ -480,18 +484,18 @@ impl Oracle {
     }
 
     /// Checks an acknowledged write of this value: it must be committed, and durable on at least `durable` nodes.
-    pub fn check_acknowledged(&self, hosts: &[Host], value: &[u8], durable: u32) -> Result<(), Broken> {
+    pub fn check_acknowledged(&self, hosts: &[Host], value: &[u8], durable: u32) -> Result<(), Violation> {
         let places = self.values.get(&xxh3_64(value)).map(Vec::as_slice).unwrap_or_default();
         let committed = places.iter().find(|(group, index, term)| {
             self.committed.get(&(*group, *index)).is_some_and(|(committed, _)| committed == term)
         });
         let Some(&(group, index, term)) = committed else {
             let message = format!("it is in the logs at {places:?} only");
-            return Err(Broken::safety("acknowledged_is_committed", message));
+            return Err(Violation::safety("acknowledged_is_committed", message));
         };
         let holders = holders(hosts, group, index, term);
         if self.look_inside && holders < durable as usize {
-            return Err(Broken::safety(
+            return Err(Violation::safety(
                 "receipt_is_true",
                 format!(
                     "group {group} entry {index}: the receipt says durable on {durable}, and {holders} disks have it"
@@ -508,12 +512,18 @@ fn holders(hosts: &[Host], group: GroupId, index: u64, term: u64) -> usize {
 }
 
 /// Checks that a committed entry is durable on a majority.
-fn check_durable(hosts: &[Host], at: At, group: GroupId, index: u64, term: u64) -> Result<(), Broken> {
+fn check_durable(
+    hosts: &[Host],
+    at: ReplicaLabel,
+    group: GroupId,
+    index: u64,
+    term: u64,
+) -> Result<(), Violation> {
     let holders = holders(hosts, group, index, term);
     if holders > hosts.len() / 2 {
         return Ok(());
     }
-    Err(Broken::safety(
+    Err(Violation::safety(
         "commit_is_durable",
         format!(
             "{at}: entry {index} of term {term} is committed, and {holders} of {} disks have it",

@@ -15,7 +15,7 @@ pub type Change = (Vec<u8>, Option<Row>, Option<Row>);
 
 /// The state of every group at every revision, computed from the committed entries.
 #[derive(Debug, Default)]
-pub struct Past {
+pub struct RevisionHistory {
     groups: BTreeMap<GroupId, Line>,
 }
 
@@ -40,7 +40,7 @@ pub struct Compaction {
     pub revision: u64,
 }
 
-impl Past {
+impl RevisionHistory {
     /// Records a group whose revisions begin above `from`. The group has a past before its first entry.
     pub fn begin(&mut self, group: GroupId, from: u64) {
         self.groups.entry(group).or_insert_with(|| Line::above(group, from));

@@ -7,10 +7,10 @@ use wire::{
     message::{RaftKind, RaftMessage},
 };
 
-use crate::{machine::host::Host, world::failure::Broken};
+use crate::{machine::host::Host, world::failure::Violation};
 
 /// Checks a message before it leaves its node: every promise in it must be durable.
-pub fn check(host: &Host, to: NodeId, message: &PeerMessage) -> Result<(), Broken> {
+pub fn check(host: &Host, to: NodeId, message: &PeerMessage) -> Result<(), Violation> {
     let Some(PeerBody::Raft(raft)) = &message.body else { return Ok(()) };
     let group = GroupId(message.group);
     let (durable, last_index) = (host.durable.hard_state(group), host.durable.last_index(group));
@@ -27,7 +27,7 @@ pub fn check(host: &Host, to: NodeId, message: &PeerMessage) -> Result<(), Broke
     if kept {
         return Ok(());
     }
-    Err(Broken::safety(
+    Err(Violation::safety(
         "promises_are_durable",
         format!(
             "node {} tells node {to} in group {}: {:?} term {} index {}; on its disk are {durable:?} and entries up to {last_index}",

@@ -6,7 +6,7 @@ use types::{GroupId, Receipt, Role};
 
 use crate::{
     machine::host::Host,
-    world::{failure::Broken, plan::CONFIGURED},
+    world::{failure::Violation, plan::CONFIGURED},
 };
 
 /// Whether a keyspace has reads by lease. The keyspaces that clients create have them; those of the configuration
@@ -26,7 +26,7 @@ pub fn check(
     group: GroupId,
     host: &Host,
     raft: &RaftGroup,
-) -> Result<(), Broken> {
+) -> Result<(), Violation> {
     for other in hosts.iter().filter(|other| other.id != host.id) {
         let Some(others) = other.process.as_ref().and_then(|process| process.node.raft(group)) else {
             continue;
@@ -39,7 +39,7 @@ pub fn check(
             false => ((other, others), (host, raft)),
         };
         if let Some(LeasedRead { left_ms, .. }) = deposed.read_by_lease(earlier.clock.now(now_us).mono_ms) {
-            return Err(Broken::safety(
+            return Err(Violation::safety(
                 "a_lease_is_the_last_leaders",
                 format!(
                     "group {group}: node {} has a lease in term {} for {left_ms} ms more, and node {} leads term {}",

@@ -9,16 +9,16 @@ use types::{Guarantee, NodeId, Receipt, Role, SessionToken};
 
 use crate::{
     checks::{oracle::Oracle, read_leases},
-    clients::{Waiting, Wish, sessions},
+    clients::{ClientOp, PendingOp, sessions},
     world::{
-        failure::Broken,
+        failure::Violation,
         plan::{KEYSPACES, SHARDED},
     },
 };
 
 /// Known facts about a response.
 #[derive(Clone, Debug)]
-struct Truth {
+struct ResponseFacts {
     /// The node that was asked.
     asked: NodeId,
     /// The group's leader in the receipt's term.
@@ -40,23 +40,25 @@ struct Truth {
 ///
 /// # Errors
 /// If a claim is false.
-pub fn check(oracle: &Oracle, asked: NodeId, waiting: &Waiting, reply: &Reply) -> Result<(), Broken> {
+pub fn check(oracle: &Oracle, asked: NodeId, waiting: &PendingOp, reply: &Reply) -> Result<(), Violation> {
     let receipt = &reply.receipt;
-    let shard = match &waiting.wish {
-        Wish::Create(_) | Wish::Brief { .. } => return Ok(()),
-        Wish::Hold(_) | Wish::Tally(_) => 0,
-        Wish::One(action) => sessions::place(waiting.keyspace, action.key()).1,
-        Wish::Stale { key, .. } | Wish::Early { key, .. } => sessions::place(waiting.keyspace, key).1,
-        Wish::Range(_) | Wish::Transfer(_) | Wish::Audit { .. } if waiting.keyspace == SHARDED => {
+    let shard = match &waiting.client_op {
+        ClientOp::Create(_) | ClientOp::Brief { .. } => return Ok(()),
+        ClientOp::Hold(_) | ClientOp::Tally(_) => 0,
+        ClientOp::One(action) => sessions::place(waiting.keyspace, action.key()).1,
+        ClientOp::Stale { key, .. } | ClientOp::Early { key, .. } => sessions::place(waiting.keyspace, key).1,
+        ClientOp::Range(_) | ClientOp::Transfer(_) | ClientOp::Audit { .. }
+            if waiting.keyspace == SHARDED =>
+        {
             return Ok(());
         }
-        Wish::Range(_) | Wish::Transfer(_) | Wish::Audit { .. } => 0,
+        ClientOp::Range(_) | ClientOp::Transfer(_) | ClientOp::Audit { .. } => 0,
     };
     let name = KEYSPACES[waiting.keyspace];
     let Some(group) = oracle.catalog.group(name).map(|group| group.shard(shard)) else { return Ok(()) };
     let committed =
         receipt.session.iter().map(|(group, index)| (group, oracle.committed_up_to(group, index)));
-    let truth = Truth {
+    let truth = ResponseFacts {
         asked,
         leader: oracle.leader_of(group, receipt.term),
         revision: oracle.revision_at(group, receipt.session.seen(group)),
@@ -66,11 +68,11 @@ pub fn check(oracle: &Oracle, asked: NodeId, waiting: &Waiting, reply: &Reply) -
         number: waiting.keyspace,
     };
     check_against(receipt, name, &truth)
-        .map_err(|what| Broken::safety("receipt_is_true", format!("{what}: {receipt:?}, and {truth:?}")))
+        .map_err(|what| Violation::safety("receipt_is_true", format!("{what}: {receipt:?}, and {truth:?}")))
 }
 
 /// Returns the first false claim of a receipt as an error.
-fn check_against(receipt: &Receipt, keyspace: &str, truth: &Truth) -> Result<(), &'static str> {
+fn check_against(receipt: &Receipt, keyspace: &str, truth: &ResponseFacts) -> Result<(), &'static str> {
     let by_leader = truth.leader == Some(receipt.served_by);
     let asked_leader = !truth.write
         && receipt.role == Role::Follower
@@ -174,8 +176,8 @@ mod tests {
         assert_eq!((taken.hint, taken.staleness_ms), (full.hint, full.staleness_ms));
     }
 
-    fn truth() -> Truth {
-        Truth {
+    fn truth() -> ResponseFacts {
+        ResponseFacts {
             write: false,
             asked: NodeId(1),
             leader: Some(NodeId(2)),
@@ -200,7 +202,7 @@ mod tests {
         let lease = Some(ReadLease { left_ms: 9, clock_drift_percent_max: 10 });
         let leased = Receipt { read_lease: lease, ..from_leader.clone() };
         assert_eq!(check_against(&leased, "default", &truth()), Ok(()));
-        let elsewhere = Truth { number: 1, ..truth() };
+        let elsewhere = ResponseFacts { number: 1, ..truth() };
         assert!(check_against(&leased, "default", &elsewhere).is_err(), "a keyspace that has none");
         let asked = Acks { required: 2, got: 2, of: 3, durable: 0 };
         let mut further = receipt();

@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use check::{CheckResult, Checker, DeliveryHistory, LogForm, StreamRule, check_stream};
-use stream::{Fetched, Partition, batch::Header};
+use stream::{FetchedBatches, Partition, batch::Header};
 use types::NodeId;
 
 use crate::{
-    checks::invariants::UnlessLeftOut,
-    world::failure::{Broken, Verdict},
+    checks::invariants::CheckOutcome,
+    world::failure::{Verdict, Violation},
 };
 
 /// Runs the checkers of streams.
-pub fn check(history: &DeliveryHistory) -> Result<Verdict, Broken> {
+pub fn check(history: &DeliveryHistory) -> Result<Verdict, Violation> {
     let mut verdict = Verdict::Passed;
     for checker in Checker::STREAMS {
         let Checker::Stream(rule) = *checker else { continue };
@@ -25,33 +25,37 @@ pub fn check(history: &DeliveryHistory) -> Result<Verdict, Broken> {
     Ok(verdict)
 }
 
-fn violation(rule: StreamRule, message: String) -> Broken {
+fn violation(rule: StreamRule, message: String) -> Violation {
     match rule {
-        StreamRule::Kept => Broken::safety("stream_kept", message),
-        StreamRule::Once => Broken::safety("stream_once", message),
-        StreamRule::Offsets => Broken::safety("stream_offsets", message),
-        StreamRule::Committed => Broken::safety("stream_committed", message),
-        StreamRule::GroupAll => Broken::safety("group_all", message),
-        StreamRule::GroupForward => Broken::safety("group_forward", message),
-        StreamRule::EffectsOnce => Broken::safety("effects_once", message),
+        StreamRule::Kept => Violation::safety("stream_kept", message),
+        StreamRule::Once => Violation::safety("stream_once", message),
+        StreamRule::Offsets => Violation::safety("stream_offsets", message),
+        StreamRule::Committed => Violation::safety("stream_committed", message),
+        StreamRule::GroupAll => Violation::safety("group_all", message),
+        StreamRule::GroupForward => Violation::safety("group_forward", message),
+        StreamRule::EffectsOnce => Violation::safety("effects_once", message),
     }
 }
 
 /// Checks that replicas have the same bytes. Retention may remove batches between their reads.
-pub fn check_copies(at: &Partition, copies: &[(NodeId, Fetched)]) -> Result<(), Broken> {
+pub fn check_copies(at: &Partition, copies: &[(NodeId, FetchedBatches)]) -> Result<(), Violation> {
     for ((first, earlier), (second, later)) in copies.iter().zip(&copies[1..]) {
         let is_as_long =
             earlier.bounds.start < later.bounds.start || earlier.batches.len() == later.batches.len();
         if !is_as_long || !earlier.batches.ends_with(&later.batches) {
             let message = format!("{at:?}: nodes {first} and {second} have different batches");
-            return Err(Broken::safety("segments_agree", message));
+            return Err(Violation::safety("segments_agree", message));
         }
     }
     Ok(())
 }
 
 /// Checks that no reported last stable offset was above a batch whose marker came after the report.
-pub fn check_stable(at: &Partition, log: &Fetched, reported: &BTreeSet<(u64, u64)>) -> Result<(), Broken> {
+pub fn check_stable(
+    at: &Partition,
+    log: &FetchedBatches,
+    reported: &BTreeSet<(u64, u64)>,
+) -> Result<(), Violation> {
     let mut open = BTreeMap::new();
     for header in log.batches.iter().flat_map(|batch| Header::parse(batch)).filter(Header::is_transactional) {
         if !header.is_control() {
@@ -62,18 +66,18 @@ pub fn check_stable(at: &Partition, log: &Fetched, reported: &BTreeSet<(u64, u64
         {
             let message =
                 format!("{at:?} was stable up to {stable} of {end}, with a transaction open from {first}");
-            return Err(Broken::safety("stable_offset_holds", message));
+            return Err(Violation::safety("stable_offset_holds", message));
         }
     }
     Ok(())
 }
 
 /// Checks that no client received a delayed record before it was due.
-pub fn check_delays(history: &DeliveryHistory, due_us: &BTreeMap<String, u64>) -> Result<(), Broken> {
+pub fn check_delays(history: &DeliveryHistory, due_us: &BTreeMap<String, u64>) -> Result<(), Violation> {
     for entry in history.entries() {
         let (LogForm::Poll { messages, .. }, Some(read)) = (&entry.form, entry.ok()) else { continue };
         if let Some((_, value)) = messages.iter().find(|(_, value)| due_us.get(value) > Some(&read.time_us)) {
-            return Err(Broken::safety(
+            return Err(Violation::safety(
                 "delays_hold",
                 format!("{value:?} is due at {} us: {entry}", due_us[value]),
             ));

@@ -8,22 +8,22 @@ use std::collections::BTreeMap;
 
 use types::{Hlc, NodeId, Receipt, SessionToken, clock::HLC_DRIFT_MS_MAX};
 
-use crate::world::failure::Broken;
+use crate::world::failure::Violation;
 
 /// The latest reading of each node's wall clock, with the node's boot.
-type Walls = BTreeMap<NodeId, (u64, u64)>;
+type WallReadings = BTreeMap<NodeId, (u64, u64)>;
 
 /// Checks the timestamps of responses against sessions and wall clocks.
 #[derive(Debug, Default)]
-pub struct Times {
-    walls: Walls,
+pub struct TimestampChecker {
+    walls: WallReadings,
     /// For each request, the readings of all wall clocks when it arrived.
-    asked: BTreeMap<u64, Walls>,
+    asked: BTreeMap<u64, WallReadings>,
     /// Number of responses whose timestamp had to be later than the session's.
     pub followed: u64,
 }
 
-impl Times {
+impl TimestampChecker {
     /// Records a reading of a node's wall clock.
     pub fn on_clock(&mut self, node: NodeId, boot: u64, wall_ms: u64) {
         let known = self.walls.entry(node).or_default();
@@ -39,11 +39,16 @@ impl Times {
     ///
     /// # Errors
     /// If the timestamp is not later than the session's, or too far ahead of the wall clocks.
-    pub fn on_reply(&mut self, token: u64, session: &SessionToken, receipt: &Receipt) -> Result<(), Broken> {
+    pub fn on_reply(
+        &mut self,
+        token: u64,
+        session: &SessionToken,
+        receipt: &Receipt,
+    ) -> Result<(), Violation> {
         let Some(asked) = self.asked.remove(&token) else { return Ok(()) };
-        let wall_of = |walls: &Walls| walls.get(&receipt.served_by).copied();
+        let wall_of = |walls: &WallReadings| walls.get(&receipt.served_by).copied();
         let (before, now) = (wall_of(&asked), wall_of(&self.walls));
-        let wrong = |message: String| Err(Broken::safety("hlc_follows_causality", message));
+        let wrong = |message: String| Err(Violation::safety("hlc_follows_causality", message));
         if receipt.session.hlc() < receipt.hlc {
             return wrong(format!("the session does not carry the time: {receipt:?}"));
         }

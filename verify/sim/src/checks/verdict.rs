@@ -9,19 +9,19 @@ use check::{
 
 use crate::{
     checks::{
-        histories::{Saw, short},
-        invariants::{UnlessLeftOut, is_left_out},
+        histories::{HistoryRecorder, short},
+        invariants::{CheckOutcome, is_left_out},
     },
     clients::Clients,
     world::{
         counts::Counts,
-        failure::{Broken, Verdict},
+        failure::{Verdict, Violation},
         plan::{KEYSPACES, SHARDED},
     },
 };
 
 /// Runs the checkers on the histories of all keyspaces.
-pub fn check(clients: &Clients, counts: &mut Counts) -> Result<Verdict, Broken> {
+pub fn check(clients: &Clients, counts: &mut Counts) -> Result<Verdict, Violation> {
     let mut verdict = Verdict::Passed;
     for (number, (name, history)) in KEYSPACES.iter().zip(&clients.histories).enumerate() {
         counts.add("operations_judged", history.ops().len() as u64);
@@ -30,7 +30,7 @@ pub fn check(clients: &Clients, counts: &mut Counts) -> Result<Verdict, Broken> 
             None | Some(check::Verdict::Valid) => {}
             Some(check::Verdict::Invalid(violation)) => {
                 let message = format!("keyspace {name}, key {}:\n{}", violation.key, violation.explanation);
-                return Err(Broken::safety("linearizable", message));
+                return Err(Violation::safety("linearizable", message));
             }
             Some(check::Verdict::Unknown { reason }) => {
                 verdict = Verdict::Unknown(format!("keyspace {name}: {reason}"))
@@ -41,7 +41,7 @@ pub fn check(clients: &Clients, counts: &mut Counts) -> Result<Verdict, Broken> 
             continue;
         }
         let in_order = check_revisions(history).map_err(|violation| {
-            Broken::safety("revisions_in_order", format!("keyspace {name}: {violation}"))
+            Violation::safety("revisions_in_order", format!("keyspace {name}: {violation}"))
         });
         in_order.unless_left_out()?;
     }
@@ -62,16 +62,16 @@ pub fn check(clients: &Clients, counts: &mut Counts) -> Result<Verdict, Broken> 
 }
 
 /// Result of a checker, with the function that makes a failure of it.
-type Word = (CheckResult, fn(String) -> Broken);
+type CheckerResult = (CheckResult, fn(String) -> Violation);
 
 /// Checks the histories of one keyspace other than the history of single operations.
-fn other_results(clients: &Clients, number: usize, counts: &mut Counts) -> Vec<Word> {
-    let Saw { locks, effects, logs, keyed, sessions, .. } = &clients.saw;
-    let mut found: Vec<Word> = Vec::new();
+fn other_results(clients: &Clients, number: usize, counts: &mut Counts) -> Vec<CheckerResult> {
+    let HistoryRecorder { locks, effects, logs, keyed, sessions, .. } = &clients.saw;
+    let mut found: Vec<CheckerResult> = Vec::new();
     if let Some(history) = locks.get(number).filter(|_| !is_left_out("holders_history")) {
         counts.add("lock_operations_judged", history.entries().len() as u64);
-        let broken = |what| Broken::safety("holders_history", what);
-        found.push((check_locks(history), broken as fn(String) -> Broken));
+        let broken = |what| Violation::safety("holders_history", what);
+        found.push((check_locks(history), broken as fn(String) -> Violation));
         found.push((check_fencing(history), broken));
     }
     if !is_left_out("keyed_history") {
@@ -96,12 +96,12 @@ fn other_results(clients: &Clients, number: usize, counts: &mut Counts) -> Vec<W
             }
         }
         counts.add("attempts_judged", history.entries().len() as u64);
-        found.push((check_effects(&history), |what| Broken::safety("keyed_history", what)));
+        found.push((check_effects(&history), |what| Violation::safety("keyed_history", what)));
     }
     if !is_left_out("watched_history") {
         let history = logs.history(number, &clients.histories[number]);
         counts.add("watched_judged", history.entries().len() as u64);
-        found.push((check_delivery(&history), |what| Broken::safety("watched_history", what)));
+        found.push((check_delivery(&history), |what| Violation::safety("watched_history", what)));
     }
     if let Some(history) = sessions.histories.get(number) {
         counts.add("session_operations_judged", history.ops().len() as u64);
@@ -112,10 +112,10 @@ fn other_results(clients: &Clients, number: usize, counts: &mut Counts) -> Vec<W
 
 /// Checks the sessions of a keyspace. Each read must include everything that its session knows and everything before
 /// that, and must be as fresh as requested and reported. No receipt may contradict another.
-fn of_sessions(history: &History) -> impl Iterator<Item = Word> {
-    let of_receipts: fn(String) -> Broken = |what| Broken::safety("receipts_history", what);
-    let of_ages: fn(String) -> Broken = |what| Broken::safety("ages_history", what);
-    let of_sessions: fn(String) -> Broken = |what| Broken::safety("sessions_history", what);
+fn of_sessions(history: &History) -> impl Iterator<Item = CheckerResult> {
+    let of_receipts: fn(String) -> Violation = |what| Violation::safety("receipts_history", what);
+    let of_ages: fn(String) -> Violation = |what| Violation::safety("ages_history", what);
+    let of_sessions: fn(String) -> Violation = |what| Violation::safety("sessions_history", what);
     let checkers = [
         (Checker::Sessions, "sessions_history", of_sessions),
         (Checker::Causal, "sessions_history", of_sessions),

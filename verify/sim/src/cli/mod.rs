@@ -14,14 +14,14 @@ use indicatif::{ProgressBar, ProgressStyle};
 use scenario::Kind;
 
 use crate::{
-    checks::invariants::{FAMILIES, LeftOut},
+    checks::invariants::{FAMILIES, OmittedInvariants},
     lab,
     world::{
-        Options, Until,
+        Options, StopPoint,
         constrain::{Constraints, Cut},
         failure::{Failure, Verdict},
-        injection::Numbers,
-        runner::{Extras, Summary, run_seed, run_seeds},
+        injection::FaultNumbers,
+        runner::{RunnerOptions, Summary, run_seed, run_seeds},
         shrink::shrink,
     },
 };
@@ -63,10 +63,10 @@ struct Arguments {
     /// With --replay: stop before the event with this number (`12345`), before this virtual time (`2.5s`), or after
     /// the first line of the trace that contains this text.
     #[arg(long, value_name = "STEP|TIME|TEXT", value_parser = parse::until, requires = "replay")]
-    until: Option<Until>,
+    until: Option<StopPoint>,
     /// Leave out the faults with these numbers, for instance `3,7-20,31-`.
     #[arg(long, value_name = "NUMBERS")]
-    skip_faults: Option<Numbers>,
+    skip_faults: Option<FaultNumbers>,
     /// Largest number of ordinary clients.
     #[arg(long, value_name = "COUNT")]
     clients: Option<u64>,
@@ -142,7 +142,7 @@ impl Arguments {
             (None, Some(folder)) => Constraints::load_folder(folder)?,
             (None, None) => Vec::new(),
         };
-        let mut left_out = LeftOut::NOTHING;
+        let mut left_out = OmittedInvariants::NOTHING;
         for name in &self.without {
             left_out.leave_out(name)?;
         }
@@ -220,7 +220,7 @@ fn list(arguments: &Arguments) -> Result<(), String> {
 
 /// Runs experiments that test the planner's predictions.
 fn plans(seeds: &Range<u64>, options: &Options) -> ExitCode {
-    let (mut counts, mut failed) = (lab::Confirmed::new(), 0);
+    let (mut counts, mut failed) = (lab::MatchCounts::new(), 0);
     for seed in seeds.clone() {
         match lab::confirm(&lab::any(seed), options) {
             Ok(confirmed) => {
@@ -277,7 +277,7 @@ fn many(arguments: &Arguments, options: &Options, required_marks: &[&str]) -> Ex
             bar.set_message(format!("{bad} failed"));
         }
     };
-    let extras = Extras {
+    let extras = RunnerOptions {
         twice: arguments.meta,
         digests: arguments.digests.is_some(),
         stop_at_violation: arguments.expect_caught(),

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use scenario::Kind;
 
-use crate::world::Until;
+use crate::world::StopPoint;
 
 pub fn seeds(text: &str) -> Result<Range<u64>, String> {
     let (from, to) = text.split_once("..").ok_or("write FROM..TO")?;
@@ -13,17 +13,17 @@ pub fn seeds(text: &str) -> Result<Range<u64>, String> {
     if seeds.is_empty() { Err("there are no seeds in this range".into()) } else { Ok(seeds) }
 }
 
-pub fn until(text: &str) -> Result<Until, String> {
+pub fn until(text: &str) -> Result<StopPoint, String> {
     if text.is_empty() {
         return Err("write a step, a time as 2.5s, or a part of a line".into());
     }
     if let Ok(step) = text.parse() {
-        return Ok(Until::Step(step));
+        return Ok(StopPoint::Step(step));
     }
     let seconds = text.strip_suffix('s').and_then(|seconds| seconds.parse::<f64>().ok());
     Ok(match seconds {
-        Some(seconds) => Until::TimeUs((seconds * 1e6) as u64),
-        None => Until::Line(text.to_string()),
+        Some(seconds) => StopPoint::TimeUs((seconds * 1e6) as u64),
+        None => StopPoint::Line(text.to_string()),
     })
 }
 
@@ -53,17 +53,17 @@ pub fn planted(text: &str) -> Result<raft_group::Planted, String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Until, kind, marks, seeds, until};
+    use super::{StopPoint, kind, marks, seeds, until};
 
     #[test]
     fn a_moment_is_a_step_a_time_or_a_part_of_a_line() {
-        assert_eq!(until("12345"), Ok(Until::Step(12_345)));
-        assert_eq!(until("2.5s"), Ok(Until::TimeUs(2_500_000)));
+        assert_eq!(until("12345"), Ok(StopPoint::Step(12_345)));
+        assert_eq!(until("2.5s"), Ok(StopPoint::TimeUs(2_500_000)));
         assert_eq!(
             until("node 2 <- 1: group 3 RequestVote"),
-            Ok(Until::Line("node 2 <- 1: group 3 RequestVote".into()))
+            Ok(StopPoint::Line("node 2 <- 1: group 3 RequestVote".into()))
         );
-        assert_eq!(until("fault kills"), Ok(Until::Line("fault kills".into())));
+        assert_eq!(until("fault kills"), Ok(StopPoint::Line("fault kills".into())));
         assert!(until("").is_err());
     }
 

@@ -5,8 +5,8 @@ use serde_json::json;
 use crate::{
     Counts,
     world::{
-        Options, constrain::Constraints, failure::Failure, injection::Injected, plan::MS, runner::Summary,
-        shrink::Shrunk,
+        Options, constrain::Constraints, failure::Failure, injection::InjectedFault, plan::MS,
+        runner::Summary, shrink::SmallestFailure,
     },
 };
 
@@ -29,15 +29,15 @@ pub fn failure(seed: u64, failure: &Failure, options: &Options) {
     println!("  replay: {}", command(seed, options));
 }
 
-pub fn shrunk(shrunk: &Shrunk) {
+pub fn shrunk(shrunk: &SmallestFailure) {
     failure(shrunk.seed, &shrunk.failure, &shrunk.options);
     let (left, before, runs) = (shrunk.faults.len(), shrunk.faults_before, shrunk.runs);
     println!("  shrunk in {runs} runs; {left} of {before} faults are left");
     faults(&shrunk.faults);
 }
 
-pub fn faults(faults: &[Injected]) {
-    for Injected { number, at_us, kind } in faults.iter().take(FAULTS_LISTED_MAX) {
+pub fn faults(faults: &[InjectedFault]) {
+    for InjectedFault { number, at_us, kind } in faults.iter().take(FAULTS_LISTED_MAX) {
         println!("  fault {number} at {}.{:06} s: {kind}", at_us / 1_000_000, at_us % 1_000_000);
     }
     if faults.len() > FAULTS_LISTED_MAX {

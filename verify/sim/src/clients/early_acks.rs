@@ -14,19 +14,19 @@ use node::{
 use types::{GroupId, Receipt, contract::Ack};
 
 use crate::{
-    checks::{invariants::UnlessLeftOut, oracle::Oracle},
-    clients::Wish,
+    checks::{invariants::CheckOutcome, oracle::Oracle},
+    clients::ClientOp,
     machine::host::Host,
-    world::{dice::Dice, failure::Broken},
+    world::{dice::Dice, failure::Violation},
 };
 
 /// Number of keys with writes that may be acknowledged early. No history contains these keys.
 const KEYS: u64 = 4;
 
 /// Draws a write that may be acknowledged before it is committed, on a key without other operations.
-pub(crate) fn wish(dice: &mut Dice, value: String) -> Wish {
+pub(crate) fn client_op(dice: &mut Dice, value: String) -> ClientOp {
     let key = format!("early{}", dice.below(KEYS));
-    Wish::Early { key, value, ack: if dice.chance(250) { Ack::None } else { Ack::Leader } }
+    ClientOp::Early { key, value, ack: if dice.chance(250) { Ack::None } else { Ack::Leader } }
 }
 
 pub(crate) fn op(key: &str, value: &str) -> Op {
@@ -57,7 +57,7 @@ impl EarlyWrites {
         hosts: &[Host],
         (value, ack): (&str, Ack),
         receipt: &Receipt,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let acks = receipt.acks;
         let required = u32::from(ack == Ack::Leader);
         let modest = receipt.revision.is_none()
@@ -65,7 +65,7 @@ impl EarlyWrites {
             && (acks.required, acks.of as usize) == (required, hosts.len())
             && acks.got >= required;
         if !modest {
-            return Err(Broken::safety("receipt_is_enough", format!("{ack}: {receipt:?}")));
+            return Err(Violation::safety("receipt_is_enough", format!("{ack}: {receipt:?}")));
         }
         if ack != Ack::Leader {
             return Ok(());
@@ -77,7 +77,7 @@ impl EarlyWrites {
         };
         let held = places.iter().map(holders).max().unwrap_or(0);
         if oracle.look_inside && held < acks.durable.max(1) as usize {
-            return Err(Broken::safety(
+            return Err(Violation::safety(
                 "receipt_is_true",
                 format!("{held} disks have the write at {places:?}: {receipt:?}"),
             ));
@@ -95,7 +95,7 @@ impl EarlyWrites {
         hosts: &[Host],
         listed: &[LostItem],
         living: &BTreeSet<GroupId>,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let writes = listed.iter().filter_map(|item| match item {
             LostItem::Write(write) => Some(((write.group, write.index, write.term), write)),
             LostItem::Bound(_) | LostItem::More(_) => None,
@@ -134,14 +134,14 @@ impl EarlyWrites {
             if !places.iter().any(known) {
                 let message =
                     format!("{value:.20} was acknowledged, and is neither committed nor listed: {places:?}");
-                Err(Broken::safety("lost_writes_are_listed", message)).unless_left_out()?;
+                Err(Violation::safety("lost_writes_are_listed", message)).unless_left_out()?;
             }
         }
         for ((group, index, term), write) in writes {
             let committed = oracle.committed_term(group, index) == Some(term);
             if (committed && write.decided) || !oracle.was_in_a_log(group, index, term) {
                 let message = format!("committed: {committed}, listed as {write:?}");
-                Err(Broken::safety("listed_writes_are_lost", message)).unless_left_out()?;
+                Err(Violation::safety("listed_writes_are_lost", message)).unless_left_out()?;
             }
         }
         Ok(())

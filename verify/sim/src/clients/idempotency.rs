@@ -11,11 +11,11 @@ use types::{Applied, ErrorCode, NodeId, Problem};
 
 use crate::{
     clients::{
-        Clients, Waiting, Wish, in_session, op,
+        ClientOp, Clients, PendingOp, in_session, op,
         transactions::{self, TOGETHER},
     },
     world::{
-        failure::Broken,
+        failure::Violation,
         plan::{KEYSPACES, SECOND},
     },
 };
@@ -27,7 +27,7 @@ const GIVE_UP_AFTER_US: u64 = 10 * SECOND;
 
 /// The kind of a try of a write with an idempotency key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Try {
+pub enum AttemptKind {
     /// The first try.
     First,
     /// A repetition after a failed try.
@@ -40,7 +40,7 @@ pub enum Try {
 
 /// A write with an idempotency key.
 #[derive(Clone, Debug)]
-pub struct Keyed {
+pub struct KeyedWrite {
     key: IdempotencyKey,
     keyspace: usize,
     action: Action,
@@ -51,7 +51,7 @@ pub struct Keyed {
     answer: Option<ReplyBody>,
 }
 
-impl Keyed {
+impl KeyedWrite {
     /// Adds the idempotency key to an operation.
     pub(crate) fn op(&self, op: Op) -> Op {
         match op {
@@ -67,7 +67,8 @@ impl Clients {
         let key = format!("{client}-{}", self.tokens + 1).into_bytes();
         let key = IdempotencyKey::new(key).expect("it is short");
         let (maybe_applied, answer) = (false, None);
-        self.keyed[client] = Some(Keyed { key, keyspace, action, began_us: now_us, maybe_applied, answer });
+        self.keyed[client] =
+            Some(KeyedWrite { key, keyspace, action, began_us: now_us, maybe_applied, answer });
     }
 
     /// Whether any client still uses a key.
@@ -82,18 +83,18 @@ impl Clients {
         let node = NodeId(self.dice.below(nodes));
         let timeout_ms = self.dice.pick(&[100, 500, 2_000, 4_000]);
         let (action, try_of) = match keyed.answer {
-            None => (keyed.action.clone(), Try::Again),
-            Some(_) if self.dice.chance(250) => (self.another(&keyed.action), Try::Misused),
-            Some(_) => (keyed.action.clone(), Try::Repeated),
+            None => (keyed.action.clone(), AttemptKind::Again),
+            Some(_) if self.dice.chance(250) => (self.another(&keyed.action), AttemptKind::Misused),
+            Some(_) => (keyed.action.clone(), AttemptKind::Repeated),
         };
-        let wish = Wish::One(action);
-        let op = keyed.op(op(keyed.keyspace, &wish));
+        let client_op = ClientOp::One(action);
+        let op = keyed.op(op(keyed.keyspace, &client_op));
         let session = self.sessions.of(client).clone();
-        let request = in_session(node::Request::new(KEYSPACES[keyed.keyspace], op), &session, &wish);
-        let waiting = Waiting {
+        let request = in_session(node::Request::new(KEYSPACES[keyed.keyspace], op), &session, &client_op);
+        let waiting = PendingOp {
             client,
             keyspace: keyed.keyspace,
-            wish,
+            client_op,
             session,
             request,
             node,
@@ -120,7 +121,7 @@ impl Clients {
     /// `None` if the operation continues or was over before.
     pub(crate) fn after_failure(
         &mut self,
-        waiting: &Waiting,
+        waiting: &PendingOp,
         now_us: u64,
         applied: Applied,
     ) -> Option<Applied> {
@@ -128,7 +129,7 @@ impl Clients {
         let going_on = self.dice.chance(850);
         let place = &mut self.keyed[waiting.client];
         let keyed = place.as_mut().expect("a try is of a write that is not done");
-        if matches!(try_of, Try::Repeated | Try::Misused) {
+        if matches!(try_of, AttemptKind::Repeated | AttemptKind::Misused) {
             *place = None;
             return None;
         }
@@ -145,9 +146,9 @@ impl Clients {
     ///
     /// # Errors
     /// If the response differs from the first response under the key, or the node had to reject the key.
-    pub(crate) fn after_success(&mut self, waiting: &Waiting, reply: &Reply) -> Result<bool, Broken> {
+    pub(crate) fn after_success(&mut self, waiting: &PendingOp, reply: &Reply) -> Result<bool, Violation> {
         let wrong = |message: String| {
-            Err(Broken::safety("one_answer_per_key", format!("{:?}: {message}", waiting.request)))
+            Err(Violation::safety("one_answer_per_key", format!("{:?}: {message}", waiting.request)))
         };
         let deduplicated = reply.receipt.deduplicated;
         let Some(try_of) = waiting.try_of else {
@@ -163,15 +164,17 @@ impl Clients {
         let place = &mut self.keyed[waiting.client];
         let keyed = place.as_mut().expect("a try is of a write that is not done");
         match (try_of, &keyed.answer) {
-            (Try::Misused, answer) => wrong(format!("the key has {answer:?}, and it got {:?}", reply.body)),
-            (Try::Repeated, Some(answer)) if *answer != reply.body || !deduplicated => {
+            (AttemptKind::Misused, answer) => {
+                wrong(format!("the key has {answer:?}, and it got {:?}", reply.body))
+            }
+            (AttemptKind::Repeated, Some(answer)) if *answer != reply.body || !deduplicated => {
                 wrong(format!("first {answer:?}, then {:?} deduplicated: {deduplicated}", reply.body))
             }
-            (Try::Repeated, _) => {
+            (AttemptKind::Repeated, _) => {
                 *place = None;
                 Ok(true)
             }
-            (Try::First | Try::Again, _) => {
+            (AttemptKind::First | AttemptKind::Again, _) => {
                 keyed.answer = Some(reply.body.clone());
                 if !once_more {
                     *place = None;
@@ -185,10 +188,11 @@ impl Clients {
     ///
     /// # Errors
     /// If the node did not.
-    pub(crate) fn check_refusal(&self, token: u64, problem: &Problem) -> Result<(), Broken> {
-        let misused = self.waiting.get(&token).is_some_and(|waiting| waiting.try_of == Some(Try::Misused));
+    pub(crate) fn check_refusal(&self, token: u64, problem: &Problem) -> Result<(), Violation> {
+        let misused =
+            self.waiting.get(&token).is_some_and(|waiting| waiting.try_of == Some(AttemptKind::Misused));
         if problem.code == ErrorCode::IdempotencyKeyReused && !misused {
-            return Err(Broken::safety("one_answer_per_key", format!("request {token}: {problem}")));
+            return Err(Violation::safety("one_answer_per_key", format!("request {token}: {problem}")));
         }
         Ok(())
     }

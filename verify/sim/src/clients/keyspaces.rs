@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::{Command, Expect, Outcome, Query, QueryAnswer};
-use node::{Altered, CatalogAnswer, CatalogOp, KeyspaceInfo, Node, Op, Reply, ReplyBody, Request};
+use node::{CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo, Node, Op, Reply, ReplyBody, Request};
 use types::{Applied, Contract, GroupId, Guarantee, NodeId, Problem, contract::Ack};
 
 use crate::{
-    clients::Wish,
+    clients::ClientOp,
     machine::host::Host,
-    world::{dice::Dice, failure::Broken},
+    world::{dice::Dice, failure::Violation},
 };
 
 /// Names of the keyspaces that come and go. A world uses the first ones, as many as its plan says.
@@ -25,7 +25,7 @@ const KEY: &[u8] = b"key";
 
 /// A request about a keyspace that comes and goes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ask {
+pub enum KeyspaceRequest {
     /// Create the keyspace.
     Create,
     /// Change fields of the keyspace's contract, optionally only if the contract has a given version.
@@ -62,48 +62,48 @@ const CHANGES: [&str; 7] = [
     r#"{"lease_reads":false}"#,
 ];
 
-impl Ask {
+impl KeyspaceRequest {
     /// Draws a random request.
-    pub fn draw(dice: &mut Dice, now_us: u64, token: u64, early_acks: bool) -> Ask {
+    pub fn draw(dice: &mut Dice, now_us: u64, token: u64, early_acks: bool) -> KeyspaceRequest {
         match dice.below(100) {
-            0..15 => Ask::Create,
+            0..15 => KeyspaceRequest::Create,
             15..30 => {
                 let version = if dice.chance(500) { Some(dice.between(1, 4)) } else { None };
-                Ask::Alter { changes: dice.pick(&CHANGES), version }
+                KeyspaceRequest::Alter { changes: dice.pick(&CHANGES), version }
             }
-            30..38 => Ask::Delete,
+            30..38 => KeyspaceRequest::Delete,
             38..68 => {
                 let early = early_acks && token.is_multiple_of(2);
-                Ask::Put { value: format!("brief{token}"), early }
+                KeyspaceRequest::Put { value: format!("brief{token}"), early }
             }
-            _ => Ask::Get { asked_us: now_us },
+            _ => KeyspaceRequest::Get { asked_us: now_us },
         }
     }
 
     /// Returns the operation for the node.
     pub fn op(&self) -> Op {
         match self {
-            Ask::Create => Op::Catalog(CatalogOp::Create(Contract::default())),
-            Ask::Alter { changes, version } => {
+            KeyspaceRequest::Create => Op::Catalog(CatalogOp::Create(Contract::default())),
+            KeyspaceRequest::Alter { changes, version } => {
                 let changes = serde_json::from_str(changes).expect("they are changes");
-                Op::Catalog(CatalogOp::Alter { to: Altered::But(changes), version: *version })
+                Op::Catalog(CatalogOp::Alter { to: ContractChange::But(changes), version: *version })
             }
-            Ask::Delete => Op::Catalog(CatalogOp::Delete { version: None }),
-            Ask::Put { value, .. } => Op::Command(Command::Put {
+            KeyspaceRequest::Delete => Op::Catalog(CatalogOp::Delete { version: None }),
+            KeyspaceRequest::Put { value, .. } => Op::Command(Command::Put {
                 key: KEY.to_vec(),
                 value: value.as_bytes().to_vec(),
                 expect: Expect::Anything,
                 lease: None,
             }),
-            Ask::Get { .. } => Op::Query(Query::Get { key: KEY.to_vec() }),
+            KeyspaceRequest::Get { .. } => Op::Query(Query::Get { key: KEY.to_vec() }),
         }
     }
 }
 
-impl Ask {
+impl KeyspaceRequest {
     /// Adds the options of this request to a request for the node.
     pub fn request(&self, mut request: Request) -> Request {
-        if let Ask::Put { early: true, .. } = self {
+        if let KeyspaceRequest::Put { early: true, .. } = self {
             request.options.ack = Some(Ack::Leader);
         }
         request
@@ -112,7 +112,7 @@ impl Ask {
 
 /// Checks the responses about keyspaces that come and go.
 #[derive(Debug, Default)]
-pub struct Briefs {
+pub struct TransientKeyspaces {
     /// Number of names in use.
     count: usize,
     /// Name of each group.
@@ -132,18 +132,18 @@ pub struct Briefs {
     acknowledged: BTreeMap<GroupId, Vec<(u64, u64)>>,
 }
 
-fn broken(invariant: &'static str, message: String) -> Broken {
-    Broken::safety(invariant, message)
+fn broken(invariant: &'static str, message: String) -> Violation {
+    Violation::safety(invariant, message)
 }
 
-impl Briefs {
+impl TransientKeyspaces {
     /// Creates the checks for the first `count` names.
-    pub fn new(count: usize) -> Briefs {
-        Briefs { count, ..Briefs::default() }
+    pub fn new(count: usize) -> TransientKeyspaces {
+        TransientKeyspaces { count, ..TransientKeyspaces::default() }
     }
 
     /// Checks a node's keyspaces after a poll.
-    pub fn after_poll(&mut self, host: &Host, state: &Node) -> Result<(), Broken> {
+    pub fn after_poll(&mut self, host: &Host, state: &Node) -> Result<(), Violation> {
         for name in NAMES.into_iter().take(self.count) {
             let now = state.known_keyspace_group(name);
             let [last, _] = self.at.get(&(host.id, name)).copied().unwrap_or_default();
@@ -174,7 +174,7 @@ impl Briefs {
     }
 
     /// Checks a contract from a node's replica or a response against the contracts seen before.
-    fn see(&mut self, keyspace: &KeyspaceInfo) -> Result<(), Broken> {
+    fn see(&mut self, keyspace: &KeyspaceInfo) -> Result<(), Violation> {
         let name = self.names.entry(keyspace.group).or_insert_with(|| keyspace.name.clone());
         if *name != keyspace.name {
             return Err(broken("a_keyspace_is_one_group", format!("{name:?} is {keyspace:?}")));
@@ -192,22 +192,24 @@ impl Briefs {
         &mut self,
         now_us: u64,
         node: NodeId,
-        (name, ask): (&'static str, &Ask),
+        (name, ask): (&'static str, &KeyspaceRequest),
         result: &Result<Reply, Problem>,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let reply = match (result, ask) {
             (Ok(reply), _) => reply,
-            (Err(problem), Ask::Put { value, .. }) if problem.applied == Applied::NotApplied => {
+            (Err(problem), KeyspaceRequest::Put { value, .. }) if problem.applied == Applied::NotApplied => {
                 self.refused.insert(value.clone());
                 return Ok(());
             }
             (Err(_), _) => return Ok(()),
         };
         match (&reply.body, ask) {
-            (ReplyBody::Catalog(CatalogAnswer::Created { keyspace, .. }), Ask::Create) => self.see(keyspace),
+            (ReplyBody::Catalog(CatalogAnswer::Created { keyspace, .. }), KeyspaceRequest::Create) => {
+                self.see(keyspace)
+            }
             (
                 ReplyBody::Catalog(CatalogAnswer::Altered { keyspace, changes }),
-                Ask::Alter { version, .. },
+                KeyspaceRequest::Alter { version, .. },
             ) => {
                 let next = version.map(|version| version + u64::from(!changes.is_empty()));
                 if next.is_some_and(|next| next != keyspace.version) {
@@ -215,7 +217,7 @@ impl Briefs {
                 }
                 self.see(keyspace)
             }
-            (ReplyBody::Catalog(CatalogAnswer::Deleted(keyspace)), Ask::Delete) => {
+            (ReplyBody::Catalog(CatalogAnswer::Deleted(keyspace)), KeyspaceRequest::Delete) => {
                 self.deleted.insert(keyspace.group);
                 let [now, _] = self.at.get(&(node, name)).copied().unwrap_or_default();
                 if now == Some(keyspace.group) {
@@ -225,15 +227,15 @@ impl Briefs {
                 Ok(())
             }
             // The checks in `early` compare these writes with the log and the list of lost writes.
-            (ReplyBody::Accepted, Ask::Put { early: true, .. }) => Ok(()),
-            (ReplyBody::Outcome(Outcome::Put { revision, .. }), Ask::Put { value, .. }) => {
+            (ReplyBody::Accepted, KeyspaceRequest::Put { early: true, .. }) => Ok(()),
+            (ReplyBody::Outcome(Outcome::Put { revision, .. }), KeyspaceRequest::Put { value, .. }) => {
                 let group = self.answered_by(node, name, reply)?;
                 self.bind(value, group)?;
                 self.acknowledged.entry(group).or_default().push((now_us, *revision));
                 Ok(())
             }
-            (ReplyBody::Outcome(Outcome::OverQuota { .. }), Ask::Put { .. }) => Ok(()),
-            (ReplyBody::Answer(QueryAnswer::Get { row, .. }), Ask::Get { asked_us }) => {
+            (ReplyBody::Outcome(Outcome::OverQuota { .. }), KeyspaceRequest::Put { .. }) => Ok(()),
+            (ReplyBody::Answer(QueryAnswer::Get { row, .. }), KeyspaceRequest::Get { asked_us }) => {
                 let group = self.answered_by(node, name, reply)?;
                 if let Some(row) = row {
                     let value = String::from_utf8_lossy(&row.value).into_owned();
@@ -262,7 +264,7 @@ impl Briefs {
 
     /// Returns the group that the response comes from: the group that the node ran under this name when it
     /// answered.
-    fn answered_by(&mut self, node: NodeId, name: &'static str, reply: &Reply) -> Result<GroupId, Broken> {
+    fn answered_by(&mut self, node: NodeId, name: &'static str, reply: &Reply) -> Result<GroupId, Violation> {
         let mut groups = reply.receipt.session.iter().map(|(group, _)| group);
         let (Some(group), None) = (groups.next(), groups.next()) else {
             return Err(broken("answers_fit", format!("not of one group: {:?}", reply.receipt)));
@@ -276,7 +278,7 @@ impl Briefs {
     }
 
     /// Checks that a value occurs in one group only.
-    fn bind(&mut self, value: &str, group: GroupId) -> Result<(), Broken> {
+    fn bind(&mut self, value: &str, group: GroupId) -> Result<(), Violation> {
         let known = *self.written.entry(value.to_owned()).or_insert(group);
         if known == group {
             return Ok(());
@@ -305,10 +307,10 @@ impl Briefs {
     }
 }
 
-/// Returns the keyspace and the request of a wish about a keyspace that comes and goes.
-pub fn of(wish: &Wish) -> Option<(&'static str, &Ask)> {
-    match wish {
-        Wish::Brief { name, ask } => Some((name, ask)),
+/// Returns the keyspace and the request of an operation on a keyspace that comes and goes.
+pub fn of(client_op: &ClientOp) -> Option<(&'static str, &KeyspaceRequest)> {
+    match client_op {
+        ClientOp::Brief { name, ask } => Some((name, ask)),
         _ => None,
     }
 }

@@ -8,15 +8,15 @@ use keyspace::{
     PutLease, PutValue, Query, QueryAnswer, Relation, Target, Txn, TxnOp, TxnOutcome, TxnResult,
     lease::lock_key,
 };
-use node::{Acquire, Acquired, Op, Reply, ReplyBody, Request, Under, leave, shared_keep_alives};
+use node::{Acquire, HeldLock, LockLease, Op, Reply, ReplyBody, Request, leave, shared_keep_alives};
 use types::{ErrorCode, LeaseId, NodeId, Problem};
 
 use crate::{
-    clients::{Clients, Waiting, Wish},
+    clients::{ClientOp, Clients, PendingOp},
     world::{
         World,
         dice::Dice,
-        failure::Broken,
+        failure::Violation,
         plan::{CONFIGURED, KEYSPACES, MS},
     },
 };
@@ -29,7 +29,7 @@ const PROMISED_PER_MILLE: u64 = 980;
 
 /// A request of a client that holds locks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Hold {
+pub enum LockRequest {
     /// Grant a lease.
     Grant,
     /// Keep the lease alive.
@@ -85,7 +85,13 @@ impl Holders {
     }
 
     /// Draws a client's next step. Returns the keyspace, the step and the request.
-    fn next(&mut self, dice: &mut Dice, client: usize, now_us: u64, value: String) -> (usize, Hold, Request) {
+    fn next(
+        &mut self,
+        dice: &mut Dice,
+        client: usize,
+        now_us: u64,
+        value: String,
+    ) -> (usize, LockRequest, Request) {
         let holder = &mut self.holders[client - self.first];
         holder.sent_us = now_us;
         if let Some((_, ttl_ms)) = holder.lease
@@ -102,31 +108,34 @@ impl Holders {
         let acquire =
             |under| Op::Acquire(Acquire { name: LOCK.to_vec(), under, value: None, keep_place: false });
         let (hold, op) = match (holder.lease, holder.token) {
-            (None, _) if dice.chance(200) => (Hold::Acquire, acquire(Under::Ttl(ttl_ms))),
+            (None, _) if dice.chance(200) => (LockRequest::Acquire, acquire(LockLease::Ttl(ttl_ms))),
             // Some leases end with their last key.
             (None, _) if ttl_ms == 3_000 => {
                 let id = LeaseId(now_us * 64 + client as u64 % 64 + 1);
-                (Hold::Grant, command(LeaseCommand::GrantToKeys { id, ttl_ms, until_ms: now_us / MS }))
+                (LockRequest::Grant, command(LeaseCommand::GrantToKeys { id, ttl_ms, until_ms: now_us / MS }))
             }
-            (None, _) => (Hold::Grant, command(LeaseCommand::Grant { id: None, ttl_ms, beside: Vec::new() })),
+            (None, _) => {
+                (LockRequest::Grant, command(LeaseCommand::Grant { id: None, ttl_ms, beside: Vec::new() }))
+            }
             (Some((id, _)), _) if dice.chance(400) => {
-                (Hold::KeepAlive, Op::Query(Query::Lease(LeaseQuery::KeepAlive { id })))
+                (LockRequest::KeepAlive, Op::Query(Query::Lease(LeaseQuery::KeepAlive { id })))
             }
-            (Some((lease, _)), None) => (Hold::Acquire, acquire(Under::Lease(lease))),
+            (Some((lease, _)), None) => (LockRequest::Acquire, acquire(LockLease::Lease(lease))),
             (Some((lease, _)), Some(token)) if dice.chance(150) => {
-                (Hold::Release, Op::Command(Command::Txn(leave(LOCK, lease, Some(token)))))
+                (LockRequest::Release, Op::Command(Command::Txn(leave(LOCK, lease, Some(token)))))
             }
-            (Some((lease, _)), Some(token)) if dice.chance(250) => {
-                (Hold::Proclaim(token, lease), Op::Command(Command::Txn(proclaim(lease, token, value))))
-            }
+            (Some((lease, _)), Some(token)) if dice.chance(250) => (
+                LockRequest::Proclaim(token, lease),
+                Op::Command(Command::Txn(proclaim(lease, token, value))),
+            ),
             (Some(_), Some(token)) => {
                 let (key, value) = (GUARDED.to_vec(), value.into_bytes());
                 let put = Command::Put { key, value, expect: Expect::Anything, lease: None };
-                (Hold::Write(token), Op::Command(put))
+                (LockRequest::Write(token), Op::Command(put))
             }
         };
         let mut request = Request::new(KEYSPACES[holder.keyspace], op);
-        if let Hold::Write(token) = hold {
+        if let LockRequest::Write(token) = hold {
             request.options.fence = Some(Fence { name: LOCK.to_vec(), token });
         }
         (holder.keyspace, hold, request)
@@ -161,19 +170,22 @@ impl Holders {
     fn on_reply(
         &mut self,
         client: usize,
-        hold: &Hold,
+        hold: &LockRequest,
         reply: &Reply,
-    ) -> Result<Option<Option<(LeaseId, u64)>>, Broken> {
+    ) -> Result<Option<Option<(LeaseId, u64)>>, Violation> {
         let holder = &mut self.holders[client - self.first];
         let until = |ttl_ms: u64| holder.sent_us + ttl_ms * PROMISED_PER_MILLE;
         match (hold, &reply.body) {
-            (Hold::Grant, ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Granted { id, ttl_ms, .. }))) => {
+            (
+                LockRequest::Grant,
+                ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Granted { id, ttl_ms, .. })),
+            ) => {
                 let promised = (*id, until(*ttl_ms));
                 holder.lease = Some((*id, *ttl_ms));
                 return Ok(Some(Some(promised)));
             }
             (
-                Hold::KeepAlive,
+                LockRequest::KeepAlive,
                 ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease { id, lease, remaining_ms, .. })),
             ) => {
                 if let (Some(_), Some(remaining_ms)) = (lease, remaining_ms) {
@@ -181,13 +193,13 @@ impl Holders {
                 }
                 (holder.lease, holder.token) = (None, None);
             }
-            (Hold::Acquire, ReplyBody::Acquired(Acquired { lease, token })) => {
+            (LockRequest::Acquire, ReplyBody::Acquired(HeldLock { lease, token })) => {
                 // The client does not know the time to live of a lease that the lock created until it keeps the
                 // lease alive.
                 holder.lease.get_or_insert((*lease, 1_000));
                 holder.token = Some(*token);
             }
-            (Hold::Write(token), ReplyBody::Outcome(Outcome::Put { revision, .. })) => {
+            (LockRequest::Write(token), ReplyBody::Outcome(Outcome::Put { revision, .. })) => {
                 let (keyspace, token, revision) = (holder.keyspace, *token, *revision);
                 self.accepted.insert((keyspace, revision), token);
                 let before = self.accepted.range((keyspace, 0)..(keyspace, revision)).next_back();
@@ -196,31 +208,33 @@ impl Holders {
                     || after.is_some_and(|(_, after)| *after < token)
                 {
                     let message = format!("token {token} wrote revision {revision}: {before:?} {after:?}");
-                    return Err(Broken::safety("no_two_holders_write", message));
+                    return Err(Violation::safety("no_two_holders_write", message));
                 }
             }
-            (Hold::Write(_), ReplyBody::Outcome(Outcome::Fenced { .. })) => holder.token = None,
-            (Hold::Release, ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { .. }))) => holder.token = None,
+            (LockRequest::Write(_), ReplyBody::Outcome(Outcome::Fenced { .. })) => holder.token = None,
+            (LockRequest::Release, ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { .. }))) => {
+                holder.token = None
+            }
             (
-                Hold::Proclaim(..),
+                LockRequest::Proclaim(..),
                 ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { succeeded: false, .. })),
             ) => {
                 holder.token = None;
             }
             (
-                Hold::Proclaim(_, lease),
+                LockRequest::Proclaim(_, lease),
                 ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { results, revision, .. })),
             ) => match &results[..] {
                 [TxnResult::Put { prev: Some(row), .. }] if row.lease == Some(*lease) => {}
                 [TxnResult::Put { prev, .. }] => {
                     let message =
                         format!("a key of lease {lease} was, before revision {revision} kept it, {prev:?}");
-                    return Err(Broken::safety("kept_keys_stay_bound", message));
+                    return Err(Violation::safety("kept_keys_stay_bound", message));
                 }
                 _ => return Ok(None),
             },
             (
-                Hold::Grant | Hold::Acquire,
+                LockRequest::Grant | LockRequest::Acquire,
                 ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::NotFound { .. } | LeaseOutcome::Full { .. })),
             ) => (holder.lease, holder.token) = (None, None),
             _ => return Ok(None),
@@ -253,7 +267,7 @@ impl Clients {
     pub fn invoke_holder(&mut self, client: usize, now_us: u64, nodes: u64, may_share: bool) -> u64 {
         let value = self.value();
         let (keyspace, hold, mut request) = self.holders.next(&mut self.dice, client, now_us, value);
-        if may_share && hold == Hold::KeepAlive && self.dice.chance(500) {
+        if may_share && hold == LockRequest::KeepAlive && self.dice.chance(500) {
             request.options.also_renew = self.holders.leases_beside(client);
         }
         self.tokens += 1;
@@ -261,10 +275,10 @@ impl Clients {
         let timeout_ms = self.dice.pick(&[200, 1_000, 3_000]);
         let session = self.sessions.of(client).clone();
         request.options.session = session.token.clone();
-        let waiting = Waiting {
+        let waiting = PendingOp {
             client,
             keyspace,
-            wish: Wish::Hold(hold),
+            client_op: ClientOp::Hold(hold),
             session,
             request,
             node,
@@ -281,9 +295,9 @@ impl Clients {
 
 impl World {
     /// Checks a response to a client that holds locks, and records the promised lease.
-    pub(crate) fn check_hold(&mut self, token: u64, reply: &Reply) -> Result<(), Broken> {
+    pub(crate) fn check_hold(&mut self, token: u64, reply: &Reply) -> Result<(), Violation> {
         let Some(waiting) = self.clients.waiting(token) else { return Ok(()) };
-        let Wish::Hold(hold) = waiting.wish.clone() else { return Ok(()) };
+        let ClientOp::Hold(hold) = waiting.client_op.clone() else { return Ok(()) };
         let (client, keyspace) = (waiting.client, waiting.keyspace);
         let shared = waiting.request.options.also_renew.clone();
         let group = self.oracle.catalog.group(KEYSPACES[keyspace]);
@@ -292,16 +306,16 @@ impl World {
             group.map_or(Ok(()), |group| self.oracle.lifetimes.promise(group, lease, until_us))?;
         }
         match (&hold, &reply.body) {
-            (Hold::Acquire, ReplyBody::Acquired(_)) => self.counts.add("locks_held", 1),
-            (Hold::Write(_), ReplyBody::Outcome(Outcome::Put { .. })) => {
+            (LockRequest::Acquire, ReplyBody::Acquired(_)) => self.counts.add("locks_held", 1),
+            (LockRequest::Write(_), ReplyBody::Outcome(Outcome::Put { .. })) => {
                 self.counts.add("fenced_writes_accepted", 1)
             }
-            (Hold::Write(_), ReplyBody::Outcome(Outcome::Fenced { .. })) => {
+            (LockRequest::Write(_), ReplyBody::Outcome(Outcome::Fenced { .. })) => {
                 self.counts.add("fenced_writes_refused", 1)
             }
-            (Hold::KeepAlive, _) => self.counts.add("keep_alives", 1),
-            (Hold::Proclaim(..), _) => self.counts.add("leases_kept", 1),
-            (Hold::Grant, _) => self.counts.add("leases_granted", 1),
+            (LockRequest::KeepAlive, _) => self.counts.add("keep_alives", 1),
+            (LockRequest::Proclaim(..), _) => self.counts.add("leases_kept", 1),
+            (LockRequest::Grant, _) => self.counts.add("leases_granted", 1),
             _ => {}
         }
         match self.clients.holders.on_reply(client, &hold, reply)? {
@@ -310,9 +324,10 @@ impl World {
                 None => Ok(()),
             },
             Some(None) => Ok(()),
-            None => {
-                Err(Broken::safety("answers_fit", format!("request {token} {hold:?} got {:?}", reply.body)))
-            }
+            None => Err(Violation::safety(
+                "answers_fit",
+                format!("request {token} {hold:?} got {:?}", reply.body),
+            )),
         }
     }
 }

@@ -31,14 +31,14 @@ use types::{
 
 use crate::{
     checks::{
-        histories::Saw,
-        invariants::{UnlessLeftOut, is_left_out},
+        histories::HistoryRecorder,
+        invariants::{CheckOutcome, is_left_out},
         read_leases,
     },
     clients::{
-        idempotency::{Keyed, Try},
-        keyspaces::Ask,
-        locks::{Hold, Holders},
+        idempotency::{AttemptKind, KeyedWrite},
+        keyspaces::KeyspaceRequest,
+        locks::{Holders, LockRequest},
         sessions::{Session, Sessions},
         transactions::TOGETHER,
         transfers::{Account, Transfer},
@@ -46,7 +46,7 @@ use crate::{
     },
     world::{
         dice::Dice,
-        failure::Broken,
+        failure::Violation,
         plan::{HISTORY_TTL_S, KEYSPACES, LIMITED, Plan, QUOTA_BYTES, SHARDED, SHARDS, TALLIED},
     },
 };
@@ -57,7 +57,7 @@ const PROCESSES_PER_CLIENT: u64 = 100;
 
 /// The operation that a client requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum ClientOp {
     /// One operation on one key.
     One(Action),
     /// A write that may be acknowledged before it is committed. The history leaves these writes out.
@@ -87,10 +87,10 @@ pub enum Wish {
         /// Name of the keyspace.
         name: &'static str,
         /// The request.
-        ask: Ask,
+        ask: KeyspaceRequest,
     },
     /// A step of a client that holds locks.
-    Hold(Hold),
+    Hold(LockRequest),
     /// A step of a client that counts.
     Tally(Tally),
     /// A read of all accounts, in one transaction or one range read.
@@ -102,13 +102,13 @@ pub enum Wish {
 
 /// An operation that waits for its response.
 #[derive(Clone, Debug)]
-pub struct Waiting {
+pub struct PendingOp {
     /// Number of the client.
     pub client: usize,
     /// Index of the keyspace.
     pub keyspace: usize,
     /// The requested operation.
-    pub wish: Wish,
+    pub client_op: ClientOp,
     /// The client's session at the request.
     pub session: Session,
     /// The request sent to the node.
@@ -122,7 +122,7 @@ pub struct Waiting {
     /// The task of the finale that this operation performs, if any.
     pub task: Option<Task>,
     /// The idempotency key of the request, if any, and which try it is.
-    pub try_of: Option<Try>,
+    pub try_of: Option<AttemptKind>,
 }
 
 /// An operation that must succeed after all faults are healed.
@@ -135,12 +135,12 @@ pub struct Task {
     /// The key.
     pub key: String,
     /// The operation.
-    pub errand: Errand,
+    pub errand: TaskOp,
 }
 
 /// The operation of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Errand {
+pub enum TaskOp {
     /// Create the keyspace. An existing keyspace is fine under any contract.
     Create,
     /// Write the key.
@@ -156,7 +156,7 @@ pub(crate) const TTLS_S: [u64; 2] = [86_400, 25];
 
 /// The end of an operation.
 #[derive(Debug)]
-pub struct Ended {
+pub struct OpEnd {
     /// Number of the client.
     pub client: usize,
     /// Whether the operation took effect.
@@ -176,14 +176,14 @@ pub struct Clients {
     pub(crate) briefs: usize,
     pub(crate) value_bytes: u64,
     /// The current write with an idempotency key of each client.
-    pub(crate) keyed: Vec<Option<Keyed>>,
+    pub(crate) keyed: Vec<Option<KeyedWrite>>,
     /// Last revision of each key that each client has seen.
     pub(crate) known: Vec<BTreeMap<(usize, String), u64>>,
     /// The keyspace and key of each client's last write.
     pub(crate) wrote: Vec<Option<(usize, String)>>,
     /// The accounts of each keyspace, as each client last saw them.
     pub(crate) audited: Vec<BTreeMap<usize, Vec<Account>>>,
-    pub(crate) waiting: BTreeMap<u64, Waiting>,
+    pub(crate) waiting: BTreeMap<u64, PendingOp>,
     /// The session of each client.
     pub sessions: Sessions,
     pub(crate) tokens: u64,
@@ -192,7 +192,7 @@ pub struct Clients {
     /// The clients that count.
     pub tallies: Tallies,
     /// Histories of lock holders, writes with idempotency keys, watches and sessions, for the checkers.
-    pub(crate) saw: Saw,
+    pub(crate) saw: HistoryRecorder,
     /// The history of each keyspace: requests and responses.
     pub histories: Vec<History>,
     /// Remaining tasks of the finale.
@@ -221,7 +221,7 @@ impl Clients {
             tokens: 0,
             holders: Holders::new(ordinary, plan.holders),
             tallies: Tallies::new(holding, plan.talliers),
-            saw: Saw::new(plan),
+            saw: HistoryRecorder::new(plan),
             histories: KEYSPACES.map(|_| History::new()).to_vec(),
             tasks: VecDeque::new(),
         }
@@ -238,12 +238,12 @@ impl Clients {
     }
 
     /// Returns the operation of a token if it still waits.
-    pub fn waiting(&mut self, token: u64) -> Option<&mut Waiting> {
+    pub fn waiting(&mut self, token: u64) -> Option<&mut PendingOp> {
         self.waiting.get_mut(&token)
     }
 
     /// Returns the tokens and operations that wait.
-    pub fn all_waiting(&self) -> impl Iterator<Item = (u64, &Waiting)> {
+    pub fn all_waiting(&self) -> impl Iterator<Item = (u64, &PendingOp)> {
         self.waiting.iter().map(|(token, waiting)| (*token, waiting))
     }
 
@@ -251,12 +251,12 @@ impl Clients {
     pub fn invoke_task(&mut self, client: usize, now_us: u64) -> Option<u64> {
         let task = self.tasks.pop_front()?;
         let key = task.key.clone();
-        let wish = match task.errand {
-            Errand::Create => Wish::Create(self.dice.pick(&TTLS_S)),
-            Errand::Write => Wish::One(Action::Write { key, value: self.value() }),
-            Errand::Read => Wish::One(Action::Read { key }),
+        let client_op = match task.errand {
+            TaskOp::Create => ClientOp::Create(self.dice.pick(&TTLS_S)),
+            TaskOp::Write => ClientOp::One(Action::Write { key, value: self.value() }),
+            TaskOp::Read => ClientOp::One(Action::Read { key }),
         };
-        Some(self.invoke(client, now_us, task.node, task.keyspace, wish, 2_000, Some(task)))
+        Some(self.invoke(client, now_us, task.node, task.keyspace, client_op, 2_000, Some(task)))
     }
 
     #[expect(clippy::too_many_arguments, reason = "each is one fact of the operation")]
@@ -266,32 +266,42 @@ impl Clients {
         now_us: u64,
         node: NodeId,
         keyspace: usize,
-        wish: Wish,
+        client_op: ClientOp,
         timeout_ms: u64,
         task: Option<Task>,
     ) -> u64 {
         self.tokens += 1;
-        for (process, action) in processes(client, &wish) {
+        for (process, action) in processes(client, &client_op) {
             let invoked = self.histories[keyspace].invoke(process, now_us, action);
             invoked.expect("a client does one thing at a time");
         }
         let (op, try_of) = match &mut self.keyed[client] {
-            Some(keyed) => (keyed.op(op(keyspace, &wish)), Some(Try::First)),
-            None => (op(keyspace, &wish), None),
+            Some(keyed) => (keyed.op(op(keyspace, &client_op)), Some(AttemptKind::First)),
+            None => (op(keyspace, &client_op), None),
         };
-        let name = keyspaces::of(&wish).map_or(KEYSPACES[keyspace], |(name, _)| name);
+        let name = keyspaces::of(&client_op).map_or(KEYSPACES[keyspace], |(name, _)| name);
         let request = Request::new(name, op);
         let session = self.sessions.of(client).clone();
-        let request = match keyspaces::of(&wish) {
+        let request = match keyspaces::of(&client_op) {
             Some((_, ask)) => ask.request(request),
-            None => in_session(request, &session, &wish),
+            None => in_session(request, &session, &client_op),
         };
-        if let Wish::One(Action::Write { value, .. } | Action::Cas { value, .. }) = &wish {
+        if let ClientOp::One(Action::Write { value, .. } | Action::Cas { value, .. }) = &client_op {
             self.sessions.on_write(client, value);
         }
         let delivered = None;
-        let waiting =
-            Waiting { client, keyspace, wish, session, request, node, timeout_ms, delivered, task, try_of };
+        let waiting = PendingOp {
+            client,
+            keyspace,
+            client_op,
+            session,
+            request,
+            node,
+            timeout_ms,
+            delivered,
+            task,
+            try_of,
+        };
         self.saw.asks(now_us, &waiting);
         self.waiting.insert(self.tokens, waiting);
         self.tokens
@@ -299,9 +309,9 @@ impl Clients {
 
     /// Ends an operation without a response: its request never reached a node, or its effect or response is lost.
     /// `applied` says what is known about the effect.
-    pub fn lose(&mut self, now_us: u64, token: u64, applied: Applied) -> Option<Ended> {
+    pub fn lose(&mut self, now_us: u64, token: u64, applied: Applied) -> Option<OpEnd> {
         let waiting = self.waiting.remove(&token)?;
-        let ended = Ended { client: waiting.client, ok: false };
+        let ended = OpEnd { client: waiting.client, ok: false };
         self.saw.lost(now_us, &waiting, applied);
         self.after_tally_failure(&waiting, now_us, applied);
         let Some(applied) = self.after_failure(&waiting, now_us, applied) else { return Some(ended) };
@@ -309,7 +319,7 @@ impl Clients {
             Applied::NotApplied => Completion::Fail { current: None },
             Applied::Applied | Applied::Unknown => Completion::Unknown,
         };
-        for (process, _) in processes(waiting.client, &waiting.wish) {
+        for (process, _) in processes(waiting.client, &waiting.client_op) {
             self.complete(waiting.keyspace, process, now_us, completion());
         }
         self.tasks.extend(waiting.task);
@@ -317,9 +327,9 @@ impl Clients {
     }
 
     /// Ends an operation that the history leaves out.
-    pub fn end(&mut self, token: u64) -> Option<Ended> {
+    pub fn end(&mut self, token: u64) -> Option<OpEnd> {
         let waiting = self.waiting.remove(&token)?;
-        Some(Ended { client: waiting.client, ok: true })
+        Some(OpEnd { client: waiting.client, ok: true })
     }
 
     /// Records a node's response in the history.
@@ -331,9 +341,9 @@ impl Clients {
         now_us: u64,
         token: u64,
         result: &Result<Reply, Problem>,
-    ) -> Result<Ended, Broken> {
+    ) -> Result<OpEnd, Violation> {
         let Some(waiting) = self.waiting.get(&token) else {
-            return Err(Broken::safety("one_reply", format!("request {token} was answered twice")));
+            return Err(Violation::safety("one_reply", format!("request {token} was answered twice")));
         };
         let reply = match result {
             // A keyspace over its quota has not executed the request, so the client may send it again. A task of
@@ -342,18 +352,20 @@ impl Clients {
                 let waiting = self.waiting.get_mut(&token).expect("it was just found");
                 waiting.task = None;
                 let ended = self.lose(now_us, token, Applied::NotApplied);
-                return Ok(Ended { ok: true, ..ended.expect("it was waiting") });
+                return Ok(OpEnd { ok: true, ..ended.expect("it was waiting") });
             }
             Ok(reply) => {
                 self.saw.record_reply(now_us, waiting, reply);
                 reply
             }
-            Err(Problem { code: ErrorCode::Conflict, .. }) if matches!(waiting.wish, Wish::Create(_)) => {
+            Err(Problem { code: ErrorCode::Conflict, .. })
+                if matches!(waiting.client_op, ClientOp::Create(_)) =>
+            {
                 let waiting = self.waiting.remove(&token).expect("it was just found");
-                return Ok(Ended { client: waiting.client, ok: true });
+                return Ok(OpEnd { client: waiting.client, ok: true });
             }
             Err(problem) => {
-                if matches!(waiting.wish, Wish::Hold(_)) {
+                if matches!(waiting.client_op, ClientOp::Hold(_)) {
                     self.holders.on_problem(waiting.client, Some(problem));
                 }
                 self.saw.refused(now_us, waiting, problem);
@@ -363,14 +375,17 @@ impl Clients {
             }
         };
         let nonsense = || {
-            Broken::safety("answers_fit", format!("request {token} {:?} got {:?}", waiting.wish, reply.body))
+            Violation::safety(
+                "answers_fit",
+                format!("request {token} {:?} got {:?}", waiting.client_op, reply.body),
+            )
         };
-        let completions = match (&waiting.wish, &reply.body) {
-            (Wish::One(action), body) if action.key() == TOGETHER => {
+        let completions = match (&waiting.client_op, &reply.body) {
+            (ClientOp::One(action), body) if action.key() == TOGETHER => {
                 vec![transactions::completion(action, body)?.ok_or_else(nonsense)?]
             }
-            (Wish::One(action), body) => vec![completion(action, body).ok_or_else(nonsense)?],
-            (Wish::Range(keys), ReplyBody::Answer(QueryAnswer::Range { items, next: None, .. })) => {
+            (ClientOp::One(action), body) => vec![completion(action, body).ok_or_else(nonsense)?],
+            (ClientOp::Range(keys), ReplyBody::Answer(QueryAnswer::Range { items, next: None, .. })) => {
                 let row =
                     |key: &str| items.iter().find(|item| item.key == key.as_bytes()).map(|item| &item.row);
                 let read = |key: &String| {
@@ -381,31 +396,33 @@ impl Clients {
                     };
                     Ok(read(row))
                 };
-                keys.iter().map(read).collect::<Result<_, Broken>>()?
+                keys.iter().map(read).collect::<Result<_, Violation>>()?
             }
-            (Wish::Create(_), ReplyBody::Catalog(CatalogAnswer::Created { .. })) => Vec::new(),
-            (Wish::Transfer(_), ReplyBody::Outcome(outcome)) => {
+            (ClientOp::Create(_), ReplyBody::Catalog(CatalogAnswer::Created { .. })) => Vec::new(),
+            (ClientOp::Transfer(_), ReplyBody::Outcome(outcome)) => {
                 transfers::check(outcome).ok_or_else(nonsense)?;
                 Vec::new()
             }
-            (Wish::Audit { .. }, ReplyBody::Answer(answer)) => {
+            (ClientOp::Audit { .. }, ReplyBody::Answer(answer)) => {
                 let accounts = transfers::accounts(answer).ok_or_else(nonsense)?;
                 transfers::check_sum(&accounts).unless_left_out()?;
                 self.audited[waiting.client].insert(waiting.keyspace, accounts);
                 Vec::new()
             }
-            (Wish::Stale { .. }, ReplyBody::Answer(QueryAnswer::Get { .. })) => Vec::new(),
-            (Wish::Early { .. }, ReplyBody::Accepted | ReplyBody::Outcome(Outcome::Put { .. })) => Vec::new(),
+            (ClientOp::Stale { .. }, ReplyBody::Answer(QueryAnswer::Get { .. })) => Vec::new(),
+            (ClientOp::Early { .. }, ReplyBody::Accepted | ReplyBody::Outcome(Outcome::Put { .. })) => {
+                Vec::new()
+            }
             // These responses were checked before.
-            (Wish::Hold(_) | Wish::Tally(_), _) => Vec::new(),
+            (ClientOp::Hold(_) | ClientOp::Tally(_), _) => Vec::new(),
             (
-                Wish::Range(_)
-                | Wish::Stale { .. }
-                | Wish::Early { .. }
-                | Wish::Create(_)
-                | Wish::Transfer(_)
-                | Wish::Brief { .. }
-                | Wish::Audit { .. },
+                ClientOp::Range(_)
+                | ClientOp::Stale { .. }
+                | ClientOp::Early { .. }
+                | ClientOp::Create(_)
+                | ClientOp::Transfer(_)
+                | ClientOp::Brief { .. }
+                | ClientOp::Audit { .. },
                 _,
             ) => {
                 return Err(nonsense());
@@ -416,23 +433,23 @@ impl Clients {
         let over = match self.after_success(&waiting, reply) {
             Err(broken) if is_left_out(broken.invariant) => {
                 self.keyed[waiting.client] = None;
-                matches!(waiting.try_of, Some(Try::Repeated | Try::Misused))
+                matches!(waiting.try_of, Some(AttemptKind::Repeated | AttemptKind::Misused))
             }
             over => over?,
         };
         if over {
-            return Ok(Ended { client: waiting.client, ok: true });
+            return Ok(OpEnd { client: waiting.client, ok: true });
         }
         for ((process, action), completion) in
-            processes(waiting.client, &waiting.wish).into_iter().zip(completions)
+            processes(waiting.client, &waiting.client_op).into_iter().zip(completions)
         {
             self.learn(&waiting, action.key(), &completion);
             self.complete(waiting.keyspace, process, now_us, completion);
         }
-        Ok(Ended { client: waiting.client, ok: true })
+        Ok(OpEnd { client: waiting.client, ok: true })
     }
 
-    fn learn(&mut self, waiting: &Waiting, key: &str, completion: &Completion) {
+    fn learn(&mut self, waiting: &PendingOp, key: &str, completion: &Completion) {
         if matches!(completion, Completion::Ok(Answer::Written { .. })) {
             self.wrote[waiting.client] = Some((waiting.keyspace, key.to_string()));
         }
@@ -457,16 +474,18 @@ impl Clients {
 }
 
 /// Returns the history processes of an operation, each with its action.
-fn processes(client: usize, wish: &Wish) -> Vec<(u64, Action)> {
+fn processes(client: usize, client_op: &ClientOp) -> Vec<(u64, Action)> {
     let first = client as u64 * PROCESSES_PER_CLIENT;
-    match wish {
-        Wish::One(action) => vec![(first, action.clone())],
-        Wish::Create(_) | Wish::Stale { .. } | Wish::Brief { .. } | Wish::Early { .. } => Vec::new(),
-        Wish::Hold(_) | Wish::Tally(_) => Vec::new(),
-        Wish::Range(keys) => {
+    match client_op {
+        ClientOp::One(action) => vec![(first, action.clone())],
+        ClientOp::Create(_) | ClientOp::Stale { .. } | ClientOp::Brief { .. } | ClientOp::Early { .. } => {
+            Vec::new()
+        }
+        ClientOp::Hold(_) | ClientOp::Tally(_) => Vec::new(),
+        ClientOp::Range(keys) => {
             (first..).zip(keys.iter().map(|key| Action::Read { key: key.clone() })).collect()
         }
-        Wish::Transfer(_) | Wish::Audit { .. } => Vec::new(),
+        ClientOp::Transfer(_) | ClientOp::Audit { .. } => Vec::new(),
     }
 }
 
@@ -481,49 +500,49 @@ fn on_all(action: &Action) -> bool {
 }
 
 /// Adds the client's session to a request.
-pub(crate) fn in_session(mut request: Request, session: &Session, wish: &Wish) -> Request {
+pub(crate) fn in_session(mut request: Request, session: &Session, client_op: &ClientOp) -> Request {
     request.options.session = session.token.clone();
-    if let Wish::One(action @ (Action::Write { .. } | Action::Delete { .. })) = wish
+    if let ClientOp::One(action @ (Action::Write { .. } | Action::Delete { .. })) = client_op
         && on_all(action)
     {
         request.options.ack = Some(Ack::All);
     }
-    if let Wish::Early { ack, .. } = wish {
+    if let ClientOp::Early { ack, .. } = client_op {
         request.options.ack = Some(*ack);
     }
-    if let Wish::Stale { read, .. } = wish {
+    if let ClientOp::Stale { read, .. } = client_op {
         request.options.read = Some(*read);
     }
     request
 }
 
-pub(crate) fn op(keyspace: usize, wish: &Wish) -> Op {
+pub(crate) fn op(keyspace: usize, client_op: &ClientOp) -> Op {
     let put = |key: &str, value: &str, expect| {
         let (key, value) = (key.as_bytes().to_vec(), value.as_bytes().to_vec());
         Op::Command(Command::Put { key, value, expect, lease: None })
     };
-    match wish {
-        Wish::One(action) if action.key() == TOGETHER => transactions::op(action),
-        Wish::Early { key, value, .. } => early_acks::op(key, value),
-        Wish::Transfer(transfer) => transfer.op(),
-        Wish::Hold(_) | Wish::Tally(_) => unreachable!("they make their requests themselves"),
-        Wish::Audit { by_range } => transfers::audit(*by_range),
-        Wish::Brief { ask, .. } => ask.op(),
-        Wish::Stale { key, .. } | Wish::One(Action::Read { key }) => {
+    match client_op {
+        ClientOp::One(action) if action.key() == TOGETHER => transactions::op(action),
+        ClientOp::Early { key, value, .. } => early_acks::op(key, value),
+        ClientOp::Transfer(transfer) => transfer.op(),
+        ClientOp::Hold(_) | ClientOp::Tally(_) => unreachable!("they make their requests themselves"),
+        ClientOp::Audit { by_range } => transfers::audit(*by_range),
+        ClientOp::Brief { ask, .. } => ask.op(),
+        ClientOp::Stale { key, .. } | ClientOp::One(Action::Read { key }) => {
             Op::Query(Query::Get { key: key.as_bytes().to_vec() })
         }
-        Wish::One(Action::Write { key, value }) => put(key, value, Expect::Anything),
-        Wish::One(Action::Cas { key, expected_revision: 0, value }) => put(key, value, Expect::Absent),
-        Wish::One(Action::Cas { key, expected_revision, value }) => {
+        ClientOp::One(Action::Write { key, value }) => put(key, value, Expect::Anything),
+        ClientOp::One(Action::Cas { key, expected_revision: 0, value }) => put(key, value, Expect::Absent),
+        ClientOp::One(Action::Cas { key, expected_revision, value }) => {
             put(key, value, Expect::Revision(*expected_revision))
         }
-        Wish::One(Action::Delete { key }) => {
+        ClientOp::One(Action::Delete { key }) => {
             Op::Command(Command::Delete { key: key.as_bytes().to_vec(), expect: Expect::Anything })
         }
-        Wish::One(Action::CasValue { .. } | Action::ReadMany { .. } | Action::Final { .. }) => {
+        ClientOp::One(Action::CasValue { .. } | Action::ReadMany { .. } | Action::Final { .. }) => {
             unreachable!("no client asks so")
         }
-        Wish::Create(idempotency_ttl_s) => {
+        ClientOp::Create(idempotency_ttl_s) => {
             let shards = if keyspace == SHARDED { SHARDS } else { 1 };
             let quota_bytes = (keyspace == LIMITED).then_some(QUOTA_BYTES);
             let values = if keyspace == TALLIED { Values::Map } else { Values::Register };
@@ -538,7 +557,7 @@ pub(crate) fn op(keyspace: usize, wish: &Wish) -> Op {
             };
             Op::Catalog(CatalogOp::Create(contract))
         }
-        Wish::Range(_) => {
+        ClientOp::Range(_) => {
             Op::Query(Query::Range { range: KeyRange::default(), limit: 1_000, keys_only: false })
         }
     }

@@ -7,8 +7,8 @@ use types::{NodeId, contract::Read};
 
 use crate::{
     clients::{
-        Clients, TTLS_S, Wish, early_acks,
-        keyspaces::{self, Ask},
+        ClientOp, Clients, TTLS_S, early_acks,
+        keyspaces::{self, KeyspaceRequest},
         sessions::place,
         transactions::{self, TOGETHER},
         transfers::Transfer,
@@ -19,19 +19,19 @@ use crate::{
 /// Keyspace and number of the hot key, in worlds that have one.
 const HOT: (usize, u64) = (0, 0);
 
-impl Wish {
+impl ClientOp {
     /// Returns the kind of the operation; `None` for operations that every world needs.
     fn kind(&self) -> Option<Kind> {
         match self {
-            Wish::One(action) if action.key() == TOGETHER => Some(Kind::Transactions),
-            Wish::One(_) | Wish::Range(_) => Some(Kind::Registers),
-            Wish::Early { .. } => Some(Kind::EarlyAcks),
-            Wish::Stale { .. } => Some(Kind::Sessions),
-            Wish::Create(_) => None,
-            Wish::Transfer(_) | Wish::Audit { .. } => Some(Kind::Transactions),
-            Wish::Brief { .. } => Some(Kind::Keyspaces),
-            Wish::Hold(_) => Some(Kind::Locks),
-            Wish::Tally(_) => Some(Kind::Counters),
+            ClientOp::One(action) if action.key() == TOGETHER => Some(Kind::Transactions),
+            ClientOp::One(_) | ClientOp::Range(_) => Some(Kind::Registers),
+            ClientOp::Early { .. } => Some(Kind::EarlyAcks),
+            ClientOp::Stale { .. } => Some(Kind::Sessions),
+            ClientOp::Create(_) => None,
+            ClientOp::Transfer(_) | ClientOp::Audit { .. } => Some(Kind::Transactions),
+            ClientOp::Brief { .. } => Some(Kind::Keyspaces),
+            ClientOp::Hold(_) => Some(Kind::Locks),
+            ClientOp::Tally(_) => Some(Kind::Counters),
         }
     }
 }
@@ -51,8 +51,9 @@ impl Clients {
         if let Some((keyspace, key)) = self.wrote[client].take()
             && self.dice.chance(300)
         {
-            let (wish, timeout_ms) = (Wish::One(Action::Read { key }), self.dice.pick(&[100, 500, 2_000]));
-            return self.invoke(client, now_us, node, keyspace, wish, timeout_ms, None);
+            let (client_op, timeout_ms) =
+                (ClientOp::One(Action::Read { key }), self.dice.pick(&[100, 500, 2_000]));
+            return self.invoke(client, now_us, node, keyspace, client_op, timeout_ms, None);
         }
         // A client that has read an effect often reads its cause.
         if let Some(cause) = self.sessions.take_learnt(client)
@@ -61,19 +62,19 @@ impl Clients {
                 self.keys().into_iter().find(|key| key != TOGETHER && place(cause.0, key) == cause)
             && self.dice.chance(300)
         {
-            let (wish, timeout_ms) =
-                (Wish::Stale { key, read: Read::Causal }, self.dice.pick(&[100, 500, 2_000]));
-            return self.invoke(client, now_us, node, cause.0, wish, timeout_ms, None);
+            let (client_op, timeout_ms) =
+                (ClientOp::Stale { key, read: Read::Causal }, self.dice.pick(&[100, 500, 2_000]));
+            return self.invoke(client, now_us, node, cause.0, client_op, timeout_ms, None);
         }
-        let (keyspace, wish) = loop {
-            let (keyspace, wish) = self.any_wish(client, now_us);
-            if wish.kind().is_none_or(|kind| !self.idle.contains(&kind)) {
-                break (keyspace, wish);
+        let (keyspace, client_op) = loop {
+            let (keyspace, client_op) = self.any_op(client, now_us);
+            if client_op.kind().is_none_or(|kind| !self.idle.contains(&kind)) {
+                break (keyspace, client_op);
             }
         };
-        if matches!(wish, Wish::Brief { .. }) {
+        if matches!(client_op, ClientOp::Brief { .. }) {
             let timeout_ms = self.dice.pick(&[500, 2_000, 4_000]);
-            return self.invoke(client, now_us, node, keyspace, wish, timeout_ms, None);
+            return self.invoke(client, now_us, node, keyspace, client_op, timeout_ms, None);
         }
         let other = self.dice.below(self.count() as u64) as usize;
         match self.dice.below(100) {
@@ -83,17 +84,17 @@ impl Clients {
             _ => {}
         }
         let timeout_ms = self.dice.pick(&[100, 500, 2_000, 4_000]);
-        if let Wish::One(action) = &wish
+        if let ClientOp::One(action) = &client_op
             && !matches!(action, Action::Read { .. })
             && self.dice.chance(400)
         {
             self.begin_keyed(client, now_us, keyspace, action.clone());
         }
-        self.invoke(client, now_us, node, keyspace, wish, timeout_ms, None)
+        self.invoke(client, now_us, node, keyspace, client_op, timeout_ms, None)
     }
 
     /// Draws a keyspace and an operation.
-    fn any_wish(&mut self, client: usize, now_us: u64) -> (usize, Wish) {
+    fn any_op(&mut self, client: usize, now_us: u64) -> (usize, ClientOp) {
         let hot = self.hot_key_per_mille > 0 && self.dice.chance(self.hot_key_per_mille);
         let keyspace = if hot { HOT.0 } else { self.dice.below(PLAIN as u64) as usize };
         // A transaction must be within one shard.
@@ -108,30 +109,33 @@ impl Clients {
         }
         if self.dice.chance(60) {
             let early_acks = !self.idle.contains(&Kind::EarlyAcks);
-            let ask = Ask::draw(&mut self.dice, now_us, self.tokens + 1, early_acks);
-            return (keyspace, Wish::Brief { name: self.dice.pick(&keyspaces::NAMES[..self.briefs]), ask });
+            let ask = KeyspaceRequest::draw(&mut self.dice, now_us, self.tokens + 1, early_acks);
+            return (
+                keyspace,
+                ClientOp::Brief { name: self.dice.pick(&keyspaces::NAMES[..self.briefs]), ask },
+            );
         }
-        let wish = match self.dice.below(100) {
-            0..4 if keyspace >= CONFIGURED => Wish::Create(self.dice.pick(&TTLS_S)),
-            4..14 => early_acks::wish(&mut self.dice, value),
-            0..24 => Wish::One(Action::Write { key, value }),
-            24..36 => Wish::One(Action::Read { key }),
-            36..48 if key != TOGETHER => Wish::Stale { key, read: self.stale_read() },
-            36..48 => Wish::One(Action::Read { key }),
-            48..56 => Wish::One(Action::Delete { key }),
+        let client_op = match self.dice.below(100) {
+            0..4 if keyspace >= CONFIGURED => ClientOp::Create(self.dice.pick(&TTLS_S)),
+            4..14 => early_acks::client_op(&mut self.dice, value),
+            0..24 => ClientOp::One(Action::Write { key, value }),
+            24..36 => ClientOp::One(Action::Read { key }),
+            36..48 if key != TOGETHER => ClientOp::Stale { key, read: self.stale_read() },
+            36..48 => ClientOp::One(Action::Read { key }),
+            48..56 => ClientOp::One(Action::Delete { key }),
             56..66 if transactions => {
                 let known = self.audited[client].get(&keyspace).map(Vec::as_slice);
-                Wish::Transfer(Transfer::draw(&mut self.dice, known))
+                ClientOp::Transfer(Transfer::draw(&mut self.dice, known))
             }
-            66..72 if transactions => Wish::Audit { by_range: self.dice.chance(300) },
+            66..72 if transactions => ClientOp::Audit { by_range: self.dice.chance(300) },
             56..96 => {
                 let known = self.known[client].get(&(keyspace, key.clone())).copied();
                 let expected_revision = if self.dice.chance(150) { 0 } else { known.unwrap_or(0) };
-                Wish::One(Action::Cas { key, expected_revision, value })
+                ClientOp::One(Action::Cas { key, expected_revision, value })
             }
-            _ => Wish::Range(self.keys()),
+            _ => ClientOp::Range(self.keys()),
         };
-        (keyspace, wish)
+        (keyspace, client_op)
     }
 
     /// Returns a value that no other write has.

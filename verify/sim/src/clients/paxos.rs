@@ -13,12 +13,12 @@ use node::{CatalogAnswer, CatalogOp, Input, Op, Reply, ReplyBody, Request};
 use types::{Applied, Contract, Guarantee, NodeId, Problem, contract::Replication};
 
 use crate::{
-    checks::invariants::{UnlessLeftOut, is_left_out},
+    checks::invariants::{CheckOutcome, is_left_out},
     world::{
         World,
         dice::Dice,
         event::Event,
-        failure::{Broken, Verdict},
+        failure::{Verdict, Violation},
         plan::{MS, Plan},
     },
 };
@@ -30,7 +30,7 @@ const KEYS: u64 = 2;
 
 /// A request that a client waits for.
 #[derive(Clone, Debug)]
-struct Asked {
+struct PendingRequest {
     token: u64,
     node: NodeId,
     /// The action; `None` for the creation of the keyspace.
@@ -46,7 +46,7 @@ struct Asked {
 #[derive(Debug)]
 pub struct PaxosClients {
     dice: Dice,
-    asked: Vec<Option<Asked>>,
+    asked: Vec<Option<PendingRequest>>,
     history: History,
     /// Last revision of each key that any client saw.
     known: BTreeMap<String, u64>,
@@ -87,7 +87,7 @@ impl PaxosClients {
 
     /// Returns the requests that waited at a node in a boot that has just ended.
     pub fn waiting_at(&self, node: NodeId, boot: u64) -> Vec<u64> {
-        let there = |asked: &&Asked| asked.node == node && asked.boot == Some(boot);
+        let there = |asked: &&PendingRequest| asked.node == node && asked.boot == Some(boot);
         self.asked.iter().flatten().filter(there).map(|asked| asked.token).collect()
     }
 
@@ -107,8 +107,8 @@ impl PaxosClients {
         self.tasks.extend(all);
     }
 
-    fn of(&mut self, token: u64) -> Option<(usize, &mut Asked)> {
-        let of = |(client, asked): (usize, &'_ mut Option<Asked>)| -> Option<usize> {
+    fn of(&mut self, token: u64) -> Option<(usize, &mut PendingRequest)> {
+        let of = |(client, asked): (usize, &'_ mut Option<PendingRequest>)| -> Option<usize> {
             asked.as_ref().is_some_and(|asked| asked.token == token).then_some(client)
         };
         let client = self.asked.iter_mut().enumerate().find_map(of)?;
@@ -133,7 +133,7 @@ impl PaxosClients {
         }
         let timeout_ms = if in_chaos { self.dice.pick(&[100, 500, 2_000, 4_000]) } else { 4_000 };
         let last = !in_chaos;
-        self.asked[client] = Some(Asked { token, node, action, boot: None, timeout_ms, last });
+        self.asked[client] = Some(PendingRequest { token, node, action, boot: None, timeout_ms, last });
         Some((node, token))
     }
 
@@ -176,7 +176,7 @@ impl PaxosClients {
     }
 
     /// Checks the history of all operations.
-    pub fn check(&self) -> Result<Verdict, Broken> {
+    pub fn check(&self) -> Result<Verdict, Violation> {
         if is_left_out("linearizable") {
             return Ok(Verdict::Passed);
         }
@@ -185,7 +185,7 @@ impl PaxosClients {
             check::Verdict::Unknown { reason } => Ok(Verdict::Unknown(format!("keyspace {NAME}: {reason}"))),
             check::Verdict::Invalid(violation) => {
                 let message = format!("keyspace {NAME}, key {}:\n{}", violation.key, violation.explanation);
-                Err(Broken::safety("linearizable", message))
+                Err(Violation::safety("linearizable", message))
             }
         }
     }
@@ -264,7 +264,7 @@ impl World {
     }
 
     /// Delivers a request to its node.
-    pub(crate) fn on_paxos_request(&mut self, node: NodeId, token: u64) -> Result<(), Broken> {
+    pub(crate) fn on_paxos_request(&mut self, node: NodeId, token: u64) -> Result<(), Violation> {
         let (now, host) = (self.now(node), &self.hosts[node.0 as usize]);
         let (running, boot) = (host.process.is_some(), host.boot);
         if !running {
@@ -296,9 +296,13 @@ impl World {
     }
 
     /// Records a node's response.
-    pub(crate) fn on_decision(&mut self, token: u64, result: &Result<Reply, Problem>) -> Result<(), Broken> {
+    pub(crate) fn on_decision(
+        &mut self,
+        token: u64,
+        result: &Result<Reply, Problem>,
+    ) -> Result<(), Violation> {
         let Some((client, asked)) = self.paxos_clients.of(token) else {
-            return Err(Broken::safety("one_reply", format!("request {token} was answered twice")));
+            return Err(Violation::safety("one_reply", format!("request {token} was answered twice")));
         };
         let reply = match result {
             Ok(reply) => reply,
@@ -307,7 +311,7 @@ impl World {
                 return Ok(());
             }
         };
-        let nonsense = || Broken::safety("answers_fit", format!("request {token} got {:?}", reply.body));
+        let nonsense = || Violation::safety("answers_fit", format!("request {token} got {:?}", reply.body));
         let Some(action) = asked.action.clone() else {
             let ReplyBody::Catalog(CatalogAnswer::Created { .. }) = &reply.body else {
                 return Err(nonsense());
@@ -329,7 +333,7 @@ impl World {
             || (is_write && acks.durable < quorum)
         {
             let message = format!("{action:?}: {:?}", reply.receipt);
-            Err(Broken::safety("receipt_is_enough", message)).unless_left_out()?;
+            Err(Violation::safety("receipt_is_enough", message)).unless_left_out()?;
         }
         self.counts.add("decided", 1);
         self.wake_paxos_client(client, self.plan.think_us);

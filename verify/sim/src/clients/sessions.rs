@@ -11,10 +11,10 @@ use node::{Reply, ReplyBody};
 use types::{Guarantee, Role, SessionToken, contract::Read, shard_of};
 
 use crate::{
-    checks::invariants::UnlessLeftOut,
-    clients::{Clients, Waiting, Wish, typed_values::Tally},
+    checks::invariants::CheckOutcome,
+    clients::{ClientOp, Clients, PendingOp, typed_values::Tally},
     world::{
-        failure::Broken,
+        failure::Violation,
         plan::{SHARDED, SHARDS},
     },
 };
@@ -111,10 +111,10 @@ impl Sessions {
     ///
     /// # Errors
     /// If a causal read missed something that its session had seen.
-    pub fn on_reply(&mut self, asked: &Session, waiting: &Waiting, reply: &Reply) -> Result<(), Broken> {
-        let (key, causal) = match &waiting.wish {
-            Wish::One(action) => (Some(action.key()), false),
-            Wish::Stale { key, read } => (Some(key.as_str()), *read == Read::Causal),
+    pub fn on_reply(&mut self, asked: &Session, waiting: &PendingOp, reply: &Reply) -> Result<(), Violation> {
+        let (key, causal) = match &waiting.client_op {
+            ClientOp::One(action) => (Some(action.key()), false),
+            ClientOp::Stale { key, read } => (Some(key.as_str()), *read == Read::Causal),
             _ => (None, false),
         };
         let mut seen = BTreeMap::new();
@@ -126,9 +126,9 @@ impl Sessions {
             if causal && revision < known {
                 let message = format!(
                     "{:?} with session {}: it knows revision {known}, and was answered of {revision}: {:?}",
-                    waiting.wish, asked.token, reply.receipt
+                    waiting.client_op, asked.token, reply.receipt
                 );
-                Err(Broken::safety("causal_reads_see_the_session", message)).unless_left_out()?;
+                Err(Violation::safety("causal_reads_see_the_session", message)).unless_left_out()?;
             }
             seen.insert(place, revision);
         }
@@ -164,10 +164,10 @@ impl Clients {
 ///
 /// # Errors
 /// If the receipt claims more than the node can know.
-pub fn check_read_receipt(wish: &Wish, reply: &Reply, quorum: u32) -> Result<(), Broken> {
+pub fn check_read_receipt(client_op: &ClientOp, reply: &Reply, quorum: u32) -> Result<(), Violation> {
     let receipt = &reply.receipt;
-    let requested = match wish {
-        Wish::Stale { read, .. } | Wish::Tally(Tally::Read { read, .. }) => read.guarantee(),
+    let requested = match client_op {
+        ClientOp::Stale { read, .. } | ClientOp::Tally(Tally::Read { read, .. }) => read.guarantee(),
         _ => Guarantee::Linearizable,
     };
     let linearizable = receipt.delivered == Guarantee::Linearizable;
@@ -181,14 +181,14 @@ pub fn check_read_receipt(wish: &Wish, reply: &Reply, quorum: u32) -> Result<(),
     if kept && (!linearizable || confirmed) {
         return Ok(());
     }
-    Err(Broken::safety("receipt_is_true", format!("{wish:?} was answered with {receipt:?}")))
+    Err(Violation::safety("receipt_is_true", format!("{client_op:?} was answered with {receipt:?}")))
 }
 
 /// Returns the largest age that a response may have according to its receipt and the request, in milliseconds;
 /// `None` if any age is allowed.
-pub fn age_allowed_ms(wish: &Wish, reply: &Reply) -> Option<u64> {
-    let asked = match (wish, reply.receipt.delivered) {
-        (Wish::Stale { read: Read::Bounded(bound_ms), .. }, Guarantee::Bounded) => Some(*bound_ms),
+pub fn age_allowed_ms(client_op: &ClientOp, reply: &Reply) -> Option<u64> {
+    let asked = match (client_op, reply.receipt.delivered) {
+        (ClientOp::Stale { read: Read::Bounded(bound_ms), .. }, Guarantee::Bounded) => Some(*bound_ms),
         _ => None,
     };
     let of_receipt =

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use types::{GroupId, NodeId};
 
 use crate::{
-    checks::invariants::UnlessLeftOut,
-    world::{World, failure::Broken},
+    checks::invariants::CheckOutcome,
+    world::{World, failure::Violation},
 };
 
 /// Longest time by which a node may exceed its limit, in milliseconds of its clock: the node notices the limit at a
@@ -38,7 +38,12 @@ impl Silence {
 
 impl World {
     /// Whether a watching client leaves a node because the node reports that it has no leader for the keyspace.
-    pub(crate) fn has_no_news(&self, node: NodeId, keyspace: &str, group: GroupId) -> Result<bool, Broken> {
+    pub(crate) fn has_no_news(
+        &self,
+        node: NodeId,
+        keyspace: &str,
+        group: GroupId,
+    ) -> Result<bool, Violation> {
         let (host, now) = (&self.hosts[node.0 as usize], self.now(node));
         let Some(process) = host.process.as_ref().filter(|_| !host.paused) else { return Ok(false) };
         if process.node.without_leader(now).contains(keyspace) {
@@ -51,7 +56,7 @@ impl World {
         }
         let message =
             format!("node {node} has had no leader of {keyspace:?} for {silent_ms} ms, and does not say so");
-        let silent: Result<(), Broken> = Err(Broken::liveness("no_watch_waits_in_silence", message));
+        let silent: Result<(), Violation> = Err(Violation::liveness("no_watch_waits_in_silence", message));
         silent.unless_left_out().map(|()| false)
     }
 }

@@ -10,7 +10,7 @@ use keyspace::{
 use node::{Op, ReplyBody};
 use storage::Row;
 
-use crate::{clients::read, world::failure::Broken};
+use crate::{clients::read, world::failure::Violation};
 
 /// The key that represents all these keys in the history.
 pub const TOGETHER: &str = "together";
@@ -80,16 +80,16 @@ pub fn op(action: &Action) -> Op {
 ///
 /// # Errors
 /// If the rows differ.
-pub fn one(rows: [Option<&Row>; PARTS]) -> Result<Option<&Row>, Broken> {
+pub fn one(rows: [Option<&Row>; PARTS]) -> Result<Option<&Row>, Violation> {
     let [first, others @ ..] = rows;
     let seen = |row: Option<&Row>| row.map(|row| (row.mod_revision, row.value.clone()));
     if others.into_iter().all(|other| seen(other) == seen(first)) {
         return Ok(first);
     }
-    Err(Broken::safety("transactions_are_atomic", format!("keys written together are read as {rows:?}")))
+    Err(Violation::safety("transactions_are_atomic", format!("keys written together are read as {rows:?}")))
 }
 
-fn read_all(results: &[TxnResult]) -> Result<Option<Completion>, Broken> {
+fn read_all(results: &[TxnResult]) -> Result<Option<Completion>, Violation> {
     let mut rows = [None; PARTS];
     let [results @ .., TxnResult::Range { items, next, count: Some(count) }] = results else {
         return Ok(None);
@@ -104,7 +104,7 @@ fn read_all(results: &[TxnResult]) -> Result<Option<Completion>, Broken> {
     let there = if one(rows)?.is_some() { PARTS } else { 0 };
     if *count != there as u64 || items.len() != there.min(1) || next.is_some() != (there > 1) {
         let message = format!("{there} of the keys written together are read, and {count} counted");
-        return Err(Broken::safety("transactions_are_atomic", message));
+        return Err(Violation::safety("transactions_are_atomic", message));
     }
     Ok(Some(read(one(rows)?)))
 }
@@ -113,7 +113,7 @@ fn read_all(results: &[TxnResult]) -> Result<Option<Completion>, Broken> {
 ///
 /// # Errors
 /// If the previous rows are not from one transaction, or not older than this one.
-fn wrote_all(results: &[TxnResult], revision: u64) -> Result<bool, Broken> {
+fn wrote_all(results: &[TxnResult], revision: u64) -> Result<bool, Violation> {
     let mut rows = [None; PARTS];
     if results.len() != PARTS {
         return Ok(false);
@@ -123,7 +123,7 @@ fn wrote_all(results: &[TxnResult], revision: u64) -> Result<bool, Broken> {
         *place = prev.as_ref();
     }
     match one(rows)? {
-        Some(row) if row.mod_revision >= revision => Err(Broken::safety(
+        Some(row) if row.mod_revision >= revision => Err(Violation::safety(
             "transactions_are_atomic",
             format!("revision {revision} replaced what is of revision {}", row.mod_revision),
         )),
@@ -135,7 +135,7 @@ fn wrote_all(results: &[TxnResult], revision: u64) -> Result<bool, Broken> {
 ///
 /// # Errors
 /// If the response shows a part of a transaction.
-pub fn completion(action: &Action, body: &ReplyBody) -> Result<Option<Completion>, Broken> {
+pub fn completion(action: &Action, body: &ReplyBody) -> Result<Option<Completion>, Violation> {
     let (ReplyBody::Outcome(Outcome::Txn(outcome)) | ReplyBody::Answer(QueryAnswer::Txn(outcome))) = body
     else {
         return Ok(None);
@@ -153,7 +153,7 @@ pub fn completion(action: &Action, body: &ReplyBody) -> Result<Option<Completion
             }
             _ => {
                 let message = format!("{keys} of {PARTS} keys written together were deleted: {prev:?}");
-                return Err(Broken::safety("transactions_are_atomic", message));
+                return Err(Violation::safety("transactions_are_atomic", message));
             }
         },
         (Action::Cas { .. }, true, [TxnResult::Txn { succeeded: true, results }]) => {

@@ -8,7 +8,7 @@ use keyspace::{
 use node::Op;
 use types::limits::RANGE_ITEMS_MAX;
 
-use crate::world::{dice::Dice, failure::Broken};
+use crate::world::{dice::Dice, failure::Violation};
 
 const ACCOUNTS: usize = 4;
 const PREFIX: &str = "account/";
@@ -119,10 +119,10 @@ pub fn accounts(answer: &QueryAnswer) -> Option<Vec<Account>> {
 ///
 /// # Errors
 /// If the sum of all balances is not 0.
-pub fn check_sum(accounts: &[Account]) -> Result<(), Broken> {
+pub fn check_sum(accounts: &[Account]) -> Result<(), Violation> {
     let sum: i64 = accounts.iter().map(|account| account.balance).sum();
     if sum == 0 {
         return Ok(());
     }
-    Err(Broken::safety("transfers_keep_the_sum", format!("the accounts sum to {sum}: {accounts:?}")))
+    Err(Violation::safety("transfers_keep_the_sum", format!("the accounts sum to {sum}: {accounts:?}")))
 }

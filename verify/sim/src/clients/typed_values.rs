@@ -14,14 +14,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use keyspace::{Command, Expect, IdempotencyKey, Outcome, Query, QueryAnswer, ValueRow};
 use node::{Op, Reply, ReplyBody, Request};
 use types::{Applied, NodeId, contract::Read};
-use values::{Answer, Body, Counter, Operation, Part, Shown};
+use values::{Answer, Body, Counter, Operation, Part, ReadResult};
 
 use crate::{
-    checks::invariants::UnlessLeftOut,
-    clients::{Clients, Waiting, Wish, op},
+    checks::invariants::CheckOutcome,
+    clients::{ClientOp, Clients, PendingOp, op},
     world::{
         World,
-        failure::Broken,
+        failure::Violation,
         plan::{KEYSPACES, SECOND, TALLIED},
     },
 };
@@ -56,7 +56,7 @@ pub enum Tally {
 
 /// Known effect of an addition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum AdditionOutcome {
     /// The addition may take effect.
     Open,
     /// The addition took effect.
@@ -69,12 +69,12 @@ enum Fate {
 struct Mark {
     key: u64,
     by: i64,
-    fate: Fate,
+    fate: AdditionOutcome,
 }
 
 /// An addition that its client may still repeat.
 #[derive(Clone, Debug)]
-struct Open {
+struct OpenAddition {
     mark: u64,
     once: Option<IdempotencyKey>,
     began_us: u64,
@@ -87,7 +87,7 @@ struct Open {
 pub struct Tallies {
     /// Number of the first counting client. Clients with smaller numbers are ordinary clients or hold locks.
     first: usize,
-    open: Vec<Option<Open>>,
+    open: Vec<Option<OpenAddition>>,
     marks: BTreeMap<u64, Mark>,
     /// Whether the keyspace is known to exist.
     exists: bool,
@@ -115,8 +115,8 @@ fn key_of(key: u64) -> Vec<u8> {
     format!("tally{key}").into_bytes()
 }
 
-fn broken(message: String) -> Broken {
-    Broken::safety("sums_are_of_their_marks", message)
+fn broken(message: String) -> Violation {
+    Violation::safety("sums_are_of_their_marks", message)
 }
 
 impl Tallies {
@@ -142,7 +142,8 @@ impl Tallies {
     }
 
     fn read(&self, key: u64, read: Read, last: bool) -> Tally {
-        let added = self.marks.iter().filter(|(_, mark)| mark.key == key && mark.fate == Fate::Added);
+        let added =
+            self.marks.iter().filter(|(_, mark)| mark.key == key && mark.fate == AdditionOutcome::Added);
         Tally::Read { key, read, due: added.map(|(mark, _)| *mark).collect(), last }
     }
 
@@ -157,7 +158,7 @@ impl Tallies {
     }
 
     /// Records the response to an addition.
-    fn on_added(&mut self, client: usize, mark: u64, reply: &Reply) -> Result<(), Broken> {
+    fn on_added(&mut self, client: usize, mark: u64, reply: &Reply) -> Result<(), Violation> {
         if let ReplyBody::Outcome(Outcome::Operated { answers, .. }) = &reply.body
             && !matches!(answers[..], [Answer::Count { .. }, Answer::Inserted { members: 1 }])
         {
@@ -169,7 +170,7 @@ impl Tallies {
         match &open.answer {
             Some(answer) if *answer != reply.body || !reply.receipt.deduplicated => {
                 let message = format!("mark {mark}: first {answer:?}, then {:?}", reply.body);
-                Err(Broken::safety("one_answer_per_key", message)).unless_left_out()?;
+                Err(Violation::safety("one_answer_per_key", message)).unless_left_out()?;
                 *place = None;
             }
             Some(_) => *place = None,
@@ -180,13 +181,19 @@ impl Tallies {
                 }
             }
         }
-        self.marks.get_mut(&mark).expect("it was drawn").fate = Fate::Added;
+        self.marks.get_mut(&mark).expect("it was drawn").fate = AdditionOutcome::Added;
         Ok(())
     }
 
     /// Checks a row: its counter must be the sum of its marks' amounts, and a strong read must include all marks
     /// acknowledged before.
-    fn check(&self, key: u64, read: Read, due: &BTreeSet<u64>, row: Option<&ValueRow>) -> Result<(), Broken> {
+    fn check(
+        &self,
+        key: u64,
+        read: Read,
+        due: &BTreeSet<u64>,
+        row: Option<&ValueRow>,
+    ) -> Result<(), Violation> {
         let (sum, found) = match row {
             None => (0, BTreeSet::new()),
             Some(row) => parts(row).ok_or_else(|| broken(format!("tally {key} is {row:?}")))?,
@@ -194,7 +201,9 @@ impl Tallies {
         let mut expected = 0;
         for mark in &found {
             match self.marks.get(mark) {
-                Some(Mark { key: of, by, fate: Fate::Open | Fate::Added }) if *of == key => {
+                Some(Mark { key: of, by, fate: AdditionOutcome::Open | AdditionOutcome::Added })
+                    if *of == key =>
+                {
                     expected += i128::from(*by);
                 }
                 other => return Err(broken(format!("tally {key} has mark {mark}, which is {other:?}"))),
@@ -214,7 +223,7 @@ impl Tallies {
 
 /// Returns the counter and the marks of a row.
 fn parts(row: &ValueRow) -> Option<(i128, BTreeSet<u64>)> {
-    let Shown::Value(value) = &row.shown else { return None };
+    let ReadResult::Value(value) = &row.shown else { return None };
     let Body::Map(map) = value.body() else { return None };
     let sum = map.field(SUM)?.counter.as_ref().map(Counter::get)?;
     let number = |member: &[u8]| std::str::from_utf8(member).ok()?.strip_prefix("mark")?.parse().ok();
@@ -227,41 +236,42 @@ impl Clients {
     /// Starts a client's next step. After the faults, clients only finish what they have begun.
     pub fn invoke_tally(&mut self, client: usize, now_us: u64, nodes: u64, in_chaos: bool) -> Option<u64> {
         let place = client - self.tallies.first;
-        let wish = match &self.tallies.open[place] {
-            Some(open) => Wish::Tally(Tally::Add(open.mark)),
+        let client_op = match &self.tallies.open[place] {
+            Some(open) => ClientOp::Tally(Tally::Add(open.mark)),
             None if !in_chaos => {
                 let key = self.tallies.last_reads.pop_front()?;
-                Wish::Tally(self.tallies.read(key, Read::Strong, true))
+                ClientOp::Tally(self.tallies.read(key, Read::Strong, true))
             }
-            None if !self.tallies.exists || self.dice.chance(10) => Wish::Create(TTL_S),
+            None if !self.tallies.exists || self.dice.chance(10) => ClientOp::Create(TTL_S),
             None if self.dice.chance(300) => {
                 let last = (self.tallies.marks.len() / MARKS_PER_KEY) as u64;
                 let key = self.dice.between(last.saturating_sub(1), last);
                 let read = if self.dice.chance(600) { Read::Strong } else { self.stale_read() };
-                Wish::Tally(self.tallies.read(key, read, false))
+                ClientOp::Tally(self.tallies.read(key, read, false))
             }
             None => {
                 let mark = self.tokens + 1;
                 let key = (self.tallies.marks.len() / MARKS_PER_KEY) as u64;
                 let by = self.dice.between(1, 1_000) as i64 - 300;
-                self.tallies.marks.insert(mark, Mark { key, by, fate: Fate::Open });
+                self.tallies.marks.insert(mark, Mark { key, by, fate: AdditionOutcome::Open });
                 let once = self.dice.chance(600).then(|| format!("tally-{mark}").into_bytes());
                 let once = once.map(|key| IdempotencyKey::new(key).expect("it is short"));
                 let (maybe_applied, answer) = (false, None);
-                self.tallies.open[place] = Some(Open { mark, once, began_us: now_us, maybe_applied, answer });
-                Wish::Tally(Tally::Add(mark))
+                self.tallies.open[place] =
+                    Some(OpenAddition { mark, once, began_us: now_us, maybe_applied, answer });
+                ClientOp::Tally(Tally::Add(mark))
             }
         };
         self.tokens += 1;
-        let op = match &wish {
-            Wish::Tally(Tally::Add(mark)) => {
+        let op = match &client_op {
+            ClientOp::Tally(Tally::Add(mark)) => {
                 let open = self.tallies.open[place].as_ref().expect("it was just begun, or goes on");
                 let command = self.tallies.add(*mark);
                 open.once
                     .clone()
                     .map_or_else(|| Op::Command(command.clone()), |key| Op::Once(key, command.clone()))
             }
-            Wish::Tally(Tally::Read { key, .. }) => {
+            ClientOp::Tally(Tally::Read { key, .. }) => {
                 Op::Query(Query::Value { key: key_of(*key), part: Part::Whole })
             }
             create => op(TALLIED, create),
@@ -269,27 +279,37 @@ impl Clients {
         let session = self.sessions.of(client).clone();
         let mut request = Request::new(KEYSPACES[TALLIED], op);
         request.options.session = session.token.clone();
-        if let Wish::Tally(Tally::Read { read, .. }) = &wish {
+        if let ClientOp::Tally(Tally::Read { read, .. }) = &client_op {
             request.options.read = Some(*read);
         }
         let node = NodeId(self.dice.below(nodes));
         let timeout_ms = self.dice.pick(&[100, 500, 2_000, 4_000]);
         let (delivered, task, try_of) = (None, None, None);
         let keyspace = TALLIED;
-        let waiting =
-            Waiting { client, keyspace, wish, session, request, node, timeout_ms, delivered, task, try_of };
+        let waiting = PendingOp {
+            client,
+            keyspace,
+            client_op,
+            session,
+            request,
+            node,
+            timeout_ms,
+            delivered,
+            task,
+            try_of,
+        };
         self.waiting.insert(self.tokens, waiting);
         Some(self.tokens)
     }
 
     /// Records that a request was rejected, or that its response is lost.
-    pub(crate) fn after_tally_failure(&mut self, waiting: &Waiting, now_us: u64, applied: Applied) {
-        let going_on = match &waiting.wish {
-            Wish::Tally(Tally::Read { key, last, .. }) => {
+    pub(crate) fn after_tally_failure(&mut self, waiting: &PendingOp, now_us: u64, applied: Applied) {
+        let going_on = match &waiting.client_op {
+            ClientOp::Tally(Tally::Read { key, last, .. }) => {
                 self.tallies.last_reads.extend(last.then_some(*key));
                 return;
             }
-            Wish::Tally(Tally::Add(_)) => self.dice.chance(850),
+            ClientOp::Tally(Tally::Add(_)) => self.dice.chance(850),
             _ => return,
         };
         let tallies = &mut self.tallies;
@@ -302,7 +322,7 @@ impl Clients {
             return;
         }
         if open.answer.is_none() && !open.maybe_applied {
-            tallies.marks.get_mut(&open.mark).expect("it was drawn").fate = Fate::Not;
+            tallies.marks.get_mut(&open.mark).expect("it was drawn").fate = AdditionOutcome::Not;
         }
         *place = None;
     }
@@ -310,13 +330,13 @@ impl Clients {
 
 impl World {
     /// Checks the response to a counting client.
-    pub(crate) fn check_tally(&mut self, token: u64, reply: &Reply) -> Result<(), Broken> {
+    pub(crate) fn check_tally(&mut self, token: u64, reply: &Reply) -> Result<(), Violation> {
         let Some(waiting) = self.clients.waiting(token) else { return Ok(()) };
-        let (client, wish) = (waiting.client, waiting.wish.clone());
+        let (client, client_op) = (waiting.client, waiting.client_op.clone());
         if self.clients.tallies.has(client) {
             self.clients.tallies.exists = true;
         }
-        let Wish::Tally(tally) = wish else { return Ok(()) };
+        let ClientOp::Tally(tally) = client_op else { return Ok(()) };
         match (&tally, &reply.body) {
             (Tally::Add(mark), ReplyBody::Outcome(Outcome::Operated { .. })) => {
                 let durable = reply.receipt.acks.durable;
@@ -329,7 +349,7 @@ impl World {
                 self.clients.tallies.check(*key, *read, due, row.as_ref())
             }
             (tally, body) => {
-                Err(Broken::safety("answers_fit", format!("request {token} {tally:?} got {body:?}")))
+                Err(Violation::safety("answers_fit", format!("request {token} {tally:?} got {body:?}")))
             }
         }
     }

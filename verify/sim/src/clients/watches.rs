@@ -16,13 +16,13 @@ use types::{ErrorCode, GroupId, NodeId, Problem, SessionToken, limits::WATCH_BUF
 use crate::{
     checks::past::Line,
     clients::transactions::TOGETHER,
-    machine::network::Lost,
+    machine::network::LostDirection,
     world::{
         World,
         counts::Counts,
         dice::Dice,
         event::Event,
-        failure::Broken,
+        failure::Violation,
         plan::{KEYSPACES, MS, Plan, SHARDED, SHARDS},
     },
 };
@@ -58,11 +58,11 @@ struct Watcher {
     /// Whether the client reads slowly.
     lazy: bool,
     /// The client's last request other than a watch, with its token.
-    asked: Option<(u64, Asked)>,
+    asked: Option<(u64, HistoryRequest)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Asked {
+enum HistoryRequest {
     /// Read a key at a past revision.
     Past(Vec<u8>, u64),
     /// Compact the history.
@@ -113,7 +113,7 @@ impl Watchers {
     /// Returns the shard from which a watching client reads a past revision.
     pub fn shard_read(&self, token: u64) -> Option<u32> {
         self.all.iter().find_map(|watcher| match &watcher.asked {
-            Some((asked, Asked::Past(key, _))) if *asked == token && watcher.keyspace == SHARDED => {
+            Some((asked, HistoryRequest::Past(key, _))) if *asked == token && watcher.keyspace == SHARDED => {
                 Some(types::shard_of(key, SHARDS))
             }
             _ => None,
@@ -309,7 +309,7 @@ impl World {
     }
 
     /// Performs a watching client's next action.
-    pub(crate) fn on_watch_turn(&mut self, number: usize) -> Result<(), Broken> {
+    pub(crate) fn on_watch_turn(&mut self, number: usize) -> Result<(), Violation> {
         self.wake_watcher(number);
         let healed = !self.in_chaos();
         let group = self.watched_group(number);
@@ -364,20 +364,30 @@ impl World {
                 // The client usually compacts up to an old revision, sometimes up to the newest.
                 let back = self.watchers.dice.below(revision.min(20));
                 let (revision, shard) = (revision - back, Some(watcher.shard()));
-                self.ask(number, node, Asked::Compact, Op::Command(Command::Compact { revision, shard }));
+                self.ask(
+                    number,
+                    node,
+                    HistoryRequest::Compact,
+                    Op::Command(Command::Compact { revision, shard }),
+                );
             }
             94..100 => {
                 let revision = self.watchers.dice.below(revision + 2);
                 let key = format!("k{}", self.watchers.dice.below(self.plan.keys)).into_bytes();
                 let query = Box::new(Query::Get { key: key.clone() });
-                self.ask(number, node, Asked::Past(key, revision), Op::Query(Query::At { revision, query }));
+                self.ask(
+                    number,
+                    node,
+                    HistoryRequest::Past(key, revision),
+                    Op::Query(Query::At { revision, query }),
+                );
             }
             _ => {}
         }
         Ok(())
     }
 
-    fn ask(&mut self, number: usize, node: NodeId, asked: Asked, op: Op) {
+    fn ask(&mut self, number: usize, node: NodeId, asked: HistoryRequest, op: Op) {
         let token = self.watchers.token();
         let watcher = &mut self.watchers.all[number];
         watcher.asked = Some((token, asked));
@@ -393,10 +403,10 @@ impl World {
         node: NodeId,
         number: usize,
         what: &WatchInput,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let host = &self.hosts[node.0 as usize];
         let (boot, running) = (host.boot, host.process.is_some());
-        let cut = self.network.loses(self.clients.count() + number, node, Lost::Requests);
+        let cut = self.network.loses(self.clients.count() + number, node, LostDirection::Requests);
         if cut && *what != WatchInput::End {
             self.counts.add("requests_lost", 1);
             if let WatchInput::Ask(token) = what {
@@ -464,7 +474,7 @@ impl World {
         node: NodeId,
         token: u64,
         event: &WatchEvent,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         self.note(format_args!("node {node} tells watch {token}: {event:?}"));
         if self.watch_is_lost(node, token) {
             return Ok(());
@@ -485,7 +495,7 @@ impl World {
         count(&mut self.counts, event);
         learned.map_err(|what| {
             let message = format!("watch {token} at node {node} of {group:?}: {what}; {event:?}");
-            Broken::safety("watches_miss_nothing", message)
+            Violation::safety("watches_miss_nothing", message)
         })
     }
 
@@ -494,7 +504,7 @@ impl World {
         let number =
             self.watchers.all.iter().position(|watcher| watcher.stream.is_some_and(|s| s.token == token));
         let Some(number) = number else { return false };
-        let lost = self.network.loses(self.clients.count() + number, node, Lost::Answers);
+        let lost = self.network.loses(self.clients.count() + number, node, LostDirection::Answers);
         if lost {
             self.counts.add("watches_cut", 1);
             self.watchers.all[number].stream = None;
@@ -508,7 +518,7 @@ impl World {
         &mut self,
         token: u64,
         result: &Result<Reply, Problem>,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let asking = self
             .watchers
             .all
@@ -518,14 +528,15 @@ impl World {
         let Some((_, asked)) = watcher.asked.take() else { return Ok(()) };
         let keyspace = watcher.keyspace;
         let Ok(reply) = result else { return Ok(()) };
-        let wrong = |what: String| Err(Broken::safety("the_past_is_as_it_was", format!("{asked:?}: {what}")));
+        let wrong =
+            |what: String| Err(Violation::safety("the_past_is_as_it_was", format!("{asked:?}: {what}")));
         let Some(first) = self.oracle.catalog.group(KEYSPACES[keyspace]) else { return Ok(()) };
         match (&asked, &reply.body) {
-            (Asked::Compact, ReplyBody::Outcome(Outcome::Compacted { .. })) => {
+            (HistoryRequest::Compact, ReplyBody::Outcome(Outcome::Compacted { .. })) => {
                 self.counts.add("compactions_asked", 1);
                 Ok(())
             }
-            (Asked::Past(key, revision), ReplyBody::Answer(answer)) => {
+            (HistoryRequest::Past(key, revision), ReplyBody::Answer(answer)) => {
                 let shard = if keyspace == SHARDED { types::shard_of(key, SHARDS) } else { 0 };
                 let Some(past) = self.oracle.past.of(first.shard(shard)) else { return Ok(()) };
                 match answer {

@@ -10,11 +10,11 @@ use super::{
     rot::{Rot, damage_segment, rot_store, truncate},
 };
 use crate::{
-    machine::process::Stop,
+    machine::process::StopReason,
     world::{
         World,
         event::{Event, Recovery},
-        failure::Broken,
+        failure::Violation,
         plan::{DISK_FREE_BYTES_MIN, MS, SECOND},
     },
 };
@@ -131,7 +131,7 @@ impl World {
         &mut self,
         token: u64,
         result: &Result<Reply, Problem>,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let deletes = |command: &Command| match command {
             Command::Delete { .. } | Command::Compact { .. } => true,
             Command::Lease(command) => matches!(command, LeaseCommand::Revoke { .. }),
@@ -148,29 +148,29 @@ impl World {
         self.counts.add("deletes_from_reserve", (deletes && result.is_ok()).into());
         if deletes && refused {
             let message = format!("{:?}", result.as_ref().err());
-            return Err(Broken::liveness("what_frees_space_gets_through", message));
+            return Err(Violation::liveness("what_frees_space_gets_through", message));
         }
         Ok(())
     }
 
     /// Whether the reason for which a process stopped, or did not start, is damage that was done to its disk.
-    pub(crate) fn is_of_damage(&self, node: NodeId, stop: &Stop) -> bool {
+    pub(crate) fn is_of_damage(&self, node: NodeId, stop: &StopReason) -> bool {
         let host = &self.hosts[node.0 as usize];
         match stop {
-            Stop::Corrupt { file, .. } | Stop::Damaged { file, .. } => {
+            StopReason::Corrupt { file, .. } | StopReason::Damaged { file, .. } => {
                 let named = host.damaged.as_ref().is_some_and(|damaged| damaged == file);
                 named || host.forgot.as_ref().is_some_and(|forgot| forgot.unsure)
             }
             // A file that was cut short cannot be read at its end.
-            Stop::Disk(_) => host.damaged.is_some(),
-            Stop::Refused(_) => host.forgot.is_some(),
-            Stop::Broken(_) | Stop::TooOld(_) => false,
+            StopReason::Disk(_) => host.damaged.is_some(),
+            StopReason::Refused(_) => host.forgot.is_some(),
+            StopReason::Broken(_) | StopReason::TooOld(_) => false,
         }
     }
 
     /// Handles a process that stopped and reported a damaged disk. The disk is useless, so the machine gets an
     /// empty disk.
-    pub(crate) fn on_damage(&mut self, node: NodeId, stop: &Stop) -> Result<(), Broken> {
+    pub(crate) fn on_damage(&mut self, node: NodeId, stop: &StopReason) -> Result<(), Violation> {
         self.note(format_args!("node {node} refuses: {stop}"));
         self.counts.add("damage_refused", 1);
         if self.in_chaos() {

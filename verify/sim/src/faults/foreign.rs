@@ -24,7 +24,7 @@ const KIND: u8 = b'~';
 
 /// Place of a row that no log entry wrote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Foreign {
+pub(crate) struct ForeignRow {
     /// The node.
     pub node: NodeId,
     /// The group whose state contains the row.
@@ -46,7 +46,7 @@ impl World {
         self.end_and_restart(node, End::Kill);
         let index = write(&self.hosts[node.0 as usize].files, group).ok().flatten();
         self.note(format_args!("group {group} has a foreign row after index {index:?}"));
-        self.oracle.foreign = index.map(|index| Foreign { node, group, index });
+        self.oracle.foreign = index.map(|index| ForeignRow { node, group, index });
         index.is_some()
     }
 

@@ -29,7 +29,7 @@ use crate::{
     world::{
         World,
         event::Recovery,
-        failure::Broken,
+        failure::Violation,
         plan::{MS, SECOND},
     },
 };
@@ -39,7 +39,7 @@ const AWAY_US_MIN: u64 = SECOND;
 
 /// State of a member before it lost acknowledged data.
 #[derive(Clone, Debug)]
-pub(crate) struct Forgot {
+pub(crate) struct StateBeforeLoss {
     /// Content of the log before the loss.
     had: DurableLog,
     /// Last committed index of each group at the loss, for all groups that had committed entries or entries on the
@@ -53,7 +53,7 @@ pub(crate) struct Forgot {
     back: bool,
 }
 
-impl Forgot {
+impl StateBeforeLoss {
     /// Returns the index up to which a group's log must be committed, in a given term, so that nothing depends on
     /// the lost entries. A leader elected since does not count earlier acknowledgements of the member.
     fn needed(&self, group: GroupId, committed: u64, term: u64) -> u64 {
@@ -199,7 +199,7 @@ impl World {
         for group in had.groups() {
             committed.entry(group).or_insert(0);
         }
-        host.forgot = Some(Forgot { had, committed, at_us: self.now_us, unsure, back: false });
+        host.forgot = Some(StateBeforeLoss { had, committed, at_us: self.now_us, unsure, back: false });
         host.troubles.clear();
         host.replacement = None;
         self.counts.add("members_forgot", 1);
@@ -219,7 +219,7 @@ impl World {
         forgot.committed.iter().all(|(group, committed)| self.others_hold(node, forgot, *group, *committed))
     }
 
-    fn others_hold(&self, node: NodeId, forgot: &Forgot, group: GroupId, committed: u64) -> bool {
+    fn others_hold(&self, node: NodeId, forgot: &StateBeforeLoss, group: GroupId, committed: u64) -> bool {
         let others = || self.hosts.iter().filter(|other| other.id != node && !other.gone);
         let raft = |host: &Host| {
             let process = host.process.as_ref().filter(|_| !host.paused)?;
@@ -244,7 +244,7 @@ impl World {
     ///
     /// # Errors
     /// If its log contains an entry that no leader ever wrote.
-    pub(crate) fn on_return(&mut self, node: NodeId) -> Result<(), Broken> {
+    pub(crate) fn on_return(&mut self, node: NodeId) -> Result<(), Violation> {
         let host = &mut self.hosts[node.0 as usize];
         if let Some(forgot) = host.forgot.as_mut().filter(|forgot| !forgot.back) {
             forgot.back = true;

@@ -5,7 +5,7 @@ use types::NodeId;
 
 use super::End;
 use crate::{
-    machine::network::Lost,
+    machine::network::LostDirection,
     world::{
         World,
         event::{Event, Recovery},
@@ -95,8 +95,9 @@ impl World {
                 let nodes = (0..self.plan.nodes).map(NodeId);
                 let pairs =
                     nodes.flat_map(|node| (0..self.clients.count()).map(move |client| (client, node)));
-                let cut: Vec<_> =
-                    pairs.flat_map(|(c, n)| [(c, n, Lost::Requests), (c, n, Lost::Answers)]).collect();
+                let cut: Vec<_> = pairs
+                    .flat_map(|(c, n)| [(c, n, LostDirection::Requests), (c, n, LostDirection::Answers)])
+                    .collect();
                 for (client, node, lost) in &cut {
                     self.network.cut_off(*client, *node, *lost);
                 }

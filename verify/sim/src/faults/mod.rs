@@ -24,13 +24,13 @@ pub(crate) use process::End;
 
 use crate::{
     checks::healed::Stage,
-    machine::process::Stop,
+    machine::process::StopReason,
     world::{
         World,
         dice::Dice,
         event::{Event, Recovery},
-        failure::Broken,
-        injection::Injected,
+        failure::Violation,
+        injection::InjectedFault,
         plan::MS,
     },
 };
@@ -48,7 +48,7 @@ pub(crate) struct Injector {
     /// Time at which the last long cut ends.
     next_cut_us: u64,
     /// All faults that happened, in order.
-    pub(crate) happened: Vec<Injected>,
+    pub(crate) happened: Vec<InjectedFault>,
 }
 
 impl Injector {
@@ -79,7 +79,7 @@ impl Injector {
 }
 
 impl World {
-    pub(crate) fn on_fault(&mut self) -> Result<(), Broken> {
+    pub(crate) fn on_fault(&mut self) -> Result<(), Violation> {
         if self.stage != Stage::Chaos {
             return Ok(());
         }
@@ -101,7 +101,7 @@ impl World {
         if happened {
             self.injector.under_way.push((kind, self.injector.passes_us));
             self.counts.add_fault(kind.name());
-            self.injector.happened.push(Injected { number, at_us: self.now_us, kind });
+            self.injector.happened.push(InjectedFault { number, at_us: self.now_us, kind });
         }
         Ok(())
     }
@@ -122,7 +122,7 @@ impl World {
         }
     }
 
-    pub(crate) fn on_recover(&mut self, recovery: Recovery) -> Result<(), Broken> {
+    pub(crate) fn on_recover(&mut self, recovery: Recovery) -> Result<(), Violation> {
         self.note(format_args!("{recovery:?}"));
         match recovery {
             Recovery::Start(node) => return self.start(node),
@@ -198,14 +198,14 @@ impl World {
     }
 
     /// Handles a process that stopped by itself, as it must after a failure of its disk.
-    pub(crate) fn on_stop(&mut self, node: NodeId, stop: Stop) -> Result<(), Broken> {
+    pub(crate) fn on_stop(&mut self, node: NodeId, stop: StopReason) -> Result<(), Violation> {
         let host = &self.hosts[node.0 as usize];
         match stop {
-            Stop::Broken(broken) => return Err(broken),
-            Stop::TooOld(_) => return self.on_too_old(node),
-            Stop::Disk(_) if host.sync_failure_armed || host.full || host.troubles.failed() => {}
+            StopReason::Broken(broken) => return Err(broken),
+            StopReason::TooOld(_) => return self.on_too_old(node),
+            StopReason::Disk(_) if host.sync_failure_armed || host.full || host.troubles.failed() => {}
             stop if self.is_of_damage(node, &stop) => return self.on_damage(node, &stop),
-            stop => return Err(Broken::crash("no_stop_without_cause", format!("node {node}: {stop:?}"))),
+            stop => return Err(Violation::crash("no_stop_without_cause", format!("node {node}: {stop:?}"))),
         }
         self.note(format_args!("node {node} stops: {stop:?}"));
         self.counts.add("stopped_by_disk_errors", 1);

@@ -4,7 +4,7 @@ use scenario::Fault;
 use types::NodeId;
 
 use crate::{
-    machine::network::Lost,
+    machine::network::LostDirection,
     world::{
         World,
         event::{Event, Recovery},
@@ -80,12 +80,12 @@ impl World {
                 true
             }
             Fault::ClientCut => {
-                let cut = self.cut_clients(node, &[Lost::Requests, Lost::Answers]);
+                let cut = self.cut_clients(node, &[LostDirection::Requests, LostDirection::Answers]);
                 self.later(SECOND, Recovery::Reconnect(cut));
                 true
             }
             Fault::LostAnswers => {
-                let cut = self.cut_clients(node, &[Lost::Answers]);
+                let cut = self.cut_clients(node, &[LostDirection::Answers]);
                 self.later(SECOND, Recovery::Reconnect(cut));
                 true
             }
@@ -130,7 +130,7 @@ impl World {
     }
 
     /// Cuts some or all clients off from one node or from all nodes.
-    fn cut_clients(&mut self, node: NodeId, what: &[Lost]) -> Vec<(usize, NodeId, Lost)> {
+    fn cut_clients(&mut self, node: NodeId, what: &[LostDirection]) -> Vec<(usize, NodeId, LostDirection)> {
         let (everyone, everywhere) = (self.dice.chance(300), self.dice.chance(200));
         let mut cut = Vec::new();
         for client in 0..self.clients.count() + self.watchers.count() {

@@ -186,7 +186,7 @@ impl World {
         host.stop(&mut self.dice, power, halt_after);
         let (boot, held) = (host.boot, std::mem::take(&mut host.held));
         let asked =
-            |waiting: &crate::clients::Waiting| waiting.node == node && waiting.delivered == Some(boot);
+            |waiting: &crate::clients::PendingOp| waiting.node == node && waiting.delivered == Some(boot);
         let mut lost: Vec<u64> =
             self.clients.all_waiting().filter(|(_, w)| asked(w)).map(|(token, _)| token).collect();
         lost.extend(self.paxos_clients.waiting_at(node, boot));

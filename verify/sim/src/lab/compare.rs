@@ -3,7 +3,7 @@
 use node::Reply;
 use types::{
     Applied, Guarantee,
-    plan::{Asked, Outcome, Stale},
+    plan::{Operation, Outcome, Staleness},
 };
 
 use super::Response;
@@ -16,7 +16,7 @@ const PROOF_MS: u64 = 1_500;
 
 /// Circumstances of an operation.
 #[derive(Clone, Copy, Debug)]
-pub struct When {
+pub struct Circumstances {
     /// Time since the faults began.
     pub since_ms: u64,
     /// Time limit of the client.
@@ -32,10 +32,10 @@ pub struct When {
 /// # Errors
 /// A description of the difference.
 pub fn compare(
-    asked: Asked,
+    asked: Operation,
     outcome: &Outcome,
     response: Option<&Response>,
-    when: When,
+    when: Circumstances,
 ) -> Result<(), String> {
     let Some(response) = response else { return Err("no answer".into()) };
     let after_ms = response.after_us / 1_000;
@@ -95,27 +95,27 @@ pub fn compare(
 }
 
 fn check_answer(
-    asked: Asked,
-    stale: Stale,
+    asked: Operation,
+    stale: Staleness,
     found: Option<bool>,
     reply: &Reply,
-    when: When,
+    when: Circumstances,
 ) -> Result<(), String> {
     let delivered = reply.receipt.delivered;
     match (asked, stale) {
-        (Asked::Strong, _) if delivered != Guarantee::Linearizable => {
+        (Operation::Strong, _) if delivered != Guarantee::Linearizable => {
             Err(format!("a strong read delivered {delivered:?}"))
         }
-        (Asked::Strong | Asked::Causal | Asked::CausalBeyond | Asked::Bounded(_), _)
+        (Operation::Strong | Operation::Causal | Operation::CausalBeyond | Operation::Bounded(_), _)
             if found == Some(false) =>
         {
             Err("what was written is not in the answer".into())
         }
-        (Asked::Bounded(ms), _) => check_age(ms, reply),
-        (Asked::Eventual, Stale::Cut) if when.news && found == Some(true) => {
+        (Operation::Bounded(ms), _) => check_age(ms, reply),
+        (Operation::Eventual, Staleness::Cut) if when.news && found == Some(true) => {
             Err("news from beyond the cut".into())
         }
-        (Asked::Eventual, Stale::Lag) if when.news && when.settled && found == Some(false) => {
+        (Operation::Eventual, Staleness::Lag) if when.news && when.settled && found == Some(false) => {
             Err("no news, though there is a leader".into())
         }
         _ => Ok(()),

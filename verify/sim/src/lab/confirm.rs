@@ -4,16 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::{Command, IdempotencyKey, LeaseCommand, LeaseQuery, Query, QueryAnswer, Txn, TxnOp};
-use node::{Acquire, CatalogOp, Op, Options as Terms, ReplyBody, Under, WatchEvent};
+use node::{Acquire, CatalogOp, LockLease, Op, Options as Terms, ReplyBody, WatchEvent};
 use types::{
     LeaseId, NodeId, SessionToken,
     contract::{Ack, Read},
-    plan::{Asked, Faults, Outcome, Plan},
+    plan::{Faults, Operation, Outcome, Plan},
 };
 
 use super::{
     Lab, acknowledged,
-    compare::{When, compare},
+    compare::{Circumstances, compare},
     get, put, read,
 };
 use crate::world::Options;
@@ -35,7 +35,7 @@ pub struct Setup {
 }
 
 /// Number of responses that matched the prediction, by kind of prediction.
-pub type Confirmed = BTreeMap<&'static str, u64>;
+pub type MatchCounts = BTreeMap<&'static str, u64>;
 
 /// A lease that lives longer than the experiment.
 const LEASE: LeaseId = LeaseId(7);
@@ -49,17 +49,17 @@ const LONG_BOUND_MS: u64 = 60_000;
 const SHORT_BOUND_MS: u64 = 1_000;
 
 /// A request that waits to be compared with its prediction.
-struct Waits {
+struct PendingProbe {
     node: NodeId,
-    asked: Asked,
+    asked: Operation,
     token: u64,
-    when: When,
+    when: Circumstances,
     /// The key that the request writes, if any.
     writes: Option<String>,
 }
 
 /// The leader that is reported to the planner, and the actual leader.
-struct Known<'a> {
+struct LeaderKnowledge<'a> {
     faults: &'a Faults,
     reported_leader: Option<NodeId>,
     leader: Option<NodeId>,
@@ -74,17 +74,17 @@ struct Experiment<'a> {
     known: SessionToken,
     /// A session with writes made since the faults.
     beyond: SessionToken,
-    confirmed: Confirmed,
+    confirmed: MatchCounts,
 }
 
 /// Sets up the faults, sends requests, and compares the responses with the predictions.
 ///
 /// # Errors
 /// The first response that differs from its prediction, or a broken invariant.
-pub fn confirm(setup: &Setup, options: &Options) -> Result<Confirmed, String> {
+pub fn confirm(setup: &Setup, options: &Options) -> Result<MatchCounts, String> {
     let lab = Lab::new(setup.seed, setup.nodes, options)?;
     let (known, beyond) = (SessionToken::default(), SessionToken::default());
-    let mut experiment = Experiment { setup, lab, known, beyond, confirmed: Confirmed::new() };
+    let mut experiment = Experiment { setup, lab, known, beyond, confirmed: MatchCounts::new() };
     experiment.run().map_err(|reason| format!("{setup:?}: {reason}"))?;
     Ok(experiment.confirmed)
 }
@@ -106,7 +106,7 @@ impl Experiment<'_> {
         let leader = self.lab.leader().filter(|leader| plan.leaders.contains(leader));
         self.check_leader(&plan, leader)?;
         let led = plan.led || plan.leaders.is_empty();
-        let known = Known { faults: &faults, reported_leader, leader, led };
+        let known = LeaderKnowledge { faults: &faults, reported_leader, leader, led };
         self.lab.run_ms(AT_ONCE_TIMEOUT_MS.saturating_sub(settled_ms) + 500)?;
         for waits in &at_once {
             self.check(&known, waits)?;
@@ -123,7 +123,7 @@ impl Experiment<'_> {
         for waits in &asked {
             self.check(&known, waits)?;
             let done = self.lab.response(waits.token).is_some_and(|response| response.result.is_ok());
-            let kept = !matches!(waits.asked, Asked::Write(Ack::None | Ack::Leader));
+            let kept = !matches!(waits.asked, Operation::Write(Ack::None | Ack::Leader));
             written.extend(waits.writes.iter().filter(|_| done && kept).cloned());
         }
         let may_lose_early = plan.losses.iter().any(|loss| loss.ack == Ack::Leader && loss.possible);
@@ -172,18 +172,18 @@ impl Experiment<'_> {
         Ok(written.into_iter().filter(|(_, token)| accepted(*token)).map(|(key, _)| key).collect())
     }
 
-    fn ask_at_once(&mut self) -> Result<Vec<Waits>, String> {
+    fn ask_at_once(&mut self) -> Result<Vec<PendingProbe>, String> {
         let mut asked = Vec::new();
-        let when = When { since_ms: 0, timeout_ms: AT_ONCE_TIMEOUT_MS, settled: false, news: false };
+        let when = Circumstances { since_ms: 0, timeout_ms: AT_ONCE_TIMEOUT_MS, settled: false, news: false };
         for node in self.lab.running() {
             let operations = [
-                Asked::Write(Ack::Quorum),
-                Asked::Strong,
-                Asked::Causal,
-                Asked::Bounded(LONG_BOUND_MS),
-                Asked::Eventual,
-                Asked::KeepAlive,
-                Asked::Keyspaces,
+                Operation::Write(Ack::Quorum),
+                Operation::Strong,
+                Operation::Causal,
+                Operation::Bounded(LONG_BOUND_MS),
+                Operation::Eventual,
+                Operation::KeepAlive,
+                Operation::Keyspaces,
             ];
             for operation in operations {
                 let (mut op, terms, _) = self.request(node, operation, "at-once");
@@ -192,57 +192,57 @@ impl Experiment<'_> {
                     // Clients repeat a request to a lost leader only if it is a read or has an idempotency key.
                     let key = IdempotencyKey::new(format!("at-once-{node}").into_bytes());
                     op = Op::Once(key.map_err(|error| format!("{error:?}"))?, command);
-                    operation = Asked::Strong;
+                    operation = Operation::Strong;
                 }
                 let token = self.lab.ask(node, op, terms, when.timeout_ms)?;
-                asked.push(Waits { node, asked: operation, token, when, writes: None });
+                asked.push(PendingProbe { node, asked: operation, token, when, writes: None });
             }
         }
         Ok(asked)
     }
 
-    fn ask_everything(&mut self, since_ms: u64, news: bool) -> Result<Vec<Waits>, String> {
+    fn ask_everything(&mut self, since_ms: u64, news: bool) -> Result<Vec<PendingProbe>, String> {
         let mut asked = Vec::new();
-        let when = When { since_ms, timeout_ms: SETTLED_TIMEOUT_MS, settled: true, news };
+        let when = Circumstances { since_ms, timeout_ms: SETTLED_TIMEOUT_MS, settled: true, news };
         for node in self.lab.running() {
-            let more = [Asked::Bounded(LONG_BOUND_MS), Asked::Bounded(SHORT_BOUND_MS)];
-            for operation in Asked::all(Read::Strong).into_iter().chain(more) {
-                if operation == Asked::Watch || (operation == Asked::CausalBeyond && !news) {
+            let more = [Operation::Bounded(LONG_BOUND_MS), Operation::Bounded(SHORT_BOUND_MS)];
+            for operation in Operation::all(Read::Strong).into_iter().chain(more) {
+                if operation == Operation::Watch || (operation == Operation::CausalBeyond && !news) {
                     continue;
                 }
                 let (op, terms, writes) = self.request(node, operation, "settled");
                 let token = self.lab.ask(node, op, terms, when.timeout_ms)?;
-                asked.push(Waits { node, asked: operation, token, when, writes });
+                asked.push(PendingProbe { node, asked: operation, token, when, writes });
             }
         }
         Ok(asked)
     }
 
     /// Returns the operation and its options, and the key that the operation would write.
-    fn request(&self, node: NodeId, asked: Asked, label: &str) -> (Op, Terms, Option<String>) {
+    fn request(&self, node: NodeId, asked: Operation, label: &str) -> (Op, Terms, Option<String>) {
         let fresh = SessionToken::default();
         let key = format!("{label}/{node}/{asked}");
         match asked {
-            Asked::Write(ack) => (Op::Command(put(&key)), acknowledged(ack), Some(key)),
-            Asked::Transaction => {
+            Operation::Write(ack) => (Op::Command(put(&key)), acknowledged(ack), Some(key)),
+            Operation::Transaction => {
                 let then = vec![TxnOp::put(key.clone(), key.clone())];
                 let txn = Txn { compares: Vec::new(), then, otherwise: Vec::new() };
                 (Op::from(txn), Terms::default(), Some(key))
             }
-            Asked::Strong => (get("base"), read(Read::Strong, fresh), None),
-            Asked::Causal => (get("base"), read(Read::Causal, self.known.clone()), None),
-            Asked::CausalBeyond => (get("news"), read(Read::Causal, self.beyond.clone()), None),
-            Asked::Bounded(ms) => (get("base"), read(Read::Bounded(ms), fresh), None),
-            Asked::Eventual => (get("news"), read(Read::Eventual, fresh), None),
-            Asked::Lock => {
-                let (name, under) = (key.into_bytes(), Under::Lease(LEASE));
+            Operation::Strong => (get("base"), read(Read::Strong, fresh), None),
+            Operation::Causal => (get("base"), read(Read::Causal, self.known.clone()), None),
+            Operation::CausalBeyond => (get("news"), read(Read::Causal, self.beyond.clone()), None),
+            Operation::Bounded(ms) => (get("base"), read(Read::Bounded(ms), fresh), None),
+            Operation::Eventual => (get("news"), read(Read::Eventual, fresh), None),
+            Operation::Lock => {
+                let (name, under) = (key.into_bytes(), LockLease::Lease(LEASE));
                 (Op::Acquire(Acquire { name, under, value: None, keep_place: false }), Terms::default(), None)
             }
-            Asked::KeepAlive => {
+            Operation::KeepAlive => {
                 (Op::Query(Query::Lease(LeaseQuery::KeepAlive { id: LEASE })), Terms::default(), None)
             }
-            Asked::Keyspaces => (Op::Catalog(CatalogOp::List), Terms::default(), None),
-            Asked::Watch => unreachable!("watches are not requests"),
+            Operation::Keyspaces => (Op::Catalog(CatalogOp::List), Terms::default(), None),
+            Operation::Watch => unreachable!("watches are not requests"),
         }
     }
 
@@ -259,11 +259,16 @@ impl Experiment<'_> {
 
     /// Returns the prediction for a request. If it depends on the leader, it includes the consequences of the
     /// actual leader.
-    fn predicted(&self, known: &Known<'_>, node: NodeId, asked: Asked) -> Result<Outcome, String> {
+    fn predicted(
+        &self,
+        known: &LeaderKnowledge<'_>,
+        node: NodeId,
+        asked: Operation,
+    ) -> Result<Outcome, String> {
         let case = self.lab.case(known.faults, known.reported_leader);
         let outcome = case.outcome(node, asked);
         // The list of keyspaces is in a group with its own leader.
-        let Some(leader) = known.leader.filter(|_| asked != Asked::Keyspaces) else { return Ok(outcome) };
+        let Some(leader) = known.leader.filter(|_| asked != Operation::Keyspaces) else { return Ok(outcome) };
         let led = case.led(Some(leader), node, asked);
         let down = outcome == Outcome::Down;
         if !down && outcome.clone().or(led.clone()) != outcome {
@@ -274,8 +279,8 @@ impl Experiment<'_> {
         Ok(led)
     }
 
-    fn check(&mut self, known: &Known<'_>, waits: &Waits) -> Result<(), String> {
-        let Waits { node, asked, token, when, .. } = *waits;
+    fn check(&mut self, known: &LeaderKnowledge<'_>, waits: &PendingProbe) -> Result<(), String> {
+        let PendingProbe { node, asked, token, when, .. } = *waits;
         let mut outcome = self.predicted(known, node, asked)?;
         // Until the election is settled, the former leader may still have answered.
         let open = matches!(
@@ -287,7 +292,7 @@ impl Experiment<'_> {
             self.count("open");
             return Ok(());
         }
-        if asked != Asked::Keyspaces {
+        if asked != Operation::Keyspaces {
             self.lab.case(known.faults, known.reported_leader).wait_first(&mut outcome);
         }
         compare(asked, &outcome, self.lab.response(token), when)
@@ -317,12 +322,12 @@ impl Experiment<'_> {
 
     fn check_watches(
         &mut self,
-        known: &Known<'_>,
+        known: &LeaderKnowledge<'_>,
         watches: &[(NodeId, u64)],
         news: bool,
     ) -> Result<(), String> {
         for (node, token) in watches {
-            let outcome = self.predicted(known, *node, Asked::Watch)?;
+            let outcome = self.predicted(known, *node, Operation::Watch)?;
             let events = self.lab.watched(*token);
             let started = matches!(events.first(), Some(WatchEvent::Started { .. }));
             let notified = events.iter().any(|event| matches!(event, WatchEvent::Changed(_)));
@@ -410,7 +415,7 @@ impl Experiment<'_> {
     }
 }
 
-fn kind(outcome: &Outcome, when: When) -> &'static str {
+fn kind(outcome: &Outcome, when: Circumstances) -> &'static str {
     match outcome {
         Outcome::Served { added_ms_min: 1.., .. } => "waits for a slow node",
         Outcome::Served { wait_ms: 1.., .. } if !when.settled => "served after an election",

@@ -15,8 +15,8 @@ use types::{
     plan::{Case, Faults},
 };
 
-pub use cases::{Draw, any, draw};
-pub use confirm::{Confirmed, Setup, confirm};
+pub use cases::{FaultMix, any, draw};
+pub use confirm::{MatchCounts, Setup, confirm};
 
 use crate::{
     faults::End,
@@ -24,7 +24,7 @@ use crate::{
         Options, World,
         dice::Dice,
         event::{Event, Recovery},
-        failure::Broken,
+        failure::Violation,
         plan::{MS, NetworkPlan, PROGRESS_US, Plan},
     },
 };
@@ -36,7 +36,7 @@ pub const KEYSPACE: &str = "default";
 
 /// The responses to an experiment's requests.
 #[derive(Debug, Default)]
-pub struct Book {
+pub struct ResponseLog {
     last: u64,
     asked_us: BTreeMap<u64, u64>,
     answers: BTreeMap<u64, Response>,
@@ -62,7 +62,7 @@ impl Response {
     }
 }
 
-impl Book {
+impl ResponseLog {
     /// Whether a token belongs to an experiment.
     pub fn owns(&self, token: u64) -> bool {
         token >= TOKENS_FROM
@@ -299,7 +299,7 @@ impl Lab {
     }
 }
 
-fn said(broken: &Broken) -> String {
+fn said(broken: &Violation) -> String {
     format!("BROKEN {}: {}", broken.invariant, broken.message)
 }
 

@@ -13,7 +13,7 @@ const PPM: u64 = 1_000_000;
 
 /// A clock reading and the rate since then.
 #[derive(Clone, Copy, Debug)]
-struct Running {
+struct ClockReading {
     /// Virtual time of the reading.
     at_us: u64,
     /// The reading.
@@ -22,14 +22,14 @@ struct Running {
     rate_ppm: u64,
 }
 
-impl Running {
+impl ClockReading {
     fn said_us(&self, now_us: u64) -> u64 {
         let since_us = u128::from(now_us.saturating_sub(self.at_us));
         self.said_us + (since_us * u128::from(self.rate_ppm) / u128::from(PPM)) as u64
     }
 
     fn set_rate(&mut self, now_us: u64, rate_ppm: u64) {
-        *self = Running { at_us: now_us, said_us: self.said_us(now_us), rate_ppm };
+        *self = ClockReading { at_us: now_us, said_us: self.said_us(now_us), rate_ppm };
     }
 }
 
@@ -48,8 +48,8 @@ pub struct Clock {
     usual_ppm: u64,
     /// Slowest rate of the monotonic clock so far.
     slowest_ppm: u64,
-    mono: Running,
-    wall: Running,
+    mono: ClockReading,
+    wall: ClockReading,
     /// Permanent offset of the wall clock after somebody set it wrong.
     set_ms: i64,
     /// Temporary offset of the wall clock.
@@ -65,7 +65,7 @@ impl Clock {
             1 => PPM + drift_ppm_max,
             _ => PPM - drift_ppm_max + dice.below(2 * drift_ppm_max + 1),
         };
-        let running = |said_us, rate_ppm| Running { at_us: 0, said_us, rate_ppm };
+        let running = |said_us, rate_ppm| ClockReading { at_us: 0, said_us, rate_ppm };
         Clock {
             usual_ppm,
             slowest_ppm: usual_ppm,

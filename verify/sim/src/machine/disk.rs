@@ -11,7 +11,7 @@ use storage::{DiskError, File, Files, MemFiles};
 /// A simulated disk with faults. All handles to a file share the faults.
 pub struct Disk {
     files: MemFiles,
-    troubles: Troubles,
+    troubles: DiskFaults,
 }
 
 /// Omits the files: the response to a fetch refers to its disk, and traces show responses.
@@ -23,10 +23,10 @@ impl fmt::Debug for Disk {
 
 /// The faults of a disk. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub struct Troubles(Arc<Mutex<Wrong>>);
+pub struct DiskFaults(Arc<Mutex<DiskFaultState>>);
 
 #[derive(Debug, Default)]
-struct Wrong {
+struct DiskFaultState {
     /// Number of reads until a read fails.
     reads_until_error: Option<u64>,
     /// Number of writes until a write fails.
@@ -43,8 +43,8 @@ struct Wrong {
     misdirected: bool,
 }
 
-impl Troubles {
-    fn lock(&self) -> MutexGuard<'_, Wrong> {
+impl DiskFaults {
+    fn lock(&self) -> MutexGuard<'_, DiskFaultState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -97,12 +97,13 @@ impl Troubles {
     /// Ends the faults that were to hit the process that has just ended.
     pub fn on_stop(&self) {
         let wrong = &mut *self.lock();
-        *wrong = Wrong { lies: wrong.lies, misdirected: wrong.misdirected, ..Wrong::default() };
+        *wrong =
+            DiskFaultState { lies: wrong.lies, misdirected: wrong.misdirected, ..DiskFaultState::default() };
     }
 
     /// Ends all faults: the disk is repaired or replaced.
     pub fn clear(&self) {
-        *self.lock() = Wrong::default();
+        *self.lock() = DiskFaultState::default();
     }
 
     fn on_read(&self) -> Result<(), DiskError> {
@@ -146,7 +147,7 @@ fn due(left: &mut Option<u64>) -> bool {
 
 impl Disk {
     /// Creates a disk with these files and faults.
-    pub fn new(files: MemFiles, troubles: Troubles) -> Disk {
+    pub fn new(files: MemFiles, troubles: DiskFaults) -> Disk {
         Disk { files, troubles }
     }
 
@@ -188,7 +189,7 @@ struct Handle {
     file: Arc<dyn File>,
     /// Whether the file belongs to the log.
     log: bool,
-    troubles: Troubles,
+    troubles: DiskFaults,
 }
 
 impl File for Handle {
@@ -224,7 +225,7 @@ mod tests {
     use super::*;
 
     fn disk() -> (MemFiles, Disk, Arc<dyn File>) {
-        let (files, troubles) = (MemFiles::new(), Troubles::default());
+        let (files, troubles) = (MemFiles::new(), DiskFaults::default());
         let disk = Disk::new(files.clone(), troubles);
         let file = disk.create("wal-1.log").expect("there is room");
         file.write_at(0, &[7; 100]).expect("there is room");

@@ -2,50 +2,43 @@
 
 use std::collections::BTreeMap;
 
-use node::{Fatal, Input, Lanes, NodeEvent, Output, Reply, ReplyBody};
-use types::{
-    Applied, Guarantee, NodeId, Now, Problem, Role,
-    contract::{Ack, Read},
-};
+use node::{Fatal, Input, Lanes, NodeEvent, Output};
+use types::{Applied, NodeId, Now, Role};
 use wire::{PeerMessage, message::RaftKind};
 
-use super::inputs::Brief;
+use super::inputs::InputSummary;
 use crate::{
     checks::{
-        invariants::{UnlessLeftOut, is_left_out},
-        promises, receipts,
+        invariants::{CheckOutcome, is_left_out},
+        promises,
     },
     clients::{
-        Wish,
-        degrade::DegradeClients,
-        keyspaces::{self, Ask},
-        leaderless::LeaderlessClients,
-        paxos::PaxosClients,
-        sessions,
-        streams::StreamClients,
-        watches::Watchers,
+        degrade::DegradeClients, leaderless::LeaderlessClients, paxos::PaxosClients, streams::StreamClients,
     },
     machine::{
-        network::Lost,
-        process::{JobDone, Logged, Stop, StoreJob, store_stop},
+        network::LostDirection,
+        process::{JobDone, LogResult, StopReason, StoreJob, store_stop},
     },
     world::{
         World,
         event::{Event, ProcessEvent},
-        failure::Broken,
-        plan::{CLOCK_DRIFT_PPM, KEYSPACES, MS},
+        failure::Violation,
+        plan::MS,
         trace::{Content, entry_data},
     },
 };
-use check::Action;
-use keyspace::{Outcome, TxnOutcome};
 
 /// Longest duration of one turn of a node's loop. Events that arrive during the turn are handled before the next
 /// poll.
 const TURN_US_MAX: u64 = 300;
 
 impl World {
-    pub(crate) fn on_process(&mut self, node: NodeId, boot: u64, what: ProcessEvent) -> Result<(), Broken> {
+    pub(crate) fn on_process(
+        &mut self,
+        node: NodeId,
+        boot: u64,
+        what: ProcessEvent,
+    ) -> Result<(), Violation> {
         let host = &self.hosts[node.0 as usize];
         if host.process.is_none() || host.boot != boot {
             return Ok(());
@@ -77,7 +70,7 @@ impl World {
         to: NodeId,
         from: NodeId,
         messages: Vec<PeerMessage>,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         for message in messages {
             if self.hosts[to.0 as usize].process.is_none() {
                 return Ok(());
@@ -87,12 +80,12 @@ impl World {
         Ok(())
     }
 
-    pub(crate) fn on_peer_down(&mut self, node: NodeId, peer: NodeId) -> Result<(), Broken> {
+    pub(crate) fn on_peer_down(&mut self, node: NodeId, peer: NodeId) -> Result<(), Violation> {
         self.input_or_stop(node, Input::PeerDown(peer))
     }
 
     /// Delivers a client's request.
-    pub(crate) fn on_request(&mut self, node: NodeId, token: u64) -> Result<(), Broken> {
+    pub(crate) fn on_request(&mut self, node: NodeId, token: u64) -> Result<(), Violation> {
         if PaxosClients::owns(token) {
             return self.on_paxos_request(node, token);
         }
@@ -112,7 +105,7 @@ impl World {
         let host = &self.hosts[node.0 as usize];
         let running = host.process.is_some();
         let Some(waiting) = self.clients.waiting(token) else { return Ok(()) };
-        if self.network.loses(waiting.client, node, Lost::Requests) {
+        if self.network.loses(waiting.client, node, LostDirection::Requests) {
             self.counts.add("requests_lost", 1);
             // The client waited in vain and does not know whether the request took effect.
             self.lose(token, Applied::Unknown);
@@ -134,7 +127,7 @@ impl World {
         self.input_or_stop(node, Input::Client { token, request, deadline_ms })
     }
 
-    pub(crate) fn input_or_stop(&mut self, node: NodeId, input: Input) -> Result<(), Broken> {
+    pub(crate) fn input_or_stop(&mut self, node: NodeId, input: Input) -> Result<(), Violation> {
         self.input(node, input).or_else(|stop| self.on_stop(node, stop))
     }
 
@@ -143,12 +136,12 @@ impl World {
     }
 
     /// Passes an event to a node and schedules a poll of the node.
-    fn input(&mut self, node: NodeId, input: Input) -> Result<(), Stop> {
+    fn input(&mut self, node: NodeId, input: Input) -> Result<(), StopReason> {
         let now = self.now(node);
         let host = &mut self.hosts[node.0 as usize];
         let Some(process) = &mut host.process else { return Ok(()) };
         self.times.on_clock(node, host.boot, now.wall_ms);
-        self.trace.line(self.now_us, format_args!("node {node} <- {}", Brief(&input)));
+        self.trace.line(self.now_us, format_args!("node {node} <- {}", InputSummary(&input)));
         process.node.handle(now, input).map_err(fatal)?;
         if !process.poll_due {
             process.poll_due = true;
@@ -158,7 +151,7 @@ impl World {
         Ok(())
     }
 
-    fn poll(&mut self, node: NodeId) -> Result<(), Stop> {
+    fn poll(&mut self, node: NodeId) -> Result<(), StopReason> {
         let now = self.now(node);
         let host = &mut self.hosts[node.0 as usize];
         let Some(process) = &mut host.process else { return Ok(()) };
@@ -174,8 +167,8 @@ impl World {
         let seen = self.check_degradable(node, &outputs);
         let seen = seen.and_then(|()| self.oracle.after_poll(self.now_us, &self.hosts, node.0 as usize));
         troubles.look(false);
-        seen.unless_left_out().map_err(Stop::Broken)?;
-        self.check_version(node).unless_left_out().map_err(Stop::Broken)?;
+        seen.unless_left_out().map_err(StopReason::Broken)?;
+        self.check_version(node).unless_left_out().map_err(StopReason::Broken)?;
         let mut sends: BTreeMap<NodeId, Vec<PeerMessage>> = BTreeMap::new();
         for output in outputs.drain(..) {
             if let (Some(group), Output::Reply { token, result: Ok(reply) }) = (silent, &output) {
@@ -183,20 +176,20 @@ impl World {
                 self.oracle
                     .check_silent(node, group, shard, reply)
                     .unless_left_out()
-                    .map_err(Stop::Broken)?;
+                    .map_err(StopReason::Broken)?;
             }
             match output {
                 Output::Send { to, message } => {
                     if self.oracle.look_inside {
                         let kept = promises::check(&self.hosts[node.0 as usize], to, &message);
-                        kept.unless_left_out().map_err(Stop::Broken)?;
+                        kept.unless_left_out().map_err(StopReason::Broken)?;
                     }
-                    self.oracle.on_send(&message).map_err(Stop::Broken)?;
+                    self.oracle.on_send(&message).map_err(StopReason::Broken)?;
                     self.count_message(&message);
                     sends.entry(to).or_default().push(message);
                 }
                 output => match self.carry_out(node, output) {
-                    Err(Stop::Broken(broken)) if is_left_out(broken.invariant) => {}
+                    Err(StopReason::Broken(broken)) if is_left_out(broken.invariant) => {}
                     carried_out => carried_out?,
                 },
             }
@@ -213,9 +206,9 @@ impl World {
         Ok(())
     }
 
-    fn carry_out(&mut self, node: NodeId, output: Output) -> Result<(), Stop> {
+    fn carry_out(&mut self, node: NodeId, output: Output) -> Result<(), StopReason> {
         if let Output::Write(batch) = &output {
-            self.check_formats(node, batch).unless_left_out().map_err(Stop::Broken)?;
+            self.check_formats(node, batch).unless_left_out().map_err(StopReason::Broken)?;
         }
         let Some(process) = &mut self.hosts[node.0 as usize].process else { return Ok(()) };
         match output {
@@ -239,10 +232,12 @@ impl World {
                 process.retain(first_needed.clone())?;
                 self.hosts[node.0 as usize].durable.retain(&first_needed);
             }
-            Output::Reply { token, result } => self.on_reply(node, token, result).map_err(Stop::Broken)?,
+            Output::Reply { token, result } => {
+                self.on_reply(node, token, result).map_err(StopReason::Broken)?
+            }
             Output::Watch { token, event } if self.book.owns(token) => self.book.on_watch(token, event),
             Output::Watch { token, event } => {
-                self.on_watch_event(node, token, &event).map_err(Stop::Broken)?;
+                self.on_watch_event(node, token, &event).map_err(StopReason::Broken)?;
             }
             Output::Disconnect { peer, reason } => {
                 // A node that lost data cannot tell its own loss from a leader that claims too much.
@@ -250,8 +245,8 @@ impl World {
                 self.counts.add("accused_after_forgetting", forgetful.into());
                 if self.oracle.look_inside && !forgetful {
                     let message = format!("node {node} disconnects node {peer}: {reason}");
-                    let accused = Err(Broken::safety("good_peers_are_not_accused", message));
-                    accused.unless_left_out().map_err(Stop::Broken)?;
+                    let accused = Err(Violation::safety("good_peers_are_not_accused", message));
+                    accused.unless_left_out().map_err(StopReason::Broken)?;
                 }
                 self.queue.push(self.now_us, Event::PeerDown { node, peer });
                 self.queue.push(self.now_us, Event::PeerDown { node: peer, peer: node });
@@ -323,17 +318,17 @@ impl World {
         }
     }
 
-    fn on_log_done(&mut self, node: NodeId) -> Result<(), Stop> {
+    fn on_log_done(&mut self, node: NodeId) -> Result<(), StopReason> {
         match self.hosts[node.0 as usize].finish_write()? {
-            Logged::Written(batches) => {
+            LogResult::Written(batches) => {
                 let log = &self.hosts[node.0 as usize].durable;
-                self.oracle.on_durable(log, &batches).map_err(Stop::Broken)?;
+                self.oracle.on_durable(log, &batches).map_err(StopReason::Broken)?;
                 let took_us = self.now_us - self.hosts[node.0 as usize].writes_since_us;
                 self.begin_write(node);
                 let seq = batches.last().expect("a round has a batch").seq;
                 self.input(node, Input::Written { seq, took_us })
             }
-            Logged::NoSpace => {
+            LogResult::NoSpace => {
                 self.counts.add("log_full", 1);
                 self.schedule(node, ProcessEvent::LogRetry, 50 * MS);
                 self.watch_space(node)
@@ -341,7 +336,7 @@ impl World {
         }
     }
 
-    fn on_job_done(&mut self, node: NodeId) -> Result<(), Stop> {
+    fn on_job_done(&mut self, node: NodeId) -> Result<(), StopReason> {
         let usual_us = self.job_us();
         let host = &mut self.hosts[node.0 as usize];
         let Some(process) = &mut host.process else { return Ok(()) };
@@ -362,195 +357,13 @@ impl World {
         self.input(node, input)
     }
 
-    fn watch_space(&mut self, node: NodeId) -> Result<(), Stop> {
+    fn watch_space(&mut self, node: NodeId) -> Result<(), StopReason> {
         let host = &mut self.hosts[node.0 as usize];
         let Some(process) = &mut host.process else { return Ok(()) };
         match process.watch_space(&host.files)? {
             Some(space) => self.input(node, space),
             None => Ok(()),
         }
-    }
-
-    pub(super) fn on_reply(
-        &mut self,
-        node: NodeId,
-        token: u64,
-        result: Result<Reply, Problem>,
-    ) -> Result<(), Broken> {
-        match &result {
-            Ok(reply) => {
-                let receipt = Content(|| serde_json::to_vec(&reply.receipt).expect("a receipt is JSON"));
-                self.note(format_args!("node {node} answers {token}: {:?}, receipt {receipt}", reply.body));
-            }
-            Err(problem) => {
-                let outcome = Content(|| format!("{:?} {:?}", problem.code, problem.applied));
-                let applied = problem.applied;
-                self.note(format_args!("node {node} answers {token}: {problem} ({applied:?}), {outcome}"));
-            }
-        }
-        self.proofs.on_reply(node, token, &result);
-        if self.book.owns(token) {
-            self.book.on_reply(self.now_us, token, result);
-            return Ok(());
-        }
-        if PaxosClients::owns(token) {
-            return self.on_decision(token, &result);
-        }
-        if LeaderlessClients::owns(token) {
-            return self.on_leaderless_reply(token, &result);
-        }
-        if DegradeClients::owns(token) {
-            return self.on_degrader_reply(token, &result);
-        }
-        if StreamClients::owns(token) {
-            return self.on_stream_reply(node, token, result);
-        }
-        if Watchers::owns(token) {
-            return self.on_watcher_reply(token, &result);
-        }
-        if self
-            .clients
-            .waiting(token)
-            .is_some_and(|waiting| self.network.loses(waiting.client, node, Lost::Answers))
-        {
-            self.counts.add("answers_lost", 1);
-            self.lose(token, Applied::Unknown);
-            return Ok(());
-        }
-        if let Some(wish @ Wish::Brief { .. }) =
-            self.clients.waiting(token).map(|waiting| waiting.wish.clone())
-        {
-            let asked = keyspaces::of(&wish).expect("it is about one of them");
-            self.oracle.briefs.on_reply(self.now_us, node, asked, &result).unless_left_out()?;
-            if let (Ok(Reply { body: ReplyBody::Accepted, receipt }), (_, Ask::Put { value, .. })) =
-                (&result, asked)
-            {
-                self.early
-                    .on_accepted(&self.oracle, &self.hosts, (value, Ack::Leader), receipt)
-                    .unless_left_out()?;
-            }
-            self.counts.add("briefs_answered", result.is_ok().into());
-            let ended = self.clients.end(token).expect("it was waiting");
-            self.counts.operations_ok += u64::from(result.is_ok());
-            self.wake(ended.client, self.plan.think_us);
-            return Ok(());
-        }
-        self.check_reserve(token, &result).unless_left_out()?;
-        if let (Ok(reply), Some(waiting)) = (&result, self.clients.waiting(token)) {
-            let put = matches!(
-                reply.body,
-                ReplyBody::Outcome(
-                    Outcome::Put { .. } | Outcome::Txn(TxnOutcome::Done { succeeded: true, .. })
-                )
-            );
-            let audit = matches!(waiting.wish, Wish::Audit { .. });
-            self.counts.add("audits", audit.into());
-            let (wish, waiting_keyspace) = (waiting.wish.clone(), waiting.keyspace);
-            let asked = waiting.request.options.ack;
-            receipts::check(&self.oracle, node, waiting, reply).unless_left_out()?;
-            if !matches!(reply.body, ReplyBody::Catalog(_)) {
-                self.times
-                    .on_reply(token, &waiting.request.options.session, &reply.receipt)
-                    .unless_left_out()?;
-            }
-            if let (Wish::Early { value, ack, .. }, ReplyBody::Accepted) = (&wish, &reply.body) {
-                self.counts.add("acknowledged_early", 1);
-                self.early
-                    .on_accepted(&self.oracle, &self.hosts, (value, *ack), &reply.receipt)
-                    .unless_left_out()?;
-            } else {
-                self.check_receipt(&wish, asked, reply).unless_left_out()?;
-            }
-            self.check_hold(token, reply).unless_left_out()?;
-            self.check_tally(token, reply).unless_left_out()?;
-            if let Wish::Stale { key, read } = &wish {
-                self.counts.add(read_name(*read), 1);
-                let place = sessions::place(waiting_keyspace, key);
-                self.check_age(&wish, place, reply).unless_left_out()?;
-            }
-            if let ReplyBody::Catalog(node::CatalogAnswer::Created { keyspace, created }) = &reply.body {
-                self.oracle.catalog.on_created(keyspace, *created).unless_left_out()?;
-                self.counts.add("keyspaces_created", (*created).into());
-            }
-            if let (
-                true,
-                Wish::One(Action::Write { value, .. } | Action::Cas { value, .. })
-                | Wish::Early { value, .. },
-            ) = (put, &wish)
-            {
-                self.oracle
-                    .check_acknowledged(&self.hosts, value.as_bytes(), reply.receipt.acks.durable)
-                    .unless_left_out()?;
-            }
-        }
-        if let (Err(problem), Some(waiting)) = (&result, self.clients.waiting(token)) {
-            let (name, waited_us) = (&waiting.request.keyspace, waiting.timeout_ms * MS);
-            self.oracle.catalog.check_denied(self.now_us, name, waited_us, problem).unless_left_out()?;
-        }
-        let ended = match self.clients.reply(self.now_us, token, &result) {
-            Err(broken) if is_left_out(broken.invariant) => {
-                // The client cannot use the response.
-                self.lose(token, Applied::Unknown);
-                return Ok(());
-            }
-            ended => ended?,
-        };
-        self.counts.operations_ok += u64::from(ended.ok);
-        self.wake(ended.client, self.plan.think_us);
-        Ok(())
-    }
-
-    /// Checks that a response is no older than its receipt says and its client allowed.
-    fn check_age(&mut self, wish: &Wish, place: (usize, u32), reply: &Reply) -> Result<(), Broken> {
-        let (Some(age_ms), Some(revision)) = (sessions::age_allowed_ms(wish, reply), reply.receipt.revision)
-        else {
-            return Ok(());
-        };
-        let mut age_us = age_ms * MS;
-        if self.plan.clock_drift_ppm > CLOCK_DRIFT_PPM {
-            // The node's clock may be slower than receipts allow for.
-            age_us += age_us * 2 * self.plan.clock_drift_ppm / 1_000_000;
-        }
-        let oldest_us = self.now_us.saturating_sub(age_us);
-        match self.oracle.missed(KEYSPACES[place.0], place.1, revision) {
-            Some((newer, seen_us)) if seen_us < oldest_us => Err(Broken::safety(
-                "answers_are_no_older_than_they_say",
-                format!(
-                    "{wish:?}: revision {newer} was there {} ms ago: {:?}",
-                    (self.now_us - seen_us) / MS,
-                    reply.receipt
-                ),
-            )),
-            _ => Ok(()),
-        }
-    }
-
-    fn check_receipt(&mut self, wish: &Wish, asked: Option<Ack>, reply: &Reply) -> Result<(), Broken> {
-        let (acks, quorum) = (reply.receipt.acks, self.plan.nodes as u32 / 2 + 1);
-        if asked == Some(Ack::All) && matches!(reply.body, ReplyBody::Outcome(_)) {
-            self.counts.add("written_on_all", 1);
-            if acks.required as u64 != self.plan.nodes {
-                return Err(Broken::safety("receipt_is_enough", format!("ack = all: {:?}", reply.receipt)));
-            }
-        }
-        if !matches!(reply.body, ReplyBody::Outcome(_)) {
-            sessions::check_read_receipt(wish, reply, quorum)?;
-        }
-        if reply.receipt.delivered != Guarantee::Linearizable {
-            return Ok(());
-        }
-        let command = matches!(reply.body, ReplyBody::Outcome(_));
-        let leased = reply.receipt.read_lease.is_some();
-        self.counts.add("reads_by_lease", leased.into());
-        let enough = leased || acks.required >= quorum;
-        let counted = acks.of as u64 == self.plan.nodes && enough && acks.got >= acks.required;
-        let durable = !command || acks.durable >= acks.required;
-        if counted && durable && acks.durable <= acks.of && acks.got <= acks.of {
-            self.counts.add("deduplicated", reply.receipt.deduplicated.into());
-            self.counts.add("forwarded_requests", (reply.receipt.attempts > 1).into());
-            return Ok(());
-        }
-        Err(Broken::safety("receipt_is_enough", format!("{:?}", reply.receipt)))
     }
 
     fn count_message(&mut self, message: &PeerMessage) {
@@ -564,19 +377,10 @@ impl World {
     }
 }
 
-fn read_name(read: Read) -> &'static str {
-    match read {
-        Read::Strong => "strong_reads",
-        Read::Causal => "causal_reads",
-        Read::Bounded(_) => "bounded_reads",
-        Read::Eventual => "eventual_reads",
-    }
-}
-
-pub(super) fn fatal(fatal: Fatal) -> Stop {
+pub(super) fn fatal(fatal: Fatal) -> StopReason {
     match fatal {
         Fatal::Store(error) => store_stop(error),
-        error @ Fatal::ClusterVersion { .. } => Stop::TooOld(error.to_string()),
-        fatal => Stop::Broken(Broken::crash("node_goes_on", fatal.to_string())),
+        error @ Fatal::ClusterVersion { .. } => StopReason::TooOld(error.to_string()),
+        fatal => StopReason::Broken(Violation::crash("node_goes_on", fatal.to_string())),
     }
 }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use storage::wal::Recovered;
+use storage::wal::RecoveredWal;
 use types::{GroupId, GroupWrite, HardState, LogPosition, WriteBatch};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -111,7 +111,7 @@ impl DurableLog {
     pub fn recover(
         &self,
         interrupted: &[WriteBatch],
-        recovered: &Recovered,
+        recovered: &RecoveredWal,
     ) -> Result<(DurableLog, bool), String> {
         let without = match self.differs(recovered) {
             None => return Ok((self.clone(), false)),
@@ -126,7 +126,7 @@ impl DurableLog {
     }
 
     /// Creates the expected content from a recovered log, for a node whose log content is unknown.
-    pub fn adopt(recovered: &Recovered) -> DurableLog {
+    pub fn adopt(recovered: &RecoveredWal) -> DurableLog {
         let adopted = recovered.groups.iter().map(|(id, group)| {
             let entries = group.entries.iter().map(|entry| (entry.index, (entry.term, xxh3_64(&entry.data))));
             let (hard_state, start) = (group.hard_state, group.start);
@@ -143,7 +143,7 @@ impl DurableLog {
         })
     }
 
-    fn differs(&self, recovered: &Recovered) -> Option<String> {
+    fn differs(&self, recovered: &RecoveredWal) -> Option<String> {
         let unknown = recovered.groups.keys().find(|group| !self.groups.contains_key(group));
         if let Some(group) = unknown {
             return Some(format!("group {group} was recovered and never written"));

@@ -11,16 +11,16 @@ use types::{LogPosition, NodeId, WriteBatch, versions};
 
 use crate::{
     checks::invariants::is_left_out,
-    faults::{forget::Forgot, rot::Rot},
+    faults::{forget::StateBeforeLoss, rot::Rot},
     machine::{
         clock::Clock,
-        disk::{Disk, Troubles},
+        disk::{Disk, DiskFaults},
         durable::DurableLog,
-        process::{Logged, Process, Stop, store_stop},
+        process::{LogResult, Process, StopReason, store_stop},
         releases::Release,
         rosters::Labels,
     },
-    world::{counts::Counts, dice::Dice, event::Event, failure::Broken, plan::SECOND},
+    world::{counts::Counts, dice::Dice, event::Event, failure::Violation, plan::SECOND},
 };
 
 /// Space in the log that is reserved for votes and commits when the disk rejects entries.
@@ -55,7 +55,7 @@ pub struct Host {
     /// A damaged byte in the log.
     pub rot: Option<Rot>,
     /// The disk's other faults.
-    pub troubles: Troubles,
+    pub troubles: DiskFaults,
     /// A file with damage that may stay unnoticed for a while.
     pub damaged: Option<String>,
     /// An older image of the disk that is about to replace its content, with the content that its log must have.
@@ -67,7 +67,7 @@ pub struct Host {
     /// A replacement of the disk that was begun.
     pub(crate) replacement: Option<Replacement>,
     /// The member's state before it lost acknowledged data.
-    pub(crate) forgot: Option<Forgot>,
+    pub(crate) forgot: Option<StateBeforeLoss>,
     /// Logs of the disks that the machine has lost.
     pub(crate) lost_disks: Vec<DurableLog>,
     /// Release of the process from the next start on.
@@ -115,7 +115,7 @@ impl Host {
             durable: DurableLog::default(),
             interrupted: Vec::new(),
             rot: None,
-            troubles: Troubles::default(),
+            troubles: DiskFaults::default(),
             damaged: None,
             image: None,
             labels: Labels::default(),
@@ -143,8 +143,8 @@ impl Host {
     /// Starts a process with the content of the disk, and checks that all durable data is there.
     ///
     /// # Errors
-    /// See [`Stop`].
-    pub fn start(&mut self, now_us: u64, config: NodeConfig, counts: &mut Counts) -> Result<(), Stop> {
+    /// See [`StopReason`].
+    pub fn start(&mut self, now_us: u64, config: NodeConfig, counts: &mut Counts) -> Result<(), StopReason> {
         self.boot += 1;
         // A log that is rejected for a damaged byte is recovered later.
         let halt = if self.rot.is_some() { None } else { self.halt_in_start };
@@ -154,8 +154,8 @@ impl Host {
         let files: Arc<dyn Files> = Arc::new(Disk::new(self.files.clone(), self.troubles.clone()));
         let identity = Identity { cluster: config.cluster, node: config.node };
         Identity::load_or_create(&*files, &identity).map_err(|error| match error {
-            IdentityError::Disk(error) => Stop::Disk(error.to_string()),
-            error => Stop::Broken(Broken::crash("identity_is_accepted", error.to_string())),
+            IdentityError::Disk(error) => StopReason::Disk(error.to_string()),
+            error => StopReason::Broken(Violation::crash("identity_is_accepted", error.to_string())),
         })?;
         let options = WalOptions {
             segment_bytes: config.limits.segment_bytes,
@@ -163,21 +163,24 @@ impl Host {
             boot_nonce: config.seed,
             #[cfg(feature = "planted")]
             planted: match config.planted {
-                Some(raft_group::Planted::DamageTruncated) => Some(storage::wal::AtDamage::CutsOff),
-                Some(raft_group::Planted::RefusalLeavesNote) => Some(storage::wal::AtDamage::LeavesNote),
+                Some(raft_group::Planted::DamageTruncated) => Some(storage::wal::DamageBehaviour::CutsOff),
+                Some(raft_group::Planted::RefusalLeavesNote) => {
+                    Some(storage::wal::DamageBehaviour::LeavesNote)
+                }
                 _ => None,
             },
         };
         let (wal, recovered) = Wal::open(files.clone(), &identity, options).map_err(|error| match error {
-            OpenError::Corrupt { file, offset, .. } => Stop::Corrupt { file, offset },
-            OpenError::Disk(error) => Stop::Disk(error.to_string()),
-            error => Stop::Broken(Broken::crash("log_opens", error.to_string())),
+            OpenError::Corrupt { file, offset, .. } => StopReason::Corrupt { file, offset },
+            OpenError::Disk(error) => StopReason::Disk(error.to_string()),
+            error => StopReason::Broken(Violation::crash("log_opens", error.to_string())),
         })?;
         let unsure = self.forgot.as_ref().is_some_and(|forgot| forgot.unsure);
         let (durable, survived) = match self.durable.recover(&self.interrupted, &recovered) {
             _ if unsure => (DurableLog::adopt(&recovered), false),
             Err(_) if is_left_out("durable_log_survives") => (self.durable.clone(), false),
-            kept => kept.map_err(|message| Stop::Broken(Broken::safety("durable_log_survives", message)))?,
+            kept => kept
+                .map_err(|message| StopReason::Broken(Violation::safety("durable_log_survives", message)))?,
         };
         self.durable = durable;
         counts.add("unsynced_appends_survived", survived.into());
@@ -185,25 +188,25 @@ impl Host {
         counts.add("torn_tails_truncated", recovered.truncated.is_some().into());
         let store_options = StoreOptions { cache_bytes: config.limits.store_cache_bytes };
         let store = Store::open(files, store_options).map_err(|error| match error {
-            StoreError::Disk(error) => Stop::Disk(error.to_string()),
-            StoreError::Corrupt { file, reason } => Stop::Damaged { file, reason },
-            error => Stop::Broken(Broken::crash("store_opens", error.to_string())),
+            StoreError::Disk(error) => StopReason::Disk(error.to_string()),
+            StoreError::Corrupt { file, reason } => StopReason::Damaged { file, reason },
+            error => StopReason::Broken(Violation::crash("store_opens", error.to_string())),
         })?;
         for group in store.groups() {
             let state = store.checkpointed(group);
             self.durable.stored(group, LogPosition { index: state.applied_index, term: state.applied_term });
         }
         if halt.is_some() {
-            return Err(Stop::Disk("power is lost as recovery ends".into()));
+            return Err(StopReason::Disk("power is lost as recovery ends".into()));
         }
         let has_data = !recovered.groups.is_empty() || !store.groups().is_empty();
         let enrolled = config.clone();
         let node =
             Node::recover(self.clock.now(now_us), config, recovered, store).map_err(|error| match error {
                 Fatal::Store(error) => store_stop(error),
-                error @ Fatal::ClusterVersion { .. } => Stop::TooOld(error.to_string()),
-                error @ Fatal::Recover { .. } if unsure => Stop::Refused(error.to_string()),
-                error => Stop::Broken(Broken::crash("node_recovers", error.to_string())),
+                error @ Fatal::ClusterVersion { .. } => StopReason::TooOld(error.to_string()),
+                error @ Fatal::Recover { .. } if unsure => StopReason::Refused(error.to_string()),
+                error => StopReason::Broken(Violation::crash("node_recovers", error.to_string())),
             })?;
         self.process = Some(Process::new(node, wal));
         self.enrol(now_us, &enrolled, has_data);
@@ -238,11 +241,11 @@ impl Host {
     /// Ends the current round of the log's thread.
     ///
     /// # Errors
-    /// [`Stop::Disk`]: the process must stop.
-    pub fn finish_write(&mut self) -> Result<Logged, Stop> {
-        let Some(process) = &mut self.process else { return Ok(Logged::NoSpace) };
+    /// [`StopReason::Disk`]: the process must stop.
+    pub fn finish_write(&mut self) -> Result<LogResult, StopReason> {
+        let Some(process) = &mut self.process else { return Ok(LogResult::NoSpace) };
         let logged = process.finish_write()?;
-        if let Logged::Written(batches) = &logged {
+        if let LogResult::Written(batches) = &logged {
             self.durable.append(batches);
         }
         Ok(logged)

@@ -3,9 +3,9 @@
 use node::Input;
 
 /// Formats an input in a few words for the trace.
-pub(super) struct Brief<'a>(pub &'a Input);
+pub(super) struct InputSummary<'a>(pub &'a Input);
 
-impl std::fmt::Display for Brief<'_> {
+impl std::fmt::Display for InputSummary<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.0 {
             Input::Tick => f.write_str("tick"),

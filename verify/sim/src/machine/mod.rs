@@ -11,5 +11,6 @@ pub(crate) mod network;
 pub(crate) mod process;
 pub(crate) mod reads;
 pub mod releases;
+mod replies;
 pub(crate) mod rosters;
 mod start;

@@ -32,7 +32,7 @@ const QUEUE_BYTES_MAX: u64 = 64 * 1024;
 
 /// The direction that is lost between a client and a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lost {
+pub enum LostDirection {
     /// The client's requests are lost.
     Requests,
     /// The node's responses are lost: it executes the requests, but no client learns the result.
@@ -48,7 +48,7 @@ pub struct Network {
     /// Blocked links (sender and receiver), each with the number of faults that block it.
     blocked: BTreeMap<(NodeId, NodeId), u64>,
     /// Lost directions between clients and nodes, each with the number of faults that cause it.
-    cut_off: BTreeMap<(usize, NodeId, Lost), u64>,
+    cut_off: BTreeMap<(usize, NodeId, LostDirection), u64>,
     /// Active episodes of bad network conditions: number, affected node (`None` for all nodes), and additional
     /// faults.
     episodes: Vec<(u64, Option<NodeId>, NetworkPlan)>,
@@ -180,17 +180,17 @@ impl Network {
     }
 
     /// Loses one direction between a client and a node. Each call needs its own call of [`Network::reconnect`].
-    pub fn cut_off(&mut self, client: usize, node: NodeId, lost: Lost) {
+    pub fn cut_off(&mut self, client: usize, node: NodeId, lost: LostDirection) {
         *self.cut_off.entry((client, node, lost)).or_default() += 1;
     }
 
     /// Ends one fault that loses this direction.
-    pub fn reconnect(&mut self, client: usize, node: NodeId, lost: Lost) {
+    pub fn reconnect(&mut self, client: usize, node: NodeId, lost: LostDirection) {
         lift(&mut self.cut_off, &(client, node, lost));
     }
 
     /// Whether a direction is lost between a client and a node.
-    pub fn loses(&self, client: usize, node: NodeId, lost: Lost) -> bool {
+    pub fn loses(&self, client: usize, node: NodeId, lost: LostDirection) -> bool {
         self.cut_off.contains_key(&(client, node, lost))
     }
 
@@ -332,10 +332,13 @@ mod tests {
     #[test]
     fn a_client_is_cut_off_from_one_node_in_one_direction() {
         let mut network = network();
-        network.cut_off(3, NodeId(1), Lost::Answers);
-        assert!(network.loses(3, NodeId(1), Lost::Answers));
-        assert!(!network.loses(3, NodeId(1), Lost::Requests) && !network.loses(3, NodeId(0), Lost::Answers));
-        network.reconnect(3, NodeId(1), Lost::Answers);
-        assert!(!network.loses(3, NodeId(1), Lost::Answers));
+        network.cut_off(3, NodeId(1), LostDirection::Answers);
+        assert!(network.loses(3, NodeId(1), LostDirection::Answers));
+        assert!(
+            !network.loses(3, NodeId(1), LostDirection::Requests)
+                && !network.loses(3, NodeId(0), LostDirection::Answers)
+        );
+        network.reconnect(3, NodeId(1), LostDirection::Answers);
+        assert!(!network.loses(3, NodeId(1), LostDirection::Answers));
     }
 }

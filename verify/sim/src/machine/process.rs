@@ -13,7 +13,7 @@ use storage::{
 };
 use types::{GroupId, WriteBatch};
 
-use crate::world::failure::Broken;
+use crate::world::failure::Violation;
 
 /// A running process: a node, its log and its state store.
 #[derive(Debug)]
@@ -59,7 +59,7 @@ pub enum JobDone {
 
 /// Result of a round of the log's thread.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Logged {
+pub enum LogResult {
     /// These batches and all earlier ones are durable.
     Written(Vec<WriteBatch>),
     /// The disk has no space; the thread tries again later.
@@ -68,7 +68,7 @@ pub enum Logged {
 
 /// Reason why a process did not start, or must stop. The content of the disk is unchanged.
 #[derive(Debug)]
-pub enum Stop {
+pub enum StopReason {
     /// A fault has made the disk fail or fill up.
     Disk(String),
     /// The log is damaged.
@@ -90,16 +90,18 @@ pub enum Stop {
     /// The cluster was upgraded to a version that this release does not know.
     TooOld(String),
     /// A reason for which no process may stop: an invariant is broken.
-    Broken(Broken),
+    Broken(Violation),
 }
 
-impl fmt::Display for Stop {
+impl fmt::Display for StopReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Stop::Disk(reason) | Stop::Refused(reason) | Stop::TooOld(reason) => f.write_str(reason),
-            Stop::Corrupt { file, offset } => write!(f, "{file} is corrupt at byte {offset}"),
-            Stop::Damaged { file, reason } => write!(f, "{file} is corrupt: {reason}"),
-            Stop::Broken(broken) => write!(f, "{}: {}", broken.invariant, broken.message),
+            StopReason::Disk(reason) | StopReason::Refused(reason) | StopReason::TooOld(reason) => {
+                f.write_str(reason)
+            }
+            StopReason::Corrupt { file, offset } => write!(f, "{file} is corrupt at byte {offset}"),
+            StopReason::Damaged { file, reason } => write!(f, "{file} is corrupt: {reason}"),
+            StopReason::Broken(broken) => write!(f, "{}: {}", broken.invariant, broken.message),
         }
     }
 }
@@ -140,8 +142,8 @@ impl Process {
     /// Ends the current round of the log's thread.
     ///
     /// # Errors
-    /// [`Stop::Disk`]: the process must stop.
-    pub fn finish_write(&mut self) -> Result<Logged, Stop> {
+    /// [`StopReason::Disk`]: the process must stop.
+    pub fn finish_write(&mut self) -> Result<LogResult, StopReason> {
         let batches = self.unwritten.make_contiguous();
         let mut appended = self.wal.append(&batches[..self.in_flight]);
         if appended == Err(AppendError::NoSpace) && self.in_flight > 1 {
@@ -150,11 +152,11 @@ impl Process {
             appended = self.wal.append(&batches[..1]);
         }
         let logged = match appended {
-            Ok(()) => Logged::Written(self.unwritten.drain(..self.in_flight).collect()),
-            Err(AppendError::NoSpace) => Logged::NoSpace,
-            Err(AppendError::Disk(error)) => return Err(Stop::Disk(error.to_string())),
+            Ok(()) => LogResult::Written(self.unwritten.drain(..self.in_flight).collect()),
+            Err(AppendError::NoSpace) => LogResult::NoSpace,
+            Err(AppendError::Disk(error)) => return Err(StopReason::Disk(error.to_string())),
             Err(error @ AppendError::TooLarge { .. }) => {
-                return Err(Stop::Broken(Broken::crash("batches_fit_the_log", error.to_string())));
+                return Err(StopReason::Broken(Violation::crash("batches_fit_the_log", error.to_string())));
             }
         };
         self.in_flight = 0;
@@ -176,8 +178,8 @@ impl Process {
     /// Ends the present job of the store's thread. Returns the result, and whether another job waits.
     ///
     /// # Errors
-    /// [`Stop::Disk`]: the process must stop.
-    pub fn finish_job(&mut self) -> Result<Option<(JobDone, bool)>, Stop> {
+    /// [`StopReason::Disk`]: the process must stop.
+    pub fn finish_job(&mut self) -> Result<Option<(JobDone, bool)>, StopReason> {
         let Some(job) = self.jobs.pop_front() else { return Ok(None) };
         let done = match job {
             StoreJob::Checkpoint(job) => match job.run() {
@@ -199,17 +201,17 @@ impl Process {
     /// Lets the log remove the entries before these indexes.
     ///
     /// # Errors
-    /// [`Stop::Disk`]: the process must stop.
-    pub fn retain(&mut self, first_needed: BTreeMap<GroupId, u64>) -> Result<(), Stop> {
+    /// [`StopReason::Disk`]: the process must stop.
+    pub fn retain(&mut self, first_needed: BTreeMap<GroupId, u64>) -> Result<(), StopReason> {
         let earlier = self.retain.replace(first_needed).into_iter().flatten();
         let waiting = self.retain.get_or_insert_default();
         waiting.extend(earlier.filter(|(_, needed)| *needed == u64::MAX));
         if self.in_flight == 0 { self.run_retain() } else { Ok(()) }
     }
 
-    fn run_retain(&mut self) -> Result<(), Stop> {
+    fn run_retain(&mut self) -> Result<(), StopReason> {
         if let Some(first_needed) = self.retain.take() {
-            self.wal.retain(&first_needed).map_err(|error| Stop::Disk(error.to_string()))?;
+            self.wal.retain(&first_needed).map_err(|error| StopReason::Disk(error.to_string()))?;
         }
         Ok(())
     }
@@ -217,12 +219,12 @@ impl Process {
     /// Checks the free space of the disk. Returns the input for the node if the space has changed.
     ///
     /// # Errors
-    /// [`Stop::Disk`]: the process must stop.
-    pub fn watch_space(&mut self, files: &MemFiles) -> Result<Option<Input>, Stop> {
+    /// [`StopReason::Disk`]: the process must stop.
+    pub fn watch_space(&mut self, files: &MemFiles) -> Result<Option<Input>, StopReason> {
         if self.in_flight == 0 {
-            self.wal.try_make_spare().map_err(|error| Stop::Disk(error.to_string()))?;
+            self.wal.try_make_spare().map_err(|error| StopReason::Disk(error.to_string()))?;
         }
-        let free_bytes = files.free_bytes().map_err(|error| Stop::Disk(error.to_string()))?;
+        let free_bytes = files.free_bytes().map_err(|error| StopReason::Disk(error.to_string()))?;
         let log_is_full = !self.wal.has_space_for_entries();
         let before = self.space_reported.replace((free_bytes, log_is_full));
         let changed = before != Some((free_bytes, log_is_full));
@@ -259,10 +261,10 @@ impl Process {
     }
 }
 
-pub(crate) fn store_stop(error: StoreError) -> Stop {
+pub(crate) fn store_stop(error: StoreError) -> StopReason {
     match error {
-        StoreError::Disk(error) => Stop::Disk(error.to_string()),
-        StoreError::Corrupt { file, reason } => Stop::Damaged { file, reason },
-        error => Stop::Broken(Broken::crash("store_works", error.to_string())),
+        StoreError::Disk(error) => StopReason::Disk(error.to_string()),
+        StoreError::Corrupt { file, reason } => StopReason::Damaged { file, reason },
+        error => StopReason::Broken(Violation::crash("store_works", error.to_string())),
     }
 }

@@ -8,8 +8,8 @@ use types::{GroupId, NodeId, Problem, contract::Read};
 
 use super::drive::fatal;
 use crate::{
-    checks::invariants::UnlessLeftOut,
-    world::{World, event::Event, failure::Broken, plan::MS},
+    checks::invariants::CheckOutcome,
+    world::{World, event::Event, failure::Violation, plan::MS},
 };
 
 /// Mean times for which a strong read waits for the proof of another read, in microseconds. The server waits less.
@@ -66,7 +66,7 @@ impl World {
         node: NodeId,
         token: u64,
         request: &Request,
-    ) -> Result<bool, Broken> {
+    ) -> Result<bool, Violation> {
         let (now, host) = (self.now(node), &self.hosts[node.0 as usize]);
         let Some(process) = &host.process else { return Ok(false) };
         let mut proof = None;

@@ -10,7 +10,7 @@ use types::{GroupId, NodeId, WriteBatch, versions};
 
 use crate::{
     faults::End,
-    world::{World, failure::Broken, plan::MS},
+    world::{World, failure::Violation, plan::MS},
 };
 
 /// Number of seconds for which all nodes must run the newer release before the upgrade is finalized.
@@ -79,7 +79,7 @@ impl World {
     }
 
     /// Checks the cluster version that a node knows after a poll. The node may be the first with a higher version.
-    pub(crate) fn check_version(&mut self, node: NodeId) -> Result<(), Broken> {
+    pub(crate) fn check_version(&mut self, node: NodeId) -> Result<(), Violation> {
         let process = self.hosts[node.0 as usize].process.as_ref();
         let Some(process) = process else { return Ok(()) };
         let (version, format) = (process.node.cluster_version(), process.node.state_format());
@@ -92,7 +92,7 @@ impl World {
         Ok(())
     }
 
-    fn raised(&mut self, version: u32) -> Result<(), Broken> {
+    fn raised(&mut self, version: u32) -> Result<(), Violation> {
         self.version = version;
         let unasked = self.hosts.iter().find(|host| !host.release.had_newest);
         match unasked {
@@ -105,7 +105,7 @@ impl World {
 
     /// Handles a node that stopped because its release does not know the cluster version: the operator installs the
     /// newer release again.
-    pub(crate) fn on_too_old(&mut self, node: NodeId) -> Result<(), Broken> {
+    pub(crate) fn on_too_old(&mut self, node: NodeId) -> Result<(), Violation> {
         if self.version < versions::NEWEST {
             self.raised(versions::NEWEST)?;
         }
@@ -117,7 +117,7 @@ impl World {
     }
 
     /// Checks that a batch for a node's log contains only entries that every member's release can read.
-    pub(crate) fn check_formats(&self, node: NodeId, batch: &WriteBatch) -> Result<(), Broken> {
+    pub(crate) fn check_formats(&self, node: NodeId, batch: &WriteBatch) -> Result<(), Violation> {
         let Some(process) =
             self.hosts[node.0 as usize].process.as_ref().filter(|_| self.version == versions::FIRST)
         else {
@@ -135,8 +135,8 @@ impl World {
     }
 }
 
-fn broken(message: String) -> Broken {
-    Broken::safety("nothing_above_cluster_version", message)
+fn broken(message: String) -> Violation {
+    Violation::safety("nothing_above_cluster_version", message)
 }
 
 /// Whether a release that only knows the first version can read a log entry.
@@ -187,7 +187,7 @@ fn varint(body: &mut &[u8]) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use keyspace::{Command, Expect, IdempotencyKey, Once, Terms, entry::encode_entry};
+    use keyspace::{Command, Expect, IdempotencyKey, IdempotencyTerms, Terms, entry::encode_entry};
 
     use super::is_of_first_version;
 
@@ -195,7 +195,7 @@ mod tests {
     fn entries_of_the_first_version_are_distinguished_from_later_ones() {
         let put = Command::Put { key: b"k".into(), value: vec![7; 300], expect: Expect::Absent, lease: None };
         let key = IdempotencyKey::new(b"once".into()).expect("it is short");
-        let once = Once { key, elapsed_ms: 1, ttl_ms: 2, keys_max: 3 };
+        let once = IdempotencyTerms { key, elapsed_ms: 1, ttl_ms: 2, keys_max: 3 };
         for terms in [Terms::default(), once.into()] {
             let mut entry = encode_entry(&terms, &put);
             assert!(is_of_first_version(&entry));

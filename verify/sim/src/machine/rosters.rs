@@ -5,16 +5,16 @@
 use std::collections::BTreeMap;
 
 use node::{
-    Input, NodeConfig, Roster, Standing,
-    roster::{Replacement, Report, Unmet},
+    Input, NodeConfig, Participation, Roster,
+    roster::{Replacement, ReplacementError, Report},
 };
 use storage::{OwnDisk, PeerRecords, own_disk::check_members};
-use types::{DiskId, NodeId, Starts};
+use types::{DiskId, NodeId, StartHistory};
 use wire::{Features, Hello};
 
 use crate::{
     machine::host::Host,
-    world::{World, event::Recovery, failure::Broken, plan::MS},
+    world::{World, event::Recovery, failure::Violation, plan::MS},
 };
 
 /// Interval between two attempts of the operator to repair a machine.
@@ -37,7 +37,10 @@ impl Host {
                 let mut id = [0; 16];
                 id[..8].copy_from_slice(&self.id.0.to_le_bytes());
                 id[8..].copy_from_slice(&self.boot.to_le_bytes());
-                OwnDisk { starts: Starts::first(DiskId(id), self.boot), members: config.members.clone() }
+                OwnDisk {
+                    starts: StartHistory::first(DiskId(id), self.boot),
+                    members: config.members.clone(),
+                }
             }
         };
         self.labels.own = Some(own.clone());
@@ -45,11 +48,11 @@ impl Host {
         #[cfg(feature = "planted")]
         let roster = roster.with(config.planted);
         self.roster = Some(roster);
-        self.heed(now_us, Standing::Member);
+        self.heed(now_us, Participation::Member);
     }
 
     /// Stores the roster's changes on the disk, and tells the node if its standing has changed.
-    fn heed(&mut self, now_us: u64, before: Standing) {
+    fn heed(&mut self, now_us: u64, before: Participation) {
         let Some(roster) = &self.roster else { return };
         self.labels.records = Some(roster.records().clone());
         let (standing, now) = (roster.standing(), self.clock.now(now_us));
@@ -156,7 +159,7 @@ impl World {
     ///
     /// # Errors
     /// If an invariant is broken on the way.
-    pub(crate) fn repair(&mut self, node: NodeId) -> Result<(), Broken> {
+    pub(crate) fn repair(&mut self, node: NodeId) -> Result<(), Violation> {
         let number = node.0 as usize;
         if !self.in_chaos() || self.hosts[number].forgot.is_none() || self.hosts[number].gone {
             return Ok(());
@@ -174,7 +177,7 @@ impl World {
             Some(begun) => match begun.check(&members, &reports) {
                 Ok(()) => Ok(begun),
                 Err(unmet) => {
-                    let lags = matches!(unmet, Unmet::Lags { .. });
+                    let lags = matches!(unmet, ReplacementError::Lags { .. });
                     self.hosts[number].replacement = Some(begun).filter(|_| lags);
                     Err(unmet)
                 }
@@ -196,13 +199,13 @@ impl World {
                 }
             }
             Ok(_) => {}
-            Err(Unmet::HasData(_)) => {
+            Err(ReplacementError::HasData(_)) => {
                 self.counts.add("old_copies_emptied", 1);
                 // The next start schedules the operator again.
                 self.empty_disk(node);
                 return Ok(());
             }
-            Err(Unmet::NotRefused(_)) => return Ok(()),
+            Err(ReplacementError::NotRefused(_)) => return Ok(()),
             Err(_) => {}
         }
         self.repair_later(node);
@@ -232,7 +235,7 @@ impl World {
         reports.collect()
     }
 
-    fn accept(&mut self, node: NodeId, begun: &Replacement) -> Result<(), Broken> {
+    fn accept(&mut self, node: NodeId, begun: &Replacement) -> Result<(), Violation> {
         for other in (0..self.plan.nodes).map(NodeId).filter(|other| *other != node) {
             self.input_or_stop(other, Input::PeerReplaced(node))?;
             let host = &mut self.hosts[other.0 as usize];

@@ -3,17 +3,17 @@
 use node::NodeConfig;
 use types::NodeId;
 
-use super::{process::Stop, releases};
+use super::{process::StopReason, releases};
 use crate::world::{
     World,
     event::{Event, ProcessEvent, Recovery},
-    failure::Broken,
+    failure::Violation,
     plan::{KEYSPACES, MS},
 };
 
 impl World {
     /// Starts a process on a machine that has none.
-    pub(crate) fn start(&mut self, node: NodeId) -> Result<(), Broken> {
+    pub(crate) fn start(&mut self, node: NodeId) -> Result<(), Violation> {
         let number = node.0 as usize;
         if self.hosts[number].process.is_some() || self.hosts[number].gone {
             return Ok(());
@@ -52,9 +52,11 @@ impl World {
                 self.on_return(node)
             }
             (Err(stop), None) if damage => self.on_damage(node, &stop),
-            (Err(Stop::Corrupt { file, offset }), Some(rot)) if file == rot.file && offset <= rot.offset => {
+            (Err(StopReason::Corrupt { file, offset }), Some(rot))
+                if file == rot.file && offset <= rot.offset =>
+            {
                 if !rot.untouched(&host.files) {
-                    return Err(Broken::safety(
+                    return Err(Violation::safety(
                         "corrupt_logs_stay_as_they_are",
                         format!("node {node}: {rot:?}"),
                     ));
@@ -65,7 +67,7 @@ impl World {
                 Ok(())
             }
             // The process did not read the damaged byte, or did not notice the damage. The next start must find it.
-            (Err(Stop::Disk(reason)), rot) => {
+            (Err(StopReason::Disk(reason)), rot) => {
                 self.note(format_args!("node {node} does not start: {reason}"));
                 self.counts.add("starts_failed", 1);
                 let host = &mut self.hosts[number];
@@ -76,18 +78,21 @@ impl World {
                 self.start_later(node, 200 * MS);
                 Ok(())
             }
-            (started, Some(rot)) => Err(Broken::safety(
+            (started, Some(rot)) => Err(Violation::safety(
                 "corruption_is_refused",
                 format!(
                     "node {node}: {} byte {} rotted, and starting gave {started:?}",
                     rot.file, rot.offset
                 ),
             )),
-            (Err(Stop::TooOld(_)), None) => self.on_too_old(node),
-            (Err(Stop::Broken(broken)), None) => Err(broken),
-            (Err(stop @ (Stop::Corrupt { .. } | Stop::Damaged { .. } | Stop::Refused(_))), None) => {
-                Err(Broken::crash("good_logs_are_accepted", format!("node {node}: {stop:?}")))
-            }
+            (Err(StopReason::TooOld(_)), None) => self.on_too_old(node),
+            (Err(StopReason::Broken(broken)), None) => Err(broken),
+            (
+                Err(
+                    stop @ (StopReason::Corrupt { .. } | StopReason::Damaged { .. } | StopReason::Refused(_)),
+                ),
+                None,
+            ) => Err(Violation::crash("good_logs_are_accepted", format!("node {node}: {stop:?}"))),
         }
     }
 

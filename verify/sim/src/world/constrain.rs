@@ -8,7 +8,7 @@ use std::{
 use scenario::{Fault, Kind, Scenario, Span};
 
 use crate::{
-    checks::invariants::LeftOut,
+    checks::invariants::OmittedInvariants,
     clients::keyspaces,
     faults::kinds,
     world::{
@@ -33,7 +33,7 @@ const SEGMENT_KIB: u64 = 32;
 pub struct Constraints {
     scenario: Scenario,
     file: Option<PathBuf>,
-    left_out: LeftOut,
+    left_out: OmittedInvariants,
 }
 
 /// Parts of a world that are left out in addition to the scenario's limits. Shrinking tries such cuts.
@@ -64,7 +64,7 @@ impl Constraints {
                 "faults.kinds: \"{fault}\" is no fault of the simulator; there are {names}"
             )));
         }
-        let left_out = LeftOut::all_but(&scenario.checkers.names)
+        let left_out = OmittedInvariants::all_but(&scenario.checkers.names)
             .map_err(|error| wrong(format!("checkers.names: {error}")))?;
         fits(&scenario).map_err(wrong)?;
         Ok(Constraints { scenario, file: None, left_out })
@@ -108,7 +108,7 @@ impl Constraints {
     }
 
     /// Returns the invariants that the scenario leaves out.
-    pub fn left_out(&self) -> &LeftOut {
+    pub fn left_out(&self) -> &OmittedInvariants {
         &self.left_out
     }
 

@@ -6,8 +6,8 @@ use scenario::Fault;
 use types::NodeId;
 
 use crate::{
-    clients::{streams::Delivered, watches::WatchInput},
-    machine::network::{Frame, Lost},
+    clients::{streams::CallResult, watches::WatchInput},
+    machine::network::{Frame, LostDirection},
 };
 
 /// An event that is due at a moment of virtual time.
@@ -58,7 +58,7 @@ pub enum Event {
     /// The next turn of this client of a keyspace that degrades is due.
     DegraderTurn(usize),
     /// The pause of this client of streams is over, or its request has ended.
-    StreamTurn(usize, Option<Box<Delivered>>),
+    StreamTurn(usize, Option<Box<CallResult>>),
     /// The time limit of a request has passed.
     Overdue {
         /// The node asked.
@@ -112,7 +112,7 @@ pub enum Recovery {
     /// An episode of bad network conditions ends. The number identifies the episode.
     Relent(u64),
     /// Clients and nodes reach each other again.
-    Reconnect(Vec<(usize, NodeId, Lost)>),
+    Reconnect(Vec<(usize, NodeId, LostDirection)>),
     /// Messages to a node arrive without extra delay again.
     Prompt(NodeId),
     /// A process in a crash loop crashes again, until this virtual time.
@@ -130,7 +130,7 @@ pub enum Recovery {
     /// A load has its planned size again.
     Calm(Fault),
     /// Clients that reached no node reach them again, and all send their requests at once.
-    Storm(Vec<(usize, NodeId, Lost)>),
+    Storm(Vec<(usize, NodeId, LostDirection)>),
     /// A machine loses power.
     LosePower(NodeId),
     /// The connection between two nodes is cut in the middle of a transfer.

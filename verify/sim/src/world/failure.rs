@@ -31,7 +31,7 @@ pub struct Failure {
 
 /// A broken invariant. The world adds the moment to make a [`Failure`].
 #[derive(Clone, Debug)]
-pub struct Broken {
+pub struct Violation {
     /// Kind of the invariant.
     pub promise: Promise,
     /// Name of the invariant.
@@ -40,20 +40,20 @@ pub struct Broken {
     pub message: String,
 }
 
-impl Broken {
+impl Violation {
     /// Creates a broken safety invariant.
-    pub fn safety(invariant: &'static str, message: impl Into<String>) -> Broken {
-        Broken { promise: Promise::Safety, invariant, message: message.into() }
+    pub fn safety(invariant: &'static str, message: impl Into<String>) -> Violation {
+        Violation { promise: Promise::Safety, invariant, message: message.into() }
     }
 
     /// Creates a broken liveness invariant.
-    pub fn liveness(invariant: &'static str, message: impl Into<String>) -> Broken {
-        Broken { promise: Promise::Liveness, invariant, message: message.into() }
+    pub fn liveness(invariant: &'static str, message: impl Into<String>) -> Violation {
+        Violation { promise: Promise::Liveness, invariant, message: message.into() }
     }
 
     /// Creates the failure of a node that stopped by itself.
-    pub fn crash(invariant: &'static str, message: impl Into<String>) -> Broken {
-        Broken { promise: Promise::Crash, invariant, message: message.into() }
+    pub fn crash(invariant: &'static str, message: impl Into<String>) -> Violation {
+        Violation { promise: Promise::Crash, invariant, message: message.into() }
     }
 }
 

@@ -9,7 +9,7 @@ use serde::Serialize;
 
 /// A fault that happened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct Injected {
+pub struct InjectedFault {
     /// Number of the fault among all drawn faults, including those that were impossible.
     pub number: u64,
     /// Virtual time in microseconds.
@@ -20,9 +20,9 @@ pub struct Injected {
 
 /// A set of fault numbers, written as `3,7-20,31-`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Numbers(Vec<RangeInclusive<u64>>);
+pub struct FaultNumbers(Vec<RangeInclusive<u64>>);
 
-impl Numbers {
+impl FaultNumbers {
     /// Whether the set contains a number.
     pub fn contains(&self, number: u64) -> bool {
         self.0.iter().any(|range| range.contains(&number))
@@ -34,7 +34,7 @@ impl Numbers {
     }
 
     /// Returns the set of all numbers except these, which must be in ascending order.
-    pub fn all_but(kept: &[u64]) -> Numbers {
+    pub fn all_but(kept: &[u64]) -> FaultNumbers {
         let mut ranges = Vec::new();
         let mut next = 0;
         for number in kept {
@@ -44,11 +44,11 @@ impl Numbers {
             next = number + 1;
         }
         ranges.push(next..=u64::MAX);
-        Numbers(ranges)
+        FaultNumbers(ranges)
     }
 }
 
-impl fmt::Display for Numbers {
+impl fmt::Display for FaultNumbers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (number, range) in self.0.iter().enumerate() {
             let comma = if number > 0 { "," } else { "" };
@@ -62,10 +62,10 @@ impl fmt::Display for Numbers {
     }
 }
 
-impl FromStr for Numbers {
+impl FromStr for FaultNumbers {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Numbers, String> {
+    fn from_str(text: &str) -> Result<FaultNumbers, String> {
         let number = |text: &str| text.parse::<u64>().map_err(|error| format!("{text:?}: {error}"));
         let range = |part: &str| {
             let (from, to) = part.split_once('-').unwrap_or((part, part));
@@ -76,25 +76,25 @@ impl FromStr for Numbers {
                 Ok(range)
             }
         };
-        text.split(',').map(range).collect::<Result<_, _>>().map(Numbers)
+        text.split(',').map(range).collect::<Result<_, _>>().map(FaultNumbers)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Numbers;
+    use super::FaultNumbers;
 
     #[test]
     fn numbers_are_written_as_they_are_read() {
         for text in ["3", "3,7-20", "0-4,6-8,10-"] {
-            assert_eq!(text.parse::<Numbers>().expect("it is a list").to_string(), text);
+            assert_eq!(text.parse::<FaultNumbers>().expect("it is a list").to_string(), text);
         }
         for text in ["", "3,", "7-3", "x", "-"] {
-            assert!(text.parse::<Numbers>().is_err(), "{text:?}");
+            assert!(text.parse::<FaultNumbers>().is_err(), "{text:?}");
         }
-        let others = Numbers::all_but(&[0, 5, 6, 9]);
+        let others = FaultNumbers::all_but(&[0, 5, 6, 9]);
         assert_eq!(others.to_string(), "1-4,7-8,10-");
         assert!(others.contains(8) && !others.contains(9) && others.contains(1_000));
-        assert_eq!(Numbers::all_but(&[]).to_string(), "0-");
+        assert_eq!(FaultNumbers::all_but(&[]).to_string(), "0-");
     }
 }

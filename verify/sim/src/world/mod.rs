@@ -22,9 +22,9 @@ use crate::{
     checks::{
         degrade,
         healed::Stage,
-        invariants::{LeftOut, UnlessLeftOut},
+        invariants::{CheckOutcome, OmittedInvariants},
         oracle::Oracle,
-        times::Times,
+        times::TimestampChecker,
         verdict,
     },
     clients::{
@@ -32,7 +32,7 @@ use crate::{
         paxos::PaxosClients, silence::Silence, streams::StreamClients, watches::Watchers,
     },
     faults::{Injector, load::Load},
-    lab::Book,
+    lab::ResponseLog,
     machine::{
         host::Host,
         network::{Frame, Network},
@@ -44,8 +44,8 @@ use crate::{
         counts::Counts,
         dice::Dice,
         event::{Event, ProcessEvent, Queue, Recovery},
-        failure::{Broken, Failure, Verdict},
-        injection::{Injected, Numbers},
+        failure::{Failure, Verdict, Violation},
+        injection::{FaultNumbers, InjectedFault},
         plan::{MS, Plan, SECOND},
         trace::Trace,
     },
@@ -56,7 +56,7 @@ const ANSWER_SLACK_US: u64 = 200 * MS;
 
 /// The point at which a run stops early.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Until {
+pub enum StopPoint {
     /// Before the event with this number.
     Step(u64),
     /// Before the first event at or after this virtual time, in microseconds.
@@ -73,7 +73,7 @@ pub struct Options {
     /// Write no trace. All such runs have the same trace hash.
     pub untraced: bool,
     /// Stop early.
-    pub until: Option<Until>,
+    pub until: Option<StopPoint>,
     /// Check only results that clients can see, not the promises between nodes.
     pub outcomes_only: bool,
     /// Start members at once after they lost acknowledged data, without the conditions that production requires.
@@ -81,21 +81,21 @@ pub struct Options {
     /// Scenarios of the worlds, assigned to the seeds in turn. Empty: any world.
     pub scenarios: Vec<Arc<Constraints>>,
     /// Invariants that are left out in addition to those of the scenario.
-    pub left_out: LeftOut,
+    pub left_out: OmittedInvariants,
     /// Parts that are left out of every world.
     pub cut: Cut,
     /// Numbers of faults that are left out.
-    pub skip_faults: Numbers,
+    pub skip_faults: FaultNumbers,
     /// The bug that every node has.
     #[cfg(feature = "planted")]
     pub planted: Option<raft_group::Planted>,
 }
 
-impl Until {
+impl StopPoint {
     fn line(&self) -> Option<String> {
         match self {
-            Until::Line(text) => Some(text.clone()),
-            Until::Step(_) | Until::TimeUs(_) => None,
+            StopPoint::Line(text) => Some(text.clone()),
+            StopPoint::Step(_) | StopPoint::TimeUs(_) => None,
         }
     }
 }
@@ -134,7 +134,7 @@ pub struct Outcome {
     /// Figures about the run.
     pub counts: Counts,
     /// The faults that happened.
-    pub faults: Vec<Injected>,
+    pub faults: Vec<InjectedFault>,
 }
 
 /// A simulated cluster with its machines, network, clients and checks.
@@ -167,7 +167,7 @@ pub struct World {
     /// An empty buffer for the outputs of the next poll.
     pub(crate) spare_outputs: Vec<node::Output>,
     pub(crate) silence: Silence,
-    pub(crate) times: Times,
+    pub(crate) times: TimestampChecker,
     pub(crate) counts: Counts,
     pub(crate) trace: Trace,
     pub(crate) stage: Stage,
@@ -176,7 +176,7 @@ pub struct World {
     /// The source of faults.
     pub(crate) injector: Injector,
     /// Responses to the requests of experiments.
-    pub(crate) book: Book,
+    pub(crate) book: ResponseLog,
     pub(crate) cluster: ClusterId,
     /// The highest cluster version that any node has used.
     pub(crate) version: u32,
@@ -195,8 +195,8 @@ impl World {
     }
 
     /// Returns the verdict for an invariant that is broken now.
-    pub fn failed(&mut self, broken: Broken) -> Verdict {
-        let Broken { promise, invariant, message } = broken;
+    pub fn failed(&mut self, broken: Violation) -> Verdict {
+        let Violation { promise, invariant, message } = broken;
         let (step, time_us) = (self.counts.events, self.now_us);
         self.note(format_args!("BROKEN {invariant}: {message}"));
         Verdict::Failed(Failure { promise, invariant, message, step, time_us })
@@ -238,7 +238,7 @@ impl World {
         types::marks::take();
         let mut cluster = [0; 16];
         cluster[..8].copy_from_slice(&seed.to_le_bytes());
-        let looked_for = options.until.as_ref().and_then(Until::line);
+        let looked_for = options.until.as_ref().and_then(StopPoint::line);
         let mut trace = match options.untraced {
             true => Trace::off(),
             false => Trace::new(options.keep_trace, looked_for),
@@ -265,7 +265,7 @@ impl World {
             proofs: Proofs::default(),
             spare_outputs: Vec::new(),
             silence: Silence::default(),
-            times: Times::default(),
+            times: TimestampChecker::default(),
             watchers: Watchers::new(dice.fork(), &plan),
             watched: BTreeMap::new(),
             watch_requests: BTreeMap::new(),
@@ -279,14 +279,14 @@ impl World {
             counts: Counts::default(),
             trace,
             stage: Stage::Chaos,
-            book: Book::default(),
+            book: ResponseLog::default(),
             cluster: ClusterId(cluster),
             version: versions::FIRST,
             plan,
         }
     }
 
-    fn run(&mut self) -> Result<Verdict, Broken> {
+    fn run(&mut self) -> Result<Verdict, Violation> {
         for node in 0..self.plan.nodes {
             let at = self.dice.below(100 * MS);
             self.queue.push(at, Event::Recover(Recovery::Start(NodeId(node))));
@@ -312,9 +312,9 @@ impl World {
         while self.stage != Stage::Done {
             let (at_us, event) = self.queue.pop().expect("ticks and looks never end");
             let stop = match &self.options.until {
-                Some(Until::Step(step)) => self.counts.events >= *step,
-                Some(Until::TimeUs(time_us)) => at_us >= *time_us,
-                Some(Until::Line(_)) => self.trace.found(),
+                Some(StopPoint::Step(step)) => self.counts.events >= *step,
+                Some(StopPoint::TimeUs(time_us)) => at_us >= *time_us,
+                Some(StopPoint::Line(_)) => self.trace.found(),
                 None => false,
             };
             if stop {
@@ -333,13 +333,13 @@ impl World {
     }
 
     /// Handles an event that is due.
-    pub(crate) fn happen(&mut self, at_us: u64, event: Event) -> Result<(), Broken> {
+    pub(crate) fn happen(&mut self, at_us: u64, event: Event) -> Result<(), Violation> {
         self.now_us = at_us;
         self.counts.events += 1;
         self.handle(event)
     }
 
-    fn handle(&mut self, event: Event) -> Result<(), Broken> {
+    fn handle(&mut self, event: Event) -> Result<(), Violation> {
         let node = match &event {
             Event::Process { node, .. }
             | Event::PeerDown { node, .. }
@@ -389,10 +389,11 @@ impl World {
         self.stage == Stage::Chaos
     }
 
-    fn on_frame(&mut self, frame: &Frame) -> Result<(), Broken> {
+    fn on_frame(&mut self, frame: &Frame) -> Result<(), Violation> {
         let Some(messages) = self.network.receive(frame) else {
             if !frame.damaged {
-                Err(Broken::safety("whole_frames_are_accepted", format!("{frame:?}"))).unless_left_out()?;
+                Err(Violation::safety("whole_frames_are_accepted", format!("{frame:?}")))
+                    .unless_left_out()?;
             }
             self.note(format_args!("node {} refuses a damaged frame of {}", frame.to, frame.from));
             self.on_peer_down(frame.to, frame.from)?;
@@ -400,7 +401,7 @@ impl World {
         };
         if frame.damaged {
             let message = format!("{frame:?} gave {messages:?}");
-            Err(Broken::safety("damaged_frames_are_refused", message)).unless_left_out()?;
+            Err(Violation::safety("damaged_frames_are_refused", message)).unless_left_out()?;
         }
         if !self.meet(frame.from, frame.to) {
             return Ok(());
@@ -443,7 +444,7 @@ impl World {
 
     /// Checks that a node has answered a request whose time limit has passed, unless the node is paused or has
     /// restarted.
-    fn on_overdue(&mut self, node: NodeId, token: u64) -> Result<(), Broken> {
+    fn on_overdue(&mut self, node: NodeId, token: u64) -> Result<(), Violation> {
         let asked = match PaxosClients::owns(token) {
             true => self.paxos_overdue(node, token),
             false if LeaderlessClients::owns(token) => self.leaderless_overdue(node, token),
@@ -463,10 +464,11 @@ impl World {
             self.queue.push(due.max(self.now_us + ANSWER_SLACK_US), Event::Overdue { node, token });
             return Ok(());
         }
-        let wish = self.clients.waiting(token).map(|waiting| &waiting.wish);
-        let message =
-            format!("node {node} has not answered request {token} {wish:?} with deadline {timeout_ms} ms");
-        Err(Broken::liveness("answers_by_the_deadline", message)).unless_left_out()?;
+        let client_op = self.clients.waiting(token).map(|waiting| &waiting.client_op);
+        let message = format!(
+            "node {node} has not answered request {token} {client_op:?} with deadline {timeout_ms} ms"
+        );
+        Err(Violation::liveness("answers_by_the_deadline", message)).unless_left_out()?;
         self.lose(token, Applied::Unknown);
         Ok(())
     }

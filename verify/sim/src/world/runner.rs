@@ -18,7 +18,7 @@ use crate::{
     world::{
         Options, Outcome, World,
         counts::Counts,
-        failure::{Broken, Failure, Promise, Verdict},
+        failure::{Failure, Promise, Verdict, Violation},
     },
 };
 
@@ -67,7 +67,7 @@ impl Summary {
 
 /// Options of [`run_seeds`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Extras {
+pub struct RunnerOptions {
     /// Run every seed twice and compare the traces.
     pub twice: bool,
     /// Keep a digest of each seed's trace.
@@ -85,7 +85,11 @@ pub fn run_seed(seed: u64, options: &Options) -> Outcome {
     let verdict = ran.unwrap_or_else(|_| {
         let said = PANIC.replace(Some(String::new())).unwrap_or_default();
         // A panic ends the world even if it leaves this invariant out.
-        if is_left_out("no_panic") { Verdict::Stopped } else { world.failed(Broken::crash("no_panic", said)) }
+        if is_left_out("no_panic") {
+            Verdict::Stopped
+        } else {
+            world.failed(Violation::crash("no_panic", said))
+        }
     });
     let outcome = world.outcome(seed, verdict);
     // Dropping the world may panic again, which adds nothing to the report.
@@ -98,7 +102,7 @@ pub fn run_seed(seed: u64, options: &Options) -> Outcome {
 pub fn run_seeds(
     seeds: Range<u64>,
     options: &Options,
-    extras: Extras,
+    extras: RunnerOptions,
     progress: &(dyn Fn(&Summary) + Sync),
 ) -> Summary {
     let started = Instant::now();

@@ -12,7 +12,7 @@ use crate::world::{
     Options,
     dice::Dice,
     failure::{Failure, Verdict},
-    injection::{Injected, Numbers},
+    injection::{FaultNumbers, InjectedFault},
     plan::{MS, Plan},
     runner::run_seed,
 };
@@ -24,7 +24,7 @@ const CHAOS_US_MIN: u64 = 100 * MS;
 
 /// The smallest failing run that was found.
 #[derive(Debug)]
-pub struct Shrunk {
+pub struct SmallestFailure {
     /// The seed.
     pub seed: u64,
     /// Options that reproduce the run.
@@ -32,7 +32,7 @@ pub struct Shrunk {
     /// The failure.
     pub failure: Failure,
     /// The remaining faults.
-    pub faults: Vec<Injected>,
+    pub faults: Vec<InjectedFault>,
     /// Number of faults before shrinking.
     pub faults_before: usize,
     /// Number of runs that the search took.
@@ -40,9 +40,9 @@ pub struct Shrunk {
 }
 
 /// Searches for a smaller run that breaks the same invariant.
-pub fn shrink(seed: u64, options: &Options, failure: &Failure) -> Shrunk {
+pub fn shrink(seed: u64, options: &Options, failure: &Failure) -> SmallestFailure {
     let mut search = Search {
-        shrunk: Shrunk {
+        shrunk: SmallestFailure {
             seed,
             options: Options { keep_trace: false, untraced: true, until: None, ..options.clone() },
             failure: failure.clone(),
@@ -64,7 +64,7 @@ pub fn shrink(seed: u64, options: &Options, failure: &Failure) -> Shrunk {
 }
 
 struct Search {
-    shrunk: Shrunk,
+    shrunk: SmallestFailure,
 }
 
 impl Search {
@@ -150,6 +150,6 @@ impl Search {
     }
 
     fn keep_faults(&mut self, kept: &[u64]) -> bool {
-        self.try_with(|options| options.skip_faults = Numbers::all_but(kept))
+        self.try_with(|options| options.skip_faults = FaultNumbers::all_but(kept))
     }
 }

@@ -3,14 +3,14 @@
 use raft_group::Planted;
 use sim::{
     catalogue::{SEEDS_MAX, find},
-    invariants::LeftOut,
+    invariants::OmittedInvariants,
 };
 
 use super::passes_without;
 
 fn are_caught(bugs: &[(Planted, &str)]) {
     for &(bug, by) in bugs {
-        let left_out = LeftOut::all_but(&[by.into()]).expect("there is one");
+        let left_out = OmittedInvariants::all_but(&[by.into()]).expect("there is one");
         let found = find(bug, 0..SEEDS_MAX, left_out).expect("there is such a scenario");
         let found = found.unwrap_or_else(|| panic!("{bug:?} was not caught"));
         assert_eq!(found.invariant, by, "{bug:?}");

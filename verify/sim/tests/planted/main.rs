@@ -12,14 +12,14 @@ use raft_group::Planted;
 use sim::{
     Constraints, Options, Promise, Verdict,
     catalogue::{self, SEEDS_MAX, Search, ablate, find},
-    invariants::{FAMILIES, LeftOut},
+    invariants::{FAMILIES, OmittedInvariants},
     lab, run_seed, run_seeds,
-    runner::Extras,
+    runner::RunnerOptions,
 };
 
 /// Searches for a bug as the catalogue says. Returns the seed and the broken invariant.
 fn catch(bug: Planted) -> (u64, &'static str) {
-    let found = find(bug, 0..SEEDS_MAX, LeftOut::NOTHING).expect("there is such a scenario");
+    let found = find(bug, 0..SEEDS_MAX, OmittedInvariants::NOTHING).expect("there is such a scenario");
     let found = found.unwrap_or_else(|| panic!("{bug:?} was not caught"));
     println!("{bug:?} caught by {} in seed {}: {}", found.invariant, found.seed, found.message);
     (found.seed, found.invariant)
@@ -27,7 +27,8 @@ fn catch(bug: Planted) -> (u64, &'static str) {
 
 /// Checks that the same world passes without the bug.
 fn passes_without(bug: Planted, seed: u64) {
-    let options = catalogue::options(bug, None, LeftOut::NOTHING).expect("there is such a scenario");
+    let options =
+        catalogue::options(bug, None, OmittedInvariants::NOTHING).expect("there is such a scenario");
     assert_eq!(run_seed(seed, &options).verdict, Verdict::Passed, "seed {seed} without {bug:?}");
 }
 
@@ -42,14 +43,15 @@ fn is_caught(bug: Planted, by: &str) {
 /// nodes.
 fn has_consequences(bug: Planted) {
     assert!(matches!(catalogue::search(bug), Search::Worlds(_)));
-    let options = catalogue::options(bug, Some(bug), LeftOut::NOTHING).expect("there is such a scenario");
+    let options =
+        catalogue::options(bug, Some(bug), OmittedInvariants::NOTHING).expect("there is such a scenario");
     comes_to_harm(bug, &Options { outcomes_only: true, ..options });
 }
 
 /// Searches for the first failure that a bug causes in worlds with these options. Returns the seed and the broken
 /// invariant.
 fn comes_to_harm(bug: Planted, options: &Options) -> (u64, &'static str) {
-    let extras = Extras { stop_at_violation: true, ..Extras::default() };
+    let extras = RunnerOptions { stop_at_violation: true, ..RunnerOptions::default() };
     let summary = run_seeds(0..SEEDS_MAX, options, extras, &|_| {});
     let mut violations = summary.failed.iter().filter(|(_, failure)| failure.promise == Promise::Safety);
     let (seed, failure) = violations.next().unwrap_or_else(|| panic!("{bug:?} was not caught"));
@@ -89,7 +91,7 @@ fn forgetting_votes_has_consequences() {
     assert_eq!(invariant, "one_leader_per_term");
     let without = Options { planted: None, ..options.clone() };
     assert_eq!(run_seed(seed, &without).verdict, Verdict::Passed, "seed {seed} without {bug:?}");
-    let mut left_out = LeftOut::NOTHING;
+    let mut left_out = OmittedInvariants::NOTHING;
     for family in ["family:consensus", "family:receipts"] {
         left_out.leave_out(family).expect("there is one");
     }
@@ -174,7 +176,7 @@ fn histories_of_sessions_are_enough() {
         (Planted::HlcIsWallClock, "receipts_history"),
     ];
     for (bug, checker) in cases {
-        let left_out = LeftOut::all_but(&[checker.into()]).expect("there is one");
+        let left_out = OmittedInvariants::all_but(&[checker.into()]).expect("there is one");
         let scenarios = scenarios.clone();
         let options = Options { planted: Some(bug), scenarios, left_out, ..Options::default() };
         let (seed, invariant) = comes_to_harm(bug, &options);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use scenario::Kind;
-use sim::{Constraints, Cut, Numbers, Options, Until, Verdict, run_seed};
+use sim::{Constraints, Cut, FaultNumbers, Options, StopPoint, Verdict, run_seed};
 
 /// A scenario with a fault every quarter of a second.
 const OFTEN: &str = r#"
@@ -28,7 +28,7 @@ fn faults_left_out_take_nothing_from_the_others() {
     let all = run_seed(7, &options(3_000));
     assert!(all.faults.len() > 3, "{:?}", all.faults);
     let second = all.faults[1].number;
-    let skip_faults = second.to_string().parse::<Numbers>().expect("it is a number");
+    let skip_faults = second.to_string().parse::<FaultNumbers>().expect("it is a number");
     let without = run_seed(7, &Options { skip_faults, ..options(3_000) });
     assert_eq!(without.verdict, Verdict::Passed);
     assert!(without.faults.iter().all(|fault| fault.number != second));
@@ -45,7 +45,7 @@ fn faults_left_out_take_nothing_from_the_others() {
 
 #[test]
 fn without_its_faults_a_world_has_none() {
-    let skip_faults = Numbers::all_but(&[]);
+    let skip_faults = FaultNumbers::all_but(&[]);
     assert!(run_seed(7, &Options { skip_faults, ..options(2_000) }).faults.is_empty());
 }
 
@@ -66,7 +66,7 @@ fn idle_clients_do_nothing_of_the_kind() {
 /// A world stops at the first trace line that contains a given text.
 #[test]
 fn a_world_stops_at_the_requested_point() {
-    let until = Some(Until::Line("RequestVote".into()));
+    let until = Some(StopPoint::Line("RequestVote".into()));
     let outcome = run_seed(7, &Options { until, ..options(1_000) });
     assert_eq!(outcome.verdict, Verdict::Stopped);
     let trace = outcome.trace.expect("kept");

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use sim::invariants::{self, LeftOut};
+use sim::invariants::{self, OmittedInvariants};
 
 /// Collects the string literals that the sources use as names of invariants.
 fn named_in_sources(folder: &Path, found: &mut BTreeSet<String>) {
@@ -13,7 +13,7 @@ fn named_in_sources(folder: &Path, found: &mut BTreeSet<String>) {
             continue;
         }
         let text = fs::read_to_string(&path).expect("sources are text");
-        for call in ["Broken::safety(", "Broken::liveness(", "Broken::crash(", "broken("] {
+        for call in ["Violation::safety(", "Violation::liveness(", "Violation::crash(", "broken("] {
             for after in text.split(call).skip(1) {
                 if let Some(name) =
                     after.trim_start().strip_prefix('"').and_then(|rest| rest.split('"').next())
@@ -37,12 +37,12 @@ fn every_invariant_is_in_one_family() {
 
 #[test]
 fn names_and_families_are_left_out() {
-    let mut left_out = LeftOut::NOTHING;
+    let mut left_out = OmittedInvariants::NOTHING;
     left_out.leave_out("linearizable").expect("there is one");
     left_out.leave_out("family:sessions").expect("there is one");
     assert!(left_out.holds("linearizable") && left_out.holds("hlc_follows_causality"));
     assert!(!left_out.holds("monotonic"));
     assert!(left_out.leave_out("taste").is_err_and(|message| message.contains("linearizable")));
-    let only = LeftOut::all_but(&["family:receipts".into()]).expect("there is one");
+    let only = OmittedInvariants::all_but(&["family:receipts".into()]).expect("there is one");
     assert!(only.holds("linearizable") && !only.holds("receipt_is_true"));
 }

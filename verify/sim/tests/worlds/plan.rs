@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use node::{CatalogOp, Op, Options as Terms, lost_writes::LostItem};
 use sim::{
     Options,
-    lab::{Confirmed, Draw, Lab, acknowledged, any, confirm, draw, get, put, read},
+    lab::{FaultMix, Lab, MatchCounts, acknowledged, any, confirm, draw, get, put, read},
 };
 use types::{
     Applied, Contract, NodeId, SessionToken,
     contract::{Ack, OnPartition, Read, Replication},
-    plan::{Asked, Faults, Outcome, Plan},
+    plan::{Faults, Operation, Outcome, Plan},
 };
 
-fn confirm_all(what: Draw, seeds: u64) -> Confirmed {
+fn confirm_all(what: FaultMix, seeds: u64) -> MatchCounts {
     let mut confirmed = BTreeMap::new();
     for seed in 0..seeds {
         for nodes in [3, 5] {
@@ -28,7 +28,7 @@ fn confirm_all(what: Draw, seeds: u64) -> Confirmed {
 }
 
 #[track_caller]
-fn assert_seen(confirmed: &Confirmed, kinds: &[&str]) {
+fn assert_seen(confirmed: &MatchCounts, kinds: &[&str]) {
     for kind in kinds {
         assert!(confirmed.get(kind).is_some_and(|count| *count > 0), "no prediction of {kind:?} was tried");
     }
@@ -38,7 +38,7 @@ fn assert_seen(confirmed: &Confirmed, kinds: &[&str]) {
 /// predicted.
 #[test]
 fn lost_nodes() {
-    let seen = confirm_all(Draw::Lost, 5);
+    let seen = confirm_all(FaultMix::Lost, 5);
     assert_seen(
         &seen,
         &[
@@ -56,26 +56,26 @@ fn lost_nodes() {
 /// On the minority side of a partition, nodes answer from old data as long as the freshness allows it.
 #[test]
 fn cuts() {
-    let seen = confirm_all(Draw::Cut, 5);
+    let seen = confirm_all(FaultMix::Cut, 5);
     assert_seen(&seen, &["served while proved", "too stale", "a watch is told nothing", "refused at once"]);
 }
 
 /// If some nodes reach both sides, the behaviour depends on which node leads.
 #[test]
 fn cuts_with_nodes_between() {
-    let seen = confirm_all(Draw::Uneven, 5);
+    let seen = confirm_all(FaultMix::Uneven, 5);
     assert_seen(&seen, &["served", "refused at once", "too stale"]);
 }
 
 #[test]
 fn slow_nodes() {
-    let seen = confirm_all(Draw::Slow, 5);
+    let seen = confirm_all(FaultMix::Slow, 5);
     assert_seen(&seen, &["waits for a slow node", "served", "the budget holds"]);
 }
 
 #[test]
 fn everything_at_once() {
-    confirm_all(Draw::All, 5);
+    confirm_all(FaultMix::All, 5);
 }
 
 /// Clusters of one to six nodes.
@@ -173,7 +173,7 @@ fn a_needed_slow_node_sets_the_latency_of_writes() {
         let slow = others.next().expect("there are others");
         let lost = others.take(lost).collect();
         let faults = Faults { slow: [(slow, 200)].into(), lost, ..Faults::default() };
-        let outcome = lab.case(&faults, Some(leader)).outcome(leader, Asked::Write(Ack::Quorum));
+        let outcome = lab.case(&faults, Some(leader)).outcome(leader, Operation::Write(Ack::Quorum));
         let Outcome::Served { added_ms_min, added_ms_max, .. } = outcome else { panic!("{outcome:?}") };
         assert_eq!((added_ms_min, added_ms_max), if needed { (200, 200) } else { (0, 0) });
         lab.inflict(&faults);
@@ -194,7 +194,7 @@ fn a_needed_slow_node_sets_the_latency_of_writes() {
 }
 
 /// Tests every operation on every running node, in a keyspace without a leader.
-fn confirm_unled(contract: Contract, what: Draw, seed: u64) {
+fn confirm_unled(contract: Contract, what: FaultMix, seed: u64) {
     const NEWS: &str = "news";
     let setup = draw(seed, 5, what);
     let mut lab = Lab::new(seed, setup.nodes, &Options::default()).expect("a cluster starts");
@@ -219,15 +219,15 @@ fn confirm_unled(contract: Contract, what: Draw, seed: u64) {
                 writer.is_some_and(|writer| !plan.sides[0].contains(&node.node) && writer != node.node);
             let key = format!("{}/{}", node.node, answer.asked);
             let (op, terms) = match answer.asked {
-                Asked::Write(ack) => (Op::Command(put(&key)), acknowledged(ack)),
-                Asked::Strong => (get("base"), read(Read::Strong, SessionToken::default())),
-                Asked::Eventual => (get("base"), read(Read::Eventual, SessionToken::default())),
-                Asked::Causal => (get("base"), read(Read::Causal, known.clone())),
-                Asked::CausalBeyond if beyond || plan.sides.len() == 1 => {
+                Operation::Write(ack) => (Op::Command(put(&key)), acknowledged(ack)),
+                Operation::Strong => (get("base"), read(Read::Strong, SessionToken::default())),
+                Operation::Eventual => (get("base"), read(Read::Eventual, SessionToken::default())),
+                Operation::Causal => (get("base"), read(Read::Causal, known.clone())),
+                Operation::CausalBeyond if beyond || plan.sides.len() == 1 => {
                     let Some(news) = &news else { continue };
                     (get(NEWS), read(Read::Causal, news.clone()))
                 }
-                Asked::Keyspaces => (Op::Catalog(CatalogOp::List), Terms::default()),
+                Operation::Keyspaces => (Op::Catalog(CatalogOp::List), Terms::default()),
                 _ => continue,
             };
             let response = lab.call(node.node, op, terms).expect("it is answered");
@@ -244,7 +244,7 @@ fn confirm_unled(contract: Contract, what: Draw, seed: u64) {
                     assert!(problem.applied == *applied || *applied == Applied::Unknown, "{why}");
                     assert!(within_ms.is_none_or(|ms| after_ms <= ms), "{why}, after {after_ms} ms");
                 }
-                Outcome::Depends { .. } => assert_eq!(answer.asked, Asked::Keyspaces, "{why}"),
+                Outcome::Depends { .. } => assert_eq!(answer.asked, Operation::Keyspaces, "{why}"),
                 other => panic!("{why}, predicted {other:?}"),
             }
         }
@@ -263,7 +263,7 @@ fn keyspaces_that_nobody_leads() {
         ..Contract::default()
     };
     for contract in [paxos, leaderless] {
-        for what in [Draw::Lost, Draw::Cut, Draw::Slow] {
+        for what in [FaultMix::Lost, FaultMix::Cut, FaultMix::Slow] {
             (0..4).for_each(|seed| confirm_unled(contract, what, seed));
         }
     }

@@ -2,7 +2,7 @@
 
 use std::{path::Path, sync::Arc};
 
-use sim::{Constraints, Cut, Options, run_seed, run_seeds, runner::Extras};
+use sim::{Constraints, Cut, Options, run_seed, run_seeds, runner::RunnerOptions};
 
 fn folder(name: &str) -> Vec<Arc<Constraints>> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios").join(name);
@@ -15,7 +15,7 @@ fn run_each(name: &str, chaos_ms: u64) {
     let seeds = 0..scenarios.len() as u64;
     let cut = Cut { chaos_us_max: Some(chaos_ms * 1_000), ..Cut::default() };
     let options = Options { scenarios, cut, ..Options::default() };
-    let summary = run_seeds(seeds.clone(), &options, Extras::default(), &|_| {});
+    let summary = run_seeds(seeds.clone(), &options, RunnerOptions::default(), &|_| {});
     let failed: Vec<_> =
         summary.failed.iter().map(|(seed, f)| (options.scenario(*seed).name().to_owned(), f)).collect();
     assert!(summary.clean(), "{failed:#?} {:?}", summary.unknown);

@@ -6,7 +6,7 @@ use stream::limits::NAME_BYTES_MAX;
 
 use super::{
     CONSUMERS, Classic, Phase,
-    member::{Member, Profile, Waiting},
+    member::{BlockedRequest, Member, Profile},
 };
 use crate::{
     Code,
@@ -131,7 +131,7 @@ impl Classic {
         self.begin_rebalance(arrival.now_ms, out);
         let member = self.member(id);
         member.dismiss(arrival.now_ms, id, Code::REBALANCE_IN_PROGRESS, out);
-        member.waiting = Some(Waiting::Join(arrival.ticket));
+        member.waiting = Some(BlockedRequest::Join(arrival.ticket));
     }
 
     /// Starts a generation once all members have joined. After the rebalance timeout, one joined member is enough.
@@ -158,7 +158,7 @@ impl Classic {
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
             let member = self.member(&id);
             member.owes_sync = true;
-            if let Some(Waiting::Join(ticket)) = member.end_wait(now_ms) {
+            if let Some(BlockedRequest::Join(ticket)) = member.end_wait(now_ms) {
                 out.reply(ticket, Reply::Join(self.joined(&id)));
             }
         }

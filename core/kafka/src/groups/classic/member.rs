@@ -13,7 +13,7 @@ use crate::{
         effects::Effects,
         limits::MEMBER_OVERHEAD_BYTES,
         messages::{ConsumerMetadata, JoinGroupRequest},
-        roster::Identified,
+        roster::GroupMember,
     },
 };
 
@@ -73,7 +73,7 @@ impl Profile {
 
 /// A request that waits for other members.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Waiting {
+pub(super) enum BlockedRequest {
     Join(Ticket),
     Sync(Ticket),
 }
@@ -85,7 +85,7 @@ pub(super) struct Member {
     #[serde(skip)]
     pub(super) heard_ms: u64,
     #[serde(skip)]
-    pub(super) waiting: Option<Waiting>,
+    pub(super) waiting: Option<BlockedRequest>,
     /// Whether the member has yet to send SyncGroup in this generation.
     #[serde(skip)]
     pub(super) owes_sync: bool,
@@ -98,25 +98,25 @@ impl Member {
     }
 
     pub(super) fn has_joined(&self) -> bool {
-        matches!(self.waiting, Some(Waiting::Join(_)))
+        matches!(self.waiting, Some(BlockedRequest::Join(_)))
     }
 
     /// Takes the waiting request, after which the session runs again.
-    pub(super) fn end_wait(&mut self, now_ms: u64) -> Option<Waiting> {
+    pub(super) fn end_wait(&mut self, now_ms: u64) -> Option<BlockedRequest> {
         self.waiting.take().inspect(|_| self.heard_ms = now_ms)
     }
 
     /// Answers the waiting request with an error.
     pub(super) fn dismiss(&mut self, now_ms: u64, id: &str, code: Code, out: &mut Effects) {
         match self.end_wait(now_ms) {
-            Some(Waiting::Join(ticket)) => out.reply(ticket, Reply::join_error(code, id)),
-            Some(Waiting::Sync(ticket)) => out.reply(ticket, Reply::sync_error(code)),
+            Some(BlockedRequest::Join(ticket)) => out.reply(ticket, Reply::join_error(code, id)),
+            Some(BlockedRequest::Sync(ticket)) => out.reply(ticket, Reply::sync_error(code)),
             None => {}
         }
     }
 }
 
-impl Identified for Member {
+impl GroupMember for Member {
     fn instance(&self) -> Option<&str> {
         self.profile.instance.as_deref()
     }

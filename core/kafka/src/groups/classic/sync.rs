@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Classic, Phase, member::Waiting};
+use super::{Classic, Phase, member::BlockedRequest};
 use crate::{
     Code,
     groups::{
@@ -35,7 +35,7 @@ impl Classic {
         }
         let member = self.member(id);
         member.dismiss(now_ms, id, Code::REBALANCE_IN_PROGRESS, out);
-        (member.waiting, member.owes_sync) = (Some(Waiting::Sync(arrival.ticket)), false);
+        (member.waiting, member.owes_sync) = (Some(BlockedRequest::Sync(arrival.ticket)), false);
         if self.phase == Phase::Stable {
             self.send_assignments(now_ms, out);
         }
@@ -67,7 +67,7 @@ impl Classic {
 
     fn send_assignments(&mut self, now_ms: u64, out: &mut Effects) {
         for member in self.members.values_mut() {
-            let Some(Waiting::Sync(ticket)) = member.end_wait(now_ms) else { continue };
+            let Some(BlockedRequest::Sync(ticket)) = member.end_wait(now_ms) else { continue };
             let response = SyncGroupResponse {
                 protocol_type: Some(self.protocol_type.clone()),
                 protocol_name: Some(self.protocol.clone()),

@@ -21,7 +21,7 @@ pub(super) enum Assignor {
 
 /// The input of an assignor. Members are numbered, and members with equal subscriptions form a class.
 #[derive(Debug, Default)]
-pub(super) struct Demand<'a> {
+pub(super) struct AssignorInput<'a> {
     /// For each member: its class and its last target.
     pub(super) members: Vec<(usize, &'a Parts)>,
     /// For each stream: the number of partitions, and the classes that subscribe to it.
@@ -41,7 +41,7 @@ impl Assignor {
     }
 
     /// The target of each member.
-    pub(super) fn assign(self, demand: &Demand<'_>) -> Vec<Parts> {
+    pub(super) fn assign(self, demand: &AssignorInput<'_>) -> Vec<Parts> {
         match self {
             Assignor::Uniform => uniform(demand),
             Assignor::Range => range(demand),
@@ -49,7 +49,7 @@ impl Assignor {
     }
 }
 
-fn range(demand: &Demand<'_>) -> Vec<Parts> {
+fn range(demand: &AssignorInput<'_>) -> Vec<Parts> {
     let mut targets = vec![Parts::new(); demand.members.len()];
     for (&stream, (partitions, classes)) in &demand.topics {
         let members = demand.members.iter().zip(&mut targets);
@@ -63,8 +63,8 @@ fn range(demand: &Demand<'_>) -> Vec<Parts> {
     targets
 }
 
-fn uniform(demand: &Demand<'_>) -> Vec<Parts> {
-    let mut loads = Loads::kept(demand);
+fn uniform(demand: &AssignorInput<'_>) -> Vec<Parts> {
+    let mut loads = TargetBuilder::kept(demand);
     let kept: Parts = loads.targets.iter().flatten().copied().collect();
     let mut topics: Vec<_> = demand.topics.iter().collect();
     topics.sort_by_key(|(_, (_, classes))| classes.len());
@@ -83,18 +83,21 @@ fn uniform(demand: &Demand<'_>) -> Vec<Parts> {
 }
 
 /// Targets under construction.
-struct Loads<'a> {
-    demand: &'a Demand<'a>,
+struct TargetBuilder<'a> {
+    demand: &'a AssignorInput<'a>,
     targets: Vec<Parts>,
     /// For each class: the number of partitions of each member, and the member.
     classes: Vec<BTreeSet<(usize, usize)>>,
 }
 
-impl<'a> Loads<'a> {
+impl<'a> TargetBuilder<'a> {
     /// Each member keeps the partitions that it still subscribes to.
-    fn kept(demand: &'a Demand<'a>) -> Loads<'a> {
-        let mut loads =
-            Loads { demand, targets: Vec::new(), classes: vec![BTreeSet::new(); demand.members.len()] };
+    fn kept(demand: &'a AssignorInput<'a>) -> TargetBuilder<'a> {
+        let mut loads = TargetBuilder {
+            demand,
+            targets: Vec::new(),
+            classes: vec![BTreeSet::new(); demand.members.len()],
+        };
         for (member, (class, last)) in demand.members.iter().enumerate() {
             let wanted =
                 |stream| demand.topics.get(stream).is_some_and(|(_, classes)| classes.contains(class));

@@ -9,7 +9,7 @@ use super::{
 use crate::groups::{
     Client, Departure,
     limits::{CONSUMER_SESSION_MS, MEMBER_OVERHEAD_BYTES},
-    roster::Identified,
+    roster::GroupMember,
 };
 
 /// The epoch with which a member joins.
@@ -102,7 +102,7 @@ impl Member {
     }
 }
 
-impl Identified for Member {
+impl GroupMember for Member {
     fn instance(&self) -> Option<&str> {
         self.profile.instance.as_deref()
     }

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use stream::GroupSummary;
 
 use self::{
-    assignor::{Assignor, Demand, Parts},
+    assignor::{Assignor, AssignorInput, Parts},
     member::{AWAY, Member},
     subscription::Patterns,
 };
@@ -98,7 +98,8 @@ impl Consumer {
         let mut members: Vec<_> = self.members.values_mut().collect();
         // The order by instance ID keeps the ranges of static members when their member IDs change.
         members.sort_by(|one, other| one.profile.instance.cmp(&other.profile.instance));
-        let (mut demand, mut classes, mut layout) = (Demand::default(), BTreeMap::new(), BTreeMap::new());
+        let (mut demand, mut classes, mut layout) =
+            (AssignorInput::default(), BTreeMap::new(), BTreeMap::new());
         for member in &members {
             let next = classes.len();
             demand

@@ -6,7 +6,7 @@ use super::*;
 
 /// The next request of a classic member.
 #[derive(Debug, Default)]
-enum Next {
+enum NextRequest {
     #[default]
     Join,
     Sync(Vec<JoinedMember>),
@@ -27,7 +27,7 @@ pub(super) struct Model {
     pub(super) waiting: Option<Ticket>,
     classic: bool,
     instance: Option<String>,
-    next: Next,
+    next: NextRequest,
     /// The last assignment of KIP-848, until the consumer has revoked everything else.
     unreconciled: Option<Parts>,
     /// Whether the coordinator has answered a heartbeat that had all current fields.
@@ -68,9 +68,9 @@ impl Model {
             });
         }
         match &self.next {
-            Next::Join => Request::Join(join(member, self.instance.as_deref())),
-            Next::Heartbeat => heartbeat(member, *generation),
-            Next::Sync(members) => {
+            NextRequest::Join => Request::Join(join(member, self.instance.as_deref())),
+            NextRequest::Heartbeat => heartbeat(member, *generation),
+            NextRequest::Sync(members) => {
                 // Each assignment differs, so that a repeated generation shows as two owners.
                 let mut parts = all_parts(partitions);
                 rng.shuffle(&mut parts);
@@ -87,8 +87,8 @@ impl Model {
     /// The connection broke.
     pub(super) fn disconnect(&mut self) {
         (self.waiting, self.reported) = (None, false);
-        if matches!(self.next, Next::Sync(_)) {
-            self.next = Next::Join;
+        if matches!(self.next, NextRequest::Sync(_)) {
+            self.next = NextRequest::Join;
         }
     }
 
@@ -98,11 +98,11 @@ impl Model {
             (Code::NONE, Reply::Join(joined)) => {
                 self.claim =
                     Claim { member: joined.member_id, generation: joined.generation_id, owned: Parts::new() };
-                self.next = Next::Sync(joined.members);
+                self.next = NextRequest::Sync(joined.members);
             }
             (Code::NONE, Reply::Sync(synced)) => {
                 self.claim.owned = synced.assignment.chunks(2).map(|part| (part[0], part[1])).collect();
-                self.next = Next::Heartbeat;
+                self.next = NextRequest::Heartbeat;
             }
             (Code::NONE, Reply::Consumer(response)) => {
                 (self.claim.generation, self.reported) = (response.member_epoch, true);
@@ -114,12 +114,12 @@ impl Model {
             }
             (Code::NONE, _) => {}
             (Code::MEMBER_ID_REQUIRED, Reply::Join(joined)) => self.claim.member = joined.member_id,
-            (Code::REBALANCE_IN_PROGRESS | Code::ILLEGAL_GENERATION, _) => self.next = Next::Join,
+            (Code::REBALANCE_IN_PROGRESS | Code::ILLEGAL_GENERATION, _) => self.next = NextRequest::Join,
             // As in Kafka, a member is fenced if it starts on partitions whose withdrawal it has missed.
             (Code::UNKNOWN_MEMBER_ID | Code::UNRELEASED_INSTANCE_ID | Code::FENCED_MEMBER_EPOCH, _) => {
                 let member = if self.classic { String::new() } else { self.claim.member.clone() };
                 self.claim = Claim { member, ..Claim::default() };
-                (self.next, self.unreconciled, self.reported) = (Next::Join, None, false);
+                (self.next, self.unreconciled, self.reported) = (NextRequest::Join, None, false);
             }
             (_, reply) => panic!("a correct client got {reply:?}"),
         }

@@ -1,6 +1,6 @@
 //! Answers to commits and fetches of offsets.
 
-use stream::{Changed, Committed, GroupOffset, Partition, Refusal, limits::METADATA_BYTES_MAX};
+use stream::{ChangeResult, CommittedOffset, GroupOffset, Partition, Refusal, limits::METADATA_BYTES_MAX};
 
 use super::*;
 use crate::{
@@ -22,7 +22,7 @@ fn each_partition_of_a_commit_has_its_own_code() {
     let (commits, cleared) = verdicts.sort(&request, &topics(1, [4, 0, 0]));
     assert_eq!(cleared, [Partition::new("a", 2)]);
     let sent = commits.into_iter().map(|commit| commit.at).chain(cleared).collect();
-    verdicts.record(sent, Changed::Each(vec![Ok(()), Err(Refusal::NeedsTransaction), Ok(())])).unwrap();
+    verdicts.record(sent, ChangeResult::Each(vec![Ok(()), Err(Refusal::NeedsTransaction), Ok(())])).unwrap();
     let answered = answer(&request, |new| new.partition_index, &Ok(verdicts)).remove(0);
     assert_eq!(
         answered.map(|partition| partition.error_code).partitions,
@@ -39,7 +39,7 @@ fn each_partition_of_a_commit_has_its_own_code() {
 #[test]
 fn a_fetch_reports_no_offset_only_if_none_is_committed() {
     let stored = [(0, Some(5), false), (1, Some(6), true), (2, None, true)].map(|(index, next, staged)| {
-        let committed = next.map(|next| Committed { next, ..Default::default() });
+        let committed = next.map(|next| CommittedOffset { next, ..Default::default() });
         let (bounds, committed_ms, owner, attempts, lag, oldest_ms) = Default::default();
         let at = Partition::new("a", index);
         GroupOffset { at, bounds, committed, committed_ms, staged, owner, attempts, lag, oldest_ms }

@@ -1,8 +1,8 @@
 //! Restores a backup into another group: keys, leases, locks and idempotency keys are as they were.
 
 use keyspace::{
-    Command, Effect, Expect, IdempotencyKey, LeaseAnswer, LeaseCommand, LeaseQuery, LockWait, Once, Outcome,
-    Query, QueryAnswer, Restore, Terms, answer, apply, codec, entry, history,
+    Command, Effect, Expect, IdempotencyKey, IdempotencyTerms, LeaseAnswer, LeaseCommand, LeaseQuery,
+    LockWait, Outcome, Query, QueryAnswer, Restore, Terms, answer, apply, codec, entry, history,
     lease::{self, LeaseRecord},
     restore::{self, LeaseTime, RestoredLease, RestoredOnce, RestoredRow},
 };
@@ -38,7 +38,7 @@ fn steps() -> impl Strategy<Value = (Option<u8>, Command)> {
 }
 
 fn run(rows: &mut MemoryRows, group: GroupId, once: Option<u8>, command: &Command) -> Effect {
-    let once = once.map(|key| Once {
+    let once = once.map(|key| IdempotencyTerms {
         key: IdempotencyKey::new(vec![key]).unwrap(),
         elapsed_ms: 5,
         ttl_ms: 1_000_000,

@@ -5,14 +5,14 @@ use keyspace::{Command, Expect, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQu
 use super::{bytes, show};
 
 /// The request in a line of a script.
-pub enum Asked {
+pub enum ScriptRequest {
     Command(Command),
     Query(Query),
 }
 
-pub fn asked(words: &[&str]) -> Asked {
-    let command = |command| Asked::Command(Command::Lease(command));
-    let query = |query| Asked::Query(Query::Lease(query));
+pub fn asked(words: &[&str]) -> ScriptRequest {
+    let command = |command| ScriptRequest::Command(Command::Lease(command));
+    let query = |query| ScriptRequest::Query(Query::Lease(query));
     let number = |text: &str| text.parse::<u64>().unwrap();
     match *words {
         ["lease", "grant", id, ttl_ms] => {
@@ -33,7 +33,7 @@ pub fn asked(words: &[&str]) -> Asked {
         ["lease", "put", id, key, value] => {
             let (key, value) = (bytes(key), bytes(value));
             let lease = Some(id.parse().unwrap());
-            Asked::Command(Command::Put { key, value, expect: Expect::Anything, lease })
+            ScriptRequest::Command(Command::Put { key, value, expect: Expect::Anything, lease })
         }
         ["lease", "show", id] => query(LeaseQuery::Show { id: id.parse().unwrap() }),
         ["lease", "list", after, limit] => {

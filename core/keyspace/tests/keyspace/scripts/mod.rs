@@ -9,10 +9,10 @@ mod typed;
 
 use std::fmt::Write as _;
 
-use keyspace::history::{Events, Floor, NotReadable, Version, Wanted, count_records, events, floor};
+use keyspace::history::{Events, Floor, NotReadable, PageRequest, Version, count_records, events, floor};
 use keyspace::{
-    Command, Effect, Expect, Fence, IdempotencyKey, KeyRange, Once, Outcome, Query, QueryAnswer, Terms,
-    answer, apply, entry,
+    Command, Effect, Expect, Fence, IdempotencyKey, IdempotencyTerms, KeyRange, Outcome, Query, QueryAnswer,
+    Terms, answer, apply, entry,
 };
 use storage::{ReadRows, Row};
 use transactions::{show_txn, txn};
@@ -69,7 +69,7 @@ impl Machine {
                 let number = |text: &str| text.parse::<u64>().unwrap();
                 let (elapsed_ms, ttl_ms, keys_max) = (number(elapsed_ms), number(ttl_ms), number(keys_max));
                 match IdempotencyKey::new(bytes(key)) {
-                    Ok(key) => self.once(&Once { key, elapsed_ms, ttl_ms, keys_max }, command),
+                    Ok(key) => self.once(&IdempotencyTerms { key, elapsed_ms, ttl_ms, keys_max }, command),
                     Err(problem) => format!("{problem}\nnext step: {}", problem.next_step),
                 }
             }
@@ -81,11 +81,11 @@ impl Machine {
             }
             ["lease" | "lock", ..] => match leases::asked(&words) {
                 // No client can send this command.
-                leases::Asked::Command(expire) if words[1] == "expire" => {
+                leases::ScriptRequest::Command(expire) if words[1] == "expire" => {
                     self.apply(&entry::encode_entry(&Terms::default(), &expire))
                 }
-                leases::Asked::Command(command) => self.command(&command),
-                leases::Asked::Query(query) => self.query(&query),
+                leases::ScriptRequest::Command(command) => self.command(&command),
+                leases::ScriptRequest::Query(query) => self.query(&query),
             },
             ["entry", ref hex @ ..] => self.apply(&hex_bytes(hex)),
             ["get", key] => self.query(&Query::Get { key: bytes(key) }),
@@ -156,7 +156,7 @@ impl Machine {
         }
     }
 
-    fn once(&mut self, once: &Once, words: &[&str]) -> String {
+    fn once(&mut self, once: &IdempotencyTerms, words: &[&str]) -> String {
         let command = match *words {
             ["put", key, value, ref options @ ..] => {
                 Command::Put { key: bytes(key), value: bytes(value), expect: expect(options), lease: None }
@@ -230,7 +230,7 @@ impl Machine {
     fn events(&self, from: u64, options: &[&str]) -> String {
         let mut prefix = Vec::new();
         let mut wanted =
-            Wanted { range: &KeyRange::default(), prev: false, events_max: 100, bytes_max: 1 << 20 };
+            PageRequest { range: &KeyRange::default(), prev: false, events_max: 100, bytes_max: 1 << 20 };
         for option in options {
             match option.split_once('=') {
                 Some(("prefix", text)) => prefix = bytes(text),
@@ -242,7 +242,7 @@ impl Machine {
         }
         let range = keyspace::prefix_range(&prefix);
         let (revisions, next) =
-            match events(&self.rows, GROUP, from, Wanted { range: &range, ..wanted }).unwrap() {
+            match events(&self.rows, GROUP, from, PageRequest { range: &range, ..wanted }).unwrap() {
                 Events::Compacted(floor) => return format!("compacted: floor={}", floor.revision),
                 Events::Page { revisions, next } => (revisions, next),
             };

@@ -1,7 +1,7 @@
 //! Typed values in scripts.
 
 use keyspace::{Command, Expect, Query, ValueRow};
-use values::{Body, Kind, Operation, Part, Score, Shown};
+use values::{Body, Kind, Operation, Part, ReadResult, Score};
 
 pub fn kind(name: &str) -> Kind {
     *Kind::ALL.iter().find(|kind| kind.name() == name).expect("a kind of values")
@@ -72,7 +72,7 @@ pub fn show(row: Option<ValueRow>) -> String {
     };
     let text = |bytes: &[u8]| bytes.escape_ascii().to_string();
     let shown = match shown {
-        Shown::Value(value) => match value.body() {
+        ReadResult::Value(value) => match value.body() {
             Body::Register(_) | Body::Siblings(_) => "bytes".into(),
             Body::Counter(counter) => counter.get().to_string(),
             Body::Set(set) => set.members_from(b"").map(text).collect::<Vec<_>>().join(" "),

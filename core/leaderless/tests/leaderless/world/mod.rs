@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use leaderless::{Config, Input, Limits, Output, Refused, Replica, Reply, Request, Rows};
+use leaderless::{Config, Input, Limits, Output, Replica, Reply, Request, RequestError, Rows};
 use types::{NodeId, Now};
 use values::Kind;
 
@@ -114,7 +114,7 @@ pub struct World {
     pub messages: VecDeque<(usize, usize, Vec<u8>)>,
     /// Whether a disk was ever lost.
     pub lost_disk: bool,
-    pub replies: BTreeMap<u64, Result<Reply, Refused>>,
+    pub replies: BTreeMap<u64, Result<Reply, RequestError>>,
     requests: u64,
 }
 

@@ -19,12 +19,12 @@ mod replacement;
 use std::collections::{BTreeMap, BTreeSet};
 
 use storage::{OwnDisk, PeerRecords};
-use types::{KnownStart, NodeId, Starts, disk::Contradiction, versions};
+use types::{KnownStart, NodeId, StartHistory, disk::Contradiction, versions};
 use wire::{Hello, Introduction};
 
-pub use crate::api::standing::Standing;
+pub use crate::api::participation::Participation;
 pub use mismatch::Mismatch;
-pub use replacement::{GroupReport, REFUSED_MS_MIN, Replacement, Report, Seen, Unmet};
+pub use replacement::{DiskKnowledge, GroupReport, REFUSED_MS_MIN, Replacement, ReplacementError, Report};
 
 /// One peer's disk, as this node knows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -94,7 +94,7 @@ impl Roster {
     }
 
     /// Checks that a disk's history of starts includes the remembered start.
-    fn check(&self, starts: &Starts, known: &KnownStart) -> Result<(), Contradiction> {
+    fn check(&self, starts: &StartHistory, known: &KnownStart) -> Result<(), Contradiction> {
         match starts.check(known) {
             Err(Contradiction::OtherDisk)
                 if types::has_bug!(self.planted == Some(raft_group::Planted::OtherDiskAccepted)) =>
@@ -206,18 +206,18 @@ impl Roster {
     }
 
     /// This node's knowledge of a peer whose disk is to be replaced.
-    pub fn seen(&self, now_ms: u64, peer: NodeId) -> Seen {
+    pub fn seen(&self, now_ms: u64, peer: NodeId) -> DiskKnowledge {
         let Some(PeerDisk { known, mismatch, said, .. }) = self.peers.get(&peer) else {
-            return Seen::Nothing;
+            return DiskKnowledge::Nothing;
         };
         match (mismatch, said) {
-            (Some((Mismatch::Members { .. }, _)), _) => Seen::OtherMembers,
-            (Some((_, since_ms)), Some(said)) => Seen::Refused {
+            (Some((Mismatch::Members { .. }, _)), _) => DiskKnowledge::OtherMembers,
+            (Some((_, since_ms)), Some(said)) => DiskKnowledge::Refused {
                 start: said.starts.last(),
                 is_new: said.is_new,
                 for_ms: now_ms.saturating_sub(*since_ms),
             },
-            (_, _) => known.map_or(Seen::Nothing, Seen::Accepted),
+            (_, _) => known.map_or(DiskKnowledge::Nothing, DiskKnowledge::Accepted),
         }
     }
 
@@ -236,15 +236,15 @@ impl Roster {
     }
 
     /// Whether this node takes part.
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> Participation {
         if !self.records.refused_by.is_empty() {
-            Standing::Refused
+            Participation::Refused
         } else if self.is_new()
             && !types::has_bug!(self.planted == Some(raft_group::Planted::EmptyVotesAtOnce))
         {
-            Standing::Waiting
+            Participation::Waiting
         } else {
-            Standing::Member
+            Participation::Member
         }
     }
 
@@ -254,7 +254,7 @@ impl Roster {
     }
 
     /// This node's starts on its disk.
-    pub fn starts(&self) -> &Starts {
+    pub fn starts(&self) -> &StartHistory {
         &self.own.starts
     }
 

@@ -18,7 +18,7 @@ pub const REFUSED_MS_MIN: u64 = 1_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// Knowledge of that member.
-    pub peer: Seen,
+    pub peer: DiskKnowledge,
     /// Its replicas of groups with a leader.
     pub groups: Vec<GroupReport>,
     /// Number of the last run in which the member decided all its Paxos registers anew.
@@ -28,7 +28,7 @@ pub struct Report {
 /// One member's knowledge of the disk that is to be accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Seen {
+pub enum DiskKnowledge {
     /// No message came from the member since this node started, or since the connection was lost.
     Nothing,
     /// The disk is accepted.
@@ -63,7 +63,7 @@ pub struct GroupReport {
 
 /// The condition that is not met. Nothing was changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unmet {
+pub enum ReplacementError {
     /// There is no such member.
     #[error("node {0} is not a member of this cluster")]
     NoMember(NodeId),
@@ -134,11 +134,11 @@ pub enum Unmet {
 pub struct Replacement {
     node: NodeId,
     start: KnownStart,
-    groups: BTreeMap<GroupId, Needed>,
+    groups: BTreeMap<GroupId, CatchUpTarget>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Needed {
+struct CatchUpTarget {
     term: u64,
     leader: NodeId,
     index: u64,
@@ -159,26 +159,29 @@ impl Replacement {
         node: NodeId,
         members: &[NodeId],
         reports: &BTreeMap<NodeId, Report>,
-    ) -> Result<Replacement, Unmet> {
+    ) -> Result<Replacement, ReplacementError> {
         if !members.contains(&node) {
-            return Err(Unmet::NoMember(node));
+            return Err(ReplacementError::NoMember(node));
         }
         let others = members.iter().copied().filter(|member| *member != node);
         let reports: Vec<(NodeId, &Report)> = others
-            .map(|member| reports.get(&member).map(|report| (member, report)).ok_or(Unmet::Silent(member)))
+            .map(|member| {
+                reports.get(&member).map(|report| (member, report)).ok_or(ReplacementError::Silent(member))
+            })
             .collect::<Result<_, _>>()?;
         let start = refused_start(node, &reports)?;
         let mut groups = BTreeMap::new();
         for id in reports.iter().flat_map(|(_, report)| &report.groups).map(|group| group.group) {
             let replicas: Option<Vec<&GroupReport>> =
                 reports.iter().map(|(_, report)| report.group(id)).collect();
-            let replicas = replicas.ok_or(Unmet::NoLeader { group: id })?;
+            let replicas = replicas.ok_or(ReplacementError::NoLeader { group: id })?;
             let (term, leader) = (replicas[0].term, replicas[0].leader);
             let agree = replicas.iter().all(|replica| (replica.term, replica.leader) == (term, leader));
-            let leader =
-                leader.filter(|leader| agree && *leader != node).ok_or(Unmet::NoLeader { group: id })?;
+            let leader = leader
+                .filter(|leader| agree && *leader != node)
+                .ok_or(ReplacementError::NoLeader { group: id })?;
             let index = replicas.iter().map(|replica| replica.commit_index.max(replica.acknowledged)).max();
-            groups.insert(id, Needed { term, leader, index: index.unwrap_or(0) });
+            groups.insert(id, CatchUpTarget { term, leader, index: index.unwrap_or(0) });
         }
         Ok(Replacement { node, start, groups })
     }
@@ -187,22 +190,26 @@ impl Replacement {
     ///
     /// # Errors
     /// The first condition that is not met; it may be met in a moment.
-    pub fn check(&self, members: &[NodeId], reports: &BTreeMap<NodeId, Report>) -> Result<(), Unmet> {
+    pub fn check(
+        &self,
+        members: &[NodeId],
+        reports: &BTreeMap<NodeId, Report>,
+    ) -> Result<(), ReplacementError> {
         let now = Replacement::begin(self.node, members, reports)?;
         if now.start != self.start {
-            return Err(Unmet::Restarting(self.node));
+            return Err(ReplacementError::Restarting(self.node));
         }
         for (group, needed) in &self.groups {
             // A missing group belonged to a keyspace that was deleted.
             let Some(found) = now.groups.get(group) else { continue };
             if (found.term, found.leader) != (needed.term, needed.leader) {
-                return Err(Unmet::NoLeader { group: *group });
+                return Err(ReplacementError::NoLeader { group: *group });
             }
             for (node, report) in reports.iter().filter(|(node, _)| **node != self.node) {
                 let commit_index = report.group(*group).map_or(0, |replica| replica.commit_index);
                 if commit_index < needed.index {
                     let (node, group, needed) = (*node, *group, needed.index);
-                    return Err(Unmet::Lags { node, group, commit_index, needed });
+                    return Err(ReplacementError::Lags { node, group, commit_index, needed });
                 }
             }
         }
@@ -217,27 +224,27 @@ impl Replacement {
 
 /// The one start on an empty disk that all other members have refused for long enough. Members that already accept it,
 /// because an earlier attempt was interrupted, need not refuse it.
-fn refused_start(node: NodeId, reports: &[(NodeId, &Report)]) -> Result<KnownStart, Unmet> {
+fn refused_start(node: NodeId, reports: &[(NodeId, &Report)]) -> Result<KnownStart, ReplacementError> {
     let mut found = None;
     let mut refused = false;
     for (by, report) in reports {
         let start = match report.peer {
-            Seen::Nothing => return Err(Unmet::NotHeard { node, by: *by }),
-            Seen::OtherMembers => return Err(Unmet::OtherMembers(node)),
-            Seen::Refused { is_new: false, .. } => return Err(Unmet::HasData(node)),
-            Seen::Refused { for_ms, .. } if for_ms < REFUSED_MS_MIN => {
-                return Err(Unmet::TooSoon { node, for_ms });
+            DiskKnowledge::Nothing => return Err(ReplacementError::NotHeard { node, by: *by }),
+            DiskKnowledge::OtherMembers => return Err(ReplacementError::OtherMembers(node)),
+            DiskKnowledge::Refused { is_new: false, .. } => return Err(ReplacementError::HasData(node)),
+            DiskKnowledge::Refused { for_ms, .. } if for_ms < REFUSED_MS_MIN => {
+                return Err(ReplacementError::TooSoon { node, for_ms });
             }
-            Seen::Refused { start, .. } => {
+            DiskKnowledge::Refused { start, .. } => {
                 refused = true;
                 start
             }
-            Seen::Accepted(start) => start,
+            DiskKnowledge::Accepted(start) => start,
         };
         if found.is_some_and(|found| found != start) {
-            return Err(Unmet::Restarting(node));
+            return Err(ReplacementError::Restarting(node));
         }
         found = Some(start);
     }
-    found.filter(|_| refused).ok_or(Unmet::NotRefused(node))
+    found.filter(|_| refused).ok_or(ReplacementError::NotRefused(node))
 }

@@ -39,7 +39,7 @@ type Hashes = BTreeMap<NodeId, u128>;
 
 /// The last comparison of a group's replicas, as one node knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Compared {
+pub struct ComparisonResult {
     /// Log index after which the states were compared.
     pub index: u64,
     /// Time since the result came, in milliseconds.
@@ -54,7 +54,7 @@ pub struct Compared {
 
 /// One replica's part in the comparisons of its group.
 #[derive(Debug, Default)]
-pub(crate) struct Comparing {
+pub(crate) struct ComparisonState {
     /// The index after which this replica must send its hash, and the node that requested it.
     asked: Option<(u64, NodeId)>,
     /// Index and hash that this replica sent last.
@@ -77,7 +77,7 @@ pub(crate) struct Comparing {
     ordered: bool,
 }
 
-impl Comparing {
+impl ComparisonState {
     /// The index at which the replica was found to differ. While it is set, the replica is not read.
     pub fn differs(&self) -> Option<u64> {
         self.differs
@@ -130,11 +130,11 @@ fn decode(bytes: &[u8]) -> Option<Hashes> {
 
 impl RaftGroups {
     /// The last comparison of a group.
-    pub fn compared(&self, now: Now, config: &NodeConfig, group: GroupId) -> Option<Compared> {
+    pub fn compared(&self, now: Now, config: &NodeConfig, group: GroupId) -> Option<ComparisonResult> {
         let (index, at_ms, hashes) = self.groups.get(group)?.comparing.result.as_ref()?;
         let right = majority(hashes, config.members.len());
         let differs = |(_, hash): &(&NodeId, &u128)| right.is_some_and(|right| **hash != right);
-        Some(Compared {
+        Some(ComparisonResult {
             index: *index,
             age_ms: now.mono_ms.saturating_sub(*at_ms),
             nodes: hashes.keys().copied().collect(),

@@ -10,7 +10,7 @@ use crate::{
     api::Fatal,
     engine::{Effect, Host},
     problems,
-    raft::{Asked, Next, RaftGroups, group::Group},
+    raft::{NextStep, RaftGroups, RoutedRequest, group::Group},
 };
 
 impl RaftGroups {
@@ -143,21 +143,21 @@ impl RaftGroups {
         host: &mut Host<'_>,
         id: u64,
         group_id: GroupId,
-        asked: &Asked,
-    ) -> Next {
+        asked: &RoutedRequest,
+    ) -> NextStep {
         let group = &self.groups[group_id];
         let leader = group.raft.leader().filter(|leader| *leader != host.config.node);
         let silent_ms = group.no_leader_ms(host.now);
         match leader {
             leader if asked.from_peer => host.refuse(id, problems::not_leader(leader)),
             Some(leader) if !group.leader_down && host.peers.seems_there(host.now, leader) => {
-                return Next::Forward(leader);
+                return NextStep::Forward(leader);
             }
             _ if silent_ms.is_some_and(|silent_ms| silent_ms >= host.config.timing.no_quorum_after_ms) => {
                 host.refuse(id, problems::replica_differs(&group.name, host.config.node));
             }
             _ => {}
         }
-        Next::Done
+        NextStep::Done
     }
 }

@@ -24,11 +24,11 @@ const GRACE_MS: u64 = 1_000;
 pub(crate) struct BoundOfGroup {
     /// Time at which this node last heard of another leader, by its wall clock; 0 if it has not since it started.
     heard_wall_ms: u64,
-    led: Option<Led>,
+    led: Option<LeaderTenure>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Led {
+struct LeaderTenure {
     term: u64,
     since_ms: u64,
     elected_wall_ms: u64,
@@ -46,7 +46,7 @@ impl BoundOfGroup {
 
     /// This node was elected; the first entry of its term is at `opened`.
     pub fn elected(&mut self, now: Now, term: u64, opened: u64) {
-        self.led = Some(Led {
+        self.led = Some(LeaderTenure {
             term,
             since_ms: now.mono_ms,
             elected_wall_ms: now.wall_ms,
@@ -62,7 +62,8 @@ impl RaftGroups {
     /// tick.
     pub(crate) fn bound_lost(&mut self, host: &mut Host<'_>) {
         let due = |group: &Group| {
-            let leads = |led: &Led| group.raft.role() == Role::Leader && group.raft.term() == led.term;
+            let leads =
+                |led: &LeaderTenure| group.raft.role() == Role::Leader && group.raft.term() == led.term;
             let led = group.lost.bound.led.filter(|led| !led.done && group.early.open).filter(leads)?;
             let is_late = host.now.mono_ms >= led.since_ms + GRACE_MS;
             (is_late && group.id != GroupId::META && group.lost.reporting.is_none())
@@ -87,7 +88,7 @@ impl RaftGroups {
                 }
                 (false, true) => continue,
             };
-            let now_led = Led { listed: true, done: matches!(change, TxnOp::Delete { .. }), ..led };
+            let now_led = LeaderTenure { listed: true, done: matches!(change, TxnOp::Delete { .. }), ..led };
             group.lost.bound.led = Some(now_led);
             let txn = Txn { then: vec![change], ..Txn::default() };
             change_list(host, Origin::LostBound { group: id }, txn);

@@ -1,7 +1,7 @@
 //! Outcomes of the writes on the list: the meta group's leader decides each once its replica of the write's group has
 //! applied its index.
 
-use keyspace::{Compare, Keys, Relation, Target, TermOf, Txn, TxnOp};
+use keyspace::{Compare, Keys, Relation, Target, TermLookup, Txn, TxnOp};
 use storage::{ReadRows, Store};
 use types::{GroupId, Role};
 
@@ -88,17 +88,17 @@ impl RaftGroups {
         let applied = host.store.state(write.group).applied_index.min(write.index);
         let reached = applied == write.index;
         Ok(match keyspace::term_of(host.store, write.group, applied)? {
-            TermOf::Term(term) if term > write.term => {
+            TermLookup::Term(term) if term > write.term => {
                 types::mark!("listed_write_is_lost");
                 Some(decided())
             }
-            TermOf::Term(term) if reached && term == write.term => {
+            TermLookup::Term(term) if reached && term == write.term => {
                 types::mark!("listed_write_was_kept");
                 Some(TxnOp::delete(Keys::One(key)))
             }
             // The term is no longer known. Keep the write listed rather than forget it.
-            TermOf::Term(_) | TermOf::Unknown if reached => Some(decided()),
-            TermOf::Term(_) | TermOf::Unknown => None,
+            TermLookup::Term(_) | TermLookup::Unknown if reached => Some(decided()),
+            TermLookup::Term(_) | TermLookup::Unknown => None,
         })
     }
 

@@ -36,7 +36,7 @@ use crate::{
     request::{Origin, Submission},
 };
 
-pub use crate::api::lost_writes::{LostAnswer, LostBound, LostItem, LostMore, LostOp, LostWrite};
+pub use crate::api::lost_writes::{LostAnswer, LostBound, LostItem, LostOp, LostWrite, UnlistedLosses};
 pub use records::LOST_WRITES_MAX;
 
 /// Timeout of a report to the meta group, in milliseconds; then it is made again.
@@ -68,7 +68,7 @@ impl LostOfGroup {
 
 /// Summary of the list of lost writes.
 #[derive(Debug, Default)]
-pub(crate) struct Lost {
+pub(crate) struct LostSummary {
     /// The meta group changed since the list was last checked.
     pub dirty: bool,
     /// Writes on the list, as of the last check.

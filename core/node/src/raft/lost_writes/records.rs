@@ -9,7 +9,7 @@ use keyspace::{KeyRange, prefix_range};
 use prost::Message;
 use types::{GroupId, NodeId};
 
-use crate::api::lost_writes::{LostBound, LostItem, LostMore, LostWrite};
+use crate::api::lost_writes::{LostBound, LostItem, LostWrite, UnlistedLosses};
 
 const LOST: &[u8] = b"lost/";
 const BOUND: &[u8] = b"lost-bound/";
@@ -129,7 +129,7 @@ impl LostBound {
     }
 }
 
-impl LostMore {
+impl UnlistedLosses {
     pub(crate) fn row_key(&self) -> Vec<u8> {
         [MORE, &[self.group.0, self.term, self.leader.0].map(u64::to_be_bytes).concat()].concat()
     }
@@ -176,7 +176,13 @@ impl LostItem {
         let [group, term, leader] = numbers(key.strip_prefix(MORE)?)?;
         let row = MoreRow::decode(value).ok()?;
         let (group, leader) = (GroupId(group), NodeId(leader));
-        Some(LostItem::More(LostMore { group, keyspace: row.keyspace, term, leader, writes: row.writes }))
+        Some(LostItem::More(UnlistedLosses {
+            group,
+            keyspace: row.keyspace,
+            term,
+            leader,
+            writes: row.writes,
+        }))
     }
 
     /// Name for acknowledging the item: `write-`, `bound-` or `more-`, then the numbers of its row.
@@ -233,8 +239,13 @@ mod tests {
             since_wall_ms: 1,
             elected_wall_ms: 2,
         };
-        let more =
-            LostMore { group: GroupId(64), keyspace: "fast".into(), term: 3, leader: NodeId(2), writes: 9 };
+        let more = UnlistedLosses {
+            group: GroupId(64),
+            keyspace: "fast".into(),
+            term: 3,
+            leader: NodeId(2),
+            writes: 9,
+        };
         let rows = [
             (write.row_key(), write.row_value(), LostItem::Write(write)),
             (bound.row_key(), bound.row_value(), LostItem::Bound(bound)),

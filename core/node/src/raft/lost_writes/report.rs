@@ -10,7 +10,7 @@ use wire::message::RaftMessage;
 
 use super::{change_list, records::LOST_WRITES_MAX};
 use crate::{
-    api::lost_writes::{LostMore, LostWrite},
+    api::lost_writes::{LostWrite, UnlistedLosses},
     engine::Host,
     raft::{RaftGroups, group::Group},
     request::Origin,
@@ -123,7 +123,7 @@ fn one_by_one(doomed: &[LostWrite]) -> Report {
 fn count(doomed: &[LostWrite]) -> Report {
     let Some(first) = doomed.first() else { return Report::default() };
     let same: Vec<&LostWrite> = doomed.iter().filter(|write| write.term == first.term).collect();
-    let more = LostMore {
+    let more = UnlistedLosses {
         group: first.group,
         keyspace: first.keyspace.clone(),
         term: first.term,

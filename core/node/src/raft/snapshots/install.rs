@@ -7,15 +7,15 @@ use wire::{
     message::{RaftKind, RaftMessage, SnapshotAck, SnapshotChunk},
 };
 
-use super::transfer::{ChunkStep, Ended, Receiving};
+use super::transfer::{ChunkStep, IncomingSnapshot, TransferResult};
 use crate::{
     api::{Fatal, NodeEvent, Output},
     engine::{Effect, Host},
     problems,
     raft::{
         RaftGroups,
-        group::{Group, Installing},
-        streams::copies::Wanted,
+        group::{Group, Installation},
+        streams::copies::MissingBlocks,
     },
 };
 
@@ -48,8 +48,8 @@ impl RaftGroups {
         Ok(())
     }
 
-    pub(in crate::raft) fn report_ended(&mut self, ended: impl IntoIterator<Item = Ended>) {
-        for Ended { group, to, ok } in ended {
+    pub(in crate::raft) fn report_ended(&mut self, ended: impl IntoIterator<Item = TransferResult>) {
+        for TransferResult { group, to, ok } in ended {
             if let Some(group) = self.groups.get_mut(group) {
                 group.raft.report_snapshot(to, ok);
             }
@@ -88,7 +88,7 @@ impl RaftGroups {
             // The chunk is from a deposed leader: the engine would not accept it.
             return Ok(());
         }
-        match Receiving::step(group.receiving.as_ref(), host.now.mono_ms, from, &chunk) {
+        match IncomingSnapshot::step(group.receiving.as_ref(), host.now.mono_ms, from, &chunk) {
             ChunkStep::Ignore => return Ok(()),
             ChunkStep::Repeat(next) => {
                 if let Some(copying) =
@@ -111,13 +111,13 @@ impl RaftGroups {
                     Err(error) => return self.refuse_snapshot(host, id, from, transfer, error),
                 };
                 let heard_ms = host.now.mono_ms;
-                group.receiving = Some(Receiving {
+                group.receiving = Some(IncomingSnapshot {
                     from,
                     transfer,
                     next: 0,
                     heard_ms,
                     staging,
-                    blocks: Wanted::from(from),
+                    blocks: MissingBlocks::from(from),
                     announce: None,
                 });
             }
@@ -160,7 +160,7 @@ impl RaftGroups {
             return Ok(());
         };
         let Some(announce) = receiving.announce.take() else { return Ok(()) };
-        let Receiving { from, transfer, next, .. } = *receiving;
+        let IncomingSnapshot { from, transfer, next, .. } = *receiving;
         if self.list_before_snapshot(host, id) {
             types::mark!("snapshot_waits_for_lost_list");
             let group = self.groups.get_mut(id).expect("the caller found it");
@@ -192,7 +192,7 @@ impl RaftGroups {
         error: StoreError,
     ) -> Result<(), Fatal> {
         let group = self.groups.get_mut(id).expect("the caller found it");
-        let Some(Receiving { from, transfer, .. }) = group.receiving else { return Ok(()) };
+        let Some(IncomingSnapshot { from, transfer, .. }) = group.receiving else { return Ok(()) };
         group.abandon_snapshot()?;
         self.refuse_snapshot(host, id, from, transfer, error)
     }
@@ -234,8 +234,8 @@ impl RaftGroups {
                 self.refuse(host, id, problems::replaced_by_snapshot());
             }
         }
-        let Receiving { from, transfer, next, staging, .. } = receiving;
-        group.installing = Some(Installing { position, from, transfer, last: next - 1, held: Vec::new() });
+        let IncomingSnapshot { from, transfer, next, staging, .. } = receiving;
+        group.installing = Some(Installation { position, from, transfer, last: next - 1, held: Vec::new() });
         let job = host.store.begin_install(group.id, staging, position)?;
         host.effects.push(Effect::Output(Output::Install(Box::new(job))));
         Ok(())

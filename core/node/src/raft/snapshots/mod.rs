@@ -10,4 +10,4 @@
 mod install;
 mod transfer;
 
-pub(crate) use transfer::{Receiving, Sending};
+pub(crate) use transfer::{IncomingSnapshot, OutgoingSnapshots};

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use storage::{SnapshotReader, Staging, StoreError};
+use storage::{SnapshotReader, StagedSnapshot, StoreError};
 use types::{GroupId, NodeId};
 use wire::message::{PeerBody, RaftMessage, SnapshotAck, SnapshotChunk};
 
-use crate::raft::streams::copies::Wanted;
+use crate::raft::streams::copies::MissingBlocks;
 
 /// Chunks in flight per transfer: bounds memory, and hides a round trip.
 const WINDOW_CHUNKS: usize = 4;
@@ -20,7 +20,7 @@ const GIVE_UP_AFTER_MS: u64 = 10_000;
 
 /// Snapshots that this node sends.
 #[derive(Debug, Default)]
-pub(crate) struct Sending {
+pub(crate) struct OutgoingSnapshots {
     transfers: BTreeMap<(GroupId, NodeId), Transfer>,
     last_transfer: u64,
 }
@@ -39,16 +39,16 @@ struct Transfer {
 
 /// Result of a transfer, for the consensus engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ended {
+pub(crate) struct TransferResult {
     pub group: GroupId,
     pub to: NodeId,
     pub ok: bool,
 }
 
-impl Sending {
+impl OutgoingSnapshots {
     /// `first_transfer` must be higher after every restart, so that old acknowledgements match no transfer.
-    pub(crate) fn new(first_transfer: u64) -> Sending {
-        Sending { transfers: BTreeMap::new(), last_transfer: first_transfer }
+    pub(crate) fn new(first_transfer: u64) -> OutgoingSnapshots {
+        OutgoingSnapshots { transfers: BTreeMap::new(), last_transfer: first_transfer }
     }
 
     pub(crate) fn start(
@@ -81,7 +81,7 @@ impl Sending {
         group: GroupId,
         from: NodeId,
         ack: SnapshotAck,
-    ) -> Result<(Vec<PeerBody>, Option<Ended>), StoreError> {
+    ) -> Result<(Vec<PeerBody>, Option<TransferResult>), StoreError> {
         let key = (group, from);
         let Some(transfer) = self.transfers.get_mut(&key).filter(|transfer| transfer.id == ack.transfer)
         else {
@@ -89,7 +89,7 @@ impl Sending {
         };
         if ack.done || ack.failed {
             self.transfers.remove(&key);
-            return Ok((Vec::new(), Some(Ended { group, to: from, ok: ack.done })));
+            return Ok((Vec::new(), Some(TransferResult { group, to: from, ok: ack.done })));
         }
         transfer.heard_ms = now_ms;
         transfer.repeated_ms = now_ms;
@@ -100,13 +100,13 @@ impl Sending {
     }
 
     /// Repeats unacknowledged chunks, and gives up on receivers that stay silent.
-    pub(crate) fn on_tick(&mut self, now_ms: u64) -> (Vec<(GroupId, NodeId, PeerBody)>, Vec<Ended>) {
+    pub(crate) fn on_tick(&mut self, now_ms: u64) -> (Vec<(GroupId, NodeId, PeerBody)>, Vec<TransferResult>) {
         let mut sends = Vec::new();
         let mut ended = Vec::new();
         for (&(group, to), transfer) in &mut self.transfers {
             if now_ms >= transfer.heard_ms + GIVE_UP_AFTER_MS {
                 types::mark!("snapshot_given_up");
-                ended.push(Ended { group, to, ok: false });
+                ended.push(TransferResult { group, to, ok: false });
             } else if now_ms >= transfer.repeated_ms + REPEAT_AFTER_MS {
                 types::mark!("snapshot_chunks_repeated");
                 transfer.repeated_ms = now_ms;
@@ -121,12 +121,12 @@ impl Sending {
     }
 
     /// Drops the transfers that `doomed` picks, and returns how they ended.
-    pub(crate) fn drop_where(&mut self, doomed: impl Fn(GroupId, NodeId) -> bool) -> Vec<Ended> {
+    pub(crate) fn drop_where(&mut self, doomed: impl Fn(GroupId, NodeId) -> bool) -> Vec<TransferResult> {
         let keys: Vec<_> = self.transfers.keys().copied().filter(|(group, to)| doomed(*group, *to)).collect();
         keys.into_iter()
             .map(|(group, to)| {
                 self.transfers.remove(&(group, to));
-                Ended { group, to, ok: false }
+                TransferResult { group, to, ok: false }
             })
             .collect()
     }
@@ -159,14 +159,14 @@ impl Transfer {
 
 /// A snapshot that this node receives for one group.
 #[derive(Debug)]
-pub(crate) struct Receiving {
+pub(crate) struct IncomingSnapshot {
     pub from: NodeId,
     pub transfer: u64,
     pub next: u64,
     pub heard_ms: u64,
-    pub staging: Staging,
+    pub staging: StagedSnapshot,
     /// Blocks of the staged rows that this replica lacks.
-    pub blocks: Wanted,
+    pub blocks: MissingBlocks,
     /// The announcement, from the last chunk until all blocks are here.
     pub announce: Option<RaftMessage>,
 }
@@ -184,7 +184,7 @@ pub(crate) enum ChunkStep {
     Ignore,
 }
 
-impl Receiving {
+impl IncomingSnapshot {
     /// Whether the sender has been silent for so long that the staged chunks are worth nothing.
     pub(crate) fn is_stale(&self, now_ms: u64) -> bool {
         now_ms >= self.heard_ms + GIVE_UP_AFTER_MS
@@ -192,12 +192,12 @@ impl Receiving {
 
     /// Decides what to do with a chunk of a leader that is not deposed.
     pub(crate) fn step(
-        current: Option<&Receiving>,
+        current: Option<&IncomingSnapshot>,
         now_ms: u64,
         from: NodeId,
         chunk: &SnapshotChunk,
     ) -> ChunkStep {
-        let silent = |receiving: &Receiving| now_ms >= receiving.heard_ms + GIVE_WAY_AFTER_MS;
+        let silent = |receiving: &IncomingSnapshot| now_ms >= receiving.heard_ms + GIVE_WAY_AFTER_MS;
         match current {
             Some(receiving) if receiving.from == from && receiving.transfer == chunk.transfer => {
                 if chunk.number == receiving.next && !receiving.blocks.is_full() {

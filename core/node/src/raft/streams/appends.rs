@@ -6,7 +6,7 @@ use stream::{Change, Purpose};
 use types::{GroupId, Now, Role};
 
 use crate::{
-    api::{Op, room::Room},
+    api::{Op, space_level::SpaceLevel},
     engine::Host,
     raft::{RaftGroups, group::Group},
     request::streams::streams_of,
@@ -87,10 +87,10 @@ impl RaftGroups {
             _ => *ticks = Ticks { proposed: None, is_checked: true },
         }
         let has_room =
-            host.room() >= Room::Freeing && !host.is_memory_full() && !is_tail_full(host, group.id);
+            host.room() >= SpaceLevel::Freeing && !host.is_memory_full() && !is_tail_full(host, group.id);
         // At wall time 0 no delayed record is due.
         let (change, now) = match host.room() {
-            Room::Everything => (Change::Tick, host.now),
+            SpaceLevel::Everything => (Change::Tick, host.now),
             _ => (Change::Expire, Now { wall_ms: 0, ..host.now }),
         };
         if has_room && stream::wants_tick(host.store, group.id, term, now)? {

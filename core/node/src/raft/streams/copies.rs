@@ -35,9 +35,9 @@ const BLOCK_BYTES_MAX: u32 = 6 * 1024 * 1024;
 
 /// Blocks that this replica needs.
 #[derive(Debug, Default)]
-pub(crate) struct Wanted {
+pub(crate) struct MissingBlocks {
     queued: BTreeSet<Block>,
-    requested: BTreeMap<Block, Requested>,
+    requested: BTreeMap<Block, BlockRequest>,
     /// The peer to ask first: the last that has sent a block.
     source: Option<NodeId>,
     /// The sender of the snapshot that the blocks belong to.
@@ -45,7 +45,7 @@ pub(crate) struct Wanted {
 }
 
 #[derive(Debug, Default)]
-struct Requested {
+struct BlockRequest {
     peer: Option<NodeId>,
     tries: usize,
     again_ms: u64,
@@ -53,9 +53,9 @@ struct Requested {
     sender_lacks: bool,
 }
 
-impl Wanted {
-    pub fn from(source: NodeId) -> Wanted {
-        Wanted { source: Some(source), sender: Some(source), ..Wanted::default() }
+impl MissingBlocks {
+    pub fn from(source: NodeId) -> MissingBlocks {
+        MissingBlocks { source: Some(source), sender: Some(source), ..MissingBlocks::default() }
     }
 
     /// Adds a block. Returns whether it was not wanted yet.
@@ -79,7 +79,7 @@ impl Wanted {
             let Some(block) = (bytes < IN_FLIGHT.1).then(|| self.queued.pop_first()).flatten() else { break };
             bytes += u64::from(block.bytes);
             if !host.store.segments().adopt(group, block) {
-                self.requested.insert(block, Requested::default());
+                self.requested.insert(block, BlockRequest::default());
             }
         }
         let (config, now_ms, mut continues) = (host.config, host.now.mono_ms, true);
@@ -99,8 +99,12 @@ impl Wanted {
             }
             let next = requested.peer.map_or(self.source, |last| config.peers().find(|peer| *peer > last));
             let peer = next.or(config.peers().next());
-            *requested =
-                Requested { peer, tries: requested.tries + 1, again_ms: now_ms + SILENCE_MS, ..*requested };
+            *requested = BlockRequest {
+                peer,
+                tries: requested.tries + 1,
+                again_ms: now_ms + SILENCE_MS,
+                ..*requested
+            };
             if let Some(peer) = peer {
                 let Block { file, position, bytes, checksum } = *block;
                 host.send(

@@ -11,23 +11,23 @@ use crate::{
     engine::{Host, ReceiptFacts},
     problems,
     raft::{
-        Asked, Next, RaftGroups,
+        NextStep, RaftGroups, RoutedRequest,
         group::Group,
-        requests::{Stage, Taken},
+        requests::{ActiveRequest, Stage},
     },
 };
 
 /// The waiting fetches of a group. An append costs only the fetches of its partition.
 #[derive(Debug, Default)]
 pub(super) struct Fetches {
-    waiting: BTreeMap<u64, Waiting>,
+    waiting: BTreeMap<u64, BlockedFetch>,
     by_time: BTreeSet<(u64, u64)>,
     by_partition: BTreeSet<((u64, u32), u64)>,
     by_index: BTreeSet<(u64, u64)>,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct BlockedFetch {
     /// End of the wait for records.
     until_ms: u64,
     /// The fetch is tried again at this time, on a change of these partitions, or when this index is applied.
@@ -41,7 +41,7 @@ impl Fetches {
         self.waiting.is_empty()
     }
 
-    fn insert(&mut self, id: u64, waiting: Waiting) {
+    fn insert(&mut self, id: u64, waiting: BlockedFetch) {
         self.by_time.insert((waiting.look_ms, id));
         self.by_partition.extend(waiting.partitions.iter().map(|partition| (*partition, id)));
         self.by_index.extend(waiting.index.map(|index| (index, id)));
@@ -72,8 +72,8 @@ impl Fetches {
 impl Group {
     /// Makes all fetches due again, since a snapshot has replaced the state.
     pub(in crate::raft) fn wake_fetches(&mut self) {
-        for (id, Waiting { until_ms, .. }) in std::mem::take(&mut self.streams.fetches).waiting {
-            self.streams.fetches.insert(id, Waiting { until_ms, ..Waiting::default() });
+        for (id, BlockedFetch { until_ms, .. }) in std::mem::take(&mut self.streams.fetches).waiting {
+            self.streams.fetches.insert(id, BlockedFetch { until_ms, ..BlockedFetch::default() });
         }
     }
 }
@@ -85,24 +85,26 @@ impl RaftGroups {
         host: &mut Host<'_>,
         group: GroupId,
         id: u64,
-        asked: &Asked,
+        asked: &RoutedRequest,
         wait_ms: u64,
-    ) -> Next {
+    ) -> NextStep {
         let fetches = &mut self.groups.get_mut(group).expect("a keyspace's group runs").streams.fetches;
         if fetches.waiting.len() >= FETCHES_WAITING_MAX {
             host.refuse(id, problems::overloaded("fetches waiting for records", FETCHES_WAITING_MAX));
-            return Next::Done;
+            return NextStep::Done;
         }
         let left_ms = asked.deadline_ms.saturating_sub(host.late_ms());
-        fetches
-            .insert(id, Waiting { until_ms: host.now.mono_ms + wait_ms.min(left_ms), ..Waiting::default() });
+        fetches.insert(
+            id,
+            BlockedFetch { until_ms: host.now.mono_ms + wait_ms.min(left_ms), ..BlockedFetch::default() },
+        );
         let (request, deadline_ms) = (asked.request.clone(), asked.deadline_ms);
         self.requests.insert(
             host.config.lane_of(group),
             id,
-            Taken { request, deadline_ms, stage: Stage::Fetching },
+            ActiveRequest { request, deadline_ms, stage: Stage::Fetching },
         );
-        Next::Kept
+        NextStep::Kept
     }
 
     /// Answers the fetches that have their records, or have waited long enough.
@@ -130,8 +132,8 @@ impl RaftGroups {
         group: &Group,
         id: u64,
         until_ms: u64,
-    ) -> Result<Option<Waiting>, StoreError> {
-        let Some(Taken { request, deadline_ms, .. }) = self.requests.get(id) else { return Ok(None) };
+    ) -> Result<Option<BlockedFetch>, StoreError> {
+        let Some(ActiveRequest { request, deadline_ms, .. }) = self.requests.get(id) else { return Ok(None) };
         let Op::Fetch(fetch) = &request.op else { unreachable!("only fetches wait here") };
         if group.differs().is_some() {
             self.refuse(host, id, problems::replica_differs(&group.name, host.config.node));
@@ -139,16 +141,16 @@ impl RaftGroups {
         }
         let (now_ms, state, seen) =
             (host.now.mono_ms, host.store.state(group.id), request.options.session.seen(group.id));
-        let waiting = Waiting { until_ms, look_ms: until_ms, ..Waiting::default() };
+        let waiting = BlockedFetch { until_ms, look_ms: until_ms, ..BlockedFetch::default() };
         if seen > state.applied_index {
-            return Ok(Some(Waiting { look_ms: *deadline_ms, index: Some(seen), ..waiting }));
+            return Ok(Some(BlockedFetch { look_ms: *deadline_ms, index: Some(seen), ..waiting }));
         }
         let located = stream::locate(host.store, group.id, fetch)?;
         if now_ms < until_ms && !located.ends_wait(fetch.min_bytes) {
             // A fetch that already has some records is retried once per tick, not after each small append.
             return Ok(Some(match located.bytes() {
-                0 => Waiting { partitions: located.partitions(), ..waiting },
-                _ => Waiting { look_ms: until_ms.min(now_ms + host.config.timing.tick_ms), ..waiting },
+                0 => BlockedFetch { partitions: located.partitions(), ..waiting },
+                _ => BlockedFetch { look_ms: until_ms.min(now_ms + host.config.timing.tick_ms), ..waiting },
             }));
         }
         let acks = Acks { required: 0, got: 0, of: host.config.nodes(), durable: 0 };

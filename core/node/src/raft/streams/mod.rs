@@ -17,7 +17,7 @@ pub mod pace;
 pub(crate) struct Streams {
     ticks: appends::Ticks,
     fetches: fetches::Fetches,
-    repairs: copies::Wanted,
+    repairs: copies::MissingBlocks,
 }
 
 impl Streams {

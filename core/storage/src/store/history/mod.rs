@@ -67,13 +67,13 @@ impl Run {
 
 /// A run of versions in the table [`RUNS`]. Invariant: it has rows.
 #[derive(Clone, Copy, Debug)]
-struct Listed {
+struct RunEntry {
     number: u64,
     rows: u64,
 }
 
 /// Encodes a group's runs, the oldest first.
-fn encode_runs(group: GroupId, runs: &[Listed]) -> Vec<u8> {
+fn encode_runs(group: GroupId, runs: &[RunEntry]) -> Vec<u8> {
     let mut bytes: Vec<u8> =
         runs.iter().flat_map(|run| [run.number, run.rows]).flat_map(u64::to_le_bytes).collect();
     bytes.extend_from_slice(&checksum(&group.0.to_be_bytes(), &bytes).to_le_bytes());
@@ -81,10 +81,10 @@ fn encode_runs(group: GroupId, runs: &[Listed]) -> Vec<u8> {
 }
 
 /// The reverse of [`encode_runs`].
-fn decode_runs(group: GroupId, bytes: &[u8]) -> Result<Vec<Listed>, StoreError> {
+fn decode_runs(group: GroupId, bytes: &[u8]) -> Result<Vec<RunEntry>, StoreError> {
     let (runs, stored) = bytes.as_chunks::<16>();
     if checksum(&group.0.to_be_bytes(), runs.as_flattened()).to_le_bytes() != stored {
         return Err(corrupt(format!("runs of group {group}: their checksum does not match")));
     }
-    Ok(runs.iter().map(|run| Listed { number: u64_at(run, 0), rows: u64_at(run, 8) }).collect())
+    Ok(runs.iter().map(|run| RunEntry { number: u64_at(run, 0), rows: u64_at(run, 8) }).collect())
 }

@@ -5,7 +5,9 @@ use std::{collections::BTreeMap, ops::Bound};
 use redb::{Range, ReadOnlyTable, ReadTransaction, ReadableTable};
 use types::{GroupId, limits::RESERVED_KEY_PREFIX};
 
-use super::{BLOCKS, EVENT, Listed, RUN_BYTES, RUNS, Run, VERSION, block::Reader, decode_runs, is_event_key};
+use super::{
+    BLOCKS, EVENT, RUN_BYTES, RUNS, Run, RunEntry, VERSION, block::Reader, decode_runs, is_event_key,
+};
 use crate::{
     StoreError,
     store::{engine::engine_error, format::Head},
@@ -14,7 +16,7 @@ use crate::{
 /// The packed history of all groups, in one read transaction.
 pub(in crate::store) struct Packed {
     blocks: ReadOnlyTable<&'static [u8], &'static [u8]>,
-    runs: BTreeMap<GroupId, Vec<Listed>>,
+    runs: BTreeMap<GroupId, Vec<RunEntry>>,
 }
 
 impl Packed {
@@ -90,7 +92,7 @@ impl Packed {
         self.runs(group).len()
     }
 
-    fn runs(&self, group: GroupId) -> &[Listed] {
+    fn runs(&self, group: GroupId) -> &[RunEntry] {
         self.runs.get(&group).map_or(&[], Vec::as_slice)
     }
 

@@ -6,7 +6,7 @@ use redb::{ReadableTable, Table, WriteTransaction};
 use types::GroupId;
 
 use super::{
-    BLOCKS, Listed, RUNS, Run,
+    BLOCKS, RUNS, Run, RunEntry,
     block::{Block, Builder, Reader},
     decode_runs, encode_runs, is_event_key,
     read::next_block,
@@ -90,7 +90,7 @@ impl<'txn> Packer<'txn> {
         }
         let mut runs = self.listed(group)?;
         let complete = run_rows_min.max(runs.iter().map(|run| run.rows).sum::<u64>() / RUN_PART);
-        let mut open = runs.pop_if(|run| run.rows < complete).unwrap_or_else(|| Listed {
+        let mut open = runs.pop_if(|run| run.rows < complete).unwrap_or_else(|| RunEntry {
             number: revision.max(runs.last().map_or(0, |run| run.number) + 1),
             rows: 0,
         });
@@ -201,12 +201,12 @@ impl<'txn> Packer<'txn> {
         Ok(())
     }
 
-    fn listed(&self, group: GroupId) -> Result<Vec<Listed>, StoreError> {
+    fn listed(&self, group: GroupId) -> Result<Vec<RunEntry>, StoreError> {
         let listed = self.runs.get(group.0).map_err(engine_error)?;
         listed.map_or(Ok(Vec::new()), |listed| decode_runs(group, listed.value()))
     }
 
-    fn list(&mut self, group: GroupId, runs: &[Listed]) -> Result<(), StoreError> {
+    fn list(&mut self, group: GroupId, runs: &[RunEntry]) -> Result<(), StoreError> {
         match runs {
             [] => self.runs.remove(group.0),
             _ => self.runs.insert(group.0, encode_runs(group, runs).as_slice()),
@@ -222,12 +222,12 @@ pub(in crate::store) struct Appender<'txn> {
     group: GroupId,
     events: Builder,
     versions: Builder,
-    run: Listed,
+    run: RunEntry,
 }
 
 impl<'txn> Appender<'txn> {
     pub fn new(packer: Packer<'txn>, group: GroupId) -> Appender<'txn> {
-        let run = Listed { number: 1, rows: 0 };
+        let run = RunEntry { number: 1, rows: 0 };
         let (events, versions) =
             (Builder::new(Run::events(group)), Builder::new(Run { group, number: run.number }));
         Appender { packer, group, events, versions, run }

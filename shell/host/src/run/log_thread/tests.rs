@@ -20,7 +20,7 @@ const SEGMENT_BYTES: u64 = 64 * 1024;
 /// Time limit of a test that would otherwise wait forever.
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-fn open(files: &MemFiles) -> (Wal, storage::wal::Recovered) {
+fn open(files: &MemFiles) -> (Wal, storage::wal::RecoveredWal) {
     let identity = Identity { cluster: ClusterId([7; 16]), node: NodeId(0) };
     let options = WalOptions { segment_bytes: SEGMENT_BYTES, entry_reserve_bytes: 8 * 1024, boot_nonce: 1 };
     Wal::open(Arc::new(files.clone()), &identity, options).unwrap()

@@ -17,8 +17,8 @@ use std::{
 };
 
 use node::{
-    Input, Mismatch, Standing,
-    roster::{PeerDisk, Replacement, Report, Unmet},
+    Input, Mismatch,
+    roster::{PeerDisk, Replacement, ReplacementError, Report},
 };
 use tokio::{
     sync::{OnceCell, Semaphore, oneshot},
@@ -152,9 +152,9 @@ impl Members {
         self.disks.read(|roster| MemberState {
             node: self.node,
             state: match roster.standing() {
-                Standing::Member => Participation::Active,
-                Standing::Waiting => Participation::Waiting,
-                Standing::Refused => Participation::Refused,
+                node::Participation::Member => Participation::Active,
+                node::Participation::Waiting => Participation::Waiting,
+                node::Participation::Refused => Participation::Refused,
             },
             reason: roster.refusal(),
             disk: Some(roster.starts().disk()),
@@ -226,7 +226,7 @@ impl Members {
         let deadline = Instant::now() + LAG_TIMEOUT;
         loop {
             match begun.check(&self.members, &self.reports(node).await) {
-                Err(Unmet::Lags { .. }) if Instant::now() < deadline => sleep(LOOK_EVERY).await,
+                Err(ReplacementError::Lags { .. }) if Instant::now() < deadline => sleep(LOOK_EVERY).await,
                 checked => return checked.map_err(unmet),
             }
         }
@@ -359,13 +359,16 @@ impl Members {
     }
 }
 
-fn ignore_lag(unmet: Unmet) -> Result<(), Unmet> {
-    if matches!(unmet, Unmet::Lags { .. }) { Ok(()) } else { Err(unmet) }
+fn ignore_lag(unmet: ReplacementError) -> Result<(), ReplacementError> {
+    if matches!(unmet, ReplacementError::Lags { .. }) { Ok(()) } else { Err(unmet) }
 }
 
 /// Error for a condition that is not met. It suggests a retry if the condition can change by itself.
-fn unmet(unmet: Unmet) -> Problem {
-    let passes = matches!(unmet, Unmet::TooSoon { .. } | Unmet::Lags { .. } | Unmet::NoLeader { .. });
+fn unmet(unmet: ReplacementError) -> Problem {
+    let passes = matches!(
+        unmet,
+        ReplacementError::TooSoon { .. } | ReplacementError::Lags { .. } | ReplacementError::NoLeader { .. }
+    );
     Problem {
         code: if passes { ErrorCode::Unavailable } else { ErrorCode::Conflict },
         ..refused(

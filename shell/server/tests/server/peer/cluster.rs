@@ -27,7 +27,7 @@ use tokio::{
     time::timeout,
 };
 use tokio_rustls::{TlsConnector, client::TlsStream};
-use types::{ClusterId, DiskId, NodeId, Starts};
+use types::{ClusterId, DiskId, NodeId, StartHistory};
 use wire::{
     Features, Hello, PeerBody, PeerMessage,
     message::{Forward, RaftMessage, WireEntry},
@@ -111,7 +111,7 @@ pub fn timeouts() -> PeerTimeouts {
 fn disks(node: u64) -> Arc<Disks> {
     static STARTS: AtomicU64 = AtomicU64::new(1);
     let count = STARTS.fetch_add(1, Ordering::Relaxed);
-    let starts = Starts::new(DiskId([node as u8; 16]), count, vec![count]).unwrap();
+    let starts = StartHistory::new(DiskId([node as u8; 16]), count, vec![count]).unwrap();
     let own = OwnDisk { starts, members: Vec::new() };
     let roster = Roster::new(NodeId(node), own, None, None, true, false);
     Arc::new(Disks::new(Arc::new(MemFiles::new()), roster, Box::new(|_| {})))

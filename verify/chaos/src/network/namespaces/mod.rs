@@ -27,8 +27,8 @@ use std::{
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::net::TcpSocket;
 
-use super::{Place, Way};
-use shape::Shaping;
+use super::{DirectionState, Place};
+use shape::ShapingSupport;
 use tools::{RunningTool, find, ip, remove};
 
 /// Last part of the clients' address. Nodes have addresses from 10.77.0.1 on, and there are fewer nodes than this
@@ -42,7 +42,7 @@ const ETCD_PORT: u16 = 7_402;
 
 /// The namespace in which a socket is created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Whose {
+pub enum SocketNamespace {
     /// The namespace of a node or of the clients, whose links can be disturbed.
     Of(Place),
     /// A namespace for observing the nodes, whose links are never disturbed.
@@ -54,7 +54,7 @@ pub enum Whose {
 pub struct Namespaces {
     prefix: String,
     nodes: usize,
-    shaping: Shaping,
+    shaping: ShapingSupport,
     state: Mutex<State>,
 }
 
@@ -84,16 +84,17 @@ impl Namespaces {
         find("nft", "nftables")?;
         assert!(nodes < usize::from(CLIENTS), "more nodes than addresses");
         let prefix = format!("quorate-chaos-{}-{}-", id(), MADE.fetch_add(1, Ordering::Relaxed));
-        let mut made = Namespaces { prefix, nodes, shaping: Shaping::none(), state: Mutex::default() };
+        let mut made = Namespaces { prefix, nodes, shaping: ShapingSupport::none(), state: Mutex::default() };
         // If this fails, the value is dropped, which removes the namespaces created so far.
         made.begin()?;
-        made.shaping = Shaping::probe(&made.name(Whose::Looking));
+        made.shaping = ShapingSupport::probe(&made.name(SocketNamespace::Looking));
         Ok(made)
     }
 
     fn begin(&self) -> Result<(), String> {
         let switch = format!("{}switch", self.prefix);
-        let all: Vec<Whose> = self.places().map(Whose::Of).chain([Whose::Looking]).collect();
+        let all: Vec<SocketNamespace> =
+            self.places().map(SocketNamespace::Of).chain([SocketNamespace::Looking]).collect();
         for name in [switch.clone()].into_iter().chain(all.iter().map(|whose| self.name(*whose))) {
             ip(&["netns", "add", &name], "")?;
             self.state.lock().unwrap_or_else(PoisonError::into_inner).made.push(name);
@@ -111,7 +112,8 @@ impl Namespaces {
             ip(&["-n", &self.name(whose), "-batch", "-"], &orders)?;
         }
         for place in self.places() {
-            RunningTool::start(&self.name(Whose::Of(place)), "nft", &["-f", "-"], rules::BEGIN)?.end()?;
+            RunningTool::start(&self.name(SocketNamespace::Of(place)), "nft", &["-f", "-"], rules::BEGIN)?
+                .end()?;
         }
         Ok(())
     }
@@ -121,12 +123,12 @@ impl Namespaces {
     }
 
     /// Returns the name of a namespace, for `ip netns exec`.
-    pub fn name(&self, whose: Whose) -> String {
+    pub fn name(&self, whose: SocketNamespace) -> String {
         let prefix = &self.prefix;
         match whose {
-            Whose::Of(Place::Node(node)) => format!("{prefix}node-{node}"),
-            Whose::Of(Place::Clients) => format!("{prefix}clients"),
-            Whose::Looking => format!("{prefix}looking"),
+            SocketNamespace::Of(Place::Node(node)) => format!("{prefix}node-{node}"),
+            SocketNamespace::Of(Place::Clients) => format!("{prefix}clients"),
+            SocketNamespace::Looking => format!("{prefix}looking"),
         }
     }
 
@@ -134,7 +136,8 @@ impl Namespaces {
     /// separate.
     pub fn addresses(&self) -> [Vec<SocketAddr>; 3] {
         let all = |port| {
-            let address = |node| SocketAddr::new(IpAddr::V4(address(Whose::Of(Place::Node(node)))), port);
+            let address =
+                |node| SocketAddr::new(IpAddr::V4(address(SocketNamespace::Of(Place::Node(node)))), port);
             (0..self.nodes).map(address).collect()
         };
         [HTTP_PORT, PEER_PORT, ETCD_PORT].map(all)
@@ -155,7 +158,7 @@ impl Namespaces {
     ///
     /// # Errors
     /// If the namespace was removed, or no file descriptor is free.
-    pub fn socket(&self, whose: Whose) -> io::Result<TcpSocket> {
+    pub fn socket(&self, whose: SocketNamespace) -> io::Result<TcpSocket> {
         let namespace = File::open(PathBuf::from("/run/netns").join(self.name(whose)))?;
         let there = move || {
             move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?;
@@ -168,19 +171,19 @@ impl Namespaces {
     ///
     /// # Errors
     /// If a tool fails.
-    pub fn renew(&self, way: impl Fn(Place, Place) -> Way) -> Result<(), String> {
+    pub fn renew(&self, way: impl Fn(Place, Place) -> DirectionState) -> Result<(), String> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if state.made.is_empty() {
             return Ok(());
         }
-        let address = |place| address(Whose::Of(place));
+        let address = |place| address(SocketNamespace::Of(place));
         let mut running = Vec::new();
         for place in self.places() {
             let others = self.places().filter(|other| *other != place);
             let heard = others.clone().map(|other| (address(other), way(other, place)));
             let said = others.map(|other| (address(other), way(place, other)));
             let (rules, shape) = (rules::of(heard), shape::of(said));
-            let name = self.name(Whose::Of(place));
+            let name = self.name(SocketNamespace::Of(place));
             if state.rules.get(&place).map_or(rules::NONE, String::as_str) != rules {
                 running.push(RunningTool::start(&name, "nft", &["-f", "-"], &rules)?);
                 state.rules.insert(place, rules);
@@ -214,11 +217,11 @@ impl Drop for Namespaces {
     }
 }
 
-fn address(whose: Whose) -> Ipv4Addr {
+fn address(whose: SocketNamespace) -> Ipv4Addr {
     let last = match whose {
-        Whose::Of(Place::Node(node)) => u8::try_from(node + 1).expect("fewer nodes than addresses"),
-        Whose::Of(Place::Clients) => CLIENTS,
-        Whose::Looking => LOOKING,
+        SocketNamespace::Of(Place::Node(node)) => u8::try_from(node + 1).expect("fewer nodes than addresses"),
+        SocketNamespace::Of(Place::Clients) => CLIENTS,
+        SocketNamespace::Looking => LOOKING,
     };
     Ipv4Addr::new(10, 77, 0, last)
 }

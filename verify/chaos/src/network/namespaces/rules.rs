@@ -2,7 +2,7 @@
 
 use std::{fmt::Write as _, net::Ipv4Addr};
 
-use super::super::Way;
+use super::super::DirectionState;
 
 /// Creates the table of rules, which drops nothing at first.
 pub const BEGIN: &str =
@@ -11,7 +11,7 @@ pub const BEGIN: &str =
 pub const NONE: &str = "flush chain ip chaos heard\n";
 
 /// Returns one transaction of rules for the packets from each of these addresses.
-pub fn of(heard: impl Iterator<Item = (Ipv4Addr, Way)>) -> String {
+pub fn of(heard: impl Iterator<Item = (Ipv4Addr, DirectionState)>) -> String {
     let mut rules = NONE.to_owned();
     for (from, way) in heard {
         let rule = format!("add rule ip chaos heard ip saddr {from}");
@@ -37,9 +37,10 @@ mod tests {
     #[test]
     fn silence_is_a_drop_and_a_whole_link_has_no_rule() {
         let peer = |last| Ipv4Addr::new(10, 77, 0, last);
-        let silent = Way { silent: true, refused: true, ..Way::default() };
-        let lossy = Way { lost_per_mille: 20, ..Way::default() };
-        let rules = of([(peer(1), silent), (peer(2), Way::default()), (peer(3), lossy)].into_iter());
+        let silent = DirectionState { silent: true, refused: true, ..DirectionState::default() };
+        let lossy = DirectionState { lost_per_mille: 20, ..DirectionState::default() };
+        let rules =
+            of([(peer(1), silent), (peer(2), DirectionState::default()), (peer(3), lossy)].into_iter());
         let expected = "flush chain ip chaos heard\n\
             add rule ip chaos heard ip saddr 10.77.0.1 drop\n\
             add rule ip chaos heard ip saddr 10.77.0.3 numgen random mod 1000 < 20 drop\n";

@@ -3,7 +3,7 @@
 
 use std::{fmt::Write as _, net::Ipv4Addr};
 
-use super::{super::Way, tools::RunningTool};
+use super::{super::DirectionState, tools::RunningTool};
 
 /// Removes all delays and limits.
 pub const END: &str = "qdisc del dev eth0 root\n";
@@ -11,7 +11,7 @@ pub const END: &str = "qdisc del dev eth0 root\n";
 const NO_LIMIT: &str = "100gbit";
 
 /// Returns the commands that shape packets to each of these addresses; empty if none are shaped.
-pub fn of(said: impl Iterator<Item = (Ipv4Addr, Way)>) -> String {
+pub fn of(said: impl Iterator<Item = (Ipv4Addr, DirectionState)>) -> String {
     let mut orders = String::new();
     // Class 1 is the root.
     for ((to, way), class) in said.zip(2..) {
@@ -51,22 +51,22 @@ pub fn of(said: impl Iterator<Item = (Ipv4Addr, Way)>) -> String {
 
 /// The kinds of traffic shaping that this kernel supports.
 #[derive(Debug, Default)]
-pub struct Shaping {
+pub struct ShapingSupport {
     /// Reason why delays are impossible; `None` if they are possible.
     pub no_delay: Option<String>,
     /// Reason why limits are impossible; `None` if they are possible.
     pub no_rate: Option<String>,
 }
 
-impl Shaping {
+impl ShapingSupport {
     /// Returns the state before the probe: nothing is supported.
-    pub fn none() -> Shaping {
+    pub fn none() -> ShapingSupport {
         let why = || Some("not tried yet".to_owned());
-        Shaping { no_delay: why(), no_rate: why() }
+        ShapingSupport { no_delay: why(), no_rate: why() }
     }
 
     /// Tests traffic shaping in a namespace without traffic.
-    pub fn probe(namespace: &str) -> Shaping {
+    pub fn probe(namespace: &str) -> ShapingSupport {
         let one = |way| of([(Ipv4Addr::new(10, 77, 0, 1), way)].into_iter());
         let tried = |orders: String| {
             let begun =
@@ -76,15 +76,15 @@ impl Shaping {
             begun.err().map(|words| said_of(&words).to_owned())
         };
         let ms = std::time::Duration::from_millis;
-        let narrow = one(Way { bytes_per_s: 65_536, ..Way::default() });
-        let late = one(Way { delay: ms(10), jitter: ms(5), ..Way::default() });
+        let narrow = one(DirectionState { bytes_per_s: 65_536, ..DirectionState::default() });
+        let late = one(DirectionState { delay: ms(10), jitter: ms(5), ..DirectionState::default() });
         let no_rate = tried(narrow).map(|words| format!("this kernel or its `tc` has no htb: {words}"));
         let no_delay = no_rate.clone().or_else(|| {
             tried(late).map(|words| {
                 format!("this kernel has no netem (CONFIG_NET_SCH_NETEM); --network proxy does it: {words}")
             })
         });
-        Shaping { no_delay, no_rate }
+        ShapingSupport { no_delay, no_rate }
     }
 }
 
@@ -103,10 +103,13 @@ mod tests {
     #[test]
     fn each_address_has_a_class_and_what_passes_at_once_has_none() {
         let peer = |last| Ipv4Addr::new(10, 77, 0, last);
-        let late =
-            Way { delay: Duration::from_millis(20), jitter: Duration::from_millis(10), ..Way::default() };
-        let slow = Way { bytes_per_s: 16 * 1024, ..Way::default() };
-        let orders = of([(peer(1), Way::default()), (peer(2), late), (peer(3), slow)].into_iter());
+        let late = DirectionState {
+            delay: Duration::from_millis(20),
+            jitter: Duration::from_millis(10),
+            ..DirectionState::default()
+        };
+        let slow = DirectionState { bytes_per_s: 16 * 1024, ..DirectionState::default() };
+        let orders = of([(peer(1), DirectionState::default()), (peer(2), late), (peer(3), slow)].into_iter());
         let expected = "qdisc add dev eth0 root handle 1: htb\n\
             class add dev eth0 parent 1: classid 1:3 htb rate 100gbit burst 64kb cburst 64kb quantum 60000\n\
             qdisc add dev eth0 parent 1:3 handle 30: netem limit 10000 delay 25000us 5000us\n\
@@ -114,6 +117,6 @@ mod tests {
             class add dev eth0 parent 1: classid 1:4 htb rate 131072bit burst 64kb cburst 64kb quantum 60000\n\
             filter add dev eth0 parent 1: protocol ip u32 match ip dst 10.77.0.3/32 classid 1:4\n";
         assert_eq!(orders, expected);
-        assert_eq!(of([(peer(1), Way::default())].into_iter()), "");
+        assert_eq!(of([(peer(1), DirectionState::default())].into_iter()), "");
     }
 }

@@ -10,8 +10,8 @@ use tokio::{
 
 use super::*;
 
-const A: Whose = Whose::Of(Place::Node(0));
-const B: Whose = Whose::Of(Place::Node(1));
+const A: SocketNamespace = SocketNamespace::Of(Place::Node(0));
+const B: SocketNamespace = SocketNamespace::Of(Place::Node(1));
 /// Time in which a packet that is not lost arrives, even on a busy machine.
 const SOON: Duration = Duration::from_secs(20);
 
@@ -37,8 +37,11 @@ async fn pair(namespaces: &Namespaces) -> (TcpStream, TcpStream) {
     (near.expect("connected"), accepted.expect("accepted").0)
 }
 
-fn cut(from: usize, to: usize) -> impl Fn(Place, Place) -> Way {
-    move |a, b| Way { silent: (a, b) == (Place::Node(from), Place::Node(to)), ..Way::default() }
+fn cut(from: usize, to: usize) -> impl Fn(Place, Place) -> DirectionState {
+    move |a, b| DirectionState {
+        silent: (a, b) == (Place::Node(from), Place::Node(to)),
+        ..DirectionState::default()
+    }
 }
 
 #[tokio::test]
@@ -50,7 +53,7 @@ async fn a_cut_loses_what_is_said_without_a_sound_and_what_was_lost_comes_when_i
     let mut heard = [0; 5];
     let silence = timeout(Duration::from_millis(600), far.read_exact(&mut heard)).await;
     assert!(silence.is_err(), "what was cut was heard: {heard:?}");
-    namespaces.renew(|_, _| Way::default()).expect("healed");
+    namespaces.renew(|_, _| DirectionState::default()).expect("healed");
     timeout(SOON, far.read_exact(&mut heard)).await.expect("soon").expect("the connection is whole");
     assert_eq!(&heard, b"heard");
 }
@@ -59,7 +62,7 @@ async fn a_cut_loses_what_is_said_without_a_sound_and_what_was_lost_comes_when_i
 async fn a_link_that_refuses_ends_connections() {
     let Some(namespaces) = made() else { return };
     let (mut near, _far) = pair(&namespaces).await;
-    namespaces.renew(|_, _| Way { refused: true, ..Way::default() }).expect("refused");
+    namespaces.renew(|_, _| DirectionState { refused: true, ..DirectionState::default() }).expect("refused");
     near.write_all(b"anybody?").await.expect("it is not known yet");
     let error = timeout(SOON, near.read_u8()).await.expect("soon").expect_err("the connection is gone");
     assert_eq!(error.kind(), io::ErrorKind::ConnectionReset);
@@ -73,7 +76,9 @@ async fn a_narrow_link_is_slow_if_the_kernel_has_it() {
         return;
     }
     let (mut near, mut far) = pair(&namespaces).await;
-    namespaces.renew(|_, _| Way { bytes_per_s: 64 * 1024, ..Way::default() }).expect("narrow");
+    namespaces
+        .renew(|_, _| DirectionState { bytes_per_s: 64 * 1024, ..DirectionState::default() })
+        .expect("narrow");
     let began = tokio::time::Instant::now();
     let said = vec![7; 128 * 1024];
     let length = said.len();

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use crate::delivery::groups::{covered, twice};
 use crate::delivery::polls::found;
 use crate::delivery::view::{Assign, Commit, Log, View};
-use crate::delivery::{Of, Semantics};
-use crate::ledger::Found;
+use crate::delivery::{LogEntry, Semantics};
+use crate::ledger::Finding;
 
 /// Evidence that a group had a committed offset at some moment during an operation.
 struct Position<'a> {
     offset: u64,
-    during: &'a Of,
+    during: &'a LogEntry,
 }
 
 /// Returns the known positions of each group, in the order in which they became known.
@@ -29,13 +29,13 @@ fn positions<'a>(view: &View<'a>, log: &Log<'a>) -> BTreeMap<&'a str, Vec<Positi
 }
 
 /// Returns the operation by which a commit takes effect; `None` in a transaction without an acknowledged commit.
-fn decision<'a>(view: &View<'a>, commit: &Commit<'a>) -> Option<&'a Of> {
+fn decision<'a>(view: &View<'a>, commit: &Commit<'a>) -> Option<&'a LogEntry> {
     commit.transaction.map_or(Some(commit.entry), |name| view.transactions.get(name)?.committed)
 }
 
 /// With at-most-once delivery no record reaches a group twice. Otherwise each record reaches the group before an
 /// offset above it is committed.
-pub fn all(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
+pub fn all(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Finding> {
     let reset_to = |group: &str| {
         let resets = log.commits.iter().filter(|commit| commit.backwards && commit.entry.possible());
         resets.filter(|reset| reset.group == group).map(|reset| reset.offset).max()
@@ -57,7 +57,7 @@ fn skipped(
     group: &str,
     mut from: u64,
     positions: &[Position<'_>],
-) -> Option<Found> {
+) -> Option<Finding> {
     let mut delivered_at = BTreeMap::new();
     for poll in log.polls_of(group) {
         for (offset, _) in poll.messages {
@@ -85,7 +85,7 @@ fn skipped(
 }
 
 /// A group moves a record to the dead letters only once.
-pub fn dead_twice(name: &str, log: &Log<'_>) -> Option<Found> {
+pub fn dead_twice(name: &str, log: &Log<'_>) -> Option<Finding> {
     let ((group, value), notes) = log.dead_letters.iter().find(|(_, notes)| notes.len() > 1)?;
     found(
         "duplicate",
@@ -95,7 +95,7 @@ pub fn dead_twice(name: &str, log: &Log<'_>) -> Option<Found> {
 }
 
 /// Checks every committed offset that the store reported.
-pub fn forward(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
+pub fn forward(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Finding> {
     let positions = positions(view, log);
     log.assigns.iter().find_map(|assign| {
         let Assign { entry, group, offset, end } = *assign;
@@ -140,7 +140,7 @@ pub fn is_known_below(log: &Log<'_>, offset: u64) -> bool {
 }
 
 /// The total of a group's effects is that of the records below its committed offset.
-pub fn effects(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
+pub fn effects(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Finding> {
     log.sums.iter().filter(|sum| is_known_below(log, sum.offset)).find_map(|sum| {
         let values = log.at.range(..sum.offset).map(|(_, (value, _))| *value);
         let processed = values.filter(|value| !log.dead_letters.contains_key(&(sum.group, *value)));

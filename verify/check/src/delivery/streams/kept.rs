@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use crate::delivery::groups::{covered, within};
 use crate::delivery::polls::found;
 use crate::delivery::view::{Log, Message, Poll, View};
-use crate::ledger::Found;
+use crate::ledger::Finding;
 
-pub fn check(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
+pub fn check(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Finding> {
     let wrong = |poll| removed_early(view, name, log, poll).or_else(|| resurrected(name, log, poll));
     log.polls.iter().find_map(wrong).or_else(|| never_read(view, name, log))
 }
@@ -25,7 +25,7 @@ pub fn final_read<'a>(view: &View<'_>, log: &'a Log<'a>) -> Option<&'a Poll<'a>>
 }
 
 /// A record that a poll reports as removed must have been trimmed, consumed, or kept for its retention.
-fn removed_early(view: &View<'_>, name: &str, log: &Log<'_>, poll: &Poll<'_>) -> Option<Found> {
+fn removed_early(view: &View<'_>, name: &str, log: &Log<'_>, poll: &Poll<'_>) -> Option<Finding> {
     let answered = poll.entry.ok().filter(|_| !poll.compacted.is_empty())?;
     let trims = log.trims.iter().filter(|(trim, _)| trim.possible() && trim.invoked < answered);
     let committed = |group: &String| {
@@ -54,7 +54,7 @@ fn removed_early(view: &View<'_>, name: &str, log: &Log<'_>, poll: &Poll<'_>) ->
 }
 
 /// Compaction may remove a key's last tombstone only after the key's earlier records.
-fn resurrected(name: &str, log: &Log<'_>, poll: &Poll<'_>) -> Option<Found> {
+fn resurrected(name: &str, log: &Log<'_>, poll: &Poll<'_>) -> Option<Finding> {
     let key_of = |value: &String| log.messages.get(value.as_str())?.key();
     let last_read: BTreeMap<_, _> =
         poll.messages.iter().filter_map(|(offset, value)| Some((key_of(value)?, (*offset, value)))).collect();
@@ -67,7 +67,7 @@ fn resurrected(name: &str, log: &Log<'_>, poll: &Poll<'_>) -> Option<Found> {
 }
 
 /// A record that was acknowledged without an offset must be somewhere, unless the log has removed records.
-fn never_read(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
+fn never_read(view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Finding> {
     let last = final_read(view, log).filter(|_| log.removed_below() == 0 && !log.compacts)?;
     let is_unread = |(_, message): &(_, &Message<'_>)| message.offsets.is_empty();
     log.messages.iter().filter(is_unread).find_map(|(value, message)| {

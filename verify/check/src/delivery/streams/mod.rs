@@ -7,7 +7,7 @@ mod kept;
 use super::view::{Log, View};
 use super::{DeliveryHistory, order, polls};
 use crate::checkers::CheckResult;
-use crate::ledger::Found;
+use crate::ledger::Finding;
 
 /// A guarantee of streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl StreamRule {
         }
     }
 
-    fn violation(self, view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Found> {
+    fn violation(self, view: &View<'_>, name: &str, log: &Log<'_>) -> Option<Finding> {
         let polls = || log.polls.iter();
         let missing = |anomaly| {
             polls()

@@ -46,7 +46,7 @@ const KEYS: [&str; 4] = ["w", "x", "y", "z"];
 type Token = [usize; GROUPS];
 
 /// Number of known entries in the group of each key.
-type Known = BTreeMap<&'static str, usize>;
+type KnownEntries = BTreeMap<&'static str, usize>;
 
 #[derive(Clone)]
 struct Entry {
@@ -57,7 +57,7 @@ struct Entry {
     /// All causes of the entry, including itself.
     causes: BTreeSet<(usize, usize)>,
     /// Entries that the session had seen in its own responses before.
-    known: Known,
+    known: KnownEntries,
     /// Time at which the entry took effect.
     executed_us: u64,
     /// Time at which the entry was acknowledged.
@@ -68,13 +68,13 @@ struct Entry {
 struct Session {
     token: Token,
     causes: BTreeSet<(usize, usize)>,
-    known: Known,
+    known: KnownEntries,
     /// Entries known to the writers of the values that the session has read.
-    adopted: Known,
+    adopted: KnownEntries,
     hlc: u64,
 }
 
-struct Asked {
+struct ClientRequest {
     key: &'static str,
     value: Option<String>,
     read: bool,
@@ -82,11 +82,11 @@ struct Asked {
     bound_ms: u64,
     session: Session,
     invoked_us: u64,
-    executed: Option<Done>,
+    executed: Option<AppliedOp>,
 }
 
 #[derive(Clone)]
-struct Done {
+struct AppliedOp {
     /// Number of the group's entries that the response reflects, including the change itself.
     index: usize,
     value: Option<String>,
@@ -122,7 +122,7 @@ struct Store {
     logs: Vec<Vec<Entry>>,
     applied: [[usize; REPLICAS]; GROUPS],
     sessions: BTreeMap<u64, Session>,
-    open: BTreeMap<u64, Asked>,
+    open: BTreeMap<u64, ClientRequest>,
     shared: bool,
     now_us: u64,
     values: u64,
@@ -202,7 +202,7 @@ impl Store {
         self.run.history.invoke_with(process, self.now_us, action, terms).unwrap();
         let session = self.sessions.entry(self.session_of(process)).or_default().clone();
         let (invoked_us, executed) = (self.now_us, None);
-        let mut asked = Asked { key, value, read, level, bound_ms, session, invoked_us, executed };
+        let mut asked = ClientRequest { key, value, read, level, bound_ms, session, invoked_us, executed };
         if self.dice.chance(50) {
             asked.executed = Some(self.execute(&asked));
         }
@@ -247,13 +247,13 @@ impl Store {
         last.map_or((None, 0), |(at, entry)| (entry.value.clone(), at + 1))
     }
 
-    fn execute(&mut self, asked: &Asked) -> Done {
+    fn execute(&mut self, asked: &ClientRequest) -> AppliedOp {
         let group = group_of(asked.key);
         let end = self.logs[group].len();
         if !asked.read {
             let existed = self.at(asked.key, end).0.is_some();
             if asked.value.is_none() && !existed {
-                return Done {
+                return AppliedOp {
                     index: end,
                     value: None,
                     version: 0,
@@ -279,7 +279,7 @@ impl Store {
             };
             self.logs[group].push(entry);
             let (index, version) = (end + 1, end + 1);
-            return Done { index, value: None, version, existed, strong: true, reported_ms: Some(0) };
+            return AppliedOp { index, value: None, version, existed, strong: true, reported_ms: Some(0) };
         }
         let replica = self.dice.below(REPLICAS as u64) as usize;
         let applied = self.applied[group][replica];
@@ -298,7 +298,7 @@ impl Store {
             (true, Bug::HidesAge) => Some(age_us / 5000),
             (true, _) => Some(age_us.div_ceil(1000)),
         };
-        Done { index, existed: value.is_some(), value, version, strong: !here, reported_ms }
+        AppliedOp { index, existed: value.is_some(), value, version, strong: !here, reported_ms }
     }
 
     /// Returns the time for which a replica has lacked the first entry that it does not have.
@@ -307,11 +307,11 @@ impl Store {
     }
 
     /// Records the violations of a response.
-    fn note_anomalies(&mut self, asked: &Asked, done: &Done) {
+    fn note_anomalies(&mut self, asked: &ClientRequest, done: &AppliedOp) {
         let log = &self.logs[group_of(asked.key)];
         let group = group_of(asked.key);
         if asked.level <= Level::Causal {
-            let known = |of: &Known| of.get(asked.key).copied().unwrap_or(0);
+            let known = |of: &KnownEntries| of.get(asked.key).copied().unwrap_or(0);
             let newest = known(&asked.session.known).max(known(&asked.session.adopted));
             self.run.session_broken |= done.version < newest;
             let overwrote = |(of, index): &(usize, usize)| {
@@ -338,7 +338,7 @@ impl Store {
             && done.reported_ms.is_some_and(|reported_ms| overwritten(reported_ms * 1000));
     }
 
-    fn learn(&mut self, session: u64, asked: &Asked, done: &Done) {
+    fn learn(&mut self, session: u64, asked: &ClientRequest, done: &AppliedOp) {
         let group = group_of(asked.key);
         let version = done.version;
         let entry = version.checked_sub(1).map(|index| self.logs[group][index].clone());
@@ -366,7 +366,7 @@ impl Store {
         }
     }
 
-    fn receipt(&mut self, process: u64, asked: &Asked, done: &Done) -> Option<Receipt> {
+    fn receipt(&mut self, process: u64, asked: &ClientRequest, done: &AppliedOp) -> Option<Receipt> {
         if !self.setup.receipts {
             return None;
         }

@@ -8,7 +8,9 @@ pub mod runs;
 use std::collections::BTreeMap;
 
 use check::transactions::Transaction;
-use check::{Isolation, Outcome, Seen, Step, TransactionHistory, TransactionVerdict, check_transactions};
+use check::{
+    Isolation, Outcome, ReadResult, Step, TransactionHistory, TransactionVerdict, check_transactions,
+};
 
 /// An invocation or a completion. The steps of a completion contain the results of reads.
 #[derive(Clone, Debug)]
@@ -63,9 +65,9 @@ impl Store {
             }
             Step::Read { key, .. } => {
                 let seen = if registers {
-                    Seen::Register { value: self.registers.get(key).cloned(), revision: None }
+                    ReadResult::Register { value: self.registers.get(key).cloned(), revision: None }
                 } else {
-                    Seen::List(self.lists.get(key).cloned().unwrap_or_default())
+                    ReadResult::List(self.lists.get(key).cloned().unwrap_or_default())
                 };
                 Step::Read { key: key.clone(), seen: Some(seen) }
             }
@@ -77,9 +79,9 @@ impl Store {
 /// Returns the steps without revisions, like the results of [`Store::execute`].
 fn plain(steps: &[Step]) -> Vec<Step> {
     let step = |step: &Step| match step {
-        Step::Read { key, seen: Some(Seen::Register { value, .. }) } => Step::Read {
+        Step::Read { key, seen: Some(ReadResult::Register { value, .. }) } => Step::Read {
             key: key.clone(),
-            seen: Some(Seen::Register { value: value.clone(), revision: None }),
+            seen: Some(ReadResult::Register { value: value.clone(), revision: None }),
         },
         step => step.clone(),
     };
@@ -88,7 +90,7 @@ fn plain(steps: &[Step]) -> Vec<Step> {
 
 /// Searches for an order that explains a history by trying all orders. The time is exponential in the number of
 /// transactions.
-pub struct Slow<'a> {
+pub struct ExhaustiveSearch<'a> {
     all: &'a [Transaction],
     registers: bool,
     isolation: Isolation,
@@ -96,11 +98,11 @@ pub struct Slow<'a> {
     revisions: BTreeMap<(String, String), u64>,
 }
 
-impl<'a> Slow<'a> {
+impl<'a> ExhaustiveSearch<'a> {
     /// Whether an order explains the history.
     pub fn explains(history: &'a TransactionHistory, registers: bool, isolation: Isolation) -> bool {
         let all = history.transactions();
-        let mut slow = Slow { all, registers, isolation, revisions: BTreeMap::new() };
+        let mut slow = ExhaustiveSearch { all, registers, isolation, revisions: BTreeMap::new() };
         slow.note_revisions()
             && slow.any(&mut vec![None; all.len()], &mut vec![false; all.len()], &Store::default())
     }
@@ -114,9 +116,10 @@ impl<'a> Slow<'a> {
                     // The transaction's own write has no revision yet.
                     (Step::Read { key, .. }, _) if own.contains(&key) => None,
                     (Step::Write { key, value }, Some(revision)) => Some((key, value, revision)),
-                    (Step::Read { key, seen: Some(Seen::Register { value: Some(value), revision }) }, _) => {
-                        revision.map(|revision| (key, value, revision))
-                    }
+                    (
+                        Step::Read { key, seen: Some(ReadResult::Register { value: Some(value), revision }) },
+                        _,
+                    ) => revision.map(|revision| (key, value, revision)),
                     _ => None,
                 };
                 if let Step::Write { key, .. } = step {

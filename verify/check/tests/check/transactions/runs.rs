@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use check::{Anomaly, Isolation, Outcome, Seen, Step};
+use check::{Anomaly, Isolation, Outcome, ReadResult, Step};
 use fastrand::Rng;
 
 use super::{Event, Store};
@@ -40,7 +40,7 @@ impl Shape {
 }
 
 /// An open transaction.
-struct Open {
+struct OpenTransaction {
     asked: Vec<Step>,
     /// The store as it was at its start, with the transaction's own steps applied.
     own: Store,
@@ -55,7 +55,7 @@ struct Open {
 /// committed, written keys are locked until the end; a transaction that meets a lock waits or aborts.
 pub fn run(rng: &mut Rng, shape: Shape) -> Vec<Event> {
     let mut events = Vec::new();
-    let mut open: BTreeMap<u64, Open> = BTreeMap::new();
+    let mut open: BTreeMap<u64, OpenTransaction> = BTreeMap::new();
     let (mut store, mut next, mut revision, mut begun) = (Store::default(), 0, 0, 0);
     while begun < shape.transactions || !open.is_empty() {
         let process = rng.u64(0..shape.processes);
@@ -68,7 +68,10 @@ pub fn run(rng: &mut Rng, shape: Shape) -> Vec<Event> {
                 let began = if steps_apart { store.clone() } else { Store::default() };
                 let own = began.clone();
                 let seen = Vec::new();
-                open.insert(process, Open { asked, own, began, seen, committed: None, revision: None });
+                open.insert(
+                    process,
+                    OpenTransaction { asked, own, began, seen, committed: None, revision: None },
+                );
             }
             continue;
         };
@@ -122,7 +125,7 @@ fn written(step: &Step) -> Option<String> {
 fn advance(
     rng: &mut Rng,
     shape: Shape,
-    open: &mut Open,
+    open: &mut OpenTransaction,
     store: &mut Store,
     revision: &mut u64,
     locked: &BTreeSet<String>,
@@ -171,16 +174,16 @@ fn advance(
 }
 
 /// Steps added to a transaction, without and with results.
-struct Added {
+struct AddedStep {
     /// Index of the transaction among the chosen ones.
     to: usize,
     step: Step,
 }
 
 /// A planted anomaly: steps of up to four transactions on keys that no other transaction uses.
-pub struct Plant {
+pub struct PlantedAnomaly {
     pub anomaly: Anomaly,
-    added: Vec<Added>,
+    added: Vec<AddedStep>,
     /// Index of the transaction that aborts, if any.
     aborted: Option<usize>,
     /// Whether each transaction ends before the next begins.
@@ -190,7 +193,7 @@ pub struct Plant {
 /// Builds plants.
 struct Planter {
     registers: bool,
-    added: Vec<Added>,
+    added: Vec<AddedStep>,
 }
 
 impl Planter {
@@ -198,7 +201,7 @@ impl Planter {
     fn write(mut self, to: usize, key: &str, value: &str) -> Planter {
         let (key, value) = (key.to_owned(), value.to_owned());
         let step = if self.registers { Step::Write { key, value } } else { Step::Append { key, value } };
-        self.added.push(Added { to, step });
+        self.added.push(AddedStep { to, step });
         self
     }
 
@@ -210,24 +213,24 @@ impl Planter {
     fn observed(mut self, to: usize, key: &str, list: &[&str], revision: Option<u64>) -> Planter {
         let list: Vec<String> = list.iter().map(|value| (*value).to_owned()).collect();
         let seen = if self.registers {
-            Seen::Register { value: list.last().cloned(), revision }
+            ReadResult::Register { value: list.last().cloned(), revision }
         } else {
-            Seen::List(list)
+            ReadResult::List(list)
         };
-        self.added.push(Added { to, step: Step::Read { key: key.to_owned(), seen: Some(seen) } });
+        self.added.push(AddedStep { to, step: Step::Read { key: key.to_owned(), seen: Some(seen) } });
         self
     }
 
-    fn is(self, anomaly: Anomaly) -> Plant {
-        Plant { anomaly, added: self.added, aborted: None, apart: false }
+    fn is(self, anomaly: Anomaly) -> PlantedAnomaly {
+        PlantedAnomaly { anomaly, added: self.added, aborted: None, apart: false }
     }
 }
 
 /// Returns one plant of each kind.
-pub fn plants(registers: bool) -> Vec<Plant> {
+pub fn plants(registers: bool) -> Vec<PlantedAnomaly> {
     let new = || Planter { registers, added: Vec::new() };
-    let aborted = |plant: Plant| Plant { aborted: Some(0), ..plant };
-    let apart = |plant: Plant| Plant { apart: true, ..plant };
+    let aborted = |plant: PlantedAnomaly| PlantedAnomaly { aborted: Some(0), ..plant };
+    let apart = |plant: PlantedAnomaly| PlantedAnomaly { apart: true, ..plant };
     let mut plants = vec![
         new().read(0, "p", &["ghost"]).is(Anomaly::Invented),
         new().write(0, "p", "a").read(0, "p", &[]).is(Anomaly::Internal),
@@ -294,7 +297,7 @@ pub fn plants(registers: bool) -> Vec<Plant> {
 
 /// Plants an anomaly in a run: in committed transactions of the run, or in new ones (`alone`). Returns `false` if
 /// the run has too few transactions.
-pub fn plant(rng: &mut Rng, events: &mut Vec<Event>, plant: &Plant, alone: bool) -> bool {
+pub fn plant(rng: &mut Rng, events: &mut Vec<Event>, plant: &PlantedAnomaly, alone: bool) -> bool {
     let count = plant.added.iter().map(|added| added.to + 1).max().unwrap();
     if alone {
         insert(rng, events, count, plant.apart);
@@ -337,7 +340,7 @@ pub fn plant(rng: &mut Rng, events: &mut Vec<Event>, plant: &Plant, alone: bool)
     if chosen.len() < count {
         return false;
     }
-    for Added { to, step } in &plant.added {
+    for AddedStep { to, step } in &plant.added {
         let (began, end) = chosen[*to];
         let asked = match step {
             Step::Read { key, .. } => Step::Read { key: key.clone(), seen: None },

@@ -37,7 +37,7 @@ impl PartialEq for Content {
 
 /// An operation would lower a counter below this minimum.
 #[derive(Clone, Copy, Debug)]
-pub struct Below(pub u64);
+pub struct MinimumError(pub u64);
 
 impl Content {
     /// Converts a stored value in a response.
@@ -64,7 +64,7 @@ impl Content {
         command: &Command,
         at_least: Option<u64>,
         origin: Origin,
-    ) -> Result<Option<Content>, Below> {
+    ) -> Result<Option<Content>, MinimumError> {
         let operations = match command {
             Command::Put { value, .. } => return Ok(Some(Content::Bytes(value.clone()))),
             Command::Operate { operations, .. } => operations,
@@ -91,7 +91,9 @@ impl Content {
             }
         }
         match at_least {
-            Some(minimum) if content.sum() < before && content.sum() < minimum.into() => Err(Below(minimum)),
+            Some(minimum) if content.sum() < before && content.sum() < minimum.into() => {
+                Err(MinimumError(minimum))
+            }
             _ => Ok(Some(content)),
         }
     }

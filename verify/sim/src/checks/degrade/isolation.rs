@@ -1,6 +1,6 @@
 //! The times at which a replica is degraded, against true time and the true state of the links.
 
-use node::Standing;
+use node::Participation;
 use types::{NodeId, contract::OnPartition};
 
 use super::require;
@@ -9,7 +9,7 @@ use crate::{
     machine::host::Host,
     world::{
         World,
-        failure::Broken,
+        failure::Violation,
         plan::{MS, SECOND},
     },
 };
@@ -35,7 +35,7 @@ pub struct Contact {
 }
 
 impl World {
-    pub(super) fn check_isolation(&mut self, shard: usize, node: NodeId) -> Result<(), Broken> {
+    pub(super) fn check_isolation(&mut self, shard: usize, node: NodeId) -> Result<(), Violation> {
         let (now_us, host, shard) = (self.now_us, &self.hosts[node.0 as usize], &mut self.degradable[shard]);
         let group = shard.group;
         let Some(own) = host.process.as_ref().map(|process| &process.node) else { return Ok(()) };
@@ -43,8 +43,9 @@ impl World {
             let raft = host.process.as_ref().and_then(|process| process.node.raft(group));
             raft.is_some_and(|raft| raft.leader().is_some())
         };
-        let is_member =
-            |host: &Host| host.roster.as_ref().is_some_and(|roster| roster.standing() == Standing::Member);
+        let is_member = |host: &Host| {
+            host.roster.as_ref().is_some_and(|roster| roster.standing() == Participation::Member)
+        };
         let runs = |peer: &&Host| peer.process.is_some() && !peer.paused;
         let side = self.hosts.iter().filter(runs).filter(|peer| !self.network.separates(node, peer.id));
         let is_beside_leader = side.clone().any(has_leader);
@@ -74,7 +75,7 @@ impl World {
             let may =
                 now_us - contact.led_us + error_us >= wait_us && awake_since(contact.alone_us) <= NOTICE_US;
             return require(may, || {
-                Broken::safety(
+                Violation::safety(
                     "degraded_only_without_a_leader",
                     format!("node {node} group {group}: {contact:?}"),
                 )
@@ -89,7 +90,7 @@ impl World {
             .iter()
             .any(|known| known.name == NAME && known.contract.on_partition == OnPartition::Degrade);
         require(!must, || {
-            Broken::liveness(
+            Violation::liveness(
                 "cut_off_replicas_degrade",
                 format!("node {node} group {group} is cut off since {since_us} us"),
             )

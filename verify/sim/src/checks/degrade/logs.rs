@@ -19,7 +19,7 @@ use types::{
 use super::{Shard, require};
 use crate::{
     machine::{host::Host, releases::fields},
-    world::{World, failure::Broken},
+    world::{World, failure::Violation},
 };
 
 /// The write that each entry of a provisional log adds, by index.
@@ -35,8 +35,8 @@ fn write_in(entry: &[u8]) -> Option<Write> {
     Write::decode(content(content(entry)?)?).ok()
 }
 
-fn untrue(message: String) -> Broken {
-    Broken::safety("provisional_writes_are_as_accepted", message)
+fn untrue(message: String) -> Violation {
+    Violation::safety("provisional_writes_are_as_accepted", message)
 }
 
 impl Shard {
@@ -79,7 +79,7 @@ impl World {
         shard: usize,
         node: NodeId,
         batch: &WriteBatch,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let group = self.degradable[shard].group.provisional_log();
         for entry in batch.groups.iter().filter(|write| write.group == group).flat_map(|write| &write.entries)
         {
@@ -109,7 +109,7 @@ impl World {
         shard: usize,
         node: NodeId,
         batch: &WriteBatch,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let (shard, mut reconciles) = (&self.degradable[shard], false);
         for entry in
             batch.groups.iter().filter(|write| write.group == shard.group).flat_map(|write| &write.entries)
@@ -130,14 +130,14 @@ impl World {
         Ok(())
     }
 
-    fn check_request(&self, node: NodeId, write: &Write) -> Result<(), Broken> {
+    fn check_request(&self, node: NodeId, write: &Write) -> Result<(), Violation> {
         let sent = write.request_id.parse().ok().and_then(|token: u64| self.degraders.sent.get(&token));
         let Some(sent) = sent.filter(|sent| sent.node == node && write.id.node == node) else {
             return require(false, || untrue(format!("no client asked node {node} for {write:?}")));
         };
         let message = || format!("{sent:?} became {write:?}");
-        require(!sent.needs_majority(), || Broken::safety("nothing_granted", message()))?;
-        require(!sent.names_level(), || Broken::safety("named_levels_hold", message()))?;
+        require(!sent.needs_majority(), || Violation::safety("nothing_granted", message()))?;
+        require(!sent.names_level(), || Violation::safety("named_levels_hold", message()))?;
         let op = match write.idempotency_key.clone() {
             Some(key) => Op::Once(key, write.command.clone()),
             None => Op::Command(write.command.clone()),
@@ -146,7 +146,7 @@ impl World {
     }
 
     /// Checks a new write that follows the first `length` entries of its node's provisional log.
-    fn check_base(&self, shard: &Shard, length: u64, write: &Write) -> Result<(), Broken> {
+    fn check_base(&self, shard: &Shard, length: u64, write: &Write) -> Result<(), Violation> {
         let (index, key) = (write.base.index, write.key());
         let state = &shard.replay.steps[index as usize].state;
         let earlier = shard.pending(&self.hosts[write.id.node.0 as usize], length, index);
@@ -160,7 +160,7 @@ impl World {
             let is_release =
                 matches!(write.command, Command::Provisional(ProvisionalCommand::Release { .. }));
             require(drawn == reserved || drawn < reserved && !is_release, || {
-                Broken::safety(
+                Violation::safety(
                     "reservations_are_kept",
                     format!("{drawn} of {reserved} are drawn with {write:?}"),
                 )

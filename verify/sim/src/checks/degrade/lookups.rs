@@ -7,14 +7,14 @@ use node::degrade::{Lookup, LookupAnswer, WriteState};
 
 use super::{
     content::Content,
-    replay::{Decided, Version, same_decision},
+    replay::{DecisionRecord, Version, same_decision},
     require,
     responses::Response,
 };
-use crate::world::failure::Broken;
+use crate::world::failure::Violation;
 
 impl Response<'_> {
-    pub(super) fn check_lookup(&self, lookup: &Lookup, answer: &LookupAnswer) -> Result<(), Broken> {
+    pub(super) fn check_lookup(&self, lookup: &Lookup, answer: &LookupAnswer) -> Result<(), Violation> {
         let replay = &self.shard.replay;
         match (lookup, answer) {
             (Lookup::Write(id), LookupAnswer::Write(state)) => self.check_state(*id, state),
@@ -22,7 +22,7 @@ impl Response<'_> {
                 let ids = |writes: Vec<&Write>| writes.iter().map(|write| write.id).collect::<BTreeSet<_>>();
                 let found = ids(writes.iter().collect());
                 require(self.pendings().any(|pending| ids(pending) == found), || {
-                    Broken::safety("one_outcome", self.against(self.pendings().next().map(ids)))
+                    Violation::safety("one_outcome", self.against(self.pendings().next().map(ids)))
                 })
             }
             (Lookup::Decisions { after, .. }, LookupAnswer::Decisions { decisions, last }) => {
@@ -30,13 +30,13 @@ impl Response<'_> {
                 let due: Vec<_> = all.clone().skip(*after as usize).map(|decided| decided.decision).collect();
                 let agrees = (decisions.len(), *last as usize) == (due.len(), all.count())
                     && decisions.iter().zip(&due).all(|(found, due)| same_decision(*found, *due));
-                require(agrees, || Broken::safety("one_outcome", self.against(due)))
+                require(agrees, || Violation::safety("one_outcome", self.against(due)))
             }
             (Lookup::Differences { after, .. }, LookupAnswer::Differences { differences, status, .. }) => {
                 let held = self.listed().filter(|decided| decided.decision.verdict == Verdict::Held).count();
                 let counts = (self.listed().count() as u64, held as u64);
                 require((status.differences, status.held) == counts, || {
-                    Broken::safety("differences_are_complete", self.against(counts))
+                    Violation::safety("differences_are_complete", self.against(counts))
                 })?;
                 let due = self.listed().filter(|decided| decided.decision.number > *after);
                 self.check_differences(differences.iter().collect(), due.collect())
@@ -44,11 +44,11 @@ impl Response<'_> {
             (Lookup::Reservations { key }, LookupAnswer::Reservations { reservations, available }) => {
                 self.check_reservations(key, reservations, *available)
             }
-            _ => require(false, || Broken::safety("answers_fit", self.against(lookup))),
+            _ => require(false, || Violation::safety("answers_fit", self.against(lookup))),
         }
     }
 
-    fn listed(&self) -> impl Iterator<Item = &Decided> {
+    fn listed(&self) -> impl Iterator<Item = &DecisionRecord> {
         let replay = &self.shard.replay;
         replay.steps[self.index as usize]
             .state
@@ -57,7 +57,7 @@ impl Response<'_> {
             .map(|number| &replay.decided[*number as usize - 1])
     }
 
-    fn check_state(&self, id: ProvisionalId, state: &WriteState) -> Result<(), Broken> {
+    fn check_state(&self, id: ProvisionalId, state: &WriteState) -> Result<(), Violation> {
         let decided = self.shard.replay.decided_by(id.dot, self.index);
         let mut was_pending = self.pendings().map(|pending| pending.iter().any(|write| write.id == id));
         let agrees = match (state, decided) {
@@ -70,14 +70,14 @@ impl Response<'_> {
             (WriteState::Unknown(_), None) => was_pending.any(|was| !was),
             _ => false,
         };
-        require(agrees, || Broken::safety("one_outcome", self.against(decided)))
+        require(agrees, || Violation::safety("one_outcome", self.against(decided)))
     }
 
-    fn check_differences(&self, found: Vec<&Difference>, due: Vec<&Decided>) -> Result<(), Broken> {
+    fn check_differences(&self, found: Vec<&Difference>, due: Vec<&DecisionRecord>) -> Result<(), Violation> {
         let shown = |write: &Write| {
             (write.id, write.time, write.command.clone(), write.request_id.clone(), write.base.revision)
         };
-        let agrees = |(listed, due): (&&Difference, &&Decided)| {
+        let agrees = |(listed, due): (&&Difference, &&DecisionRecord)| {
             let version = listed.found.as_ref().map(|found| Version {
                 revision: found.revision,
                 content: Content::of_bytes(
@@ -90,11 +90,11 @@ impl Response<'_> {
                 && version == due.found
         };
         require(found.len() == due.len() && found.iter().zip(&due).all(agrees), || {
-            Broken::safety("differences_are_complete", self.against(&due))
+            Violation::safety("differences_are_complete", self.against(&due))
         })
     }
 
-    fn check_reservations(&self, key: &[u8], found: &[Reservation], available: u64) -> Result<(), Broken> {
+    fn check_reservations(&self, key: &[u8], found: &[Reservation], available: u64) -> Result<(), Violation> {
         let all = self.shard.replay.steps[self.index as usize].state.reserved.iter();
         let due: Vec<_> = all
             .filter(|((counter, ..), remaining)| counter == key && **remaining > 0)
@@ -110,6 +110,6 @@ impl Response<'_> {
         // A new disk does not inherit a reservation.
         let may_have_none = own.clone().count() <= self.host.lost_disks.len();
         let agrees = found == due && (available == 0 && may_have_none || self.pendings().any(is_left));
-        require(agrees, || Broken::safety("reservations_are_kept", self.against(&due)))
+        require(agrees, || Violation::safety("reservations_are_kept", self.against(&due)))
     }
 }

@@ -26,9 +26,9 @@ use node::{NodeEvent, Output};
 use types::{GroupId, NodeId, clock::Dot};
 
 use crate::{
-    checks::invariants::UnlessLeftOut,
+    checks::invariants::CheckOutcome,
     clients::degrade::NAME,
-    world::{World, failure::Broken},
+    world::{World, failure::Violation},
 };
 
 /// Everything that is known about one shard.
@@ -46,13 +46,13 @@ pub struct Shard {
 }
 
 /// Fails with a broken invariant unless a condition holds or the invariant is left out.
-fn require(holds: bool, broken: impl FnOnce() -> Broken) -> Result<(), Broken> {
+fn require(holds: bool, broken: impl FnOnce() -> Violation) -> Result<(), Violation> {
     if holds { Ok(()) } else { Err(broken()).unless_left_out() }
 }
 
 impl World {
     /// Records and checks a node's poll, before any other check sees the poll or its outputs.
-    pub(crate) fn check_degradable(&mut self, node: NodeId, outputs: &[Output]) -> Result<(), Broken> {
+    pub(crate) fn check_degradable(&mut self, node: NodeId, outputs: &[Output]) -> Result<(), Violation> {
         let process = self.hosts[node.0 as usize].process.as_ref();
         let Some(process) = process.filter(|_| self.plan.degraders > 0) else { return Ok(()) };
         if self.degradable.is_empty() {

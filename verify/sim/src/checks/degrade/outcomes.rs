@@ -8,12 +8,12 @@ use types::NodeId;
 
 use super::{
     Shard,
-    replay::{Decided, Used, same_decision},
+    replay::{DecisionRecord, KeyUse, same_decision},
     require,
 };
 use crate::{
     machine::host::Host,
-    world::{World, failure::Broken, plan::SECOND},
+    world::{World, failure::Violation, plan::SECOND},
 };
 
 /// Time after the last fault within which every surviving write has an outcome.
@@ -21,12 +21,13 @@ const OUTCOME_US: u64 = 10 * SECOND;
 
 impl Shard {
     /// Checks a decision that a node has applied.
-    pub(super) fn check_decision(&self, node: NodeId, decision: Decision) -> Result<(), Broken> {
+    pub(super) fn check_decision(&self, node: NodeId, decision: Decision) -> Result<(), Violation> {
         let replayed = self.replay.decided.get(decision.number as usize - 1);
         let message = || format!("node {node} decides {decision:?}, and the replay {replayed:?}");
-        if let Some(Decided { write, index, .. }) = replayed.filter(|decided| decided.write.id == decision.id)
+        if let Some(DecisionRecord { write, index, .. }) =
+            replayed.filter(|decided| decided.write.id == decision.id)
         {
-            let is_unseen_effect = |used: &Used| {
+            let is_unseen_effect = |used: &KeyUse| {
                 Some(&used.key) == write.idempotency_key.as_ref()
                     && (write.base.index + 1..*index).contains(&used.index)
                     && used.command == write.command
@@ -34,18 +35,18 @@ impl Shard {
             };
             if write.draw.is_some() {
                 let is_final = matches!(decision.verdict, Verdict::Applied | Verdict::Repeated);
-                require(is_final, || Broken::safety("reservations_are_kept", message()))?;
+                require(is_final, || Violation::safety("reservations_are_kept", message()))?;
             } else if decision.verdict.has_effect() {
                 let is_first = !self.replay.used.iter().any(is_unseen_effect);
-                require(is_first, || Broken::safety("one_effect_per_request", message()))?;
+                require(is_first, || Violation::safety("one_effect_per_request", message()))?;
             }
         }
         let agrees = replayed.is_some_and(|replayed| same_decision(decision, replayed.decision));
-        require(agrees, || Broken::safety("outcomes_follow_the_rule", message()))
+        require(agrees, || Violation::safety("outcomes_follow_the_rule", message()))
     }
 
     /// Checks that a node's entries had the effects of the replay, also those that decide nothing.
-    pub(super) fn check_revision(&self, host: &Host) -> Result<(), Broken> {
+    pub(super) fn check_revision(&self, host: &Host) -> Result<(), Violation> {
         let state = host.process.as_ref().map(|process| process.node.group_state(self.group));
         let Some(state) = state.filter(|state| state.applied_index > 0) else { return Ok(()) };
         let step = self.replay.steps.get(state.applied_index as usize);
@@ -59,17 +60,17 @@ impl Shard {
     }
 
     /// Returns the invariant that is broken if a node and the replay disagree about the effect of an entry.
-    pub(super) fn mismatch(&self, index: u64, message: String) -> Broken {
+    pub(super) fn mismatch(&self, index: u64, message: String) -> Violation {
         let done = self.replay.steps.get(index as usize).and_then(|step| step.done.as_ref());
         let command = done
             .and_then(|(command, _)| if let Command::Provisional(own) = command { Some(own) } else { None });
         match command {
-            Some(ProvisionalCommand::Undo { .. }) => Broken::safety("undone_is_as_before", message),
+            Some(ProvisionalCommand::Undo { .. }) => Violation::safety("undone_is_as_before", message),
             Some(ProvisionalCommand::Acknowledge { .. }) => {
-                Broken::safety("differences_are_complete", message)
+                Violation::safety("differences_are_complete", message)
             }
-            Some(ProvisionalCommand::Reserve { .. }) => Broken::safety("reservations_are_kept", message),
-            _ => Broken::safety("outcomes_follow_the_rule", message),
+            Some(ProvisionalCommand::Reserve { .. }) => Violation::safety("reservations_are_kept", message),
+            _ => Violation::safety("outcomes_follow_the_rule", message),
         }
     }
 }
@@ -94,24 +95,24 @@ impl World {
 
     /// Checks a settled cluster: each write on a remaining disk got its outcome in time, and no rejected request became
     /// a write.
-    pub(crate) fn check_outcomes(&mut self) -> Result<(), Broken> {
+    pub(crate) fn check_outcomes(&mut self) -> Result<(), Violation> {
         let undecided = self.undecided();
         require(undecided.is_none(), || {
-            Broken::safety("one_outcome", format!("no outcome in time: {undecided:?}"))
+            Violation::safety("one_outcome", format!("no outcome in time: {undecided:?}"))
         })?;
         for shard in &self.degradable {
             for write in shard.writes.values() {
                 let sent =
                     write.request_id.parse().ok().and_then(|token: u64| self.degraders.sent.get(&token));
                 require(sent.is_none_or(|sent| !sent.is_refused), || {
-                    Broken::safety("refused_writes_never_happen", format!("{write:?}"))
+                    Violation::safety("refused_writes_never_happen", format!("{write:?}"))
                 })?;
                 self.counts.add(
                     "provisional_writes_undecided",
                     shard.replay.decisions_of(write.id.dot).next().is_none().into(),
                 );
             }
-            for Decided { decision, .. } in &shard.replay.decided {
+            for DecisionRecord { decision, .. } in &shard.replay.decided {
                 let name = match decision.verdict {
                     Verdict::Refused(reason) => reason.name(),
                     Verdict::AppliedOver => "applied_over",

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use keyspace::{Query, QueryAnswer, provisional::Write};
 use storage::Row;
 use types::{Guarantee, clock::Dot, contract::Read, shard_of};
-use values::Shown;
+use values::ReadResult;
 
 use super::{
     content::{Content, Origin},
@@ -15,7 +15,7 @@ use super::{
     responses::Response,
 };
 use crate::world::{
-    failure::Broken,
+    failure::Violation,
     plan::{CLOCK_DRIFT_PPM, MS, SECOND},
 };
 
@@ -23,7 +23,7 @@ type Rows = BTreeMap<Vec<u8>, Version>;
 
 impl Response<'_> {
     /// Checks this shard's part of a read. Returns whether the part includes a provisional write.
-    pub(super) fn check_read(&self, query: &Query, answer: &QueryAnswer) -> Result<bool, Broken> {
+    pub(super) fn check_read(&self, query: &Query, answer: &QueryAnswer) -> Result<bool, Violation> {
         let Some(found) = self.rows(answer) else { return Ok(false) };
         let steps = &self.shard.replay.steps;
         let state = match query {
@@ -48,16 +48,16 @@ impl Response<'_> {
             views.iter().find(|(rows, has_pending)| *rows == found && (is_marked || !has_pending))
         {
             let has_revision = is_marked && self.receipt.revision.is_some();
-            require(!has_revision, || Broken::safety("nothing_granted", self.against("no majority")))?;
+            require(!has_revision, || Violation::safety("nothing_granted", self.against("no majority")))?;
             return self.check_age().map(|()| *has_pending);
         }
         let message = self.against(&views);
         let key = self.sent.key().unwrap_or_default();
         let revision = state.rows.get(key).map_or(state.revision, |version| version.revision);
         require(false, || match self.pendings().any(|pending| self.view(state, &pending).0 == found) {
-            true => Broken::safety("provisional_stays_apart", message),
+            true => Violation::safety("provisional_stays_apart", message),
             false if self.receipt.degraded.is_some() => {
-                Broken::safety("provisional_reads_see_their_side", message)
+                Violation::safety("provisional_reads_see_their_side", message)
             }
             false => self
                 .shard
@@ -66,9 +66,9 @@ impl Response<'_> {
         Ok(is_marked)
     }
 
-    /// Checks the receipt's count of pending writes. It includes the session's own undecided writes, and may include the
-    /// undecided writes of others, which the session may have read.
-    fn check_pending_count(&self) -> Result<(), Broken> {
+    /// Checks the receipt's count of pending writes. It includes the session's own undecided writes, and may include
+    /// the undecided writes of others, which the session may have read.
+    fn check_pending_count(&self) -> Result<(), Violation> {
         let is_undecided = |dot: &Dot| self.shard.replay.decided_by(*dot, self.index).is_none();
         let own = self.sent.own_writes.iter().filter(|id| id.shard as usize == self.number);
         // A repeated request returns the same ID again.
@@ -79,7 +79,7 @@ impl Response<'_> {
             || self.receipt.shards.is_some()
             || count <= self.shard.writes.keys().filter(|dot| is_undecided(dot)).count();
         require(least <= count && is_at_most_all, || {
-            Broken::safety("pending_writes_are_counted", self.against(least))
+            Violation::safety("pending_writes_are_counted", self.against(least))
         })
     }
 
@@ -93,7 +93,7 @@ impl Response<'_> {
         let version = match answer {
             QueryAnswer::Get { row, .. } => row.as_ref().map(stored),
             QueryAnswer::Value { row, .. } => row.as_ref().and_then(|row| match &row.shown {
-                Shown::Value(value) => {
+                ReadResult::Value(value) => {
                     Some(Version { revision: row.mod_revision, content: Content::of_value(value) })
                 }
                 _ => None,
@@ -129,7 +129,7 @@ impl Response<'_> {
     }
 
     /// Checks the first change that a read misses against the level that it named and the age in its receipt.
-    fn check_age(&self) -> Result<(), Broken> {
+    fn check_age(&self) -> Result<(), Violation> {
         let (level, receipt) = (self.sent.request.options.read, self.receipt);
         let has_level = match level {
             Some(Read::Strong) => receipt.delivered == Guarantee::Linearizable,
@@ -137,14 +137,14 @@ impl Response<'_> {
             Some(Read::Bounded(ms)) => receipt.staleness_ms.is_some_and(|age_ms| age_ms <= ms),
             Some(Read::Eventual) | None => true,
         };
-        require(has_level, || Broken::safety("named_levels_hold", self.against(level)))?;
+        require(has_level, || Violation::safety("named_levels_hold", self.against(level)))?;
         let later = &self.shard.replay.steps[self.index as usize..];
         let Some(missed) = later.iter().find(|step| step.state.revision > later[0].state.revision) else {
             return Ok(());
         };
         if receipt.delivered == Guarantee::Linearizable {
             return require(missed.committed_us >= self.sent.sent_us, || {
-                Broken::safety("named_levels_hold", self.against(missed))
+                Violation::safety("named_levels_hold", self.against(missed))
             });
         }
         // A read of several shards has the ages of its parts, which may wait for each other.
@@ -153,7 +153,7 @@ impl Response<'_> {
             Some(self.world.plan.clock_drift_ppm).filter(|ppm| *ppm > CLOCK_DRIFT_PPM).unwrap_or(0);
         let age_us = receipt.staleness_ms.map(|ms| ms * MS * (SECOND + 2 * drift_ppm) / SECOND);
         require(age_us.is_none_or(|age_us| missed.committed_us + age_us >= read_us), || {
-            Broken::safety("answers_are_no_older_than_they_say", self.against(missed))
+            Violation::safety("answers_are_no_older_than_they_say", self.against(missed))
         })
     }
 }

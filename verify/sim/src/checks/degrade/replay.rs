@@ -6,12 +6,14 @@ use std::collections::{BTreeMap, VecDeque};
 use keyspace::{
     Command, Expect, IdempotencyKey, LogCommand, Outcome, Terms,
     entry::decode_entry,
-    provisional::{Decision, Draw, ProvisionalCommand, ProvisionalOutcome, Reason, Verdict, Write},
+    provisional::{
+        Decision, ProvisionalCommand, ProvisionalOutcome, Reason, ReservationSpend, Verdict, Write,
+    },
 };
 use types::{Entry, NodeId, clock::Dot, contract::Reconcile};
 use values::{Operation, Refusal};
 
-use super::content::{Below, Content, Origin};
+use super::content::{Content, MinimumError, Origin};
 
 /// A key's value with the revision that wrote it.
 #[derive(Clone, Debug, PartialEq)]
@@ -44,7 +46,7 @@ pub struct Step {
 
 /// A decision with its circumstances.
 #[derive(Debug)]
-pub struct Decided {
+pub struct DecisionRecord {
     pub decision: Decision,
     /// Index of the entry.
     pub index: u64,
@@ -55,7 +57,7 @@ pub struct Decided {
 
 /// The use of an idempotency key.
 #[derive(Clone, Debug)]
-pub struct Used {
+pub struct KeyUse {
     pub key: IdempotencyKey,
     pub index: u64,
     pub command: Command,
@@ -68,10 +70,10 @@ pub struct Replay {
     /// The steps by the index of their entry. The first is the empty shard.
     pub steps: Vec<Step>,
     /// All decisions in their order.
-    pub decided: Vec<Decided>,
+    pub decided: Vec<DecisionRecord>,
     /// Every use of an idempotency key, also the forgotten ones.
-    pub used: Vec<Used>,
-    remembered: VecDeque<Used>,
+    pub used: Vec<KeyUse>,
+    remembered: VecDeque<KeyUse>,
     /// Index up to which keys may be forgotten; `None` before the first command about provisional writes.
     forgotten: Option<u64>,
     /// Revision up to which the history is compacted.
@@ -112,12 +114,12 @@ impl Replay {
     }
 
     /// Returns a write's decisions: a held write may have two.
-    pub fn decisions_of(&self, write: Dot) -> impl Iterator<Item = &Decided> {
+    pub fn decisions_of(&self, write: Dot) -> impl Iterator<Item = &DecisionRecord> {
         self.places.get(&write).into_iter().flatten().map(|place| &self.decided[*place])
     }
 
     /// Returns a write's last decision up to an index.
-    pub fn decided_by(&self, write: Dot, index: u64) -> Option<&Decided> {
+    pub fn decided_by(&self, write: Dot, index: u64) -> Option<&DecisionRecord> {
         self.decisions_of(write).filter(|decided| decided.index <= index).last()
     }
 
@@ -152,14 +154,15 @@ impl Replay {
         Some(outcome)
     }
 
-    fn recall(&self, key: Option<&IdempotencyKey>) -> Option<&Used> {
+    fn recall(&self, key: Option<&IdempotencyKey>) -> Option<&KeyUse> {
         self.remembered.iter().find(|used| Some(&used.key) == key)
     }
 
     /// Remembers a key. No run is as long as its time to live, so only the number of keys makes the shard forget.
     fn remember(&mut self, key: Option<IdempotencyKey>, command: &Command, outcome: &Outcome) {
         let Some(key) = key.filter(|key| self.recall(Some(key)).is_none()) else { return };
-        let used = Used { key, index: self.next_index(), command: command.clone(), outcome: outcome.clone() };
+        let used =
+            KeyUse { key, index: self.next_index(), command: command.clone(), outcome: outcome.clone() };
         self.used.push(used.clone());
         self.remembered.push_back(used);
         if self.terms.once.as_ref().is_some_and(|once| self.remembered.len() as u64 > once.keys_max) {
@@ -199,7 +202,7 @@ impl Replay {
         let old = self.state.rows.get(key).map(|version| &version.content);
         match Content::after(old, command, self.terms.at_least, Origin { revision: revision + 1, write }) {
             Ok(content) => self.set(key, content),
-            Err(Below(at_least)) => {
+            Err(MinimumError(at_least)) => {
                 Outcome::OperateRefused { revision, refusal: Refusal::BelowMinimum { at_least } }
             }
         }
@@ -357,14 +360,14 @@ impl Replay {
             self.state.listed.push(number);
         }
         self.places.entry(write.id.dot).or_default().push(self.decided.len());
-        self.decided.push(Decided { decision, index: self.next_index(), write: write.clone(), found });
+        self.decided.push(DecisionRecord { decision, index: self.next_index(), write: write.clone(), found });
         ProvisionalOutcome::Decided(decision)
     }
 
     fn run_write(&mut self, write: &Write, command: &Command) -> Option<Reason> {
         let outcome = match write.draw {
             None => self.change(command, Some(write.id.dot)),
-            Some(Draw { disk, amount }) => {
+            Some(ReservationSpend { disk, amount }) => {
                 let reserved = self.state.reserved.get_mut(&(write.key().to_vec(), write.id.node, disk));
                 let Some(reserved) = reserved.filter(|reserved| **reserved >= amount) else {
                     return Some(Reason::BelowMinimum);
@@ -385,7 +388,7 @@ impl Replay {
     fn undo(&mut self, write: Dot) -> Outcome {
         let listed =
             self.decisions_of(write).find(|decided| self.state.listed.contains(&decided.decision.number));
-        let Some(Decided { decision, write, found, .. }) =
+        let Some(DecisionRecord { decision, write, found, .. }) =
             listed.filter(|decided| decided.write.draw.is_none())
         else {
             return self.outcome(ProvisionalOutcome::Unchanged);

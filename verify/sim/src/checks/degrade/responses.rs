@@ -4,14 +4,14 @@ use keyspace::{
     Command, Outcome,
     provisional::{ProvisionalCommand, Write},
 };
-use node::{Op, Reply, ReplyBody, degrade::Accepted};
+use node::{Op, Reply, ReplyBody, degrade::ProvisionalAck};
 use types::{Guarantee, Receipt};
 
 use super::{Shard, replay::same_outcome, require};
 use crate::{
-    clients::degrade::Sent,
+    clients::degrade::SentRequest,
     machine::host::Host,
-    world::{World, failure::Broken},
+    world::{World, failure::Violation},
 };
 
 /// A response with its request, as one shard has answered it.
@@ -22,7 +22,7 @@ pub(super) struct Response<'a> {
     pub number: usize,
     /// The machine that was asked.
     pub host: &'a Host,
-    pub sent: &'a Sent,
+    pub sent: &'a SentRequest,
     pub body: &'a ReplyBody,
     pub receipt: &'a Receipt,
     /// Index of the state behind the response, or of the entry of a committed write.
@@ -31,12 +31,12 @@ pub(super) struct Response<'a> {
 
 impl World {
     /// Checks a response to one of the keyspace's clients.
-    pub(crate) fn check_degraders_reply(&self, sent: &Sent, reply: &Reply) -> Result<(), Broken> {
+    pub(crate) fn check_degraders_reply(&self, sent: &SentRequest, reply: &Reply) -> Result<(), Violation> {
         let Reply { body, receipt } = reply;
         let is_weak = receipt.degraded.is_some() || receipt.delivered == Guarantee::Provisional;
         let message = || format!("{sent:?} got {reply:?}");
-        require(!is_weak || !sent.needs_majority(), || Broken::safety("nothing_granted", message()))?;
-        require(!is_weak || !sent.names_level(), || Broken::safety("named_levels_hold", message()))?;
+        require(!is_weak || !sent.needs_majority(), || Violation::safety("nothing_granted", message()))?;
+        require(!is_weak || !sent.names_level(), || Violation::safety("named_levels_hold", message()))?;
         if self.degradable.iter().any(|shard| shard.is_deleted) {
             return Ok(());
         }
@@ -44,15 +44,15 @@ impl World {
             shard.contacts.get(&sent.node).is_some_and(|contact| contact.degraded_us >= sent.sent_us)
         };
         require(receipt.degraded.is_none() || self.degradable.iter().any(was_degraded), || {
-            Broken::safety("degraded_only_without_a_leader", message())
+            Violation::safety("degraded_only_without_a_leader", message())
         })?;
         let is_explained = receipt.delivered <= receipt.requested || receipt.degraded.is_some();
-        require(is_explained, || Broken::safety("receipt_is_enough", message()))?;
+        require(is_explained, || Violation::safety("receipt_is_enough", message()))?;
         let mut has_provisional = false;
         for number in sent.shards(self.degradable.len()) {
             let (shard, host) = (&self.degradable[number], &self.hosts[sent.node.0 as usize]);
             let index = receipt.session.seen(shard.group);
-            require(index < shard.replay.next_index(), || Broken::safety("receipt_is_true", message()))?;
+            require(index < shard.replay.next_index(), || Violation::safety("receipt_is_true", message()))?;
             let response = Response { world: self, shard, number, host, sent, body, receipt, index };
             match (&sent.request.op, body) {
                 (Op::Query(query), ReplyBody::Answer(answer)) => {
@@ -64,11 +64,11 @@ impl World {
                 (_, ReplyBody::Provisional(accepted)) => response.check_accepted(accepted)?,
                 (_, ReplyBody::Outcome(outcome)) if is_weak => response.check_degraded_outcome(outcome)?,
                 (_, ReplyBody::Outcome(outcome)) => response.check_committed(outcome)?,
-                _ => require(false, || Broken::safety("answers_fit", message()))?,
+                _ => require(false, || Violation::safety("answers_fit", message()))?,
             }
         }
         let is_marked = receipt.delivered == Guarantee::Provisional && matches!(body, ReplyBody::Answer(_));
-        require(has_provisional == is_marked, || Broken::safety("receipt_is_true", message()))
+        require(has_provisional == is_marked, || Violation::safety("receipt_is_true", message()))
     }
 }
 
@@ -86,7 +86,7 @@ impl Response<'_> {
     }
 
     /// Checks that a degraded node has the provisional writes that the client's session made.
-    pub fn check_session(&self) -> Result<(), Broken> {
+    pub fn check_session(&self) -> Result<(), Violation> {
         let pending = self.pendings().next().unwrap_or_default();
         let mut own = self.sent.own_writes.iter().filter(|id| id.shard as usize == self.number);
         let missing = own.find(|id| {
@@ -94,14 +94,14 @@ impl Response<'_> {
                 && pending.iter().all(|write| write.id != **id)
         });
         require(missing.is_none(), || {
-            Broken::safety("provisional_reads_see_their_side", self.against(missing))
+            Violation::safety("provisional_reads_see_their_side", self.against(missing))
         })
     }
 
-    fn check_accepted(&self, accepted: &Accepted) -> Result<(), Broken> {
+    fn check_accepted(&self, accepted: &ProvisionalAck) -> Result<(), Violation> {
         let (receipt, dot, hosts) = (self.receipt, accepted.id.dot, &self.world.hosts);
         require(receipt.revision.is_none(), || {
-            Broken::safety("nothing_granted", self.against("no majority"))
+            Violation::safety("nothing_granted", self.against("no majority"))
         })?;
         let write = self.shard.writes.get(&dot);
         let is_own = write.is_some_and(|write| {
@@ -110,11 +110,11 @@ impl Response<'_> {
                 && write.draw.map(|draw| draw.amount) == accepted.drawn.map(|(amount, _)| amount)
                 && receipt.deduplicated == (write.request_id != self.sent.request.options.request_id)
         });
-        require(is_own, || Broken::safety("answers_fit", self.against(write)))?;
+        require(is_own, || Violation::safety("answers_fit", self.against(write)))?;
         if let Some(key) = self.sent.idempotency_key().filter(|_| !receipt.deduplicated) {
             let before = self.pendings().last().unwrap_or_default();
             let first = before.iter().find(|earlier| earlier.idempotency_key.as_ref() == Some(key));
-            require(first.is_none(), || Broken::safety("one_answer_per_key", self.against(first)))?;
+            require(first.is_none(), || Violation::safety("one_answer_per_key", self.against(first)))?;
         }
         let stored: Vec<_> =
             hosts.iter().filter(|host| self.shard.was_stored(host, dot)).map(|host| host.id).collect();
@@ -122,11 +122,11 @@ impl Response<'_> {
             && (receipt.degraded.is_some() || accepted.drawn.is_some())
             && accepted.disks.iter().all(|node| stored.contains(node))
             && (accepted.disks.len().max(1)..=stored.len()).contains(&(receipt.acks.durable as usize));
-        require(is_true, || Broken::safety("receipt_is_true", self.against(stored)))
+        require(is_true, || Violation::safety("receipt_is_true", self.against(stored)))
     }
 
     /// A degraded node has two outcomes to give: that of a committed request, and the rejection of an operation.
-    fn check_degraded_outcome(&self, outcome: &Outcome) -> Result<(), Broken> {
+    fn check_degraded_outcome(&self, outcome: &Outcome) -> Result<(), Violation> {
         let mut used =
             self.shard.replay.used.iter().filter(|used| Some(&used.key) == self.sent.idempotency_key());
         let grants_nothing = match self.receipt.deduplicated {
@@ -135,11 +135,11 @@ impl Response<'_> {
             }),
             false => matches!(outcome, Outcome::OperateRefused { .. }),
         };
-        require(grants_nothing, || Broken::safety("nothing_granted", self.against("no majority")))
+        require(grants_nothing, || Violation::safety("nothing_granted", self.against("no majority")))
     }
 
     /// Checks that a write is linearizable: its entry was committed during the request, and has this outcome.
-    fn check_committed(&self, outcome: &Outcome) -> Result<(), Broken> {
+    fn check_committed(&self, outcome: &Outcome) -> Result<(), Violation> {
         let step = &self.shard.replay.steps[self.index as usize];
         let mut done = step.done.clone();
         if let Some((Command::Provisional(ProvisionalCommand::Reserve { holder, .. }), _)) = &mut done {
@@ -150,7 +150,7 @@ impl Response<'_> {
         let is_linearizable = self.receipt.delivered == Guarantee::Linearizable
             && step.committed_us >= self.sent.sent_us
             && (self.world.hosts.len() / 2 + 1..=disks).contains(&(self.receipt.acks.durable as usize));
-        require(is_linearizable, || Broken::safety("named_levels_hold", self.against((disks, step))))?;
+        require(is_linearizable, || Violation::safety("named_levels_hold", self.against((disks, step))))?;
         let agrees = match &done {
             Some((command, replayed)) => {
                 Some(command) == self.sent.command() && same_outcome(outcome, replayed)

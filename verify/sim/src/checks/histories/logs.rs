@@ -23,7 +23,7 @@ struct Segment {
 
 /// The histories of written values and of the changes that watches received.
 #[derive(Debug, Default)]
-pub struct SawLogs {
+pub struct LogHistories {
     /// Changes since the last gap, by watcher, keyspace and key. They are not in `closed` yet.
     open: BTreeMap<(usize, usize, String), Segment>,
     closed: Vec<((usize, usize, String), Segment)>,
@@ -31,7 +31,7 @@ pub struct SawLogs {
     early: Vec<(u64, usize, String, String)>,
 }
 
-impl SawLogs {
+impl LogHistories {
     /// Records a write that may be lost.
     pub fn sent_early(&mut self, now_us: u64, keyspace: usize, key: &str, value: String) {
         self.early.push((now_us, keyspace, key.to_owned(), value));

@@ -9,16 +9,16 @@ pub(crate) mod sessions;
 
 use std::collections::BTreeMap;
 
-use check::{Action, EffectForm, EffectHistory, Kind, LockForm, LockHistory, locks::FencedBy};
+use check::{Action, EffectForm, EffectHistory, Kind, LockForm, LockHistory, locks::FencingRule};
 use keyspace::{LeaseAnswer, LeaseQuery, Outcome, Query, QueryAnswer, TxnOutcome, history::Revision};
-use node::{Acquired, Op, Reply, ReplyBody};
+use node::{HeldLock, Op, Reply, ReplyBody};
 use types::{Applied, ErrorCode, LeaseId, Problem};
 
 use crate::{
-    checks::histories::{logs::SawLogs, sessions::SawSessions},
+    checks::histories::{logs::LogHistories, sessions::SessionHistories},
     clients::{
-        Waiting, Wish,
-        locks::{GUARDED, Hold, LOCK},
+        ClientOp, PendingOp,
+        locks::{GUARDED, LOCK, LockRequest},
     },
     world::plan::{CONFIGURED, KEYSPACES, Plan},
 };
@@ -29,59 +29,61 @@ const CLOCK_ERROR_PER_MILLE: u64 = 20;
 
 /// Records requests and responses as histories for the checkers of locks, idempotency keys, watches and sessions.
 #[derive(Debug)]
-pub struct Saw {
+pub struct HistoryRecorder {
     /// History of the locks in each keyspace that has locks.
     pub(crate) locks: Vec<LockHistory>,
     /// History of the writes in each keyspace, with their idempotency keys.
     pub(crate) effects: Vec<EffectHistory>,
     /// Writes and the messages that watches received.
-    pub(crate) logs: SawLogs,
+    pub(crate) logs: LogHistories,
     /// Requests and responses with their sessions.
-    pub(crate) sessions: SawSessions,
+    pub(crate) sessions: SessionHistories,
     /// Lease and token of each lock holder, and whether the holder has requested to release the lock.
     held: BTreeMap<usize, (LeaseId, u64, bool)>,
     /// The idempotency key and the request of each value written, by keyspace and value.
     pub(crate) keyed: BTreeMap<(usize, String), (String, String)>,
 }
 
-impl Saw {
+impl HistoryRecorder {
     /// Creates empty histories for a world with this plan.
-    pub fn new(plan: &Plan) -> Saw {
-        let terms =
-            LockForm::LockTerms { clock_error_per_mille: CLOCK_ERROR_PER_MILLE, fenced_by: FencedBy::Holder };
+    pub fn new(plan: &Plan) -> HistoryRecorder {
+        let terms = LockForm::LockTerms {
+            clock_error_per_mille: CLOCK_ERROR_PER_MILLE,
+            fenced_by: FencingRule::Holder,
+        };
         let mut locks = LockHistory::new();
         locks.add(0, Kind::Note, 0, terms).expect("they are the first");
-        Saw {
+        HistoryRecorder {
             locks: vec![locks; CONFIGURED],
             effects: KEYSPACES.map(|_| EffectHistory::new()).to_vec(),
-            logs: SawLogs::default(),
-            sessions: SawSessions::new(plan),
+            logs: LogHistories::default(),
+            sessions: SessionHistories::new(plan),
             held: BTreeMap::new(),
             keyed: BTreeMap::new(),
         }
     }
 
     /// Records a request before it is sent.
-    pub fn asks(&mut self, now_us: u64, waiting: &Waiting) {
+    pub fn asks(&mut self, now_us: u64, waiting: &PendingOp) {
         let (client, process) = (waiting.client, waiting.client as u64);
         self.sessions.asks(now_us, waiting);
         if let Some(form) = attempt(waiting) {
-            if let (Wish::One(Action::Write { value, .. } | Action::Cas { value, .. }), Some(attempt)) =
-                (&waiting.wish, key_and_body(waiting))
+            if let (ClientOp::One(Action::Write { value, .. } | Action::Cas { value, .. }), Some(attempt)) =
+                (&waiting.client_op, key_and_body(waiting))
             {
                 self.keyed.insert((waiting.keyspace, short(value)), attempt);
             }
             add(&mut self.effects[waiting.keyspace], process, Kind::Invoke, now_us, form);
         }
-        if let Wish::Early { key, value, .. } = &waiting.wish {
+        if let ClientOp::Early { key, value, .. } = &waiting.client_op {
             self.logs.sent_early(now_us, waiting.keyspace, key, short(value));
         }
-        let Wish::Hold(hold) = &waiting.wish else { return };
+        let ClientOp::Hold(hold) = &waiting.client_op else { return };
         let held = self.held.get(&client).copied();
         let form = match hold {
-            Hold::Grant | Hold::Proclaim(..) => None,
-            Hold::Acquire => Some(acquire(None)),
-            Hold::KeepAlive => match (held, &waiting.request.op) {
+            LockRequest::Grant | LockRequest::Proclaim(..) => None,
+            LockRequest::Acquire => Some(acquire(None)),
+            LockRequest::KeepAlive => match (held, &waiting.request.op) {
                 // The history of a lock only contains keep-alives of a lease that certainly holds the lock.
                 (Some((lease, token, false)), Op::Query(Query::Lease(LeaseQuery::KeepAlive { id })))
                     if *id == lease =>
@@ -90,10 +92,10 @@ impl Saw {
                 }
                 _ => None,
             },
-            Hold::Write(token) => guarded(waiting, *token, None),
-            Hold::Release => held.map(|(_, token, _)| release(token)),
+            LockRequest::Write(token) => guarded(waiting, *token, None),
+            LockRequest::Release => held.map(|(_, token, _)| release(token)),
         };
-        if *hold == Hold::Release
+        if *hold == LockRequest::Release
             && let Some((.., going)) = self.held.get_mut(&client)
         {
             *going = true;
@@ -104,7 +106,7 @@ impl Saw {
     }
 
     /// Records a response.
-    pub fn record_reply(&mut self, now_us: u64, waiting: &Waiting, reply: &Reply) {
+    pub fn record_reply(&mut self, now_us: u64, waiting: &PendingOp, reply: &Reply) {
         let process = waiting.client as u64;
         self.sessions.record_reply(now_us, waiting, reply);
         if let Some(EffectForm::Attempt { key, body, .. }) = attempt(waiting) {
@@ -112,17 +114,17 @@ impl Saw {
             let form = EffectForm::Attempt { key, body, result, reused: None };
             add(&mut self.effects[waiting.keyspace], process, Kind::Ok, now_us, form);
         }
-        let Wish::Hold(hold) = &waiting.wish else { return };
+        let ClientOp::Hold(hold) = &waiting.client_op else { return };
         let Some(asked) = self.locks[waiting.keyspace].open(process).map(|entry| entry.form.clone()) else {
             return;
         };
         let (kind, form) = match (hold, &reply.body) {
-            (Hold::Acquire, ReplyBody::Acquired(Acquired { lease, token })) => {
+            (LockRequest::Acquire, ReplyBody::Acquired(HeldLock { lease, token })) => {
                 self.held.insert(waiting.client, (*lease, *token, false));
                 (Kind::Ok, acquire(Some(*token)))
             }
             (
-                Hold::KeepAlive,
+                LockRequest::KeepAlive,
                 ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease { lease, remaining_ms, .. })),
             ) => match (&asked, lease, remaining_ms) {
                 (LockForm::KeepAlive { token: Some(token), .. }, Some(_), Some(remaining_ms)) => {
@@ -130,12 +132,12 @@ impl Saw {
                 }
                 _ => (Kind::Fail, asked),
             },
-            (Hold::Write(token), ReplyBody::Outcome(Outcome::Put { revision, .. })) => {
+            (LockRequest::Write(token), ReplyBody::Outcome(Outcome::Put { revision, .. })) => {
                 (Kind::Ok, guarded(waiting, *token, Some(*revision)).unwrap_or(asked))
             }
-            (Hold::Write(_), ReplyBody::Outcome(Outcome::Fenced { .. })) => (Kind::Fail, asked),
+            (LockRequest::Write(_), ReplyBody::Outcome(Outcome::Fenced { .. })) => (Kind::Fail, asked),
             // The lock stays in `held` until this response, since the client may have to repeat the request.
-            (Hold::Release, ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { succeeded, .. }))) => {
+            (LockRequest::Release, ReplyBody::Outcome(Outcome::Txn(TxnOutcome::Done { succeeded, .. }))) => {
                 self.held.remove(&waiting.client);
                 (if *succeeded { Kind::Ok } else { Kind::Fail }, asked)
             }
@@ -145,7 +147,7 @@ impl Saw {
     }
 
     /// Records that a node rejected an idempotency key because it was used for another request.
-    pub fn refused(&mut self, now_us: u64, waiting: &Waiting, problem: &Problem) {
+    pub fn refused(&mut self, now_us: u64, waiting: &PendingOp, problem: &Problem) {
         if problem.code != ErrorCode::IdempotencyKeyReused {
             return;
         }
@@ -156,7 +158,7 @@ impl Saw {
     }
 
     /// Records a request without effect, or with an unknown effect.
-    pub fn lost(&mut self, now_us: u64, waiting: &Waiting, applied: Applied) {
+    pub fn lost(&mut self, now_us: u64, waiting: &PendingOp, applied: Applied) {
         let kind = if applied == Applied::NotApplied { Kind::Fail } else { Kind::Unknown };
         let process = waiting.client as u64;
         self.sessions.lost(now_us, waiting, applied);
@@ -208,8 +210,9 @@ pub fn short(value: &str) -> String {
 }
 
 /// Returns the idempotency key of a request and the text of the request.
-fn key_and_body(waiting: &Waiting) -> Option<(String, String)> {
-    let (Wish::One(action), Op::Once(key, _), Some(_)) = (&waiting.wish, &waiting.request.op, waiting.try_of)
+fn key_and_body(waiting: &PendingOp) -> Option<(String, String)> {
+    let (ClientOp::One(action), Op::Once(key, _), Some(_)) =
+        (&waiting.client_op, &waiting.request.op, waiting.try_of)
     else {
         return None;
     };
@@ -225,7 +228,7 @@ fn key_and_body(waiting: &Waiting) -> Option<(String, String)> {
     Some((String::from_utf8_lossy(key.as_bytes()).into_owned(), body))
 }
 
-fn attempt(waiting: &Waiting) -> Option<EffectForm> {
+fn attempt(waiting: &PendingOp) -> Option<EffectForm> {
     let (key, body) = key_and_body(waiting)?;
     Some(EffectForm::Attempt { key, body, result: None, reused: None })
 }
@@ -247,7 +250,7 @@ fn release(token: u64) -> LockForm {
 }
 
 /// Returns the history's entry for a write of a lock holder.
-fn guarded(waiting: &Waiting, token: u64, revision: Option<u64>) -> Option<LockForm> {
+fn guarded(waiting: &PendingOp, token: u64, revision: Option<u64>) -> Option<LockForm> {
     let Op::Command(keyspace::Command::Put { value, .. }) = &waiting.request.op else { return None };
     let value = short(&String::from_utf8_lossy(value));
     let resource = String::from_utf8_lossy(GUARDED).into_owned();

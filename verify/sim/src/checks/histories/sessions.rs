@@ -12,7 +12,7 @@ use types::{Applied, contract::Read};
 
 use crate::{
     checks::histories::short,
-    clients::{Waiting, Wish, completion, transactions::TOGETHER},
+    clients::{ClientOp, PendingOp, completion, transactions::TOGETHER},
     world::plan::{CLOCK_DRIFT_PPM, KEYSPACES, Plan},
 };
 
@@ -21,7 +21,7 @@ const OF_WALL_CLOCKS: [Fault; 4] = [Fault::WallJump, Fault::ClockSkew, Fault::Cl
 
 /// Histories of the sessions, with receipts.
 #[derive(Debug)]
-pub struct SawSessions {
+pub struct SessionHistories {
     /// History of each keyspace; empty if the clients have no sessions.
     pub(crate) histories: Vec<History>,
     /// Whether later timestamps must be greater on any node.
@@ -31,12 +31,12 @@ pub struct SawSessions {
     slow_clocks_ppm: u64,
 }
 
-impl SawSessions {
+impl SessionHistories {
     /// Creates empty histories for a world with this plan.
-    pub fn new(plan: &Plan) -> SawSessions {
+    pub fn new(plan: &Plan) -> SessionHistories {
         let kept = !plan.idle.contains(&Kind::Sessions);
         let wide = plan.clock_drift_ppm > CLOCK_DRIFT_PPM;
-        SawSessions {
+        SessionHistories {
             histories: KEYSPACES.iter().filter(|_| kept).map(|_| History::new()).collect(),
             keeps_hlc: !plan.faults.iter().any(|kind| OF_WALL_CLOCKS.contains(kind)),
             slow_clocks_ppm: if wide { 2 * plan.clock_drift_ppm } else { 0 },
@@ -44,10 +44,10 @@ impl SawSessions {
     }
 
     /// Records a request before it is sent.
-    pub fn asks(&mut self, now_us: u64, waiting: &Waiting) {
-        let Some(action) = action(&waiting.wish) else { return };
-        let (level, bound_ms) = match &waiting.wish {
-            Wish::Stale { read, .. } => match read {
+    pub fn asks(&mut self, now_us: u64, waiting: &PendingOp) {
+        let Some(action) = action(&waiting.client_op) else { return };
+        let (level, bound_ms) = match &waiting.client_op {
+            ClientOp::Stale { read, .. } => match read {
                 Read::Strong => (Some(Level::Strong), None),
                 Read::Causal => (Some(Level::Causal), None),
                 Read::Bounded(bound_ms) => (Some(Level::Bounded), Some(self.age_ms(*bound_ms))),
@@ -68,7 +68,7 @@ impl SawSessions {
     }
 
     /// Records a response. Another check reports a response that does not match its request.
-    pub fn record_reply(&mut self, now_us: u64, waiting: &Waiting, reply: &Reply) {
+    pub fn record_reply(&mut self, now_us: u64, waiting: &PendingOp, reply: &Reply) {
         let process = waiting.client as u64;
         let receipt = self.receipt(&reply.receipt);
         let Some(history) = self.histories.get_mut(waiting.keyspace) else { return };
@@ -86,7 +86,7 @@ impl SawSessions {
     }
 
     /// Records a request without effect, or with an unknown effect.
-    pub fn lost(&mut self, now_us: u64, waiting: &Waiting, applied: Applied) {
+    pub fn lost(&mut self, now_us: u64, waiting: &PendingOp, applied: Applied) {
         let process = waiting.client as u64;
         let Some(history) = self.histories.get_mut(waiting.keyspace) else { return };
         if history.open_op(process).is_none() {
@@ -115,16 +115,16 @@ impl SawSessions {
 }
 
 /// Returns the action of a request on one key; `None` for other requests.
-fn action(wish: &Wish) -> Option<Action> {
-    match wish {
-        Wish::One(action) if action.key() != TOGETHER => Some(match action.clone() {
+fn action(client_op: &ClientOp) -> Option<Action> {
+    match client_op {
+        ClientOp::One(action) if action.key() != TOGETHER => Some(match action.clone() {
             Action::Write { key, value } => Action::Write { key, value: short(&value) },
             Action::Cas { key, expected_revision, value } => {
                 Action::Cas { key, expected_revision, value: short(&value) }
             }
             other => other,
         }),
-        Wish::Stale { key, .. } => Some(Action::Read { key: key.clone() }),
+        ClientOp::Stale { key, .. } => Some(Action::Read { key: key.clone() }),
         _ => None,
     }
 }

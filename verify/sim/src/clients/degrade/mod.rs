@@ -17,7 +17,7 @@ use types::{
     contract::{Ack, Read, Reconcile},
 };
 
-pub use sent::Sent;
+pub use sent::SentRequest;
 
 use crate::{
     machine::host::Host,
@@ -25,7 +25,7 @@ use crate::{
         World,
         dice::Dice,
         event::Event,
-        failure::Broken,
+        failure::Violation,
         plan::{KEYSPACES, MS, Plan, SECOND},
     },
 };
@@ -54,7 +54,7 @@ struct Client {
 
 /// Stage of the keyspace, as its clients know it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Life {
+enum KeyspaceStage {
     Missing,
     Created,
     Deleted,
@@ -72,11 +72,11 @@ pub struct DegradeClients {
     pub rules: Vec<Reconcile>,
     /// Whether the last alteration was to `on_partition = reject`.
     rejects: bool,
-    life: Life,
+    life: KeyspaceStage,
     /// Virtual time from which clients delete the keyspace, in the few worlds where they do.
     delete_us: Option<u64>,
     /// All requests by token.
-    pub sent: BTreeMap<u64, Sent>,
+    pub sent: BTreeMap<u64, SentRequest>,
     idempotency_keys: u64,
     /// The revision in the last response that had one.
     revision: u64,
@@ -101,7 +101,7 @@ impl DegradeClients {
             contract,
             rules: contract.reconcile.into_iter().collect(),
             rejects: false,
-            life: Life::Missing,
+            life: KeyspaceStage::Missing,
             delete_us: dice.chance(40).then(|| plan.healed_us() - dice.below(plan.chaos_us / 3)),
             sent: BTreeMap::new(),
             idempotency_keys: 0,
@@ -122,12 +122,12 @@ impl DegradeClients {
 
     /// Returns the number of the keyspace's groups.
     pub fn groups(&self) -> usize {
-        if self.life == Life::Created { self.contract.shards as usize } else { 0 }
+        if self.life == KeyspaceStage::Created { self.contract.shards as usize } else { 0 }
     }
 
     /// Whether a client waits for a response, or has requests left to send.
     pub fn are_busy(&self, now_us: u64) -> bool {
-        let last = if self.delete_us.is_some() { Life::Deleted } else { Life::Created };
+        let last = if self.delete_us.is_some() { KeyspaceStage::Deleted } else { KeyspaceStage::Created };
         let has_work =
             now_us < self.until_us || self.life != last || self.tasks.iter().any(|tasks| !tasks.is_empty());
         self.clients.iter().any(|client| has_work || client.waiting.is_some())
@@ -147,7 +147,7 @@ impl DegradeClients {
 
     /// Adds the reads of the finale, through every remaining node.
     pub fn begin_last_reads(&mut self, hosts: &[Host]) {
-        let hosts = hosts.iter().filter(|host| !host.gone && self.life == Life::Created);
+        let hosts = hosts.iter().filter(|host| !host.gone && self.life == KeyspaceStage::Created);
         self.tasks =
             Some(hosts.flat_map(|host| self.last_reads().into_iter().map(|read| (host.id, read))).collect());
     }
@@ -201,8 +201,10 @@ impl DegradeClients {
         }
         let catalog = |op| (client == 0).then(|| (node, requests::request(Op::Catalog(op))));
         match (self.life, self.clients[client].again.take()) {
-            (Life::Missing, _) => catalog(CatalogOp::Create(self.contract)),
-            (Life::Created, _) if client == 0 && self.delete_us.is_some_and(|at_us| now_us >= at_us) => {
+            (KeyspaceStage::Missing, _) => catalog(CatalogOp::Create(self.contract)),
+            (KeyspaceStage::Created, _)
+                if client == 0 && self.delete_us.is_some_and(|at_us| now_us >= at_us) =>
+            {
                 catalog(CatalogOp::Delete { version: None })
             }
             _ if now_us >= self.until_us => self.tasks.as_mut()?.pop_front(),
@@ -233,7 +235,7 @@ impl DegradeClients {
         request.options.request_id = token.to_string();
         let timeout_ms = if self.tasks.is_some() { 2_000 } else { self.dice.pick(&[60, 100, 100, 200, 600]) };
         let (own_writes, lengths) = (client.own_writes.clone(), Vec::new());
-        let sent = Sent {
+        let sent = SentRequest {
             node,
             request,
             timeout_ms,
@@ -252,8 +254,8 @@ impl DegradeClients {
         client.session.join(&reply.receipt.session);
         self.revision = reply.receipt.revision.unwrap_or(self.revision).max(1);
         match (&self.sent[&token].request.op, &reply.body) {
-            (Op::Catalog(CatalogOp::Create(_)), _) => self.life = Life::Created,
-            (Op::Catalog(CatalogOp::Delete { .. }), _) => self.life = Life::Deleted,
+            (Op::Catalog(CatalogOp::Create(_)), _) => self.life = KeyspaceStage::Created,
+            (Op::Catalog(CatalogOp::Delete { .. }), _) => self.life = KeyspaceStage::Deleted,
             (_, ReplyBody::Provisional(accepted)) => {
                 self.accepted.push(accepted.id);
                 client.own_writes.extend(accepted.drawn.is_none().then_some(accepted.id));
@@ -297,7 +299,7 @@ impl World {
     }
 
     /// Delivers a request to its node.
-    pub(crate) fn on_degrader_request(&mut self, node: NodeId, token: u64) -> Result<(), Broken> {
+    pub(crate) fn on_degrader_request(&mut self, node: NodeId, token: u64) -> Result<(), Violation> {
         let (now, host) = (self.now(node), &self.hosts[node.0 as usize]);
         let Some(sent) = self.degraders.sent.get_mut(&token).filter(|_| host.process.is_some()) else {
             self.lose_degrader(token, Applied::NotApplied);
@@ -335,9 +337,9 @@ impl World {
         &mut self,
         token: u64,
         result: &Result<Reply, Problem>,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let Some(client) = self.degraders.client_of(token) else {
-            return Err(Broken::safety("one_reply", format!("request {token} was answered twice")));
+            return Err(Violation::safety("one_reply", format!("request {token} was answered twice")));
         };
         let sent = &self.degraders.sent[&token];
         let reply = match result {
@@ -345,7 +347,7 @@ impl World {
             Err(problem) => {
                 let deletes = matches!(sent.request.op, Op::Catalog(CatalogOp::Delete { .. }));
                 if deletes && problem.code == ErrorCode::KeyspaceNotFound {
-                    self.degraders.life = Life::Deleted;
+                    self.degraders.life = KeyspaceStage::Deleted;
                 }
                 self.lose_degrader(token, problem.applied);
                 return Ok(());
@@ -363,7 +365,7 @@ impl World {
 }
 
 /// Returns the counter that shows how often a run had such a response.
-fn counter_of(sent: &Sent, reply: &Reply) -> Option<&'static str> {
+fn counter_of(sent: &SentRequest, reply: &Reply) -> Option<&'static str> {
     let is_degraded = reply.receipt.degraded.is_some();
     let undoes = matches!(sent.command(), Some(Command::Provisional(ProvisionalCommand::Undo { .. })));
     match &reply.body {

@@ -4,7 +4,7 @@ use keyspace::{
     Command, Expect, IdempotencyKey, KeyRange, LeaseCommand, Query,
     provisional::{ProvisionalCommand, Verdict},
 };
-use node::{Altered, CatalogOp, Op, Request, degrade::Lookup};
+use node::{CatalogOp, ContractChange, Op, Request, degrade::Lookup};
 use types::{
     Contract,
     contract::{Ack, OnPartition, Read, Reconcile, Values},
@@ -212,7 +212,7 @@ impl DegradeClients {
                 r#"{{"on_partition":"degrade","degrade_after_ms":{DEGRADE_AFTER_MS},"reconcile":"{rule}"}}"#
             ),
         };
-        let to = Altered::But(serde_json::from_str(&changes).expect("they are changes"));
+        let to = ContractChange::But(serde_json::from_str(&changes).expect("they are changes"));
         request(Op::Catalog(CatalogOp::Alter { to, version: None }))
     }
 }

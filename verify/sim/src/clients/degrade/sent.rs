@@ -11,7 +11,7 @@ use types::{NodeId, shard_of};
 
 /// A request that a client has sent.
 #[derive(Clone, Debug)]
-pub struct Sent {
+pub struct SentRequest {
     pub node: NodeId,
     pub request: Request,
     pub timeout_ms: u64,
@@ -27,7 +27,7 @@ pub struct Sent {
     pub is_refused: bool,
 }
 
-impl Sent {
+impl SentRequest {
     pub fn command(&self) -> Option<&Command> {
         if let Op::Command(command) | Op::Once(_, command) = &self.request.op { Some(command) } else { None }
     }

@@ -10,7 +10,7 @@ use keyspace::{Command, Expect, Query};
 use node::Op;
 use values::Operation;
 
-use crate::{clients::leaderless::registers, world::failure::Broken};
+use crate::{clients::leaderless::registers, world::failure::Violation};
 
 /// Name of the keyspace, which holds registers.
 pub const NAME: &str = registers::NAME;
@@ -26,7 +26,7 @@ const LATE_US: u64 = 8_000_000;
 
 /// The last writes of the expiring keys, and the reads that did not find them.
 #[derive(Debug, Default)]
-pub struct Ending {
+pub struct ExpiryChecker {
     /// Latest time at which the last write of each key can take effect.
     set_us: BTreeMap<u64, u64>,
     /// For each key, the last request made before a read did not find the key. The sessions of all later requests know
@@ -50,7 +50,7 @@ pub fn set_op(key: u64, token: u64) -> Op {
     Op::Command(Command::Operate { key: name(key), operations, expect: Expect::Anything })
 }
 
-impl Ending {
+impl ExpiryChecker {
     /// Records a write that may take effect until `until_us`.
     pub fn set(&mut self, key: u64, until_us: u64) {
         let last_us = self.set_us.entry(key).or_default();
@@ -66,8 +66,8 @@ impl Ending {
         (token, last_token): (u64, u64),
         key: u64,
         is_there: bool,
-    ) -> Result<bool, Broken> {
-        let broken = |invariant, message| Err(Broken::safety(invariant, message));
+    ) -> Result<bool, Violation> {
+        let broken = |invariant, message| Err(Violation::safety(invariant, message));
         let set_us = self.set_us.get(&key).copied().unwrap_or(0);
         match (is_there, self.gone.get(&key)) {
             _ if now_us < set_us + OVER_US => Ok(true),

@@ -10,6 +10,7 @@
 mod copies;
 mod expiry;
 mod marks;
+mod ops;
 mod registers;
 mod siblings;
 mod staleness;
@@ -22,12 +23,13 @@ use types::{
     Applied, Contract, Guarantee, NodeId, Problem, SessionToken,
     contract::{Ack, Copies, OnPartition, Read, Replication, Values},
 };
-use values::{Answer, Operation, Refusal, Shown};
+use values::{Answer, Operation, ReadResult, Refusal};
 
 use crate::{
     clients::leaderless::{
-        expiry::Ending,
+        expiry::ExpiryChecker,
         marks::{KEYS, Mark, listed, name, whole},
+        ops::ClientOp,
         registers::Registers,
         siblings::Siblings,
     },
@@ -35,7 +37,7 @@ use crate::{
         World,
         dice::Dice,
         event::Event,
-        failure::Broken,
+        failure::Violation,
         plan::{MS, Plan},
     },
 };
@@ -45,31 +47,11 @@ const KEYSPACES: [(&str, Values); 3] =
     [("merged", Values::Set), (registers::NAME, Values::Register), (siblings::NAME, Values::Siblings)];
 const TOKENS_FROM: u64 = 1 << 53;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Wish {
-    /// Create one of the keyspaces.
-    Create(usize),
-    Add(Mark),
-    Remove(Mark),
-    Read(u64),
-    /// Set a register, whatever its value is.
-    Set(u64),
-    ReadRegister(u64),
-    /// Set a register with a time to live.
-    SetForTime(u64),
-    ReadForTime(u64),
-    /// Write a sibling.
-    Beside(u64),
-    ReadSiblings(u64),
-    /// List all keys.
-    List,
-}
-
 #[derive(Clone, Debug)]
-struct Asked {
+struct PendingRequest {
     token: u64,
     node: NodeId,
-    wish: Wish,
+    client_op: ClientOp,
     /// The node's boot that received the request.
     boot: Option<u64>,
     timeout_ms: u64,
@@ -87,7 +69,7 @@ struct Asked {
 
 #[derive(Clone, Debug, Default)]
 struct Client {
-    asked: Option<Asked>,
+    asked: Option<PendingRequest>,
     session: SessionToken,
     known: BTreeSet<Mark>,
 }
@@ -101,7 +83,7 @@ pub struct LeaderlessClients {
     exist: usize,
     pub(crate) registers: Registers,
     siblings: Siblings,
-    ending: Ending,
+    ending: ExpiryChecker,
     last_token: u64,
     /// The marks that the writer of each mark knew.
     causes: BTreeMap<Mark, BTreeSet<Mark>>,
@@ -117,7 +99,7 @@ pub struct LeaderlessClients {
     /// Marks that existed and were removed.
     removed: BTreeSet<Mark>,
     /// Remaining reads of the finale, each with the node to ask.
-    tasks: VecDeque<(NodeId, Wish)>,
+    tasks: VecDeque<(NodeId, ClientOp)>,
     operations: u64,
     copies: Option<u32>,
     by_majority: bool,
@@ -132,7 +114,7 @@ impl LeaderlessClients {
             exist: 0,
             registers: Registers::default(),
             siblings: Siblings::default(),
-            ending: Ending::default(),
+            ending: ExpiryChecker::default(),
             last_token: TOKENS_FROM,
             causes: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
@@ -174,10 +156,12 @@ impl LeaderlessClients {
     /// Adds the reads of the finale: every key, and a list of all keys, through each of these nodes.
     pub fn begin_last(&mut self, nodes: &[NodeId]) {
         if !self.clients.is_empty() {
-            let reads = || (0..KEYS).map(Wish::Read).chain((0..registers::KEYS).map(Wish::ReadRegister));
-            let reads = || reads().chain((0..siblings::KEYS).map(Wish::ReadSiblings));
-            let reads = || reads().chain((0..expiry::KEYS).map(Wish::ReadForTime)).chain([Wish::List]);
-            self.tasks = nodes.iter().flat_map(|node| reads().map(|wish| (*node, wish))).collect();
+            let reads =
+                || (0..KEYS).map(ClientOp::Read).chain((0..registers::KEYS).map(ClientOp::ReadRegister));
+            let reads = || reads().chain((0..siblings::KEYS).map(ClientOp::ReadSiblings));
+            let reads =
+                || reads().chain((0..expiry::KEYS).map(ClientOp::ReadForTime)).chain([ClientOp::List]);
+            self.tasks = nodes.iter().flat_map(|node| reads().map(|client_op| (*node, client_op))).collect();
         }
     }
 
@@ -193,23 +177,24 @@ impl LeaderlessClients {
     /// Draws a client's next request, or takes one of the finale. `None` if the client has nothing to do.
     fn next(&mut self, client: usize, nodes: u64, in_chaos: bool) -> Option<(NodeId, u64)> {
         let any = NodeId(self.dice.below(nodes));
-        let (node, wish) = match self.tasks.pop_front() {
+        let (node, client_op) = match self.tasks.pop_front() {
             task if self.exist < KEYSPACES.len() => {
                 task.into_iter().for_each(|task| self.tasks.push_front(task));
-                (any, Wish::Create(self.exist))
+                (any, ClientOp::Create(self.exist))
             }
-            Some((node, wish)) => (node, wish),
+            Some((node, client_op)) => (node, client_op),
             None if !in_chaos => return None,
             None => (any, self.draw(client)),
         };
         self.last_token += 1;
         let (token, last) = (self.last_token, !in_chaos);
-        let of_quorum = in_chaos && matches!(wish, Wish::Add(_) | Wish::Read(_)) && self.dice.below(3) == 0;
+        let of_quorum =
+            in_chaos && matches!(client_op, ClientOp::Add(_) | ClientOp::Read(_)) && self.dice.below(3) == 0;
         let timeout_ms = if in_chaos { self.dice.pick(&[100, 500, 2_000]) } else { 4_000 };
-        self.clients[client].asked = Some(Asked {
+        self.clients[client].asked = Some(PendingRequest {
             token,
             node,
-            wish,
+            client_op,
             boot: None,
             timeout_ms,
             last,
@@ -221,15 +206,15 @@ impl LeaderlessClients {
         Some((node, token))
     }
 
-    fn draw(&mut self, client: usize) -> Wish {
+    fn draw(&mut self, client: usize) -> ClientOp {
         match self.dice.below(16) {
-            0 => return Wish::SetForTime(self.dice.below(expiry::KEYS)),
-            1..4 => return Wish::Set(self.dice.below(registers::KEYS)),
-            4 | 5 => return Wish::ReadSiblings(self.dice.below(siblings::KEYS)),
+            0 => return ClientOp::SetForTime(self.dice.below(expiry::KEYS)),
+            1..4 => return ClientOp::Set(self.dice.below(registers::KEYS)),
+            4 | 5 => return ClientOp::ReadSiblings(self.dice.below(siblings::KEYS)),
             6 | 7 => {
                 let (key, has_read) = (self.dice.below(siblings::KEYS), self.dice.below(4) > 0);
                 self.siblings.write(client, self.last_token + 1, key, has_read);
-                return Wish::Beside(key);
+                return ClientOp::Beside(key);
             }
             _ => {}
         }
@@ -239,15 +224,15 @@ impl LeaderlessClients {
             0..45 => {
                 let mark = (key, format!("m{}", self.last_token + 1 - TOKENS_FROM));
                 self.causes.insert(mark.clone(), self.clients[client].known.clone());
-                Wish::Add(mark)
+                ClientOp::Add(mark)
             }
             45..55 if !known.is_empty() => {
                 let mark = known[self.dice.below(known.len() as u64) as usize].clone();
                 self.doomed.insert(mark.clone());
-                Wish::Remove(mark)
+                ClientOp::Remove(mark)
             }
-            90..100 => Wish::List,
-            _ => Wish::Read(key),
+            90..100 => ClientOp::List,
+            _ => ClientOp::Read(key),
         }
     }
 
@@ -259,16 +244,20 @@ impl LeaderlessClients {
             let operations = vec![operation(vec![member.as_bytes().to_vec()])];
             Op::Command(Command::Operate { key: name(*key), operations, expect: Expect::Anything })
         };
-        let op = match &asked.wish {
+        let op = match &asked.client_op {
             // A client that sets a register has no session, so no node needs to wait for earlier changes.
-            Wish::Set(key) => return Request::new(registers::NAME, registers::op(*key, Some(asked.token))),
+            ClientOp::Set(key) => {
+                return Request::new(registers::NAME, registers::op(*key, Some(asked.token)));
+            }
             // The request contains the context that the client has read.
-            Wish::Beside(_) => return Request::new(siblings::NAME, self.siblings.write_op(asked.token)),
-            Wish::SetForTime(key) => return Request::new(expiry::NAME, expiry::set_op(*key, asked.token)),
-            Wish::ReadForTime(key) => expiry::read_op(*key),
-            Wish::ReadRegister(key) => registers::op(*key, None),
-            Wish::ReadSiblings(key) => siblings::read_op(*key),
-            Wish::Create(number) => Op::Catalog(CatalogOp::Create(Contract {
+            ClientOp::Beside(_) => return Request::new(siblings::NAME, self.siblings.write_op(asked.token)),
+            ClientOp::SetForTime(key) => {
+                return Request::new(expiry::NAME, expiry::set_op(*key, asked.token));
+            }
+            ClientOp::ReadForTime(key) => expiry::read_op(*key),
+            ClientOp::ReadRegister(key) => registers::op(*key, None),
+            ClientOp::ReadSiblings(key) => siblings::read_op(*key),
+            ClientOp::Create(number) => Op::Catalog(CatalogOp::Create(Contract {
                 replication: Replication::Leaderless,
                 on_partition: if self.by_majority { OnPartition::Reject } else { OnPartition::Accept },
                 ack: if self.by_majority { Ack::Quorum } else { Ack::Leader },
@@ -277,10 +266,10 @@ impl LeaderlessClients {
                 replicas: self.copies,
                 ..Contract::default()
             })),
-            Wish::Add(mark) => operate(mark, |members| Operation::Insert { members }),
-            Wish::Remove(mark) => operate(mark, |members| Operation::Remove { members }),
-            Wish::Read(key) => Op::Query(Query::Value { key: name(*key), part: whole() }),
-            Wish::List => {
+            ClientOp::Add(mark) => operate(mark, |members| Operation::Insert { members }),
+            ClientOp::Remove(mark) => operate(mark, |members| Operation::Remove { members }),
+            ClientOp::Read(key) => Op::Query(Query::Value { key: name(*key), part: whole() }),
+            ClientOp::List => {
                 let limit = types::limits::RANGE_ITEMS_MAX;
                 Op::Query(Query::Range { range: KeyRange::default(), limit, keys_only: false })
             }
@@ -289,19 +278,19 @@ impl LeaderlessClients {
         if asked.last {
             self.clients.iter().for_each(|client| session.join(&client.session));
         }
-        let keyspace = match asked.wish {
-            Wish::Create(number) => KEYSPACES[number].0,
-            Wish::ReadRegister(_) | Wish::ReadForTime(_) => registers::NAME,
-            Wish::ReadSiblings(_) => siblings::NAME,
+        let keyspace = match asked.client_op {
+            ClientOp::Create(number) => KEYSPACES[number].0,
+            ClientOp::ReadRegister(_) | ClientOp::ReadForTime(_) => registers::NAME,
+            ClientOp::ReadSiblings(_) => siblings::NAME,
             _ => KEYSPACES[0].0,
         };
-        let options = match asked.wish {
+        let options = match asked.client_op {
             // The contract demands a majority, so the request needs no option.
-            Wish::Read(_) if asked.of_quorum && self.by_majority => Options::default(),
-            Wish::Add(_) if asked.of_quorum && !self.by_majority => {
+            ClientOp::Read(_) if asked.of_quorum && self.by_majority => Options::default(),
+            ClientOp::Add(_) if asked.of_quorum && !self.by_majority => {
                 Options { ack: Some(Ack::Quorum), session, ..Options::default() }
             }
-            Wish::Read(_) if asked.of_quorum => {
+            ClientOp::Read(_) if asked.of_quorum => {
                 Options { copies: Some(Copies::Quorum), ..Options::default() }
             }
             _ => Options { session, ..Options::default() },
@@ -310,14 +299,14 @@ impl LeaderlessClients {
     }
 
     /// Checks a read within a session, and adds its marks to the session.
-    fn read(&mut self, client: usize, key: u64, found: &BTreeSet<String>) -> Result<(), Broken> {
+    fn read(&mut self, client: usize, key: u64, found: &BTreeSet<String>) -> Result<(), Violation> {
         let known = &self.clients[client].known;
         let missing = known
             .iter()
             .find(|mark| mark.0 == key && !self.doomed.contains(*mark) && !found.contains(&mark.1));
         if let Some(missing) = missing {
             let message = format!("a session that knows {missing:?} does not find it");
-            return Err(Broken::safety("no_effect_without_its_cause", message));
+            return Err(Violation::safety("no_effect_without_its_cause", message));
         }
         let marks = found.iter().map(|member| (key, member.clone()));
         let learnt: Vec<Mark> = marks
@@ -339,19 +328,19 @@ impl LeaderlessClients {
     fn read_last(
         &self,
         key: u64,
-        Asked { due, gone, .. }: &Asked,
+        PendingRequest { due, gone, .. }: &PendingRequest,
         found: &BTreeSet<String>,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let lost = |mark: &&Mark| mark.0 == key && !self.doomed.contains(*mark) && !found.contains(&mark.1);
         if let Some(lost) = due.iter().find(lost) {
-            return Err(Broken::safety(
+            return Err(Violation::safety(
                 "acknowledged_marks_stay",
                 format!("{lost:?} was acknowledged, and is gone"),
             ));
         }
         let back = gone.iter().find(|mark| mark.0 == key && found.contains(&mark.1));
         if let Some(back) = back {
-            return Err(Broken::safety(
+            return Err(Violation::safety(
                 "removed_marks_stay_away",
                 format!("{back:?} was removed, and is back"),
             ));
@@ -379,7 +368,7 @@ impl World {
     }
 
     /// Delivers a request to its node.
-    pub(crate) fn on_leaderless_request(&mut self, node: NodeId, token: u64) -> Result<(), Broken> {
+    pub(crate) fn on_leaderless_request(&mut self, node: NodeId, token: u64) -> Result<(), Violation> {
         let (now, host) = (self.now(node), &self.hosts[node.0 as usize]);
         let (running, boot) = (host.process.is_some(), host.boot);
         if !running {
@@ -402,9 +391,11 @@ impl World {
             asked.due.extend(self.leaderless_clients.made.iter().cloned());
         }
         let timeout_ms = asked.timeout_ms;
-        match asked.wish {
-            Wish::ReadSiblings(_) if asked.last => self.leaderless_clients.siblings.begin_last(token),
-            Wish::SetForTime(key) => self.leaderless_clients.ending.set(key, self.now_us + timeout_ms * MS),
+        match asked.client_op {
+            ClientOp::ReadSiblings(_) if asked.last => self.leaderless_clients.siblings.begin_last(token),
+            ClientOp::SetForTime(key) => {
+                self.leaderless_clients.ending.set(key, self.now_us + timeout_ms * MS)
+            }
             _ => {}
         }
         let request = self.leaderless_clients.request(client);
@@ -427,20 +418,20 @@ impl World {
     pub(crate) fn lose_leaderless_request(&mut self, token: u64) {
         let Some(client) = self.leaderless_clients.of(token) else { return };
         match self.leaderless_clients.clients[client].asked.take() {
-            Some(Asked {
+            Some(PendingRequest {
                 node,
-                wish:
-                    wish @ (Wish::Read(_)
-                    | Wish::ReadRegister(_)
-                    | Wish::ReadForTime(_)
-                    | Wish::ReadSiblings(_)
-                    | Wish::List),
+                client_op:
+                    client_op @ (ClientOp::Read(_)
+                    | ClientOp::ReadRegister(_)
+                    | ClientOp::ReadForTime(_)
+                    | ClientOp::ReadSiblings(_)
+                    | ClientOp::List),
                 last: true,
                 ..
             }) => {
-                self.leaderless_clients.tasks.push_back((node, wish));
+                self.leaderless_clients.tasks.push_back((node, client_op));
             }
-            Some(Asked { wish: Wish::Set(key), .. }) => {
+            Some(PendingRequest { client_op: ClientOp::Set(key), .. }) => {
                 self.leaderless_clients.registers.lost(key, self.leaderless_clients.last_token);
             }
             _ => {}
@@ -453,87 +444,89 @@ impl World {
         &mut self,
         token: u64,
         result: &Result<Reply, Problem>,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let Some(client) = self.leaderless_clients.of(token) else {
-            return Err(Broken::safety("one_reply", format!("request {token} was answered twice")));
+            return Err(Violation::safety("one_reply", format!("request {token} was answered twice")));
         };
         let asked = self.leaderless_clients.clients[client].asked.clone().expect("it was found by it");
         let reply = match result {
             Ok(reply) => reply,
             Err(problem) => {
-                match (&asked.wish, problem.applied) {
-                    (Wish::Add(mark), Applied::Applied) => {
+                match (&asked.client_op, problem.applied) {
+                    (ClientOp::Add(mark), Applied::Applied) => {
                         self.leaderless_clients.made.insert(mark.clone());
                     }
                     // The node may still write the assignment to its log.
-                    (Wish::Set(key), Applied::Unknown) => {
+                    (ClientOp::Set(key), Applied::Unknown) => {
                         self.leaderless_clients.registers.lost(*key, u64::MAX)
                     }
-                    (Wish::Beside(_), Applied::NotApplied) => self.leaderless_clients.siblings.refused(token),
+                    (ClientOp::Beside(_), Applied::NotApplied) => {
+                        self.leaderless_clients.siblings.refused(token)
+                    }
                     _ => {}
                 }
                 self.lose_leaderless_request(token);
                 return Ok(());
             }
         };
-        let nonsense = || Broken::safety("answers_fit", format!("request {token} got {:?}", reply.body));
+        let nonsense = || Violation::safety("answers_fit", format!("request {token} got {:?}", reply.body));
         self.leaderless_clients.clients[client].asked = None;
         self.leaderless_clients.operations += 1;
-        match (&asked.wish, &reply.body) {
-            (Wish::Create(number), ReplyBody::Catalog(CatalogAnswer::Created { .. })) => {
+        match (&asked.client_op, &reply.body) {
+            (ClientOp::Create(number), ReplyBody::Catalog(CatalogAnswer::Created { .. })) => {
                 self.leaderless_clients.exist = self.leaderless_clients.exist.max(number + 1);
             }
-            (Wish::Set(key), ReplyBody::Outcome(Outcome::Put { .. })) => {
+            (ClientOp::Set(key), ReplyBody::Outcome(Outcome::Put { .. })) => {
                 let nodes = self.hosts.iter().filter_map(|host| host.process.as_ref());
                 let group =
                     nodes.filter_map(|process| process.node.known_keyspace_group(registers::NAME)).next();
                 let seen = group.map(|group| reply.receipt.session.vector(group)).unwrap_or_default();
                 self.leaderless_clients.registers.set(token, *key, seen);
             }
-            (Wish::ReadRegister(key), ReplyBody::Answer(QueryAnswer::Get { row, .. })) => {
+            (ClientOp::ReadRegister(key), ReplyBody::Answer(QueryAnswer::Get { row, .. })) => {
                 if asked.last {
                     let value = row.as_ref().map(|row| row.value.clone());
                     self.leaderless_clients.registers.shown(asked.node, *key, value);
                 }
             }
-            (Wish::SetForTime(_), ReplyBody::Outcome(Outcome::Operated { .. })) => {}
-            (Wish::ReadForTime(key), ReplyBody::Answer(QueryAnswer::Get { row, .. })) => {
+            (ClientOp::SetForTime(_), ReplyBody::Outcome(Outcome::Operated { .. })) => {}
+            (ClientOp::ReadForTime(key), ReplyBody::Answer(QueryAnswer::Get { row, .. })) => {
                 let (tokens, is_there) = ((token, self.leaderless_clients.last_token), row.is_some());
                 if asked.last
                     && self.leaderless_clients.ending.read_last(self.now_us, tokens, *key, is_there)?
                 {
-                    self.leaderless_clients.tasks.push_back((asked.node, asked.wish.clone()));
+                    self.leaderless_clients.tasks.push_back((asked.node, asked.client_op.clone()));
                 }
             }
-            (Wish::Beside(_), ReplyBody::Outcome(Outcome::Operated { .. })) => {
+            (ClientOp::Beside(_), ReplyBody::Outcome(Outcome::Operated { .. })) => {
                 self.leaderless_clients.siblings.acknowledged(token);
             }
-            (Wish::Beside(_), ReplyBody::Outcome(Outcome::OperateRefused { refusal, .. }))
+            (ClientOp::Beside(_), ReplyBody::Outcome(Outcome::OperateRefused { refusal, .. }))
                 if *refusal == Refusal::TooManySiblings =>
             {
                 self.leaderless_clients.siblings.refused(token);
             }
-            (Wish::ReadSiblings(key), ReplyBody::Answer(QueryAnswer::Value { row, .. })) => {
+            (ClientOp::ReadSiblings(key), ReplyBody::Answer(QueryAnswer::Value { row, .. })) => {
                 let read = self.leaderless_clients.siblings.read(client, token, *key, row.as_ref());
                 let siblings = read.ok_or_else(nonsense)??;
                 self.counts.add("siblings_read_beside_others", siblings.saturating_sub(1));
             }
-            (Wish::Add(mark), ReplyBody::Outcome(Outcome::Operated { .. })) => {
+            (ClientOp::Add(mark), ReplyBody::Outcome(Outcome::Operated { .. })) => {
                 self.leaderless_clients.acknowledged.entry(mark.clone()).or_insert(self.now_us);
                 self.leaderless_clients.clients[client].known.insert(mark.clone());
                 if reply.receipt.acks.durable > self.plan.copies.unwrap_or(self.hosts.len() as u32) / 2 {
                     self.leaderless_clients.on_quorum.insert(mark.clone());
                 }
             }
-            (Wish::Remove(mark), ReplyBody::Outcome(Outcome::Operated { answers, .. })) => {
+            (ClientOp::Remove(mark), ReplyBody::Outcome(Outcome::Operated { answers, .. })) => {
                 if answers[..] == [Answer::Removed { members: 1 }] {
                     self.leaderless_clients.removed.insert(mark.clone());
                 }
             }
-            (Wish::Read(key), ReplyBody::Answer(QueryAnswer::Value { row, .. })) => {
+            (ClientOp::Read(key), ReplyBody::Answer(QueryAnswer::Value { row, .. })) => {
                 let found = match row.as_ref().map(|row| &row.shown) {
                     None => BTreeSet::new(),
-                    Some(Shown::Members { members, .. }) => {
+                    Some(ReadResult::Members { members, .. }) => {
                         members.iter().map(|member| String::from_utf8_lossy(member).into_owned()).collect()
                     }
                     Some(_) => return Err(nonsense()),
@@ -551,7 +544,7 @@ impl World {
                     if let Some(missed) = missed {
                         let message =
                             format!("{missed:?} was on a majority, and a read of another misses it");
-                        return Err(Broken::safety("majorities_meet", message));
+                        return Err(Violation::safety("majorities_meet", message));
                     }
                 } else {
                     self.leaderless_clients.read(client, *key, &found)?;
@@ -560,7 +553,7 @@ impl World {
                     self.leaderless_clients.read_last(*key, &asked, &found)?;
                 }
             }
-            (Wish::List, ReplyBody::Answer(QueryAnswer::Range { items, next: None, .. })) => {
+            (ClientOp::List, ReplyBody::Answer(QueryAnswer::Range { items, next: None, .. })) => {
                 for key in 0..KEYS {
                     let found = listed(items, key).ok_or_else(nonsense)?;
                     self.leaderless_clients.read(client, key, &found)?;
@@ -571,15 +564,15 @@ impl World {
             }
             _ => return Err(nonsense()),
         }
-        if !matches!(asked.wish, Wish::Create(_)) {
+        if !matches!(asked.client_op, ClientOp::Create(_)) {
             let served_by = reply.receipt.served_by;
             let is_true = match self.plan.copies {
                 None => served_by == asked.node,
                 Some(_) => self.has_copy(&reply.receipt.keyspace, served_by),
             };
             if reply.receipt.delivered != Guarantee::Causal || !is_true {
-                let message = format!("{:?}: {:?}", asked.wish, reply.receipt);
-                return Err(Broken::safety("receipt_is_enough", message));
+                let message = format!("{:?}: {:?}", asked.client_op, reply.receipt);
+                return Err(Violation::safety("receipt_is_enough", message));
             }
             self.leaderless_clients.clients[client].session.join(&reply.receipt.session);
             self.counts.add("merged", 1);

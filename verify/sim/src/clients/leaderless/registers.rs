@@ -9,7 +9,7 @@ use keyspace::{Command, Expect, Query};
 use node::Op;
 use types::{NodeId, clock::VersionVector};
 
-use crate::world::{World, failure::Broken};
+use crate::world::{World, failure::Violation};
 
 /// Name of the keyspace.
 pub const NAME: &str = "latest";
@@ -19,7 +19,7 @@ pub const KEYS: u64 = 4;
 /// An acknowledged assignment. `token` is the number of its request; requests are numbered in the order in which
 /// they are made.
 #[derive(Clone, Debug)]
-struct Assigned {
+struct Assignment {
     token: u64,
     key: u64,
     /// The changes that the node had seen at the assignment, including the assignment itself.
@@ -29,7 +29,7 @@ struct Assigned {
 /// The assignments of all registers, and the values read at the end.
 #[derive(Debug, Default)]
 pub struct Registers {
-    assigned: Vec<Assigned>,
+    assigned: Vec<Assignment>,
     /// Keys of assignments with an unknown outcome, each with the last request made before the assignment was
     /// certainly over.
     open: Vec<(u64, u64)>,
@@ -64,7 +64,7 @@ impl Registers {
     /// forgotten.
     pub fn set(&mut self, token: u64, key: u64, seen: VersionVector) {
         self.shown.retain(|(_, shown), _| *shown != key);
-        self.assigned.push(Assigned { token, key, seen });
+        self.assigned.push(Assignment { token, key, seen });
     }
 
     /// Records an assignment with an unknown outcome. It cannot take effect after the request `until`.
@@ -79,10 +79,10 @@ impl Registers {
     }
 
     /// Whether a node returns the assigned value, or another assignment has replaced it correctly.
-    fn is_read_or_replaced(&self, own: &Assigned, node: NodeId) -> bool {
+    fn is_read_or_replaced(&self, own: &Assignment, node: NodeId) -> bool {
         let value = value_of(own.token);
         let read = self.shown.get(&(node, own.key)).is_none_or(|shown| shown.as_ref() == Some(&value));
-        let replaces = |other: &Assigned| {
+        let replaces = |other: &Assignment| {
             other.key == own.key
                 && other.token != own.token
                 && own.seen.dots().all(|dot| other.seen.contains(dot))
@@ -95,7 +95,7 @@ impl Registers {
 impl World {
     /// Checks at the end of the run that each node returns or lists every assignment, unless a later assignment
     /// replaced it.
-    pub(crate) fn check_assigned(&mut self) -> Result<(), Broken> {
+    pub(crate) fn check_assigned(&mut self) -> Result<(), Violation> {
         let (mut superseded, mut checked) = (0, 0);
         for host in &mut self.hosts {
             let Some(process) = &mut host.process else { continue };
@@ -122,7 +122,7 @@ impl World {
                 superseded += 1;
                 if !listed.contains(&(name(own.key), value_of(own.token).into_bytes())) {
                     let message = format!("node {} neither shows nor lists {own:?}", host.id);
-                    return Err(Broken::safety("superseded_writes_are_listed", message));
+                    return Err(Violation::safety("superseded_writes_are_listed", message));
                 }
             }
         }

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use keyspace::{Command, Expect, Query, ValueRow};
 use node::Op;
-use values::{Body, Context, Operation, Part, Shown};
+use values::{Body, Context, Operation, Part, ReadResult};
 
-use crate::world::failure::Broken;
+use crate::world::failure::Violation;
 
 /// Name of the keyspace.
 pub const NAME: &str = "beside";
@@ -50,7 +50,7 @@ pub fn read_op(key: u64) -> Op {
 /// Returns the siblings in a row; `None` if the row has a value of another kind.
 fn shown(row: Option<&ValueRow>) -> Option<Read> {
     let Some(row) = row else { return Some(Read::default()) };
-    let Shown::Value(value) = &row.shown else { return None };
+    let ReadResult::Value(value) = &row.shown else { return None };
     let Body::Siblings(siblings) = value.body() else { return None };
     let number = |bytes: &[u8]| std::str::from_utf8(bytes).ok()?.parse().ok();
     let writes = siblings.values().into_iter().map(|(_, value)| number(value)).collect::<Option<_>>()?;
@@ -100,7 +100,7 @@ impl Siblings {
         token: u64,
         key: u64,
         row: Option<&ValueRow>,
-    ) -> Option<Result<u64, Broken>> {
+    ) -> Option<Result<u64, Violation>> {
         let (context, found) = shown(row)?;
         let siblings = found.len() as u64;
         let checked = self.due.remove(&token).map_or(Ok(()), |due| self.check(key, &due, &found));
@@ -108,17 +108,17 @@ impl Siblings {
         Some(checked.map(|()| siblings))
     }
 
-    fn check(&self, key: u64, due: &BTreeSet<u64>, found: &BTreeSet<u64>) -> Result<(), Broken> {
+    fn check(&self, key: u64, due: &BTreeSet<u64>, found: &BTreeSet<u64>) -> Result<(), Violation> {
         for (token, write) in due.iter().map(|token| (token, &self.written[token])) {
             let was_read = || self.written.values().any(|other| other.read.1.contains(token));
             if write.key == key && !found.contains(token) && !was_read() {
                 let message =
                     format!("{token} was acknowledged, nobody who replaced it had read it, and it is gone");
-                return Err(Broken::safety("siblings_stay_until_read", message));
+                return Err(Violation::safety("siblings_stay_until_read", message));
             }
             if let Some(back) = write.read.1.iter().find(|read| found.contains(read)) {
                 let message = format!("{token} took the place of {back}, which is there");
-                return Err(Broken::safety("replaced_siblings_stay_away", message));
+                return Err(Violation::safety("replaced_siblings_stay_away", message));
             }
         }
         Ok(())

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     clients::leaderless::marks::Mark,
     machine::clock::Clock,
-    world::{failure::Broken, plan::MS},
+    world::{failure::Violation, plan::MS},
 };
 
 /// Returns the marks of a key that a read must include, given the staleness in its receipt. These marks were in a
@@ -32,14 +32,14 @@ pub fn check<'a>(
     mut due: impl Iterator<Item = (&'a Mark, u64)>,
     found: &BTreeSet<String>,
     (taken_us, staleness_ms): (u64, Option<u64>),
-) -> Result<(), Broken> {
+) -> Result<(), Violation> {
     match due.find(|(mark, _)| !found.contains(&mark.1)) {
         Some((missed, at_us)) => {
             let message = format!(
                 "{missed:?} was answered {} ms before a read that misses it, and says to be {staleness_ms:?} ms old",
                 taken_us.saturating_sub(at_us) / MS
             );
-            Err(Broken::safety("answers_are_no_older_than_they_say", message))
+            Err(Violation::safety("answers_are_no_older_than_they_say", message))
         }
         None => Ok(()),
     }

@@ -11,7 +11,9 @@ use std::{
 use check::{DeliveryHistory, Kind, LogForm, ledger::Form};
 use keyspace::{Outcome, QueryAnswer};
 use node::{Op, Reply, ReplyBody, Request};
-use stream::{Answer, Changed, Command, Fetch, FetchResults, Partition, Query, Refusal, consume::Streams};
+use stream::{
+    Answer, ChangeResult, Command, Fetch, FetchResults, Partition, Query, Refusal, consume::Streams,
+};
 use types::{Applied, NodeId, SessionToken};
 
 use super::setup::{KEYSPACE, Setup};
@@ -36,20 +38,20 @@ pub struct Response {
 
 /// The reason why a request has no result.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Failed {
+pub(super) enum RequestError {
     Refused(Refusal),
     Lost(Applied),
 }
 
-impl From<Refusal> for Failed {
-    fn from(refusal: Refusal) -> Failed {
-        Failed::Refused(refusal)
+impl From<Refusal> for RequestError {
+    fn from(refusal: Refusal) -> RequestError {
+        RequestError::Refused(refusal)
     }
 }
 
 /// The state that the world shares with the client whose turn it is.
 #[derive(Debug)]
-pub(super) struct Shared {
+pub(super) struct ClientContext {
     dice: Dice,
     last_number: u64,
     pub now_us: u64,
@@ -75,11 +77,11 @@ pub(super) struct Shared {
     pub due_us: BTreeMap<String, u64>,
 }
 
-impl Shared {
-    pub fn new(dice: Dice, setup: &Setup) -> Shared {
+impl ClientContext {
+    pub fn new(dice: Dice, setup: &Setup) -> ClientContext {
         let mut history = DeliveryHistory::new();
         history.add(0, Kind::Note, 0, setup.terms()).expect("the terms come first");
-        Shared {
+        ClientContext {
             dice,
             last_number: 0,
             now_us: 0,
@@ -100,7 +102,7 @@ impl Shared {
 
 /// One client. It has a session, and sends one request at a time.
 pub(super) struct Client {
-    pub shared: Rc<RefCell<Shared>>,
+    pub shared: Rc<RefCell<ClientContext>>,
     pub setup: Rc<Setup>,
     /// The node of its requests. A failure selects another node.
     pub node: Cell<NodeId>,
@@ -108,7 +110,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    pub fn new(shared: Rc<RefCell<Shared>>, setup: Rc<Setup>) -> Client {
+    pub fn new(shared: Rc<RefCell<ClientContext>>, setup: Rc<Setup>) -> Client {
         Client { shared, setup, node: Cell::new(NodeId(0)), session: RefCell::default() }
     }
 
@@ -148,12 +150,12 @@ impl Client {
     }
 
     fn choose_node(&self) {
-        let Shared { dice, nodes, leader, .. } = &mut *self.shared.borrow_mut();
+        let ClientContext { dice, nodes, leader, .. } = &mut *self.shared.borrow_mut();
         self.node.set(if dice.chance(400) { leader.1 } else { dice.pick(nodes) });
     }
 
     /// Sends a request. The client gives up on some commands, which arrive in time or after later requests.
-    pub async fn call(&self, op: Op) -> Result<Response, Failed> {
+    pub async fn call(&self, op: Op) -> Result<Response, RequestError> {
         let is_command = matches!(op, Op::Command(_) | Op::Once(..));
         let gives_up = is_command && self.in_chaos() && self.chance(self.setup.abandoned_per_mille);
         let late_us = if gives_up && self.chance(650) { self.below(3 * self.setup.think_us) } else { 0 };
@@ -172,11 +174,11 @@ impl Client {
             Ok(response) => self.session.borrow_mut().join(&response.reply.receipt.session),
             Err(_) => self.choose_node(),
         }
-        response.map_err(Failed::Lost)
+        response.map_err(RequestError::Lost)
     }
 
     /// Sends an operation that has a command about streams.
-    pub async fn apply(&self, op: Op) -> Result<Changed, Failed> {
+    pub async fn apply(&self, op: Op) -> Result<ChangeResult, RequestError> {
         match self.call(op).await?.reply.body {
             ReplyBody::Outcome(Outcome::Stream { result, .. }) => Ok(result?),
             body => unreachable!("a command about streams got {body:?}"),
@@ -184,9 +186,9 @@ impl Client {
     }
 
     /// Sends a command. The refusal of one part counts for all: these clients send one part at a time.
-    pub async fn change(&self, command: impl Into<Command>) -> Result<Changed, Failed> {
+    pub async fn change(&self, command: impl Into<Command>) -> Result<ChangeResult, RequestError> {
         match self.apply(Op::Command(keyspace::Command::Stream(command.into()))).await? {
-            Changed::Each(mut parts) => Ok(parts.remove(0).map(|()| Changed::Done)?),
+            ChangeResult::Each(mut parts) => Ok(parts.remove(0).map(|()| ChangeResult::Done)?),
             changed => Ok(changed),
         }
     }
@@ -195,15 +197,15 @@ impl Client {
     pub async fn record<T>(
         &self,
         mut forms: Vec<LogForm>,
-        request: impl Future<Output = Result<T, Failed>>,
+        request: impl Future<Output = Result<T, RequestError>>,
         answer: impl FnOnce(&T, &mut [LogForm]),
-    ) -> Result<T, Failed> {
+    ) -> Result<T, RequestError> {
         let processes: Vec<u64> = forms.iter().map(|form| self.invoke(form)).collect();
         let result = request.await;
         let kind = match result.as_ref().map(|result| answer(result, &mut forms)) {
             Ok(()) => Kind::Ok,
-            Err(Failed::Refused(_) | Failed::Lost(Applied::NotApplied)) => Kind::Fail,
-            Err(Failed::Lost(_)) => Kind::Unknown,
+            Err(RequestError::Refused(_) | RequestError::Lost(Applied::NotApplied)) => Kind::Fail,
+            Err(RequestError::Lost(_)) => Kind::Unknown,
         };
         processes.into_iter().zip(forms).for_each(|(process, form)| self.event(process, kind, form));
         result
@@ -221,7 +223,7 @@ impl Client {
     }
 
     pub fn event(&self, process: u64, kind: Kind, form: LogForm) {
-        let Shared { history, now_us, .. } = &mut *self.shared.borrow_mut();
+        let ClientContext { history, now_us, .. } = &mut *self.shared.borrow_mut();
         history.add(process, kind, *now_us, form).expect("each operation has its own process");
     }
 }
@@ -233,23 +235,23 @@ async fn next_turn() {
 }
 
 impl Streams for Client {
-    type Error = Failed;
+    type Error = RequestError;
 
-    async fn command(&self, command: Command) -> Result<Result<Changed, Refusal>, Failed> {
+    async fn command(&self, command: Command) -> Result<Result<ChangeResult, Refusal>, RequestError> {
         match self.change(command).await {
-            Err(Failed::Refused(refusal)) => Ok(Err(refusal)),
+            Err(RequestError::Refused(refusal)) => Ok(Err(refusal)),
             result => result.map(Ok),
         }
     }
 
-    async fn query(&self, query: Query) -> Result<Answer, Failed> {
+    async fn query(&self, query: Query) -> Result<Answer, RequestError> {
         match self.call(Op::Query(keyspace::Query::Stream(query))).await?.reply.body {
             ReplyBody::Answer(QueryAnswer::Stream { result, .. }) => Ok(result?),
             body => unreachable!("a query about streams got {body:?}"),
         }
     }
 
-    async fn fetch(&self, fetch: Fetch) -> Result<FetchResults, Failed> {
+    async fn fetch(&self, fetch: Fetch) -> Result<FetchResults, RequestError> {
         let results = self.call(Op::Fetch(fetch.clone())).await?.fetched;
         let watermarks = &mut self.shared.borrow_mut().watermarks;
         for (part, result) in fetch.parts.into_iter().zip(&results) {

@@ -4,33 +4,33 @@ use check::LogForm;
 use keyspace::{Outcome, Txn, TxnOp, TxnOutcome};
 use node::{Op, ReplyBody};
 use stream::{
-    Answer, Change, Commit, Committed, Delivery, OffsetCompare, Partition, Query, Refusal, Relation, TxnPart,
-    TxnStep,
+    Answer, Change, Commit, CommittedOffset, Delivery, OffsetCompare, Partition, Query, Refusal, Relation,
+    TxnPart, TxnStep,
     batch::Record,
-    consume::{self, Claim, Page, Poll, Streams, Wanted},
+    consume::{self, Claim, Page, PageLimits, Poll, Streams},
 };
 use types::Applied;
 
 use super::{
-    client::{Client, Failed},
+    client::{Client, RequestError},
     records::{self, Draft, acknowledge},
     setup::{INVOICES, ORDERS, READERS, WORKERS, log},
 };
-use crate::world::{failure::Broken, plan::MS};
+use crate::world::{failure::Violation, plan::MS};
 
 const LEASE_MS: u64 = 300;
 /// Limits of a page that holds a whole partition.
-pub const EVERYTHING: Wanted = Wanted { records: usize::MAX, bytes: usize::MAX, wait_ms: 0 };
+pub const EVERYTHING: PageLimits = PageLimits { records: usize::MAX, bytes: usize::MAX, wait_ms: 0 };
 
-fn wanted(client: &Client, wait_ms: u64) -> Wanted {
+fn wanted(client: &Client, wait_ms: u64) -> PageLimits {
     match client.in_chaos() {
-        true => Wanted { records: 1 + client.below(20) as usize, bytes: 512 << client.below(8), wait_ms },
+        true => PageLimits { records: 1 + client.below(20) as usize, bytes: 512 << client.below(8), wait_ms },
         false => EVERYTHING,
     }
 }
 
 /// Reads from the committed offset and commits, or reads older records again.
-pub async fn reader(client: Client) -> Result<(), Broken> {
+pub async fn reader(client: Client) -> Result<(), Violation> {
     while client.think().await {
         let at = Partition::new(ORDERS, client.below(client.setup.contract.partitions.into()) as u32);
         let Ok(committed) = assign(&client, READERS, &at).await else { continue };
@@ -49,11 +49,11 @@ pub async fn reader(client: Client) -> Result<(), Broken> {
 }
 
 pub fn commit_of(at: &Partition, next: u64) -> Vec<Commit> {
-    vec![Commit { at: at.clone(), offset: Committed { next, ..Committed::default() } }]
+    vec![Commit { at: at.clone(), offset: CommittedOffset { next, ..CommittedOffset::default() } }]
 }
 
 /// Returns a group's committed offset, or 0.
-pub async fn assign(client: &Client, group: &str, at: &Partition) -> Result<u64, Failed> {
+pub async fn assign(client: &Client, group: &str, at: &Partition) -> Result<u64, RequestError> {
     let request = async {
         let answer = client.query(Query::Offsets { group: group.into(), after: None }).await?;
         let Answer::Offsets { offsets, .. } = answer else {
@@ -74,7 +74,7 @@ pub async fn read(
     group: &str,
     from: u64,
     wait_ms: u64,
-) -> Result<Page, Failed> {
+) -> Result<Page, RequestError> {
     let page = read_from(client, at, from, wanted(client, wait_ms)).await?;
     client.observed(records::poll(at, Some(group), from, &page, false));
     Ok(page)
@@ -84,18 +84,18 @@ pub async fn read_from(
     client: &Client,
     at: &Partition,
     mut from: u64,
-    wanted: Wanted,
-) -> Result<Page, Failed> {
+    wanted: PageLimits,
+) -> Result<Page, RequestError> {
     loop {
         match consume::read(client, at, from, wanted).await {
-            Err(Failed::Refused(Refusal::OutOfRange { start, .. })) if from < start => from = start,
+            Err(RequestError::Refused(Refusal::OutOfRange { start, .. })) if from < start => from = start,
             result => return result,
         }
     }
 }
 
 /// Runs a member of the native group.
-pub async fn member(client: Client, name: &str) -> Result<(), Broken> {
+pub async fn member(client: Client, name: &str) -> Result<(), Violation> {
     while client.think().await {
         _ = work(&client, name).await;
     }
@@ -104,7 +104,7 @@ pub async fn member(client: Client, name: &str) -> Result<(), Broken> {
 
 /// Polls once. During the faults, the member may drop its records, outstay its lease, commit a part, or commit twice.
 /// Returns whether it received records.
-pub async fn work(client: &Client, member: &str) -> Result<bool, Failed> {
+pub async fn work(client: &Client, member: &str) -> Result<bool, RequestError> {
     let wanted = wanted(client, client.below(2) * 100);
     let poll = Poll {
         group: WORKERS.into(),
@@ -151,7 +151,7 @@ async fn transact(
     at: &Partition,
     offsets: std::ops::Range<u64>,
     orders: &[Record],
-) -> Result<(), Failed> {
+) -> Result<(), RequestError> {
     let (group, invoice) = (WORKERS.to_owned(), Draft::invoice(client, WORKERS, at, orders));
     let forms = vec![
         invoice.send(invoice.number.to_string(), None),
@@ -179,7 +179,7 @@ async fn transact(
                 txn: TxnOutcome::Done { succeeded: true, .. },
                 appended,
             }) => Ok(appended),
-            _ => Err(Failed::Lost(Applied::NotApplied)),
+            _ => Err(RequestError::Lost(Applied::NotApplied)),
         }
     };
     let appended =

@@ -6,21 +6,21 @@ use node::{Op, ReplyBody};
 use stream::{Delivery, Fetch, FetchPart, Partition, batch::Record, consume::Streams};
 
 use super::{
-    client::{Client, Failed},
+    client::{Client, RequestError},
     consumers::{EVERYTHING, assign, read_from, work},
     operator::describe,
     records::{self, TOTAL},
     setup::{COPIERS, DEAD, INVOICES, ORDERS, READERS, WORKERS, log},
 };
 use crate::{
-    checks::{invariants::UnlessLeftOut, streams},
-    world::{failure::Broken, plan::MS},
+    checks::{invariants::CheckOutcome, streams},
+    world::{failure::Violation, plan::MS},
 };
 
 /// Time within which a leader appends a delayed record that is due.
 const RELEASE_US: u64 = 300 * MS;
 
-pub async fn run(client: &Client) -> Result<(), Broken> {
+pub async fn run(client: &Client) -> Result<(), Violation> {
     while !client.shared.borrow().is_alone {
         client.pause(50 * MS).await;
     }
@@ -28,13 +28,13 @@ pub async fn run(client: &Client) -> Result<(), Broken> {
         let [orders, invoices] = [describe(client, ORDERS).await?.1, describe(client, INVOICES).await?.1];
         Ok(orders.iter().chain(&invoices).all(|bounds| bounds.stable == bounds.end).then_some(()))
     });
-    ended.await.map_err(|reason| Broken::liveness("transactions_end", reason)).unless_left_out()?;
+    ended.await.map_err(|reason| Violation::liveness("transactions_end", reason)).unless_left_out()?;
     let last_due_us = client.shared.borrow().due_us.values().max().copied();
     if let Some(due_us) = last_due_us {
         client.pause(due_us.saturating_sub(client.now_ms() * MS) + RELEASE_US).await;
     }
     let drained = eventually(client, async || drain(client).await).await;
-    drained.map_err(|reason| Broken::liveness("groups_catch_up", reason)).unless_left_out()?;
+    drained.map_err(|reason| Violation::liveness("groups_catch_up", reason)).unless_left_out()?;
 
     for at in client.setup.partitions() {
         read_everywhere(client, &at).await?;
@@ -59,14 +59,14 @@ fn has_time(client: &Client) -> bool {
     client.now_ms() * MS < client.setup.done_by_us
 }
 
-fn unreadable(reason: String) -> Broken {
-    Broken::liveness("every_replica_serves_records", reason)
+fn unreadable(reason: String) -> Violation {
+    Violation::liveness("every_replica_serves_records", reason)
 }
 
 /// Repeats an attempt until it has a result, or the time is over.
 async fn eventually<T>(
     client: &Client,
-    attempt: impl AsyncFn() -> Result<Option<T>, Failed>,
+    attempt: impl AsyncFn() -> Result<Option<T>, RequestError>,
 ) -> Result<T, String> {
     loop {
         match attempt().await {
@@ -79,7 +79,7 @@ async fn eventually<T>(
 }
 
 /// Consumes records. Has a result if the native group has no lag.
-async fn drain(client: &Client) -> Result<Option<()>, Failed> {
+async fn drain(client: &Client) -> Result<Option<()>, RequestError> {
     while work(client, "ann").await? && has_time(client) {}
     for (at, bounds) in client.setup.partitions().zip(describe(client, ORDERS).await?.1) {
         if assign(client, WORKERS, &at).await?.max(bounds.start) < bounds.stable {
@@ -90,7 +90,7 @@ async fn drain(client: &Client) -> Result<Option<()>, Failed> {
 }
 
 /// Reads a whole partition on every node, as records and as bytes. Returns the records.
-async fn read_everywhere(client: &Client, at: &Partition) -> Result<Vec<Record>, Broken> {
+async fn read_everywhere(client: &Client, at: &Partition) -> Result<Vec<Record>, Violation> {
     let nodes = client.shared.borrow().nodes.clone();
     let (mut copies, mut records) = (Vec::new(), Vec::new());
     for node in nodes {
@@ -117,7 +117,7 @@ async fn read_everywhere(client: &Client, at: &Partition) -> Result<Vec<Record>,
 }
 
 /// Records the last offsets of all groups, and the sums of their effects.
-async fn audit(client: &Client, at: &Partition, invoices: &[Record]) -> Result<(), Failed> {
+async fn audit(client: &Client, at: &Partition, invoices: &[Record]) -> Result<(), RequestError> {
     let counts = client.setup.contract.delivery == Delivery::ExactlyOnce;
     for (group, has_effects) in [(READERS, false), (COPIERS, true), (WORKERS, counts)] {
         let (offset, key) =

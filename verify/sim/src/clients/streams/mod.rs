@@ -23,16 +23,16 @@ use node::{Input, Reply, ReplyBody};
 use stream::Refusal;
 use types::{Applied, NodeId, Problem, Role};
 
-use client::{Call, Client, Response, Shared};
+use client::{Call, Client, ClientContext, Response};
 use setup::{KEYSPACE, Setup};
 
 use crate::{
-    checks::{invariants::UnlessLeftOut, streams},
+    checks::{invariants::CheckOutcome, streams},
     world::{
         World,
         dice::Dice,
         event::Event,
-        failure::{Broken, Verdict},
+        failure::{Verdict, Violation},
         plan::{Plan, SECOND},
     },
 };
@@ -40,7 +40,7 @@ use crate::{
 const TOKENS_FROM: u64 = 1 << 55;
 
 /// A client's procedure.
-struct Task(Pin<Box<dyn Future<Output = Result<(), Broken>>>>);
+struct Task(Pin<Box<dyn Future<Output = Result<(), Violation>>>>);
 
 impl fmt::Debug for Task {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -50,7 +50,7 @@ impl fmt::Debug for Task {
 
 /// A request without a response yet.
 #[derive(Debug)]
-struct Pending {
+struct PendingCall {
     call: Call,
     /// The client, unless it has given up.
     client: Option<usize>,
@@ -61,10 +61,10 @@ struct Pending {
 /// The clients of streams, and their pending requests.
 #[derive(Debug)]
 pub struct StreamClients {
-    shared: Rc<RefCell<Shared>>,
+    shared: Rc<RefCell<ClientContext>>,
     /// The clients that have not finished, by number.
     tasks: BTreeMap<usize, Task>,
-    pending: BTreeMap<u64, Pending>,
+    pending: BTreeMap<u64, PendingCall>,
     next_token: u64,
 }
 
@@ -72,7 +72,7 @@ impl StreamClients {
     /// Creates the clients, if the plan has streams.
     pub fn new(mut dice: Dice, plan: &Plan) -> StreamClients {
         let setup = Rc::new(Setup::draw(&mut dice, plan));
-        let shared = Rc::new(RefCell::new(Shared::new(dice, &setup)));
+        let shared = Rc::new(RefCell::new(ClientContext::new(dice, &setup)));
         let client = || Client::new(shared.clone(), setup.clone());
         let tasks = [
             Task(Box::pin(operator::run(client()))),
@@ -100,7 +100,7 @@ impl StreamClients {
 
     /// Returns the requests that waited at a node in a boot that has just ended.
     pub fn waiting_at(&self, node: NodeId, boot: u64) -> impl Iterator<Item = u64> {
-        let waits = move |pending: &Pending| (pending.call.node, pending.boot) == (node, Some(boot));
+        let waits = move |pending: &PendingCall| (pending.call.node, pending.boot) == (node, Some(boot));
         self.pending.iter().filter(move |(_, pending)| waits(pending)).map(|(token, _)| *token)
     }
 
@@ -122,8 +122,8 @@ impl World {
     pub(crate) fn on_stream_turn(
         &mut self,
         client: usize,
-        response: Option<Box<Delivered>>,
-    ) -> Result<(), Broken> {
+        response: Option<Box<CallResult>>,
+    ) -> Result<(), Violation> {
         self.inform_stream_client(response);
         let mut task = self.streams.tasks.remove(&client).expect("a finished client has no turn");
         if let std::task::Poll::Ready(result) = task.0.as_mut().poll(&mut Context::from_waker(Waker::noop()))
@@ -143,12 +143,12 @@ impl World {
             let delay_us = call.late_us + self.dice.delay_us(self.plan.network.latency_us);
             self.queue.push(self.now_us + delay_us, Event::Request { node, token });
             let client = pause_us.is_none().then_some(client);
-            self.streams.pending.insert(token, Pending { call, client, boot: None });
+            self.streams.pending.insert(token, PendingCall { call, client, boot: None });
         }
         Ok(())
     }
 
-    fn inform_stream_client(&self, response: Option<Box<Delivered>>) {
+    fn inform_stream_client(&self, response: Option<Box<CallResult>>) {
         let leaders = self.hosts.iter().filter_map(|host| {
             let node = &host.process.as_ref()?.node;
             let raft = node.raft(node.known_keyspace_group(KEYSPACE)?)?;
@@ -163,7 +163,7 @@ impl World {
     }
 
     /// Delivers a request to its node.
-    pub(crate) fn on_stream_request(&mut self, node: NodeId, token: u64) -> Result<(), Broken> {
+    pub(crate) fn on_stream_request(&mut self, node: NodeId, token: u64) -> Result<(), Violation> {
         let (now, host) = (self.now(node), &self.hosts[node.0 as usize]);
         let Some(pending) = self.streams.pending.get_mut(&token).filter(|_| host.process.is_some()) else {
             self.end_stream_request(token, Err(Applied::NotApplied));
@@ -182,9 +182,9 @@ impl World {
         node: NodeId,
         token: u64,
         result: Result<Reply, Problem>,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         if !self.streams.pending.contains_key(&token) {
-            return Err(Broken::safety("one_reply", format!("request {token} was answered twice")));
+            return Err(Violation::safety("one_reply", format!("request {token} was answered twice")));
         }
         self.counts.operations_ok += u64::from(result.is_ok());
         let fetched = match &result {
@@ -195,7 +195,7 @@ impl World {
             self.counts.add("damaged_blocks_refused", 1);
             let host = &self.hosts[node.0 as usize];
             if !host.has_damaged_segments && !host.troubles.failed() && host.forgot.is_none() {
-                Err(Broken::safety("segments_are_durable", format!("node {node}: {refusal}")))
+                Err(Violation::safety("segments_are_durable", format!("node {node}: {refusal}")))
                     .unless_left_out()?;
             }
         }
@@ -207,12 +207,12 @@ impl World {
     /// Ends a request with its response, or with the knowledge about its effect.
     pub(crate) fn end_stream_request(&mut self, token: u64, response: Result<Response, Applied>) {
         if let Some(client) = self.streams.pending.remove(&token).and_then(|pending| pending.client) {
-            self.queue.push(self.now_us, Event::StreamTurn(client, Some(Box::new(Delivered(response)))));
+            self.queue.push(self.now_us, Event::StreamTurn(client, Some(Box::new(CallResult(response)))));
         }
     }
 
     /// Runs the checkers of streams on the clients' history.
-    pub(crate) fn check_streams(&mut self) -> Result<Verdict, Broken> {
+    pub(crate) fn check_streams(&mut self) -> Result<Verdict, Violation> {
         let history = &self.streams.shared.borrow().history;
         self.counts.add("stream_operations_judged", history.entries().len() as u64 - 1);
         streams::check(history)
@@ -221,4 +221,4 @@ impl World {
 
 /// The end of a request, on its way to the client.
 #[derive(Clone, Debug)]
-pub struct Delivered(Result<Response, Applied>);
+pub struct CallResult(Result<Response, Applied>);

@@ -6,19 +6,21 @@ use stream::{
 };
 
 use super::{
-    client::{Client, Failed},
+    client::{Client, RequestError},
     consumers::assign,
     finale,
     setup::{DEAD, INVOICES, ORDERS, READERS, WORKERS, log},
 };
-use crate::world::{failure::Broken, plan::MS};
+use crate::world::{failure::Violation, plan::MS};
 
-pub async fn run(client: Client) -> Result<(), Broken> {
+pub async fn run(client: Client) -> Result<(), Violation> {
     for stream in [DEAD, INVOICES, ORDERS] {
         let contract = if stream == ORDERS { client.setup.contract.clone() } else { Contract::default() };
         let create = Change::Create { stream: stream.into(), contract: contract.into() };
-        while !matches!(client.change(create.clone()).await, Ok(_) | Err(Failed::Refused(Refusal::Exists(_))))
-        {
+        while !matches!(
+            client.change(create.clone()).await,
+            Ok(_) | Err(RequestError::Refused(Refusal::Exists(_)))
+        ) {
             client.pause(50 * MS).await;
         }
     }
@@ -30,14 +32,14 @@ pub async fn run(client: Client) -> Result<(), Broken> {
 }
 
 /// Returns a stream with the bounds of its partitions. The client's session then includes all committed entries.
-pub async fn describe(client: &Client, stream: &str) -> Result<(Box<Stream>, Vec<Bounds>), Failed> {
+pub async fn describe(client: &Client, stream: &str) -> Result<(Box<Stream>, Vec<Bounds>), RequestError> {
     match client.query(Query::Stream { stream: stream.into() }).await? {
         Answer::Stream { stream, partitions } => Ok((stream, partitions)),
         answer => unreachable!("a query of a stream got {answer:?}"),
     }
 }
 
-async fn maintain(client: &Client) -> Result<(), Failed> {
+async fn maintain(client: &Client) -> Result<(), RequestError> {
     let at = Partition::new(ORDERS, client.below(client.setup.contract.partitions.into()) as u32);
     let committed = assign(client, WORKERS, &at).await?;
     if client.setup.compacts() {

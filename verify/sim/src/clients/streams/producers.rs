@@ -4,20 +4,20 @@ use std::collections::BTreeMap;
 
 use keyspace::IdempotencyKey;
 use node::Op;
-use stream::{Change, Changed, Partition, Producer, Refusal, batch};
+use stream::{Change, ChangeResult, Partition, Producer, Refusal, batch};
 
 use super::{
-    client::{Client, Failed},
+    client::{Client, RequestError},
     records::{Draft, acknowledge},
     setup::ORDERS,
 };
-use crate::world::{failure::Broken, plan::MS};
+use crate::world::{failure::Violation, plan::MS};
 
 /// Longest delay of a record, in milliseconds.
 const DELAY_MS_MAX: u64 = 800;
 
 /// Appends as the native API does.
-pub async fn native(client: Client) -> Result<(), Broken> {
+pub async fn native(client: Client) -> Result<(), Violation> {
     while client.think().await {
         let mut drafts = Draft::orders(&client);
         for draft in drafts.iter_mut().filter(|_| client.setup.delays && client.chance(200)) {
@@ -33,7 +33,7 @@ pub async fn native(client: Client) -> Result<(), Broken> {
         loop {
             let sends = drafts.iter().map(|draft| draft.send(draft.number.to_string(), None)).collect();
             let appended = client.record(sends, client.apply(op.clone()), |changed, sends| {
-                let Changed::Appended(all) = changed else { unreachable!("an append got {changed:?}") };
+                let ChangeResult::Appended(all) = changed else { unreachable!("an append got {changed:?}") };
                 acknowledge(sends, all.iter().map(|appended| appended.offset));
             });
             let repeats_per_mille = if appended.await.is_ok() { 100 } else { 800 };
@@ -46,7 +46,7 @@ pub async fn native(client: Client) -> Result<(), Broken> {
 }
 
 /// Produces as Kafka's idempotent clients do. After a gap in the sequence, they send the batch in a new epoch.
-pub async fn idempotent(client: Client) -> Result<(), Broken> {
+pub async fn idempotent(client: Client) -> Result<(), Violation> {
     let (mut known, mut drafts) = (None::<Sequencer>, Draft::orders(&client));
     while client.think().await {
         let Some(sequencer) = &mut known else {
@@ -55,7 +55,7 @@ pub async fn idempotent(client: Client) -> Result<(), Broken> {
         };
         match sequencer.produce(&client, &drafts, None, false).await {
             Ok(()) => drafts = Draft::orders(&client),
-            Err(Failed::Refused(Refusal::OutOfOrder { .. })) => {
+            Err(RequestError::Refused(Refusal::OutOfOrder { .. })) => {
                 sequencer.producer.epoch += 1;
                 sequencer.next.clear();
             }
@@ -72,8 +72,8 @@ pub struct Sequencer {
 }
 
 impl Sequencer {
-    pub fn of(changed: Changed) -> Sequencer {
-        let Changed::Producer(producer) = changed else { unreachable!("a producer got {changed:?}") };
+    pub fn of(changed: ChangeResult) -> Sequencer {
+        let ChangeResult::Producer(producer) = changed else { unreachable!("a producer got {changed:?}") };
         Sequencer { producer, next: BTreeMap::new() }
     }
 
@@ -84,14 +84,14 @@ impl Sequencer {
         drafts: &[Draft],
         transaction: Option<&str>,
         joins: bool,
-    ) -> Result<(), Failed> {
+    ) -> Result<(), RequestError> {
         let at = drafts[0].at.clone();
         let next = self.next.entry(at.clone()).or_default();
         let records: Vec<_> = drafts.iter().map(|draft| &draft.record).collect();
         let batch = batch::encode_from(self.producer, *next, transaction.is_some(), &records, 1);
         let request = async {
             match client.change(Change::Produce { batches: vec![(at, batch.into())], joins }).await? {
-                Changed::Produced(mut parts) => Ok(parts.remove(0)?.offset),
+                ChangeResult::Produced(mut parts) => Ok(parts.remove(0)?.offset),
                 changed => unreachable!("a batch got {changed:?}"),
             }
         };

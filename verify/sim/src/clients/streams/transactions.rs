@@ -2,24 +2,24 @@
 //! their invoice and commits their offset.
 
 use check::LogForm;
-use stream::{Change, Changed, Command, Partition, Refusal, Transactional};
+use stream::{Change, ChangeResult, Command, Partition, Refusal, Transactional};
 use types::Applied;
 
 use super::{
-    client::{Client, Failed},
+    client::{Client, RequestError},
     consumers::{assign, commit_of, read},
     producers::Sequencer,
     records::Draft,
     setup::{COPIERS, INVOICES, ORDERS, log},
 };
-use crate::world::{failure::Broken, plan::MS};
+use crate::world::{failure::Violation, plan::MS};
 
 const TIMEOUT_MS: u64 = 1_000;
 /// Largest number of attempts of a request.
 const ATTEMPTS_MAX: usize = 4;
 
 /// Runs the producer that consumes a partition, if the stream has that partition.
-pub async fn run(client: Client, partition: u32) -> Result<(), Broken> {
+pub async fn run(client: Client, partition: u32) -> Result<(), Violation> {
     let (id, is_version_2, mut current) = (format!("producer-{partition}"), client.chance(300), None);
     let source = (partition < client.setup.contract.partitions).then(|| Partition::new(ORDERS, partition));
     while client.think().await {
@@ -56,7 +56,7 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
-    async fn transact(&mut self, source: Option<&Partition>) -> Result<(), Failed> {
+    async fn transact(&mut self, source: Option<&Partition>) -> Result<(), RequestError> {
         let (client, transaction) = (self.client, format!("t{}", self.client.unique()));
         let written = self.write(&transaction, source).await;
         if written.is_ok() {
@@ -77,7 +77,7 @@ impl Session<'_> {
         if bumps { Ok(()) } else { written }
     }
 
-    async fn write(&mut self, transaction: &str, source: Option<&Partition>) -> Result<(), Failed> {
+    async fn write(&mut self, transaction: &str, source: Option<&Partition>) -> Result<(), RequestError> {
         let (client, joins) = (self.client, self.is_version_2);
         if !joins {
             let partitions: Vec<_> = client.setup.partitions().chain([Partition::new(INVOICES, 0)]).collect();
@@ -98,10 +98,10 @@ impl Session<'_> {
         client.record(vec![form], self.ask(Coordinator::Group, stage), |_, _| ()).await.map(drop)
     }
 
-    async fn produce(&mut self, transaction: &str, drafts: &[Draft]) -> Result<(), Failed> {
+    async fn produce(&mut self, transaction: &str, drafts: &[Draft]) -> Result<(), RequestError> {
         loop {
             match self.sequencer.produce(self.client, drafts, Some(transaction), self.is_version_2).await {
-                Err(Failed::Lost(_)) if self.client.chance(600) => {}
+                Err(RequestError::Lost(_)) if self.client.chance(600) => {}
                 result => return result,
             }
         }
@@ -112,7 +112,7 @@ impl Session<'_> {
         &mut self,
         to: Coordinator,
         change: impl Fn(Transactional) -> Change,
-    ) -> Result<Changed, Failed> {
+    ) -> Result<ChangeResult, RequestError> {
         let mut applied = Applied::NotApplied;
         for _ in 0..ATTEMPTS_MAX {
             let (term, leader) = self.client.shared.borrow().leader;
@@ -122,12 +122,12 @@ impl Session<'_> {
             let by = Transactional { id: self.id.into(), producer: self.sequencer.producer, connection };
             match self.client.change(Command { term: Some(term), change: change(by) }).await {
                 Ok(changed) => return Ok(changed),
-                Err(Failed::Lost(Applied::NotApplied) | Failed::Refused(Refusal::OtherTerm)) => {}
-                Err(Failed::Lost(_)) => applied = Applied::Unknown,
-                Err(Failed::Refused(_)) => break,
+                Err(RequestError::Lost(Applied::NotApplied) | RequestError::Refused(Refusal::OtherTerm)) => {}
+                Err(RequestError::Lost(_)) => applied = Applied::Unknown,
+                Err(RequestError::Refused(_)) => break,
             }
             self.connections[to as usize] = None;
         }
-        Err(Failed::Lost(applied))
+        Err(RequestError::Lost(applied))
     }
 }

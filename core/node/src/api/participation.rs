@@ -2,7 +2,7 @@
 
 /// Whether a node takes part in elections and in replication.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Standing {
+pub enum Participation {
     /// The node votes and replicates.
     #[default]
     Member,

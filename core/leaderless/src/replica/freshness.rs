@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use types::{NodeId, Now, clock::VersionVector};
 
 use super::Replica;
-use crate::rows::{Failed, Rows};
+use crate::rows::{ReplicaFailure, Rows};
 
 /// Number of recent questions whose answers are still accepted. They cover about half a minute.
 const QUESTIONS_MAX: usize = 64;
@@ -20,7 +20,7 @@ const ASK_AGAIN_MS: u64 = 50;
 
 /// State from which the maximum age of this replica's values is computed.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Fresh {
+pub(super) struct Freshness {
     /// Numbers of questions with the times at which they were sent, oldest first.
     asked: VecDeque<(u64, u64)>,
     peers: BTreeMap<NodeId, Peer>,
@@ -36,7 +36,7 @@ struct Peer {
     next: Option<(u64, VersionVector)>,
 }
 
-impl Fresh {
+impl Freshness {
     /// Records that all peers are about to be sent a question with this unused number.
     pub fn ask(&mut self, now_ms: u64, question: u64) {
         if self.asked.len() == QUESTIONS_MAX {
@@ -93,7 +93,7 @@ impl Fresh {
 }
 
 impl Replica {
-    /// See [`Fresh::age_ms`].
+    /// See [`Freshness::age_ms`].
     pub(super) fn age_ms(&self, now_ms: u64) -> Option<u64> {
         self.fresh.age_ms(now_ms, self.outbox.peers.len())
     }
@@ -106,7 +106,7 @@ impl Replica {
     }
 
     /// Carries out reads for which this replica's copy is new enough now, and asks again for the others.
-    pub(super) fn news_came<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), Failed<R::Error>> {
+    pub(super) fn news_came<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), ReplicaFailure<R::Error>> {
         let waits = self.requests.causes.iter().any(|(.., request)| request.age_ms_max().is_some());
         if waits { self.causes_came(now, rows) } else { Ok(()) }
     }

@@ -13,7 +13,7 @@ use crate::{
         kind::{self, Support},
     },
     network::Effect,
-    work::Manner,
+    work::ClientSettings,
 };
 
 /// Longest time with faults.
@@ -31,7 +31,7 @@ pub enum Target {
         /// The program.
         binary: PathBuf,
         /// The API that clients use.
-        entrance: Entrance,
+        entrance: ClientApi,
     },
     /// A cluster of this `etcd` binary, which the run starts.
     StartEtcd {
@@ -49,7 +49,7 @@ pub enum Target {
 
 /// The API of Quorate that clients use. Other systems have only one API.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Entrance {
+pub enum ClientApi {
     /// Quorate's own API, over HTTP.
     #[default]
     Http,
@@ -69,7 +69,7 @@ pub enum Links {
 
 /// The caller's request for a run.
 #[derive(Clone, Debug)]
-pub struct Wish {
+pub struct RunRequest {
     /// The scenario.
     pub scenario: Scenario,
     /// Number of nodes; `None` for the scenario's number.
@@ -92,7 +92,7 @@ pub struct Wish {
 
 /// A part of the scenario that is left out.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Skipped {
+pub struct SkippedPart {
     /// Name of the part.
     pub what: String,
     /// The reason.
@@ -103,7 +103,7 @@ pub struct Skipped {
 
 /// Parameters of a run, with all random choices made.
 #[derive(Clone, Debug)]
-pub struct Drawn {
+pub struct RunPlan {
     /// Number of nodes.
     pub nodes: usize,
     /// Parameters of the faults, before it is known which ones the machine permits.
@@ -115,7 +115,7 @@ pub struct Drawn {
     /// Number of clients with registers.
     pub clients: usize,
     /// Behaviour of the clients.
-    pub manner: Manner,
+    pub settings: ClientSettings,
     /// Permanent disturbances of the links between nodes, until all faults are healed.
     pub network: Vec<Effect>,
     /// Time in which every node must serve requests after the last fault.
@@ -123,7 +123,7 @@ pub struct Drawn {
     /// The selected checkers.
     pub checkers: Checkers,
     /// Parts of the scenario that are left out.
-    pub skipped: Vec<Skipped>,
+    pub skipped: Vec<SkippedPart>,
 }
 
 /// Kinds of operation that this program has clients for.
@@ -141,9 +141,9 @@ pub const KINDS: [Kind; 7] = [
 ///
 /// # Errors
 /// If the scenario names an unknown checker, or the run would take too long.
-pub fn draw(wish: &Wish) -> Result<Drawn, ChaosError> {
-    let scenario = &wish.scenario;
-    let mut dice = fastrand::Rng::with_seed(wish.seed ^ 0x7363_656e_6172_696f);
+pub fn draw(request: &RunRequest) -> Result<RunPlan, ChaosError> {
+    let scenario = &request.scenario;
+    let mut dice = fastrand::Rng::with_seed(request.seed ^ 0x7363_656e_6172_696f);
     let one_of = |dice: &mut fastrand::Rng, list: &Option<Vec<u64>>, default: u64| match list.as_deref() {
         Some(list @ [_, ..]) => list[dice.usize(0..list.len())],
         _ => default,
@@ -153,16 +153,16 @@ pub fn draw(wish: &Wish) -> Result<Drawn, ChaosError> {
         dice.u64(from..=to.max(from))
     };
     let drawn_nodes = one_of(&mut dice, &scenario.cluster.nodes, 3) as usize;
-    let nodes = match &wish.target {
+    let nodes = match &request.target {
         Target::Etcd { endpoints, .. } => endpoints.len(),
-        _ => wish.nodes.unwrap_or(drawn_nodes),
+        _ => request.nodes.unwrap_or(drawn_nodes),
     };
     let clients = within(&mut dice, scenario.workload.clients, 4, 8) as usize;
     let keys = within(&mut dice, scenario.workload.keys, 3, 6) as usize;
     let value_bytes = one_of(&mut dice, &scenario.workload.value_bytes, 200) as usize;
     let think = Duration::from_millis(within(&mut dice, scenario.workload.think_ms, 10, 30));
     let chaos_s = within(&mut dice, scenario.duration.chaos_s, 60, 60);
-    let total = wish.chaos.unwrap_or(Duration::from_secs(chaos_s));
+    let total = request.chaos.unwrap_or(Duration::from_secs(chaos_s));
     if total > CHAOS_MAX {
         return Err(ChaosError::usage(format!("a run has at most {} hours", CHAOS_MAX.as_secs() / 3600)));
     }
@@ -172,10 +172,10 @@ pub fn draw(wish: &Wish) -> Result<Drawn, ChaosError> {
     if let left_out @ [_, ..] = checkers.left_out().as_slice() {
         let what = format!("judges: {}", left_out.join(", "));
         let why = "the scenario names others under [checkers]".to_owned();
-        skipped.push(Skipped { what, why, instead: None });
+        skipped.push(SkippedPart { what, why, instead: None });
     }
-    let faults = of_links(faults, wish.links, &mut skipped);
-    let faults = of_target(faults, &wish.target, &mut skipped);
+    let faults = of_links(faults, request.links, &mut skipped);
+    let faults = of_target(faults, &request.target, &mut skipped);
     let every = scenario.faults.every_ms.unwrap_or(Span { from: 800, to: 4_000 });
     let gap = |ms: u64| Duration::from_millis(ms.max(GAP_MS_MIN));
     let palette = Palette {
@@ -187,8 +187,8 @@ pub fn draw(wish: &Wish) -> Result<Drawn, ChaosError> {
         nodes,
     };
     let asked = scenario.workload.kinds.clone().unwrap_or_else(|| KINDS.to_vec());
-    let has = |kind: &Kind| match wish.target {
-        Target::Quorate { entrance: Entrance::Http, .. } => KINDS.contains(kind),
+    let has = |kind: &Kind| match request.target {
+        Target::Quorate { entrance: ClientApi::Http, .. } => KINDS.contains(kind),
         _ => matches!(kind, Kind::Registers | Kind::Transactions | Kind::Locks | Kind::Watches),
     };
     let (kinds, left): (Vec<Kind>, Vec<Kind>) = asked.iter().partition(|kind| has(kind));
@@ -200,17 +200,17 @@ pub fn draw(wish: &Wish) -> Result<Drawn, ChaosError> {
             false => "only the simulator has clients of this kind",
         };
         let what = format!("workload: {}", format!("{kind:?}").to_lowercase());
-        skipped.push(Skipped { what, why: why.to_owned(), instead: None });
+        skipped.push(SkippedPart { what, why: why.to_owned(), instead: None });
     }
     // Without a kind of operation there would be nothing to check.
     let kinds = if kinds.is_empty() { vec![Kind::Registers] } else { kinds };
     let has_keyspaces =
-        matches!(wish.target, Target::Quorate { entrance: Entrance::Http, .. }) && kinds.len() > 1;
+        matches!(request.target, Target::Quorate { entrance: ClientApi::Http, .. }) && kinds.len() > 1;
     if scenario.cluster.threads && !has_keyspaces {
         let why = "lanes need several keyspaces, so several kinds of clients of the HTTP API".to_owned();
-        skipped.push(Skipped { what: "cluster: threads".to_owned(), why, instead: None });
+        skipped.push(SkippedPart { what: "cluster: threads".to_owned(), why, instead: None });
     }
-    skipped.extend(not_of_links(scenario, wish.links));
+    skipped.extend(not_of_links(scenario, request.links));
     let ms = |us: u64| Duration::from_micros(us);
     let delay = ms(one_of(&mut dice, &scenario.network.latency_us, 0));
     let jitter = ms(one_of(&mut dice, &scenario.network.jitter_us, 0));
@@ -222,19 +222,19 @@ pub fn draw(wish: &Wish) -> Result<Drawn, ChaosError> {
     if bytes_per_s > 0 {
         network.push(Effect::Narrow { bytes_per_s });
     }
-    if let (Links::Namespaces, Some(span)) = (wish.links, scenario.network.loss_per_mille) {
+    if let (Links::Namespaces, Some(span)) = (request.links, scenario.network.loss_per_mille) {
         let per_mille = within(&mut dice, Some(span), 0, 0) as u16;
         if per_mille > 0 {
             network.push(Effect::Lossy { per_mille });
         }
     }
-    Ok(Drawn {
+    Ok(RunPlan {
         nodes,
         palette,
         kinds,
         threads: scenario.cluster.threads && has_keyspaces,
         clients,
-        manner: Manner {
+        settings: ClientSettings {
             keys,
             value_bytes,
             think,
@@ -247,11 +247,11 @@ pub fn draw(wish: &Wish) -> Result<Drawn, ChaosError> {
     })
 }
 
-fn faults_of(scenario: &Scenario, nodes: usize) -> (Vec<Fault>, Vec<Skipped>) {
+fn faults_of(scenario: &Scenario, nodes: usize) -> (Vec<Fault>, Vec<SkippedPart>) {
     let (mut faults, mut skipped) = (Vec::new(), Vec::new());
     for named in scenario.faults.kinds.clone().unwrap_or_else(kind::injectable) {
         let mut skip = |why: &str, instead| {
-            skipped.push(Skipped { what: named.name().to_owned(), why: why.to_owned(), instead });
+            skipped.push(SkippedPart { what: named.name().to_owned(), why: why.to_owned(), instead });
         };
         let fault = match kind::support(named) {
             Support::Direct => named,
@@ -274,7 +274,7 @@ fn faults_of(scenario: &Scenario, nodes: usize) -> (Vec<Fault>, Vec<Skipped>) {
 }
 
 /// Returns the faults that links of this kind can have, and records the others.
-fn of_links(faults: Vec<Fault>, links: Links, skipped: &mut Vec<Skipped>) -> Vec<Fault> {
+fn of_links(faults: Vec<Fault>, links: Links, skipped: &mut Vec<SkippedPart>) -> Vec<Fault> {
     let why_not = |fault: Fault| match links {
         Links::Proxy => kind::not_by_relays(fault),
         Links::Namespaces => kind::not_by_namespaces(fault),
@@ -285,14 +285,18 @@ fn of_links(faults: Vec<Fault>, links: Links, skipped: &mut Vec<Skipped>) -> Vec
 fn kept(
     faults: Vec<Fault>,
     why_not: impl Fn(Fault) -> Option<&'static str>,
-    skipped: &mut Vec<Skipped>,
+    skipped: &mut Vec<SkippedPart>,
 ) -> Vec<Fault> {
     let mut kept = Vec::new();
     for fault in faults {
         match why_not(fault) {
             None => kept.push(fault),
             Some(why) => {
-                skipped.push(Skipped { what: fault.name().to_owned(), why: why.to_owned(), instead: None });
+                skipped.push(SkippedPart {
+                    what: fault.name().to_owned(),
+                    why: why.to_owned(),
+                    instead: None,
+                });
             }
         }
     }
@@ -300,7 +304,7 @@ fn kept(
 }
 
 /// Returns the faults that this system can have, and records the others.
-fn of_target(faults: Vec<Fault>, target: &Target, skipped: &mut Vec<Skipped>) -> Vec<Fault> {
+fn of_target(faults: Vec<Fault>, target: &Target, skipped: &mut Vec<SkippedPart>) -> Vec<Fault> {
     let why_not = |fault: Fault| match target {
         Target::Quorate { .. } => None,
         Target::StartEtcd { .. } if fault == Fault::Corruption => {
@@ -323,14 +327,14 @@ fn of_target(faults: Vec<Fault>, target: &Target, skipped: &mut Vec<Skipped>) ->
 }
 
 /// Returns the permanent network disturbance of the scenario that links of this kind cannot have.
-fn not_of_links(scenario: &Scenario, links: Links) -> Option<Skipped> {
+fn not_of_links(scenario: &Scenario, links: Links) -> Option<SkippedPart> {
     let network = &scenario.network;
     let wants = |span: Option<Span>| span.is_some_and(|span| span.to > 0);
     let lossy = (links == Links::Proxy && wants(network.loss_per_mille))
         || wants(network.duplicate_per_mille)
         || wants(network.reorder_per_mille)
         || wants(network.corrupt_per_mille);
-    lossy.then(|| Skipped {
+    lossy.then(|| SkippedPart {
         what: "network: loss, duplicates, reordering, corruption of messages".to_owned(),
         why: "TCP repairs them before a node sees them; the simulator injects them into messages".to_owned(),
         instead: None,
@@ -343,15 +347,15 @@ mod tests {
 
     use super::*;
 
-    fn wish(scenario: Scenario, nodes: Option<usize>) -> Wish {
-        Wish {
+    fn request(scenario: Scenario, nodes: Option<usize>) -> RunRequest {
+        RunRequest {
             scenario,
             nodes,
             chaos: None,
             seed: 7,
             history: None,
             budget: 1,
-            target: Target::Quorate { binary: PathBuf::new(), entrance: Entrance::Http },
+            target: Target::Quorate { binary: PathBuf::new(), entrance: ClientApi::Http },
             links: Links::Proxy,
             again: String::new(),
         }
@@ -364,7 +368,8 @@ mod tests {
             for scenario in scenario::load_folder(&folder.join(part)).expect("they can be read") {
                 let name = scenario.name.clone();
                 let asked = scenario.faults.kinds.clone().unwrap_or_default().len();
-                let drawn = draw(&wish(scenario, Some(5))).unwrap_or_else(|error| panic!("{name}: {error}"));
+                let drawn =
+                    draw(&request(scenario, Some(5))).unwrap_or_else(|error| panic!("{name}: {error}"));
                 let done = drawn.palette.faults.len() + drawn.skipped.len();
                 assert!(done >= asked.min(1), "{name}: its faults are neither done nor named");
                 assert!(!drawn.kinds.is_empty(), "{name}: nothing would be checked");
@@ -378,12 +383,12 @@ mod tests {
             let text = format!("about = \"a test\"\n[faults]\nkinds = [{faults}]\n");
             scenario::parse("test", &text).expect("it is one")
         };
-        let drawn = draw(&wish(scenario("\"bridge\", \"kill\""), Some(3))).expect("drawn");
+        let drawn = draw(&request(scenario("\"bridge\", \"kill\""), Some(3))).expect("drawn");
         assert_eq!(drawn.palette.faults, [Fault::Kill]);
         assert_eq!(drawn.skipped[0].what, "bridge");
         let both = scenario("\"half_open\", \"loss\", \"split\"");
-        let by_relays = draw(&wish(both.clone(), None)).expect("drawn");
-        let by_kernel = draw(&Wish { links: Links::Namespaces, ..wish(both, None) }).expect("drawn");
+        let by_relays = draw(&request(both.clone(), None)).expect("drawn");
+        let by_kernel = draw(&RunRequest { links: Links::Namespaces, ..request(both, None) }).expect("drawn");
         assert_eq!(by_relays.palette.faults, [Fault::HalfOpen, Fault::Split]);
         assert_eq!(by_kernel.palette.faults, [Fault::Loss, Fault::Split]);
         assert!(by_relays.skipped[0].what == "loss" && by_kernel.skipped[0].what == "half_open");
@@ -392,9 +397,9 @@ mod tests {
     #[test]
     fn through_the_etcd_door_all_faults_are_done_and_work_that_its_clients_have_no_words_for_is_named() {
         let all = || scenario::parse("test", "about = \"a test\"\n").expect("it is one");
-        let target = Target::Quorate { binary: PathBuf::new(), entrance: Entrance::Etcd };
-        let http = draw(&wish(all(), Some(5))).expect("drawn");
-        let etcd = draw(&Wish { target, ..wish(all(), Some(5)) }).expect("drawn");
+        let target = Target::Quorate { binary: PathBuf::new(), entrance: ClientApi::Etcd };
+        let http = draw(&request(all(), Some(5))).expect("drawn");
+        let etcd = draw(&RunRequest { target, ..request(all(), Some(5)) }).expect("drawn");
         assert_eq!(etcd.palette.faults, http.palette.faults);
         assert_eq!(etcd.kinds, [Kind::Registers, Kind::Transactions, Kind::Locks, Kind::Watches]);
         let named = |what: &str| etcd.skipped.iter().any(|skipped| skipped.what == what);
@@ -404,14 +409,15 @@ mod tests {
     #[test]
     fn threads_are_skipped_if_all_clients_share_one_keyspace() {
         for (kinds, entrance, has_threads) in [
-            (r#""registers", "locks""#, Entrance::Http, true),
-            (r#""registers", "locks""#, Entrance::Etcd, false),
-            (r#""registers""#, Entrance::Http, false),
+            (r#""registers", "locks""#, ClientApi::Http, true),
+            (r#""registers", "locks""#, ClientApi::Etcd, false),
+            (r#""registers""#, ClientApi::Http, false),
         ] {
             let text = format!("about = 'a test'\ncluster.threads = true\nworkload.kinds = [{kinds}]\n");
             let target = Target::Quorate { binary: PathBuf::new(), entrance };
-            let wish = Wish { target, ..wish(scenario::parse("test", &text).expect("a scenario"), None) };
-            let drawn = draw(&wish).expect("drawn");
+            let request =
+                RunRequest { target, ..request(scenario::parse("test", &text).expect("a scenario"), None) };
+            let drawn = draw(&request).expect("drawn");
             assert_eq!(drawn.threads, has_threads);
             assert_eq!(drawn.skipped.iter().any(|skipped| skipped.what == "cluster: threads"), !has_threads);
         }

@@ -21,11 +21,12 @@ use crate::{
     door::{Door, Quorate},
     finale,
     measure::Measure,
+    plan::KINDS,
     record::{Counts, Recorder},
     verdict::{self, Case},
-    wish::KINDS,
     work::{
-        self, Client, EPOCH, Effects, Locks, Manner, Registers, Sessions, Streams, Transactions, Watches,
+        self, Client, ClientSettings, EPOCH, Effects, Locks, Registers, Sessions, Streams, Transactions,
+        Watches,
     },
 };
 
@@ -38,13 +39,13 @@ const READS_WITHIN: Duration = Duration::from_secs(120);
 
 /// Parts that every client needs.
 #[derive(Clone, Debug)]
-pub struct Kit {
+pub struct ClientContext {
     /// The system's client. Each client of the run gets its own connections.
     pub door: Door,
     /// Addresses of the nodes.
     pub doors: Vec<SocketAddr>,
     /// Behaviour of the clients.
-    pub manner: Manner,
+    pub settings: ClientSettings,
     /// Directory of the histories.
     pub dir: PathBuf,
     /// The run's clock.
@@ -59,8 +60,8 @@ pub struct Kit {
 
 /// The clients of a run, and their histories.
 #[derive(Debug)]
-pub struct Crew {
-    kit: Kit,
+pub struct ClientPool {
+    context: ClientContext,
     dice: fastrand::Rng,
     stop: watch::Sender<bool>,
     histories: BTreeMap<&'static str, History>,
@@ -98,13 +99,13 @@ pub fn keyspaces(threads: bool) -> Vec<&'static str> {
     if threads { KINDS.map(own_keyspace).to_vec() } else { vec![KEYSPACE] }
 }
 
-impl Crew {
+impl ClientPool {
     /// Creates a crew without clients.
-    pub fn new(kit: Kit, seed: u64) -> Crew {
+    pub fn new(context: ClientContext, seed: u64) -> ClientPool {
         let dice = fastrand::Rng::with_seed(seed ^ 0x636c_6965_6e74_7321);
         let (stop, _) = watch::channel(false);
         let (histories, generation) = Default::default();
-        Crew { kit, dice, stop, histories, working: JoinSet::new(), generation }
+        ClientPool { context, dice, stop, histories, working: JoinSet::new(), generation }
     }
 
     /// Starts the clients for these kinds of operation. `clients` is the number of clients with registers.
@@ -132,7 +133,7 @@ impl Crew {
                         self.working.spawn(Transactions::new(client, generation).run());
                     }
                     Kind::Sessions => {
-                        if let Some(client) = Sessions::new(client, self.kit.keeps_hlc) {
+                        if let Some(client) = Sessions::new(client, self.context.keeps_hlc) {
                             self.working.spawn(client.run());
                         }
                     }
@@ -165,26 +166,26 @@ impl Crew {
         if let Some(history) = self.histories.get(name) {
             return Ok(Arc::clone(&history.recorder));
         }
-        let path = self.kit.dir.join(format!("{name}.jsonl"));
-        let recorder = Recorder::create(path.clone(), self.kit.clock).map_err(ChaosError::file(path))?;
+        let path = self.context.dir.join(format!("{name}.jsonl"));
+        let recorder = Recorder::create(path.clone(), self.context.clock).map_err(ChaosError::file(path))?;
         let recorder = Arc::new(recorder);
         self.histories.insert(name, History { recorder: Arc::clone(&recorder), clients });
         Ok(recorder)
     }
 
     fn client(&mut self, kind: Kind, recorder: &Arc<Recorder>, process: u64) -> Client {
-        let door = match self.kit.threads {
+        let door = match self.context.threads {
             true => Door::Quorate(Quorate::new(own_keyspace(kind))),
-            false => self.kit.door.apart(),
+            false => self.context.door.apart(),
         };
         Client {
             process,
             door,
-            nodes: self.kit.doors.clone(),
-            manner: self.kit.manner.clone(),
+            nodes: self.context.doors.clone(),
+            settings: self.context.settings.clone(),
             recorder: Arc::clone(recorder),
-            measure: Arc::clone(&self.kit.measure),
-            clock: self.kit.clock,
+            measure: Arc::clone(&self.context.measure),
+            clock: self.context.clock,
             dice: fastrand::Rng::with_seed(self.dice.u64(..)),
             stop: self.stop.subscribe(),
         }
@@ -204,12 +205,14 @@ impl Crew {
     pub async fn progress(&mut self, within: Duration) -> Result<Vec<String>, ChaosError> {
         let registers = self.history(name_of(Kind::Registers), 0)?;
         let mut asked = JoinSet::new();
-        for (number, node) in self.kit.doors.clone().into_iter().enumerate() {
+        for (number, node) in self.context.doors.clone().into_iter().enumerate() {
             let process = finale::LAST_PROCESSES + number as u64;
             if let Some(client) = self.client_of(Kind::Streams, process).and_then(Streams::new) {
                 asked.spawn(async move { (number, client.progress(node, within).await) });
             }
-            for keyspace in keyspaces(self.kit.threads).into_iter().filter(|keyspace| *keyspace != KEYSPACE) {
+            for keyspace in
+                keyspaces(self.context.threads).into_iter().filter(|keyspace| *keyspace != KEYSPACE)
+            {
                 asked.spawn(async move { (number, finale::progress_in(keyspace, node, within).await) });
             }
             let client = self.client(Kind::Registers, &registers, process);
@@ -242,7 +245,7 @@ impl Crew {
     pub async fn read_all(&mut self) -> Result<(), ChaosError> {
         let registers = self.history(name_of(Kind::Registers), 0)?;
         let mut reads = JoinSet::new();
-        for (number, node) in self.kit.doors.clone().into_iter().enumerate() {
+        for (number, node) in self.context.doors.clone().into_iter().enumerate() {
             let process = finale::LAST_PROCESSES + number as u64;
             let client = self.client(Kind::Registers, &registers, process);
             reads.spawn(finale::read_keys(client, node, self.register_keys()));
@@ -260,7 +263,8 @@ impl Crew {
 
     /// Returns all keys of registers that were used, the newest first.
     pub fn register_keys(&self) -> Vec<String> {
-        let (keys, epochs) = (self.kit.manner.keys, self.kit.clock.elapsed().as_secs() / EPOCH.as_secs());
+        let (keys, epochs) =
+            (self.context.settings.keys, self.context.clock.elapsed().as_secs() / EPOCH.as_secs());
         let all = (0..=epochs).rev().flat_map(|epoch| (0..keys).map(move |key| format!("r{epoch}-{key}")));
         all.take(finale::KEYS_MAX).collect()
     }
@@ -268,7 +272,7 @@ impl Crew {
     /// Returns all keys of lists that were used, the newest first.
     fn list_keys(&self) -> Vec<String> {
         let newest = self.generation.load(Ordering::Relaxed);
-        let all = (0..=newest).rev().flat_map(|of| work::keys_of(of, self.kit.manner.keys));
+        let all = (0..=newest).rev().flat_map(|of| work::keys_of(of, self.context.settings.keys));
         all.take(finale::KEYS_MAX).collect()
     }
 

@@ -13,16 +13,16 @@ const WAIT_MS: u64 = 10_000;
 
 /// Changes that came before their causes.
 #[derive(Clone, Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct CausalBuffer {
     /// Writes with their length in bytes and time of arrival.
     writes: BTreeMap<Dot, (usize, u64, Write)>,
     bytes: usize,
     bytes_max: usize,
 }
 
-impl Waiting {
-    pub fn new(bytes_max: usize) -> Waiting {
-        Waiting { writes: BTreeMap::new(), bytes: 0, bytes_max }
+impl CausalBuffer {
+    pub fn new(bytes_max: usize) -> CausalBuffer {
+        CausalBuffer { writes: BTreeMap::new(), bytes: 0, bytes_max }
     }
 
     /// Buffers a change of `bytes` bytes, unless it is already buffered or does not fit.

@@ -11,7 +11,7 @@ use crate::{
 
 /// A concurrent assignment that reads do not return.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unread {
+pub struct HiddenAssignment {
     /// The field or member that it set; `None`: the value itself.
     pub part: Option<Vec<u8>>,
     /// The assigned bytes, or a score as text.
@@ -24,7 +24,7 @@ pub struct Unread {
 
 impl Value {
     /// All such assignments: of a register, of the registers in a map, and of scores.
-    pub fn unread(&self) -> Vec<Unread> {
+    pub fn unread(&self) -> Vec<HiddenAssignment> {
         match &self.body {
             Body::Register(register) => beside(None, &register.0, Clone::clone),
             Body::Map(map) => {
@@ -45,9 +45,11 @@ fn beside<V: Clone>(
     part: Option<&Vec<u8>>,
     dots: &Dots<(Hlc, V)>,
     shown: impl Fn(&V) -> Vec<u8>,
-) -> Vec<Unread> {
+) -> Vec<HiddenAssignment> {
     let all = || dots.iter().map(|(dot, (at, value))| (Stamp { at: *at, dot: *dot }, value));
     let Some(read) = all().map(|(stamp, _)| stamp).max() else { return Vec::new() };
     let others = all().filter(|(stamp, _)| *stamp != read);
-    others.map(|(stamp, value)| Unread { part: part.cloned(), value: shown(value), stamp, read }).collect()
+    others
+        .map(|(stamp, value)| HiddenAssignment { part: part.cloned(), value: shown(value), stamp, read })
+        .collect()
 }

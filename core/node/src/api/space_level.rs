@@ -5,7 +5,7 @@ use serde::Serialize;
 /// Log entries that a disk has room for. Each level includes those before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Room {
+pub enum SpaceLevel {
     /// None: the disk is about to be full.
     Nothing,
     /// Entries that free space.
@@ -17,19 +17,19 @@ pub enum Room {
     Everything,
 }
 
-impl Room {
+impl SpaceLevel {
     /// Number of the level in a heartbeat. 0 is left to releases that do not report it.
     pub(crate) fn to_wire(self) -> u32 {
         self as u32 + 1
     }
 
     /// Reads the level in a heartbeat. A missing or unknown level counts as room, so entries are sent as usual.
-    pub(crate) fn from_wire(number: u32) -> Room {
+    pub(crate) fn from_wire(number: u32) -> SpaceLevel {
         match number {
-            1 => Room::Nothing,
-            2 => Room::Freeing,
-            3 => Room::Following,
-            _ => Room::Everything,
+            1 => SpaceLevel::Nothing,
+            2 => SpaceLevel::Freeing,
+            3 => SpaceLevel::Following,
+            _ => SpaceLevel::Everything,
         }
     }
 }

@@ -18,9 +18,9 @@ use tokio::{
 
 use crate::{
     clock::Clock,
-    cluster::{Cluster, Life},
+    cluster::{Cluster, ProcessState},
     door::{Etcd, Http},
-    network::{Place, Way},
+    network::{DirectionState, Place},
 };
 
 /// Interval between two observations.
@@ -36,14 +36,14 @@ pub struct Sample {
     /// Time in milliseconds.
     pub ms: u64,
     /// State of the process; `None` if this program did not start it.
-    pub life: Option<Life>,
+    pub life: Option<ProcessState>,
     /// The node's own status, if it answered.
-    pub said: Option<Said>,
+    pub said: Option<NodeReport>,
 }
 
 /// A node's own status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Said {
+pub struct NodeReport {
     /// Whether the node leads.
     pub leads: bool,
     /// Whether the node is a candidate.
@@ -66,12 +66,12 @@ pub struct LinkMark {
     /// The receiver.
     pub to: Place,
     /// The state.
-    pub way: Way,
+    pub way: DirectionState,
 }
 
 /// The client with which the tested system is observed.
 #[derive(Clone, Debug)]
-pub enum Looking {
+pub enum StatusClient {
     /// A client of Quorate.
     Quorate(Http),
     /// A client of etcd.
@@ -80,25 +80,30 @@ pub enum Looking {
 
 /// Observes the nodes and links of a run.
 #[derive(Debug)]
-pub struct Watching {
-    looking: Looking,
+pub struct Observer {
+    looking: StatusClient,
     cluster: Arc<Cluster>,
     clock: Clock,
-    seen: Mutex<Seen>,
+    seen: Mutex<Observations>,
 }
 
 #[derive(Debug, Default)]
-struct Seen {
+struct Observations {
     samples: Vec<Vec<Sample>>,
     marks: Vec<LinkMark>,
-    ways: BTreeMap<(Place, Place), Way>,
+    ways: BTreeMap<(Place, Place), DirectionState>,
 }
 
-impl Watching {
+impl Observer {
     /// Creates an observer without observations.
-    pub fn new(looking: Looking, cluster: Arc<Cluster>, clock: Clock) -> Watching {
+    pub fn new(looking: StatusClient, cluster: Arc<Cluster>, clock: Clock) -> Observer {
         let samples = vec![Vec::new(); cluster.size()];
-        Watching { looking, cluster, clock, seen: Mutex::new(Seen { samples, ..Seen::default() }) }
+        Observer {
+            looking,
+            cluster,
+            clock,
+            seen: Mutex::new(Observations { samples, ..Observations::default() }),
+        }
     }
 
     /// Observes until `done` becomes true.
@@ -133,7 +138,7 @@ impl Watching {
         self.look_at_links(&mut seen, ms);
     }
 
-    fn look_at_links(&self, seen: &mut Seen, ms: u64) {
+    fn look_at_links(&self, seen: &mut Observations, ms: u64) {
         let places = || (0..self.cluster.size()).map(Place::Node).chain([Place::Clients]);
         for (from, to) in places().flat_map(|from| places().map(move |to| (from, to))) {
             let network = &self.cluster.network;
@@ -181,22 +186,22 @@ impl Watching {
 }
 
 /// Whether a node serves requests.
-pub async fn is_ready(looking: &Looking, node: SocketAddr) -> bool {
+pub async fn is_ready(looking: &StatusClient, node: SocketAddr) -> bool {
     match looking {
-        Looking::Quorate(http) => {
+        StatusClient::Quorate(http) => {
             let asked = http.send(node, Method::GET, "/readyz", &[], "", ANSWER_WITHIN).await;
             asked.is_ok_and(|answer| answer.status == 200)
         }
-        Looking::Etcd(etcd) => etcd.is_ready(node).await,
+        StatusClient::Etcd(etcd) => etcd.is_ready(node).await,
     }
 }
 
-async fn said(looking: &Looking, node: SocketAddr) -> Option<Said> {
+async fn said(looking: &StatusClient, node: SocketAddr) -> Option<NodeReport> {
     match looking {
-        Looking::Quorate(http) => {
+        StatusClient::Quorate(http) => {
             let answer = http.send(node, Method::GET, "/v1/status", &[], "", ANSWER_WITHIN).await.ok()?;
             let said: Value = answer.json();
-            Some(Said {
+            Some(NodeReport {
                 leads: said["role"] == "leader",
                 stands: said["role"].as_str().is_some_and(|role| role.contains("candidate")),
                 term: said["term"].as_u64()?,
@@ -204,10 +209,10 @@ async fn said(looking: &Looking, node: SocketAddr) -> Option<Said> {
                 applied: said["applied_index"].as_u64()?,
             })
         }
-        Looking::Etcd(etcd) => {
+        StatusClient::Etcd(etcd) => {
             let said = tokio::time::timeout(ANSWER_WITHIN, etcd.status(node)).await.ok()??;
             let who = said.header.as_ref()?.member_id;
-            Some(Said {
+            Some(NodeReport {
                 leads: said.leader != 0 && said.leader == who,
                 stands: said.leader == 0,
                 term: said.raft_term,

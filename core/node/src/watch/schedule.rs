@@ -13,7 +13,7 @@ const PREFIX_BYTES_MAX: usize = 256;
 /// The reasons to visit watches, which are known by their tokens. The result may name a watch that needs no visit, or
 /// that has ended. It never omits a watch that needs one.
 #[derive(Debug, Default)]
-pub(super) struct Due {
+pub(super) struct WatchSchedule {
     /// Pairs of a hash and a watch's token. The hash is of the prefix that all keys of the watch's range share.
     by_prefix: BTreeSet<(u64, u64)>,
     /// Number of watches for each length of prefix.
@@ -24,7 +24,7 @@ pub(super) struct Due {
     at_time: BTreeSet<(u64, u64)>,
 }
 
-impl Due {
+impl WatchSchedule {
     /// Adds a watch, which the next poll visits.
     pub(super) fn insert(&mut self, token: u64, range: &KeyRange) {
         let prefix = shared_prefix(range);
@@ -106,14 +106,14 @@ fn hash(prefix: &[u8]) -> u64 {
 mod tests {
     use super::*;
 
-    fn watching(ranges: &[KeyRange]) -> Due {
-        let mut due = Due::default();
+    fn watching(ranges: &[KeyRange]) -> WatchSchedule {
+        let mut due = WatchSchedule::default();
         (0..).zip(ranges).for_each(|(token, range)| due.insert(token, range));
         assert_eq!(due.take(0).len(), ranges.len());
         due
     }
 
-    fn visited(due: &mut Due, key: &[u8]) -> Vec<u64> {
+    fn visited(due: &mut WatchSchedule, key: &[u8]) -> Vec<u64> {
         due.on_revisions([key].into_iter());
         due.take(0)
     }
