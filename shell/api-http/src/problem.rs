@@ -20,11 +20,16 @@ const RETRY_AFTER_MS: HeaderName = HeaderName::from_static("quorate-retry-after-
 pub(super) struct HttpProblem {
     status: StatusCode,
     problem: Problem,
-    /// Receipt of the response that the error is based on.
-    receipt: Option<Box<Receipt>>,
-    /// A difference that cannot be undone, and the current version of its key.
-    difference: Option<Box<(Difference, Option<Found>)>>,
+    basis: Option<Box<Basis>>,
     under_key: bool,
+}
+
+/// The response that an error is based on. It is boxed, since many functions return the error.
+#[derive(Debug)]
+struct Basis {
+    receipt: Receipt,
+    /// A difference that cannot be undone, and the current version of its key.
+    difference: Option<(Difference, Option<Found>)>,
 }
 
 impl HttpProblem {
@@ -40,12 +45,18 @@ impl HttpProblem {
 
     /// The error with the receipt of the response that it is based on.
     pub(super) fn with_receipt(self, receipt: Receipt) -> HttpProblem {
-        HttpProblem { receipt: Some(Box::new(receipt)), ..self }
+        HttpProblem { basis: Some(Box::new(Basis { receipt, difference: None })), ..self }
     }
 
-    /// The error with the difference that cannot be undone, and the current version of its key.
-    pub(super) fn with_difference(self, difference: Difference, current: Option<Found>) -> HttpProblem {
-        HttpProblem { difference: Some(Box::new((difference, current))), ..self }
+    /// The error with its receipt, the difference that cannot be undone, and the current version of its key.
+    pub(super) fn with_difference(
+        self,
+        receipt: Receipt,
+        difference: Difference,
+        current: Option<Found>,
+    ) -> HttpProblem {
+        let basis = Basis { receipt, difference: Some((difference, current)) };
+        HttpProblem { basis: Some(Box::new(basis)), ..self }
     }
 
     /// Marks the error as that of a write with an idempotency key, which is always safe to send again.
@@ -56,13 +67,7 @@ impl HttpProblem {
 
 impl From<Problem> for HttpProblem {
     fn from(problem: Problem) -> HttpProblem {
-        HttpProblem {
-            status: status(problem.code),
-            problem,
-            receipt: None,
-            difference: None,
-            under_key: false,
-        }
+        HttpProblem { status: status(problem.code), problem, basis: None, under_key: false }
     }
 }
 
@@ -75,7 +80,7 @@ impl HttpProblem {
     /// The problem details as JSON.
     pub(super) fn json(&self) -> Vec<u8> {
         let problem = &self.problem;
-        let (difference, current) = self.difference.as_deref().cloned().unzip();
+        let (difference, current) = self.basis.as_ref().and_then(|basis| basis.difference.clone()).unzip();
         let body = api::Problem {
             r#type: format!("/errors/{}", problem.code),
             title: title(problem.code).to_owned(),
@@ -92,7 +97,7 @@ impl HttpProblem {
             current_revision: problem.current_revision,
             oldest_revision: problem.oldest_revision,
             retry_after_ms: problem.retry_after_ms,
-            receipt: self.receipt.as_deref().map(receipt::in_body),
+            receipt: self.basis.as_ref().map(|basis| receipt::in_body(&basis.receipt)),
             current,
             difference,
         };
@@ -119,8 +124,8 @@ impl IntoResponse for HttpProblem {
         if let Some(revision @ 1..) = problem.current_revision {
             headers.insert(header::ETAG, receipt::etag(revision));
         }
-        if let Some(receipt) = &self.receipt {
-            receipt::insert(headers, receipt);
+        if let Some(basis) = &self.basis {
+            receipt::insert(headers, &basis.receipt);
         }
         response
     }

@@ -190,7 +190,7 @@ fn change(event: KeyEvent) -> api::KeyEvent {
     api::KeyEvent {
         kind: if event.put.is_some() { KeyEventKind::Put } else { KeyEventKind::Delete },
         key_encoded: path::encode(&event.key),
-        key: event.key.into(),
+        key: event.key,
         now: event.put.map(version),
         prev_revision: event.prev_revision,
         before: event.prev.map(version),
@@ -198,5 +198,5 @@ fn change(event: KeyEvent) -> api::KeyEvent {
 }
 
 fn version(Version { create_revision, mod_revision, version, value, .. }: Version) -> KeyVersion {
-    KeyVersion { create_revision, mod_revision, version, value: value.into() }
+    KeyVersion { create_revision, mod_revision, version, value }
 }

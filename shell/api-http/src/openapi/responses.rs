@@ -14,14 +14,12 @@ pub(super) fn response(content: &Content, schemas: &mut Schemas) -> Value {
         response["content"][media_type]["schema"] = schemas.of_response(*schema);
     }
     response["headers"] = match content.headers {
-        ResponseHeaders::OfBody
-            if schemas.has_receipt(&response["content"]["application/json"]["schema"]) =>
-        {
+        ResponseHeaders::Body if schemas.has_receipt(&response["content"]["application/json"]["schema"]) => {
             receipt_headers()
         }
-        ResponseHeaders::OfBody => return response,
-        ResponseHeaders::OfKey => key_headers(),
-        ResponseHeaders::OfEvents => json!({"Quorate-Receipt": {
+        ResponseHeaders::Body => return response,
+        ResponseHeaders::Key => key_headers(),
+        ResponseHeaders::Events => json!({"Quorate-Receipt": {
             "description": "The receipt of the first event; absent if that event comes later than the response's head.",
             "required": false,
             "schema": {"type": "string"},

@@ -272,7 +272,7 @@ async fn changed(call: &Call, difference: &Difference, receipt: Receipt) -> Resu
     let mut problem = Problem::not_applied(ErrorCode::Conflict, message, next_step);
     problem.current_revision = Some(revision);
     let problem = HttpProblem::from(problem).with_status(StatusCode::CONFLICT);
-    Ok(problem.with_receipt(receipt).with_difference(listed, current))
+    Ok(problem.with_difference(receipt, listed, current))
 }
 
 /// The beginning of a value's JSON, without the control characters that JSON allows.

@@ -18,11 +18,11 @@ pub(crate) struct Content {
 #[derive(Clone, Copy)]
 pub(crate) enum ResponseHeaders {
     /// The receipt's headers, if the JSON body has a receipt.
-    OfBody,
+    Body,
     /// The receipt's headers, and the key's revisions.
-    OfKey,
+    Key,
     /// The receipt of the first event.
-    OfEvents,
+    Events,
 }
 
 impl Content {
@@ -44,12 +44,12 @@ impl Content {
 
     /// A stream of server-sent events.
     pub(crate) fn events(description: &'static str) -> Content {
-        Content { headers: ResponseHeaders::OfEvents, ..Content::empty(description) }.or_events()
+        Content { headers: ResponseHeaders::Events, ..Content::empty(description) }.or_events()
     }
 
     /// No body.
     pub(crate) fn empty(description: &'static str) -> Content {
-        Content { description, media: Vec::new(), headers: ResponseHeaders::OfBody }
+        Content { description, media: Vec::new(), headers: ResponseHeaders::Body }
     }
 
     /// Adds server-sent events as an alternative, for a client that accepts them.
@@ -59,7 +59,7 @@ impl Content {
 
     /// Adds the headers of a response about one key.
     pub(crate) fn with_key_headers(self) -> Content {
-        Content { headers: ResponseHeaders::OfKey, ..self }
+        Content { headers: ResponseHeaders::Key, ..self }
     }
 
     fn or(mut self, media_type: &'static str, schema: SchemaFn) -> Content {
