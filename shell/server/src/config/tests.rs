@@ -159,7 +159,7 @@ fn several_nodes_need_certificates() {
 fn each_kafka_broker_needs_an_address_of_its_own() {
     let brokers = |text: &str| {
         let config = ServerConfig::from_toml(&format!("{text}[kafka]\nlisten = \"0.0.0.0:9092\"")).ok()?;
-        let brokers = config.kafka.as_ref().unwrap().brokers(&config, 9092).unwrap();
+        let brokers = config.kafka_brokers(config.kafka.as_ref().unwrap(), 9092).unwrap();
         Some(brokers.iter().map(|broker| format!("{} {}", broker.host, broker.port)).collect::<Vec<_>>())
     };
     let advertised = THREE.replace("http = \"a:7400\"", "kafka = \"[::1]:19092\"");

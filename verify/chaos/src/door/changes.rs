@@ -146,7 +146,7 @@ fn text_of(value: &Value) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use etcd::pb::mvccpb::{Event, KeyValue};
+    use ::etcd::pb::mvccpb::{Event, KeyValue};
 
     use super::*;
 
