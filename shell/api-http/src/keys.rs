@@ -10,7 +10,7 @@ use axum::{
 };
 use gateway::{NodeHandle, unexpected};
 use keyspace::{Command, IdempotencyKey, Outcome, Query, QueryAnswer, lease::refusal};
-use node::{Op, Options, Reply, ReplyBody, Request, degrade::ProvisionalAck, is_unconditional};
+use node::{Op, Options, Reply, ReplyBody, Request, degrade, is_unconditional};
 use quorate_api::keys::{AcceptedAnswer, DeleteAnswer, ProvisionalAck, PutAnswer};
 use tokio::time::Instant;
 use types::{ErrorCode, Problem, Receipt, contract::Ack, limits::VALUE_BYTES_MAX};
@@ -182,7 +182,7 @@ async fn delete(state: RequestState, uri: Uri, headers: HeaderMap) -> Result<Res
 }
 
 /// The body for a write that is not committed yet, and that may be provisional.
-pub(super) fn uncommitted(write: Option<&ProvisionalAck>, receipt: &Receipt) -> AcceptedAnswer {
+pub(super) fn uncommitted(write: Option<&degrade::ProvisionalAck>, receipt: &Receipt) -> AcceptedAnswer {
     let provisional = write.map(provisional);
     AcceptedAnswer {
         revision: (),
@@ -194,7 +194,7 @@ pub(super) fn uncommitted(write: Option<&ProvisionalAck>, receipt: &Receipt) -> 
 }
 
 /// A provisional write as a field of a body.
-pub(super) fn provisional(write: &ProvisionalAck) -> ProvisionalAck {
+pub(super) fn provisional(write: &degrade::ProvisionalAck) -> ProvisionalAck {
     ProvisionalAck { id: write.id.to_string(), disks: write.disks.iter().map(|node| node.0).collect() }
 }
 

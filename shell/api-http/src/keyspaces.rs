@@ -252,6 +252,7 @@ fn settings(contract: Contract) -> api::Contract {
         degrade_after_ms: contract.degrade_after_ms.map(Some),
         reconcile: contract.reconcile.map(|rule| rule.to_string()),
         at_least: contract.at_least.map(Some),
+        unknown: Default::default(),
     }
 }
 

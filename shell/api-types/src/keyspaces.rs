@@ -1,7 +1,10 @@
 //! Keyspaces and their contracts.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::{limits::EXACT_MAX, receipt::Receipt, strict::given};
 
@@ -70,6 +73,10 @@ pub struct Contract {
     #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = EXACT_MAX), extend("nullable" = true))]
     pub at_least: Option<Option<u64>>,
+    /// Settings of a later release. They are kept, so that a program which writes the contract back does not reset them.
+    #[serde(flatten)]
+    #[schemars(skip)]
+    pub unknown: BTreeMap<String, Value>,
 }
 
 /// A keyspace with its contract.

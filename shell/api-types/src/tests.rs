@@ -49,6 +49,7 @@ fn responses_may_have_unknown_fields_and_words() {
     let created: KeyspaceCreated =
         parsed(&json!({"name": "shop", "group": 64, "version": 1, "contract": contract, "receipt": later}));
     assert_eq!(created.keyspace.contract.replication.as_deref(), Some("chain"));
+    assert_eq!(json!(created.keyspace.contract), contract, "a later setting is kept");
 }
 
 #[test]
