@@ -95,7 +95,8 @@ impl Client {
             let is_json = serde_json::from_slice::<IgnoredAny>(&reply.body).is_ok();
             let applied = match outgoing.repeat() {
                 Repeat::Read => Applied::NotApplied,
-                _ if is_json => Applied::Applied,
+                // A write that was only accepted may still be lost or refused.
+                _ if is_json && reply.status != http::StatusCode::ACCEPTED => Applied::Applied,
                 _ => Applied::Unknown,
             };
             let error = Error::misread(applied, detail);

@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use http::StatusCode;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::{
     Error, Keyspace, ReadCall, Receipt, WriteCall, answers,
@@ -28,7 +29,7 @@ use crate::{
 impl Keyspace {
     /// Applies several operations of any kind to a typed value, in one change.
     pub fn operate(&self, key: impl AsRef<[u8]>, operations: Vec<Operation>) -> WriteCall<Operated> {
-        self.post(&path(key.as_ref()), &Operations { operations }, Operated::parse)
+        self.post(&path(key.as_ref()), &body(operations), Operated::parse)
     }
 
     /// Reads a typed value of any kind. The [parameter](ReadCall::parameter) `part` selects a part of it. The call
@@ -40,6 +41,24 @@ impl Keyspace {
 
 fn path(key: &[u8]) -> String {
     format!("values/{}", encode(key))
+}
+
+/// The body of a request, with all bytes in base64. The server's limit on a body allows for that, but not for the
+/// escapes of a JSON string, which take up to six bytes for each byte.
+fn body(operations: Vec<Operation>) -> Value {
+    fn encode_texts(json: &mut Value, is_text: bool) {
+        match json {
+            Value::String(text) if is_text => *json = json!({"base64": BASE64_STANDARD.encode(text)}),
+            Value::Array(items) => items.iter_mut().for_each(|item| encode_texts(item, is_text)),
+            Value::Object(fields) => fields.iter_mut().for_each(|(name, field)| {
+                encode_texts(field, matches!(name.as_str(), "value" | "field" | "member" | "members"));
+            }),
+            _ => {}
+        }
+    }
+    let mut json = json!(Operations { operations });
+    encode_texts(&mut json, false);
+    json
 }
 
 /// Result of [`Keyspace::operate`].
@@ -102,7 +121,7 @@ impl ValueKey {
     }
 
     fn operate<T>(&self, operation: Operation, parse: Parser<Valued<T>>) -> WriteCall<Valued<T>> {
-        self.keyspace.post(&path(&self.key), &Operations { operations: vec![operation] }, parse)
+        self.keyspace.post(&path(&self.key), &body(vec![operation]), parse)
     }
 
     fn read<T>(&self, parse: Parser<Valued<T>>) -> ReadCall<Valued<T>> {

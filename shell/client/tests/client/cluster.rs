@@ -156,6 +156,8 @@ async fn values_leases_and_locks_on_one_node() {
     assert!(!ann.put("name", "Ann").await.unwrap().value);
     assert_eq!(ann.increment("visits", 2).await.unwrap().value, 2);
     assert_eq!(ann.get().await.unwrap().value[&b"visits"[..]], quorate::Field::Counter(2));
+    // As a JSON string, this value would exceed the limit of a request.
+    assert!(!ann.put("photo", vec![0; 400_000]).await.unwrap().value);
     let scores = client.keyspace("sorted_set").sorted_set("game");
     scores.score("ann", 2.0).await.unwrap();
     scores.score("bob", 1.5).await.unwrap();
