@@ -1,7 +1,7 @@
 //! Reads any bytes as a backup file, or as a part of one: the result is a valid backup or an error.
 #![no_main]
 
-use backup::{Contents, Damage, SectionBuilder, Kind, Row, Section, Sections, ShardEnd, preamble};
+use backup::{Contents, Damage, Kind, Row, Section, SectionBuilder, Sections, ShardEnd, preamble};
 
 fn read(mut sections: Sections, bytes: &[u8], piece: usize) -> Result<Contents, Damage> {
     let mut contents = Contents::default();

@@ -8,7 +8,7 @@ use etcd::{
     election, json,
     kv::{
         change::{self, Compaction},
-        range::{Filling, Range},
+        range::{Range, ResponseBuilder},
         txn,
     },
     lease, lock,
@@ -83,7 +83,7 @@ fn queried(query: Query) {
 fn range(request: &pb::RangeRequest) {
     let Ok(range) = Range::of(request) else { return };
     let (_, _, _) = (range.keys(), range.key_range(), range.revision());
-    let mut filling = Filling::new(range.clone());
+    let mut filling = ResponseBuilder::new(range.clone());
     filling.take((0..8).map(item));
     if range.is_in_key_order() && !request.count_only {
         filling.piece();

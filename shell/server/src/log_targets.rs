@@ -1,10 +1,20 @@
 //! The target `server` in a filter of the log stands for all crates of the server.
 
-/// The crate of each module of `server` that is a client API.
-const APIS: [(&str, &str); 4] =
-    [("http", "api_http"), ("etcd", "api_etcd"), ("redis", "api_redis"), ("kafka", "api_kafka")];
+/// Targets below `server` that stand for a module of another name. The first match counts.
+const MODULES: [(&str, &str); 9] = [
+    ("::etcd::gateway", "api_etcd::json_gateway"),
+    ("::etcd", "api_etcd"),
+    ("::http", "api_http"),
+    ("::redis", "api_redis"),
+    ("::kafka", "api_kafka"),
+    ("::backup", "api_http::backup"),
+    ("::members", "host::run::members"),
+    ("::run::recover", "server::recover"),
+    ("::run::descriptors", "gateway::descriptors"),
+];
 /// The crates that have the other modules.
 const CRATES: [&str; 3] = ["server", "host", "gateway"];
+const APIS: [&str; 4] = ["api_http", "api_etcd", "api_redis", "api_kafka"];
 
 /// Extends each directive for `server` or one of its modules, such as `server::peer=debug`, to the crates that have
 /// this code. Other directives stay as they are.
@@ -13,16 +23,17 @@ pub fn log_directives(filter: &str) -> String {
 }
 
 fn directives(directive: &str) -> Vec<String> {
-    let (target, level) = directive.split_at(directive.find(['=', '[']).unwrap_or(directive.len()));
-    let mut path = target.trim().split("::");
-    if path.next() != Some("server") {
+    let rest = directive.trim_start().strip_prefix("server");
+    let Some(rest) = rest.filter(|rest| rest.is_empty() || rest.starts_with([':', '=', '['])) else {
         return vec![directive.to_owned()];
+    };
+    if let Some(renamed) =
+        MODULES.iter().find_map(|(old, new)| Some(format!("{new}{}", rest.strip_prefix(old)?)))
+    {
+        return vec![renamed];
     }
-    let modules: Vec<&str> = path.collect();
-    let within = |name: &str, modules: &[&str]| [&[name], modules].concat().join("::") + level;
-    let apis = APIS.iter().filter(|(module, _)| modules.first().is_none_or(|first| first == module));
-    let apis = apis.map(|(_, name)| within(name, modules.get(1..).unwrap_or_default()));
-    CRATES.iter().map(|name| within(name, &modules)).chain(apis).collect()
+    let apis = APIS.iter().filter(|_| !rest.starts_with(':'));
+    CRATES.iter().chain(apis).map(|name| format!("{name}{rest}")).collect()
 }
 
 #[cfg(test)]
@@ -34,6 +45,7 @@ mod tests {
         let has = |filter, directive| log_directives(filter).split(',').any(|other| other == directive);
         assert!(has("server=debug,warn", "api_kafka=debug") && has("server=debug,warn", "warn"));
         assert!(has("server", "gateway"));
+        assert!(has("server::members=debug", "host::run::members=debug"));
         assert!(has("server::peer=trace", "host::peer=trace"));
         assert!(has("server::http::layers=debug", "api_http::layers=debug"));
         assert!(!log_directives("server::http=debug").contains("api_etcd"));

@@ -58,8 +58,8 @@ pub struct Ready {
 /// Runs a server until `shutdown` completes, then stops it in order. `ready` is called once it serves. It needs a
 /// tokio runtime with time and I/O enabled.
 ///
-/// A disk failure or a broken invariant ends the process with [`EXIT_DISK`] or [`EXIT_BROKEN_INVARIANT`], since
-/// continuing could break a guarantee.
+/// A disk failure or a broken invariant ends the process with [`EXIT_DISK`](crate::EXIT_DISK) or
+/// [`EXIT_BROKEN_INVARIANT`](crate::EXIT_BROKEN_INVARIANT), since continuing could break a guarantee.
 ///
 /// # Errors
 /// If the server cannot start. Each error names the next step.

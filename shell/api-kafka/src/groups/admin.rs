@@ -8,7 +8,7 @@ use kafka::{
 };
 use stream::{Change, ChangeResult, Refusal};
 
-use super::LedTerm;
+use super::{LedTerm, term::summaries};
 
 /// Kafka's bits for READ, DELETE and DESCRIBE. Without ACLs, each client may do all of them.
 const ALL_OPERATIONS: i32 = (1 << 3) | (1 << 6) | (1 << 8);
@@ -41,7 +41,7 @@ pub(super) async fn list(term: LedTerm, request: ListGroupsRequest) -> ListGroup
 
 async fn all(term: LedTerm) -> Result<Vec<ListedGroup>, Failure> {
     let (term, mut groups) = (term?, Vec::new());
-    for (group_id, summary) in term.summaries().await? {
+    for (group_id, summary) in summaries(term.leader()).await? {
         let state = match summary.members {
             0 => State::Empty,
             _ => term.slot(&group_id)?.with(|group| group.state()).await?,

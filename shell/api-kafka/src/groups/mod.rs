@@ -16,6 +16,7 @@ use stream::Refusal;
 
 use self::term::Term;
 use super::{Call, Close, Leader, Response, keyspace::Keyspace};
+use term::TermOfCall;
 
 /// The coordinator of all groups of a keyspace.
 pub(super) struct Coordinator {
@@ -43,8 +44,8 @@ impl Coordinator {
             .clone()
     }
 
-    async fn term(&self, call: &Call) -> Result<Arc<Term>, Failure> {
-        Ok(self.newest_term(&call.leader().await?))
+    async fn term(&self, call: &Call) -> Result<TermOfCall, Failure> {
+        Ok(TermOfCall::new(self.newest_term(&call.leader().await?), call))
     }
 
     /// Answers a request about groups.
@@ -100,7 +101,7 @@ impl Coordinator {
 }
 
 /// The term in which this node leads, or the reason why it cannot coordinate.
-type LedTerm = Result<Arc<Term>, Failure>;
+type LedTerm = Result<TermOfCall, Failure>;
 
 /// The failure after the end of a term.
 const DEPOSED: Failure = Failure::Refused(Refusal::OtherTerm);

@@ -1,7 +1,7 @@
 //! Requests that commit, stage, fetch and delete offsets. The leader keeps no copy of offsets: each fetch is a strong
 //! read.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 
 use kafka::{
     Code, Failure, Role,
@@ -17,7 +17,7 @@ use stream::{
 };
 use types::contract::Read;
 
-use super::{Call, Close, LedTerm, term::Term};
+use super::{Call, Close, LedTerm, term::TermOfCall};
 
 /// From this version a TxnOffsetCommit needs no AddOffsetsToTxn before it (KIP-890).
 const JOINING_VERSION: i16 = 5;
@@ -34,7 +34,7 @@ fn fenced(code: Code) -> Failure {
 
 /// Runs `submit` under the group's lock, if the sender may commit.
 async fn admitted<T>(
-    term: &Arc<Term>,
+    term: &TermOfCall,
     group: &str,
     by: Committer<'_>,
     submit: impl FnOnce() -> T,
@@ -107,7 +107,7 @@ pub(super) async fn stage(
 }
 
 async fn try_stage(
-    term: &Arc<Term>,
+    term: &TermOfCall,
     by: Transactional,
     joins: bool,
     request: &TxnOffsetCommitRequest,

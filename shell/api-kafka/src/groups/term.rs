@@ -2,6 +2,7 @@
 
 use std::{
     collections::HashMap,
+    ops::Deref,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
@@ -14,7 +15,7 @@ use stream::{
     limits::{GROUPS_MAX, NAME_BYTES_MAX},
 };
 
-use super::{Leader, slot::Slot};
+use super::{Call, Leader, slot::Slot};
 
 /// Maximum number of groups in memory. Requests can also name groups that do not exist.
 const LOADED_MAX: usize = 2 * GROUPS_MAX as usize;
@@ -51,7 +52,7 @@ impl Term {
 
     async fn load_occupied(self: &Arc<Self>) -> Result<(), Failure> {
         let mut result = Ok(());
-        for (name, summary) in self.summaries().await? {
+        for (name, summary) in summaries(&self.leader).await? {
             if summary.members > 0 {
                 result = result.and(self.slot(&name)?.with(|_| ()).await);
             }
@@ -118,21 +119,6 @@ impl Term {
         Group::load(stored, self.now_ms(), fastrand::u64(..), self.initial_delay_ms)
     }
 
-    /// All stored groups.
-    pub(super) async fn summaries(&self) -> Result<Vec<(String, GroupSummary)>, Failure> {
-        let mut all: Vec<(String, GroupSummary)> = Vec::new();
-        loop {
-            let after = all.last().map(|(name, _)| name.clone());
-            let Answer::Groups { groups, more } = self.leader.query(Query::Groups { after }).await? else {
-                return Err(Failure::unexpected());
-            };
-            all.extend(groups);
-            if !more {
-                return Ok(all);
-            }
-        }
-    }
-
     /// Gives a change its place in the log before it returns. A change that is submitted under its group's lock thus
     /// precedes every store that would have fenced it.
     pub(super) fn submit(&self, change: Change) -> impl Future<Output = Result<ChangeResult, Failure>> {
@@ -151,6 +137,46 @@ impl Term {
             && let Some(omitted) = self.failures.admit(Instant::now())
         {
             tracing::warn!(group, omitted, "cannot {step} a Kafka group: {failure}");
+        }
+    }
+}
+
+/// A term, as one request uses it. The request's own reads are made on behalf of its client.
+#[derive(Clone)]
+pub(super) struct TermOfCall {
+    term: Arc<Term>,
+    leader: Leader,
+}
+
+impl TermOfCall {
+    pub(super) fn new(term: Arc<Term>, call: &Call) -> TermOfCall {
+        TermOfCall { leader: term.leader.through(call.door().keyspace().clone()), term }
+    }
+
+    pub(super) fn leader(&self) -> &Leader {
+        &self.leader
+    }
+}
+
+impl Deref for TermOfCall {
+    type Target = Arc<Term>;
+
+    fn deref(&self) -> &Arc<Term> {
+        &self.term
+    }
+}
+
+/// All stored groups.
+pub(super) async fn summaries(leader: &Leader) -> Result<Vec<(String, GroupSummary)>, Failure> {
+    let mut all: Vec<(String, GroupSummary)> = Vec::new();
+    loop {
+        let after = all.last().map(|(name, _)| name.clone());
+        let Answer::Groups { groups, more } = leader.query(Query::Groups { after }).await? else {
+            return Err(Failure::unexpected());
+        };
+        all.extend(groups);
+        if !more {
+            return Ok(all);
         }
     }
 }
