@@ -81,9 +81,7 @@ pub mod auth_client {
         }
         pub async fn auth_enable(
             &mut self,
-            request: impl tonic::IntoRequest<
-                ::etcd::pb::etcdserverpb::AuthEnableRequest,
-            >,
+            request: impl tonic::IntoRequest<::etcd::pb::etcdserverpb::AuthEnableRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::etcdserverpb::AuthEnableResponse>,
             tonic::Status,
@@ -133,9 +131,7 @@ pub mod auth_client {
         }
         pub async fn auth_status(
             &mut self,
-            request: impl tonic::IntoRequest<
-                ::etcd::pb::etcdserverpb::AuthStatusRequest,
-            >,
+            request: impl tonic::IntoRequest<::etcd::pb::etcdserverpb::AuthStatusRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::etcdserverpb::AuthStatusResponse>,
             tonic::Status,
@@ -291,9 +287,7 @@ pub mod auth_client {
                 ::etcd::pb::etcdserverpb::AuthUserChangePasswordRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<
-                ::etcd::pb::etcdserverpb::AuthUserChangePasswordResponse,
-            >,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthUserChangePasswordResponse>,
             tonic::Status,
         > {
             self.inner
@@ -473,9 +467,7 @@ pub mod auth_client {
                 ::etcd::pb::etcdserverpb::AuthRoleGrantPermissionRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<
-                ::etcd::pb::etcdserverpb::AuthRoleGrantPermissionResponse,
-            >,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthRoleGrantPermissionResponse>,
             tonic::Status,
         > {
             self.inner
@@ -501,9 +493,7 @@ pub mod auth_client {
                 ::etcd::pb::etcdserverpb::AuthRoleRevokePermissionRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<
-                ::etcd::pb::etcdserverpb::AuthRoleRevokePermissionResponse,
-            >,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthRoleRevokePermissionResponse>,
             tonic::Status,
         > {
             self.inner
@@ -589,9 +579,7 @@ pub mod auth_server {
         >;
         async fn user_delete(
             &self,
-            request: tonic::Request<
-                ::etcd::pb::etcdserverpb::AuthUserDeleteRequest,
-            >,
+            request: tonic::Request<::etcd::pb::etcdserverpb::AuthUserDeleteRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::etcdserverpb::AuthUserDeleteResponse>,
             tonic::Status,
@@ -602,25 +590,19 @@ pub mod auth_server {
                 ::etcd::pb::etcdserverpb::AuthUserChangePasswordRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<
-                ::etcd::pb::etcdserverpb::AuthUserChangePasswordResponse,
-            >,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthUserChangePasswordResponse>,
             tonic::Status,
         >;
         async fn user_grant_role(
             &self,
-            request: tonic::Request<
-                ::etcd::pb::etcdserverpb::AuthUserGrantRoleRequest,
-            >,
+            request: tonic::Request<::etcd::pb::etcdserverpb::AuthUserGrantRoleRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::etcdserverpb::AuthUserGrantRoleResponse>,
             tonic::Status,
         >;
         async fn user_revoke_role(
             &self,
-            request: tonic::Request<
-                ::etcd::pb::etcdserverpb::AuthUserRevokeRoleRequest,
-            >,
+            request: tonic::Request<::etcd::pb::etcdserverpb::AuthUserRevokeRoleRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::etcdserverpb::AuthUserRevokeRoleResponse>,
             tonic::Status,
@@ -648,9 +630,7 @@ pub mod auth_server {
         >;
         async fn role_delete(
             &self,
-            request: tonic::Request<
-                ::etcd::pb::etcdserverpb::AuthRoleDeleteRequest,
-            >,
+            request: tonic::Request<::etcd::pb::etcdserverpb::AuthRoleDeleteRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::etcdserverpb::AuthRoleDeleteResponse>,
             tonic::Status,
@@ -661,9 +641,7 @@ pub mod auth_server {
                 ::etcd::pb::etcdserverpb::AuthRoleGrantPermissionRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<
-                ::etcd::pb::etcdserverpb::AuthRoleGrantPermissionResponse,
-            >,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthRoleGrantPermissionResponse>,
             tonic::Status,
         >;
         async fn role_revoke_permission(
@@ -672,9 +650,7 @@ pub mod auth_server {
                 ::etcd::pb::etcdserverpb::AuthRoleRevokePermissionRequest,
             >,
         ) -> std::result::Result<
-            tonic::Response<
-                ::etcd::pb::etcdserverpb::AuthRoleRevokePermissionResponse,
-            >,
+            tonic::Response<::etcd::pb::etcdserverpb::AuthRoleRevokePermissionResponse>,
             tonic::Status,
         >;
     }
@@ -1692,9 +1668,7 @@ pub mod cluster_client {
         }
         pub async fn member_add(
             &mut self,
-            request: impl tonic::IntoRequest<
-                ::etcd::pb::etcdserverpb::MemberAddRequest,
-            >,
+            request: impl tonic::IntoRequest<::etcd::pb::etcdserverpb::MemberAddRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::etcdserverpb::MemberAddResponse>,
             tonic::Status,
@@ -1770,9 +1744,7 @@ pub mod cluster_client {
         }
         pub async fn member_list(
             &mut self,
-            request: impl tonic::IntoRequest<
-                ::etcd::pb::etcdserverpb::MemberListRequest,
-            >,
+            request: impl tonic::IntoRequest<::etcd::pb::etcdserverpb::MemberListRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::etcdserverpb::MemberListResponse>,
             tonic::Status,
@@ -1865,9 +1837,7 @@ pub mod cluster_server {
         >;
         async fn member_promote(
             &self,
-            request: tonic::Request<
-                ::etcd::pb::etcdserverpb::MemberPromoteRequest,
-            >,
+            request: tonic::Request<::etcd::pb::etcdserverpb::MemberPromoteRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::etcdserverpb::MemberPromoteResponse>,
             tonic::Status,
@@ -2311,9 +2281,7 @@ pub mod kv_client {
         }
         pub async fn range(
             &mut self,
-            request: impl tonic::IntoRequest<
-                ::etcd::pb::etcdserverpb::RangeRequest,
-            >,
+            request: impl tonic::IntoRequest<::etcd::pb::etcdserverpb::RangeRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::etcdserverpb::RangeResponse>,
             tonic::Status,
@@ -2335,14 +2303,10 @@ pub mod kv_client {
         /// Like Range, but the response comes in pieces. Merged, they are the response of Range.
         pub async fn range_stream(
             &mut self,
-            request: impl tonic::IntoRequest<
-                ::etcd::pb::etcdserverpb::RangeRequest,
-            >,
+            request: impl tonic::IntoRequest<::etcd::pb::etcdserverpb::RangeRequest>,
         ) -> std::result::Result<
             tonic::Response<
-                tonic::codec::Streaming<
-                    ::etcd::pb::etcdserverpb::RangeStreamResponse,
-                >,
+                tonic::codec::Streaming<::etcd::pb::etcdserverpb::RangeStreamResponse>,
             >,
             tonic::Status,
         > {
@@ -2435,9 +2399,7 @@ pub mod kv_client {
         /// Removes the history before a revision.
         pub async fn compact(
             &mut self,
-            request: impl tonic::IntoRequest<
-                ::etcd::pb::etcdserverpb::CompactionRequest,
-            >,
+            request: impl tonic::IntoRequest<::etcd::pb::etcdserverpb::CompactionRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::etcdserverpb::CompactionResponse>,
             tonic::Status,
@@ -2607,9 +2569,8 @@ pub mod kv_server {
                     struct RangeSvc<T: Kv>(pub Arc<T>);
                     impl<
                         T: Kv,
-                    > tonic::server::UnaryService<
-                        ::etcd::pb::etcdserverpb::RangeRequest,
-                    > for RangeSvc<T> {
+                    > tonic::server::UnaryService<::etcd::pb::etcdserverpb::RangeRequest>
+                    for RangeSvc<T> {
                         type Response = ::etcd::pb::etcdserverpb::RangeResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -2704,9 +2665,8 @@ pub mod kv_server {
                     struct PutSvc<T: Kv>(pub Arc<T>);
                     impl<
                         T: Kv,
-                    > tonic::server::UnaryService<
-                        ::etcd::pb::etcdserverpb::PutRequest,
-                    > for PutSvc<T> {
+                    > tonic::server::UnaryService<::etcd::pb::etcdserverpb::PutRequest>
+                    for PutSvc<T> {
                         type Response = ::etcd::pb::etcdserverpb::PutResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -2714,9 +2674,7 @@ pub mod kv_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<
-                                ::etcd::pb::etcdserverpb::PutRequest,
-                            >,
+                            request: tonic::Request<::etcd::pb::etcdserverpb::PutRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -2800,9 +2758,8 @@ pub mod kv_server {
                     struct TxnSvc<T: Kv>(pub Arc<T>);
                     impl<
                         T: Kv,
-                    > tonic::server::UnaryService<
-                        ::etcd::pb::etcdserverpb::TxnRequest,
-                    > for TxnSvc<T> {
+                    > tonic::server::UnaryService<::etcd::pb::etcdserverpb::TxnRequest>
+                    for TxnSvc<T> {
                         type Response = ::etcd::pb::etcdserverpb::TxnResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -2810,9 +2767,7 @@ pub mod kv_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<
-                                ::etcd::pb::etcdserverpb::TxnRequest,
-                            >,
+                            request: tonic::Request<::etcd::pb::etcdserverpb::TxnRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -3013,9 +2968,7 @@ pub mod lease_client {
         }
         pub async fn lease_grant(
             &mut self,
-            request: impl tonic::IntoRequest<
-                ::etcd::pb::etcdserverpb::LeaseGrantRequest,
-            >,
+            request: impl tonic::IntoRequest<::etcd::pb::etcdserverpb::LeaseGrantRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::etcdserverpb::LeaseGrantResponse>,
             tonic::Status,
@@ -3070,9 +3023,7 @@ pub mod lease_client {
             >,
         ) -> std::result::Result<
             tonic::Response<
-                tonic::codec::Streaming<
-                    ::etcd::pb::etcdserverpb::LeaseKeepAliveResponse,
-                >,
+                tonic::codec::Streaming<::etcd::pb::etcdserverpb::LeaseKeepAliveResponse>,
             >,
             tonic::Status,
         > {
@@ -3194,9 +3145,7 @@ pub mod lease_server {
         >;
         async fn lease_time_to_live(
             &self,
-            request: tonic::Request<
-                ::etcd::pb::etcdserverpb::LeaseTimeToLiveRequest,
-            >,
+            request: tonic::Request<::etcd::pb::etcdserverpb::LeaseTimeToLiveRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::etcdserverpb::LeaseTimeToLiveResponse>,
             tonic::Status,
@@ -3650,9 +3599,7 @@ pub mod maintenance_client {
         }
         pub async fn alarm(
             &mut self,
-            request: impl tonic::IntoRequest<
-                ::etcd::pb::etcdserverpb::AlarmRequest,
-            >,
+            request: impl tonic::IntoRequest<::etcd::pb::etcdserverpb::AlarmRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::etcdserverpb::AlarmResponse>,
             tonic::Status,
@@ -3676,9 +3623,7 @@ pub mod maintenance_client {
         }
         pub async fn status(
             &mut self,
-            request: impl tonic::IntoRequest<
-                ::etcd::pb::etcdserverpb::StatusRequest,
-            >,
+            request: impl tonic::IntoRequest<::etcd::pb::etcdserverpb::StatusRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::etcdserverpb::StatusResponse>,
             tonic::Status,
@@ -3702,9 +3647,7 @@ pub mod maintenance_client {
         }
         pub async fn defragment(
             &mut self,
-            request: impl tonic::IntoRequest<
-                ::etcd::pb::etcdserverpb::DefragmentRequest,
-            >,
+            request: impl tonic::IntoRequest<::etcd::pb::etcdserverpb::DefragmentRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::etcdserverpb::DefragmentResponse>,
             tonic::Status,
@@ -3728,9 +3671,7 @@ pub mod maintenance_client {
         }
         pub async fn hash(
             &mut self,
-            request: impl tonic::IntoRequest<
-                ::etcd::pb::etcdserverpb::HashRequest,
-            >,
+            request: impl tonic::IntoRequest<::etcd::pb::etcdserverpb::HashRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::etcdserverpb::HashResponse>,
             tonic::Status,
@@ -3754,9 +3695,7 @@ pub mod maintenance_client {
         }
         pub async fn hash_kv(
             &mut self,
-            request: impl tonic::IntoRequest<
-                ::etcd::pb::etcdserverpb::HashKvRequest,
-            >,
+            request: impl tonic::IntoRequest<::etcd::pb::etcdserverpb::HashKvRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::etcdserverpb::HashKvResponse>,
             tonic::Status,
@@ -3781,14 +3720,10 @@ pub mod maintenance_client {
         /// Sends the whole store as a file from which etcd can be restored.
         pub async fn snapshot(
             &mut self,
-            request: impl tonic::IntoRequest<
-                ::etcd::pb::etcdserverpb::SnapshotRequest,
-            >,
+            request: impl tonic::IntoRequest<::etcd::pb::etcdserverpb::SnapshotRequest>,
         ) -> std::result::Result<
             tonic::Response<
-                tonic::codec::Streaming<
-                    ::etcd::pb::etcdserverpb::SnapshotResponse,
-                >,
+                tonic::codec::Streaming<::etcd::pb::etcdserverpb::SnapshotResponse>,
             >,
             tonic::Status,
         > {
@@ -3811,9 +3746,7 @@ pub mod maintenance_client {
         }
         pub async fn move_leader(
             &mut self,
-            request: impl tonic::IntoRequest<
-                ::etcd::pb::etcdserverpb::MoveLeaderRequest,
-            >,
+            request: impl tonic::IntoRequest<::etcd::pb::etcdserverpb::MoveLeaderRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::etcdserverpb::MoveLeaderResponse>,
             tonic::Status,
@@ -3837,9 +3770,7 @@ pub mod maintenance_client {
         }
         pub async fn downgrade(
             &mut self,
-            request: impl tonic::IntoRequest<
-                ::etcd::pb::etcdserverpb::DowngradeRequest,
-            >,
+            request: impl tonic::IntoRequest<::etcd::pb::etcdserverpb::DowngradeRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::etcdserverpb::DowngradeResponse>,
             tonic::Status,
@@ -4021,9 +3952,8 @@ pub mod maintenance_server {
                     struct AlarmSvc<T: Maintenance>(pub Arc<T>);
                     impl<
                         T: Maintenance,
-                    > tonic::server::UnaryService<
-                        ::etcd::pb::etcdserverpb::AlarmRequest,
-                    > for AlarmSvc<T> {
+                    > tonic::server::UnaryService<::etcd::pb::etcdserverpb::AlarmRequest>
+                    for AlarmSvc<T> {
                         type Response = ::etcd::pb::etcdserverpb::AlarmResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -4165,9 +4095,8 @@ pub mod maintenance_server {
                     struct HashSvc<T: Maintenance>(pub Arc<T>);
                     impl<
                         T: Maintenance,
-                    > tonic::server::UnaryService<
-                        ::etcd::pb::etcdserverpb::HashRequest,
-                    > for HashSvc<T> {
+                    > tonic::server::UnaryService<::etcd::pb::etcdserverpb::HashRequest>
+                    for HashSvc<T> {
                         type Response = ::etcd::pb::etcdserverpb::HashResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -4670,9 +4599,7 @@ pub mod watch_server {
                         fn call(
                             &mut self,
                             request: tonic::Request<
-                                tonic::Streaming<
-                                    ::etcd::pb::etcdserverpb::WatchRequest,
-                                >,
+                                tonic::Streaming<::etcd::pb::etcdserverpb::WatchRequest>,
                             >,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);

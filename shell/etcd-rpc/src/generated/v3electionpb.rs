@@ -82,9 +82,7 @@ pub mod election_client {
         /// Responds once the campaign is won.
         pub async fn campaign(
             &mut self,
-            request: impl tonic::IntoRequest<
-                ::etcd::pb::v3electionpb::CampaignRequest,
-            >,
+            request: impl tonic::IntoRequest<::etcd::pb::v3electionpb::CampaignRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::v3electionpb::CampaignResponse>,
             tonic::Status,
@@ -108,9 +106,7 @@ pub mod election_client {
         }
         pub async fn proclaim(
             &mut self,
-            request: impl tonic::IntoRequest<
-                ::etcd::pb::v3electionpb::ProclaimRequest,
-            >,
+            request: impl tonic::IntoRequest<::etcd::pb::v3electionpb::ProclaimRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::v3electionpb::ProclaimResponse>,
             tonic::Status,
@@ -134,9 +130,7 @@ pub mod election_client {
         }
         pub async fn leader(
             &mut self,
-            request: impl tonic::IntoRequest<
-                ::etcd::pb::v3electionpb::LeaderRequest,
-            >,
+            request: impl tonic::IntoRequest<::etcd::pb::v3electionpb::LeaderRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::v3electionpb::LeaderResponse>,
             tonic::Status,
@@ -161,9 +155,7 @@ pub mod election_client {
         /// Sends every leader, in order.
         pub async fn observe(
             &mut self,
-            request: impl tonic::IntoRequest<
-                ::etcd::pb::v3electionpb::LeaderRequest,
-            >,
+            request: impl tonic::IntoRequest<::etcd::pb::v3electionpb::LeaderRequest>,
         ) -> std::result::Result<
             tonic::Response<
                 tonic::codec::Streaming<::etcd::pb::v3electionpb::LeaderResponse>,
@@ -189,9 +181,7 @@ pub mod election_client {
         }
         pub async fn resign(
             &mut self,
-            request: impl tonic::IntoRequest<
-                ::etcd::pb::v3electionpb::ResignRequest,
-            >,
+            request: impl tonic::IntoRequest<::etcd::pb::v3electionpb::ResignRequest>,
         ) -> std::result::Result<
             tonic::Response<::etcd::pb::v3electionpb::ResignResponse>,
             tonic::Status,

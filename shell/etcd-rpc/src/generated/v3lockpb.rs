@@ -234,9 +234,8 @@ pub mod lock_server {
                     struct LockSvc<T: Lock>(pub Arc<T>);
                     impl<
                         T: Lock,
-                    > tonic::server::UnaryService<
-                        ::etcd::pb::v3lockpb::LockRequest,
-                    > for LockSvc<T> {
+                    > tonic::server::UnaryService<::etcd::pb::v3lockpb::LockRequest>
+                    for LockSvc<T> {
                         type Response = ::etcd::pb::v3lockpb::LockResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -244,9 +243,7 @@ pub mod lock_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<
-                                ::etcd::pb::v3lockpb::LockRequest,
-                            >,
+                            request: tonic::Request<::etcd::pb::v3lockpb::LockRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
@@ -282,9 +279,8 @@ pub mod lock_server {
                     struct UnlockSvc<T: Lock>(pub Arc<T>);
                     impl<
                         T: Lock,
-                    > tonic::server::UnaryService<
-                        ::etcd::pb::v3lockpb::UnlockRequest,
-                    > for UnlockSvc<T> {
+                    > tonic::server::UnaryService<::etcd::pb::v3lockpb::UnlockRequest>
+                    for UnlockSvc<T> {
                         type Response = ::etcd::pb::v3lockpb::UnlockResponse;
                         type Future = BoxFuture<
                             tonic::Response<Self::Response>,
@@ -292,9 +288,7 @@ pub mod lock_server {
                         >;
                         fn call(
                             &mut self,
-                            request: tonic::Request<
-                                ::etcd::pb::v3lockpb::UnlockRequest,
-                            >,
+                            request: tonic::Request<::etcd::pb::v3lockpb::UnlockRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
                             let fut = async move {
