@@ -44,7 +44,7 @@ impl Messages {
     }
 
     /// Like [`Messages::next`], for a message whose error becomes the response. The rest of a rejected body is
-    /// [discarded](crate::rejected_body).
+    /// [discarded](gateway::rejected_body).
     pub(super) async fn first<T: DeserializeOwned>(&mut self) -> Result<Option<T>, Status> {
         let message = self.next().await;
         if message.as_ref().is_err_and(|status| status.code() != Code::DeadlineExceeded) {

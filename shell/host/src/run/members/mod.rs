@@ -64,7 +64,7 @@ struct Links {
 
 impl std::fmt::Debug for Links {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Reach").finish_non_exhaustive()
+        f.debug_struct("Links").finish_non_exhaustive()
     }
 }
 
