@@ -26,8 +26,11 @@ pub const FIFTH: u32 = 5;
 /// Format 2 of the state file, which has the packed history.
 pub const SIXTH: u32 = 6;
 
+/// The formats and effects of release 0.3.0, which `docs/operating/upgrade.md` lists.
+pub const SEVENTH: u32 = 7;
+
 /// The newest version that this release knows. New clusters begin with it.
-pub const NEWEST: u32 = SIXTH;
+pub const NEWEST: u32 = SEVENTH;
 
 /// Time for which all members must run a newer version until the upgrade is finalized automatically, in seconds.
 pub const FINALIZE_AFTER_S: u64 = 24 * 60 * 60;
