@@ -6,12 +6,15 @@
 //! register. An acceptor without a register for a key acts as if it had promised the floor's ballot: it rejects a
 //! late message with an older ballot, so no value from before the deletion is accepted again. The key's next
 //! revision is above the floor's, so no condition on an old revision ever holds.
+//!
+//! An acceptor whose disk was replaced has lost its floor. A proposer therefore uses the highest floor of a majority,
+//! and a majority receives each floor again before a disk is replaced ([`Floor::to_request`]).
 
 use bytes::Bytes;
 
 use types::NodeId;
 
-use crate::{Acceptor, Ballot, Register};
+use crate::{Acceptor, AcceptorRequest, Ballot, Register};
 
 /// Minimum ballot and revision for keys whose registers were removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -50,6 +53,13 @@ impl Floor {
     #[must_use]
     pub fn above(self, ballot: Ballot, revision: u64) -> Floor {
         Floor { counter: self.counter.max(ballot.counter + 1), revision: self.revision.max(revision) }
+    }
+
+    /// The request of this node that raises another acceptor's floor to this floor. It must be sent for a key that was
+    /// never written. `None` if no deletion has raised this floor.
+    pub fn to_request(self, node: NodeId) -> Option<AcceptorRequest> {
+        let counter = self.counter.checked_sub(1)?;
+        Some(AcceptorRequest::Settle { ballot: Ballot { counter, node, boot: 0 }, register: self.register() })
     }
 
     /// Whether an acceptor may remove the register of a deletion with this ballot. It must have that register or

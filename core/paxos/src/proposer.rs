@@ -239,8 +239,9 @@ struct Turn {
 enum Phase {
     /// Accepted ballots so far.
     Looking { own: AcceptorState, accepted: Vec<Ballot> },
-    /// The promises so far, and the register of the highest accepted ballot among them.
-    Preparing { accepted: Vec<Ballot>, highest: Ballot, register: Bytes },
+    /// This node's accepted ballot, the promises so far, and the register of the highest accepted ballot among them.
+    /// If no ballot was accepted, the register is that of the highest [`crate::Floor`].
+    Preparing { own: Ballot, accepted: Vec<Ballot>, highest: Ballot, register: Bytes },
     /// The register, and the results of its changes.
     Accepting { register: Register, outcomes: BTreeMap<u64, ChangeOutcome>, acks: u32 },
 }
@@ -337,10 +338,12 @@ impl Proposer {
             }
             None => {
                 let ballot = at.ballots.above(self.counter.max(own.promised.counter));
-                let question = AcceptorRequest::Prepare { ballot, known: own.accepted };
-                let phase =
-                    Phase::Preparing { accepted: Vec::new(), highest: own.accepted, register: own.register };
-                self.start(at, phase, question, out);
+                let AcceptorState { accepted: own, register, .. } = own;
+                // Acceptors without a register can have different floors. No acceptor has accepted the new ballot,
+                // so each one sends its floor's register.
+                let known = if own == Ballot::NONE { ballot } else { own };
+                let phase = Phase::Preparing { own, accepted: Vec::new(), highest: own, register };
+                self.start(at, phase, AcceptorRequest::Prepare { ballot, known }, out);
             }
         }
         Ok(())
@@ -423,12 +426,17 @@ impl Proposer {
             }
             (Phase::Looking { accepted, .. }, Reply::Holds { accepted: ballot, .. }) => accepted.push(ballot),
             (
-                Phase::Preparing { accepted, highest, register },
+                Phase::Preparing { accepted, highest, register, .. },
                 Reply::Holds { accepted: ballot, register: sent },
             ) => {
                 if ballot > *highest {
                     *register = sent.ok_or_else(|| RegisterError::new("a promise without its register"))?;
                     *highest = ballot;
+                } else if let Some(floor) = sent.filter(|_| *highest == Ballot::NONE)
+                    && Register::decode(floor.clone())?.revision
+                        > Register::decode(register.clone())?.revision
+                {
+                    *register = floor;
                 }
                 accepted.push(ballot);
             }
@@ -480,19 +488,19 @@ impl Proposer {
                     self.back_off(at);
                 }
             }
-            Phase::Preparing { accepted, highest, register } if accepted.len() >= quorum => {
+            Phase::Preparing { own, accepted, highest, register } if accepted.len() >= quorum => {
                 let (highest, holders) = (*highest, agree(accepted, *highest));
                 let register = Register::decode(std::mem::take(register))?;
-                let AcceptorRequest::Prepare { ballot, known } = turn.question else {
+                let AcceptorRequest::Prepare { ballot, .. } = turn.question else {
                     unreachable!("promises answer a prepare")
                 };
                 let reads_only = self.waiting.iter().all(|waiting| waiting.operation == Operation::Read);
-                let decided = holders >= quorum && known == highest;
+                let decided = holders >= quorum && *own == highest;
                 types::planted!(let decided = decided || at.reads_unfinished);
                 if reads_only && decided {
                     // The register is already decided, and this node has it. No other change is pending that must
-                    // be completed.
-                    self.lead = Some((ballot, highest));
+                    // be completed. The next change of a key without a register must ask for the floors again.
+                    self.lead = (highest != Ballot::NONE).then_some((ballot, highest));
                     self.finish(&register, &BTreeMap::new(), holders as u32, out);
                 } else {
                     self.propose(at, ballot, register, out);

@@ -163,6 +163,8 @@ catalogue! {
     ReadLeavesRoundOpen,
     /// An acceptor forgets a deleted key, and accepts messages from before the deletion. A bug in the node.
     DeletionForgottenAtOnce,
+    /// A proposer continues a removed key's revisions from its own floor, which a new disk lacks. A bug in the node.
+    FloorOfProposerOnly,
     /// A peer that was suspected once stays suspected, whatever it sends. A bug in the node.
     SuspicionStays,
     /// A follower campaigns because it suspects its leader, as if the connection were lost. A bug in the node.

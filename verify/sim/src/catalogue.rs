@@ -83,6 +83,7 @@ pub fn search(bug: Planted) -> Search {
         | Planted::OldBallotAccepted
         | Planted::ReadLeavesRoundOpen
         | Planted::DeletionForgottenAtOnce => Outcomes("paxos"),
+        Planted::FloorOfProposerOnly => Outcomes("paxos_new_disks"),
         Planted::DeletionForgotten
         | Planted::LastWriteWins
         | Planted::ClaimedTooMuch

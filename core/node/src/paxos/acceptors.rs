@@ -31,7 +31,7 @@ const BALLOTS: u8 = b'b';
 const FLOOR: u8 = b'f';
 
 /// The floor of all keys without a record, and the index of the entry that changed it last.
-fn floor(store: &Store, group: GroupId) -> Result<(Floor, u64), AcceptorError> {
+pub(super) fn floor(store: &Store, group: GroupId) -> Result<(Floor, u64), AcceptorError> {
     let key = [&RESERVED_KEY_PREFIX[..], &[FLOOR]].concat();
     let Some(record) = store.get(group, &key)? else { return Ok((Floor::default(), 0)) };
     let malformed =

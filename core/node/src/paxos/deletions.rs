@@ -119,7 +119,8 @@ impl PaxosGroups {
         Ok(true)
     }
 
-    fn ask_all(
+    /// Sends a request to every acceptor of a key.
+    pub(super) fn ask_all(
         &mut self,
         host: &mut Host<'_>,
         group: GroupId,

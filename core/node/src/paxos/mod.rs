@@ -332,8 +332,14 @@ impl PaxosGroups {
         if reply.boot != host.boot {
             return Ok(());
         }
+        types::planted!(let reply = {
+            let is_floor = reply.accepted.as_ref().is_some_and(|ballot| ballot.counter == 0);
+            let ignored = is_floor && host.has_bug(raft_group::Planted::FloorOfProposerOnly);
+            PaxosReply { register: reply.register.filter(|_| !ignored), ..reply }
+        });
         let (key, round) = (reply.key.clone(), reply.round);
         match messages::read_reply(reply) {
+            Ok(reply) if self.anew.floor_reply(host, group, from, round, &reply) => Ok(()),
             Ok(reply) if self.settled(host, group, from, round, &reply)? => Ok(()),
             Ok(reply) => self.step_key(host, group, &key, Some((from, round, reply))),
             Err(reason) => {

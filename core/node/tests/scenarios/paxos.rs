@@ -147,6 +147,34 @@ fn deleted_keys_leave_nothing_once_every_node_has_heard_of_it() {
 }
 
 #[test]
+fn revisions_of_a_removed_key_do_not_repeat_although_every_disk_is_replaced() {
+    for through in NODES {
+        let mut cluster = cluster(Limits::default());
+        for value in ["a", "b", "c"] {
+            assert!(call(&mut cluster, NodeId(0), "p", put("k", value)).is_ok());
+        }
+        let delete = Op::Command(Command::Delete { key: "k".into(), expect: Expect::Anything });
+        assert!(call(&mut cluster, NodeId(0), "p", delete).is_ok());
+        cluster.run_ms(5_000);
+        assert_eq!(held(&cluster), [0, 0, 0]);
+        for (run, lost) in (1..).zip(NODES) {
+            cluster.kill(lost);
+            for machine in cluster.machines.values_mut() {
+                machine.node.handle(cluster.now, node::Input::DecideAnew { run }).expect("no node fails");
+            }
+            cluster.run_ms(5_000);
+            let now = cluster.now;
+            assert!(cluster.machines.values().all(|machine| machine.node.status(now).decided_anew == run));
+            cluster.boot(lost, storage::MemFiles::new());
+            cluster.run_ms(5_000);
+        }
+        assert_eq!(read(&mut cluster, through, "k"), None);
+        let anew = call(&mut cluster, through, "p", put("k", "d"));
+        assert_eq!(outcome(&anew), Outcome::Put { revision: 5, create_revision: 5, version: 1 });
+    }
+}
+
+#[test]
 fn everything_is_there_after_a_restart() {
     let limits = Limits { overlay_bytes: 4 * 1024, log_bytes_per_checkpoint: 8 * 1024, ..Limits::default() };
     let mut cluster = cluster(limits);

@@ -3,7 +3,8 @@
 //!
 //! Guarantee G-PAXOS, checked from outside: the history of each key is linearizable, every request has a response
 //! by its deadline, and a receipt names a majority. After the faults every node serves writes and reads, and every
-//! key is read once more.
+//! key is read once more. Each node also has a dormant key, which is deleted at the start, and created again through
+//! that node at the end. The acceptors have usually removed its register by then.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -52,7 +53,7 @@ pub struct PaxosClients {
     known: BTreeMap<String, u64>,
     exists: bool,
     last_token: u64,
-    /// Remaining operations of the finale, each with the node to ask.
+    /// Remaining operations of the start or the finale, each with the node to ask.
     tasks: VecDeque<(NodeId, Action)>,
 }
 
@@ -101,10 +102,21 @@ impl PaxosClients {
             let (key, value) = (key(0), format!("last{node}"));
             self.tasks.push_back((*node, Action::Write { key: key.clone(), value }));
             self.tasks.push_back((*node, Action::Read { key }));
+            self.tasks.push_back((*node, Action::Write { key: dormant_key(*node), value: "again".into() }));
         }
         let all =
             (0..KEYS).map(|number| (nodes[number as usize % nodes.len()], Action::Read { key: key(number) }));
         self.tasks.extend(all);
+    }
+
+    /// Notes that the keyspace exists, and adds the operations that write and delete the dormant keys.
+    fn begin(&mut self, nodes: u64) {
+        if !std::mem::replace(&mut self.exists, true) {
+            let nodes = || (0..nodes).map(NodeId);
+            let write = |node| (node, Action::Write { key: dormant_key(node), value: "first".into() });
+            self.tasks.extend(nodes().map(write));
+            self.tasks.extend(nodes().map(|node| (node, Action::Delete { key: dormant_key(node) })));
+        }
     }
 
     fn of(&mut self, token: u64) -> Option<(usize, &mut PendingRequest)> {
@@ -198,6 +210,10 @@ impl PaxosClients {
 
 fn key(number: u64) -> String {
     format!("d{number}")
+}
+
+fn dormant_key(node: NodeId) -> String {
+    format!("dormant{node}")
 }
 
 fn op(action: Option<&Action>) -> Op {
@@ -317,7 +333,7 @@ impl World {
                 return Err(nonsense());
             };
             self.paxos_clients.asked[client] = None;
-            self.paxos_clients.exists = true;
+            self.paxos_clients.begin(self.plan.nodes);
             self.wake_paxos_client(client, self.plan.think_us);
             return Ok(());
         };
