@@ -29,6 +29,7 @@ mod pipeline;
 mod plan;
 mod provisional;
 mod server_command;
+mod server_log;
 mod status;
 mod streams;
 mod tree;

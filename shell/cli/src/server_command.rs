@@ -1,7 +1,7 @@
 //! `quorate server`: runs one node in this process.
 
 use std::{
-    io::{self, IsTerminal, Read, Write},
+    io::{self, Read, Write},
     thread,
 };
 
@@ -11,10 +11,9 @@ use tokio::{
     signal::unix::{SignalKind, signal},
     sync::oneshot,
 };
-use tracing_subscriber::{EnvFilter, filter::LevelFilter};
 use types::ClusterId;
 
-use crate::{args::Server, failure::Failure, output::say};
+use crate::{args::Server, failure::Failure, output::say, server_log};
 
 /// Runs `quorate server` until the node is requested to stop.
 ///
@@ -24,9 +23,36 @@ pub async fn run(args: Server, json: bool) -> Result<(), Failure> {
     if args.check {
         return check(&configuration(&args)?, json).await;
     }
-    let filter = log_filter(&args.log)?;
-    let colour = io::stderr().is_terminal();
-    tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr).with_ansi(colour).init();
+    outlive_signals()?;
+    server_log::start(&args.log)?;
+    let served = serve(args).await;
+    // The report of a failure would wait for a stalled reader.
+    let is_stalled = !server::stderr::flush();
+    served.map_err(|failure| Failure { nobody_reads: is_stalled, ..failure })
+}
+
+/// Handles the signals that log rotation and certificate hooks send, which by default end a process. Rust's runtime
+/// already ignores SIGPIPE.
+fn outlive_signals() -> io::Result<()> {
+    let kinds = [
+        ("SIGHUP", SignalKind::hangup()),
+        ("SIGUSR1", SignalKind::user_defined1()),
+        ("SIGUSR2", SignalKind::user_defined2()),
+    ];
+    for (name, kind) in kinds {
+        let mut signals = signal(kind)?;
+        tokio::spawn(async move {
+            while signals.recv().await.is_some() {
+                tracing::info!(
+                    "{name} is ignored: the node finds changed certificates and secrets by itself"
+                );
+            }
+        });
+    }
+    Ok(())
+}
+
+async fn serve(args: Server) -> Result<(), Failure> {
     let config = configuration(&args)?;
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     let gone = args.exit_on_stdin_close.then(stdin_closed);
@@ -55,17 +81,6 @@ pub async fn run(args: Server, json: bool) -> Result<(), Failure> {
         }
     };
     server::run(config, shutdown, ready).await.map_err(|error| Failure::error(error.to_string()))
-}
-
-/// Parses `--log`. A single word that is no level names a module, which hides the rest of the log.
-fn log_filter(text: &str) -> Result<EnvFilter, Failure> {
-    let text = if text.eq_ignore_ascii_case("warning") { "warn" } else { text };
-    if text.bytes().all(|byte| byte.is_ascii_alphabetic()) && text.parse::<LevelFilter>().is_err() {
-        let levels = "the levels are off, error, warn, info, debug and trace";
-        let _ = writeln!(io::stderr(), "quorate: --log {text} shows only the module `{text}`; {levels}");
-    }
-    EnvFilter::try_new(server::log_directives(text))
-        .map_err(|error| Failure::usage(format!("--log: {error}")).next("for example --log info"))
 }
 
 /// Runs `quorate server --check`.

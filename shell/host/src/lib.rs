@@ -11,5 +11,6 @@ pub mod peer;
 pub mod reloadable;
 pub mod replica;
 pub mod run;
+pub mod stderr;
 pub mod text_file;
 pub mod tls;

@@ -80,6 +80,7 @@ impl Default for Metrics {
         let mut common = Registry::default();
         common.register_collector(Box::new(process::ProcessCollector));
         let mut registry = Registry::with_prefix("quorate");
+        registry.register_collector(Box::new(process::StderrCollector));
         let of = &mut registry;
         let seconds = || Histogram::new(exponential_buckets(0.000_1, 2.0, 18));
         let metrics = Metrics {

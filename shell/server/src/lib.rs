@@ -16,7 +16,7 @@ pub use error::ServerError;
 pub use host::{
     disk, peer,
     run::{EXIT_BROKEN_INVARIANT, EXIT_DISK},
-    tls,
+    stderr, tls,
 };
 pub use log_targets::log_directives;
 pub use run::{Ready, check, run};

@@ -1,4 +1,4 @@
-//! Metrics of this process, under the names of Prometheus' client libraries.
+//! Metrics of this process. Those of its usage have the names of Prometheus' client libraries.
 
 use std::{fmt, process};
 
@@ -8,6 +8,18 @@ use prometheus_client::{
     metrics::{MetricType, counter::ConstCounter, gauge::ConstGauge},
 };
 use sysinfo::{Pid, ProcessRefreshKind, ProcessesToUpdate, System};
+
+/// Reads the count of dropped lines of the log when the metrics are requested.
+#[derive(Debug)]
+pub(super) struct StderrCollector;
+
+impl Collector for StderrCollector {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        let help = "Lines of the log that standard error did not accept";
+        let dropped = encoder.encode_descriptor("stderr_lines_dropped", help, None, MetricType::Counter)?;
+        ConstCounter::new(crate::stderr::dropped_lines()).encode(dropped)
+    }
+}
 
 /// Reads the process's usage when the metrics are requested.
 #[derive(Debug)]

@@ -5,12 +5,13 @@ mod tests;
 
 use std::{
     any::Any,
-    io::{self, Write},
     panic::{self, AssertUnwindSafe},
     time::Duration,
 };
 
 use storage::StoreError;
+
+use crate::stderr;
 
 /// Time limit for a stopping node to transfer its leadership, and to be released by its peers. If the transfer fails,
 /// the others elect a leader after the node has stopped.
@@ -27,10 +28,9 @@ pub(crate) fn stop_process(code: i32, reason: &str) -> ! {
         tracing::error!(exit_code = code, "the node stops: {reason}");
     } else {
         // The reason is printed too, in case nothing receives the log.
-        let _ = writeln!(io::stderr(), "quorate: the node stops: {reason}");
+        stderr::write_line(&format!("quorate: the node stops: {reason}"));
     }
-    let _ = io::stdout().flush();
-    let _ = io::stderr().flush();
+    stderr::flush();
     std::process::exit(code)
 }
 
