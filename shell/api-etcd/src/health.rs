@@ -1,5 +1,5 @@
 //! gRPC's health service (`grpc.health.v1`), which Kubernetes' gRPC probes call. As in etcd, the server as a whole
-//! is serving once its node runs, even without a leader, and single services are unknown.
+//! is serving while its node runs, even without a leader, and single services are unknown.
 
 use std::time::Duration;
 
@@ -45,17 +45,19 @@ impl health_server::Health for Health {
         let (sender, responses) = mpsc::channel(1);
         let (door, mut stopped) = (self.0.clone(), Stopped::of(request.extensions()));
         let watch = async move {
-            let status = status(&door, request.get_ref());
-            // A client that has disconnected is noticed below.
-            let _ = sender.send(Ok(response(status))).await;
-            if status == ServingStatus::NotServing {
-                while door.view().is_none() && !sender.is_closed() {
+            let report_changes = async {
+                let mut reported = None;
+                loop {
+                    let status = status(&door, request.get_ref());
+                    if reported.replace(status) != Some(status) {
+                        // A client that has disconnected is noticed below.
+                        let _ = sender.send(Ok(response(status))).await;
+                    }
                     sleep(LOOK_EVERY).await;
                 }
-                let _ = sender.send(Ok(response(ServingStatus::Serving))).await;
-            }
-            // A running node runs until the server stops.
+            };
             tokio::select! {
+                () = report_changes => {}
                 () = stopped.wait() => drop(sender.send(Err(refused(error::STOPPED))).await),
                 () = sender.closed() => {}
             }
@@ -68,8 +70,8 @@ impl health_server::Health for Health {
 fn status(door: &Door, request: &HealthCheckRequest) -> ServingStatus {
     match door.view() {
         _ if !request.service.is_empty() => ServingStatus::ServiceUnknown,
-        Some(_) => ServingStatus::Serving,
-        None => ServingStatus::NotServing,
+        Some(view) if view.stalls().is_empty() => ServingStatus::Serving,
+        Some(_) | None => ServingStatus::NotServing,
     }
 }
 

@@ -31,8 +31,9 @@ pub(super) fn routes() -> Vec<Route> {
     let ready_summary = "Check that this node can serve every keyspace";
     let error_summary = "Explain an error code, and what to do about it";
     vec![
-        Route::new(Method::GET, "/healthz", healthz, "getHealth", "Check that the process is alive")
-            .response(200, Content::json::<Health>("The process is alive.")),
+        Route::new(Method::GET, "/healthz", healthz, "getHealth", "Check that the node is alive")
+            .response(200, Content::json::<Health>("The node is starting, or all its threads make progress."))
+            .response(503, Content::json::<Health>("A thread has stopped; the body has the reasons.")),
         Route::new(Method::GET, "/readyz", readyz, "getReadiness", ready_summary)
             .parameters(&[READY_FOR])
             .response(200, Content::json::<Readiness>("The node is ready."))
@@ -56,9 +57,12 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-/// `GET /healthz`: the process runs.
-async fn healthz() -> Json<Health> {
-    Json(Health { alive: true })
+/// `GET /healthz`: no thread of the node has stopped. The check sends the node no request, so load cannot fail it.
+async fn healthz(state: RequestState) -> Response {
+    let reasons = state.stalls();
+    let alive = reasons.is_empty();
+    let code = if alive { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    (code, Json(Health { alive, reasons })).into_response()
 }
 
 /// `GET /readyz`: all keyspaces have a leader, or the named keyspace can be served. Other parameters are ignored,
@@ -76,6 +80,7 @@ async fn readyz(state: RequestState, uri: Uri) -> Response {
         (Ok(status), Some(keyspace)) => not_serving(&status, &String::from_utf8_lossy(&keyspace)),
     };
     reasons.extend(state.known_members().and_then(|members| members.refusal()));
+    reasons.extend(state.stalls());
     let ready = reasons.is_empty();
     let code = if ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (code, Json(Readiness { ready, reasons, warnings })).into_response()

@@ -177,8 +177,11 @@ pub struct LogStatus {
 /// The sign of life of a node's process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Health {
-    /// Always true.
+    /// Whether the event loop and the threads of the disk make progress.
     pub alive: bool,
+    /// The threads that have stopped; absent if the node is alive.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reasons: Vec<String>,
 }
 
 /// Whether a node can serve requests.

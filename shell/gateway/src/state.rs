@@ -120,6 +120,11 @@ impl Gateway {
         Ok(self.running()?.link.view())
     }
 
+    /// A sentence for each of the node's threads that has stopped. A node that starts has none.
+    pub fn stalls(&self) -> Vec<String> {
+        self.view().map(NodeView::stalls).unwrap_or_default()
+    }
+
     /// The members; `None` while the node reads its data directory.
     pub fn known_members(&self) -> Option<&Members> {
         self.0.node.get().map(|node| &*node.members)

@@ -5,6 +5,7 @@
 
 pub mod admission;
 pub mod disk;
+mod liveness;
 pub mod log_limit;
 pub mod metrics;
 pub mod peer;

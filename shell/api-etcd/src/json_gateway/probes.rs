@@ -169,7 +169,11 @@ impl Check {
     }
 }
 
+/// Reads a key. A node with a stopped thread fails the check, although it may still serve reads.
 async fn read(gateway: &JsonGateway, serializable: bool) -> Result<(), Status> {
+    if let Some(stall) = gateway.door.gateway().stalls().into_iter().next() {
+        return Err(Status::unavailable(stall));
+    }
     let call = Call::plain(gateway.caller.clone());
     let call = if serializable { call.serializable() } else { call };
     let query = keyspace::Query::Get { key: KEY.to_vec() };

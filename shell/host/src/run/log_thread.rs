@@ -25,7 +25,7 @@ use super::{
     node_thread::Runner,
     stop::{EXIT_BROKEN_INVARIANT, EXIT_DISK, guard, stop_process},
 };
-use crate::metrics::Metrics;
+use crate::{liveness::Progress, metrics::Metrics};
 
 /// Interval for checking free space, and for retrying on a full disk.
 const SPACE_CHECK: Duration = Duration::from_millis(200);
@@ -46,6 +46,7 @@ pub(crate) struct LogThread {
     pub(crate) files: Arc<dyn Files>,
     pub(crate) node: Runner,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) progress: Progress,
 }
 
 struct Work {
@@ -89,6 +90,7 @@ impl Work {
     fn run(&mut self) {
         self.check_space();
         loop {
+            self.parts.progress.record();
             match self.next_job.take().map_or_else(|| self.jobs.recv_timeout(SPACE_CHECK), Ok) {
                 Ok(job) => self.take(job),
                 Err(mpsc::RecvTimeoutError::Timeout) => {}
@@ -99,7 +101,9 @@ impl Work {
                 self.take(job);
             }
             self.free_segments();
-            while !self.pending.is_empty() && self.append() {}
+            while !self.pending.is_empty() && self.append() {
+                self.parts.progress.record();
+            }
             self.parts.wal.fill_ahead().unwrap_or_else(|error| disk_failed(&error));
             if self.checked_at.elapsed() >= SPACE_CHECK || self.bytes_since_check >= SPACE_CHECK_BYTES {
                 self.check_space();

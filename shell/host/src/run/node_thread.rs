@@ -18,7 +18,7 @@ use super::{
     shared::{RoundsGuard, Shared},
     stop::{EXIT_BROKEN_INVARIANT, guard, stop_process, store_exit_code},
 };
-use crate::peer::PeerHandle;
+use crate::{liveness::Progress, peer::PeerHandle};
 
 /// Runs the node's rounds on the calling thread.
 #[derive(Clone)]
@@ -35,9 +35,9 @@ impl Runner {
     }
 
     /// Starts the node's thread and its task. They end when the inbox is closed and empty.
-    pub(crate) fn start(self, parts: Parts) -> thread::JoinHandle<()> {
+    pub(crate) fn start(self, parts: Parts, progress: Progress) -> thread::JoinHandle<()> {
         let runtime = Handle::current();
-        let body = move || or_stop(|| self.run_thread(parts, &runtime));
+        let body = move || or_stop(|| self.run_thread(parts, &runtime, &progress));
         let thread = thread::Builder::new().name("quorate-node".to_owned()).spawn(body);
         thread.expect("the operating system gives the node its threads")
     }
@@ -56,13 +56,14 @@ impl Runner {
         }
     }
 
-    fn run_thread(&self, parts: Parts, runtime: &Handle) -> Result<(), Fatal> {
+    fn run_thread(&self, parts: Parts, runtime: &Handle, progress: &Progress) -> Result<(), Fatal> {
         let mut rounds = Rounds::new(parts);
         rounds.catch_up()?;
         let mut next_tick = rounds.run()?;
         self.peers.iter().for_each(PeerHandle::send_queued);
         *self.shared.lock() = Some(rounds);
         let task = runtime.spawn(self.clone().run_task());
+        progress.record();
         while self.inbox.wait(next_tick) {
             let rounds = self.shared.try_lock().unwrap_or_else(|| {
                 // A worker may be waiting for the disk. An empty task wakes another worker, which then serves the sockets.
@@ -70,6 +71,7 @@ impl Runner {
                 self.shared.lock()
             });
             next_tick = run_round(rounds).expect("only this thread takes the rounds away");
+            progress.record();
             self.peers.iter().for_each(PeerHandle::send_queued);
         }
         task.abort();

@@ -13,6 +13,7 @@ use super::{
     store_thread,
 };
 use crate::{
+    liveness::Liveness,
     metrics::Metrics,
     peer::{self, Disks, EventSink, PeerEvent, PeerListener, PeerOptions, PeerTimeouts, PeerTransport},
     tls::PeerTls,
@@ -91,7 +92,9 @@ impl Host {
         if let Some(peers) = &peers {
             metrics.add_peers(peers.metrics());
         }
-        let (store, store_thread) = store_thread::start(inbox.clone(), metrics.clone());
+        let liveness = Liveness::new(options.tick);
+        let (store, store_thread) =
+            store_thread::start(inbox.clone(), metrics.clone(), liveness.store.clone());
         let facts = watch::Sender::new(node.facts().map(Arc::new).unwrap_or_default());
         let contracts = watch::Sender::new(rounds::contracts_of(&node).unwrap_or_default());
         let leaderless = watch::Sender::default();
@@ -101,6 +104,7 @@ impl Host {
             leaderless: leaderless.subscribe(),
             degradation: Default::default(),
             leadership: Default::default(),
+            liveness: liveness.clone(),
         };
         let link = NodeLink::new(inbox.clone(), clock, view.clone(), metrics.clone());
         let runner = node_thread::Runner::new(link.shared().clone(), inbox.clone(), peers.clone());
@@ -109,8 +113,9 @@ impl Host {
             files,
             node: runner.clone(),
             metrics: metrics.clone(),
+            progress: liveness.log,
         });
-        let node_thread = runner.start(rounds::Parts {
+        let parts = rounds::Parts {
             node,
             lanes: lanes::LaneThreads::start(options.lanes, &metrics.lanes),
             clock,
@@ -125,7 +130,8 @@ impl Host {
             leaderless,
             degradation: view.degradation,
             leadership: view.leadership,
-        });
+        };
+        let node_thread = runner.start(parts, liveness.event_loop);
         members.connect(link.clone(), peers);
         Host { link, members, transport, inbox, threads: [node_thread, log_thread, store_thread] }
     }

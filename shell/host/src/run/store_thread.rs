@@ -16,11 +16,12 @@ use super::{
     inbox::Inbox,
     stop::{guard, stop_process, store_exit_code},
 };
-use crate::metrics::Metrics;
+use crate::{liveness::Progress, metrics::Metrics};
 
 /// Pause before a job that found no disk space is retried or reported again.
 const NO_SPACE_PAUSE: Duration = Duration::from_millis(200);
-/// Interval for checking whether the node's thread has released the data of the last checkpoint.
+/// Interval at which the idle thread records progress, and checks whether the node's thread has released the data of
+/// the last checkpoint.
 const LET_GO_EVERY: Duration = Duration::from_millis(100);
 /// Niceness of the thread, from 0 to 19. With a much lower priority, checkpoints would fall behind on a busy machine,
 /// and the node would reject writes.
@@ -40,9 +41,10 @@ pub(crate) enum StoreJob {
 pub(crate) fn start(
     inbox: Arc<Inbox>,
     metrics: Arc<Metrics>,
+    progress: Progress,
 ) -> (mpsc::Sender<StoreJob>, thread::JoinHandle<()>) {
     let (sender, jobs) = mpsc::channel();
-    let body = move || guard("store", || work(&jobs, &inbox, &metrics));
+    let body = move || guard("store", || work(&jobs, &inbox, &metrics, &progress));
     let thread = thread::Builder::new().name("quorate-store".to_owned()).spawn(body);
     (sender, thread.expect("the operating system gives the node its threads"))
 }
@@ -57,8 +59,9 @@ fn yield_to_requests() {
     }
 }
 
-fn work(jobs: &mpsc::Receiver<StoreJob>, inbox: &Inbox, metrics: &Metrics) {
+fn work(jobs: &mpsc::Receiver<StoreJob>, inbox: &Inbox, metrics: &Metrics, progress: &Progress) {
     yield_to_requests();
+    progress.follow_disk_accesses();
     // The last checkpoint's data is freed on this thread. Freeing can take a tenth of a second, which would block the
     // node's thread.
     let mut written: Option<CheckpointJob> = None;
@@ -67,12 +70,8 @@ fn work(jobs: &mpsc::Receiver<StoreJob>, inbox: &Inbox, metrics: &Metrics) {
     loop {
         written.take_if(|job| !job.is_read());
         replaced.retain(ShrinkJob::is_read);
-        let next = if written.is_some() || !replaced.is_empty() {
-            jobs.recv_timeout(LET_GO_EVERY)
-        } else {
-            jobs.recv().map_err(RecvTimeoutError::from)
-        };
-        let job = match next {
+        progress.record();
+        let job = match jobs.recv_timeout(LET_GO_EVERY) {
             Ok(job) => job,
             Err(RecvTimeoutError::Timeout) => continue,
             Err(RecvTimeoutError::Disconnected) => return,
@@ -92,7 +91,7 @@ fn work(jobs: &mpsc::Receiver<StoreJob>, inbox: &Inbox, metrics: &Metrics) {
                 inbox.push_input(Input::CheckpointDone(done));
             }
             StoreJob::Install(job) => {
-                inbox.push_input(Input::InstallDone(install(&job)));
+                inbox.push_input(Input::InstallDone(install(&job, progress)));
                 metrics.installs.inc();
             }
             StoreJob::Reclaim(job) => inbox.push_input(Input::ReclaimDone(reclaim(&job))),
@@ -128,7 +127,7 @@ fn reclaim(job: &ReclaimJob) -> Option<storage::ReclaimDone> {
 
 /// Installs a snapshot, and waits if the disk is full. The group accepts no writes until the installation is done
 /// anyway.
-fn install(job: &InstallJob) -> storage::InstallDone {
+fn install(job: &InstallJob, progress: &Progress) -> storage::InstallDone {
     let mut warned = false;
     loop {
         match job.run() {
@@ -138,6 +137,7 @@ fn install(job: &InstallJob) -> storage::InstallDone {
                     tracing::warn!(group = %job.group(), "too little disk space to install a snapshot; waiting for free space");
                 }
                 thread::sleep(NO_SPACE_PAUSE);
+                progress.record();
             }
             Err(error) => stop_process(store_exit_code(&error), &error.to_string()),
         }

@@ -1,5 +1,7 @@
 //! The state that a node publishes after its rounds. Reading it needs no request, and it has no data of clients.
 
+use std::time::Instant;
+
 use tokio::sync::watch;
 use types::Contract;
 
@@ -8,6 +10,7 @@ use super::{
     leadership::Leadership,
     rounds::{Contracts, Facts, Leaderless},
 };
+use crate::liveness::Liveness;
 
 /// The contracts, leaders and records that a running node knows. Clones share them.
 #[derive(Clone, Debug)]
@@ -17,6 +20,7 @@ pub struct NodeView {
     pub(super) leaderless: watch::Receiver<Leaderless>,
     pub(super) degradation: Degradation,
     pub(super) leadership: Leadership,
+    pub(super) liveness: Liveness,
 }
 
 impl NodeView {
@@ -45,6 +49,11 @@ impl NodeView {
                 std::future::pending::<()>().await;
             }
         }
+    }
+
+    /// A sentence for each of the node's threads that has stopped; empty if the node is alive.
+    pub fn stalls(&self) -> Vec<String> {
+        self.liveness.stalls(Instant::now())
     }
 
     /// The degraded replicas of this node.

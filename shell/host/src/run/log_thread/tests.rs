@@ -42,6 +42,7 @@ fn fixture(files: MemFiles) -> Fixture {
         files: Arc::new(files.clone()),
         node: Runner::new(Arc::new(Shared::new(1)), inbox.clone(), None),
         metrics: Arc::new(Metrics::default()),
+        progress: crate::liveness::Liveness::new(Duration::ZERO).log,
     });
     Fixture { files, inbox, taken: RefCell::default(), jobs, thread }
 }

@@ -15,6 +15,7 @@ use types::{ClusterId, Entry, GroupId, GroupWrite, NodeId, WriteBatch, WriteSeq}
 
 use super::*;
 use crate::{
+    liveness::Liveness,
     metrics::Metrics,
     run::{
         inbox::Inbox,
@@ -54,8 +55,8 @@ fn a_failed_sync_of_the_log_ends_the_process_before_it_is_reported() {
         let (wal, _) = Wal::open(shared.clone(), &identity, options).expect("an empty log opens");
         let inbox = Arc::new(Inbox::new(1, Arc::new(Metrics::default())));
         let node = Runner::new(Arc::new(Shared::new(1)), inbox, None);
-        let (jobs, thread) =
-            log_thread::start(LogThread { wal, files: shared, node, metrics: Arc::new(Metrics::default()) });
+        let (metrics, progress) = (Arc::new(Metrics::default()), Liveness::new(Duration::ZERO).log);
+        let (jobs, thread) = log_thread::start(LogThread { wal, files: shared, node, metrics, progress });
         files.fail_sync(1);
         let entries = vec![Entry { index: 1, term: 1, data: b"x".to_vec().into() }];
         let write = GroupWrite { group: GroupId(2), reset: None, entries, hard_state: None };
