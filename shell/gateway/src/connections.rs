@@ -5,7 +5,6 @@ use std::{
     future::{Future, pending},
     io::ErrorKind,
     net::SocketAddr,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -17,13 +16,14 @@ use rustls_pki_types::CertificateDer;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
-    sync::{Semaphore, watch},
+    sync::watch,
     task::JoinSet,
     time::{sleep, timeout},
 };
 
 use crate::{
     caller::Caller,
+    descriptors::ConnectionSlots,
     seldom::Seldom,
     tls::{CommonName, DoorTls},
 };
@@ -78,13 +78,13 @@ pub struct Port {
     listener: TcpListener,
     address: SocketAddr,
     tls: Option<DoorTls>,
-    connections_max: usize,
+    slots: ConnectionSlots,
 }
 
 impl Port {
-    /// A port that accepts at most `connections_max` connections at once.
-    pub fn new(listener: TcpListener, tls: Option<DoorTls>, connections_max: usize) -> std::io::Result<Port> {
-        Ok(Port { address: listener.local_addr()?, listener, tls, connections_max })
+    /// A port that accepts a connection whenever one of its `slots` is free.
+    pub fn new(listener: TcpListener, tls: Option<DoorTls>, slots: ConnectionSlots) -> std::io::Result<Port> {
+        Ok(Port { address: listener.local_addr()?, listener, tls, slots })
     }
 
     /// The address, with the port number that the operating system may have chosen.
@@ -151,15 +151,17 @@ impl Stopped {
 }
 
 async fn accept<P: Protocol>(port: Port, speaker: P, mut stopped: Stopped) {
-    let Port { listener, tls, connections_max, .. } = port;
-    let places = Arc::new(Semaphore::new(connections_max));
-    let failures_logged = LogLimit::default();
+    let Port { listener, tls, slots, .. } = port;
+    let (failures_logged, waits_logged) = (LogLimit::default(), LogLimit::default());
     let mut connections = JoinSet::new();
     loop {
-        let next = async {
-            let place = places.clone().acquire_owned().await.expect("the semaphore is never closed");
-            (place, listener.accept().await)
-        };
+        if slots.are_taken() && waits_logged.admit(Instant::now()).is_some() {
+            tracing::warn!(
+                "new connections to the {} API wait: it has reached `http_connections_max` or the limit of open files",
+                P::DOOR
+            );
+        }
+        let next = async { (slots.acquire().await, listener.accept().await) };
         let (place, accepted) = tokio::select! {
             next = next => next,
             () = stopped.wait() => break,

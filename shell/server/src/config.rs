@@ -32,7 +32,7 @@ pub use redis::RedisDoor;
 
 /// Default port of a node's HTTP API. The next local node uses the port after it.
 pub const HTTP_PORT_DEFAULT: u16 = 7400;
-/// Default limit of concurrent HTTP connections.
+/// Default limit of concurrent connections to each client API.
 pub const HTTP_CONNECTIONS_MAX_DEFAULT: usize = 4_096;
 /// Default interval of progress notifications for etcd's watches, as in etcd.
 pub const ETCD_PROGRESS_MS_DEFAULT: u64 = 10 * 60 * 1_000;
@@ -107,7 +107,7 @@ pub struct ServerConfig {
     /// always allowed. Requests for any other host name are rejected, which prevents DNS rebinding attacks. Without
     /// this setting, every host name is accepted.
     pub allowed_hosts: Option<Vec<String>>,
-    /// Maximum number of open HTTP connections. Additional connections wait to be accepted.
+    /// Maximum number of open connections to each client API. Additional connections wait to be accepted.
     #[serde(default = "http_connections_max_default")]
     pub http_connections_max: usize,
     /// `host:port` of the etcd API. Without this setting, the etcd API is disabled.

@@ -4,7 +4,7 @@ use std::{io, net::SocketAddr};
 
 use gateway::{
     connections::Port,
-    descriptors,
+    descriptors::DescriptorBudget,
     tls::{DoorTls, HTTP_1, HTTP_2_AND_1, NO_PROTOCOLS},
 };
 use tokio::net::{TcpListener, lookup_host};
@@ -25,17 +25,19 @@ pub(crate) struct Ports {
 impl Ports {
     /// Reads the certificates of each API, and binds its port.
     pub async fn bind(config: &ServerConfig) -> Result<Ports, ServerError> {
-        let most = descriptors::http_connections(config.http_connections_max);
-        let http = bind(&config.http, &config.http_tls, HTTP_1, most).await?;
+        let optional = [config.etcd.is_some(), config.redis.is_some(), config.kafka.is_some()];
+        let apis = 1 + optional.into_iter().filter(|is_on| *is_on).count();
+        let budget = DescriptorBudget::of_process(apis, config.http_connections_max);
+        let http = bind(&config.http, &config.http_tls, HTTP_1, &budget).await?;
         let mut ports = Ports { http, etcd: None, redis: None, kafka: None };
         if let Some(address) = &config.etcd {
-            ports.etcd = Some(bind(address, &config.etcd_tls, HTTP_2_AND_1, most).await?);
+            ports.etcd = Some(bind(address, &config.etcd_tls, HTTP_2_AND_1, &budget).await?);
         }
         if let Some(redis) = &config.redis {
-            ports.redis = Some(bind(&redis.listen, &redis.tls, NO_PROTOCOLS, most).await?);
+            ports.redis = Some(bind(&redis.listen, &redis.tls, NO_PROTOCOLS, &budget).await?);
         }
         if let Some(kafka) = &config.kafka {
-            ports.kafka = Some(bind(&kafka.listen, &kafka.tls, NO_PROTOCOLS, most).await?);
+            ports.kafka = Some(bind(&kafka.listen, &kafka.tls, NO_PROTOCOLS, &budget).await?);
         }
         Ok(ports)
     }
@@ -49,12 +51,12 @@ async fn bind(
     address: &str,
     certificates: &Option<DoorCertificates>,
     protocols: &'static [&'static [u8]],
-    connections_max: usize,
+    budget: &DescriptorBudget,
 ) -> Result<Port, ServerError> {
     let tls = certificates.as_ref().map(|files| DoorTls::load(files, protocols)).transpose()?;
     let resolved = resolve(address).await?;
     let listener = TcpListener::bind(resolved).await.map_err(|source| ServerError::bind(resolved, source))?;
-    Port::new(listener, tls, connections_max)
+    Port::new(listener, tls, budget.slots())
         .map_err(|source| ServerError::Address { address: address.to_owned(), source })
 }
 
