@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File},
     io::{self, Read, Seek, SeekFrom},
-    os::unix::process::ExitStatusExt,
+    os::unix::{fs::OpenOptionsExt, process::ExitStatusExt},
     path::{Path, PathBuf},
     process::{ExitStatus, Stdio},
 };
@@ -113,7 +113,7 @@ fn open_log(path: &Path) -> io::Result<(File, u64)> {
     if length > LOG_BYTES_MAX {
         fs::remove_file(path)?;
     }
-    let file = File::options().create(true).append(true).open(path)?;
+    let file = File::options().create(true).append(true).mode(0o600).open(path)?;
     let start = file.metadata()?.len();
     Ok((file, start))
 }

@@ -3,12 +3,12 @@
 use std::{
     fs::{self, OpenOptions, TryLockError},
     io::{self, Read, Seek, Write},
-    os::unix::fs::DirBuilderExt,
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::Arc,
 };
 
-use super::RealFiles;
+use super::{RealFiles, private};
 
 /// Name of the lock file. It contains the process id of its owner as text, for people.
 pub(super) const LOCK_FILE: &str = "LOCK";
@@ -46,21 +46,21 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Creates the directory if needed, and locks it.
+    /// Creates the directory if needed, locks it, and makes its data private to this user.
     pub fn open(path: &Path) -> Result<DataDir, DataDirError> {
         let failed = |path: &Path| {
             let path = path.to_owned();
             move |source| DataDirError::Io { path, source }
         };
-        // Only this user may access the content. An existing directory keeps its mode.
         let mut builder = fs::DirBuilder::new();
-        builder.recursive(true).mode(0o700).create(path).map_err(failed(path))?;
+        builder.recursive(true).mode(private::DIRECTORY_MODE).create(path).map_err(failed(path))?;
         let lock_path = path.join(LOCK_FILE);
         let mut lock = OpenOptions::new()
             .read(true)
             .write(true)
             .create(true)
             .truncate(false)
+            .mode(private::FILE_MODE)
             .open(&lock_path)
             .map_err(failed(&lock_path))?;
         match lock.try_lock() {
@@ -79,6 +79,7 @@ impl DataDir {
             tracing::warn!(%error, path = %lock_path.display(), "could not write the process id");
         }
         let files = Arc::new(RealFiles::open(path).map_err(failed(path))?);
+        private::restrict(path).map_err(failed(path))?;
         Ok(DataDir { files, _lock: lock })
     }
 

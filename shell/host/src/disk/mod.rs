@@ -2,7 +2,9 @@
 
 mod direct;
 mod lock;
+mod private;
 mod real_files;
+mod shortage;
 #[cfg(test)]
 mod tests;
 

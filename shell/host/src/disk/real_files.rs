@@ -6,14 +6,15 @@
 
 use std::{
     fs, io,
-    os::unix::fs::FileExt,
+    os::unix::fs::{FileExt, OpenOptionsExt},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use storage::{DiskError, File, Files};
 
-use super::{direct::Direct, lock::LOCK_FILE};
+use super::{direct::Direct, lock::LOCK_FILE, private::FILE_MODE, shortage::with_descriptor};
+use crate::liveness;
 
 /// Suffix of replacements that a crash left unfinished. They are not listed, and are removed when the directory is
 /// opened.
@@ -58,6 +59,7 @@ impl RealFiles {
     }
 
     fn sync_directory(&self) -> Result<(), DiskError> {
+        liveness::record_disk_access();
         self.directory.sync_all().map_err(|error| disk_error(&self.path, &error))
     }
 
@@ -70,7 +72,7 @@ impl Files for RealFiles {
     fn list(&self) -> Result<Vec<String>, DiskError> {
         let failed = |error: io::Error| disk_error(&self.path, &error);
         let mut names = Vec::new();
-        for entry in fs::read_dir(&self.path).map_err(failed)? {
+        for entry in with_descriptor(|| fs::read_dir(&self.path)).map_err(failed)? {
             let entry = entry.map_err(failed)?;
             let is_file = entry.file_type().map_err(failed)?.is_file();
             // A file whose name is not UTF-8 is not one of the node's.
@@ -85,7 +87,7 @@ impl Files for RealFiles {
 
     fn open(&self, name: &str) -> Result<Arc<dyn File>, DiskError> {
         let path = self.at(name)?;
-        let opened = fs::OpenOptions::new().read(true).write(true).open(&path);
+        let opened = with_descriptor(|| fs::OpenOptions::new().read(true).write(true).open(&path));
         let file = opened.map_err(|error| named_error(name, &path, &error))?;
         Ok(self.file(file, path))
     }
@@ -95,11 +97,12 @@ impl Files for RealFiles {
         let path = self.at(name)?;
         let failed = |error: io::Error| disk_error(&path, &error);
         let mut options = fs::OpenOptions::new();
-        options.read(true).write(true);
-        let file = match options.clone().create_new(true).open(&path) {
+        options.read(true).write(true).mode(FILE_MODE);
+        let file = match with_descriptor(|| options.clone().create_new(true).open(&path)) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 let unfinished = self.path.join(format!("{name}{UNFINISHED}"));
-                let file = options.create(true).truncate(true).open(&unfinished).map_err(failed)?;
+                options.create(true).truncate(true);
+                let file = with_descriptor(|| options.open(&unfinished)).map_err(failed)?;
                 fs::rename(&unfinished, &path).map_err(failed)?;
                 file
             }
@@ -144,6 +147,7 @@ impl RealFile {
     }
 
     fn done<T>(&self, result: io::Result<T>) -> Result<T, DiskError> {
+        liveness::record_disk_access();
         result.map_err(|error| disk_error(&self.path, &error))
     }
 }
