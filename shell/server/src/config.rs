@@ -8,13 +8,14 @@ mod overrides;
 mod redis;
 #[cfg(test)]
 mod reference;
+mod secrets;
 #[cfg(test)]
 mod tests;
-mod tokens;
+mod units;
 mod unknown;
 
 use std::{
-    fs, io,
+    io,
     path::{Path, PathBuf},
 };
 
@@ -29,6 +30,7 @@ pub use gateway::{
 };
 pub use overrides::{LimitsConfig, TimingConfig};
 pub use redis::RedisDoor;
+pub(crate) use secrets::SecretsFile;
 
 /// Default port of a node's HTTP API. The next local node uses the port after it.
 pub const HTTP_PORT_DEFAULT: u16 = 7400;
@@ -62,6 +64,14 @@ pub enum ConfigError {
         key: String,
         /// The nearest known key, or all of them.
         advice: String,
+    },
+    /// A duration or a size is invalid.
+    #[error("configuration: {key}: {reason}")]
+    Quantity {
+        /// The key, with its tables.
+        key: String,
+        /// The reason, and what a valid value looks like.
+        reason: String,
     },
     /// A value is invalid.
     #[error("configuration: {key}: {reason}")]
@@ -201,14 +211,14 @@ impl ServerConfig {
 
     /// Reads a TOML file.
     pub fn from_file(path: &Path) -> Result<ServerConfig, ConfigError> {
-        let text = fs::read_to_string(path);
+        let text = spelling::read_text(path);
         ServerConfig::from_toml(&text.map_err(|source| ConfigError::Read { path: path.to_owned(), source })?)
     }
 
     /// Reads TOML.
     pub fn from_toml(text: &str) -> Result<ServerConfig, ConfigError> {
         unknown::check(&text.parse()?)?;
-        let config: ServerConfig = toml::from_str(text)?;
+        let config: ServerConfig = toml::from_str(&units::replace_with_numbers(text)?)?;
         config.check()?;
         Ok(config)
     }

@@ -28,7 +28,7 @@ use types::{ClusterId, NodeId};
 
 use crate::{
     allocator,
-    config::{ClientCertificates, ConfigError, Member, RedisDoor, ServerConfig},
+    config::{ClientCertificates, ConfigError, Member, SecretsFile, ServerConfig},
     error::ServerError,
     ports::{Ports, resolve},
     recover::recover,
@@ -86,8 +86,8 @@ pub async fn run(
         (Some(_), Some(address)) => Some(PeerListener::bind(resolve(address).await?).await?),
         _ => None,
     };
-    let tokens = config.http_tokens()?;
-    let password = config.redis.as_ref().map(RedisDoor::secrets).transpose()?.flatten();
+    let tokens = config.tokens_file().map(SecretsFile::load).transpose()?;
+    let password = config.password_file().map(SecretsFile::load).transpose()?;
     let sources = [credentials::source(&tls)]
         .into_iter()
         .chain(ports.all().map(|port| credentials::source(port.tls())))
@@ -222,8 +222,7 @@ pub async fn check(config: &ServerConfig) -> Result<(), ServerError> {
     }
     load_tls(config)?;
     let redis = config.redis.as_ref();
-    redis.map(RedisDoor::password).transpose()?;
-    config.http_tokens()?;
+    config.tokens_file().iter().chain(&config.password_file()).try_for_each(SecretsFile::check)?;
     let doors = [&config.http_tls, &config.etcd_tls, &redis.and_then(|redis| redis.tls.clone())];
     for files in doors.into_iter().chain(config.kafka.iter().map(|kafka| &kafka.tls)).flatten() {
         DoorTls::load(files, NO_PROTOCOLS)?;

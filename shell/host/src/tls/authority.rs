@@ -57,7 +57,7 @@ impl CertificateAuthority {
     pub fn open_or_create(directory: &Path) -> Result<CertificateAuthority, TlsError> {
         let mut builder = fs::DirBuilder::new();
         builder.recursive(true).mode(0o700).create(directory).map_err(TlsError::file(directory))?;
-        match fs::read_to_string(directory.join("ca.pem")) {
+        match spelling::read_text(&directory.join("ca.pem")) {
             Ok(pem) => CertificateAuthority::load(directory, &pem),
             Err(error) if error.kind() == io::ErrorKind::NotFound => CertificateAuthority::create(directory),
             Err(error) => Err(TlsError::file(&directory.join("ca.pem"))(error)),
@@ -78,7 +78,7 @@ impl CertificateAuthority {
 
     fn load(directory: &Path, pem: &str) -> Result<CertificateAuthority, TlsError> {
         let (pem_path, key_path) = (directory.join("ca.pem"), directory.join("ca.key"));
-        let key = fs::read_to_string(&key_path).map_err(|error| match error.kind() {
+        let key = spelling::read_text(&key_path).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound => TlsError::AuthorityKeyMissing { path: key_path.clone() },
             _ => TlsError::file(&key_path)(error),
         })?;

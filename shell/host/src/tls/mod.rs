@@ -57,6 +57,14 @@ pub enum TlsError {
         /// The expected content.
         expected: &'static str,
     },
+    /// A file has PEM in an unsupported encoding.
+    #[error("{}: {source}", path.display())]
+    NotText {
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        source: spelling::TextError,
+    },
     /// The key is protected by a password.
     #[error("the key {file} is encrypted; write a decrypted copy: openssl pkey -in {file} -out NEW_FILE", file = path.display())]
     Encrypted {

@@ -10,7 +10,7 @@ use rustls::{RootCertStore, crypto::CryptoProvider, sign::CertifiedKey};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject};
 
 use super::TlsError;
-use crate::text_file;
+use crate::text_file::{self, TextFile};
 
 /// Earliest expiry of a certificate in a file, in seconds since 1970; `None` if the file has none. In a file of
 /// authorities, those that [have expired](read_authorities) do not count.
@@ -29,20 +29,29 @@ pub fn expiry(path: &Path) -> Option<u64> {
 /// Reads the certificates of a file; there is at least one.
 pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let pem = text_file::read(path).map_err(TlsError::file(path))?;
-    let not_pem = || TlsError::NotPem { path: path.to_owned(), expected: "a certificate" };
+    let not_pem = || unreadable(path, &pem, "a certificate");
     let chain: Vec<_> =
-        CertificateDer::pem_slice_iter(&pem).collect::<Result<_, _>>().map_err(|_| not_pem())?;
+        CertificateDer::pem_slice_iter(&pem.bytes).collect::<Result<_, _>>().map_err(|_| not_pem())?;
     if chain.is_empty() { Err(not_pem()) } else { Ok(chain) }
 }
 
 /// Reads a private key.
 pub fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     let pem = text_file::read(path).map_err(TlsError::file(path))?;
-    let is_encrypted = || String::from_utf8_lossy(&pem).contains("ENCRYPTED");
-    PrivateKeyDer::from_pem_slice(&pem).map_err(|_| match is_encrypted() {
+    let is_encrypted = || String::from_utf8_lossy(&pem.bytes).contains("ENCRYPTED");
+    PrivateKeyDer::from_pem_slice(&pem.bytes).map_err(|_| match is_encrypted() {
         true => TlsError::Encrypted { path: path.to_owned() },
-        false => TlsError::NotPem { path: path.to_owned(), expected: "a private key" },
+        false => unreadable(path, &pem, "a private key"),
     })
+}
+
+/// The error for a file without the expected section. It names the encoding if that hides a section.
+fn unreadable(path: &Path, file: &TextFile, expected: &'static str) -> TlsError {
+    let has_section = String::from_utf8_lossy(&file.bytes).replace('\0', "").contains("-----BEGIN");
+    match file.error.filter(|_| has_section) {
+        Some(source) => TlsError::NotText { path: path.to_owned(), source },
+        None => TlsError::NotPem { path: path.to_owned(), expected },
+    }
 }
 
 /// Checks that a certificate is valid now, and returns its expiry time.

@@ -2,8 +2,6 @@
 
 use std::{collections::BTreeMap, path::PathBuf};
 
-use gateway::credentials::Secrets;
-use host::text_file;
 use serde::{Deserialize, Serialize};
 
 use super::{ConfigError, DoorCertificates, KEYSPACE_DEFAULT, value};
@@ -69,27 +67,5 @@ impl RedisDoor {
             return Err(wrong("name at least one, as in 0 = \"default\"".to_owned()));
         }
         Ok(keyspaces)
-    }
-
-    /// The password, which is read again when its file changes.
-    pub(crate) fn secrets(&self) -> Result<Option<Secrets>, ConfigError> {
-        let Some(file) = self.password_file.clone() else { return Ok(None) };
-        let redis = self.clone();
-        Secrets::of(file, move || redis.password().map(Vec::from_iter)).map(Some)
-    }
-
-    /// The password, if there is one: the first line of its file.
-    ///
-    /// # Errors
-    /// If the file cannot be read, or its first line is empty.
-    pub fn password(&self) -> Result<Option<Vec<u8>>, ConfigError> {
-        let Some(path) = &self.password_file else { return Ok(None) };
-        let wrong = |reason: &str| value("redis.password_file", format!("{}: {reason}", path.display()));
-        let text = text_file::read(path).map_err(|error| wrong(&error.to_string()))?;
-        let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default().trim_ascii_end();
-        if line.is_empty() {
-            return Err(wrong("its first line is empty; write the password there"));
-        }
-        Ok(Some(line.to_vec()))
     }
 }

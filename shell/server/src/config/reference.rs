@@ -18,6 +18,13 @@ whether a node could start with the file. The page [Deploy three nodes](../opera
 Command-line flags of `quorate server` override the settings in the file. Relative paths start at the server's
 working directory.
 
+A key whose name ends in `_ms` takes a number of milliseconds, or a duration in quotes, such as `\"5s\"` or
+`\"1h30m\"`. The units are `ms`, `s`, `m`, `h`, `d` and `w`. A key with `_bytes` in its name takes a number of bytes, or
+a size in quotes, such as `\"64MiB\"` or `\"1.5GB\"`. The units are `B`, `KiB`, `MiB`, `GiB` and `TiB`, and the
+decimal `kB`, `MB`, `GB` and `TB`.
+
+This file and the files that it names may be UTF-8, or UTF-16 with a byte order mark, and may have any line ending.
+
 This page is generated from the code.
 ";
 

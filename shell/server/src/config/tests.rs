@@ -99,6 +99,20 @@ fn every_key_that_can_be_written_can_be_read() {
 }
 
 #[test]
+fn durations_and_sizes_may_have_units() {
+    let read = |[progress, segment, reserve, delay]: [&str; 4]| {
+        let limits = format!("limits = {{ segment_bytes = {segment}, memory_reserve_bytes = {reserve} }}");
+        let kafka = format!("[kafka]\ninitial_rebalance_delay_ms = {delay}");
+        ServerConfig::from_toml(&format!("{}etcd_progress_ms = {progress}\n{limits}\n{kafka}", minimal()))
+            .unwrap()
+    };
+    assert_eq!(
+        read(["'7d'", "'1GiB'", "\"1.5 MB\"", "'250'"]),
+        read(["604800000", "1073741824", "1500000", "250"])
+    );
+}
+
+#[test]
 fn mistakes_are_named_with_what_would_be_right() {
     let single = |more: &str| format!("{}{more}", minimal());
     let cases = [
@@ -115,6 +129,10 @@ fn mistakes_are_named_with_what_would_be_right() {
         (single("keyspaces = ['a b']"), "\"a b\" is not a valid keyspace name"),
         (single("keyspaces = ['meta']"), "\"meta\" is not a valid keyspace name"),
         (single("http_connections_max = 0"), "http_connections_max: must be at least 1"),
+        (single("[timing]\ntick_ms = '1GiB'"), "timing.tick_ms: \"1GiB\" is not a duration"),
+        (single("[timing]\ntick_ms = '1.5ms'"), "write whole milliseconds"),
+        (single("[limits]\noverlay_bytes = '1G'"), "limits.overlay_bytes: \"1G\" is not a size"),
+        (single("[limits]\noverlay_bytes = '9000000TiB'"), "is too large"),
         (single("compress = 3"), "invalid type"),
         (single("not toml"), "configuration:"),
         (minimal().replace(CLUSTER, "12"), "32 hexadecimal digits"),

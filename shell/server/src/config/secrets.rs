@@ -1,0 +1,121 @@
+//! The files with the tokens of the HTTP API and with the password of the Redis API.
+//!
+//! The server accepts every file that release 0.1.0 accepted. If a file probably does not mean what the server reads,
+//! the server logs an objection, and `--check` fails. No message quotes a file.
+
+use std::path::PathBuf;
+
+use gateway::credentials::Secrets;
+use host::text_file;
+
+use super::{ConfigError, ServerConfig, value};
+
+/// A configured file of secrets.
+pub(crate) struct SecretsFile {
+    key: &'static str,
+    path: PathBuf,
+    parse: fn(&[u8]) -> Result<ParsedSecrets, &'static str>,
+}
+
+#[derive(Default)]
+struct ParsedSecrets {
+    secrets: Vec<Vec<u8>>,
+    /// The first probable mistake in the file.
+    objection: Option<String>,
+}
+
+impl ServerConfig {
+    /// The file with the tokens of the HTTP API.
+    pub(crate) fn tokens_file(&self) -> Option<SecretsFile> {
+        Some(SecretsFile { key: "http_tokens_file", path: self.http_tokens_file.clone()?, parse: tokens })
+    }
+
+    /// The file with the password of the Redis API.
+    pub(crate) fn password_file(&self) -> Option<SecretsFile> {
+        let path = self.redis.as_ref()?.password_file.clone()?;
+        Some(SecretsFile { key: "redis.password_file", path, parse: password })
+    }
+}
+
+impl SecretsFile {
+    /// Reads the secrets, now and whenever the file changes.
+    pub(crate) fn load(self) -> Result<Secrets, ConfigError> {
+        Secrets::of(self.path.clone(), move || {
+            let ParsedSecrets { secrets, objection } = self.read()?;
+            if let Some(objection) = objection {
+                tracing::warn!("{}", self.error(&objection));
+            }
+            if secrets.is_empty() {
+                tracing::warn!("{}", self.error("it has only comments, so every request is rejected"));
+            }
+            Ok(secrets)
+        })
+    }
+
+    /// Checks that the file can be used, and that there is no objection to it.
+    pub(crate) fn check(&self) -> Result<(), ConfigError> {
+        self.read()?.objection.map_or(Ok(()), |objection| Err(self.error(&objection)))
+    }
+
+    fn read(&self) -> Result<ParsedSecrets, ConfigError> {
+        let file = text_file::read(&self.path).map_err(|error| self.error(&error.to_string()))?;
+        let parsed = (self.parse)(&file.bytes).map_err(|reason| self.error(reason))?;
+        let not_text = file.error.map(|error| format!("clients must send the file's raw bytes: {error}"));
+        Ok(ParsedSecrets { objection: not_text.or(parsed.objection), ..parsed })
+    }
+
+    fn error(&self, reason: &str) -> ConfigError {
+        value(self.key, format!("{}: {reason}", self.path.display()))
+    }
+}
+
+/// Every line that is neither empty nor a comment. A single word that starts with `#` is no comment.
+fn tokens(text: &[u8]) -> Result<ParsedSecrets, &'static str> {
+    if text.trim_ascii().is_empty() {
+        return Err("it is empty; write a token on each line");
+    }
+    let mut parsed = ParsedSecrets::default();
+    for (number, line) in (1_u64..).zip(lines(text).map(<[u8]>::trim_ascii)) {
+        let is_marked = line.starts_with(b"#");
+        let has_words = line.iter().any(u8::is_ascii_whitespace);
+        if (is_marked && has_words) || line.iter().all(|byte| *byte == b'#') {
+            continue;
+        }
+        if line.split(u8::is_ascii_whitespace).any(|word| word.starts_with(b"#")) {
+            parsed.objection.get_or_insert_with(|| match is_marked {
+                true => format!(
+                    "line {number} is one word that starts with `#`, so it is a valid token; for a comment, write \
+                     a space after the `#`"
+                ),
+                false => format!(
+                    "the text from `#` on is part of the token in line {number}; give a comment its own line"
+                ),
+            });
+        }
+        parsed.secrets.push(line.to_vec());
+    }
+    Ok(parsed)
+}
+
+/// The first line.
+fn password(text: &[u8]) -> Result<ParsedSecrets, &'static str> {
+    match lines(text).next().unwrap_or_default().trim_ascii_end() {
+        [] => Err("its first line is empty; write the password there"),
+        line => Ok(ParsedSecrets { secrets: vec![line.to_vec()], objection: None }),
+    }
+}
+
+fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    text.split(|byte| *byte == b'\n')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_token_can_be_revoked_by_a_comment() {
+        let parsed = tokens(b"# abc\n###\n\n").unwrap();
+        assert!(parsed.secrets.is_empty() && parsed.objection.is_none());
+    }
+}
