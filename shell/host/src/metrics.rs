@@ -184,6 +184,11 @@ impl Metrics {
     }
 }
 
+/// A user's text as the value of a label: without control characters, and with the escapes that the encoder omits.
+pub fn label_value(text: &str) -> String {
+    spelling::printable(text).replace('\\', "\\\\").replace('"', "\\\"")
+}
+
 /// Registers a counter.
 pub fn counter(registry: &mut Registry, name: &str, help: &str) -> Counter<u64, AtomicU64> {
     let counter = Counter::<u64, AtomicU64>::default();

@@ -2,6 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
+use host::metrics::label_value;
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeMetric},
@@ -20,7 +21,7 @@ impl Collector for ExpiryCollector {
             ("certificate_expiry_timestamp_seconds", "Unix time at which the certificate file expires");
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for (file, expiry) in self.0.expiries() {
-            let labels = [("file", file.display().to_string())];
+            let labels = [("file", label_value(&file.to_string_lossy()))];
             ConstGauge::new(i64::try_from(expiry).unwrap_or(i64::MAX))
                 .encode(family.encode_family(&labels)?)?;
         }

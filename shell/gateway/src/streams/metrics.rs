@@ -1,11 +1,12 @@
 //! Metrics of streams: the lag of consumer groups, and compaction.
 
 use std::{
+    collections::BTreeSet,
     fmt,
     sync::{Arc, Mutex, PoisonError},
 };
 
-use host::metrics::counter;
+use host::metrics::{counter, label_value};
 use prometheus_client::{
     collector::Collector,
     encoding::DescriptorEncoder,
@@ -43,7 +44,15 @@ impl StreamMetrics {
     }
 
     /// Replaces all lags at once, so that a concurrent scrape misses none.
-    pub(crate) fn set_lags(&self, lags: Vec<Lag>, is_complete: bool) {
+    pub(crate) fn set_lags(&self, mut lags: Vec<Lag>, mut is_complete: bool) {
+        // A group's name is any text. One name may spell out another's escapes, but a series must be unique.
+        let mut series = BTreeSet::new();
+        lags.retain_mut(|lag| {
+            lag.group = label_value(&lag.group);
+            let is_new = series.insert((lag.keyspace.clone(), lag.group.clone(), lag.stream.clone()));
+            is_complete &= is_new;
+            is_new
+        });
         *self.lags.0.lock().unwrap_or_else(PoisonError::into_inner) = lags;
         self.lags_incomplete.set((!is_complete).into());
     }
@@ -57,6 +66,7 @@ impl StreamMetrics {
     }
 }
 
+/// The lags, with the groups' names as values of labels.
 #[derive(Clone, Debug, Default)]
 struct Lags(Arc<Mutex<Vec<Lag>>>);
 
@@ -66,10 +76,8 @@ impl Collector for Lags {
         let mut gauge = |name, help, value: fn(&Lag) -> u64| {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             lags.iter().try_for_each(|lag| {
-                // A group's name is any text, and the encoder does not escape labels.
-                let group = lag.group.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
                 let labels =
-                    [("keyspace", &*lag.keyspace), ("consumer_group", &group), ("stream", &lag.stream)];
+                    [("keyspace", &*lag.keyspace), ("consumer_group", &lag.group), ("stream", &lag.stream)];
                 family.encode_family(&labels)?.encode_gauge(&(value(lag) as i64))
             })
         };
