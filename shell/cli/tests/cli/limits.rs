@@ -1,116 +1,26 @@
 //! `quorate server` as a process, under limits of the operating system.
 
-use std::{
-    fs,
-    io::{BufRead, BufReader, Read, Write},
-    net::{SocketAddr, TcpStream},
-    path::Path,
-    process::{Child, ChildStderr, Command, Stdio},
-    time::{Duration, Instant},
+use std::{net::TcpStream, process::Command};
+
+use rustix::process::Resource;
+
+use crate::{
+    ports,
+    process::{Node, configure, request},
 };
-
-use rustix::process::{Pid, Resource, Rlimit, prlimit};
-
-const CLUSTER: &str = "000102030405060708090a0b0c0d0e0f";
-const CONFIG: &str = "http = \"127.0.0.1:0\"\n[limits]\nsegment_bytes = 8388608\ndisk_free_bytes_min = 0\n";
-
-/// A node in its own process, which is killed when the value is dropped.
-struct Node {
-    child: Child,
-    http: SocketAddr,
-    stderr: ChildStderr,
-}
-
-impl Node {
-    /// Starts the node in a shell after the `limits` commands, and waits until the node leads.
-    fn start(dir: &Path, limits: &str) -> Node {
-        let data_dir = dir.join("node");
-        let config = dir.join("server.toml");
-        let text = format!("cluster = \"{CLUSTER}\"\nnode = 0\ndata_dir = {data_dir:?}\n{CONFIG}");
-        fs::write(&config, text).expect("written");
-        let script = format!("{limits}; exec \"$0\" server --ready-json --config \"$1\"");
-        let mut child = Command::new("sh")
-            .args(["-c", &script, env!("CARGO_BIN_EXE_quorate")])
-            .arg(&config)
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("a shell");
-        let mut ready = String::new();
-        let stdout = child.stdout.take().expect("a pipe");
-        BufReader::new(stdout).read_line(&mut ready).expect("a line");
-        let stderr = child.stderr.take().expect("a pipe");
-        let address = ready.split("http://").nth(1).and_then(|rest| rest.split('"').next());
-        let http = address.unwrap_or_else(|| panic!("not ready: {ready:?}")).parse().expect("an address");
-        let mut node = Node { child, http, stderr };
-        let mut connection = node.connect();
-        let deadline = Instant::now() + Duration::from_secs(30);
-        while request(&mut connection, "GET", "/readyz", b"") != 200 {
-            assert!(Instant::now() < deadline, "the node is not ready within 30 s");
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        node
-    }
-
-    fn connect(&mut self) -> TcpStream {
-        let connection = TcpStream::connect(self.http).expect("connected");
-        connection.set_read_timeout(Some(Duration::from_secs(30))).expect("a socket option");
-        connection
-    }
-
-    fn limit(&self, resource: Resource, current: u64) {
-        let pid = Pid::from_child(&self.child);
-        let limit = Rlimit { current: Some(current), maximum: None };
-        prlimit(Some(pid), resource, limit).expect("a limit of our own child");
-    }
-
-    /// Waits for the node to end by itself. Returns its exit code and its messages.
-    fn ended(mut self) -> (Option<i32>, String) {
-        let mut said = String::new();
-        self.stderr.read_to_string(&mut said).expect("text");
-        (self.child.wait().expect("an end").code(), said)
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        // The node may have ended by itself.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-/// Sends one request on an open connection. Returns the status code, or 0 without a response.
-fn request(connection: &mut TcpStream, method: &str, path: &str, body: &[u8]) -> u16 {
-    let head = format!("{method} {path} HTTP/1.1\r\nhost: x\r\ncontent-length: {}\r\n\r\n", body.len());
-    let sent = connection.write_all(head.as_bytes()).and_then(|()| connection.write_all(body));
-    if sent.is_err() {
-        return 0;
-    }
-    let (mut answer, mut buffer) = (Vec::new(), [0; 4096]);
-    loop {
-        let text = String::from_utf8_lossy(&answer).into_owned();
-        if let Some((head, rest)) = text.split_once("\r\n\r\n") {
-            let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
-            if length.is_none_or(|length: usize| rest.len() >= length) {
-                return head.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or(0);
-            }
-        }
-        match connection.read(&mut buffer) {
-            Ok(count @ 1..) => answer.extend_from_slice(&buffer[..count]),
-            _ => return 0,
-        }
-    }
-}
 
 #[test]
 fn idle_connections_never_take_the_descriptors_that_the_log_needs() {
     let dir = tempfile::tempdir().expect("a directory");
-    let mut node = Node::start(dir.path(), "ulimit -n 96");
+    let [redis, kafka] = ports::free();
+    let apis = format!("redis.listen = '{redis}'\nkafka.listen = '{kafka}'");
+    let mut node = Node::start_with(&configure(dir.path(), &apis), "ulimit -n 96");
     let mut writer = node.connect();
     assert_eq!(request(&mut writer, "PUT", "/v1/keyspaces/default/keys/first", b"x"), 201);
-    let idle: Vec<TcpStream> = (0..100).map(|_| node.connect()).collect();
+    let occupy = |address| (0..100).map(move |_| TcpStream::connect(address).expect("connected"));
+    let mut idle: Vec<TcpStream> = occupy(redis).chain(occupy(kafka)).collect();
+    assert_eq!(request(&mut node.connect(), "GET", "/healthz", b""), 200, "HTTP has descriptors of its own");
+    idle.extend(occupy(node.http));
     // Fills several segments of the log: the node must open a file for each.
     let value = vec![7; 1024 * 1024];
     for number in 0..40 {
@@ -122,7 +32,7 @@ fn idle_connections_never_take_the_descriptors_that_the_log_needs() {
     assert_eq!(request(&mut late, "GET", "/healthz", b""), 200);
     node.child.kill().expect("it lives");
     let (_, said) = node.ended();
-    assert!(said.contains("fewer HTTP connections"), "{said}");
+    assert!(said.contains("fewer connections"), "{said}");
     assert!(!said.contains("Too many open files"), "{said}");
 }
 

@@ -6,4 +6,7 @@ mod keyspaces;
 mod limits;
 #[path = "../../../server/tests/server/ports/mod.rs"]
 mod ports;
+mod process;
+mod server_files;
 mod streams;
+mod surroundings;
