@@ -5,11 +5,13 @@
 
 pub mod admission;
 pub mod disk;
+mod liveness;
 pub mod log_limit;
 pub mod metrics;
 pub mod peer;
 pub mod reloadable;
 pub mod replica;
 pub mod run;
+pub mod stderr;
 pub mod text_file;
 pub mod tls;

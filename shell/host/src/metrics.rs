@@ -80,6 +80,7 @@ impl Default for Metrics {
         let mut common = Registry::default();
         common.register_collector(Box::new(process::ProcessCollector));
         let mut registry = Registry::with_prefix("quorate");
+        registry.register_collector(Box::new(process::StderrCollector));
         let of = &mut registry;
         let seconds = || Histogram::new(exponential_buckets(0.000_1, 2.0, 18));
         let metrics = Metrics {
@@ -181,6 +182,11 @@ impl Metrics {
         text::encode_eof(&mut text).expect("writing to a string does not fail");
         text
     }
+}
+
+/// A user's text as the value of a label: without control characters, and with the escapes that the encoder omits.
+pub fn label_value(text: &str) -> String {
+    spelling::printable(text).replace('\\', "\\\\").replace('"', "\\\"")
 }
 
 /// Registers a counter.

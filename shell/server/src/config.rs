@@ -8,13 +8,14 @@ mod overrides;
 mod redis;
 #[cfg(test)]
 mod reference;
+mod secrets;
 #[cfg(test)]
 mod tests;
-mod tokens;
+mod units;
 mod unknown;
 
 use std::{
-    fs, io,
+    io,
     path::{Path, PathBuf},
 };
 
@@ -29,10 +30,11 @@ pub use gateway::{
 };
 pub use overrides::{LimitsConfig, TimingConfig};
 pub use redis::RedisDoor;
+pub(crate) use secrets::SecretsFile;
 
 /// Default port of a node's HTTP API. The next local node uses the port after it.
 pub const HTTP_PORT_DEFAULT: u16 = 7400;
-/// Default limit of concurrent HTTP connections.
+/// Default limit of concurrent connections to each client API.
 pub const HTTP_CONNECTIONS_MAX_DEFAULT: usize = 4_096;
 /// Default interval of progress notifications for etcd's watches, as in etcd.
 pub const ETCD_PROGRESS_MS_DEFAULT: u64 = 10 * 60 * 1_000;
@@ -62,6 +64,14 @@ pub enum ConfigError {
         key: String,
         /// The nearest known key, or all of them.
         advice: String,
+    },
+    /// A duration or a size is invalid.
+    #[error("configuration: {key}: {reason}")]
+    Quantity {
+        /// The key, with its tables.
+        key: String,
+        /// The reason, and what a valid value looks like.
+        reason: String,
     },
     /// A value is invalid.
     #[error("configuration: {key}: {reason}")]
@@ -107,7 +117,7 @@ pub struct ServerConfig {
     /// always allowed. Requests for any other host name are rejected, which prevents DNS rebinding attacks. Without
     /// this setting, every host name is accepted.
     pub allowed_hosts: Option<Vec<String>>,
-    /// Maximum number of open HTTP connections. Additional connections wait to be accepted.
+    /// Maximum number of open connections to each client API. Additional connections wait to be accepted.
     #[serde(default = "http_connections_max_default")]
     pub http_connections_max: usize,
     /// `host:port` of the etcd API. Without this setting, the etcd API is disabled.
@@ -201,14 +211,14 @@ impl ServerConfig {
 
     /// Reads a TOML file.
     pub fn from_file(path: &Path) -> Result<ServerConfig, ConfigError> {
-        let text = fs::read_to_string(path);
+        let text = spelling::read_text(path);
         ServerConfig::from_toml(&text.map_err(|source| ConfigError::Read { path: path.to_owned(), source })?)
     }
 
     /// Reads TOML.
     pub fn from_toml(text: &str) -> Result<ServerConfig, ConfigError> {
         unknown::check(&text.parse()?)?;
-        let config: ServerConfig = toml::from_str(text)?;
+        let config: ServerConfig = toml::from_str(&units::replace_with_numbers(text)?)?;
         config.check()?;
         Ok(config)
     }
