@@ -14,6 +14,7 @@ from ._async.leases import AsyncLease, AsyncLock
 from ._async.provisional import AsyncDifferences, AsyncProvisionalWrites, AsyncReservation
 from ._async.streams import AsyncStream
 from ._async.watch import AsyncOutcomeWatch, AsyncWatch
+from ._credentials import Credentials
 from ._errors import (
     Applied,
     CompactedError,
@@ -107,6 +108,7 @@ __all__ = [
     "ConflictError",
     "Consumer",
     "CorruptError",
+    "Credentials",
     "DeadlineExceededError",
     "Deleted",
     "Delivery",

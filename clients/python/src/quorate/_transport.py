@@ -2,11 +2,22 @@
 
 from __future__ import annotations
 
+import ssl
 import time
 
 import httpx
 
 from ._errors import Problem
+
+CONNECTION_ERRORS = (httpx.TransportError, ssl.SSLError)
+"""Errors of a connection. Under asyncio, httpx does not wrap a TLS alert that arrives after the handshake."""
+TLS_ADVICE = {
+    "CERTIFICATE_VERIFY_FAILED": "check `tls_ca`, and that the node's certificate is valid for this address",
+    "CERTIFICATE_REQUIRED": "the node requires a client certificate: give `tls_cert` and `tls_key`",
+    "_ALERT_": "the node rejected the connection: check `tls_cert`, and see the node's log",
+    "WRONG_VERSION_NUMBER": "if the node does not use TLS, write the endpoint with http://",
+}
+"""The next step for each of OpenSSL's reasons. httpx reports a reason only as text."""
 
 
 class Deadline(dict[str, float]):
@@ -29,16 +40,17 @@ class Deadline(dict[str, float]):
             raise httpx.ReadTimeout("the answer did not end in time", request=request)
 
 
-def lost(failure: httpx.TransportError, endpoint: str, changes: bool) -> Problem:
+def lost(failure: httpx.TransportError | ssl.SSLError, endpoint: str, changes: bool) -> Problem:
     """Returns the problem for a missing response. If no connection was made, the request certainly had no effect."""
     reached = not isinstance(failure, httpx.ConnectError | httpx.ConnectTimeout | httpx.PoolTimeout)
     late = isinstance(failure, httpx.TimeoutException)
     unknown = changes and reached
+    advice = next((advice for reason, advice in TLS_ADVICE.items() if reason in str(failure)), None)
     return Problem(
         code="DEADLINE_EXCEEDED" if late else "UNAVAILABLE",
         applied="unknown" if unknown else "not_applied",
         detail=f"{endpoint}: {'no answer in time' if late else failure or type(failure).__name__}",
-        next_step="read what it changes, and decide again" if unknown else "check the nodes with quorate status",
+        next_step="read what it changes, and decide again" if unknown else advice or "check the nodes with quorate status",
         retry_safe=not unknown,
         reached=reached,
     )

@@ -13,13 +13,14 @@ from typing import Any, TypeVar
 
 import httpx
 
+from .._credentials import Credentials
 from .._errors import Problem, invalid
 from .._policy import Attempt, Call, Nodes, RetryBudget, RetryPolicy
 from .._request import Answer, Request, Resend, as_json, quoted_key, segment, understood
 from .._results import KeyspaceInfo
 from .._runtime import pause
 from .._session import Session
-from .._transport import Deadline, lost, unsent
+from .._transport import CONNECTION_ERRORS, Deadline, lost, unsent
 from .connections import Connections, Loan, OpenResponse
 from .keyspace import Keyspace
 
@@ -30,6 +31,7 @@ class Client:
     """A client of one cluster. Name several nodes: if a call fails at one node, the client sends it to another.
 
     `deadline_s` is the time limit of one call with all its attempts. All threads of the process may share a client.
+    Without `credentials`, the client uses those that the environment names: see `Credentials.from_env`.
     """
 
     def __init__(
@@ -39,6 +41,7 @@ class Client:
         deadline_s: float = 10.0,
         retry: RetryPolicy | None = None,
         session: Session | None = None,
+        credentials: Credentials | None = None,
     ) -> None:
         self.endpoints = [
             endpoint.rstrip("/") for endpoint in ([endpoints] if isinstance(endpoints, str) else endpoints)
@@ -52,7 +55,7 @@ class Client:
         self._budget = RetryBudget()
         self._nodes = Nodes(len(self.endpoints), self._dice.randrange(len(self.endpoints)))
         self._lock = threading.Lock()
-        self._connections = Connections()
+        self._connections = Connections(credentials or Credentials.from_env())
 
     @property
     def closed(self) -> bool:
@@ -146,7 +149,7 @@ class Client:
                     deadline.check(sent)
             finally:
                 answered.close()
-        except httpx.TransportError as failure:
+        except CONNECTION_ERRORS as failure:
             return lost(failure, endpoint, request.changes)
         answer = Answer(answered.status_code, answered.headers, bytes(body))
         self.session.join(answer.headers.get("quorate-session", ""))

@@ -13,6 +13,7 @@ from types import TracebackType
 
 import httpx
 
+from .._credentials import Credentials, tls_context, token_header
 from .._runtime import Slots
 from .._session import Session
 
@@ -27,10 +28,10 @@ IDLE_S = 5.0
 class Connections:
     """A pool of at most `CONNECTIONS_MAX` connections."""
 
-    def __init__(self) -> None:
+    def __init__(self, credentials: Credentials) -> None:
         self.closed = False
         self._slots = Slots(CONNECTIONS_MAX)
-        self._tls = httpx.create_ssl_context(trust_env=False)
+        self._tls, self._headers = tls_context(credentials), token_header(credentials)
         self._lock = threading.Lock()
         self._open: set[httpx.Client] = set()
         self._idle: list[tuple[float, str, httpx.Client]] = []
@@ -74,7 +75,7 @@ class Connections:
                 # httpx replaces the connection to the other node.
                 return self._idle.pop(0)[2]
             limits = httpx.Limits(max_connections=1, keepalive_expiry=IDLE_S)
-            http = httpx.Client(limits=limits, verify=self._tls, trust_env=False)
+            http = httpx.Client(limits=limits, verify=self._tls, headers=self._headers, trust_env=False)
             self._open.add(http)
             return http
 

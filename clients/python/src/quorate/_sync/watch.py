@@ -6,8 +6,6 @@ import time
 from collections.abc import Callable, Generator, Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
-import httpx
-
 from .._bytes import Bytes
 from .._errors import Problem, error
 from .._events import EventStream, ServerEvent
@@ -17,7 +15,7 @@ from .._receipt import Receipt
 from .._request import Answer, problem, query
 from .._results import Change
 from .._runtime import Reader, pause
-from .._transport import lost
+from .._transport import CONNECTION_ERRORS, lost
 
 if TYPE_CHECKING:
     from .client import Client
@@ -119,7 +117,7 @@ def _events(client: Client, url: Callable[[], str], patience_s: float) -> Genera
                         if degraded and node not in left and len(client.endpoints) > 1:
                             left.add(node)
                             break
-        except httpx.TransportError as failure:
+        except CONNECTION_ERRORS as failure:
             ended = lost(failure, client.endpoints[node], changes=False)
         failures, now = failures + 1, time.monotonic()
         # One silent node can use up the patience, so every other node gets an attempt too.
