@@ -14,6 +14,9 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     assert!(!printable.contains(char::is_control));
     assert_eq!(spelling::printable(&printable), printable);
 
+    if let Ok(numbers) = spelling::with_numbers(&text) {
+        assert_eq!(spelling::with_numbers(&numbers).as_ref(), Ok(&numbers));
+    }
     if let Ok(bytes) = spelling::size(&text) {
         assert_eq!(spelling::size(&format!("{bytes}B")), Ok(bytes));
     }

@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
     io::{self, IsTerminal},
     path::Path,
 };
@@ -315,10 +314,12 @@ fn check(name: &str, contract: &Contract, nodes: u32) -> Result<(), Failure> {
 pub fn read_contracts(path: &Path) -> Result<BTreeMap<String, Contract>, Failure> {
     let shown = path.display();
     let text =
-        fs::read_to_string(path).map_err(|error| Failure::error(format!("cannot read {shown}: {error}")))?;
-    let file: ContractsFile = toml::from_str(&text).map_err(|error| {
+        spelling::read_text(path).map_err(|error| Failure::error(format!("cannot read {shown}: {error}")))?;
+    let invalid = |error: &dyn std::fmt::Display| {
         Failure::usage(format!("{shown}: {error}")).next("`quorate apply --help` shows an example")
-    })?;
+    };
+    let text = spelling::with_numbers(&text).map_err(|error| invalid(&error))?;
+    let file: ContractsFile = toml::from_str(&text).map_err(|error| invalid(&error))?;
     Ok(file.keyspaces)
 }
 

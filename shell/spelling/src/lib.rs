@@ -4,7 +4,9 @@
 mod printable;
 mod quantity;
 mod text;
+mod unit;
 
 pub use printable::printable;
 pub use quantity::{QuantityError, duration, size};
 pub use text::{TextError, decode, read_text};
+pub use unit::{CountError, SettingError, Unit, with_numbers};

@@ -21,7 +21,7 @@ pub enum Problem {
         /// The error, with the line.
         error: Box<toml::de::Error>,
     },
-    /// Some values are out of bounds.
+    /// Some values are out of bounds, or have an invalid unit.
     #[error("{name}: {}", findings.join("; "))]
     Bounds {
         /// Name of the scenario.
@@ -50,7 +50,9 @@ pub enum Problem {
 /// # Errors
 /// If the text is not a valid scenario.
 pub fn parse(name: &str, text: &str) -> Result<Scenario, Problem> {
-    let mut scenario: Scenario = toml::from_str(text)
+    let text = spelling::with_numbers(text)
+        .map_err(|error| Problem::Bounds { name: name.into(), findings: vec![error.to_string()] })?;
+    let mut scenario: Scenario = toml::from_str(&text)
         .map_err(|error| Problem::Syntax { name: name.into(), error: Box::new(error) })?;
     scenario.name = name.into();
     let findings = bounds::check(&scenario);
@@ -66,7 +68,7 @@ pub fn load(path: &Path) -> Result<Scenario, Problem> {
     if fs::metadata(path).map_err(unreadable)?.len() > FILE_BYTES_MAX {
         return Err(unreadable(io::Error::other(format!("it is longer than {FILE_BYTES_MAX} bytes"))));
     }
-    let text = fs::read_to_string(path).map_err(unreadable)?;
+    let text = spelling::read_text(path).map_err(unreadable)?;
     parse(&path.file_stem().unwrap_or_default().to_string_lossy(), &text)
 }
 

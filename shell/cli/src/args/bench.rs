@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::Connection;
+use super::{Connection, units};
 
 /// `quorate bench`.
 #[derive(Clone, Debug, Args)]
@@ -37,11 +37,11 @@ pub struct Bench {
         value_parser = clap::value_parser!(u32).range(1..=4_096))]
     pub clients: Vec<u32>,
     /// Seconds per measurement
-    #[arg(long, value_name = "S", default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    #[arg(long, value_name = "S", default_value_t = 5, value_parser = units::seconds(1..=86_400))]
     pub seconds: u64,
     /// Bytes of each value
-    #[arg(long, value_name = "N", default_value_t = 256, value_parser = clap::value_parser!(u32).range(0..=1_048_576))]
-    pub value_bytes: u32,
+    #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = units::bytes(0..=1_048_576))]
+    pub value_bytes: u64,
     /// Number of different keys
     #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub keys: u32,
@@ -70,7 +70,7 @@ pub struct EtcdLoad {
     #[arg(long, value_enum, value_delimiter = ',', value_name = "NAME,NAME")]
     pub workload: Vec<Workload>,
     /// Seconds of load before each measurement [default: 1]
-    #[arg(long, value_name = "S", value_parser = clap::value_parser!(u64).range(0..=3_600))]
+    #[arg(long, value_name = "S", value_parser = units::seconds(0..=3_600))]
     pub warm_up: Option<u64>,
     /// Connections that the clients share, spread over the endpoints; at most one for each client [default: 8]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_024))]

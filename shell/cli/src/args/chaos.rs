@@ -7,6 +7,8 @@ use std::{
 
 use clap::{Args, Subcommand};
 
+use super::units;
+
 /// `quorate chaos`.
 #[derive(Clone, Debug, Args)]
 pub struct ChaosArgs {
@@ -109,7 +111,7 @@ pub enum ChaosLinks {
 }
 
 fn parse_minutes(text: &str) -> Result<f64, String> {
-    let minutes: f64 = text.parse().map_err(|_| format!("`{text}` is not a number of minutes"))?;
+    let minutes = units::minutes(text)?;
     if minutes.is_finite() && (0.05..=360.0).contains(&minutes) {
         Ok(minutes)
     } else {

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use super::units;
+
 /// `quorate check`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = r#"Examples:
@@ -39,6 +41,6 @@ pub struct Check {
     #[arg(long, value_name = "STEPS", default_value_t = ::check::BUDGET_DEFAULT)]
     pub budget: u64,
     /// Additional staleness to accept, in milliseconds, for clocks that run differently
-    #[arg(long, value_name = "MS", default_value_t = ::check::CLOCK_SLACK_MS)]
+    #[arg(long, value_name = "MS", default_value_t = ::check::CLOCK_SLACK_MS, value_parser = units::milliseconds(units::ANY))]
     pub clock_slack_ms: u64,
 }

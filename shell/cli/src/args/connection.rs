@@ -9,6 +9,7 @@ use quorate::{
 };
 use server::config::KEYSPACE_DEFAULT;
 
+use super::units;
 use crate::{client, failure::Failure};
 
 /// Default HTTP port of the first node of `quorate dev`.
@@ -41,7 +42,7 @@ pub struct Connection {
     pub keyspace: String,
     /// Give up after this many milliseconds, including retries. A write that was sent and has no response by then
     /// is reported as having an unknown outcome
-    #[arg(long, default_value_t = 5_000, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=3_600_000))]
+    #[arg(long, default_value_t = 5_000, value_name = "MS", value_parser = units::milliseconds(1..=3_600_000))]
     pub timeout_ms: u64,
 }
 

@@ -9,7 +9,7 @@ use types::{
     limits::IDEMPOTENCY_KEY_BYTES_MAX,
 };
 
-use super::{Connection, EtcdConnection};
+use super::{Connection, EtcdConnection, units};
 
 /// A key on the command line.
 #[derive(Clone, Debug, Args)]
@@ -106,7 +106,7 @@ pub struct Change {
 pub struct ReadOptions {
     /// Consistency level of the read: strong, causal, bounded(5s), bounded(200ms) or eventual [default: the
     /// contract's]
-    #[arg(long, value_name = "LEVEL")]
+    #[arg(long, value_name = "LEVEL", value_parser = units::read_level)]
     pub read: Option<Read>,
     /// Number of replicas whose values are merged, in a leaderless keyspace: one, quorum or all. Listings read
     /// only one replica [default: quorum with on_partition = reject, otherwise one]
@@ -247,7 +247,7 @@ pub struct Import {
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u16).range(1..=1_024))]
     pub concurrency: u16,
     /// Give up when no write was acknowledged for this many seconds
-    #[arg(long, value_name = "S", default_value_t = 60)]
+    #[arg(long, value_name = "S", default_value_t = 60, value_parser = units::seconds(units::ANY))]
     pub retry_for_s: u64,
     /// Connection to the cluster.
     #[command(flatten)]

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::Connection;
+use super::{Connection, units};
 
 /// `quorate keyspace`.
 #[derive(Clone, Debug, Args)]
@@ -146,6 +146,7 @@ The file has a table for each keyspace, with the fields that differ from their d
 
   [keyspaces.orders]
   idempotency_ttl_s = 3600
+  quota_bytes = \"1GiB\"
 
 The command first shows the differences. It creates missing keyspaces and alters those with another contract. Applying
 the same file again changes nothing. If a fixed field differs, nothing is applied (exit code 4). Keyspaces that the file
@@ -178,7 +179,7 @@ pub struct Fields {
     #[arg(long, value_name = "WORD")]
     pub ack: Option<String>,
     /// strong, causal, bounded(5s) or eventual
-    #[arg(long, value_name = "WORD")]
+    #[arg(long, value_name = "WORD", value_parser = read_word)]
     pub read: Option<String>,
     /// Whether a leader with a lease serves strong reads alone, relying on clocks: true or false
     #[arg(long, value_name = "BOOL")]
@@ -190,20 +191,20 @@ pub struct Fields {
     #[arg(long, value_name = "N")]
     pub shards: Option<u32>,
     /// Largest total size of keys and values, in bytes
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = units::bytes(units::ANY))]
     pub quota_bytes: Option<u64>,
     /// Maximum number of requests per second at each node
     #[arg(long, value_name = "N")]
     pub requests_per_s: Option<u32>,
     /// Time for which outcomes of idempotency keys are kept, in seconds
-    #[arg(long, value_name = "S")]
+    #[arg(long, value_name = "S", value_parser = units::seconds(units::ANY))]
     pub idempotency_ttl_s: Option<u64>,
     /// Time for which every revision can be watched and read, in seconds
-    #[arg(long, value_name = "S")]
+    #[arg(long, value_name = "S", value_parser = units::seconds(units::ANY))]
     pub history_ttl_s: Option<u64>,
     /// With degrade: time without a majority before the keyspace degrades, in milliseconds; at least 3000
     /// [default: 10000]
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = units::milliseconds(units::ANY))]
     pub degrade_after_ms: Option<u64>,
     /// With degrade: rule for a provisional write whose key the majority changed: refuse, apply, merge (typed values)
     /// or hold [default: refuse]
@@ -212,6 +213,11 @@ pub struct Fields {
     /// With counters: minimum below which no write lowers a counter
     #[arg(long, value_name = "N")]
     pub at_least: Option<u64>,
+}
+
+/// Spells a consistency level as contracts do. The check of the contract reports an invalid level.
+fn read_word(text: &str) -> Result<String, std::convert::Infallible> {
+    Ok(units::read_level(text).map_or_else(|_| text.to_owned(), |level| level.to_string()))
 }
 
 impl Fields {

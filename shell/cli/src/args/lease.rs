@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use quorate::api::leases::LeaseId;
 use types::limits::{LEASE_TTL_MS_MAX, LEASE_TTL_MS_MIN};
 
-use super::{Connection, WriteOptions};
+use super::{Connection, WriteOptions, units};
 
 /// `quorate lease`.
 #[derive(Clone, Debug, Args)]
@@ -52,7 +52,7 @@ Exit code 3 if the lease does not exist.")]
 #[derive(Clone, Debug, Args)]
 pub struct Grant {
     /// Time to live without keep-alives, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(LEASE_TTL_MS_MIN..=LEASE_TTL_MS_MAX))]
+    #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = units::milliseconds(LEASE_TTL_MS_MIN..=LEASE_TTL_MS_MAX))]
     pub ttl_ms: u64,
     /// Id of the lease, in hexadecimal [default: chosen by the store]
     #[arg(long, value_name = "LEASE")]
@@ -90,13 +90,13 @@ pub struct Leases {
 #[derive(Clone, Debug, Args)]
 pub struct LockedCommand {
     /// Time to live of the lock's lease, in milliseconds; it is renewed three times in that time
-    #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = clap::value_parser!(u64).range(1_000..=LEASE_TTL_MS_MAX))]
+    #[arg(long, value_name = "MS", default_value_t = 10_000, value_parser = units::milliseconds(1_000..=LEASE_TTL_MS_MAX))]
     pub ttl_ms: u64,
     /// Give up waiting after this many milliseconds [default: wait without limit]
-    #[arg(long, value_name = "MS")]
+    #[arg(long, value_name = "MS", value_parser = units::milliseconds(units::ANY))]
     pub wait_ms: Option<u64>,
     /// Milliseconds between the signals TERM and KILL to the command after the lock was lost
-    #[arg(long, value_name = "MS", default_value_t = 5_000)]
+    #[arg(long, value_name = "MS", default_value_t = 5_000, value_parser = units::milliseconds(units::ANY))]
     pub grace_ms: u64,
     /// The command and its arguments, after `--`
     #[arg(last = true, required = true, value_name = "COMMAND")]

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::Connection;
+use super::{Connection, units};
 
 /// `quorate mcp`.
 #[derive(Clone, Debug, Args)]
@@ -24,7 +24,7 @@ pub struct Mcp {
     #[arg(long, default_value_t = 300, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     pub calls_per_minute: u64,
     /// Bytes of responses per minute that the agent may receive; it waits after a response that exceeds the rest
-    #[arg(long, default_value_t = 4 * 1024 * 1024, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(1..=1 << 40))]
+    #[arg(long, default_value_t = 4 * 1024 * 1024, value_name = "BYTES", value_parser = units::bytes(1..=1 << 40))]
     pub bytes_per_minute: u64,
     /// Connection to the cluster.
     #[command(flatten)]

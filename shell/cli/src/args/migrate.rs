@@ -4,7 +4,7 @@ use std::{ffi::OsString, path::PathBuf};
 
 use clap::Args;
 
-use super::{DEV_HTTP_PORT, ETCD_PORT_OFFSET};
+use super::{DEV_HTTP_PORT, ETCD_PORT_OFFSET, units};
 use crate::client::etcd::Access;
 
 /// Number of endpoints that are tried if none are named: those of `quorate dev`.
@@ -94,7 +94,7 @@ pub struct Migrate {
     #[arg(long, conflicts_with = "until_idle_s")]
     pub cut_over: bool,
     /// Cut over once etcd has had no changes for this many seconds, instead of at Ctrl-C or SIGTERM
-    #[arg(long, value_name = "S", value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    #[arg(long, value_name = "S", value_parser = units::seconds(1..=86_400))]
     pub until_idle_s: Option<u64>,
     /// Connection to the target.
     #[command(flatten)]

@@ -21,6 +21,7 @@ pub mod provisional;
 pub mod stream;
 mod style;
 mod txn;
+pub mod units;
 mod upgrade;
 pub mod value;
 mod watch;
@@ -73,6 +74,8 @@ Examples:
   quorate get greeting                 read it back, linearizable
   quorate status                       who leads, who lags
   quorate --endpoints URL,URL status   another cluster; options for it may also follow the command
+
+Durations and sizes may have units: --timeout-ms 5s, --retention-s 7d, --quota-bytes 1GiB.
 
 Exit codes: 0 done, 1 failed, 2 wrong usage, 3 key not found, 4 conflict, 5 no quorum or no response,
 7 accepted only provisionally."

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::Connection;
+use super::{Connection, units};
 
 /// `quorate plan`.
 #[derive(Clone, Debug, Args)]
@@ -35,8 +35,8 @@ pub struct Plan {
     /// Partition the network between these sides; nodes on no side reach all others
     #[arg(long, value_name = "NODE,NODE/NODE")]
     pub cut: Vec<String>,
-    /// Delay responses of this node to other nodes by this time, in ms or s
-    #[arg(long, value_name = "NODE=TIME")]
+    /// Delay responses of this node to other nodes by this time, such as 200ms
+    #[arg(long, value_name = "NODE=TIME", value_parser = slow_node)]
     pub slow: Vec<String>,
     /// Plan for a hypothetical cluster with this many nodes, numbered from 0
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=NODES_MAX))]
@@ -53,6 +53,12 @@ pub struct Plan {
     /// Connection to the cluster.
     #[command(flatten)]
     pub connection: Connection,
+}
+
+/// Spells a node's delay in milliseconds. The planner reports an invalid text.
+fn slow_node(text: &str) -> Result<String, std::convert::Infallible> {
+    let parsed = text.split_once('=').and_then(|(node, time)| Some((node, units::duration_ms(time)?)));
+    Ok(parsed.map_or_else(|| text.to_owned(), |(node, ms)| format!("{node}={ms}ms")))
 }
 
 /// Largest cluster that can be planned as a whole.

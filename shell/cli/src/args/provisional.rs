@@ -5,6 +5,7 @@ use clap::{Args, Subcommand};
 use super::{
     Connection,
     data::{KeyArg, idempotency_key},
+    units,
 };
 
 /// `quorate provisional`.
@@ -47,7 +48,7 @@ Outcomes and exit codes:
         /// The ID that the write printed
         id: String,
         /// Wait while the write is pending or unknown; with --wait=SECONDS, at most this long
-        #[arg(long, value_name = "SECONDS", require_equals = true)]
+        #[arg(long, value_name = "SECONDS", require_equals = true, value_parser = units::seconds(units::ANY))]
         wait: Option<Option<u64>>,
     },
     /// List the writes that wait for a majority, on all endpoints that answer.

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::{
     Connection,
     data::{fence, idempotency_key},
+    units,
 };
 
 /// `quorate stream`.
@@ -244,7 +245,7 @@ pub struct Put {
     #[arg(long, value_name = "N", default_value_t = 1, conflicts_with_all = ["tombstone", "value"], value_parser = value_parser!(u64).range(1..))]
     pub from_line: u64,
     /// Hide the record for this many milliseconds
-    #[arg(long, value_name = "MS", conflicts_with_all = ["deliver_at_ms", "idempotency_key", "file"])]
+    #[arg(long, value_name = "MS", conflicts_with_all = ["deliver_at_ms", "idempotency_key", "file"], value_parser = units::milliseconds(units::ANY))]
     pub delay_ms: Option<u64>,
     /// Hide the record until this time, in milliseconds since the Unix epoch
     #[arg(long, value_name = "MS")]
@@ -298,7 +299,7 @@ pub struct Read {
     #[arg(long)]
     pub values: bool,
     /// Consistency level: strong, causal, bounded(5s), or eventual, which needs no majority
-    #[arg(long, value_name = "LEVEL", default_value = "strong")]
+    #[arg(long, value_name = "LEVEL", default_value = "strong", value_parser = units::read_level)]
     pub read: types::contract::Read,
     /// Continue at this consumer group's offsets, and commit them; `stream reset` sets them
     #[arg(long, value_name = "NAME", conflicts_with_all = ["from", "partition", "read"], value_parser = NonEmptyStringValueParser::new())]
@@ -326,10 +327,10 @@ pub struct Fields {
     #[arg(long, value_name = "NAME,NAME", value_delimiter = ',')]
     groups: Option<Vec<String>>,
     /// With delete: least age of a record at its removal, in seconds [default: 604800]
-    #[arg(long, value_name = "S")]
+    #[arg(long, value_name = "S", value_parser = units::seconds(units::ANY))]
     retention_s: Option<u64>,
     /// With delete: size of a partition beyond which its oldest segments are removed
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = units::bytes(units::ANY))]
     retention_bytes: Option<u64>,
     /// Replicas that have an acknowledged record on disk [default: the keyspace's, at least quorum]
     #[arg(long, value_name = "WORD", value_parser = ["quorum", "all"])]
@@ -341,7 +342,7 @@ pub struct Fields {
     #[arg(long, value_name = "WORD", value_parser = ["producer", "append"])]
     timestamps: Option<String>,
     /// Largest batch of records, 1 KiB to 4 MiB [default: 1048588]
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = units::bytes(units::ANY))]
     batch_bytes_max: Option<u64>,
     /// Deliveries to a group after which a record moves to --dead-letter
     #[arg(long, value_name = "N")]
@@ -350,13 +351,13 @@ pub struct Fields {
     #[arg(long, value_name = "STREAM")]
     dead_letter: Option<String>,
     /// With compact: time for which tombstones stay readable, in seconds [default: 86400]
-    #[arg(long, value_name = "S")]
+    #[arg(long, value_name = "S", value_parser = units::seconds(units::ANY))]
     tombstone_retention_s: Option<u64>,
     /// Size at which a segment is closed; retention and compaction work on closed segments [default: 134217728]
-    #[arg(long, value_name = "BYTES")]
+    #[arg(long, value_name = "BYTES", value_parser = units::bytes(units::ANY))]
     segment_bytes: Option<u64>,
     /// Age at which a segment is closed, in seconds [default: an eighth of the retention, at most a day]
-    #[arg(long, value_name = "S")]
+    #[arg(long, value_name = "S", value_parser = units::seconds(units::ANY))]
     segment_s: Option<u64>,
     /// Leave a field without a value; may be repeated
     #[arg(long, value_name = "FIELD", value_parser = ["groups", "retention-s", "retention-bytes", "ack", "attempts-max", "dead-letter", "segment-s"])]

@@ -33,6 +33,26 @@ fn every_flag_and_command_is_documented() {
 }
 
 #[test]
+fn every_duration_and_size_takes_a_unit() {
+    fn check(command: &clap::Command) {
+        for argument in command.get_arguments().filter(|argument| argument.get_id() != "deliver_at_ms") {
+            let (text, expected) = match argument.get_value_names().map(|names| names[0].as_str()) {
+                Some("MS") => ("1.5m", 90_000),
+                Some("S" | "SECONDS") => ("1.5m", 90),
+                Some("BYTES") => ("2KiB", 2_048),
+                _ => continue,
+            };
+            let alone = clap::Arg::new("value").value_parser(argument.get_value_parser().clone());
+            let parsed = clap::Command::new("test").arg(alone).try_get_matches_from(["test", text]);
+            let value = parsed.ok().and_then(|parsed| parsed.get_one::<u64>("value").copied());
+            assert_eq!(value, Some(expected), "{} {}", command.get_name(), argument.get_id());
+        }
+        command.get_subcommands().for_each(check);
+    }
+    check(&Cli::command());
+}
+
+#[test]
 fn sensible_lines_are_accepted() {
     for line in [
         "quorate dev",
@@ -49,6 +69,8 @@ fn sensible_lines_are_accepted() {
         "quorate bench failover --kills 3",
         "quorate check - --checker serializable --checker strict-serializable --svg f.svg",
         "quorate check --list",
+        "quorate chaos run all --minutes 90s",
+        "quorate get k --read bounded(1m)",
         "quorate completions zsh",
         "quorate explain NO_QUORUM",
     ] {
@@ -71,6 +93,10 @@ fn contradictory_lines_are_refused() {
         "quorate dev --nodes 100",
         "quorate dev --http-port 65400",
         "quorate get k --timeout-ms 0",
+        "quorate get k --timeout-ms 2h",
+        "quorate get k --timeout-ms 1.000",
+        "quorate get k --read bounded(5)",
+        "quorate stream create s --retention-s 1500ms",
         "quorate bench --clients 0",
         "quorate server --member 0:localhost:1",
         "quorate server --member 0=localhost",

@@ -9,6 +9,7 @@ use super::{
     Connection, ReadOptions,
     data::{Change, KeyArg},
     provisional::{Amount, NamedCounter, NamedReservation, RESERVATION_HELP},
+    units,
 };
 
 /// `quorate value`.
@@ -265,7 +266,7 @@ pub struct Set {
     #[arg(long, value_name = "CONTEXT")]
     pub context: Option<String>,
     /// Delete the key after this time, unless it is written again
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=LEASE_TTL_MS_MAX))]
+    #[arg(long, value_name = "MS", value_parser = units::milliseconds(1..=LEASE_TTL_MS_MAX))]
     pub ttl_ms: Option<u64>,
     /// Options of the change.
     #[command(flatten)]
@@ -279,7 +280,7 @@ pub struct Expire {
     #[command(flatten)]
     pub key: KeyArg,
     /// The time, in milliseconds from now
-    #[arg(value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=LEASE_TTL_MS_MAX))]
+    #[arg(value_name = "MS", value_parser = units::milliseconds(1..=LEASE_TTL_MS_MAX))]
     pub ttl_ms: u64,
     /// Options of the change.
     #[command(flatten)]

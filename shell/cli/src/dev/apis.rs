@@ -53,6 +53,7 @@ fn kafka(settings: &[String]) -> Result<KafkaDoor, String> {
         let (key, value) = setting.split_once('=').ok_or_else(|| format!("`{setting}` is not KEY=VALUE"))?;
         text += &format!("{key} = {}\n", value.parse().unwrap_or_else(|_| Value::from(value)));
     }
+    let text = spelling::with_numbers(&text).map_err(|error| format!("{}: {}", error.key, error.error))?;
     let reason = |error: toml::de::Error| error.message().to_owned();
     let mut table: Table = text.parse().map_err(reason)?;
     if table.contains_key("listen") {
