@@ -25,7 +25,7 @@ use crate::{
     },
     client::Call,
     failure::{Exit, Failure},
-    output::{say, verbatim, verbatim_items},
+    output::{escaped, say, tell, verbatim, verbatim_items},
     provisional::notices,
     tree::keys::readable,
 };
@@ -177,7 +177,7 @@ pub async fn get(args: Get, json: bool) -> Result<(), Failure> {
         print_value(answer.body())?;
     }
     if args.receipt {
-        eprintln!("{}", receipt_lines(&answer));
+        tell!("{}", receipt_lines(&answer));
     }
     Ok(())
 }
@@ -204,7 +204,7 @@ pub async fn list(args: List, json: bool) -> Result<(), Failure> {
         left -= (page.items.len() as u64).min(left);
         if json {
             for item in verbatim_items(&page, "items") {
-                write!(out, "{}{item}", if count == 0 { opening } else { "," })?;
+                write!(out, "{}{}", if count == 0 { opening } else { "," }, escaped(&item.to_string()))?;
                 count += 1;
             }
         } else {
@@ -224,9 +224,10 @@ pub async fn list(args: List, json: bool) -> Result<(), Failure> {
     if json {
         writeln!(
             out,
-            "{}],\"count\":{count},\"complete\":{},\"receipt\":{receipt}}}",
+            "{}],\"count\":{count},\"complete\":{},\"receipt\":{}}}",
             if count == 0 { opening } else { "" },
             cursor.is_none(),
+            escaped(&receipt.to_string()),
         )?;
     }
     out.flush()?;
@@ -381,7 +382,7 @@ fn print_value(value: &[u8]) -> io::Result<()> {
         out.write_all(b"\n")?;
     }
     if !plain {
-        eprintln!("(not text: shown escaped; redirect or use --output for the bytes)");
+        tell!("(not text: shown escaped; redirect or use --output for the bytes)");
     }
     out.flush()
 }

@@ -46,7 +46,7 @@ pub async fn run(args: Conflicts, json: bool) -> Result<(), Failure> {
 
 fn line(item: &Conflict) -> String {
     let Conflict { key, part, value, value_bytes, origin, by, .. } = item;
-    let part = part.as_ref().map(|part| format!("  {part}")).unwrap_or_default();
+    let part = part.as_ref().map(|part| format!("  {}", spelling::printable(part))).unwrap_or_default();
     let text = String::from_utf8_lossy(value).escape_debug().to_string();
     let shown: String = text.chars().take(SHOWN_MAX).collect();
     let is_cut = shown.len() < text.len() || value.len() as u64 != *value_bytes;

@@ -6,6 +6,8 @@ use anstyle::AnsiColor;
 use quorate::Applied;
 use serde::Serialize;
 
+use crate::output::{escaped, tell};
+
 /// The exit codes, as documented in `docs/reference/cli.md`. Success is 0; clap exits with 2 for
 /// usage errors by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +84,7 @@ impl Failure {
             // As with `| head`: the reader of the output has seen enough.
         } else if json {
             let body = serde_json::json!({ "error": self });
-            eprintln!("{body}");
+            tell!("{body}");
         } else if self.exit == Exit::Provisional {
             note(&self.message, self.next_step.as_deref());
         } else {
@@ -99,9 +101,9 @@ pub fn note(message: &str, next_step: Option<&str>) {
 
 fn labelled(colour: AnsiColor, label: &str, message: &str, next_step: Option<&str>) {
     let style = colour.on_default().bold();
-    anstream::eprintln!("{style}{label}{style:#}: {message}");
+    anstream::eprintln!("{style}{label}{style:#}: {}", escaped(message));
     if let Some(step) = next_step {
-        anstream::eprintln!("  next: {step}");
+        tell!("  next: {step}");
     }
 }
 

@@ -6,6 +6,8 @@ use std::{
     path::Path,
 };
 
+use spelling::printable;
+
 use crate::{
     args::{KafkaCommand, KafkaUserCommand},
     client::{Call, CallError},
@@ -26,21 +28,21 @@ pub async fn run(KafkaCommand::User(command): KafkaCommand, json: bool) -> Resul
             let password = password(password_file.as_deref())?;
             match connection.client()?.set_kafka_user(&name, &password).send().await? {
                 answer if json => say!("{}", answer.json()),
-                answer if answer.existed => say!("replaced the password of user {name}"),
-                _ => say!("added user {name}"),
+                answer if answer.existed => say!("replaced the password of user {}", printable(&name)),
+                _ => say!("added user {}", printable(&name)),
             }
         }
         KafkaUserCommand::Remove { name, connection } => {
             match connection.client()?.remove_kafka_user(&name).send().await? {
                 answer if json => say!("{}", answer.json()),
-                answer if answer.existed => say!("removed user {name}"),
-                _ => say!("user {name} does not exist"),
+                answer if answer.existed => say!("removed user {}", printable(&name)),
+                _ => say!("user {} does not exist", printable(&name)),
             }
         }
         KafkaUserCommand::List { connection } => {
             match connection.client()?.kafka_users().send().await.map_err(CallError::with_outcome)? {
                 answer if json => say!("{}", answer.json()),
-                answer => answer.users.iter().for_each(|user| say!("{}", user.name)),
+                answer => answer.users.iter().for_each(|user| say!("{}", printable(&user.name))),
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    io::{self, IsTerminal},
+    io::{self, IsTerminal, Write},
     path::Path,
 };
 
@@ -195,7 +195,11 @@ pub fn confirm(kind: &str, name: &str, content: &str) -> Result<(), Failure> {
             format!("deleting {kind} {name:?} with all its {content} must be confirmed; nothing was changed");
         return Err(Failure::usage(message).next("add --yes to confirm it"));
     }
-    eprint!("This permanently deletes {kind} {name} with all its {content}. Type its name to continue: ");
+    let shown = spelling::printable(name);
+    write!(
+        io::stderr(),
+        "This permanently deletes {kind} {shown} with all its {content}. Type its name to continue: "
+    )?;
     let mut typed = String::new();
     io::stdin()
         .read_line(&mut typed)

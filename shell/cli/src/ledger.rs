@@ -3,6 +3,7 @@
 use comfy_table::{Table, presets};
 use quorate::{Response, api::ledger::Ledger, wire::Endpoint};
 use serde_json::{Value, json};
+use spelling::printable;
 
 use crate::{
     args::Connection,
@@ -58,10 +59,15 @@ fn table(nodes: &[(Endpoint, Response<Ledger>)]) -> Table {
     for (_, ledger) in nodes {
         for client in &ledger.clients {
             let most = client.most_repeated.first().map(|most| {
-                format!("{} ({} times in {:.1} s)", most.read, most.times, most.in_ms as f64 / 1_000.0)
+                format!(
+                    "{} ({} times in {:.1} s)",
+                    printable(&most.read),
+                    most.times,
+                    most.in_ms as f64 / 1_000.0
+                )
             });
             table.add_row([
-                client.client.clone(),
+                printable(&client.client).into_owned(),
                 ledger.node.to_string(),
                 client.reads.to_string(),
                 client.repeated_reads.to_string(),

@@ -27,7 +27,7 @@ use crate::{
     args::{Campaign, Connection, ElectionCommand, Lock, LockedCommand, Observe, Proclaim, Resign, bytes_of},
     client::{Call, beginning_at},
     failure::{Exit, Failure},
-    output::say,
+    output::{say, tell},
 };
 
 /// Number of keep-alives in one time to live of the lease.
@@ -103,7 +103,7 @@ async fn run(
     if let Err(error) = keyspace.revoke_lease(id).repeatable().send().await
         && error.code() != Some("LEASE_NOT_FOUND")
     {
-        eprintln!("the lock was not released, and is held until its lease ends: {error}");
+        tell!("the lock was not released, and is held until its lease ends: {error}");
     }
     std::process::exit(done?);
 }
@@ -210,7 +210,7 @@ async fn watch_command(
             () = until_lost(&mut lost) => break,
         }
     }
-    eprintln!("the lock is lost: its lease has ended, or may have; ending the command");
+    tell!("the lock is lost: its lease has ended, or may have; ending the command");
     send(&child, Signal::TERM);
     let grace = Duration::from_millis(running.grace_ms);
     let status = match tokio::time::timeout(grace, child.wait()).await {

@@ -3,6 +3,9 @@
 //! Results go to standard output, everything else to standard error. Exit codes are in
 //! [`failure::Exit`] and documented in `docs/reference/cli.md`.
 
+// These macros would pass on control characters; `output` has their replacements.
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
 mod args;
 mod backup;
 mod bench;
@@ -76,10 +79,19 @@ fn main() -> ExitCode {
 fn not_parsed(error: &clap::Error) -> ExitCode {
     let json =
         std::env::args_os().take_while(|argument| argument != "--").any(|argument| argument == "--json");
-    if !error.use_stderr() || !json {
+    let text = error.render().to_string();
+    // clap quotes arguments and variables unchanged, among its own colours.
+    let variables = std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"QUORATE_"));
+    let mut words = std::env::args_os().chain(variables.map(|(_, value)| value));
+    let is_plain = words.all(|word| !word.to_string_lossy().contains(char::is_control));
+    if error.use_stderr() && (json || !is_plain) {
+        return Failure::usage(first_paragraph(&text)).next("see --help").report(json);
+    }
+    if is_plain {
         error.exit();
     }
-    Failure::usage(first_paragraph(&error.render().to_string())).next("see --help").report(true)
+    output::say!("{}", text.trim_end());
+    ExitCode::SUCCESS
 }
 
 /// Returns the first paragraph of a message on one line. The paragraph may name several arguments, each on a line

@@ -1,6 +1,10 @@
 //! Printing to standard output, whose reader may have closed it, and the formats that commands share.
+//!
+//! Guarantee: [`say!`] and [`tell!`] print no control character except line feeds and tabs. A caller escapes those two
+//! in users' text, where they could forge a line or a column.
 
 use std::{
+    borrow::Cow,
     fmt::Arguments,
     io::{ErrorKind, Write},
     sync::atomic::{AtomicBool, Ordering},
@@ -12,14 +16,41 @@ use serde_json::{Value, json};
 
 static IS_INCOMPLETE: AtomicBool = AtomicBool::new(false);
 
-/// Prints a line, with colours only on a terminal. A closed pipe (`| head`) is not a failure: a cluster started by
-/// `quorate dev` must not end because its events are no longer read.
+/// Escapes the control characters that a terminal obeys. The escapes are those of JSON, which allows DEL and the C1
+/// controls in its strings, so a JSON document keeps its meaning.
+pub fn escaped(text: &str) -> Cow<'_, str> {
+    let is_obeyed = |char: char| char.is_control() && !matches!(char, '\n' | '\t');
+    if !text.contains(is_obeyed) {
+        return Cow::Borrowed(text);
+    }
+    let mut escaped = String::with_capacity(text.len());
+    for char in text.chars() {
+        match is_obeyed(char) {
+            true => escaped += &format!("\\u{:04x}", u32::from(char)),
+            false => escaped.push(char),
+        }
+    }
+    Cow::Owned(escaped)
+}
+
+/// Prints a line to standard output.
 pub fn line(text: Arguments<'_>) {
+    coloured_line(&escaped(&text.to_string()));
+}
+
+/// Prints a line to standard error, whose failure cannot be reported.
+pub fn error_line(text: Arguments<'_>) {
+    let _ = writeln!(std::io::stderr().lock(), "{}", escaped(&text.to_string()));
+}
+
+/// Prints a line whose users' text is escaped already, with colours only on a terminal. A closed pipe (`| head`) is not
+/// a failure: a cluster started by `quorate dev` must not end because its events are no longer read.
+pub fn coloured_line(text: &str) {
     let mut out = anstream::stdout().lock();
     match writeln!(out, "{text}").and_then(|()| out.flush()) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
             IS_INCOMPLETE.store(true, Ordering::Relaxed);
-            eprintln!("cannot write to standard output: {error}");
+            error_line(format_args!("cannot write to standard output: {error}"));
         }
         _ => {}
     }
@@ -37,7 +68,14 @@ macro_rules! say {
     };
 }
 
-pub(crate) use say;
+/// Works like `eprintln!`, but prints through [`error_line`].
+macro_rules! tell {
+    ($($text:tt)*) => {
+        crate::output::error_line(format_args!($($text)*))
+    };
+}
+
+pub(crate) use {say, tell};
 
 /// A field of a response as the node sent it, so that `--json` shows the fields of any release.
 pub fn verbatim<T>(response: &Response<T>, field: &str) -> Value {

@@ -21,7 +21,7 @@ use crate::{
     client::Call,
     commands,
     failure::{Exit, Failure},
-    output::{say, verbatim, with_attempts},
+    output::{say, tell, verbatim, with_attempts},
     provisional::{notices, reservations},
     tree::keys::readable,
 };
@@ -204,14 +204,14 @@ async fn show(
         })?;
         lines.iter().for_each(|line| say!("{line}"));
         if let Some(context) = &answer.part.context {
-            eprintln!("context {context}");
+            tell!("context {context}");
         }
     }
     if !json {
         notices::after_reads([&answer.receipt]);
     }
     if args.receipt {
-        eprintln!("{:#}", verbatim(&answer, "receipt"));
+        tell!("{:#}", verbatim(&answer, "receipt"));
     }
     match missing {
         Some(what) => Err(Failure::new(Exit::NotFound, format!("{} has no such {what}", readable(key)))

@@ -15,7 +15,7 @@ use crate::{
     client::CallError,
     commands,
     failure::{Failure, note},
-    output::{say, verbatim, with_attempts},
+    output::{escaped, say, verbatim, with_attempts},
     provisional::notices,
     tree::keys::readable,
 };
@@ -73,7 +73,7 @@ pub async fn run(args: Watch, json: bool) -> Result<(), Failure> {
 fn print(data: &Value, json: bool) -> io::Result<()> {
     let mut out = anstream::stdout().lock();
     if json {
-        writeln!(out, "{data}")?;
+        writeln!(out, "{}", escaped(&data.to_string()))?;
         return out.flush();
     }
     let change = Change::deserialize(data)?;

@@ -17,7 +17,11 @@ use serde_json::json;
 use types::{Contract, contract::Replication};
 
 use crate::{
-    args::Backup, client::Call, failure::Failure, output::say, streams::OmittedStreams,
+    args::Backup,
+    client::Call,
+    failure::Failure,
+    output::{say, tell},
+    streams::OmittedStreams,
     tree::progress::Progress,
 };
 use output::Output;
@@ -98,7 +102,7 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
     }
     if args.file.as_os_str() == "-" {
         if json && !omitted.is_empty() {
-            eprintln!("{}", json!({"streams_omitted": omitted}));
+            tell!("{}", json!({"streams_omitted": omitted}));
         }
         return Ok(());
     }

@@ -1,7 +1,7 @@
 //! Output of a backup: standard output, or a file that gets its final name once it is complete.
 
 use std::{
-    io::{self, Seek, SeekFrom, Write},
+    io::{self, IsTerminal, Seek, SeekFrom, Write},
     path::{Path, PathBuf},
 };
 
@@ -38,6 +38,10 @@ impl Output {
             _ => Path::new("."),
         };
         let is_stdout = path.as_os_str() == "-";
+        if is_stdout && io::stdout().is_terminal() {
+            return Err(Failure::usage("a backup is binary, and standard output is a terminal")
+                .next("name a file, or redirect the output"));
+        }
         // Readable only by its owner, since it may contain secrets.
         let file = (!is_stdout).then(|| NamedTempFile::new_in(directory)).transpose();
         let file = file.map_err(|error| unwritable(path, &error))?;

@@ -11,7 +11,12 @@ use super::{
     check::{self, Input},
     target::Target,
 };
-use crate::{args::Restore, failure::Failure, output::say, tree::progress::Progress};
+use crate::{
+    args::Restore,
+    failure::Failure,
+    output::{say, tell},
+    tree::progress::Progress,
+};
 
 /// Sections of rows that are sent concurrently, since their order is irrelevant.
 const AT_ONCE: usize = 8;
@@ -94,7 +99,7 @@ pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
             json!({"event": "restored", "keyspaces": names, "keys": keys, "notes": notes, "seconds": seconds})
         );
     } else {
-        notes.iter().for_each(|note| eprintln!("{note}"));
+        notes.iter().for_each(|note| tell!("{note}"));
         say!("restored {keyspaces} keyspaces with {keys} keys in {seconds:.1} s");
     }
     Ok(())

@@ -4,6 +4,7 @@ use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 use anstyle::{AnsiColor, Style};
 use serde_json::json;
+use spelling::printable;
 
 /// Result of a node's process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,7 +119,7 @@ impl Event {
                     None => format!("it stays down; to start it: {}", self.command()),
                 };
                 let words = ended.last_words.as_deref().unwrap_or_default();
-                let words: String = words.lines().map(|line| format!("\n    {line}")).collect();
+                let words: String = words.lines().map(|line| format!("\n    {}", printable(line))).collect();
                 Some(format!("node {node} {RED}died{RED:#}: {}{pid}; {then}{words}", ended.how()))
             }
             EventKind::GaveUp { failures } => Some(format!(
@@ -135,7 +136,7 @@ impl Event {
 impl Event {
     /// The command that starts the node manually.
     fn command(&self) -> String {
-        format!("quorate server --config {}", self.config.display())
+        format!("quorate server --config {}", printable(&self.config.to_string_lossy()))
     }
 }
 

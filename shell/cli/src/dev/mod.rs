@@ -21,7 +21,11 @@ use std::collections::BTreeSet;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::{args::Dev, failure::Failure, output::say};
+use crate::{
+    args::Dev,
+    failure::Failure,
+    output::{coloured_line, say},
+};
 
 /// Runs `quorate dev` until it is stopped.
 ///
@@ -88,7 +92,7 @@ fn show(event: &Event, json: bool) {
     if json {
         say!("{}", event.json());
     } else if let Some(line) = event.line() {
-        say!("{line}");
+        coloured_line(&line);
     }
 }
 

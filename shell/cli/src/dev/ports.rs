@@ -9,6 +9,7 @@ use std::{
 use crate::{
     args::{DEV_NODES_MAX, ETCD_PORT_OFFSET, KAFKA_PORT_OFFSET, PEER_PORT_OFFSET, REDIS_PORT_OFFSET},
     failure::Failure,
+    output::tell,
 };
 
 /// Time to wait for the end of nodes from an earlier start.
@@ -68,7 +69,7 @@ impl Ports {
             if Instant::now() >= until {
                 let without_kafka = Ports { has_kafka: false, ..self };
                 if without_kafka.free(nodes).is_ok() {
-                    eprintln!(
+                    tell!(
                         "warning: port {} is in use, so the Kafka API is off; free it, or change --http-port",
                         address.port()
                     );

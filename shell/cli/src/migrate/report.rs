@@ -9,7 +9,7 @@ use std::{
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use serde_json::{Value, json};
 
-use crate::output::say;
+use crate::output::{say, tell};
 
 /// Counts the keys and changes done, and shows the progress as a bar or as JSON events.
 pub struct Report {
@@ -68,7 +68,7 @@ impl Report {
         if self.json {
             say!("{event}");
         } else {
-            self.bar.suspend(|| eprintln!("{words}"));
+            self.bar.suspend(|| tell!("{words}"));
         }
     }
 

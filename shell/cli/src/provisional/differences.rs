@@ -7,7 +7,7 @@ use super::{Context, notices, words};
 use crate::{
     args::provisional::{DifferencesArgs, DifferencesCommand},
     failure::{Failure, note},
-    output::{document, full_receipt, say},
+    output::{document, full_receipt, say, tell},
     tree::keys::readable,
 };
 
@@ -54,10 +54,10 @@ async fn list(context: &Context) -> Result<(), Failure> {
         note(&format!("the list may be old: node {node} is {}", notices::of_degraded(degraded)), None);
     }
     if all.held > 0 {
-        eprintln!("  next: decide a held write with {}", context.command("provisional apply|refuse ID"));
+        tell!("  next: decide a held write with {}", context.command("provisional apply|refuse ID"));
     }
     if all.total > all.held {
-        eprintln!(
+        tell!(
             "  next: reverse or accept an outcome with {}",
             context.command("differences undo|acknowledge ID")
         );

@@ -20,7 +20,7 @@ use crate::{
     },
     client::connect,
     failure::{Exit, Failure, note},
-    output::{document, say},
+    output::{document, escaped, say, tell, with_fields},
     status,
     tree::keys::readable,
 };
@@ -46,7 +46,7 @@ async fn show(context: &Context, id: &str, wait: Option<Duration>) -> Result<(),
     let mut report = context.read(context.keyspace.outcome(id).await)?;
     if let Some(wait) = wait.filter(|_| !report.outcome.state.is_reconciled()) {
         if !context.json {
-            eprintln!("waiting while the write is {}", words::outcome(&report.outcome));
+            tell!("waiting while the write is {}", words::outcome(&report.outcome));
         }
         report = context.read(context.keyspace.wait_for_outcome(id, wait).await)?;
     }
@@ -144,13 +144,11 @@ async fn watch(context: &Context, after: Option<&str>, limit: Option<u64>) -> Re
     let mut outcomes = context.read(context.keyspace.outcomes(after).await)?;
     for _ in 0..limit.unwrap_or(u64::MAX) {
         let outcome = context.read(outcomes.next().await)?;
-        if context.json {
-            let mut line = json!(outcome);
-            line["cursor"] = outcomes.cursor().into();
-            writeln!(io::stdout(), "{line}")?;
-        } else {
-            writeln!(io::stdout(), "{}  {}", outcome.id, words::outcome(&outcome))?;
-        }
+        let line = match context.json {
+            true => with_fields(json!(outcome), [("cursor", outcomes.cursor().into())]).to_string(),
+            false => format!("{}  {}", outcome.id, words::outcome(&outcome)),
+        };
+        writeln!(io::stdout(), "{}", escaped(&line))?;
     }
     Ok(())
 }

@@ -18,7 +18,7 @@ use crate::{
     args::{Connection, DEV_HTTP_PORT, DEV_NODES_MAX, dev_endpoint},
     client::CallError,
     failure::{Exit, Failure},
-    output::{cell, readable_bytes, say},
+    output::{cell, coloured_line, readable_bytes, say},
     provisional::state,
 };
 use copies::Copies;
@@ -89,7 +89,7 @@ fn show_overview(overview: &Overview, json: bool) -> Result<(), Failure> {
     if json {
         say!("{}", overview.json());
     } else {
-        say!("{}", overview.table());
+        coloured_line(&overview.table().to_string());
     }
     let next = "NO_QUORUM is explained by `quorate explain NO_QUORUM`; look at the nodes that do not answer";
     match (overview.leader, overview.quorum) {

@@ -11,6 +11,7 @@ use quorate::{
     wire::Endpoint,
 };
 use serde_json::{Value, json};
+use spelling::printable;
 
 use super::{StatusResult, statuses, suspects};
 use crate::output::{cell, with_fields};
@@ -194,8 +195,8 @@ impl Overview {
             let numbers = row.status().map(|status| [status.term, status.commit_index, status.applied_index]);
             let numbers = numbers.unwrap_or_default().into_iter().chain([row.lag.entries, row.lag.ms]);
             let texts = row.identity().into_iter().chain([cell(role)]).chain(numbers.map(cell));
-            let mut cells: Vec<Cell> = texts.map(Cell::new).collect();
-            let mut verdict = Cell::new(row.verdict());
+            let mut cells: Vec<Cell> = texts.map(|text| Cell::new(printable(&text))).collect();
+            let mut verdict = Cell::new(printable(&row.verdict()));
             if colour {
                 verdict = verdict.fg(if row.is_healthy() { Color::Green } else { Color::Red });
             }

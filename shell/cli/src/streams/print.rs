@@ -15,7 +15,7 @@ use crate::{
 
 /// Prints the result of a command: the document with `--json`, otherwise the text.
 pub fn result(json: bool, document: &impl Serialize, text: String) {
-    say!("{}", if json { json_line(&output::document(document)) } else { text });
+    say!("{}", if json { output::document(document).to_string() } else { text });
 }
 
 pub fn table<const N: usize>(header: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
@@ -47,7 +47,7 @@ impl Format {
         for record in records {
             let value = record.value.as_deref();
             match self {
-                Format::Json => write!(out, "{}", json_line(&document(record)))?,
+                Format::Json => write!(out, "{}", output::escaped(&document(record).to_string()))?,
                 Format::Columns => {
                     write!(out, "{}\t{}", record.partition, record.offset)?;
                     for column in [record.key.as_deref().unwrap_or_default()].into_iter().chain(value) {
@@ -83,16 +83,4 @@ fn with_bytes(mut document: Value, fields: [(&str, Option<&[u8]>); 2]) -> Value 
         document[format!("{field}_base64")] = bytes.map(|bytes| BASE64_STANDARD.encode(bytes)).into();
     }
     document
-}
-
-/// JSON in which DEL and the C1 controls are escaped too. JSON allows them in strings, but terminals obey them.
-fn json_line(document: &Value) -> String {
-    let mut line = String::new();
-    for char in document.to_string().chars() {
-        match char.is_control() {
-            true => line += &format!("\\u{:04x}", u32::from(char)),
-            false => line.push(char),
-        }
-    }
-    line
 }

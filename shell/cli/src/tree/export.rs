@@ -23,7 +23,7 @@ use crate::{
     args::Export,
     client::{BulkKeyspace, Call},
     failure::{Failure, note},
-    output::say,
+    output::{say, tell},
     streams::OmittedStreams,
 };
 
@@ -80,8 +80,8 @@ pub async fn run(args: Export, json: bool) -> Result<(), Failure> {
         let (name, begin) =
             (&args.connection.keyspace, super::keys::readable(&crate::args::bytes_of(&args.prefix)));
         match begin.is_empty() {
-            true => eprintln!("the keyspace {name} has no keys"),
-            false => eprintln!("no key of the keyspace {name} begins with {begin}"),
+            true => tell!("the keyspace {name} has no keys"),
+            false => tell!("no key of the keyspace {name} begins with {begin}"),
         }
     }
     if json {

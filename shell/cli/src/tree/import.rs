@@ -37,7 +37,7 @@ use crate::{
     args::Import,
     client::{BulkKeyspace, CallError, pause},
     failure::Failure,
-    output::say,
+    output::{say, tell},
 };
 
 /// Largest value of a file, in bytes: a larger file is split into parts. The limit belongs to the layout of the
@@ -399,10 +399,10 @@ pub(super) fn refusal(done: &str, refused: &[RefusedPath], json: bool) -> Result
     }
     if !json {
         for RefusedPath { path, reason } in refused.iter().take(REFUSED_SHOWN_MAX) {
-            eprintln!("  not {done}: {}: {reason}", keys::readable(path));
+            tell!("  not {done}: {}: {reason}", keys::readable(path));
         }
         if refused.len() > REFUSED_SHOWN_MAX {
-            eprintln!("  and {} more; --json lists them all", refused.len() - REFUSED_SHOWN_MAX);
+            tell!("  and {} more; --json lists them all", refused.len() - REFUSED_SHOWN_MAX);
         }
     }
     let paths = if refused.len() == 1 { "path was" } else { "paths were" };

@@ -12,6 +12,8 @@ use std::{
 
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 
+use crate::output::tell;
+
 /// Interval between two progress lines without a terminal.
 const LINE_EVERY: Duration = Duration::from_secs(5);
 
@@ -84,7 +86,7 @@ impl Progress {
 
     /// Prints a text above the progress bar.
     pub fn say(&self, text: &str) {
-        self.bar.suspend(|| eprintln!("{text}"));
+        self.bar.suspend(|| tell!("{text}"));
     }
 
     /// Removes the bar.
@@ -100,7 +102,7 @@ impl Progress {
         if last.elapsed() >= LINE_EVERY {
             *last = Instant::now();
             let (paths, bytes) = (self.paths.load(Ordering::Relaxed), self.bytes.load(Ordering::Relaxed));
-            eprintln!("{}: {paths} {}, {}", self.doing, self.unit, HumanBytes(bytes));
+            tell!("{}: {paths} {}, {}", self.doing, self.unit, HumanBytes(bytes));
         }
     }
 }
