@@ -2,12 +2,12 @@
 
 use std::{
     fs::{self, File},
-    io::{self, BufReader},
+    io::{self, Read},
     path::Path,
     process::ExitCode,
 };
 
-use check::{AnyHistory, CheckResult, Checker, check_history_with, timeline};
+use check::{AnyHistory, CheckResult, Checker, check_history_with, json_lines::TEXT_BYTES_MAX, timeline};
 use serde_json::{Value, json};
 
 use crate::{args::Check, failure::Failure, output::say};
@@ -94,19 +94,23 @@ fn read(path: &Path) -> Result<AnyHistory, Failure> {
     let standard_input = path == Path::new("-");
     let name = if standard_input { "standard input".to_owned() } else { path.display().to_string() };
     let unusable = |reason: String| Failure::usage(format!("{name}: {reason}"));
-    let recorded = if standard_input {
-        AnyHistory::parse(io::stdin().lock())
-    } else {
-        let file = File::open(path).map_err(|error| unusable(error.to_string()))?;
-        AnyHistory::parse(BufReader::new(file))
-    };
-    let recorded = recorded.map_err(|error| {
+    let text = if standard_input { text_of(io::stdin().lock()) } else { File::open(path).and_then(text_of) };
+    let text = text.map_err(|error| unusable(error.to_string()))?;
+    let recorded = AnyHistory::parse(text.as_bytes()).map_err(|error| {
         unusable(error.to_string()).next("see docs/reference/history-format.md, or the example in --help")
     })?;
     match recorded.count() {
         0 => Err(unusable("the history has no events".to_owned())),
         _ => Ok(recorded),
     }
+}
+
+fn text_of(input: impl Read) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    if input.take(TEXT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)? > TEXT_BYTES_MAX {
+        return Err(io::Error::other(format!("the history is longer than {TEXT_BYTES_MAX} bytes; split it")));
+    }
+    spelling::decode(&bytes).map_err(io::Error::other)
 }
 
 /// The overall verdict: invalid if any verdict is, and valid only if all are.

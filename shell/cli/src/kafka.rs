@@ -2,7 +2,7 @@
 
 use std::{
     fs::File,
-    io::{self, BufRead, BufReader, IsTerminal, Read},
+    io::{self, IsTerminal, Read},
     path::Path,
 };
 
@@ -12,6 +12,7 @@ use crate::{
     args::{KafkaCommand, KafkaUserCommand},
     client::{Call, CallError},
     failure::Failure,
+    input,
     output::say,
 };
 
@@ -62,6 +63,6 @@ fn password(file: Option<&Path>) -> Result<String, Failure> {
 }
 
 fn first_line(input: impl Read) -> io::Result<String> {
-    let line = BufReader::new(input.take(LINE_BYTES_MAX)).lines().next().transpose()?;
-    line.filter(|line| !line.is_empty()).ok_or_else(|| io::Error::other("the first line is empty"))
+    let line = input::first_line(input, LINE_BYTES_MAX)?;
+    if line.is_empty() { Err(io::Error::other("the first line is empty")) } else { Ok(line) }
 }

@@ -18,6 +18,7 @@ mod defragment;
 mod dev;
 mod differing;
 mod failure;
+mod input;
 mod kafka;
 mod keyspaces;
 mod leases;

@@ -40,7 +40,7 @@ pub async fn run(args: Txn, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Reads a document from a file, or from standard input if the file is `-`.
+/// Reads a document from a file, or from standard input if the file is `-`, and returns it as UTF-8.
 ///
 /// # Errors
 /// If the document cannot be read, or is larger than a node accepts.
@@ -56,5 +56,8 @@ pub fn read_document(file: &Path) -> Result<Bytes, Failure> {
         let message = format!("the document is larger than {DOCUMENT_BYTES_MAX} bytes; nothing was sent");
         return Err(Failure::error(message).next("split it into several"));
     }
-    Ok(document.into())
+    let text = spelling::decode(&document).map_err(|error| {
+        Failure::error(format!("cannot read {}: {error}; nothing was sent", file.display()))
+    })?;
+    Ok(text.into())
 }

@@ -1,11 +1,12 @@
 //! TLS to servers whose certificates come from a given authority, with an optional client certificate.
 
-use std::{fmt, io, path::Path, sync::Arc};
+use std::{fmt, fs, io, path::Path, sync::Arc};
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use rustls::{ClientConfig, RootCertStore, crypto::ring};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject};
+use spelling::TextError;
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tonic::transport::{self, Channel, Endpoint};
@@ -44,7 +45,8 @@ impl Tls {
         let mut client = match identity {
             None => builder.with_no_client_auth(),
             Some((certificate, key)) => {
-                let private = PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(key, &error))?;
+                let private =
+                    PrivateKeyDer::from_pem_slice(&pem(key)?).map_err(|error| unusable(key, &error))?;
                 let shown = builder.with_client_auth_cert(certificates(certificate)?, private);
                 shown.map_err(|error| unusable(key, &error))?
             }
@@ -77,9 +79,19 @@ pub async fn open(endpoint: Endpoint, tls: Option<Tls>) -> Result<Channel, trans
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Failure> {
-    let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
-    let found: Vec<_> = read.map_err(|error| unusable(path, &error))?;
+    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem(path)?).collect();
+    let found = read.map_err(|error| unusable(path, &error))?;
     if found.is_empty() { Err(unusable(path, &"it has no certificate")) } else { Ok(found) }
+}
+
+fn pem(path: &Path) -> Result<Vec<u8>, Failure> {
+    let bytes = fs::read(path).map_err(|error| unusable(path, &error))?;
+    match spelling::decode(&bytes) {
+        Ok(text) => Ok(text.into_bytes()),
+        // The comments between the blocks may have any encoding.
+        Err(TextError::NotUtf8 { .. }) => Ok(bytes),
+        Err(error) => Err(unusable(path, &error)),
+    }
 }
 
 fn unusable(path: &Path, why: &dyn std::fmt::Display) -> Failure {

@@ -56,7 +56,7 @@ impl Layout {
         let dir = fs::canonicalize(dir).map_err(|error| unusable(dir, &error))?;
         let lock = lock(&dir)?;
         let path = dir.join("cluster.toml");
-        let file = match fs::read_to_string(&path) {
+        let file = match spelling::read_text(&path) {
             Ok(text) => read_cluster_file(&path, &text)?,
             Err(error) if error.kind() == io::ErrorKind::NotFound => create(&dir, &path, nodes)?,
             Err(error) => return Err(unusable(&path, &error)),

@@ -13,8 +13,6 @@ const BUFFER_BYTES: usize = 256 * 1024;
 const CHUNK_BYTES_MAX: usize = 512 * 1024;
 /// Size of a record batch's header, in bytes.
 const BATCH_HEADER_BYTES: usize = 61;
-const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
-const UTF16_MARKS: [&[u8]; 2] = [b"\xff\xfe", b"\xfe\xff"];
 
 /// A line that is not empty, without its line end.
 #[derive(Debug)]
@@ -26,6 +24,11 @@ pub struct Line {
 }
 
 impl Line {
+    /// Whether the line has a CR that did not count as a line end.
+    pub fn has_carriage_return(&self) -> bool {
+        self.key.iter().chain([&self.value]).any(|bytes| bytes.contains(&b'\r'))
+    }
+
     pub fn bytes(&self) -> usize {
         self.key.as_ref().map_or(0, Vec::len) + self.value.len()
     }
@@ -75,13 +78,7 @@ impl<R: Read> Chunks<R> {
             if raw.len() > limit {
                 return Err(format!("line {number} is longer than the stream's batch_bytes_max of {limit}"));
             }
-            let mut text = raw.strip_suffix(b"\r\n").or(raw.strip_suffix(b"\n")).unwrap_or(&raw);
-            if number == 1 {
-                if UTF16_MARKS.iter().any(|mark| text.starts_with(mark)) {
-                    return Err("the input is UTF-16, which `iconv -f UTF-16 -t UTF-8` converts".to_owned());
-                }
-                text = text.strip_prefix(UTF8_MARK).unwrap_or(text);
-            }
+            let text = raw.strip_suffix(b"\r\n").or(raw.strip_suffix(b"\n")).unwrap_or(&raw);
             if !text.is_empty() {
                 return self.split(number, text).map(Some);
             }
@@ -158,11 +155,9 @@ mod tests {
     }
 
     #[test]
-    fn endless_lines_and_utf16_are_refused() {
+    fn endless_lines_are_refused() {
         let mut endless = Chunks::new(b"a\n".chain(std::io::repeat(b'x')), splitting());
         assert_eq!(endless.next().unwrap().unwrap().len(), 1);
         assert!(endless.next().unwrap().unwrap_err().starts_with("line 2 is longer"));
-        let mut wide = Chunks::new(b"\xff\xfea\0\n\0".as_slice(), splitting());
-        assert!(wide.next().unwrap().unwrap_err().contains("UTF-16"));
     }
 }

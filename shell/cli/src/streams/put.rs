@@ -31,7 +31,8 @@ use super::{
 };
 use crate::{
     args::stream::Put,
-    failure::Failure,
+    failure::{Failure, note},
+    input,
     output::{full_receipt, readable_bytes},
     provisional::words::counted,
     tree::progress::Progress,
@@ -73,6 +74,8 @@ struct Tally {
     /// Records that an earlier attempt or command had appended.
     deduplicated: u64,
     next_line: u64,
+    /// The first line whose record has a CR.
+    line_with_cr: Option<u64>,
 }
 
 impl Producer<'_> {
@@ -124,16 +127,17 @@ impl Producer<'_> {
 
     async fn put_file(&self, path: &Path, json: bool) -> Result<(), Failure> {
         let started = Instant::now();
-        let chunks = self.open(path).await?;
+        let (file, splitting) = self.open(path).await?;
         let progress = Progress::counting("put", "records", None, json);
         let mut tally = Tally { next_line: self.args.from_line, ..Tally::default() };
-        let sent = self.send(chunks, &mut tally, &progress).await;
+        let sent = self.send(file, splitting, &mut tally, &progress).await;
         progress.finish();
-        let Tally { records, bytes, deduplicated, next_line } = tally;
+        let Tally { records, bytes, deduplicated, next_line, line_with_cr } = tally;
         let seconds = started.elapsed().as_secs_f64();
         let summary = json!({
             "event": "appended", "complete": sent.is_ok(), "records": records, "bytes": bytes, "seconds": seconds,
             "deduplicated": deduplicated, "next_line": next_line, "idempotency_key": self.idempotency_key,
+            "line_with_cr": line_with_cr,
         });
         let mut text =
             format!("appended {} ({}) in {seconds:.1} s", counted(records, "record"), readable_bytes(bytes));
@@ -141,6 +145,14 @@ impl Producer<'_> {
             text += &format!(", {deduplicated} of them in an earlier attempt");
         }
         print::result(json, &summary, text);
+        if let Some(line) = line_with_cr.filter(|_| !json) {
+            note(
+                &format!(
+                    "line {line} has a CR inside; the input's lines end with LF, so each CR stayed in its record"
+                ),
+                Some("if CR is meant to end lines too, convert the input with `tr '\\r' '\\n'`"),
+            );
+        }
         sent.map_err(|failure| {
             let resume = format!("continue with --from-line {next_line}");
             let step = match (self.repetition(&failure), &failure.next_step) {
@@ -152,7 +164,7 @@ impl Producer<'_> {
         })
     }
 
-    async fn open(&self, path: &Path) -> Result<Chunks<File>, Failure> {
+    async fn open(&self, path: &Path) -> Result<(File, ChunkSettings), Failure> {
         let file = match path.as_os_str() == "-" {
             true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
             false => File::open(path),
@@ -176,13 +188,14 @@ impl Producer<'_> {
                 + headers.sum::<usize>(),
             eager: self.args.idempotency_key.is_none() && !file.metadata()?.is_file(),
         };
-        Ok(Chunks::new(file, splitting))
+        Ok((file, splitting))
     }
 
     /// Appends the chunks. A signal ends the command between two appends, so that the tally is exact.
     async fn send(
         &self,
-        mut chunks: Chunks<File>,
+        file: File,
+        splitting: ChunkSettings,
         tally: &mut Tally,
         progress: &Progress,
     ) -> Result<(), Failure> {
@@ -190,7 +203,12 @@ impl Producer<'_> {
             (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
         let (sender, mut receiver) = mpsc::channel(1);
         // A plain thread is used, since the runtime waits for blocking tasks at shutdown, and the input may never end.
-        thread::Builder::new().spawn(move || chunks.try_for_each(|chunk| sender.blocking_send(chunk)))?;
+        thread::Builder::new().spawn(move || {
+            match input::record_lines(file, splitting.batch_bytes_max as u64 + 1) {
+                Ok(lines) => Chunks::new(lines, splitting).try_for_each(|chunk| sender.blocking_send(chunk)),
+                Err(error) => sender.blocking_send(Err(format!("line 1 cannot be read: {error}"))),
+            }
+        })?;
         // The user's key is hashed, so that a line number still fits after it, however long the key is.
         let prefix = xxh3_128(self.idempotency_key.as_bytes());
         loop {
@@ -215,6 +233,8 @@ impl Producer<'_> {
             tally.bytes += bytes;
             tally.deduplicated += if appended.receipt.deduplicated { count } else { 0 };
             tally.next_line = last.number + 1;
+            let with_cr = || lines.iter().find(|line| line.has_carriage_return()).map(|line| line.number);
+            tally.line_with_cr = tally.line_with_cr.or_else(with_cr);
             progress.add_paths(count);
             progress.add_bytes(bytes);
         }

@@ -23,7 +23,7 @@ pub enum AccessError {
     File {
         /// The file.
         path: String,
-        /// Error of the operating system.
+        /// Error of the operating system, or why the file is not text.
         reason: String,
     },
     /// A text is not the expected PEM.
@@ -57,7 +57,8 @@ impl Tls {
     /// # Errors
     /// If the PEM is invalid, or the two do not match.
     pub fn showing(self, certificate: &[u8], key: &[u8]) -> Result<Tls, AccessError> {
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(|_| AccessError::NotPem("a private key"))?;
+        let key = PrivateKeyDer::from_pem_slice(plain(key).as_bytes())
+            .map_err(|_| AccessError::NotPem("a private key"))?;
         let config = builder(&self.roots).with_client_auth_cert(certificates(certificate)?, key);
         Ok(Tls { config: config.map_err(|error| AccessError::Unusable(error.to_string()))?, ..self })
     }
@@ -67,9 +68,9 @@ impl Tls {
     /// # Errors
     /// If a file cannot be read or used.
     pub fn from_files(authority: &Path, shown: Option<(&Path, &Path)>) -> Result<Tls, AccessError> {
-        let tls = Tls::new(&read(authority)?)?;
+        let tls = Tls::new(read(authority)?.as_bytes())?;
         match shown {
-            Some((certificate, key)) => tls.showing(&read(certificate)?, &read(key)?),
+            Some((certificate, key)) => tls.showing(read(certificate)?.as_bytes(), read(key)?.as_bytes()),
             None => Ok(tls),
         }
     }
@@ -92,14 +93,28 @@ impl fmt::Debug for Tls {
     }
 }
 
-pub(super) fn read(path: &Path) -> Result<Vec<u8>, AccessError> {
-    let file = |error: std::io::Error| AccessError::File {
-        path: path.display().to_string(),
-        reason: error.to_string(),
+pub(super) fn read(path: &Path) -> Result<String, AccessError> {
+    let unusable = |reason| AccessError::File { path: path.display().to_string(), reason };
+    let text = plain(&fs::read(path).map_err(|error| unusable(error.to_string()))?);
+    if text.contains('\0') {
+        let reason = "it is binary, UTF-32, or UTF-16 without a byte order mark; save it as UTF-8 text";
+        return Err(unusable(reason.to_owned()));
+    }
+    Ok(text)
+}
+
+/// Decodes UTF-8, or UTF-16 with a byte order mark. The result has no marks, and its lines end with LF. Invalid bytes
+/// are replaced, since the comments in a PEM file may have any encoding.
+fn plain(bytes: &[u8]) -> String {
+    let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
+        String::from_utf16_lossy(&rest.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
     };
-    let bytes = fs::read(path).map_err(file)?;
-    // Some editors on Windows start a file with a byte order mark.
-    Ok(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).to_vec())
+    let text = match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        _ => String::from_utf8_lossy(bytes).into_owned(),
+    };
+    text.replace('\u{feff}', "").replace("\r\n", "\n").replace('\r', "\n")
 }
 
 fn builder(
@@ -112,6 +127,6 @@ fn builder(
 }
 
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, AccessError> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(plain(pem).as_bytes()).collect();
     found.ok().filter(|found| !found.is_empty()).ok_or(AccessError::NotPem("a certificate"))
 }

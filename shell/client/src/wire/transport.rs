@@ -131,8 +131,7 @@ impl Transport {
             None => Transport::new(),
         };
         let Some(token) = token else { return Ok(transport) };
-        let text = String::from_utf8(tls::read(token)?).map_err(|_| AccessError::NoToken)?;
-        transport.bearing(text.lines().next().unwrap_or_default().trim())
+        transport.bearing(tls::read(token)?.lines().next().unwrap_or_default().trim())
     }
 
     /// Begins a request with the common headers.

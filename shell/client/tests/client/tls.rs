@@ -63,6 +63,32 @@ async fn nodes_and_clients_know_each_other_by_their_certificates() {
     node.stop().await;
 }
 
+#[test]
+fn files_may_have_a_byte_order_mark_and_any_line_ending() {
+    let (directory, authority) = (tempfile::tempdir().unwrap(), Authority::new());
+    let alice = authority.issue("alice", NOW);
+    let token = "first\nsecond line\n".to_owned();
+    let texts = [authority.certificate.pem(), alice.certificate.pem(), alice.key.serialize_pem(), token];
+    let [ca, certificate, key, token] =
+        ["ca", "certificate", "key", "token"].map(|name| directory.path().join(name));
+    let encodings: [fn(&str) -> Vec<u8>; 3] = [
+        |text| text.into(),
+        |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        |text| text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+    ];
+    for (encode, ending) in
+        encodings.into_iter().flat_map(|encode| ["\n", "\r\n", "\r"].map(|end| (encode, end)))
+    {
+        for (path, text) in [&ca, &certificate, &key, &token].into_iter().zip(&texts) {
+            std::fs::write(path, encode(&format!("\u{feff}{}", text.replace('\n', ending)))).unwrap();
+        }
+        Transport::from_files(Some(&ca), Some((&certificate, &key)), Some(&token)).unwrap();
+    }
+    std::fs::write(&token, encodings[1]("first")).unwrap();
+    let error = Transport::from_files(None, None, Some(&token)).unwrap_err();
+    assert!(error.to_string().contains("UTF-16 without a byte order mark"), "{error}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_that_have_tokens_want_one() {
     let directory = tempfile::tempdir().unwrap();

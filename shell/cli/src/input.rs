@@ -1,0 +1,183 @@
+//! Input that is read while it arrives, in the encodings and with the line endings that editors save. Bytes that are
+//! not UTF-8 pass unchanged, since a record may have any bytes. Whole files go through [`spelling::decode`] instead.
+
+use std::{
+    collections::VecDeque,
+    io::{self, BufRead, BufReader, Cursor, Read},
+};
+
+use spelling::TextError;
+
+/// The byte order marks of UTF-8, UTF-32 and big-endian UTF-16. That of little-endian UTF-16 begins the second mark.
+const MARKS: [&[u8]; 4] = [b"\xef\xbb\xbf", b"\xff\xfe\0\0", b"\0\0\xfe\xff", b"\xfe\xff"];
+
+/// Reads the first line, of at most `bytes_max` bytes, without waiting for the end of the input.
+///
+/// # Errors
+/// If the input cannot be read, or the line is not text.
+pub fn first_line(input: impl Read, bytes_max: u64) -> io::Result<String> {
+    let mut line = Vec::new();
+    let lines = LineFeeds { input: without_mark(input)?, follows_cr: false };
+    BufReader::new(lines.take(bytes_max)).read_until(b'\n', &mut line)?;
+    spelling::decode(line.strip_suffix(b"\n").unwrap_or(&line)).map_err(invalid)
+}
+
+/// Returns the input with lines that end in LF or CRLF. CR alone ends lines only if the first `line_bytes_max` bytes
+/// have no LF. Otherwise such a CR is part of a record.
+///
+/// # Errors
+/// If the beginning cannot be read.
+pub fn record_lines<'a>(input: impl Read + 'a, line_bytes_max: u64) -> io::Result<Box<dyn Read + 'a>> {
+    let (mut input, mut first) = (BufReader::new(without_mark(input)?), Vec::new());
+    input.by_ref().take(line_bytes_max).read_until(b'\n', &mut first)?;
+    let has_cr_alone = first.contains(&b'\r') && !first.ends_with(b"\n");
+    let input = Cursor::new(first).chain(input);
+    Ok(if has_cr_alone { Box::new(LineFeeds { input, follows_cr: false }) } else { Box::new(input) })
+}
+
+/// Drops a byte order mark, and converts the UTF-16 that a mark announces to UTF-8.
+fn without_mark<'a>(mut input: impl Read + 'a) -> io::Result<Box<dyn Read + 'a>> {
+    let mut head = Vec::new();
+    while MARKS.iter().any(|mark| mark.len() > head.len() && mark.starts_with(&head))
+        && input.by_ref().take(1).read_to_end(&mut head)? == 1
+    {}
+    let after = |rest: &[u8]| Cursor::new(rest.to_vec()).chain(input);
+    Ok(match &head[..] {
+        [0xff, 0xfe, 0, 0] | [0, 0, 0xfe, 0xff] => return Err(invalid(TextError::Utf32)),
+        [0xff, 0xfe, rest @ ..] => Box::new(Utf16::new(after(rest), u16::from_le_bytes)),
+        [0xfe, 0xff, rest @ ..] => Box::new(Utf16::new(after(rest), u16::from_be_bytes)),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => Box::new(after(rest)),
+    })
+}
+
+fn invalid(error: TextError) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}
+
+/// A reader that converts UTF-16 to UTF-8.
+struct Utf16<R> {
+    input: BufReader<R>,
+    unit_of: fn([u8; 2]) -> u16,
+    converted: VecDeque<u8>,
+    /// Whether half a character follows the converted bytes.
+    is_damaged: bool,
+}
+
+impl<R: Read> Utf16<R> {
+    fn new(input: R, unit_of: fn([u8; 2]) -> u16) -> Utf16<R> {
+        Utf16 { input: BufReader::new(input), unit_of, converted: VecDeque::new(), is_damaged: false }
+    }
+
+    /// Converts one character. Returns false at the end of the input, or at damage.
+    fn convert(&mut self) -> io::Result<bool> {
+        if self.is_damaged || self.input.fill_buf()?.is_empty() {
+            return Ok(false);
+        }
+        let (mut failure, input, unit_of) = (None, &mut self.input, self.unit_of);
+        let units = std::iter::from_fn(|| {
+            let mut pair = [0; 2];
+            failure = input.read_exact(&mut pair).err();
+            failure.is_none().then(|| unit_of(pair))
+        });
+        let character = char::decode_utf16(units).next();
+        match (character, failure) {
+            (_, Some(error)) if error.kind() != io::ErrorKind::UnexpectedEof => return Err(error),
+            (Some(Ok(character)), _) => self.converted.extend(character.encode_utf8(&mut [0; 4]).bytes()),
+            _ => self.is_damaged = true,
+        }
+        Ok(!self.is_damaged)
+    }
+}
+
+impl<R: Read> Read for Utf16<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.converted.is_empty() {
+            // Only the first character may wait for input. No character has more than 4 bytes.
+            while self.convert()? && self.input.buffer().len() >= 4 {}
+        }
+        if self.converted.is_empty() && self.is_damaged {
+            return Err(invalid(TextError::DamagedUtf16));
+        }
+        self.converted.read(buffer)
+    }
+}
+
+/// A reader that turns CRLF and CR into LF.
+struct LineFeeds<R> {
+    input: R,
+    follows_cr: bool,
+}
+
+impl<R: Read> Read for LineFeeds<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        loop {
+            let (read, mut kept) = (self.input.read(buffer)?, 0);
+            for at in 0..read {
+                let byte = buffer[at];
+                if !(self.follows_cr && byte == b'\n') {
+                    buffer[kept] = if byte == b'\r' { b'\n' } else { byte };
+                    kept += 1;
+                }
+                self.follows_cr = byte == b'\r';
+            }
+            if kept > 0 || read == 0 {
+                return Ok(kept);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Reads input that arrives in two pieces. Returns the bytes before an error, and the error.
+    fn read(bytes: &[u8], split: usize) -> (Vec<u8>, Option<String>) {
+        let (first, second) = bytes.split_at(split % (bytes.len() + 1));
+        let mut output = Vec::new();
+        let read =
+            record_lines(first.chain(second), 1_024).and_then(|mut lines| lines.read_to_end(&mut output));
+        (output, read.err().map(|error| error.to_string()))
+    }
+
+    proptest! {
+        #[test]
+        fn every_spelling_has_the_same_lines(text in "[aü🦀\n]{0,20}", split: usize) {
+            for ending in ["\n", "\r"] {
+                let marked = format!("\u{feff}{}", text.replace('\n', ending));
+                let little = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+                let big = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
+                for bytes in [marked.as_bytes()[3..].to_vec(), marked.as_bytes().to_vec(), little, big] {
+                    prop_assert_eq!(read(&bytes, split), (text.as_bytes().to_vec(), None));
+                    prop_assert_eq!(first_line(&bytes[..], 100).unwrap(), text.lines().next().unwrap_or(""));
+                }
+            }
+        }
+
+        #[test]
+        fn no_result_depends_on_the_arrival_of_bytes(
+            mark in prop::sample::select(vec![&b""[..], b"\xff\xfe", b"\xfe\xff"]),
+            rest in prop::collection::vec(prop::sample::select(b"\0\r\na\xd8\xdc\xfe\xff".to_vec()), 0..20),
+            split: usize,
+        ) {
+            let bytes = [mark, &rest].concat();
+            prop_assert_eq!(read(&bytes, split), read(&bytes, 0));
+        }
+    }
+
+    #[test]
+    fn the_bytes_of_records_stay() {
+        let bytes = b"10%\r20%\r\n\xf6\0\r\xef\xbb\xbf\n";
+        assert_eq!(read(bytes, 0), (bytes.to_vec(), None));
+    }
+
+    #[test]
+    fn damage_is_reported_after_the_lines_before_it() {
+        let (before, error) = read(b"\xff\xfea\0\n\0b\0\n\0\x3e\xd8c\0", 0);
+        assert_eq!((&before[..], error), (&b"a\nb\n"[..], Some(TextError::DamagedUtf16.to_string())));
+        assert_eq!(read(b"\xff\xfe\0\0a\0\0\0", 0).1, Some(TextError::Utf32.to_string()));
+        assert!(first_line(&b"a\0b\0"[..], 100).unwrap_err().to_string().contains("UTF-16 without"));
+    }
+}
