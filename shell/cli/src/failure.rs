@@ -6,7 +6,10 @@ use anstyle::AnsiColor;
 use quorate::Applied;
 use serde::Serialize;
 
-use crate::output::{escaped, tell};
+use crate::{
+    args::IgnoredOption,
+    output::{escaped, tell},
+};
 
 /// The exit codes, as documented in `docs/reference/cli.md`. Success is 0; clap exits with 2 for
 /// usage errors by itself.
@@ -44,6 +47,9 @@ pub struct Failure {
     /// The next step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_step: Option<String>,
+    /// Options that had no effect on the command. As text, they were reported before the command ran.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ignored_options: Vec<IgnoredOption>,
     /// Whether the reader of standard output has closed it, so that no message is needed.
     #[serde(skip)]
     pub nobody_reads: bool,
@@ -68,6 +74,7 @@ impl Failure {
             applied: None,
             message: message.into(),
             next_step: None,
+            ignored_options: Vec::new(),
             nobody_reads: false,
         }
     }

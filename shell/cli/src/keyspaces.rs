@@ -346,6 +346,13 @@ pub async fn contracts(client: &Client, json: bool) -> Result<BTreeMap<String, C
 /// If the file is invalid, a field differs that never changes, or the cluster rejects a request.
 pub async fn apply(args: &Apply, json: bool) -> Result<(), Failure> {
     let file = ContractsFile { keyspaces: read_contracts(&args.file)? };
+    if let Some(only) = args.connection.named_keyspace()
+        && let Some(other) = file.keyspaces.keys().find(|name| *name != only)
+    {
+        let message =
+            format!("--keyspace names {only:?}, but the file has keyspace {other:?}; nothing was applied");
+        return Err(Failure::usage(message).next("omit --keyspace to apply the whole file"));
+    }
     let client = args.connection.client()?;
     let difference = Difference::of(&file, &client.keyspaces().send().await?.into_result())?;
     if json {

@@ -26,6 +26,7 @@ use tokio::{
 use crate::{
     args::{Campaign, Connection, ElectionCommand, Lock, LockedCommand, Observe, Proclaim, Resign, bytes_of},
     client::{Call, beginning_at},
+    commands,
     failure::{Exit, Failure},
     output::{say, tell},
 };
@@ -293,7 +294,8 @@ fn lost_while_waiting() -> Failure {
 async fn proclaim(args: &Proclaim, json: bool) -> Result<(), Failure> {
     let value = Some(args.value.clone());
     let request = locks::Proclaim { lease: args.lease, token: args.token, value, value_base64: None };
-    let answer = args.connection.keyspace()?.proclaim(bytes_of(&args.name), &request).send().await?;
+    let call = |keyspace: &Keyspace| keyspace.proclaim(bytes_of(&args.name), &request);
+    let answer = commands::write(&args.connection, &args.writing, None, call).await?;
     if json {
         say!("{}", answer.json());
     } else {

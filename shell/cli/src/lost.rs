@@ -24,6 +24,14 @@ pub async fn run(args: LostWrites, json: bool) -> Result<(), Failure> {
     let client = args.connection.client()?;
     let mut items = listed(&client).await?;
     if let Some(keyspace) = args.only.as_deref().or(args.connection.named_keyspace()) {
+        let is_named = |item: &LostItem| args.acknowledge.as_ref() == Some(&item.id);
+        if let Some((other, _)) = items.iter().find(|(item, _)| is_named(item) && item.keyspace != keyspace) {
+            let message = format!(
+                "{} belongs to keyspace {}, not {keyspace}; nothing was done",
+                other.id, other.keyspace
+            );
+            return Err(Failure::usage(message).next("check the ID, or name its keyspace"));
+        }
         items.retain(|(item, _)| item.keyspace == keyspace);
         // An empty list for a misspelled name would suggest that nothing was lost.
         if items.is_empty()

@@ -43,36 +43,55 @@ mod watch;
 
 use std::{pin::Pin, process::ExitCode};
 
-use args::{BenchCommand, Cli, Command};
-use clap::{CommandFactory, Parser};
+use args::{BenchCommand, Cli, Command, GivenOptions, IgnoredOption};
+use clap::{CommandFactory, FromArgMatches};
 use failure::Failure;
 
 fn main() -> ExitCode {
     let line = args::behind_command(&Cli::command(), std::env::args_os());
-    let cli = match Cli::try_parse_from(line) {
-        Ok(cli) => cli,
+    let parsed = Cli::command()
+        .try_get_matches_from(line)
+        .and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, GivenOptions::of(&matches))));
+    let (cli, given) = match parsed {
+        Ok(parsed) => parsed,
         Err(error) => return not_parsed(&error),
     };
     let json = cli.json;
-    if let Command::Check(args) = &cli.command {
-        return check::run(args, json);
-    }
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => return Failure::from(error).report(json),
+    let ignored_options = match given.ignored(&cli) {
+        Ok(ignored) => ignored,
+        Err(failure) => return failure.report(json),
     };
-    if let Command::Chaos(args) = cli.command {
-        return runtime.block_on(erased(chaos::run(args.command, json)));
+    for IgnoredOption { option, reason } in ignored_options.iter().filter(|_| !json) {
+        failure::note(&format!("{option} has no effect: {reason}"), None);
     }
-    match runtime.block_on(erased(run(cli))) {
-        Ok(()) if output::is_incomplete() => {
-            Failure::error("the command succeeded, and any change was applied, but its output is incomplete")
-                .next("free space for the output, and do not repeat a change")
-                .report(json)
+    // In JSON, standard error has one object, which a failure shares with the ignored options.
+    match execute(cli, &given) {
+        Ok(code) if json && !ignored_options.is_empty() => {
+            output::tell!("{}", serde_json::json!({ "ignored_options": ignored_options }));
+            code
         }
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.report(json),
+        Ok(code) => code,
+        Err(failure) => Failure { ignored_options, ..failure }.report(json),
     }
+}
+
+fn execute(cli: Cli, given: &GivenOptions) -> Result<ExitCode, Failure> {
+    let json = cli.json;
+    if let Command::Check(args) = &cli.command {
+        return Ok(check::run(args, json));
+    }
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    if let Command::Chaos(args) = cli.command {
+        return Ok(runtime.block_on(erased(chaos::run(args.command, json))));
+    }
+    runtime.block_on(erased(run(cli, given)))?;
+    if output::is_incomplete() {
+        return Err(Failure::error(
+            "the command succeeded, and any change was applied, but its output is incomplete",
+        )
+        .next("free space for the output, and do not repeat a change"));
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Reports a command line that clap could not parse: in clap's words, or as JSON if the caller asked for JSON. Help and
@@ -110,7 +129,7 @@ fn erased<'a, T>(command: impl Future<Output = T> + 'a) -> Pin<Box<dyn Future<Ou
     Box::pin(command)
 }
 
-async fn run(cli: Cli) -> Result<(), Failure> {
+async fn run(cli: Cli, given: &GivenOptions) -> Result<(), Failure> {
     let json = cli.json;
     match cli.command {
         Command::Dev(args) => erased(dev::run(args, json)).await,
@@ -138,7 +157,7 @@ async fn run(cli: Cli) -> Result<(), Failure> {
         Command::Value(args) => erased(value::run(args.command, json)).await,
         Command::Stream(args) => erased(streams::run(args.command, json)).await,
         Command::Import(args) => erased(tree::import::run(args, json)).await,
-        Command::Export(args) => erased(tree::export::run(args, json)).await,
+        Command::Export(args) => erased(tree::export::run(args, given, json)).await,
         Command::Backup(args) => erased(backup::run(args, json)).await,
         Command::Restore(args) => erased(backup::restore(args, json)).await,
         Command::Migrate(args) => erased(migrate::run(args, json)).await,
@@ -166,6 +185,8 @@ async fn run(cli: Cli) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+
     use super::*;
 
     fn error_of(line: &str) -> String {

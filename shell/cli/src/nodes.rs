@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Shortest time limit of a replacement: followers may lag, and registers are decided anew.
-const REPLACE_TIMEOUT: Duration = Duration::from_secs(30);
+pub const REPLACE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs `quorate node`.
 ///

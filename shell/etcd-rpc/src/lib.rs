@@ -18,5 +18,8 @@ pub mod v3electionpb {
     include!("generated/v3electionpb.rs");
 }
 
+/// Key of the metadata in which Quorate's response to `Status` names the keyspace that the API serves.
+pub const KEYSPACE_METADATA: &str = "quorate-keyspace";
+
 /// Every method: its path, and which sides stream (`unary`, `client_stream`, `server_stream`, `bidi_stream`).
 pub const METHODS: &[(&str, &str)] = include!("generated/methods.rs");

@@ -100,6 +100,9 @@ impl maintenance_server::Maintenance for Maintenance {
         response
             .metadata_mut()
             .insert(OWN_VERSION, AsciiMetadataValue::from_static(env!("CARGO_PKG_VERSION")));
+        if let Ok(keyspace) = self.door.keyspace().parse() {
+            response.metadata_mut().insert(etcd_rpc::KEYSPACE_METADATA, keyspace);
+        }
         Ok(response)
     }
 

@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use clap::Args;
+use clap::{Args, Command, FromArgMatches};
 use quorate::{
     AccessError, Client, Keyspace,
     wire::{Endpoint, Transport},
@@ -47,6 +47,18 @@ pub struct Connection {
 }
 
 impl Connection {
+    /// The connection that the environment describes, for a command that lacks these options.
+    ///
+    /// # Errors
+    /// If the variables contradict each other.
+    pub fn of_environment() -> Result<Connection, Failure> {
+        let matches = Connection::augment_args(Command::new("quorate")).try_get_matches_from(["quorate"]);
+        matches.and_then(|matches| Connection::from_arg_matches(&matches)).map_err(|_| {
+            Failure::usage("the environment describes no valid connection")
+                .next("set QUORATE_TLS_CERT only together with QUORATE_TLS_KEY and QUORATE_TLS_CA")
+        })
+    }
+
     /// The named endpoints, or those of `quorate dev`.
     ///
     /// # Errors

@@ -269,7 +269,8 @@ pub struct Export {
     #[arg(required_unless_present = "etcd_snapshot")]
     pub dir: Option<PathBuf>,
     /// Write this file instead of a directory: a snapshot of the whole keyspace at one revision, with its leases,
-    /// from which etcd can be restored. It is read from the nodes' etcd API
+    /// from which etcd can be restored. It is read from the nodes' etcd API, which must match --endpoints and
+    /// --keyspace if they are given
     #[arg(long, value_name = "FILE", conflicts_with_all = ["dir", "prefix", "force"])]
     pub etcd_snapshot: Option<PathBuf>,
     /// Connection to the etcd API, for --etcd-snapshot.

@@ -137,7 +137,9 @@ pub struct ListKeyspaces {
 
 /// `quorate apply`.
 #[derive(Clone, Debug, Args)]
-#[command(after_help = "\
+#[command(
+    mut_arg("keyspace", |keyspace| keyspace.default_value("").hide_default_value(true).help("Fail if the file names another keyspace")),
+    after_help = "\
 Examples:
   quorate apply contracts.toml --dry-run    only show what would change
   quorate apply contracts.toml

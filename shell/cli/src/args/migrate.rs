@@ -41,12 +41,15 @@ impl EtcdConnection {
         }
     }
 
+    /// Whether no endpoints were named.
+    pub fn is_default(&self) -> bool {
+        self.etcd_endpoints.iter().all(|text| text.trim().is_empty())
+    }
+
     /// The named endpoints, or those of `quorate dev`.
     pub fn endpoints(&self) -> Vec<String> {
-        let named: Vec<String> =
-            self.etcd_endpoints.iter().filter(|text| !text.trim().is_empty()).cloned().collect();
-        if !named.is_empty() {
-            return named;
+        if !self.is_default() {
+            return self.etcd_endpoints.iter().filter(|text| !text.trim().is_empty()).cloned().collect();
         }
         let first = DEV_HTTP_PORT + ETCD_PORT_OFFSET;
         (first..first + DEV_ENDPOINTS).map(|port| format!("127.0.0.1:{port}")).collect()

@@ -8,6 +8,7 @@ mod cluster;
 mod conflicts;
 mod connection;
 mod data;
+mod given;
 mod kafka;
 mod keyspace;
 mod leading;
@@ -38,6 +39,7 @@ pub use cluster::{
 pub use conflicts::Conflicts;
 pub use connection::{Connection, DEV_HTTP_PORT, dev_endpoint};
 pub use data::{Change, Delete, Export, Get, Import, List, Put, ReadOptions, WriteOptions};
+pub use given::{GivenOptions, IgnoredOption};
 pub use kafka::{KafkaArgs, KafkaCommand, KafkaUserCommand};
 pub use keyspace::{Alter, Apply, Create, DeleteKeyspace, KeyspaceArgs, KeyspaceCommand, NamedKeyspace};
 pub use leading::behind_command;

@@ -30,7 +30,7 @@ use parts::ShardCopier;
 pub use restore::run as restore;
 
 /// Time for which a shard may fail at every node before the backup is given up.
-const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A keyspace of the cluster.
 #[derive(Clone, Debug)]

@@ -4,6 +4,7 @@
 mod bulk;
 mod error;
 pub mod etcd;
+pub mod identity;
 pub mod tls;
 
 pub use bulk::BulkKeyspace;

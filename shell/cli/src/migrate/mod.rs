@@ -28,8 +28,11 @@ use self::{
     target::{SOURCE, TARGET, Target},
 };
 use crate::{
-    args::{Migrate, bytes_of},
-    client::etcd::{Etcd, failed},
+    args::{Connection, Migrate, bytes_of},
+    client::{
+        etcd::{Etcd, failed},
+        identity::{self, ExpectedData},
+    },
     failure::Failure,
 };
 
@@ -73,7 +76,11 @@ pub async fn run(args: Migrate, json: bool) -> Result<(), Failure> {
 /// Connects to etcd and to the keyspace, which must be empty unless the migration is resumed.
 async fn connect(args: &Migrate, keys: &Keys) -> Result<(Etcd, Etcd), Failure> {
     let source = Etcd::connect(&args.from_etcd, args.source_access(), SOURCE).await?;
-    let to = Etcd::connect(&args.to.endpoints(), args.to.access(), TARGET).await?;
+    // The default addresses are those of `quorate dev`, which need not be the cluster that QUORATE_ENDPOINTS names.
+    let named = args.to.is_default().then(Connection::of_environment).transpose()?;
+    let expected =
+        ExpectedData { cluster: named.as_ref().filter(|named| !named.is_default()), keyspace: None };
+    let to = identity::connect(&args.to, expected, TARGET).await?;
     if !args.resume {
         refuse_occupied(&to, keys).await?;
     }

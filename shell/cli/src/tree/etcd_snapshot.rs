@@ -12,7 +12,10 @@ use serde_json::json;
 
 use crate::{
     args::EtcdConnection,
-    client::etcd::{Etcd, failed},
+    client::{
+        etcd::failed,
+        identity::{self, ExpectedData},
+    },
     failure::Failure,
     output::say,
 };
@@ -25,10 +28,16 @@ const SUM_BYTES: usize = 32;
 /// right.
 ///
 /// # Errors
-/// If the cluster does not answer, the file cannot be written, or the received bytes are damaged.
-pub async fn run(file: &Path, connection: &EtcdConnection, json: bool) -> Result<(), Failure> {
+/// If the cluster does not answer or has other data than expected, the file cannot be written, or the received bytes
+/// are damaged.
+pub async fn run(
+    file: &Path,
+    connection: &EtcdConnection,
+    expected: ExpectedData<'_>,
+    json: bool,
+) -> Result<(), Failure> {
     let started = Instant::now();
-    let etcd = Etcd::connect(&connection.endpoints(), connection.access(), WHAT).await?;
+    let etcd = identity::connect(connection, expected, WHAT).await?;
     let unwritable = |error: io::Error| {
         Failure::error(format!("cannot write {}: {error}", file.display()))
             .next("free disk space, or name another file")

@@ -9,7 +9,6 @@ use std::{io, path::Path, time::Instant};
 
 use quorate::{Keyspace, Page, Read};
 use serde_json::json;
-use server::config::KEYSPACE_DEFAULT;
 use tokio::task;
 use types::contract::Values;
 
@@ -20,8 +19,8 @@ use super::{
     progress::Progress,
 };
 use crate::{
-    args::Export,
-    client::{BulkKeyspace, Call},
+    args::{Export, GivenOptions},
+    client::{BulkKeyspace, Call, identity::ExpectedData},
     failure::{Failure, note},
     output::{say, tell},
     streams::OmittedStreams,
@@ -32,15 +31,13 @@ use crate::{
 /// # Errors
 /// If the directory cannot be written or is not empty, the cluster does not answer, or some keys could not be
 /// exported.
-pub async fn run(args: Export, json: bool) -> Result<(), Failure> {
+pub async fn run(args: Export, given: &GivenOptions, json: bool) -> Result<(), Failure> {
     if let Some(file) = &args.etcd_snapshot {
-        if args.connection.keyspace != KEYSPACE_DEFAULT && !json {
-            note(
-                "--keyspace has no effect: the snapshot is of the keyspace that the etcd API serves",
-                Some("save another keyspace with `quorate backup FILE --keyspace NAME`"),
-            );
-        }
-        return super::etcd_snapshot::run(file, &args.etcd, json).await;
+        let expected = ExpectedData {
+            cluster: given.compares_clusters(&args).then_some(&args.connection),
+            keyspace: args.connection.named_keyspace().filter(|_| given.has("keyspace")),
+        };
+        return super::etcd_snapshot::run(file, &args.etcd, expected, json).await;
     }
     let started = Instant::now();
     let dir = args.dir.ok_or_else(|| Failure::usage("name a directory, or --etcd-snapshot FILE"))?;
