@@ -17,7 +17,7 @@ mod tests;
 
 pub use contents::{Contents, KeyspaceContent, ShardContent};
 pub use numbers::REVISIONS_SKIPPED;
-pub use records::{End, IdempotencyRecord, Lease, LeaseTime, Row, Shard, ShardEnd, Start, Users};
+pub use records::{End, IdempotencyRecord, Lease, LeaseTime, Omission, Row, Shard, ShardEnd, Start, Users};
 pub use section::{CONTENT_BYTES_MAX, Kind, RECORDS_MAX, Section, SectionBuilder, SectionError};
 pub use sections::{FORMAT, LocatedSection, PREAMBLE_BYTES, Sections, preamble};
 

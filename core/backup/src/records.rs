@@ -14,6 +14,29 @@ pub struct Start {
     /// The release that wrote it.
     #[prost(string, tag = "3")]
     pub release: String,
+    /// Data of the cluster that the backup leaves out.
+    #[prost(message, repeated, tag = "4")]
+    pub omissions: Vec<Omission>,
+    /// Whether the writer looked for such data. Otherwise an empty list means nothing.
+    #[prost(bool, tag = "5")]
+    pub lists_omissions: bool,
+}
+
+/// One kind of data that a backup leaves out.
+#[derive(Clone, PartialEq, Message)]
+pub struct Omission {
+    /// The keyspace's name; empty for data of the whole cluster.
+    #[prost(string, tag = "1")]
+    pub keyspace: String,
+    /// The noun for one item, such as `consumer_group`.
+    #[prost(string, tag = "2")]
+    pub kind: String,
+    /// Number of items; `None` if it is unknown.
+    #[prost(uint64, optional, tag = "3")]
+    pub count: Option<u64>,
+    /// Names of the first items, if they have names.
+    #[prost(string, repeated, tag = "4")]
+    pub names: Vec<String>,
 }
 
 /// Beginning of a shard. The sections up to the next [`ShardEnd`] belong to it.

@@ -1,7 +1,7 @@
 //! `quorate conflicts`: lists superseded writes of a leaderless keyspace, which reads do not return.
 
-use quorate::api::conflicts::Conflict;
-use serde_json::json;
+use quorate::{Keyspace, api::conflicts::Conflict};
+use serde_json::{Value, json};
 
 use crate::{
     args::Conflicts,
@@ -18,18 +18,8 @@ const SHOWN_MAX: usize = 60;
 /// # Errors
 /// If the cluster does not respond, or the keyspace has no such list.
 pub async fn run(args: Conflicts, json: bool) -> Result<(), Failure> {
-    let keyspace = args.connection.keyspace()?;
-    let (mut items, mut documents, mut after) = (Vec::new(), Vec::new(), None);
-    let dropped = loop {
-        let page = keyspace.conflicts(after.as_deref()).send().await?;
-        documents.extend(verbatim_items(&page, "items"));
-        let page = page.into_result();
-        items.extend(page.items);
-        after = page.next;
-        if after.is_none() {
-            break page.dropped;
-        }
-    };
+    let (items, dropped) = listed(&args.connection.keyspace()?).await?;
+    let (items, documents): (Vec<Conflict>, Vec<Value>) = items.into_iter().unzip();
     if json {
         say!("{}", json!({"items": documents, "dropped": dropped}));
         return Ok(());
@@ -42,6 +32,24 @@ pub async fn run(args: Conflicts, json: bool) -> Result<(), Failure> {
         say!("{dropped} earlier writes are no longer listed");
     }
     Ok(())
+}
+
+/// All items, each with its JSON as the node sent it, and the number of items that are no longer listed.
+///
+/// # Errors
+/// As for [`run`].
+pub async fn listed(keyspace: &Keyspace) -> Result<(Vec<(Conflict, Value)>, u64), Failure> {
+    let (mut items, mut after) = (Vec::new(), None);
+    loop {
+        let page = keyspace.conflicts(after.as_deref()).send().await?;
+        let documents = verbatim_items(&page, "items");
+        let page = page.into_result();
+        items.extend(page.items.into_iter().zip(documents));
+        after = page.next;
+        if after.is_none() {
+            return Ok((items, page.dropped));
+        }
+    }
 }
 
 fn line(item: &Conflict) -> String {

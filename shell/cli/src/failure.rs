@@ -85,6 +85,11 @@ impl Failure {
         self
     }
 
+    /// Whether a valid request failed because the keyspace's contract or the cluster's version lacks the feature.
+    pub fn is_unsupported(&self) -> bool {
+        matches!(self.code.as_deref(), Some("INVALID_ARGUMENT" | "UNSUPPORTED_VERSION"))
+    }
+
     /// Prints the error to standard error, as text or JSON, and returns the exit code.
     pub fn report(&self, json: bool) -> ExitCode {
         if self.nobody_reads {

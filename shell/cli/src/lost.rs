@@ -63,7 +63,10 @@ pub async fn run(args: LostWrites, json: bool) -> Result<(), Failure> {
 }
 
 /// All items, each with its JSON as the node sent it.
-async fn listed(client: &Client) -> Result<Vec<(LostItem, Value)>, Failure> {
+///
+/// # Errors
+/// If the cluster does not answer.
+pub async fn listed(client: &Client) -> Result<Vec<(LostItem, Value)>, Failure> {
     let (mut items, mut after) = (Vec::new(), None);
     loop {
         let page = client.lost_writes(after.as_deref()).send().await?;
@@ -75,6 +78,12 @@ async fn listed(client: &Client) -> Result<Vec<(LostItem, Value)>, Failure> {
             return Ok(items);
         }
     }
+}
+
+/// Number of a keyspace's items. An item that stands for several writes counts as that many, and a bound as one.
+pub fn count_of(items: &[(LostItem, Value)], keyspace: &str) -> u64 {
+    let own = items.iter().filter(|(item, _)| item.keyspace == keyspace);
+    own.map(|(item, _)| if let Loss::More { writes, .. } = item.loss { writes } else { 1 }).sum()
 }
 
 fn print(items: &[LostItem]) {

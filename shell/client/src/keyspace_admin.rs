@@ -75,7 +75,7 @@ impl Keyspace {
     }
 
     /// Restores one section of a backup file into a shard. `backup` is the backup's ID in hexadecimal digits. With
-    /// `replace`, the keyspace may have other data.
+    /// `replace`, the section replaces existing users of the etcd API, and ends an unfinished restore of another backup.
     pub fn restore(
         &self,
         backup: &str,

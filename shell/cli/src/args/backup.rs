@@ -24,7 +24,7 @@ Examples:
 The file gets its name when it is complete. It contains password hashes of the etcd API's users, and only its
 owner can read it. docs/operating/backup.md lists the contents of a backup.
 
-A backup contains no streams and no consumer groups. The command names the streams that it omits."
+A backup contains no streams and no consumer groups. The command names the data that it omits."
 )]
 pub struct Backup {
     /// The file; `-` writes to standard output
@@ -57,7 +57,7 @@ pub struct Restore {
     /// Restore the keyspace under this name
     #[arg(long = "as", value_name = "NAME", requires = "keyspace")]
     pub name: Option<String>,
-    /// Delete keyspaces with the same names first, with all their data, including streams, which no backup contains
+    /// Replace the keys and contracts of keyspaces with the same names. Their streams and consumer groups stay
     #[arg(long)]
     pub replace: bool,
     /// Verify the file and list its contents, but change nothing. Needs no cluster

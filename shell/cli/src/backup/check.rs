@@ -11,6 +11,7 @@ use comfy_table::{Table, presets};
 use indicatif::HumanBytes;
 use serde_json::json;
 
+use super::omissions;
 use crate::{failure::Failure, output::say};
 
 /// Size of one read.
@@ -127,6 +128,7 @@ pub fn print(input: &Input, contents: &Contents, json: bool) {
         let keyspaces: Vec<_> = keyspaces.collect();
         let event = json!({
             "event": "verified", "wall_ms": start.wall_ms, "release": start.release, "keyspaces": keyspaces,
+            "omitted": omissions::json(&start),
         });
         say!("{event}");
         return;
@@ -160,4 +162,6 @@ pub fn print(input: &Input, contents: &Contents, json: bool) {
     say!("{table}");
     let (keys, size) = (contents.keys(), HumanBytes(contents.bytes()));
     say!("\n{} is a complete backup, written by release {}: {keys} keys, {size}", input.name, start.release);
+    say!("{}", omissions::ALWAYS_OMITTED);
+    omissions::print(&start);
 }

@@ -4,6 +4,7 @@
 //! verified. The format is in `core/backup`; the nodes produce and apply the sections.
 
 mod check;
+mod omissions;
 mod output;
 mod parts;
 mod restore;
@@ -77,9 +78,17 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
     }
     let omitted = OmittedStreams::of(&client, known.iter().map(|keyspace| &*keyspace.name)).await?;
     let mut output = Output::create(&args.file)?;
+    let omissions =
+        omissions::find(&client, &known, &omitted, args.connection.named_keyspace().is_none()).await;
     let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
     let id = std::iter::repeat_with(|| fastrand::u8(..)).take(16).collect();
-    let start = Start { id, wall_ms, release: env!("CARGO_PKG_VERSION").to_owned() };
+    let start = Start {
+        id,
+        wall_ms,
+        release: env!("CARGO_PKG_VERSION").to_owned(),
+        omissions,
+        lists_omissions: true,
+    };
     output.begin(&Section::of(Kind::Start, &start))?;
     let progress = Progress::counting("backup", "keys", None, json);
     let mut contents = Contents::default();
@@ -98,11 +107,11 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
     let (seconds, name) = (started.elapsed().as_secs_f64(), args.file.display());
     let (keyspaces, keys) = (contents.keyspaces.len(), contents.keys());
     if !json {
-        omitted.note("backup");
+        omissions::print(&start);
     }
     if args.file.as_os_str() == "-" {
-        if json && !omitted.is_empty() {
-            tell!("{}", json!({"streams_omitted": omitted}));
+        if json && !start.omissions.is_empty() {
+            tell!("{}", json!({"streams_omitted": omitted, "omitted": omissions::json(&start)}));
         }
         return Ok(());
     }
@@ -112,11 +121,13 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
             json!({
                 "event": "backed_up", "file": name.to_string(), "keyspaces": keyspaces, "keys": keys,
                 "bytes": contents.bytes(), "file_bytes": bytes, "seconds": seconds, "streams_omitted": omitted,
+                "omitted": omissions::json(&start),
             })
         );
     } else {
         let size = indicatif::HumanBytes(bytes);
         say!("backed up {keyspaces} keyspaces with {keys} keys to {name} ({size}) in {seconds:.1} s");
+        say!("{}", omissions::ALWAYS_OMITTED);
     }
     Ok(())
 }

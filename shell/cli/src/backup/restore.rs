@@ -9,12 +9,13 @@ use tokio::{signal, task::JoinSet};
 use super::{
     PATIENCE,
     check::{self, Input},
+    omissions,
     target::Target,
 };
 use crate::{
     args::Restore,
-    failure::Failure,
-    output::{say, tell},
+    failure::{Failure, note},
+    output::say,
     tree::progress::Progress,
 };
 
@@ -61,10 +62,21 @@ pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
         return Ok(());
     }
     let client = args.connection.client_within(args.connection.timeout().max(PATIENCE))?;
-    let id = contents.start.as_ref().map(|start| start.id.clone()).unwrap_or_default();
-    let target = Target::new(client, &id, args.replace);
+    let mut start = contents.start.clone().unwrap_or_default();
+    if let Some(only) = args.connection.named_keyspace() {
+        start.omissions.retain(|omission| omission.keyspace == only);
+    }
+    let target = Target::new(client, &start.id, args.replace);
     let wanted: Vec<_> = chosen.iter().map(|chosen| (chosen.content, chosen.name.as_str())).collect();
-    target.prepare(&wanted).await?;
+    let mut notes = target.prepare(&wanted).await?;
+    if args.name.is_some() && chosen.iter().any(|chosen| chosen.content.users) {
+        notes.push(
+            "the users of the etcd API were not restored, since --as gives the keyspace another name".into(),
+        );
+    }
+    if !json {
+        omissions::print(&start);
+    }
     let progress =
         Progress::counting("restore", "keys", Some(chosen.iter().map(KeyspaceRestore::all_keys).sum()), json);
     let sent = tokio::select! {
@@ -72,7 +84,7 @@ pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
         _ = signal::ctrl_c() => Err(Failure::error("interrupted")),
     };
     progress.finish();
-    let notes = sent.map_err(|failure| stopped(failure, &chosen))?;
+    notes.extend(sent.map_err(|failure| stopped(failure, &chosen))?);
     for chosen in &chosen {
         target.finish(&chosen.name).await.map_err(|failure| stopped(failure, &[]))?;
     }
@@ -96,11 +108,15 @@ pub async fn run(args: Restore, json: bool) -> Result<(), Failure> {
         let names: Vec<&str> = chosen.iter().map(|chosen| chosen.name.as_str()).collect();
         say!(
             "{}",
-            json!({"event": "restored", "keyspaces": names, "keys": keys, "notes": notes, "seconds": seconds})
+            json!({
+                "event": "restored", "keyspaces": names, "keys": keys, "notes": notes, "seconds": seconds,
+                "omitted": omissions::json(&start),
+            })
         );
     } else {
-        notes.iter().for_each(|note| tell!("{note}"));
+        notes.iter().for_each(|text| note(text, None));
         say!("restored {keyspaces} keyspaces with {keys} keys in {seconds:.1} s");
+        say!("{}", omissions::ALWAYS_OMITTED);
     }
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! The cluster that a backup is restored into.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use backup::{End, KeyspaceContent, Kind, Section, Shard};
 use bytes::Bytes;
@@ -12,11 +12,12 @@ use tokio::{
 };
 use types::{Contract, ErrorCode};
 
-use super::{ExistingKeyspace, keyspaces};
+use super::keyspaces;
 use crate::{
     client::{BulkKeyspace, Call, CallError, for_long_requests, only},
     failure::Failure,
-    streams::OmittedStreams,
+    provisional::words::counted,
+    streams::{group_names, name_list, stream_names},
     upgrade,
 };
 
@@ -47,55 +48,71 @@ impl Target {
         Target { sections: for_long_requests(&client), client, id, replace }
     }
 
-    /// Creates all keyspaces, each empty and with its contract from the backup. Nothing is changed if one of them
-    /// has other data, or needs a newer cluster version.
+    /// Creates all keyspaces, each without keys and with its contract from the backup. A keyspace with streams or
+    /// consumer groups is never deleted, since the backup lacks them. Returns a note for each such keyspace that was
+    /// emptied instead.
     ///
     /// # Errors
-    /// In these two cases, or if the cluster rejects a contract.
-    pub async fn prepare(&self, wanted: &[(&KeyspaceContent, &str)]) -> Result<(), Failure> {
+    /// If the cluster rejects a contract. Nothing is changed if a keyspace has other keys, needs a newer cluster
+    /// version, or would lose its streams.
+    pub async fn prepare(&self, wanted: &[(&KeyspaceContent, &str)]) -> Result<Vec<String>, Failure> {
         let (known, nodes) = keyspaces(&self.client).await?;
         self.check_version(wanted).await?;
         let found = |name: &str| known.iter().find(|keyspace| keyspace.name == name);
-        if !self.replace {
-            for (content, name) in wanted {
-                if let Some(existing) = found(name) {
-                    if existing.contract != fitted(content, nodes).resolved(nodes) {
-                        self.check_no_streams(name).await?;
-                    }
-                    let revision = content.shards.first().map_or(0, |shard| shard.revision);
-                    let head = Section::of(Kind::Shard, &Shard { revision, ..Shard::default() });
-                    self.send(name, 0, head.encode().into()).await.map_err(|error| {
-                        let failure = Failure::from(error);
-                        Failure { message: format!("nothing was restored: {}", failure.message), ..failure }
-                    })?;
-                }
-            }
-        }
         let fixed = |content: &KeyspaceContent, name: &str| {
             found(name)?.contract.refuses_change(&fitted(content, nodes).resolved(nodes))
         };
+        let stays = |content: &KeyspaceContent, name: &str| {
+            !self.replace
+                && found(name).is_some_and(|old| old.contract == fitted(content, nodes).resolved(nodes))
+        };
+        let mut kept = BTreeMap::new();
+        for (content, name) in
+            wanted.iter().filter(|(content, name)| found(name).is_some() && !stays(content, name))
+        {
+            let Some(streams) = self.streams_and_groups(name).await? else { continue };
+            if let Some((field, _)) = fixed(content, name) {
+                return Err(unalterable(name, field, &format!("its deletion would delete {streams}"), &[]));
+            }
+            if !self.replace {
+                let message = format!(
+                    "nothing was restored: keyspace {name} has streams, and another contract than in the backup"
+                );
+                return Err(Failure::error(message).next(
+                    "restore it under another name with --as, or add --replace, which replaces its keys and its \
+                     contract, and keeps its streams",
+                ));
+            }
+            kept.insert(*name, streams);
+        }
+        for (content, name) in wanted.iter().filter(|(_, name)| !self.replace && found(name).is_some()) {
+            self.begin(content, name).await.map_err(|failure| Failure {
+                message: format!("nothing was restored: {}", failure.message),
+                ..failure
+            })?;
+        }
         // Only an attempt shows whether a keyspace can be deleted, so those that must be deleted come first.
         let mut wanted = wanted.to_vec();
         wanted.sort_by_key(|(content, name)| (fixed(content, name).is_none(), *name != KEYSPACE_DEFAULT));
         let mut prepared = Vec::new();
-        for (content, name) in wanted {
+        for (content, name) in wanted.into_iter().filter(|(content, name)| !stays(content, name)) {
             let contract = fitted(content, nodes);
-            match found(name) {
-                Some(ExistingKeyspace { contract: old, .. })
-                    if !self.replace && *old == contract.resolved(nodes) =>
-                {
-                    continue;
+            if found(name).is_some() && (kept.contains_key(name) || !self.delete(name).await?) {
+                if let Some((field, _)) = fixed(content, name) {
+                    // The check for other data has started a restore, which must be ended before the error is returned.
+                    self.finish(name).await?;
+                    return Err(unalterable(
+                        name,
+                        field,
+                        "the nodes' configuration prevents its deletion",
+                        &prepared,
+                    ));
                 }
-                Some(_) if !self.delete(name).await? => match fixed(content, name) {
-                    Some((field, _)) => {
-                        // The check for other data has started a restore, which must be ended before the error is
-                        // returned.
-                        self.finish(name).await?;
-                        return Err(unalterable(name, field, &prepared));
-                    }
-                    None => self.empty(name).await?,
-                },
-                _ => {}
+                self.empty(content, name).await.map_err(|failure| {
+                    let message =
+                        format!("keyspace {name} may have lost some of its keys: {}", failure.message);
+                    Failure { message, ..failure }.next("run the same command again")
+                })?;
             }
             prepared.push(name);
             let mut made = self.make(name, &contract).await;
@@ -116,7 +133,12 @@ impl Target {
                 Failure { message, ..failure }
             })?;
         }
-        Ok(())
+        let note = |(name, streams)| {
+            format!(
+                "keyspace {name} keeps its {streams}; records and offsets were not rolled back with the keys"
+            )
+        };
+        Ok(kept.into_iter().map(note).collect())
     }
 
     /// Fails if the cluster's version does not allow the contract or the restore of a keyspace.
@@ -147,17 +169,31 @@ impl Target {
         Err(Failure { code: Some(ErrorCode::UnsupportedVersion.name().to_owned()), ..failure })
     }
 
-    /// Fails if the keyspace has streams. A keyspace without keys is created anew if its contract differs, which would
-    /// delete its streams.
-    async fn check_no_streams(&self, name: &str) -> Result<(), Failure> {
-        if OmittedStreams::of(&self.client, [name]).await?.is_empty() {
-            return Ok(());
-        }
-        let message = format!(
-            "nothing was restored: keyspace {name} has streams, and another contract than in the backup"
-        );
-        Err(Failure::error(message)
-            .next("restore it under another name with --as, or delete it with --replace"))
+    /// Describes a keyspace's streams and consumer groups; `None` if it has neither.
+    async fn streams_and_groups(&self, name: &str) -> Result<Option<String>, Failure> {
+        let (streams, groups) =
+            (stream_names(&self.client, name).await?, group_names(&self.client, name).await?);
+        let lists = [("stream", streams), ("consumer group", groups)];
+        let parts = lists.iter().filter(|(_, names)| !names.is_empty()).map(|(noun, names)| {
+            let count = names.len() as u64;
+            format!("{} ({})", counted(count, noun), name_list(names, count))
+        });
+        Ok(parts.reduce(|streams, groups| format!("{streams} and {groups}")))
+    }
+
+    /// Begins the restore of a keyspace. This fails if the keyspace has keys that are not from the backup.
+    async fn begin(&self, content: &KeyspaceContent, name: &str) -> Result<(), Failure> {
+        let revision = content.shards.first().map_or(0, |shard| shard.revision);
+        let head = Section::of(Kind::Shard, &Shard { revision, ..Shard::default() });
+        self.section(name, 0, head.encode().into()).await
+    }
+
+    /// Deletes a keyspace's keys, and ends any unfinished restore into it. Continuing that restore would skip the keys
+    /// that it had restored, since they count as deleted by a client.
+    async fn empty(&self, content: &KeyspaceContent, name: &str) -> Result<(), Failure> {
+        self.delete_keys(name).await?;
+        self.begin(content, name).await?;
+        self.finish(name).await
     }
 
     /// Creates a keyspace. One that cannot be deleted is altered instead.
@@ -182,7 +218,7 @@ impl Target {
     }
 
     /// Deletes all keys of a keyspace.
-    async fn empty(&self, name: &str) -> Result<(), CallError> {
+    async fn delete_keys(&self, name: &str) -> Result<(), CallError> {
         let keyspace = BulkKeyspace::new(self.client.keyspace(name));
         loop {
             let keys = keyspace.page(&[], None, false).await?.items;
@@ -248,10 +284,9 @@ impl Target {
 }
 
 /// Failure for a keyspace that can neither be deleted nor get the backup's value of `field`.
-fn unalterable(name: &str, field: &str, prepared: &[&str]) -> Failure {
+fn unalterable(name: &str, field: &str, obstacle: &str, prepared: &[&str]) -> Failure {
     let message = format!(
-        "keyspace {name} differs from the backup in `{field}`, which cannot be changed, and the nodes' configuration \
-         prevents its deletion; {}",
+        "keyspace {name} differs from the backup in `{field}`, which cannot be changed, and {obstacle}; {}",
         state_of(prepared)
     );
     Failure::error(message).next("restore it under another name with --keyspace and --as")

@@ -8,7 +8,7 @@ mod print;
 mod put;
 mod read;
 
-pub use omitted::OmittedStreams;
+pub use omitted::{NAMES_MAX, OmittedStreams, group_names, name_list, stream_names};
 
 use std::time::Duration;
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate::{Client, Keyspace};
+use quorate::{Client, Keyspace, ReadCall, streams::Listing};
 use serde::Serialize;
 
 use super::CommandKeyspace;
@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// Maximum number of names in the note about one keyspace.
-const NAMES_MAX: usize = 20;
+pub const NAMES_MAX: usize = 20;
 
 /// Names of streams, by keyspace. Keyspaces without streams have no entry.
 #[derive(Debug, Serialize)]
@@ -27,47 +27,66 @@ impl OmittedStreams {
         client: &Client,
         keyspaces: impl IntoIterator<Item = &str>,
     ) -> Result<OmittedStreams, Failure> {
-        let mut found = BTreeMap::<_, Vec<_>>::new();
+        let mut found = BTreeMap::new();
         for keyspace in keyspaces {
-            let remote = CommandKeyspace { keyspace: client.keyspace(keyspace) };
-            let streams = match remote.list(Keyspace::streams).await {
-                // The keyspace's contract, or the cluster's version, allows no streams.
-                Err(failure)
-                    if matches!(
-                        failure.code.as_deref(),
-                        Some("INVALID_ARGUMENT" | "UNSUPPORTED_VERSION")
-                    ) =>
-                {
-                    continue;
-                }
-                streams => streams?,
-            };
-            for stream in streams {
-                found.entry(keyspace.to_owned()).or_default().push(stream.name);
-            }
+            found.insert(keyspace.to_owned(), stream_names(client, keyspace).await?);
         }
+        found.retain(|_, names| !names.is_empty());
         Ok(OmittedStreams(found))
     }
 
-    /// Whether the keyspaces have no streams.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    /// The streams of one keyspace.
+    pub fn names(&self, keyspace: &str) -> &[String] {
+        self.0.get(keyspace).map_or(&[], Vec::as_slice)
     }
 
-    /// Prints a note for each keyspace with streams. `copy` is the word for the command's result.
-    pub fn note(&self, copy: &str) {
+    /// Prints a note about an export for each keyspace with streams.
+    pub fn note(&self) {
         for (keyspace, names) in &self.0 {
-            let (streams, shown) =
-                (counted(names.len() as u64, "stream"), names[..names.len().min(NAMES_MAX)].join(", "));
-            let more = if names.len() > NAMES_MAX { ", ..." } else { "" };
+            let count = names.len() as u64;
+            let (streams, shown) = (counted(count, "stream"), name_list(names, count));
             let message = format!(
-                "the {copy} does not contain the {streams} of keyspace {keyspace} ({shown}{more}), nor its \
-                 consumer groups"
+                "the export does not contain the {streams} of keyspace {keyspace} ({shown}), nor its consumer groups"
             );
             note(
                 &message,
                 Some(&format!("save the records with {}", command(keyspace, "stream read STREAM --json"))),
             );
         }
+    }
+}
+
+/// The first of `count` names, for a message.
+pub fn name_list(names: &[String], count: u64) -> String {
+    let shown: Vec<_> = names.iter().take(NAMES_MAX).map(|name| spelling::printable(name)).collect();
+    shown.join(", ") + if count > shown.len() as u64 { ", ..." } else { "" }
+}
+
+/// The names of a keyspace's streams.
+///
+/// # Errors
+/// If the cluster does not respond.
+pub async fn stream_names(client: &Client, keyspace: &str) -> Result<Vec<String>, Failure> {
+    Ok(listed(client, keyspace, Keyspace::streams).await?.into_iter().map(|stream| stream.name).collect())
+}
+
+/// The names of a keyspace's consumer groups.
+///
+/// # Errors
+/// If the cluster does not respond.
+pub async fn group_names(client: &Client, keyspace: &str) -> Result<Vec<String>, Failure> {
+    Ok(listed(client, keyspace, Keyspace::groups).await?.into_iter().map(|group| group.name).collect())
+}
+
+/// Reads a list, which is empty if the keyspace cannot have streams.
+async fn listed<T: Send + 'static>(
+    client: &Client,
+    keyspace: &str,
+    page: fn(&Keyspace, Option<&str>) -> ReadCall<Listing<T>>,
+) -> Result<Vec<T>, Failure> {
+    let remote = CommandKeyspace { keyspace: client.keyspace(keyspace) };
+    match remote.list(page).await {
+        Err(failure) if failure.is_unsupported() => Ok(Vec::new()),
+        items => items,
     }
 }

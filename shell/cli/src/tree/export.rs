@@ -95,7 +95,7 @@ pub async fn run(args: Export, given: &GivenOptions, json: bool) -> Result<(), F
         });
         say!("{summary}");
     } else {
-        omitted.note("export");
+        omitted.note();
         let (files, links, dirs) = (written.files, written.links, written.empty_directories);
         let size = indicatif::HumanBytes(written.bytes);
         say!("exported {files} files ({size}), {links} links, {dirs} empty directories in {seconds:.1} s");

@@ -53,6 +53,26 @@ impl Cluster {
         Cluster { endpoints, nodes: Default::default(), directory }
     }
 
+    /// Changes the configuration of a node that is not started yet.
+    fn configure(&self, node: usize, change: impl FnOnce(&mut ServerConfig)) {
+        let path = self.path(&format!("{node}.toml"));
+        let mut config = ServerConfig::from_file(&path).unwrap();
+        change(&mut config);
+        fs::write(path, toml::to_string(&config).unwrap()).unwrap();
+    }
+
+    /// Starts a cluster that consists of node 0 and has this ID. Returns it with the address of its etcd API.
+    pub fn single(id: u8) -> (Cluster, String) {
+        let (mut cluster, [etcd]) = (Cluster::new(), ports::free::<1>());
+        cluster.endpoints.truncate(1);
+        cluster.configure(0, |config| {
+            (config.members, config.tls) = (Vec::new(), None);
+            (config.cluster, config.etcd) = (ClusterId([id; 16]).to_string(), Some(etcd.to_string()));
+        });
+        cluster.start(&[0]);
+        (cluster, etcd.to_string())
+    }
+
     pub fn start(&mut self, nodes: &[usize]) {
         for node in nodes {
             let log = fs::File::create(self.directory.path().join(format!("{node}.log"))).unwrap();

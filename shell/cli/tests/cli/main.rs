@@ -1,9 +1,12 @@
 //! Tests of the binary, with nodes in processes of their own.
 
+mod backups;
 mod cluster;
 mod degrade;
 mod keyspaces;
 mod limits;
+mod options;
 #[path = "../../../server/tests/server/ports/mod.rs"]
 mod ports;
+mod spellings;
 mod streams;
