@@ -75,7 +75,7 @@ impl Keyspace {
     }
 
     /// Restores one section of a backup file into a shard. `backup` is the backup's ID in hexadecimal digits. With
-    /// `replace`, the section replaces existing users of the etcd API, and ends an unfinished restore of another backup.
+    /// `replace`, the section replaces existing users of the etcd API, and ends another backup's unfinished restore.
     pub fn restore(
         &self,
         backup: &str,

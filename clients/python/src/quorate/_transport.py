@@ -45,12 +45,13 @@ def lost(failure: httpx.TransportError | ssl.SSLError, endpoint: str, changes: b
     reached = not isinstance(failure, httpx.ConnectError | httpx.ConnectTimeout | httpx.PoolTimeout)
     late = isinstance(failure, httpx.TimeoutException)
     unknown = changes and reached
-    advice = next((advice for reason, advice in TLS_ADVICE.items() if reason in str(failure)), None)
+    known = (advice for reason, advice in TLS_ADVICE.items() if reason in str(failure))
+    advice = next(known, "check the nodes with quorate status")
     return Problem(
         code="DEADLINE_EXCEEDED" if late else "UNAVAILABLE",
         applied="unknown" if unknown else "not_applied",
         detail=f"{endpoint}: {'no answer in time' if late else failure or type(failure).__name__}",
-        next_step="read what it changes, and decide again" if unknown else advice or "check the nodes with quorate status",
+        next_step="read what it changes, and decide again" if unknown else advice,
         retry_safe=not unknown,
         reached=reached,
     )

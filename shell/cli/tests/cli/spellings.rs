@@ -50,7 +50,8 @@ async fn files_as_editors_save_them(cluster: &Cluster) {
         }
     }
     assert_eq!(cluster.run(0, "stream read lines --values").await, "größe\nzwei\n".repeat(4));
-    let event = |kind, time_us| json!({"process": 1, "type": kind, "time_us": time_us, "op": {"f": "write", "key": "x", "value": "a"}});
+    let op = json!({"f": "write", "key": "x", "value": "a"});
+    let event = |kind, time_us| json!({"process": 1, "type": kind, "time_us": time_us, "op": op});
     for (text, line, expected) in [
         (format!("{}\n{}\n", event("invoke", 1), event("ok", 2)), "check file", "valid: 1 operation"),
         // The error shows that the last line was read, and no cluster starts.
