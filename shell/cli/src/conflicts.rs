@@ -1,7 +1,7 @@
 //! `quorate conflicts`: lists superseded writes of a leaderless keyspace, which reads do not return.
 
-use quorate::api::conflicts::Conflict;
-use serde_json::json;
+use quorate::{Keyspace, api::conflicts::Conflict};
+use serde_json::{Value, json};
 
 use crate::{
     args::Conflicts,
@@ -18,18 +18,8 @@ const SHOWN_MAX: usize = 60;
 /// # Errors
 /// If the cluster does not respond, or the keyspace has no such list.
 pub async fn run(args: Conflicts, json: bool) -> Result<(), Failure> {
-    let keyspace = args.connection.keyspace()?;
-    let (mut items, mut documents, mut after) = (Vec::new(), Vec::new(), None);
-    let dropped = loop {
-        let page = keyspace.conflicts(after.as_deref()).send().await?;
-        documents.extend(verbatim_items(&page, "items"));
-        let page = page.into_result();
-        items.extend(page.items);
-        after = page.next;
-        if after.is_none() {
-            break page.dropped;
-        }
-    };
+    let (items, dropped) = listed(&args.connection.keyspace()?).await?;
+    let (items, documents): (Vec<Conflict>, Vec<Value>) = items.into_iter().unzip();
     if json {
         say!("{}", json!({"items": documents, "dropped": dropped}));
         return Ok(());
@@ -44,9 +34,27 @@ pub async fn run(args: Conflicts, json: bool) -> Result<(), Failure> {
     Ok(())
 }
 
+/// All items, each with its JSON as the node sent it, and the number of items that are no longer listed.
+///
+/// # Errors
+/// As for [`run`].
+pub async fn listed(keyspace: &Keyspace) -> Result<(Vec<(Conflict, Value)>, u64), Failure> {
+    let (mut items, mut after) = (Vec::new(), None);
+    loop {
+        let page = keyspace.conflicts(after.as_deref()).send().await?;
+        let documents = verbatim_items(&page, "items");
+        let page = page.into_result();
+        items.extend(page.items.into_iter().zip(documents));
+        after = page.next;
+        if after.is_none() {
+            return Ok((items, page.dropped));
+        }
+    }
+}
+
 fn line(item: &Conflict) -> String {
     let Conflict { key, part, value, value_bytes, origin, by, .. } = item;
-    let part = part.as_ref().map(|part| format!("  {part}")).unwrap_or_default();
+    let part = part.as_ref().map(|part| format!("  {}", spelling::printable(part))).unwrap_or_default();
     let text = String::from_utf8_lossy(value).escape_debug().to_string();
     let shown: String = text.chars().take(SHOWN_MAX).collect();
     let is_cut = shown.len() < text.len() || value.len() as u64 != *value_bytes;

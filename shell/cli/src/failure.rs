@@ -6,6 +6,11 @@ use anstyle::AnsiColor;
 use quorate::Applied;
 use serde::Serialize;
 
+use crate::{
+    args::IgnoredOption,
+    output::{escaped, tell},
+};
+
 /// The exit codes, as documented in `docs/reference/cli.md`. Success is 0; clap exits with 2 for
 /// usage errors by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +47,9 @@ pub struct Failure {
     /// The next step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub next_step: Option<String>,
+    /// Options that had no effect on the command. As text, they were reported before the command ran.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub ignored_options: Vec<IgnoredOption>,
     /// Whether the reader of standard output has closed it, so that no message is needed.
     #[serde(skip)]
     pub nobody_reads: bool,
@@ -66,6 +74,7 @@ impl Failure {
             applied: None,
             message: message.into(),
             next_step: None,
+            ignored_options: Vec::new(),
             nobody_reads: false,
         }
     }
@@ -76,13 +85,18 @@ impl Failure {
         self
     }
 
+    /// Whether a valid request failed because the keyspace's contract or the cluster's version lacks the feature.
+    pub fn is_unsupported(&self) -> bool {
+        matches!(self.code.as_deref(), Some("INVALID_ARGUMENT" | "UNSUPPORTED_VERSION"))
+    }
+
     /// Prints the error to standard error, as text or JSON, and returns the exit code.
     pub fn report(&self, json: bool) -> ExitCode {
         if self.nobody_reads {
             // As with `| head`: the reader of the output has seen enough.
         } else if json {
             let body = serde_json::json!({ "error": self });
-            eprintln!("{body}");
+            tell!("{body}");
         } else if self.exit == Exit::Provisional {
             note(&self.message, self.next_step.as_deref());
         } else {
@@ -99,9 +113,9 @@ pub fn note(message: &str, next_step: Option<&str>) {
 
 fn labelled(colour: AnsiColor, label: &str, message: &str, next_step: Option<&str>) {
     let style = colour.on_default().bold();
-    anstream::eprintln!("{style}{label}{style:#}: {message}");
+    anstream::eprintln!("{style}{label}{style:#}: {}", escaped(message));
     if let Some(step) = next_step {
-        anstream::eprintln!("  next: {step}");
+        tell!("  next: {step}");
     }
 }
 

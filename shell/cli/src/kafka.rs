@@ -2,14 +2,17 @@
 
 use std::{
     fs::File,
-    io::{self, BufRead, BufReader, IsTerminal, Read},
+    io::{self, IsTerminal, Read},
     path::Path,
 };
+
+use spelling::printable;
 
 use crate::{
     args::{KafkaCommand, KafkaUserCommand},
     client::{Call, CallError},
     failure::Failure,
+    input,
     output::say,
 };
 
@@ -26,21 +29,21 @@ pub async fn run(KafkaCommand::User(command): KafkaCommand, json: bool) -> Resul
             let password = password(password_file.as_deref())?;
             match connection.client()?.set_kafka_user(&name, &password).send().await? {
                 answer if json => say!("{}", answer.json()),
-                answer if answer.existed => say!("replaced the password of user {name}"),
-                _ => say!("added user {name}"),
+                answer if answer.existed => say!("replaced the password of user {}", printable(&name)),
+                _ => say!("added user {}", printable(&name)),
             }
         }
         KafkaUserCommand::Remove { name, connection } => {
             match connection.client()?.remove_kafka_user(&name).send().await? {
                 answer if json => say!("{}", answer.json()),
-                answer if answer.existed => say!("removed user {name}"),
-                _ => say!("user {name} does not exist"),
+                answer if answer.existed => say!("removed user {}", printable(&name)),
+                _ => say!("user {} does not exist", printable(&name)),
             }
         }
         KafkaUserCommand::List { connection } => {
             match connection.client()?.kafka_users().send().await.map_err(CallError::with_outcome)? {
                 answer if json => say!("{}", answer.json()),
-                answer => answer.users.iter().for_each(|user| say!("{}", user.name)),
+                answer => answer.users.iter().for_each(|user| say!("{}", printable(&user.name))),
             }
         }
     }
@@ -60,6 +63,6 @@ fn password(file: Option<&Path>) -> Result<String, Failure> {
 }
 
 fn first_line(input: impl Read) -> io::Result<String> {
-    let line = BufReader::new(input.take(LINE_BYTES_MAX)).lines().next().transpose()?;
-    line.filter(|line| !line.is_empty()).ok_or_else(|| io::Error::other("the first line is empty"))
+    let line = input::first_line(input, LINE_BYTES_MAX)?;
+    if line.is_empty() { Err(io::Error::other("the first line is empty")) } else { Ok(line) }
 }

@@ -2,8 +2,7 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
-    io::{self, IsTerminal},
+    io::{self, IsTerminal, Write},
     path::Path,
 };
 
@@ -196,7 +195,11 @@ pub fn confirm(kind: &str, name: &str, content: &str) -> Result<(), Failure> {
             format!("deleting {kind} {name:?} with all its {content} must be confirmed; nothing was changed");
         return Err(Failure::usage(message).next("add --yes to confirm it"));
     }
-    eprint!("This permanently deletes {kind} {name} with all its {content}. Type its name to continue: ");
+    let shown = spelling::printable(name);
+    write!(
+        io::stderr(),
+        "This permanently deletes {kind} {shown} with all its {content}. Type its name to continue: "
+    )?;
     let mut typed = String::new();
     io::stdin()
         .read_line(&mut typed)
@@ -315,10 +318,12 @@ fn check(name: &str, contract: &Contract, nodes: u32) -> Result<(), Failure> {
 pub fn read_contracts(path: &Path) -> Result<BTreeMap<String, Contract>, Failure> {
     let shown = path.display();
     let text =
-        fs::read_to_string(path).map_err(|error| Failure::error(format!("cannot read {shown}: {error}")))?;
-    let file: ContractsFile = toml::from_str(&text).map_err(|error| {
+        spelling::read_text(path).map_err(|error| Failure::error(format!("cannot read {shown}: {error}")))?;
+    let invalid = |error: &dyn std::fmt::Display| {
         Failure::usage(format!("{shown}: {error}")).next("`quorate apply --help` shows an example")
-    })?;
+    };
+    let text = spelling::with_numbers(&text).map_err(|error| invalid(&error))?;
+    let file: ContractsFile = toml::from_str(&text).map_err(|error| invalid(&error))?;
     Ok(file.keyspaces)
 }
 
@@ -341,6 +346,13 @@ pub async fn contracts(client: &Client, json: bool) -> Result<BTreeMap<String, C
 /// If the file is invalid, a field differs that never changes, or the cluster rejects a request.
 pub async fn apply(args: &Apply, json: bool) -> Result<(), Failure> {
     let file = ContractsFile { keyspaces: read_contracts(&args.file)? };
+    if let Some(only) = args.connection.named_keyspace()
+        && let Some(other) = file.keyspaces.keys().find(|name| *name != only)
+    {
+        let message =
+            format!("--keyspace names {only:?}, but the file has keyspace {other:?}; nothing was applied");
+        return Err(Failure::usage(message).next("omit --keyspace to apply the whole file"));
+    }
     let client = args.connection.client()?;
     let difference = Difference::of(&file, &client.keyspaces().send().await?.into_result())?;
     if json {

@@ -26,8 +26,9 @@ use tokio::{
 use crate::{
     args::{Campaign, Connection, ElectionCommand, Lock, LockedCommand, Observe, Proclaim, Resign, bytes_of},
     client::{Call, beginning_at},
+    commands,
     failure::{Exit, Failure},
-    output::say,
+    output::{say, tell},
 };
 
 /// Number of keep-alives in one time to live of the lease.
@@ -103,7 +104,7 @@ async fn run(
     if let Err(error) = keyspace.revoke_lease(id).repeatable().send().await
         && error.code() != Some("LEASE_NOT_FOUND")
     {
-        eprintln!("the lock was not released, and is held until its lease ends: {error}");
+        tell!("the lock was not released, and is held until its lease ends: {error}");
     }
     std::process::exit(done?);
 }
@@ -210,7 +211,7 @@ async fn watch_command(
             () = until_lost(&mut lost) => break,
         }
     }
-    eprintln!("the lock is lost: its lease has ended, or may have; ending the command");
+    tell!("the lock is lost: its lease has ended, or may have; ending the command");
     send(&child, Signal::TERM);
     let grace = Duration::from_millis(running.grace_ms);
     let status = match tokio::time::timeout(grace, child.wait()).await {
@@ -293,7 +294,8 @@ fn lost_while_waiting() -> Failure {
 async fn proclaim(args: &Proclaim, json: bool) -> Result<(), Failure> {
     let value = Some(args.value.clone());
     let request = locks::Proclaim { lease: args.lease, token: args.token, value, value_base64: None };
-    let answer = args.connection.keyspace()?.proclaim(bytes_of(&args.name), &request).send().await?;
+    let call = |keyspace: &Keyspace| keyspace.proclaim(bytes_of(&args.name), &request);
+    let answer = commands::write(&args.connection, &args.writing, None, call).await?;
     if json {
         say!("{}", answer.json());
     } else {

@@ -2,13 +2,14 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use clap::Args;
+use clap::{Args, Command, FromArgMatches};
 use quorate::{
     AccessError, Client, Keyspace,
     wire::{Endpoint, Transport},
 };
 use server::config::KEYSPACE_DEFAULT;
 
+use super::units;
 use crate::{client, failure::Failure};
 
 /// Default HTTP port of the first node of `quorate dev`.
@@ -41,11 +42,23 @@ pub struct Connection {
     pub keyspace: String,
     /// Give up after this many milliseconds, including retries. A write that was sent and has no response by then
     /// is reported as having an unknown outcome
-    #[arg(long, default_value_t = 5_000, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..=3_600_000))]
+    #[arg(long, default_value_t = 5_000, value_name = "MS", value_parser = units::milliseconds(1..=3_600_000))]
     pub timeout_ms: u64,
 }
 
 impl Connection {
+    /// The connection that the environment describes, for a command that lacks these options.
+    ///
+    /// # Errors
+    /// If the variables contradict each other.
+    pub fn of_environment() -> Result<Connection, Failure> {
+        let matches = Connection::augment_args(Command::new("quorate")).try_get_matches_from(["quorate"]);
+        matches.and_then(|matches| Connection::from_arg_matches(&matches)).map_err(|_| {
+            Failure::usage("the environment describes no valid connection")
+                .next("set QUORATE_TLS_CERT only together with QUORATE_TLS_KEY and QUORATE_TLS_CA")
+        })
+    }
+
     /// The named endpoints, or those of `quorate dev`.
     ///
     /// # Errors

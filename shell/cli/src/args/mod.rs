@@ -8,6 +8,7 @@ mod cluster;
 mod conflicts;
 mod connection;
 mod data;
+mod given;
 mod kafka;
 mod keyspace;
 mod leading;
@@ -21,6 +22,7 @@ pub mod provisional;
 pub mod stream;
 mod style;
 mod txn;
+pub mod units;
 mod upgrade;
 pub mod value;
 mod watch;
@@ -37,6 +39,7 @@ pub use cluster::{
 pub use conflicts::Conflicts;
 pub use connection::{Connection, DEV_HTTP_PORT, dev_endpoint};
 pub use data::{Change, Delete, Export, Get, Import, List, Put, ReadOptions, WriteOptions};
+pub use given::{GivenOptions, IgnoredOption};
 pub use kafka::{KafkaArgs, KafkaCommand, KafkaUserCommand};
 pub use keyspace::{Alter, Apply, Create, DeleteKeyspace, KeyspaceArgs, KeyspaceCommand, NamedKeyspace};
 pub use leading::behind_command;
@@ -73,6 +76,8 @@ Examples:
   quorate get greeting                 read it back, linearizable
   quorate status                       who leads, who lags
   quorate --endpoints URL,URL status   another cluster; options for it may also follow the command
+
+Durations and sizes may have units: --timeout-ms 5s, --retention-s 7d, --quota-bytes 1GiB.
 
 Exit codes: 0 done, 1 failed, 2 wrong usage, 3 key not found, 4 conflict, 5 no quorum or no response,
 7 accepted only provisionally."

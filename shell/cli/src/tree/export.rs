@@ -9,7 +9,6 @@ use std::{io, path::Path, time::Instant};
 
 use quorate::{Keyspace, Page, Read};
 use serde_json::json;
-use server::config::KEYSPACE_DEFAULT;
 use tokio::task;
 use types::contract::Values;
 
@@ -20,10 +19,10 @@ use super::{
     progress::Progress,
 };
 use crate::{
-    args::Export,
-    client::{BulkKeyspace, Call},
+    args::{Export, GivenOptions},
+    client::{BulkKeyspace, Call, identity::ExpectedData},
     failure::{Failure, note},
-    output::say,
+    output::{say, tell},
     streams::OmittedStreams,
 };
 
@@ -32,15 +31,13 @@ use crate::{
 /// # Errors
 /// If the directory cannot be written or is not empty, the cluster does not answer, or some keys could not be
 /// exported.
-pub async fn run(args: Export, json: bool) -> Result<(), Failure> {
+pub async fn run(args: Export, given: &GivenOptions, json: bool) -> Result<(), Failure> {
     if let Some(file) = &args.etcd_snapshot {
-        if args.connection.keyspace != KEYSPACE_DEFAULT && !json {
-            note(
-                "--keyspace has no effect: the snapshot is of the keyspace that the etcd API serves",
-                Some("save another keyspace with `quorate backup FILE --keyspace NAME`"),
-            );
-        }
-        return super::etcd_snapshot::run(file, &args.etcd, json).await;
+        let expected = ExpectedData {
+            cluster: given.compares_clusters(&args).then_some(&args.connection),
+            keyspace: args.connection.named_keyspace().filter(|_| given.has("keyspace")),
+        };
+        return super::etcd_snapshot::run(file, &args.etcd, expected, json).await;
     }
     let started = Instant::now();
     let dir = args.dir.ok_or_else(|| Failure::usage("name a directory, or --etcd-snapshot FILE"))?;
@@ -80,8 +77,8 @@ pub async fn run(args: Export, json: bool) -> Result<(), Failure> {
         let (name, begin) =
             (&args.connection.keyspace, super::keys::readable(&crate::args::bytes_of(&args.prefix)));
         match begin.is_empty() {
-            true => eprintln!("the keyspace {name} has no keys"),
-            false => eprintln!("no key of the keyspace {name} begins with {begin}"),
+            true => tell!("the keyspace {name} has no keys"),
+            false => tell!("no key of the keyspace {name} begins with {begin}"),
         }
     }
     if json {
@@ -98,7 +95,7 @@ pub async fn run(args: Export, json: bool) -> Result<(), Failure> {
         });
         say!("{summary}");
     } else {
-        omitted.note("export");
+        omitted.note();
         let (files, links, dirs) = (written.files, written.links, written.empty_directories);
         let size = indicatif::HumanBytes(written.bytes);
         say!("exported {files} files ({size}), {links} links, {dirs} empty directories in {seconds:.1} s");

@@ -1,12 +1,15 @@
 //! Tests of the binary, with nodes in processes of their own.
 
+mod backups;
 mod cluster;
 mod degrade;
 mod keyspaces;
 mod limits;
+mod options;
 #[path = "../../../server/tests/server/ports/mod.rs"]
 mod ports;
 mod process;
 mod server_files;
+mod spellings;
 mod streams;
 mod surroundings;
