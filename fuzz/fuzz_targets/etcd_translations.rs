@@ -36,7 +36,7 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
             txn::is_serializable(&request);
             commanded(txn::txn(&request).ok().map(Command::Txn));
         }),
-        "Compact" => of(bytes, |request: pb::CompactionRequest| match change::compact(request.revision) {
+        "Compact" => of(bytes, |request: pb::CompactionRequest| match change::compact(request.revision, u32::MAX) {
             Ok(Compaction::To(command)) => commanded(Some(command)),
             Ok(Compaction::ToTheBeginning(txn)) => queried(Query::Txn(txn)),
             Err(_) => {}

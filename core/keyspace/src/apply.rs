@@ -241,6 +241,7 @@ pub(crate) fn run(
         Command::Stream(command) => streams::run(rows, group, state, command, bounds),
         Command::StreamTxn { txn, streams } => streams::transact(rows, group, state, (txn, streams), bounds),
         Command::Compact { revision, .. } => history::compact(rows, group, state, revision),
+        Command::CompactBefore { revision, .. } => history::compact_before(rows, group, state, revision),
         Command::Reclaim { events_max } => history::reclaim(rows, group, state, events_max),
         Command::Lease(command) => lease::run(rows, group, state, command, bounds),
         Command::Provisional(command) => provisional::run(rows, group, state, command, bounds),

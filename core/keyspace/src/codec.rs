@@ -44,6 +44,8 @@ pub mod kind {
     pub const COMPACT: u8 = 40;
     /// [`crate::Command::Reclaim`]. Only in a log entry.
     pub const RECLAIM: u8 = 41;
+    /// [`crate::Command::CompactBefore`]. From cluster version 7 on.
+    pub const COMPACT_BEFORE: u8 = 42;
     /// [`crate::Command::Restore`]. Written from cluster version 2 on.
     pub const RESTORE: u8 = 44;
     /// [`crate::LeaseCommand::Grant`].
@@ -214,6 +216,9 @@ pub fn encode_command(command: &Command) -> Vec<u8> {
         Command::Operate { key, operations, expect } => operate::encode_command(key, operations, *expect),
         Command::Txn(txn) => encode_parts(kind::TXN, |data| txn::codec::encode_txn(txn, data)),
         &Command::Compact { revision, shard } => encode(kind::COMPACT, &CompactBody { revision, shard }),
+        &Command::CompactBefore { revision, shard } => {
+            encode(kind::COMPACT_BEFORE, &CompactBody { revision, shard })
+        }
         &Command::Reclaim { events_max } => encode(kind::RECLAIM, &ReclaimBody { events_max }),
         Command::Stream(command) => streams::encode(kind::STREAM, command),
         Command::StreamTxn { txn, streams } => streams::encode_txn(txn, streams),
@@ -245,6 +250,10 @@ pub fn decode_command(data: &[u8]) -> Result<Command, DecodeError> {
         kind::COMPACT => {
             let CompactBody { revision, shard } = strict(COMMAND, body)?;
             Ok(Command::Compact { revision, shard })
+        }
+        kind::COMPACT_BEFORE => {
+            let CompactBody { revision, shard } = strict(COMMAND, body)?;
+            Ok(Command::CompactBefore { revision, shard })
         }
         kind::RECLAIM => {
             let ReclaimBody { events_max } = strict(COMMAND, body)?;

@@ -64,6 +64,13 @@ pub enum Command {
         /// The shard that the revision belongs to; `None` if there is only one.
         shard: Option<u32>,
     },
+    /// Compacts the history before a revision, as etcd does: the revision itself can still be watched.
+    CompactBefore {
+        /// The oldest revision that can be read and watched afterwards.
+        revision: u64,
+        /// The shard that the revision belongs to; `None` if there is only one.
+        shard: Option<u32>,
+    },
     /// Removes records that no reader can request any more. Only a leader proposes it, never a client.
     Reclaim {
         /// Most events to remove, up to [`crate::history::RECLAIM_EVENTS_MAX`].
@@ -146,7 +153,7 @@ pub enum Outcome {
     },
     /// Outcome of [`Command::Txn`].
     Txn(TxnOutcome),
-    /// Outcome of [`Command::Compact`].
+    /// Outcome of [`Command::Compact`] and [`Command::CompactBefore`].
     Compacted {
         /// The keyspace's revision.
         revision: u64,

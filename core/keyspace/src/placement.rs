@@ -37,7 +37,9 @@ impl Command {
             Command::Lease(command) => command.shard(shards),
             // A transaction without keys changes nothing, in any shard.
             Command::Txn(txn) => Ok(txn.shard(shards)?.unwrap_or(0)),
-            &Command::Compact { shard, .. } => checked_shard(shard, shards),
+            &Command::Compact { shard, .. } | &Command::CompactBefore { shard, .. } => {
+                checked_shard(shard, shards)
+            }
             Command::Provisional(command) => command.shard(shards),
             Command::Stream(_) | Command::StreamTxn { .. } => shard_of_streams(shards),
             Command::Reclaim { .. } => Ok(0),

@@ -40,7 +40,7 @@ impl Command {
                 (key, expect)
             }
             Command::Txn(txn) => return txn.validate_any(),
-            Command::Compact { revision, .. } => {
+            Command::Compact { revision, .. } | Command::CompactBefore { revision, .. } => {
                 let none = || invalid("revision 0 does not exist".to_owned(), "use revision 1 or later");
                 return if *revision == 0 { Err(none()) } else { Ok(()) };
             }
@@ -76,6 +76,7 @@ impl Command {
             Command::Txn(txn) => txn.has_many_parts(),
             Command::Operate { operations, .. } => Operation::are_new(operations),
             Command::Lease(LeaseCommand::GrantToKeys { .. }) => true,
+            Command::CompactBefore { .. } => return versions::SEVENTH,
             Command::Provisional(_) => return versions::THIRD,
             Command::Stream(_) | Command::StreamTxn { .. } => return versions::FOURTH,
             _ => false,

@@ -6,7 +6,7 @@ use etcd::{error::Refused, pb::etcdserverpb::ResponseHeader, revision};
 use gateway::{Caller, Gateway, NodeHandle, NodeView, ReplicaView, WatchHandle, member::Member};
 use node::{NodeStatus, Op, Reply, Request};
 use tonic::{Code, Status};
-use types::{ErrorCode, Problem, Receipt};
+use types::{ErrorCode, Problem, Receipt, versions};
 
 use super::{call::Call, health};
 use crate::{member_id::member_id, metrics::EtcdMetrics};
@@ -51,6 +51,11 @@ impl Door {
     /// The state that the node publishes; `None` while it starts.
     pub(super) fn view(&self) -> Option<&NodeView> {
         self.0.gateway.view().ok()
+    }
+
+    /// The cluster's version, as far as this node knows it.
+    pub(super) fn cluster_version(&self) -> u32 {
+        self.view().map_or(versions::FIRST, NodeView::cluster_version)
     }
 
     /// The configured members of the cluster.

@@ -6,7 +6,7 @@ use etcd::pb::etcdserverpb as pb;
 use fastrand::Rng;
 use pb::{compare::TargetUnion, request_op::Request};
 
-use crate::operation::{COMPACTED, Operation};
+use crate::operation::{COMPACTED, LAST_COMPACTION, Operation};
 
 const KEYS: &[&[u8]] =
     &[b"a", b"a\0", b"a/1", b"a/2", b"a/2/x", b"b", b"b1", b"\xc3\x28", b"k", b"z", b"\xff"];
@@ -229,7 +229,11 @@ impl Generator {
         pb::WatchCreateRequest {
             key,
             range_end,
-            start_revision: if self.one_in(2) { self.revision().max(COMPACTED) } else { 0 },
+            start_revision: match self.rng.u8(0..3) {
+                0 => 0,
+                1 => self.revision(),
+                _ => LAST_COMPACTION + self.pick(&[-1, 0, 0, 1]),
+            },
             progress_notify: false,
             filters,
             prev_kv: self.one_in(2),

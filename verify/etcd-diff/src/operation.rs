@@ -2,7 +2,7 @@
 //!
 //! Revisions in an operation count from the start of the run: 1 is its first change. So the same operations, or
 //! fewer of them when a difference is reduced, can run again on the same servers. 0 and negative revisions stay as
-//! they are, except [`COMPACTED`].
+//! they are, except [`COMPACTED`] and [`LAST_COMPACTION`].
 
 use std::fmt::Debug;
 
@@ -15,6 +15,9 @@ use crate::{
 
 /// Represents a revision that was compacted before the run began.
 pub const COMPACTED: i64 = -1_000;
+/// As the start of a watch, represents the revision of the last successful compaction. The two neighbouring numbers
+/// represent the revisions before and after it.
+pub const LAST_COMPACTION: i64 = -2_000;
 
 /// An operation of a run.
 #[derive(Clone, Debug, PartialEq)]

@@ -26,7 +26,7 @@ use tonic::{
 use crate::{
     caller::{Caller, Transport},
     members,
-    operation::{self, Operation, absolute, header, key_values, txn_answer, words},
+    operation::{self, LAST_COMPACTION, Operation, absolute, header, key_values, txn_answer, words},
     queues::Queues,
     users::{self, Users},
     watching::WatchStream,
@@ -49,6 +49,8 @@ pub struct Side {
     users: Users,
     queues: Queues,
     base: i64,
+    /// The system's revision of the last successful compaction.
+    compacted: i64,
 }
 
 impl Side {
@@ -66,6 +68,7 @@ impl Side {
             users: Users::default(),
             queues: Queues::default(),
             base: 0,
+            compacted: 0,
         })
     }
 
@@ -79,15 +82,16 @@ impl Side {
             self.lease().lease_revoke(pb::LeaseRevokeRequest { id: lease.id }).await?;
         }
         self.queues.clear().await?;
-        // At least two changes are necessary, so that a revision before the run exists and is compacted.
-        for value in ["1", "2"] {
-            let put = pb::PutRequest { key: "reset".into(), value: value.into(), ..Default::default() };
-            self.kv().put(put).await?;
+        // A revision before the run must exist and be compacted. The last revision can still be watched, so the second
+        // round makes its change the same in every run.
+        for _ in 0..2 {
+            self.kv().put(pb::PutRequest { key: "reset".into(), ..Default::default() }).await?;
+            let all = Bytes::from_static(EVERYTHING);
+            let delete = pb::DeleteRangeRequest { key: all.clone(), range_end: all, prev_kv: false };
+            let deleted = self.kv().delete_range(delete).await?.into_inner();
+            self.base = deleted.header.map_or(0, |header| header.revision);
         }
-        let all = Bytes::from_static(EVERYTHING);
-        let delete = pb::DeleteRangeRequest { key: all.clone(), range_end: all, prev_kv: false };
-        let deleted = self.kv().delete_range(delete).await?.into_inner();
-        self.base = deleted.header.map_or(0, |header| header.revision);
+        self.compacted = self.base;
         let compact = pb::CompactionRequest { revision: self.base, physical: true };
         self.kv().compact(compact).await?;
         self.watching = Some(WatchStream::open(self.through(&self.members[0].channel), self.base).await?);
@@ -179,17 +183,22 @@ impl Side {
                 let put = pb::PutRequest { key: "compacted".into(), ..Default::default() };
                 self.kv().put(put).await?;
                 let mut answer = compacted?.into_inner();
+                self.compacted = compact.revision;
                 header(&mut answer.header, base);
                 Ok(words(&answer))
             }
             Operation::Watch(mut watch) => {
-                watch.start_revision = shift(watch.start_revision);
+                watch.start_revision = match watch.start_revision - LAST_COMPACTION {
+                    offset @ -1..=1 => self.compacted + offset,
+                    _ => shift(watch.start_revision),
+                };
                 let id = watch.watch_id;
                 if self.watching().is_spent(id) {
                     return Ok("its id was another watch's, which a compaction ended".to_owned());
                 }
                 self.wait_for_all(0).await?;
-                self.watching().create(watch).await?;
+                let compacted = self.compacted;
+                self.watching().create(watch, compacted).await?;
                 let response = self.events_of(id).await?;
                 Ok(words(&(response, self.watching().refused())))
             }

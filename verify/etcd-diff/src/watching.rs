@@ -55,6 +55,9 @@ struct ReceivedEvents {
     lines: BTreeMap<i64, Vec<String>>,
     /// The newest event of each watch: key, revision, and whether it is a deletion.
     newest: BTreeMap<i64, (Bytes, i64, bool)>,
+    /// The revision of the last compaction before each watch began. etcd sends no previous versions with the events of
+    /// that revision (docs/concepts/etcd.md), so they are not compared.
+    compacted: BTreeMap<i64, i64>,
     /// IDs of watches that have ended.
     ended: Vec<i64>,
     /// Number of responses to requests for a watch.
@@ -82,8 +85,11 @@ impl WatchStream {
         Ok(WatchStream { ask, shared, reader, live: BTreeMap::new(), spent: BTreeSet::new() })
     }
 
-    /// Requests a watch and waits for the response.
-    pub async fn create(&mut self, request: pb::WatchCreateRequest) -> Result<(), Status> {
+    /// Requests a watch and waits for the response. `compacted` is the revision of the last compaction.
+    pub async fn create(&mut self, request: pb::WatchCreateRequest, compacted: i64) -> Result<(), Status> {
+        if !self.live.contains_key(&request.watch_id) {
+            self.shared.received.lock().expect("not poisoned").compacted.insert(request.watch_id, compacted);
+        }
         let before = self.shared.received.lock().expect("not poisoned").created;
         let refused = self.refused().len();
         self.send(RequestUnion::CreateRequest(request.clone())).await?;
@@ -222,6 +228,7 @@ impl ReceivedEvents {
             let deleted = event.r#type == mvccpb::event::EventType::Delete as i32;
             if let Some(kv) = &event.kv {
                 self.newest.insert(id, (kv.key.clone(), kv.mod_revision, deleted));
+                event.prev_kv.take_if(|_| self.compacted.get(&id) == Some(&kv.mod_revision));
             }
             key_values(event.kv.iter_mut().chain(&mut event.prev_kv), base);
             lines.push(format!("{event:?}"));

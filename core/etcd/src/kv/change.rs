@@ -3,6 +3,7 @@
 use keyspace::{
     Command, Expect, KeyRange, Keys, Outcome, PutLease, PutValue, Txn, TxnOp, TxnOutcome, TxnResult,
 };
+use types::versions;
 
 use super::check;
 use crate::{
@@ -94,18 +95,19 @@ pub fn delete_response(header: Option<ResponseHeader>, outcome: Outcome) -> Opti
 /// The operation for a compaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Compaction {
-    /// Compacts the history up to a revision.
+    /// Compacts the history.
     To(Command),
     /// Compacts the history before the first change, which is empty. The request is an error if more has been
     /// compacted already. This transaction detects that: it reads the state before the first change.
     ToTheBeginning(Txn),
 }
 
-/// The operation for a compaction. Revision 1 is that of an empty store.
+/// The operation for a compaction. Revision 1 is that of an empty store. Below cluster version 7, the compaction also
+/// removes the changes of the revision itself, since earlier releases know no other command.
 ///
 /// # Errors
 /// etcd's error for a revision that no store ever had.
-pub fn compact(revision: i64) -> Result<Compaction, Refused> {
+pub fn compact(revision: i64, cluster_version: u32) -> Result<Compaction, Refused> {
     match u64::try_from(revision) {
         Err(_) => Err(COMPACTED),
         Ok(0 | 1) => {
@@ -113,7 +115,10 @@ pub fn compact(revision: i64) -> Result<Compaction, Refused> {
             let op = TxnOp::Range { range, limit: 1, keys_only: true, count: false, at: Some(0) };
             Ok(Compaction::ToTheBeginning(Txn { then: vec![op], ..Txn::default() }))
         }
-        Ok(shown) => Ok(Compaction::To(Command::Compact { revision: shown - 1, shard: None })),
+        Ok(shown) if cluster_version < versions::SEVENTH => {
+            Ok(Compaction::To(Command::Compact { revision: shown - 1, shard: None }))
+        }
+        Ok(shown) => Ok(Compaction::To(Command::CompactBefore { revision: shown - 1, shard: None })),
     }
 }
 

@@ -31,7 +31,7 @@ pub(crate) fn not_readable(
     asked: u64,
 ) -> Result<Option<NotReadable>, StoreError> {
     let revision = rows.state(group).revision;
-    let floor = floor(rows, group)?.revision;
+    let floor = floor(rows, group)?.readable;
     let readable = (floor..=revision).contains(&asked);
     Ok((!readable).then_some(NotReadable { asked, revision, floor }))
 }

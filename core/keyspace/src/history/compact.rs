@@ -15,8 +15,10 @@ use crate::records::{self, record_key};
 /// Progress of compaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Floor {
-    /// Revisions above it can be watched. This revision and later ones can be read.
+    /// Revisions above it can be watched.
     pub revision: u64,
+    /// The oldest revision that can be read: `revision`, or the next after [`crate::Command::CompactBefore`].
+    pub readable: u64,
     /// Highest revision up to which all events are removed. Never above `revision`.
     pub reclaimed: u64,
 }
@@ -34,11 +36,13 @@ impl Floor {
 /// If the store cannot be read.
 pub fn floor(rows: &dyn ReadRows, group: GroupId) -> Result<Floor, StoreError> {
     let Some(row) = rows.get(group, &floor_key())? else { return Ok(Floor::default()) };
-    let numbers = row.value.as_chunks::<8>();
-    let (&[revision, reclaimed], &[]) = numbers else {
-        return Err(corrupt(group, "the floor is no two numbers"));
+    let numbers = match row.value.as_chunks::<8>() {
+        (&[revision, reclaimed], &[]) => [revision, reclaimed, revision],
+        (&[revision, reclaimed, readable], &[]) => [revision, reclaimed, readable],
+        _ => return Err(corrupt(group, "the floor is neither two nor three numbers")),
     };
-    Ok(Floor { revision: u64::from_le_bytes(revision), reclaimed: u64::from_le_bytes(reclaimed) })
+    let [revision, reclaimed, readable] = numbers.map(u64::from_le_bytes);
+    Ok(Floor { revision, readable, reclaimed })
 }
 
 /// Whether a group's history has neither events nor versions.
@@ -75,7 +79,7 @@ pub fn count_records(rows: &dyn ReadRows, group: GroupId) -> Result<(u64, u64), 
 /// If the store cannot be read.
 pub fn begin_above(rows: &mut dyn WriteRows, group: GroupId, revision: u64) -> Result<(), StoreError> {
     let mut state = GroupState { revision, ..rows.state(group) };
-    set_floor(rows, group, &mut state, Floor { revision, reclaimed: revision })?;
+    set_floor(rows, group, &mut state, Floor { revision, readable: revision, reclaimed: revision })?;
     rows.set_state(group, state);
     Ok(())
 }
@@ -88,12 +92,35 @@ pub(crate) fn compact(
     revision: u64,
 ) -> Result<Outcome, StoreError> {
     let found = floor(rows, group)?;
-    let (ahead, already) = (revision > state.revision, revision <= found.revision);
-    let floor = if ahead || already { found.revision } else { revision };
-    if floor != found.revision {
-        set_floor(rows, group, state, Floor { revision: floor, ..found })?;
+    raise(rows, group, state, found, Floor { revision, readable: revision, ..found })
+}
+
+/// Makes `revision` the oldest that can be read and watched, if an older revision can be read.
+pub(crate) fn compact_before(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    state: &mut GroupState,
+    revision: u64,
+) -> Result<Outcome, StoreError> {
+    let found = floor(rows, group)?;
+    let wanted = Floor { revision: revision.saturating_sub(1), readable: revision, ..found };
+    raise(rows, group, state, found, wanted)
+}
+
+fn raise(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    state: &mut GroupState,
+    found: Floor,
+    wanted: Floor,
+) -> Result<Outcome, StoreError> {
+    let ahead = wanted.readable > state.revision;
+    let already = wanted.revision <= found.revision && wanted.readable <= found.readable;
+    let floor = if ahead || already { found } else { wanted };
+    if floor != found {
+        set_floor(rows, group, state, floor)?;
     }
-    Ok(Outcome::Compacted { revision: state.revision, floor, ahead, already })
+    Ok(Outcome::Compacted { revision: state.revision, floor: floor.revision, ahead, already })
 }
 
 /// Removes events up to the floor, the oldest first and at most `events_max`, with the versions that they
@@ -154,8 +181,11 @@ fn set_floor(
     state: &mut GroupState,
     floor: Floor,
 ) -> Result<(), StoreError> {
-    assert!(floor.reclaimed <= floor.revision && floor.revision <= state.revision);
-    let value = [floor.revision, floor.reclaimed].map(u64::to_le_bytes).concat();
+    assert!([floor.reclaimed, floor.revision, floor.readable, state.revision].is_sorted());
+    let mut value = [floor.revision, floor.reclaimed].map(u64::to_le_bytes).concat();
+    if floor.readable != floor.revision {
+        value.extend_from_slice(&floor.readable.to_le_bytes());
+    }
     records::put(rows, group, state, &floor_key(), value)
 }
 

@@ -1,9 +1,9 @@
 //! The history of a group: the keys that each revision changed, and the older versions of keys.
 //!
 //! Guarantee G-HISTORY: every change of a client's key, by any command, is recorded by the same entry that makes
-//! it. Revisions above the group's *floor* can be watched, and revisions from the floor on can be read, exactly as
-//! they were. The floor never goes back. Records that only lower revisions need are reclaimed in steps of a few
-//! rows.
+//! it. Revisions above the group's *floor* can be watched and read, exactly as they were. The floor itself can be
+//! read unless etcd's kind of compaction has set it. The floor never goes back. Records that only lower revisions need
+//! are reclaimed in steps of a few rows.
 //!
 //! The records are rows with reserved keys, so checkpoints, snapshots, the state hash and scrubs include them like
 //! all rows. Quotas do not count them. After the prefix comes one byte:
@@ -32,7 +32,7 @@ pub use events::{Events, KeyEvent, PageRequest, Revision, Version, events};
 pub use messages::RECLAIM_EVENTS_MAX;
 
 pub(crate) use at::{Record, has_no_version_after, load, not_readable, walk};
-pub(crate) use compact::{compact, is_empty, reclaim};
+pub(crate) use compact::{compact, compact_before, is_empty, reclaim};
 pub(crate) use messages::{AtBody, CompactBody, CompactedBody, NotReadableBody, ReclaimBody, ReclaimedBody};
 pub(crate) use record::Recorder;
 

@@ -46,6 +46,7 @@ fn commands() -> impl Strategy<Value = Command> {
         4 => keys().prop_map(move |key| Command::Delete { key, expect }),
         3 => vec(ops(), 0..4).prop_map(|then| Command::Txn(Txn { then, ..Txn::default() })),
         1 => (0..40_u64).prop_map(|revision| Command::Compact { revision, shard: None }),
+        1 => (0..40_u64).prop_map(|revision| Command::CompactBefore { revision, shard: None }),
         2 => (0..6_u32).prop_map(|events_max| Command::Reclaim { events_max }),
     ]
 }
@@ -54,11 +55,13 @@ fn commands() -> impl Strategy<Value = Command> {
 struct Model {
     rows: MemoryRows,
     states: Vec<State>,
+    /// The oldest revisions that can be read, and watched.
+    oldest: (u64, u64),
 }
 
 impl Model {
     fn new() -> Model {
-        Model { rows: MemoryRows::default(), states: vec![State::new()] }
+        Model { rows: MemoryRows::default(), states: vec![State::new()], oldest: (0, 1) }
     }
 
     fn step(&mut self, command: &Command) -> Outcome {
@@ -79,6 +82,17 @@ impl Model {
             self.states.push(state);
         }
         assert_eq!(revision + 1, self.states.len(), "an entry takes one revision at most");
+        let kept = match *command {
+            Command::Compact { revision, .. } => Some((revision, revision + 1)),
+            Command::CompactBefore { revision, .. } => Some((revision, revision)),
+            _ => None,
+        };
+        if let Some(kept) = kept {
+            let (ahead, already) = (kept.0 > revision as u64, kept <= self.oldest);
+            self.oldest = if ahead || already { self.oldest } else { kept };
+            let (revision, floor) = (revision as u64, self.oldest.1 - 1);
+            assert_eq!(outcome, Outcome::Compacted { revision, floor, ahead, already });
+        }
         outcome
     }
 
@@ -100,7 +114,7 @@ impl Model {
             let (revisions, next) = match events(&self.rows, GROUP, position, wanted).unwrap() {
                 Events::Compacted(at) => {
                     assert_eq!((at, position), (floor, from));
-                    assert!(from <= floor.revision);
+                    assert!(from < self.oldest.1);
                     return;
                 }
                 Events::Page { revisions, next } => (revisions, next),
@@ -117,7 +131,7 @@ impl Model {
             assert!(next > position || next as usize >= self.states.len() || next == position);
             position = next;
         }
-        assert!(from > floor.revision);
+        assert!(from >= self.oldest.1);
         let version = |row: Row| Version {
             create_revision: row.create_revision,
             mod_revision: row.mod_revision,
@@ -145,7 +159,7 @@ impl Model {
     }
 
     fn check_reads(&self, revision: u64, range: &KeyRange, limit: u32) {
-        let floor = floor(&self.rows, GROUP).unwrap().revision;
+        let floor = self.oldest.0;
         let newest = self.rows.state(GROUP).revision;
         let get = |key: Vec<u8>| at(&self.rows, GROUP, revision, &Query::Get { key }).unwrap();
         if revision < floor || revision > newest {
@@ -200,7 +214,7 @@ impl Model {
 
 proptest! {
     /// After any writes and compactions, every revision above the floor can be watched completely and once. Every
-    /// revision from the floor on reads as it was. All records below the floor are eventually reclaimed, and no
+    /// revision that is not compacted reads as it was. All records below the floor are eventually reclaimed, and no
     /// others.
     #[test]
     fn the_history_is_what_happened(
@@ -234,6 +248,6 @@ proptest! {
         let records = count_records(&model.rows, GROUP).unwrap();
         prop_assert_eq!(records, (left.len() as u64, superseded as u64));
         model.check_watch(floor as u64 + 1, &range, events_max, bytes_max);
-        model.check_reads(floor as u64, &range, limit);
+        model.check_reads(model.oldest.0, &range, limit);
     }
 }

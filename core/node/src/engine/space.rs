@@ -27,7 +27,10 @@ fn frees(group: GroupId, command: &Command) -> bool {
     match command {
         // Contracts, deletions of keyspaces, and operators' repairs. These entries are short and few.
         _ if group == GroupId::META => !creates_keyspace(command),
-        Command::Delete { .. } | Command::Compact { .. } | Command::Reclaim { .. } => true,
+        Command::Delete { .. }
+        | Command::Compact { .. }
+        | Command::CompactBefore { .. }
+        | Command::Reclaim { .. } => true,
         Command::Txn(txn) => only_deletes(txn),
         Command::Lease(command) => match command {
             LeaseCommand::Revoke { .. } | LeaseCommand::Expire { .. } | LeaseCommand::StopWaiting { .. } => {

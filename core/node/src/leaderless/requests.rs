@@ -157,7 +157,8 @@ fn refuse(op: &Op) -> Problem {
         Op::Command(Command::Put { .. } | Command::Delete { .. } | Command::Operate { .. }) => {
             "check conditions: another side of a partition may write at the same time"
         }
-        Op::Query(Query::At { .. }) | Op::Command(Command::Compact { .. }) => {
+        Op::Query(Query::At { .. })
+        | Op::Command(Command::Compact { .. } | Command::CompactBefore { .. }) => {
             "read the past: it keeps no history"
         }
         Op::Query(Query::Txn(_)) | Op::Command(Command::Txn(_)) => "execute transactions",

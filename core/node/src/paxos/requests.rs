@@ -73,7 +73,9 @@ fn refuse(op: &Op) -> Problem {
         Op::Query(Query::Txn(_)) | Op::Command(Command::Txn(_)) | Op::Once(_, Command::Txn(_)) => {
             "execute transactions: each key is replicated separately"
         }
-        Op::Command(Command::Compact { .. }) => "compact: it keeps no history",
+        Op::Command(Command::Compact { .. } | Command::CompactBefore { .. }) => {
+            "compact: it keeps no history"
+        }
         _ => "support leases or locks: only a leader can expire them",
     };
     cannot(

@@ -189,7 +189,8 @@ impl kv_server::Kv for Kv {
         request: Request<pb::CompactionRequest>,
     ) -> Result<Response<pb::CompactionResponse>, Status> {
         let call = Call::of(&request)?;
-        let receipt = match change::compact(request.get_ref().revision).map_err(refused)? {
+        let compaction = change::compact(request.get_ref().revision, self.door.cluster_version());
+        let receipt = match compaction.map_err(refused)? {
             Compaction::To(command) => self.change(&call, call.command(command), 0).await?.1,
             Compaction::ToTheBeginning(txn) => self.change(&call, Op::from(txn), 0).await?.1,
         };

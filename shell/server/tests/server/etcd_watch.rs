@@ -255,21 +255,33 @@ async fn history_is_sent_from_the_requested_revision_and_filtered() {
 }
 
 #[tokio::test]
-async fn compacted_revisions_cannot_be_watched() {
+async fn the_revision_of_a_compaction_is_the_oldest_that_can_be_watched() {
     let mut door = Door::open().await;
     for value in ["1", "2", "3", "4"] {
         door.put("a", value).await;
     }
     door.compact(4).await;
     let mut watches = door.stream().await;
-    for start_revision in [2, 4] {
+    for start_revision in [2, 3] {
         let (id, at) = watches.begin(WatchCreateRequest { start_revision, ..of("a") }).await;
         let answer = watches.next().await;
         assert_eq!((at, answer.watch_id, answer.canceled, answer.created), (5, id, true, false));
-        assert_eq!((answer.compact_revision, revision(answer.header)), (5, 0));
+        assert_eq!((answer.compact_revision, revision(answer.header)), (4, 0));
     }
-    watches.begin(WatchCreateRequest { start_revision: 5, ..of("a") }).await;
-    assert_eq!(summarize(&watches.next().await.events), [put("a", "4", 5)]);
+    watches.begin(WatchCreateRequest { start_revision: 4, ..of("a") }).await;
+    let mut events = Vec::new();
+    while events.len() < 2 {
+        events.extend(watches.next().await.events);
+    }
+    assert_eq!(summarize(&events), [put("a", "3", 4), put("a", "4", 5)]);
+
+    drop(watches);
+    let deleted = door.delete("a").await;
+    door.compact(deleted).await;
+    let mut watches = door.stream().await;
+    watches.begin(WatchCreateRequest { start_revision: deleted, ..of("a") }).await;
+    let [event] = &watches.next().await.events[..] else { panic!("the deletion is the only change") };
+    assert_eq!((event.r#type(), event.kv.as_ref().unwrap().mod_revision), (EventType::Delete, deleted));
     drop(watches);
     door.stop().await;
 }

@@ -135,14 +135,12 @@ func watches(c *clientv3.Client) {
 	_, err = c.Compact(ctx, compact.Header.Revision)
 	must("compact", err)
 	told := <-c.Watch(ctx, "go/compacted", clientv3.WithRev(1))
-	// etcd returns the compacted revision, and Quorate the one after it: the oldest that can be watched.
-	named := told.CompactRevision - compact.Header.Revision
-	check("a watch of what was compacted is cancelled", told.Canceled && (named == 0 || named == 1) && told.Err() == rpctypes.ErrCompacted)
+	check("a watch of what was compacted is cancelled", told.Canceled && told.CompactRevision == compact.Header.Revision && told.Err() == rpctypes.ErrCompacted)
 	resumed := c.Watch(ctx, "go/compacted", clientv3.WithRev(told.CompactRevision))
 	_, err = c.Put(ctx, "go/compacted", "3")
 	must("put", err)
 	next := <-resumed
-	check("the revision that it names can be watched", !next.Canceled && len(next.Events) > 0)
+	check("the revision that it names can be watched", !next.Canceled && len(next.Events) > 0 && next.Events[0].Kv.ModRevision == told.CompactRevision)
 }
 
 func leases(c *clientv3.Client) {

@@ -29,6 +29,8 @@ pub struct Line {
     changes: BTreeMap<u64, Vec<Change>>,
     /// The highest revision up to which an entry compacted the history.
     floor: u64,
+    /// The highest revision before which an entry compacted the history.
+    compacted_before: u64,
 }
 
 /// A compaction that a leader started on its own initiative.
@@ -95,6 +97,10 @@ impl Line {
                 self.floor = floor;
                 shard.is_none().then_some(Compaction { floor, revision })
             }
+            Ok(Command::CompactBefore { revision: kept, .. }) if kept <= revision && kept > self.floor => {
+                (self.floor, self.compacted_before) = (kept - 1, kept);
+                None
+            }
             _ => None,
         }
     }
@@ -107,6 +113,11 @@ impl Line {
     /// Returns the revision up to which history was compacted.
     pub fn floor(&self) -> u64 {
         self.floor
+    }
+
+    /// Returns the oldest revision that can be read.
+    pub fn readable(&self) -> u64 {
+        self.floor.max(self.compacted_before)
     }
 
     /// Returns the changes of a range in the revisions from `from` to `to`, both included.

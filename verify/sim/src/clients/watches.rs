@@ -364,12 +364,11 @@ impl World {
                 // The client usually compacts up to an old revision, sometimes up to the newest.
                 let back = self.watchers.dice.below(revision.min(20));
                 let (revision, shard) = (revision - back, Some(watcher.shard()));
-                self.ask(
-                    number,
-                    node,
-                    HistoryRequest::Compact,
-                    Op::Command(Command::Compact { revision, shard }),
-                );
+                let command = match revision % 2 {
+                    0 => Command::CompactBefore { revision, shard },
+                    _ => Command::Compact { revision, shard },
+                };
+                self.ask(number, node, HistoryRequest::Compact, Op::Command(command));
             }
             94..100 => {
                 let revision = self.watchers.dice.below(revision + 2);
@@ -545,7 +544,7 @@ impl World {
                         Ok(())
                     }
                     QueryAnswer::NotReadable(NotReadable { floor, revision: newest, .. })
-                        if (revision < floor && *floor <= past.floor()) || revision > newest =>
+                        if (revision < floor && *floor <= past.readable()) || revision > newest =>
                     {
                         Ok(())
                     }

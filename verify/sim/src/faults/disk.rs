@@ -133,7 +133,7 @@ impl World {
         result: &Result<Reply, Problem>,
     ) -> Result<(), Violation> {
         let deletes = |command: &Command| match command {
-            Command::Delete { .. } | Command::Compact { .. } => true,
+            Command::Delete { .. } | Command::Compact { .. } | Command::CompactBefore { .. } => true,
             Command::Lease(command) => matches!(command, LeaseCommand::Revoke { .. }),
             _ => false,
         };

@@ -265,7 +265,7 @@ impl Machine {
     /// Number of records in the history, by kind.
     fn records(&self) -> String {
         let (events, versions) = count_records(&self.rows, GROUP).unwrap();
-        let Floor { revision, reclaimed } = floor(&self.rows, GROUP).unwrap();
+        let Floor { revision, reclaimed, .. } = floor(&self.rows, GROUP).unwrap();
         format!("events={events} versions={versions} floor={revision} reclaimed={reclaimed}")
     }
 

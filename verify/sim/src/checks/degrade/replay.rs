@@ -146,6 +146,10 @@ impl Replay {
                 self.floor = self.floor.max(*revision);
                 return None;
             }
+            Command::CompactBefore { revision, .. } => {
+                self.floor = self.floor.max(revision - 1);
+                return None;
+            }
             _ => return None,
         };
         if !matches!(outcome, Outcome::OverQuota { .. }) {
