@@ -14,6 +14,7 @@ pub mod keys;
 pub mod kv;
 pub mod lease;
 pub mod lock;
+mod nesting;
 pub mod pb;
 pub mod revision;
 pub mod snapshot;

@@ -4,12 +4,19 @@
 #![allow(missing_docs, clippy::all, rust_2018_idioms)]
 
 macro_rules! packages {
-    ($($name:ident)*) => {
+    ($($name:ident $({ $own:item })?)*) => {
         $(pub mod $name {
+            $($own)?
             include!(concat!("generated/", stringify!($name), ".rs"));
             include!(concat!("generated/", stringify!($name), ".serde.rs"));
         })*
     };
 }
 
-packages! { authpb etcdserverpb mvccpb v3electionpb v3lockpb }
+packages! {
+    authpb
+    etcdserverpb { pub use crate::nesting::{TxnRequest, TxnResponse}; }
+    mvccpb
+    v3electionpb
+    v3lockpb
+}

@@ -20,6 +20,7 @@ use etcd::{
 };
 use keyspace::{Item, Txn, TxnOp};
 use proptest::prelude::*;
+use prost::{Message, encode_length_delimiter};
 use storage::Row;
 
 /// Rows with few distinct numbers, so that many are equal.
@@ -241,6 +242,20 @@ fn nested_transactions_have_what_the_outer_ones_leave_of_the_limit() {
     assert_eq!(check::txn(&nested(28, 101)), Err(TOO_MANY_OPS));
     let empty = TxnRequest { failure: vec![RequestOp { request: None }], ..TxnRequest::default() };
     assert_eq!(check::txn(&empty), Err(KEY_NOT_FOUND));
+}
+
+#[test]
+fn a_message_of_endless_levels_is_refused_without_exhausting_the_stack() {
+    // The message is built backwards: each field is `success` or `request_txn`, and contains the rest.
+    let mut bytes = Vec::new();
+    for key in [0x22, 0x12].repeat(100_000) {
+        let mut head = vec![key];
+        encode_length_delimiter(bytes.len(), &mut head).unwrap();
+        bytes.extend(head.iter().rev());
+    }
+    bytes.reverse();
+    let request = TxnRequest::decode(&bytes[..]).unwrap();
+    assert_eq!(txn::txn(&request), Err(TOO_MANY_OPS));
 }
 
 #[test]

@@ -73,12 +73,13 @@ impl Command {
     /// it be written to a log.
     pub fn cluster_version(&self) -> u32 {
         let is_new = match self {
-            Command::Txn(txn) => txn.has_many_parts(),
+            Command::Txn(txn) => return txn.cluster_version(),
             Command::Operate { operations, .. } => Operation::are_new(operations),
             Command::Lease(LeaseCommand::GrantToKeys { .. }) => true,
             Command::CompactBefore { .. } => return versions::SEVENTH,
             Command::Provisional(_) => return versions::THIRD,
-            Command::Stream(_) | Command::StreamTxn { .. } => return versions::FOURTH,
+            Command::Stream(_) => return versions::FOURTH,
+            Command::StreamTxn { txn, .. } => return txn.cluster_version().max(versions::FOURTH),
             _ => false,
         };
         if is_new { versions::SECOND } else { versions::FIRST }
@@ -86,6 +87,15 @@ impl Command {
 }
 
 impl Query {
+    /// The first cluster version whose releases all accept the query when another node forwards it.
+    pub fn cluster_version(&self) -> u32 {
+        match self {
+            Query::Txn(txn) if txn.is_deep() => versions::SEVENTH,
+            Query::Stream(_) => versions::FOURTH,
+            _ => versions::FIRST,
+        }
+    }
+
     /// Checks the limits. `INVALID_ARGUMENT` names the limit and the actual value.
     pub fn validate(&self) -> Result<(), Problem> {
         match self {

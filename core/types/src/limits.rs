@@ -16,7 +16,8 @@ pub const TXN_OPS_MAX: usize = 128;
 /// Most compares and operations of one transaction, including nested ones. It bounds how long applying the
 /// transaction delays others.
 pub const TXN_PARTS_MAX: usize = 512;
-/// Deepest nesting of transactions, including the outermost. No known client needs more than two.
+/// Deepest nesting of a transaction of the HTTP API, including the outermost level. Below cluster version 7 it is the
+/// limit of all transactions.
 pub const TXN_DEPTH_MAX: usize = 4;
 /// Largest size of keys, values and bounds in one transaction, in bytes. A transaction is one log entry, which must
 /// fit into a segment and a peer frame together with others.

@@ -26,7 +26,11 @@ fn generate_messages(definitions: FileDescriptorSet, into: &Path) {
         json.register_file_descriptor(file.clone());
     }
     json.build(&PACKAGES.map(|package| format!(".{package}"))).unwrap();
-    Config::new().bytes(["."]).out_dir(into).compile_fds(definitions).unwrap();
+    let mut config = Config::new();
+    for message in ["TxnRequest", "TxnResponse"] {
+        config.extern_path(format!(".etcdserverpb.{message}"), format!("crate::nesting::{message}"));
+    }
+    config.bytes(["."]).out_dir(into).compile_fds(definitions).unwrap();
 }
 
 /// The services and clients over these messages, and a list of the methods.

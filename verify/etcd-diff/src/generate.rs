@@ -18,6 +18,8 @@ const WATCHES: i64 = 6;
 const TTL_SECONDS: i64 = 5_000;
 /// One more than the number of operations that etcd allows in a transaction.
 const TOO_MANY: usize = 129;
+/// Most levels below a transaction with random branches.
+const NESTED_MAX: u32 = 2;
 
 /// Draws random operations.
 pub struct Generator {
@@ -43,7 +45,8 @@ impl Generator {
             0..26 => Operation::Put(self.put()),
             26..48 => Operation::Range(self.range()),
             48..56 => Operation::Delete(self.delete()),
-            56..76 => Operation::Txn(self.txn(0)),
+            56..73 => Operation::Txn(self.txn(0)),
+            73..76 => Operation::Txn(self.deep_txn()),
             76..78 => Operation::Compact(pb::CompactionRequest {
                 revision: self.revision(),
                 physical: self.one_in(2),
@@ -208,12 +211,33 @@ impl Generator {
         pb::TxnRequest { compare: (0..compares).map(|_| self.compare()).collect(), success, failure }
     }
 
+    /// Returns a chain of transactions around one step. The longest chains exceed the limit of operations.
+    fn deep_txn(&mut self) -> pb::TxnRequest {
+        let depth =
+            if self.one_in(2) { self.rng.usize(4..TOO_MANY) } else { TOO_MANY - self.rng.usize(0..2) };
+        let mut op = self.step(NESTED_MAX);
+        for _ in 1..depth {
+            op = pb::RequestOp { request: Some(Request::RequestTxn(self.level(op))) };
+        }
+        self.level(op)
+    }
+
+    /// Returns a transaction whose only operation is in the branch that runs.
+    fn level(&mut self, op: pb::RequestOp) -> pb::TxnRequest {
+        if self.one_in(2) {
+            return pb::TxnRequest { success: vec![op], ..Default::default() };
+        }
+        let result = pb::compare::CompareResult::Less.into();
+        let never = pb::Compare { key: "k".into(), result, ..Default::default() };
+        pb::TxnRequest { compare: vec![never], success: Vec::new(), failure: vec![op] }
+    }
+
     fn step(&mut self, depth: u32) -> pb::RequestOp {
         let request = match self.rng.u8(0..10) {
             0..4 => Request::RequestPut(self.put()),
             4..7 => Request::RequestRange(self.range_in_txn()),
             7..9 => Request::RequestDeleteRange(self.delete_in_txn()),
-            _ if depth < 2 => Request::RequestTxn(self.txn(depth + 1)),
+            _ if depth < NESTED_MAX => Request::RequestTxn(self.txn(depth + 1)),
             _ => Request::RequestRange(self.range_in_txn()),
         };
         pb::RequestOp { request: if self.one_in(300) { None } else { Some(request) } }

@@ -483,7 +483,7 @@ pub mod request_op {
         #[prost(message, tag = "3")]
         RequestDeleteRange(super::DeleteRangeRequest),
         #[prost(message, tag = "4")]
-        RequestTxn(super::TxnRequest),
+        RequestTxn(crate::nesting::TxnRequest),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -502,7 +502,7 @@ pub mod response_op {
         #[prost(message, tag = "3")]
         ResponseDeleteRange(super::DeleteRangeResponse),
         #[prost(message, tag = "4")]
-        ResponseTxn(super::TxnResponse),
+        ResponseTxn(crate::nesting::TxnResponse),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -621,24 +621,6 @@ pub mod compare {
         #[prost(int64, tag = "8")]
         Lease(i64),
     }
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct TxnRequest {
-    #[prost(message, repeated, tag = "1")]
-    pub compare: ::prost::alloc::vec::Vec<Compare>,
-    #[prost(message, repeated, tag = "2")]
-    pub success: ::prost::alloc::vec::Vec<RequestOp>,
-    #[prost(message, repeated, tag = "3")]
-    pub failure: ::prost::alloc::vec::Vec<RequestOp>,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct TxnResponse {
-    #[prost(message, optional, tag = "1")]
-    pub header: ::core::option::Option<ResponseHeader>,
-    #[prost(bool, tag = "2")]
-    pub succeeded: bool,
-    #[prost(message, repeated, tag = "3")]
-    pub responses: ::prost::alloc::vec::Vec<ResponseOp>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CompactionRequest {

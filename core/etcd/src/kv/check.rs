@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use keyspace::Keys;
-use types::limits::{ETCD_OPERATION_BYTES_MAX, TXN_DEPTH_MAX, TXN_OPS_MAX, TXN_PARTS_MAX};
+use types::limits::{ETCD_OPERATION_BYTES_MAX, TXN_OPS_MAX, TXN_PARTS_MAX};
 
 use crate::{
     error::{
@@ -58,8 +58,8 @@ pub fn delete(request: &DeleteRangeRequest) -> Result<(), Refused> {
 /// etcd's error.
 pub fn txn(request: &TxnRequest) -> Result<(), Refused> {
     operations(request, TXN_OPS_MAX)?;
-    // The keyspace rejects larger transactions anyway, with the reason. Comparing all their keys would take long.
-    if parts(request, 1).is_some_and(|parts| parts <= TXN_PARTS_MAX) {
+    // The keyspace checks larger transactions itself. Comparing all their keys here would take long.
+    if parts(request) <= TXN_PARTS_MAX {
         ChangedKeys::of(&request.success)?;
         ChangedKeys::of(&request.failure)?;
     }
@@ -97,17 +97,14 @@ fn operation(op: &RequestOp, most: usize) -> Result<(), Refused> {
     }
 }
 
-/// Number of compares and operations, including those of nested transactions; `None` if the nesting is too deep.
-fn parts(request: &TxnRequest, depth: usize) -> Option<usize> {
-    if depth > TXN_DEPTH_MAX {
-        return None;
-    }
+/// Number of compares and operations, including those of nested transactions.
+fn parts(request: &TxnRequest) -> usize {
     let own = request.compare.len() + request.success.len() + request.failure.len();
-    let nested = request.success.iter().chain(&request.failure).filter_map(|op| match &op.request {
-        Some(Request::RequestTxn(nested)) => Some(parts(nested, depth + 1)),
-        _ => None,
+    let nested = request.success.iter().chain(&request.failure).map(|op| match &op.request {
+        Some(Request::RequestTxn(nested)) => parts(nested),
+        _ => 0,
     });
-    nested.sum::<Option<usize>>().map(|nested| own + nested)
+    own + nested.sum::<usize>()
 }
 
 /// Keys that a list of operations may change, whichever branches its nested transactions take.

@@ -21,8 +21,6 @@ use crate::messages::{ItemBody, RowBody, lease_from_wire, lease_to_wire};
 const PARTS_MAX: usize = 3 * TXN_KEYS_MAX as usize;
 /// Most results and items of a decoded outcome. Each item counts 64 bytes against the read limit.
 const RESULTS_MAX: usize = PARTS_MAX + TXN_READ_BYTES_MAX as usize / 64;
-/// Deepest nesting of a decoded transaction. It is above every limit that ever applied to proposals.
-const DEPTH_MAX: usize = 16;
 
 /// Appends a transaction.
 pub(crate) fn encode_txn(txn: &Txn, data: &mut Vec<u8>) {
@@ -163,7 +161,7 @@ impl Parts<'_> {
     }
 
     fn check_depth(&self, depth: usize) -> Result<(), DecodeError> {
-        if depth > DEPTH_MAX { Err(self.malformed("transactions nest too deep")) } else { Ok(()) }
+        if depth > Txn::DEPTH_MAX { Err(self.malformed("transactions nest too deep")) } else { Ok(()) }
     }
 
     fn txn(&mut self, depth: usize) -> Result<Txn, DecodeError> {

@@ -17,7 +17,9 @@ pub(crate) use run::{apply, read};
 
 use storage::Row;
 use types::LeaseId;
-use types::limits::{OUTCOME_BYTES_MAX, TXN_KEYS_MAX, TXN_READ_BYTES_MAX, TXN_SUPERSEDED_BYTES_MAX};
+use types::limits::{
+    OUTCOME_BYTES_MAX, TXN_KEYS_MAX, TXN_OPS_MAX, TXN_READ_BYTES_MAX, TXN_SUPERSEDED_BYTES_MAX,
+};
 
 use crate::command::{Item, KeyRange};
 use crate::history::NotReadable;
@@ -169,6 +171,10 @@ pub struct Txn {
 }
 
 impl Txn {
+    /// Deepest nesting of any transaction, including the outermost level. In etcd, each level uses at least one of
+    /// [`TXN_OPS_MAX`] operations, except an empty innermost level.
+    pub const DEPTH_MAX: usize = TXN_OPS_MAX + 1;
+
     /// Whether no branch, at any depth, changes anything.
     pub fn is_read_only(&self) -> bool {
         self.then.iter().chain(&self.otherwise).all(|op| match op {

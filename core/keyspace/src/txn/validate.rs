@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use types::Problem;
 use types::limits::{
     TXN_BYTES_MAX, TXN_DEPTH_MAX, TXN_KEYS_MAX, TXN_OPS_MAX, TXN_PARTS_MAX, VALUE_BYTES_MAX,
 };
+use types::{Problem, versions};
 
 use super::{Keys, PutLease, PutValue, Target, Txn, TxnOp};
 use crate::command::KeyRange;
@@ -20,12 +20,15 @@ struct SizeLimits {
     elements: usize,
     /// Most compares and operations in total.
     parts: usize,
+    /// Most levels of nesting.
+    depth: usize,
 }
 
 /// Limits for transactions that clients write themselves.
-const WRITTEN: SizeLimits = SizeLimits { elements: TXN_OPS_MAX, parts: TXN_PARTS_MAX };
-/// Limits for transactions that are generated from a command on many keys: each key is compared and changed.
-const MADE: SizeLimits = SizeLimits { elements: TXN_KEYS_MAX as usize, parts: 2 * TXN_KEYS_MAX as usize };
+const WRITTEN: SizeLimits = SizeLimits { elements: TXN_OPS_MAX, parts: TXN_PARTS_MAX, depth: TXN_DEPTH_MAX };
+/// Limits for transactions that are translated from another API. Each key of a command may be compared and changed.
+const MADE: SizeLimits =
+    SizeLimits { elements: TXN_KEYS_MAX as usize, parts: 2 * TXN_KEYS_MAX as usize, depth: Txn::DEPTH_MAX };
 
 impl Txn {
     /// Checks the limits of a transaction from a client, and that no key is changed twice. `INVALID_ARGUMENT` names
@@ -48,16 +51,32 @@ impl Txn {
         Ok(())
     }
 
-    /// Whether it has more parts than releases before cluster version 2 can read.
-    pub(crate) fn has_many_parts(&self) -> bool {
+    /// The first cluster version whose releases can all read the transaction in a log.
+    pub(crate) fn cluster_version(&self) -> u32 {
         fn parts(txn: &Txn) -> usize {
-            let nested = txn.then.iter().chain(&txn.otherwise).map(|op| match op {
-                TxnOp::Txn(txn) => parts(txn),
-                _ => 0,
-            });
-            txn.compares.len() + txn.then.len() + txn.otherwise.len() + nested.sum::<usize>()
+            txn.compares.len() + txn.then.len() + txn.otherwise.len() + txn.nested().map(parts).sum::<usize>()
         }
-        parts(self) > TXN_PARTS_MAX
+        match self {
+            txn if txn.is_deep() => versions::SEVENTH,
+            txn if parts(txn) > TXN_PARTS_MAX => versions::SECOND,
+            _ => versions::FIRST,
+        }
+    }
+
+    /// Whether it has more levels than releases before cluster version 7 accept.
+    pub(crate) fn is_deep(&self) -> bool {
+        fn depth(txn: &Txn) -> usize {
+            1 + txn.nested().map(depth).max().unwrap_or(0)
+        }
+        depth(self) > TXN_DEPTH_MAX
+    }
+
+    /// The transactions of the next level, in both branches.
+    fn nested(&self) -> impl Iterator<Item = &Txn> {
+        self.then.iter().chain(&self.otherwise).filter_map(|op| match op {
+            TxnOp::Txn(txn) => Some(txn),
+            _ => None,
+        })
     }
 }
 
@@ -99,11 +118,11 @@ impl Totals {
     }
 
     fn txn(&mut self, txn: &Txn, path: &str, depth: usize) -> Result<(), Problem> {
-        if depth > TXN_DEPTH_MAX {
+        if depth > self.most.depth {
             return Err(at(
                 path,
                 invalid(
-                    format!("transactions nest deeper than {TXN_DEPTH_MAX}"),
+                    format!("transactions nest deeper than {}", self.most.depth),
                     "use fewer levels of nested transactions",
                 ),
             ));

@@ -1,5 +1,6 @@
 //! The cluster's version: newest in a new cluster, raised once all members know it, never above what one of them knows.
 
+use keyspace::{Command, Txn, TxnOp};
 use node::{CatalogAnswer, CatalogOp, Fatal, Op, ReplyBody, UpgradeOp, UpgradeStatus};
 use types::{Applied, ErrorCode, NodeId, versions};
 
@@ -96,6 +97,36 @@ fn the_time_begins_anew_when_a_node_goes_back_and_a_held_upgrade_waits() {
     change(&mut cluster, NodeId(1), UpgradeOp::Hold(false)).expect("it is released");
     cluster.run_ms(HEARD_MS);
     assert_eq!(cluster_versions(&cluster), [versions::NEWEST; 3]);
+}
+
+/// Makes sure that each node refuses the operations until the upgrade is finalized, and serves them afterwards.
+fn assert_need_the_newest_version(ops: &[Op]) {
+    let mut cluster = upgraded(1_000);
+    let calls = || ops.iter().flat_map(|op| (0..3).map(move |node| (NodeId(node), op.clone())));
+    for (node, op) in calls() {
+        let refused = cluster.call(node, op).expect_err("a node may be rolled back");
+        assert_eq!((refused.code, refused.applied), (ErrorCode::UnsupportedVersion, Applied::NotApplied));
+    }
+    change(&mut cluster, NodeId(0), UpgradeOp::Finalize).expect("all members run");
+    cluster.run_ms(HEARD_MS);
+    for (node, op) in calls() {
+        cluster.call(node, op).expect("all nodes can read it");
+    }
+}
+
+#[test]
+fn deep_transactions_and_etcds_compaction_wait_for_the_finalized_upgrade() {
+    let nested = |depth: usize, last: TxnOp| {
+        let level = |op| Txn { then: vec![op], ..Txn::default() };
+        Op::from((1..depth).fold(level(last), |inner, _| level(TxnOp::Txn(inner))))
+    };
+    assert_need_the_newest_version(&[
+        nested(5, TxnOp::put("k", "v")),
+        nested(Txn::DEPTH_MAX, TxnOp::put("k", "v")),
+        nested(5, TxnOp::Get { key: b"k".into() }),
+        Op::Command(Command::CompactBefore { revision: 1, shard: None }),
+    ]);
+    upgraded(1_000).call(NodeId(0), nested(4, TxnOp::put("k", "v"))).expect("every release reads it");
 }
 
 #[test]

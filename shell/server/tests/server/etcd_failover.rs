@@ -27,7 +27,7 @@ use crate::{
     three::start_all,
 };
 
-fn configs(directory: &Path) -> Vec<ServerConfig> {
+pub fn configs(directory: &Path) -> Vec<ServerConfig> {
     let authority = CertificateAuthority::open_or_create(&directory.join("ca")).unwrap();
     let members: Vec<Member> = (ports::free::<3>().into_iter().zip(0..))
         .map(|(peer, node)| Member {
@@ -52,7 +52,7 @@ fn configs(directory: &Path) -> Vec<ServerConfig> {
     (0..3).map(of).collect()
 }
 
-async fn door(node: &Running) -> Channel {
+pub async fn door(node: &Running) -> Channel {
     let address = node.ready.etcd.expect("the door is open");
     Channel::from_shared(format!("http://{address}")).unwrap().connect().await.unwrap()
 }

@@ -402,15 +402,6 @@ async fn transactions_that_make_no_sense_are_refused_as_in_etcd() {
     };
     let outer = pb::TxnRequest { success: ops(vec![Request::RequestTxn(inner)]), ..Default::default() };
     assert_eq!(refused_txn(outer).await, invalid("etcdserver: too many operations in txn request"));
-
-    // Requests that etcd accepts and Quorate does not get an error with Quorate's own message.
-    let mut deep = pb::TxnRequest { success: ops(vec![put("k", "")]), ..Default::default() };
-    for _ in 0..4 {
-        deep = pb::TxnRequest { success: ops(vec![Request::RequestTxn(deep)]), ..Default::default() };
-    }
-    let (code, message) = refused_txn(deep).await;
-    assert_eq!(code, Code::InvalidArgument);
-    assert!(message.starts_with("quorate: ") && message.contains("nest deeper than 4"), "{message}");
     assert_eq!(revision(door.range(all()).await.unwrap().header), 1, "nothing of it was done");
     door.stop().await;
 }

@@ -10,6 +10,7 @@ mod etcd_gateway;
 mod etcd_kv;
 mod etcd_lease;
 mod etcd_lock;
+mod etcd_nesting;
 mod etcd_watch;
 mod http;
 mod kafka;

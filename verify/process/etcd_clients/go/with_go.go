@@ -82,6 +82,14 @@ func transactions(c *clientv3.Client) {
 	must("txn", err)
 	check("a transaction with one in it", done.Succeeded && done.Responses[1].GetResponseTxn().Succeeded &&
 		len(done.Responses[2].GetResponseRange().Kvs) == 1)
+	deep := clientv3.OpPut("go/deep", "1")
+	for level := 1; level < 128; level++ {
+		deep = clientv3.OpTxn(nil, []clientv3.Op{deep}, nil)
+	}
+	_, err = c.Txn(ctx).Then(deep).Commit()
+	check("128 levels of transactions", err == nil)
+	_, err = c.Txn(ctx).Then(clientv3.OpTxn(nil, []clientv3.Op{deep}, nil)).Commit()
+	check("129 levels are too many operations", err == rpctypes.ErrTooManyOps)
 	done, err = c.Txn(ctx).If(clientv3.Compare(clientv3.Value("go/").WithPrefix(), "<", "0")).Else(clientv3.OpDelete("go/txn")).Commit()
 	must("txn", err)
 	check("a comparison of a range", !done.Succeeded && done.Responses[0].GetResponseDeleteRange().Deleted == 1)
