@@ -268,7 +268,7 @@ pub enum Query {
     Count {
         /// The range of keys.
         range: KeyRange,
-        /// Most keys to count, 1 to [`types::limits::COUNT_KEYS_MAX`].
+        /// Most keys to count, 1 to [`types::limits::COUNT_KEYS_MAX`], or [`crate::COUNT_UNLIMITED`].
         limit: u32,
     },
     /// The typed value of a key, or a part of it.

@@ -6,6 +6,7 @@
 pub mod apply;
 pub mod codec;
 pub mod command;
+mod counts;
 pub mod entry;
 mod frontier;
 pub mod history;
@@ -28,6 +29,7 @@ pub mod validate;
 pub use apply::{ApplyError, Effect, apply};
 pub use codec::DecodeError;
 pub use command::{Command, Expect, Item, KeyRange, Outcome, Query, QueryAnswer};
+pub use counts::{COUNT_UNLIMITED, KeyCounts, count_limit};
 pub use entry::{EarlyAck, IdempotencyKey, IdempotencyTerms, LogCommand, Terms};
 pub use frontier::frontier;
 pub use lease::{

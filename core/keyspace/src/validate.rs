@@ -9,6 +9,7 @@ use types::{ErrorCode, Problem, versions};
 use values::Operation;
 
 use crate::command::{Command, Expect, KeyRange, Query};
+use crate::counts::COUNT_UNLIMITED;
 use crate::lease::{LeaseCommand, validate_leased};
 
 /// Longest bound of a range, in bytes. It is one byte longer than a key, so that `key + 0x00`, the first possible
@@ -91,6 +92,8 @@ impl Query {
     pub fn cluster_version(&self) -> u32 {
         match self {
             Query::Txn(txn) if txn.is_deep() => versions::SEVENTH,
+            Query::Count { limit: COUNT_UNLIMITED, .. } => versions::SEVENTH,
+            Query::At { query, .. } => query.cluster_version(),
             Query::Stream(_) => versions::FOURTH,
             _ => versions::FIRST,
         }
@@ -114,7 +117,7 @@ impl Query {
                 validate_range(range)
             }
             Query::Count { range, limit } => {
-                if !(1..=COUNT_KEYS_MAX).contains(limit) {
+                if !(1..=COUNT_KEYS_MAX).contains(limit) && *limit != COUNT_UNLIMITED {
                     return Err(invalid(
                         format!("a limit of {limit} keys is not within 1 to {COUNT_KEYS_MAX}"),
                         "use a limit in this range; the next page starts at `next`",

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use keyspace::{
-    Command, Item, KeyRange, Keys, Outcome, Query, QueryAnswer, Txn, TxnOp, TxnOutcome, prefix_range,
+    Command, Item, KeyRange, Keys, Outcome, Query, QueryAnswer, Txn, TxnOp, TxnOutcome, count_limit,
+    prefix_range,
 };
 use node::{Op, ReplyBody};
 use redis::{Answer, Content, Failure, Reply, glob};
@@ -107,8 +108,9 @@ impl Door {
     /// Number of keys.
     pub(super) async fn count(&self, seen: KeyspaceSession<'_>) -> Result<u64, Failure> {
         let (mut range, mut total, mut revision) = (KeyRange::default(), 0, None);
+        let limit = self.gateway().view().map_or(COUNT_KEYS_MAX, |node| count_limit(node.cluster_version()));
         loop {
-            let query = Query::Count { range: range.clone(), limit: COUNT_KEYS_MAX };
+            let query = Query::Count { range: range.clone(), limit };
             match self.question(seen, query, revision).await? {
                 QueryAnswer::Count { count, next, revision: at } => {
                     total += count;

@@ -12,6 +12,8 @@ use crate::records::record_key;
 
 /// Most versions, and most newest rows, that one page examines. The page then ends with the keys found so far.
 const VERSIONS_MAX: usize = 10_000;
+/// Most versions that one step of the search for a version examines.
+const STEP_VERSIONS_MAX: usize = 32;
 
 /// Error for a revision that cannot be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,19 +72,20 @@ pub fn at(
         Query::Range { range, limit, keys_only } => {
             let mut page = Page::new(*limit);
             let items_max = page.items_max();
-            let walked = walk(rows, group, revision, range, items_max, &mut |key, meta, record| {
+            // The walk examines the versions of its whole range, so the range ends where the page surely does.
+            let page_end = key_after(rows, group, revision, range, items_max)?;
+            let range = KeyRange { start: range.start.clone(), end: page_end.clone().or(range.end.clone()) };
+            let next = walk_page(rows, group, revision, &range, items_max, &mut |key, meta, record| {
                 let row =
                     if *keys_only { meta.with_value(Vec::new()) } else { load(rows, group, meta, record)? };
                 Ok(page.visit(key, row, meta.value_bytes))
             })?;
             let (items, _) = page.into_parts();
-            Ok(QueryAnswer::Range { revision, items, next: walked.next })
+            Ok(QueryAnswer::Range { revision, items, next: next.or(page_end) })
         }
         Query::Count { range, limit } => {
-            let mut counter = Counter::new(*limit);
-            let most = *limit as usize;
-            let walked = walk(rows, group, revision, range, most, &mut |key, _, _| Ok(counter.visit(key)))?;
-            Ok(QueryAnswer::Count { revision, count: counter.count, next: walked.next })
+            let (count, next) = count_at(rows, group, revision, range, *limit)?;
+            Ok(QueryAnswer::Count { revision, count, next })
         }
         Query::At { .. } | Query::Txn(_) | Query::Lease(_) | Query::Stream(_) | Query::Value { .. } => {
             unreachable!("validated: only a key or a range is read at a revision")
@@ -90,23 +93,114 @@ pub fn at(
     }
 }
 
-/// A key at a revision from the floor on.
-fn key_at(rows: &dyn ReadRows, group: GroupId, revision: u64, key: &[u8]) -> Result<Option<Row>, StoreError> {
-    if rows.meta(group, key)?.is_some_and(|newest| newest.mod_revision <= revision) {
-        return rows.get(group, key);
+/// A page of a count at a readable revision: the number of keys, and the start of the next page.
+pub(crate) fn count_at(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    revision: u64,
+    range: &KeyRange,
+    limit: u32,
+) -> Result<(u64, Option<Vec<u8>>), StoreError> {
+    let mut counter = Counter::new(limit);
+    let next =
+        walk_page(rows, group, revision, range, limit as usize, &mut |key, _, _| Ok(counter.visit(key)))?;
+    Ok((counter.count, next))
+}
+
+/// Among the keys of a range that have not changed since the revision, the first key after `keys` others. `None` if it
+/// is not among the rows that one page examines.
+fn key_after(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    revision: u64,
+    range: &KeyRange,
+    keys: usize,
+) -> Result<Option<Vec<u8>>, StoreError> {
+    let (mut looked_at, mut unchanged, mut found) = (0, 0, None);
+    let end = visible_end(range);
+    if range.start.as_slice() < end {
+        rows.scan_meta(group, &range.start, Some(end), &mut |key, meta| {
+            looked_at += 1;
+            unchanged += usize::from(meta.mod_revision <= revision);
+            found = (unchanged > keys).then(|| key.to_vec());
+            found.is_none() && looked_at < VERSIONS_MAX
+        })?;
     }
-    let mut found = None;
-    let end = version_key(key, revision.saturating_add(1));
-    rows.scan_meta(group, &version_key(key, 0), Some(&end), &mut |version, meta| {
-        if meta.mod_revision > revision {
-            found = Some((version.to_vec(), meta));
+    Ok(found)
+}
+
+/// Like [`walk`], but passes a first key that has more versions than a page examines. Returns the start of the next
+/// page. Transactions use [`walk`] itself, since the rows that they examine decide the effect of a log entry.
+fn walk_page(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    revision: u64,
+    range: &KeyRange,
+    keys_max: usize,
+    visit: &mut RowVisitor<'_>,
+) -> Result<Option<Vec<u8>>, StoreError> {
+    let next = walk(rows, group, revision, range, keys_max, visit)?.next;
+    let key = range.start.as_slice();
+    if next.as_deref() != Some(key) {
+        return Ok(next);
+    }
+    if let Some(FoundRow { meta, record, written }) = find(rows, group, revision, key)? {
+        // Every page takes its first key.
+        visit(key, meta, (&record, written))?;
+    }
+    let after = [key, &[0]].concat();
+    Ok((after.as_slice() < visible_end(range)).then_some(after))
+}
+
+/// A key at a readable revision.
+fn key_at(rows: &dyn ReadRows, group: GroupId, revision: u64, key: &[u8]) -> Result<Option<Row>, StoreError> {
+    let found = find(rows, group, revision, key)?;
+    found.map(|FoundRow { meta, record, written }| load(rows, group, meta, (&record, written))).transpose()
+}
+
+/// A key's row at a revision, and the [`Record`] with its value.
+struct FoundRow {
+    meta: RowMeta,
+    record: Vec<u8>,
+    written: u64,
+}
+
+/// Finds a key at a readable revision. If the key has many versions, the search bisects their revisions.
+fn find(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    revision: u64,
+    key: &[u8],
+) -> Result<Option<FoundRow>, StoreError> {
+    if let Some(meta) = rows.meta(group, key)?.filter(|newest| newest.mod_revision <= revision) {
+        return Ok(Some(FoundRow { meta, record: key.to_vec(), written: meta.mod_revision }));
+    }
+    // Invariant: if the key existed, a revision in `low..high` wrote its version.
+    let (mut low, mut high, mut from) = (0, revision.saturating_add(1), 0);
+    loop {
+        let (mut looked_at, mut last) = (0, None);
+        rows.scan_meta(
+            group,
+            &version_key(key, from),
+            Some(&version_key(key, high)),
+            &mut |version, meta| {
+                (looked_at, last) = (looked_at + 1, Some((version.to_vec(), meta)));
+                meta.mod_revision <= revision && looked_at < STEP_VERSIONS_MAX
+            },
+        )?;
+        match last {
+            Some((record, meta)) if meta.mod_revision > revision => {
+                let (_, mod_revision) =
+                    split_version_key(&record).ok_or_else(|| corrupt(group, "a version has no key"))?;
+                let (written, meta) = (meta.mod_revision, RowMeta { mod_revision, ..meta });
+                return Ok(Some(FoundRow { meta, record, written }));
+            }
+            Some((_, meta)) if looked_at == STEP_VERSIONS_MAX => low = meta.mod_revision.min(high),
+            None if from > low => high = from,
+            _ => return Ok(None),
         }
-        found.is_none()
-    })?;
-    let Some((version, meta)) = found else { return Ok(None) };
-    let (_, mod_revision) =
-        split_version_key(&version).ok_or_else(|| corrupt(group, "a version has no key"))?;
-    load(rows, group, RowMeta { mod_revision, ..meta }, (&version, meta.mod_revision)).map(Some)
+        from = low.midpoint(high);
+    }
 }
 
 /// The key and the modification revision of the record that has a value.

@@ -140,6 +140,33 @@ pub fn events(
     Ok(Events::Page { revisions, next })
 }
 
+/// Visits each key that was created (1) or deleted (-1) after a revision, oldest first. Returns whether it visited all
+/// of them: the history must have the changes, and they must be at most `events_max`, including replacements.
+pub(crate) fn key_changes(
+    rows: &dyn ReadRows,
+    group: GroupId,
+    after: u64,
+    events_max: u64,
+    visit: &mut dyn FnMut(&[u8], i64),
+) -> Result<bool, StoreError> {
+    let newest = rows.state(group).revision;
+    if after >= newest || after < floor(rows, group)?.revision {
+        return Ok(after == newest);
+    }
+    let (mut looked_at, mut is_damaged) = (0, false);
+    rows.scan(group, &events_after(after), Some(&events_after(newest)), &mut |_, row| {
+        match split_event(&row.value) {
+            Some((0, key)) => visit(key, 1),
+            Some((_, key)) if row.version == 0 => visit(key, -1),
+            Some(_) => {}
+            None => is_damaged = true,
+        }
+        looked_at += 1;
+        looked_at <= events_max && !is_damaged
+    })?;
+    if is_damaged { Err(corrupt(group, "an event has no key")) } else { Ok(looked_at <= events_max) }
+}
+
 struct Reader<'a> {
     rows: &'a dyn ReadRows,
     group: GroupId,

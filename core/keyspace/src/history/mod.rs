@@ -31,8 +31,9 @@ pub use compact::{Floor, begin_above, count_records, floor};
 pub use events::{Events, KeyEvent, PageRequest, Revision, Version, events};
 pub use messages::RECLAIM_EVENTS_MAX;
 
-pub(crate) use at::{Record, has_no_version_after, load, not_readable, walk};
+pub(crate) use at::{Record, count_at, has_no_version_after, load, not_readable, walk};
 pub(crate) use compact::{compact, compact_before, is_empty, reclaim};
+pub(crate) use events::key_changes;
 pub(crate) use messages::{AtBody, CompactBody, CompactedBody, NotReadableBody, ReclaimBody, ReclaimedBody};
 pub(crate) use record::Recorder;
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use keyspace::KeyCounts;
 use raft_group::{GroupReady, RaftGroup};
 use storage::StoreError;
 use types::{GroupId, LogPosition, NodeId, Now, ReadLease, Role, SessionToken};
@@ -74,6 +75,8 @@ pub(crate) struct Group {
     pub(super) wants_checkpoint: bool,
     /// Age of the group's history, while this node leads.
     pub(super) retention: HistoryRetention,
+    /// Counts of large ranges in this replica's rows.
+    pub(super) counts: KeyCounts,
     /// Comparison of this replica with the others.
     pub(super) comparing: ComparisonState,
     pub(super) streams: Streams,
@@ -207,6 +210,7 @@ impl Group {
             settled_at_ms: 0,
             wants_checkpoint: false,
             retention: HistoryRetention::default(),
+            counts: KeyCounts::default(),
             comparing: ComparisonState::default(),
             streams: Streams::default(),
             pace: Default::default(),
@@ -219,6 +223,7 @@ impl Group {
         self.pace.tick(host);
         self.retention.request_check();
         self.streams.request_check();
+        self.counts.catch_up(host.store, self.id)?;
         let stale = self.receiving.as_ref().is_some_and(|receiving| receiving.is_stale(host.now.mono_ms));
         // A snapshot that the engine accepted is installed in the next poll, however late that poll comes.
         if stale && !self.raft.is_installing() {

@@ -110,7 +110,7 @@ impl RaftGroups {
                 let Some(waiting) = self.requests.get(id) else { continue };
                 let Op::Query(query) = &waiting.request.op else { unreachable!("only queries are read") };
                 types::planted!(let query = &super::planted::query(host.config, query));
-                let mut answer = keyspace::answer(host.store, group.id, query)?;
+                let mut answer = group.counts.answer(host.store, group.id, query)?;
                 let leads = group.leases.counts_in(confirmed.term) && group.raft.role() == Role::Leader;
                 if needs_leader(query) && !leads {
                     self.retry(host, id);

@@ -69,7 +69,7 @@ impl Replicas<'_> {
         let Op::Query(query) = &request.op else { return Ok(None) };
         let Some(delivered) = self.level_here(now, group, request) else { return Ok(None) };
         types::planted!(let query = &super::planted::query(self.config, query));
-        let answer = keyspace::answer(self.store, group.id, query)?;
+        let answer = group.counts.answer(self.store, group.id, query)?;
         let applied = self.store.state(group.id).applied_index;
         let staleness_ms = group.staleness.staleness_ms(applied, now.mono_ms);
         types::planted!(let staleness_ms = super::planted::staleness(self.config, staleness_ms));

@@ -1,6 +1,6 @@
 //! The cluster's version: newest in a new cluster, raised once all members know it, never above what one of them knows.
 
-use keyspace::{Command, Txn, TxnOp};
+use keyspace::{COUNT_UNLIMITED, Command, KeyRange, Query, Txn, TxnOp};
 use node::{CatalogAnswer, CatalogOp, Fatal, Op, ReplyBody, UpgradeOp, UpgradeStatus};
 use types::{Applied, ErrorCode, NodeId, versions};
 
@@ -127,6 +127,13 @@ fn deep_transactions_and_etcds_compaction_wait_for_the_finalized_upgrade() {
         Op::Command(Command::CompactBefore { revision: 1, shard: None }),
     ]);
     upgraded(1_000).call(NodeId(0), nested(4, TxnOp::put("k", "v"))).expect("every release reads it");
+}
+
+#[test]
+fn counts_without_a_limit_wait_for_the_finalized_upgrade() {
+    let count = Query::Count { range: KeyRange::default(), limit: COUNT_UNLIMITED };
+    let at = Query::At { revision: 0, query: Box::new(count.clone()) };
+    assert_need_the_newest_version(&[Op::Query(count), Op::Query(at)]);
 }
 
 #[test]

@@ -1,20 +1,21 @@
 //! Reads a range page by page, so that no page occupies the node's thread for long. All pages have the same
 //! revision, so together they are the range at one moment.
 //!
-//! The first page is read with the call's options, and fixes the revision. The others are read in the history at
-//! that revision, with the first page's session. Any replica that has that session's state can serve them, usually
-//! this node's.
+//! The first query has the call's options, and fixes the revision unless the request names one. The other pages are
+//! read in the history at that revision, with the first query's session. Any replica that has that session's state can
+//! serve them, usually this node's.
 
-use etcd::kv::{outcome, range::Range};
-use keyspace::{
-    Item, KeyRange, Keys, Query, QueryAnswer, Txn, TxnOp, TxnOutcome, TxnResult, history::NotReadable,
+use etcd::{
+    kv::{outcome, range::Range},
+    revision,
 };
+use keyspace::{Item, KeyRange, Keys, Query, QueryAnswer, Txn, count_limit, history::NotReadable};
 use node::{Op, ReplyBody};
 use tonic::Status;
 use types::{
     Receipt,
     contract::Read,
-    limits::{COUNT_KEYS_MAX, RANGE_BYTES_MAX, RANGE_ITEMS_MAX},
+    limits::{RANGE_BYTES_MAX, RANGE_ITEMS_MAX},
 };
 
 use super::super::{
@@ -45,13 +46,12 @@ impl RangeReader {
     pub async fn begin(door: &Door, call: Call, range: Range) -> Result<RangeReader, Status> {
         let call = if range.serializable() { call.serializable() } else { call };
         let query = match (range.keys(), range.revision()) {
-            (Keys::One(key), None) => Query::Get { key },
-            (Keys::One(_), Some(at)) => at_revision(&range, at, range.without_values()),
-            // A response also has the newest revision, which a page of the history lacks. So the first query
-            // returns it, and whether the requested revision can be read.
-            (Keys::Range(_), Some(at)) => at_revision(&range, at, true),
+            // A response also has the newest revision, which a page of the history lacks. So with a requested
+            // revision, the first query only returns the newest.
+            (Keys::One(key), _) => Query::Get { key },
+            (Keys::Range(_), Some(_)) => Query::Txn(Txn::default()),
             (Keys::Range(keys), None) if range.count_only() => {
-                Query::Count { range: keys, limit: COUNT_KEYS_MAX }
+                Query::Count { range: keys, limit: count_limit(door.cluster_version()) }
             }
             (Keys::Range(keys), None) => {
                 Query::Range { range: keys, limit: page_limit(&range, 0), keys_only: range.without_values() }
@@ -60,7 +60,7 @@ impl RangeReader {
         // This node's own replica serves the pages, so no request goes to the leader.
         let is_here = call.options.read == Some(Read::Eventual);
         let reply = match query {
-            Query::Get { .. } => door.ask(&call, Op::Query(query)).await?,
+            Query::Get { .. } | Query::Txn(_) => door.ask(&call, Op::Query(query)).await?,
             _ if is_here => door.ask(&call, Op::Query(query)).await?,
             _ => door.ask_with_room(&call, Op::Query(query), RANGE_BYTES_MAX).await?,
         };
@@ -77,13 +77,28 @@ impl RangeReader {
             receipt: reply.receipt,
             range,
         };
-        reading.first(reply.body)?;
+        let ReplyBody::Answer(answer) = reply.body else { return Err(unexpected()) };
+        match reading.range.revision() {
+            Some(at) => reading.first_at(at, answer.revision()).await?,
+            None => reading.take_answer(answer)?,
+        }
         Ok(reading)
     }
 
-    fn first(&mut self, body: ReplyBody) -> Result<(), Status> {
-        let ReplyBody::Answer(answer) = body else { return Err(unexpected()) };
-        let wants_one = matches!(self.range.keys(), Keys::One(_));
+    /// Reads the first page at a requested revision.
+    async fn first_at(&mut self, at: u64, newest: u64) -> Result<(), Status> {
+        revision::not_ahead(at, newest).map_err(refused)?;
+        self.revision = at;
+        let query = match self.range.keys() {
+            Keys::One(key) => Query::Get { key },
+            Keys::Range(range) if self.range.count_only() => self.count_query(range.start),
+            Keys::Range(range) => self.page_query(range.start),
+        };
+        self.read_at_revision(query).await
+    }
+
+    /// Takes the keys or the count in the answer to a query.
+    fn take_answer(&mut self, answer: QueryAnswer) -> Result<(), Status> {
         match answer {
             QueryAnswer::Get { revision, row } => {
                 self.revision = revision;
@@ -103,19 +118,10 @@ impl RangeReader {
             }
             QueryAnswer::Count { revision, count, next } => {
                 self.revision = revision;
-                (self.read, self.next) = (count, next);
+                (self.read, self.next) = (self.read + count, next);
                 Ok(())
             }
-            QueryAnswer::Txn(TxnOutcome::Refused { refusal, .. }) => Err(refused(outcome::of_txn(&refusal))),
-            QueryAnswer::Txn(TxnOutcome::Done { mut results, .. }) => {
-                let Some(TxnResult::Range { items, .. }) = results.pop() else { return Err(unexpected()) };
-                self.revision = self.range.revision().ok_or_else(unexpected)?;
-                match wants_one {
-                    true => self.turn(items, None),
-                    false => self.next = Some(self.range.key_range().start),
-                }
-                Ok(())
-            }
+            QueryAnswer::NotReadable(not_readable) => Err(self.gone(&not_readable)),
             _ => Err(unexpected()),
         }
     }
@@ -144,38 +150,35 @@ impl RangeReader {
     /// Reads the next page. A page can be empty although more follow.
     pub async fn turn_page(&mut self) -> Result<(), Status> {
         let Some(start) = self.next.take() else { return Ok(()) };
-        let range = KeyRange { start, end: self.range.key_range().end };
-        let limit = page_limit(&self.range, self.read);
-        let query = Query::Range { range, limit, keys_only: self.range.without_values() };
-        match self.ask(query).await? {
-            QueryAnswer::Range { items, next, .. } => {
-                self.turn(items, next);
-                Ok(())
-            }
-            _ => Err(unexpected()),
-        }
+        self.read_at_revision(self.page_query(start)).await
     }
 
     /// Number of keys in the range: those that were read, and the rest.
     pub async fn count(&mut self) -> Result<u64, Status> {
         while let Some(start) = self.next.take() {
-            let range = KeyRange { start, end: self.range.key_range().end };
-            match self.ask(Query::Count { range, limit: COUNT_KEYS_MAX }).await? {
-                QueryAnswer::Count { count, next, .. } => {
-                    self.read += count;
-                    self.next = next;
-                }
-                _ => return Err(unexpected()),
-            }
+            self.read_at_revision(self.count_query(start)).await?;
         }
         Ok(self.read)
     }
 
-    async fn ask(&self, query: Query) -> Result<QueryAnswer, Status> {
+    fn page_query(&self, start: Vec<u8>) -> Query {
+        let range = KeyRange { start, end: self.range.key_range().end };
+        Query::Range {
+            range,
+            limit: page_limit(&self.range, self.read),
+            keys_only: self.range.without_values(),
+        }
+    }
+
+    fn count_query(&self, start: Vec<u8>) -> Query {
+        let range = KeyRange { start, end: self.range.key_range().end };
+        Query::Count { range, limit: count_limit(self.door.cluster_version()) }
+    }
+
+    async fn read_at_revision(&mut self, query: Query) -> Result<(), Status> {
         let query = Query::At { revision: self.revision, query: Box::new(query) };
         match self.door.ask(&self.call, Op::Query(query)).await?.body {
-            ReplyBody::Answer(QueryAnswer::NotReadable(not_readable)) => Err(self.gone(&not_readable)),
-            ReplyBody::Answer(answer) => Ok(answer),
+            ReplyBody::Answer(answer) => self.take_answer(answer),
             _ => Err(unexpected()),
         }
     }
@@ -190,12 +193,6 @@ impl RangeReader {
             not_readable.asked.saturating_add(1),
         ))
     }
-}
-
-/// A query for the range at an earlier revision, with at most one key in its result.
-fn at_revision(range: &Range, at: u64, keys_only: bool) -> Query {
-    let op = TxnOp::Range { range: range.key_range(), limit: 1, keys_only, count: false, at: Some(at) };
-    Query::Txn(Txn { then: vec![op], ..Txn::default() })
 }
 
 /// Number of keys to request next, after `read` keys.

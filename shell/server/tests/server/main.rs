@@ -9,6 +9,7 @@ mod etcd_failover;
 mod etcd_gateway;
 mod etcd_kv;
 mod etcd_lease;
+mod etcd_lists;
 mod etcd_lock;
 mod etcd_nesting;
 mod etcd_watch;

@@ -261,6 +261,7 @@ impl RaftGroups {
             host.log.push(write);
         }
         group.wake_fetches();
+        group.counts = keyspace::KeyCounts::default();
         group.frontier = keyspace::frontier(host.store, id)?;
         group.shorten_frontier(host.directory);
         group.early.open = keyspace::acknowledges_early(host.store, id)?;
