@@ -9,6 +9,7 @@ use types::{ErrorCode, Problem, versions};
 use values::Operation;
 
 use crate::command::{Command, Expect, KeyRange, Query};
+use crate::counts::COUNT_UNLIMITED;
 use crate::lease::{LeaseCommand, validate_leased};
 
 /// Longest bound of a range, in bytes. It is one byte longer than a key, so that `key + 0x00`, the first possible
@@ -40,7 +41,7 @@ impl Command {
                 (key, expect)
             }
             Command::Txn(txn) => return txn.validate_any(),
-            Command::Compact { revision, .. } => {
+            Command::Compact { revision, .. } | Command::CompactBefore { revision, .. } => {
                 let none = || invalid("revision 0 does not exist".to_owned(), "use revision 1 or later");
                 return if *revision == 0 { Err(none()) } else { Ok(()) };
             }
@@ -73,11 +74,13 @@ impl Command {
     /// it be written to a log.
     pub fn cluster_version(&self) -> u32 {
         let is_new = match self {
-            Command::Txn(txn) => txn.has_many_parts(),
+            Command::Txn(txn) => return txn.cluster_version(),
             Command::Operate { operations, .. } => Operation::are_new(operations),
             Command::Lease(LeaseCommand::GrantToKeys { .. }) => true,
+            Command::CompactBefore { .. } => return versions::SEVENTH,
             Command::Provisional(_) => return versions::THIRD,
-            Command::Stream(_) | Command::StreamTxn { .. } => return versions::FOURTH,
+            Command::Stream(_) => return versions::FOURTH,
+            Command::StreamTxn { txn, .. } => return txn.cluster_version().max(versions::FOURTH),
             _ => false,
         };
         if is_new { versions::SECOND } else { versions::FIRST }
@@ -85,6 +88,17 @@ impl Command {
 }
 
 impl Query {
+    /// The first cluster version whose releases all accept the query when another node forwards it.
+    pub fn cluster_version(&self) -> u32 {
+        match self {
+            Query::Txn(txn) if txn.is_deep() => versions::SEVENTH,
+            Query::Count { limit: COUNT_UNLIMITED, .. } => versions::SEVENTH,
+            Query::At { query, .. } => query.cluster_version(),
+            Query::Stream(_) => versions::FOURTH,
+            _ => versions::FIRST,
+        }
+    }
+
     /// Checks the limits. `INVALID_ARGUMENT` names the limit and the actual value.
     pub fn validate(&self) -> Result<(), Problem> {
         match self {
@@ -103,7 +117,7 @@ impl Query {
                 validate_range(range)
             }
             Query::Count { range, limit } => {
-                if !(1..=COUNT_KEYS_MAX).contains(limit) {
+                if !(1..=COUNT_KEYS_MAX).contains(limit) && *limit != COUNT_UNLIMITED {
                     return Err(invalid(
                         format!("a limit of {limit} keys is not within 1 to {COUNT_KEYS_MAX}"),
                         "use a limit in this range; the next page starts at `next`",
