@@ -9,6 +9,7 @@
 use storage::{GroupState, Row, RowMeta, StoreError, WriteRows, rows::row_hash};
 use types::{GroupId, LogPosition, Now, contract::Values, limits::is_reserved_key};
 
+use crate::clock::{self, ClockEntry, Stamp};
 use crate::codec::DecodeError;
 use crate::command::{Command, Expect, Outcome};
 use crate::entry::{IdempotencyTerms, LogCommand, decode_entry};
@@ -65,7 +66,7 @@ pub enum ApplyError {
 }
 
 /// Applies the entry at `position`, and updates the group's state. Empty `data` is the entry with which a new
-/// leader begins its term: it changes no row and has no outcome.
+/// leader begins its term: it changes no row and has no outcome. A [`ClockEntry`] has no outcome either.
 ///
 /// # Panics
 ///
@@ -83,10 +84,13 @@ pub fn apply(
     if position.term > state.applied_term {
         term_table::note_term(rows, group, &mut state, (position.term, position.index))?;
     }
+    let undecodable = |source| ApplyError::Undecodable { group, index: position.index, source };
     let effect = if data.is_empty() {
         None
+    } else if let Some(entry) = ClockEntry::from_entry(data) {
+        entry.map_err(undecodable)?.apply(rows, group, &mut state, position)?;
+        None
     } else {
-        let undecodable = |source| ApplyError::Undecodable { group, index: position.index, source };
         let LogCommand { terms, command } = decode_entry(data).map_err(undecodable)?;
         let bounds = Bounds {
             outcome_bytes_max: None,
@@ -99,6 +103,7 @@ pub fn apply(
             position,
             now: terms.now.unwrap_or_default(),
             ids_from: terms.ids_from.unwrap_or(0),
+            clock_ms: terms.clock_ms,
         };
         // The cluster's own group cannot be watched, and restored rows were recorded before.
         let recorded = group != GroupId::META && !matches!(command, Command::Restore { .. });
@@ -122,6 +127,9 @@ pub fn apply(
             effect
         };
         frontier::raise(rows, group, &mut state, &terms.seen)?;
+        if let Some(now_ms) = terms.clock_ms {
+            clock::record_stamp(rows, group, &mut state, Stamp { now_ms, term: position.term })?;
+        }
         if terms.early.is_some() {
             term_table::note_early(rows, group, &mut state)?;
         }
@@ -156,6 +164,8 @@ pub(crate) struct Bounds<'a> {
     pub position: LogPosition,
     /// See [`crate::Terms::now`].
     pub now: Now,
+    /// See [`crate::Terms::clock_ms`].
+    pub clock_ms: Option<u64>,
 }
 
 impl Bounds<'_> {

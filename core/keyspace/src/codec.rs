@@ -44,6 +44,8 @@ pub mod kind {
     pub const COMPACT: u8 = 40;
     /// [`crate::Command::Reclaim`]. Only in a log entry.
     pub const RECLAIM: u8 = 41;
+    /// [`crate::clock::ClockEntry`]. Only in a log entry, from cluster version 7 on.
+    pub const CLOCK: u8 = 42;
     /// [`crate::Command::Restore`]. Written from cluster version 2 on.
     pub const RESTORE: u8 = 44;
     /// [`crate::LeaseCommand::Grant`].

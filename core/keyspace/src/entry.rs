@@ -97,6 +97,9 @@ pub struct Terms {
     /// Number above which the command chooses IDs of leases and streams, and fencing tokens of streams. Deleted
     /// keyspaces have used lower numbers. Written from cluster version 5 on.
     pub ids_from: Option<u64>,
+    /// The [shard's clock](crate::clock) at the proposal, in milliseconds, for grants of leases and commands on
+    /// streams. Written from cluster version 7 on.
+    pub clock_ms: Option<u64>,
 }
 
 impl From<IdempotencyTerms> for Terms {
@@ -120,7 +123,8 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
     if *terms == Terms::default() {
         return command;
     }
-    let Terms { once, seen, quota_bytes, early, fence, shards, values, at_least, now, ids_from } = terms;
+    let Terms { once, seen, quota_bytes, early, fence, shards, values, at_least, now, ids_from, clock_ms } =
+        terms;
     let now = now.map(|Now { mono_ms, wall_ms }| NowBody { mono_ms, wall_ms });
     let once = once.as_ref().map(|once| OnceBody {
         key: once.key.0.clone(),
@@ -152,6 +156,7 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
             at_least: *at_least,
             now,
             ids_from: *ids_from,
+            clock_ms: *clock_ms,
         },
     )
 }
@@ -190,6 +195,7 @@ pub fn decode_entry(data: &[u8]) -> Result<LogCommand, DecodeError> {
         at_least: body.at_least,
         now: body.now.map(|NowBody { mono_ms, wall_ms }| Now { mono_ms, wall_ms }),
         ids_from: body.ids_from,
+        clock_ms: body.clock_ms,
     };
     // The terms may be empty: releases of cluster versions 1 and 2 wrote such an entry for a session that had seen
     // only leaderless groups.

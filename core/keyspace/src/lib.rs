@@ -4,6 +4,7 @@
 //! state hash. Nothing here reads a clock, a random number or anything but its arguments.
 
 pub mod apply;
+pub mod clock;
 pub mod codec;
 pub mod command;
 pub mod entry;

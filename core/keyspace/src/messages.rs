@@ -67,6 +67,8 @@ pub struct EntryBody {
     pub now: Option<NowBody>,
     #[prost(uint64, optional, tag = "15")]
     pub ids_from: Option<u64>,
+    #[prost(uint64, optional, tag = "16")]
+    pub clock_ms: Option<u64>,
 }
 
 /// The leader's clocks.

@@ -78,6 +78,10 @@ catalogue! {
     KeepAliveUnconfirmed,
     /// A leader reports the leases that share a keep-alive as renewed, and does not renew them. A bug in the node.
     SharedLeasesNotRenewed,
+    /// A new leader gives every lease its whole time to live, whatever its recorded end. A bug in the node.
+    LeasesRestarted,
+    /// A leader acknowledges keep-alives beyond a lease's recorded end without logging them. A bug in the node.
+    RenewalNotLogged,
     /// A node votes immediately after its start, though it may have confirmed a leader just before.
     StartedVotesAtOnce,
     /// A node forgets on a change of term that it has heard from a leader, so it votes and campaigns as the engine

@@ -24,6 +24,7 @@ mod validate;
 pub use api::*;
 pub use codec::{decode, encode, encoded_bytes};
 pub use machine::{
-    LocatedBlocks, Machine, TxnEffects, Writes, answer, locate, needs_all_replicas, wants_tick,
+    LocatedBlocks, Machine, TxnEffects, Writes, answer, by_shard_clock, locate, needs_all_replicas,
+    needs_clock, wants_tick,
 };
 pub use validate::validate_name;

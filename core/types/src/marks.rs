@@ -66,7 +66,8 @@ pub const MARKS: &[(&str, &str)] = &[
     ("lock_waiter_parked", "A request waited for its turn at a lock"),
     ("acquire_undone", "A lock that was not acquired in time was given back"),
     ("keep_alive_of_ending_lease", "A lease was to be kept alive whose end was proposed"),
-    ("lease_renewed_by_new_leader", "A new leader gave a lease its whole time"),
+    ("lease_inherited", "A new leader started the timer of a lease"),
+    ("renewal_logged", "A keep-alive waited for an entry that records a later end of its lease"),
     ("leases_read_in_parts", "A new leader read some of the leases, and the others later"),
     (
         "lease_ended_with_its_keys",

@@ -38,7 +38,7 @@ pub(super) fn routes() -> Vec<Route> {
         sent the request.";
     let revoke_summary = "Revoke a lease, and delete all its keys atomically, in a single revision";
     let renew_path = "/v1/keyspaces/{keyspace}/leases/{lease}/keepalive";
-    let renew_summary = "Renew a lease for its full time to live. The renewal is not written to the Raft log";
+    let renew_summary = "Renew a lease for its full time to live";
     let renewed = "The lease stays valid for at least `remaining_ms`, measured from the moment when the client sent \
         the request.";
     vec![

@@ -156,13 +156,13 @@ pub(crate) fn decode_outcome(kind: u8, body: &[u8]) -> Option<Result<LeaseOutcom
 }
 
 fn record_to_wire(id: LeaseId, record: &LeaseRecord) -> RecordBody {
-    let LeaseRecord { ttl_ms, keys, granted, until_ms } = *record;
-    RecordBody { id: id.0, ttl_ms, keys, granted, until_ms }
+    let LeaseRecord { ttl_ms, keys, granted, until_ms, ends_ms } = *record;
+    RecordBody { id: id.0, ttl_ms, keys, granted, until_ms, ends_ms }
 }
 
 fn record_from_wire(body: RecordBody) -> (LeaseId, LeaseRecord) {
-    let RecordBody { id, ttl_ms, keys, granted, until_ms } = body;
-    (LeaseId(id), LeaseRecord { ttl_ms, keys, granted, until_ms })
+    let RecordBody { id, ttl_ms, keys, granted, until_ms, ends_ms } = body;
+    (LeaseId(id), LeaseRecord { ttl_ms, keys, granted, until_ms, ends_ms })
 }
 
 pub(crate) fn encode_answer(answer: &LeaseAnswer) -> Vec<u8> {

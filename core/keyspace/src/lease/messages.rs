@@ -123,6 +123,8 @@ pub struct RecordBody {
     pub granted: u64,
     #[prost(uint64, optional, tag = "5")]
     pub until_ms: Option<u64>,
+    #[prost(uint64, optional, tag = "6")]
+    pub ends_ms: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -30,7 +30,7 @@ mod run;
 
 pub use fence::Fence;
 pub use queue::{has_place, lock_changes, lock_key};
-pub use records::{LeaseRecord, leases, record};
+pub use records::{LeaseRecord, count, leases, record};
 pub use refusal::{lease_not_found, refusal};
 
 pub(crate) use codec::{
@@ -178,7 +178,7 @@ impl LeaseOutcome {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LeaseQuery {
     /// Renews a lease for its whole time to live, from the moment at which the leader began to confirm its
-    /// leadership. It is a query, since nothing is written.
+    /// leadership. It is a query, since the leader decides whether to log the renewal.
     KeepAlive {
         /// The lease.
         id: LeaseId,

@@ -3,7 +3,8 @@
 //! - `l`: the number of leases (8 bytes, little-endian);
 //! - `l` and a lease (8 bytes, big-endian): its time to live in milliseconds, the number of its keys, and the index
 //!   of the entry that granted it (8 bytes each, little-endian). A lease that ends with its last key also has the
-//!   wall-clock time at which it expires (8 more bytes);
+//!   wall-clock time at which it expires (8 more bytes). A lease with a recorded end then has that time (8 bytes) and
+//!   the byte 1;
 //! - `m`, a lease and a key: the key is bound to the lease, which its row names too.
 //!
 //! The records of queues are in [`super::queue`], after the letter `n`.
@@ -27,6 +28,9 @@ const BOUND: u8 = b'm';
 /// First letter of all records of queues, which a second letter distinguishes.
 pub(super) const NAMED: u8 = b'n';
 
+/// Last byte of a lease's record that has an end on the shard's clock.
+const HAS_END: u8 = 1;
+
 /// Data of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseRecord {
@@ -39,21 +43,28 @@ pub struct LeaseRecord {
     /// Intended expiry of a lease that ends with its last key, by the wall clock of the client's node, in
     /// milliseconds since the Unix epoch.
     pub until_ms: Option<u64>,
+    /// Time on the [shard's clock](crate::clock) after which no promise for the lease lasts; `None` until a leader
+    /// has recorded it.
+    pub ends_ms: Option<u64>,
 }
 
 impl LeaseRecord {
     fn encode(self) -> Vec<u8> {
         let numbers = [self.ttl_ms, self.keys, self.granted].into_iter().chain(self.until_ms);
-        numbers.flat_map(u64::to_le_bytes).collect()
+        numbers.chain(self.ends_ms).flat_map(u64::to_le_bytes).chain(self.ends_ms.map(|_| HAS_END)).collect()
     }
 
     fn decode(bytes: &[u8]) -> Option<LeaseRecord> {
-        let (numbers, []) = bytes.as_chunks::<8>() else { return None };
+        let (numbers, ends_ms) = match bytes.as_chunks::<8>() {
+            (numbers, []) => (numbers, None),
+            ([numbers @ .., ends_ms], [HAS_END]) => (numbers, Some(u64::from_le_bytes(*ends_ms))),
+            _ => return None,
+        };
         let numbers: Vec<u64> = numbers.iter().copied().map(u64::from_le_bytes).collect();
         match numbers[..] {
-            [ttl_ms, keys, granted] => Some(LeaseRecord { ttl_ms, keys, granted, until_ms: None }),
+            [ttl_ms, keys, granted] => Some(LeaseRecord { ttl_ms, keys, granted, until_ms: None, ends_ms }),
             [ttl_ms, keys, granted, until_ms] => {
-                Some(LeaseRecord { ttl_ms, keys, granted, until_ms: Some(until_ms) })
+                Some(LeaseRecord { ttl_ms, keys, granted, until_ms: Some(until_ms), ends_ms })
             }
             _ => None,
         }
@@ -80,7 +91,7 @@ impl Records<'_> {
 
     /// Adds a new lease. Returns false if there are too many.
     pub fn grant(&mut self, id: LeaseId, record: LeaseRecord) -> Result<bool, StoreError> {
-        let count = self.count()?;
+        let count = count(self.rows, self.group)?;
         if count >= LEASES_MAX {
             return Ok(false);
         }
@@ -110,8 +121,9 @@ impl Records<'_> {
     /// Removes the record of an existing lease.
     fn forget(&mut self, id: LeaseId) -> Result<(), StoreError> {
         self.delete(&lease_key(id))?;
-        let count =
-            self.count()?.checked_sub(1).ok_or_else(|| bad(self.group, "more leases than counted"))?;
+        let count = count(self.rows, self.group)?
+            .checked_sub(1)
+            .ok_or_else(|| bad(self.group, "more leases than counted"))?;
         match count {
             0 => drop(self.delete(&count_key())?),
             count => self.put(&count_key(), count.to_le_bytes().to_vec())?,
@@ -131,10 +143,14 @@ impl Records<'_> {
         Ok(())
     }
 
-    fn count(&self) -> Result<u64, StoreError> {
-        match self.rows.get(self.group, &count_key())? {
-            None => Ok(0),
-            Some(row) => number(&row.value).ok_or_else(|| bad(self.group, "the number of leases")),
+    /// Records a later end for the lease that the entry at index `granted` granted.
+    pub fn extend(&mut self, id: LeaseId, granted: u64, ends_ms: u64) -> Result<(), StoreError> {
+        let ends_ms = Some(ends_ms);
+        match record(self.rows, self.group, id)? {
+            Some(record) if record.granted == granted && record.ends_ms < ends_ms => {
+                self.put(&lease_key(id), LeaseRecord { ends_ms, ..record }.encode())
+            }
+            _ => Ok(()),
         }
     }
 
@@ -240,6 +256,17 @@ pub(crate) fn refuse<'a>(
 pub fn record(rows: &dyn ReadRows, group: GroupId, id: LeaseId) -> Result<Option<LeaseRecord>, StoreError> {
     let Some(row) = rows.get(group, &lease_key(id))? else { return Ok(None) };
     LeaseRecord::decode(&row.value).map(Some).ok_or_else(|| bad(group, "a lease"))
+}
+
+/// The number of a group's leases.
+///
+/// # Errors
+/// If the store cannot be read, or the record is invalid.
+pub fn count(rows: &dyn ReadRows, group: GroupId) -> Result<u64, StoreError> {
+    match rows.get(group, &count_key())? {
+        None => Ok(0),
+        Some(row) => number(&row.value).ok_or_else(|| bad(group, "the number of leases")),
+    }
 }
 
 /// The keys bound to a lease, in order.

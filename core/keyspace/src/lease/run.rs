@@ -16,7 +16,10 @@ pub(crate) fn run(
     command: LeaseCommand,
     bounds: Bounds<'_>,
 ) -> Result<Outcome, StoreError> {
-    let begun = |ttl_ms, until_ms| LeaseRecord { ttl_ms, keys: 0, granted: bounds.position.index, until_ms };
+    let begun = |ttl_ms: u64, until_ms| {
+        let ends_ms = bounds.clock_ms.map(|now_ms| now_ms.saturating_add(ttl_ms));
+        LeaseRecord { ttl_ms, keys: 0, granted: bounds.position.index, until_ms, ends_ms }
+    };
     let outcome = match command {
         LeaseCommand::Grant { id, ttl_ms, beside } => {
             let shard = shard_of(&beside, bounds.shards);

@@ -208,7 +208,7 @@ pub(crate) fn run(
         Restore::End => drop(records::delete(rows, group, state, &begun_key())?),
         Restore::Leases(leases) => {
             for RestoredLease { id, ttl_ms, until_ms } in leases {
-                let record = LeaseRecord { ttl_ms, keys: 0, granted: index, until_ms };
+                let record = LeaseRecord { ttl_ms, keys: 0, granted: index, until_ms, ends_ms: None };
                 if lease::record(rows, group, id)?.is_none()
                     && !(Records { rows, group, state }).grant(id, record)?
                 {

@@ -28,8 +28,15 @@ fn leases() -> impl Strategy<Value = LeaseId> {
 }
 
 fn records() -> impl Strategy<Value = LeaseRecord> {
-    let numbers = (any::<u64>(), any::<u64>(), any::<u64>(), option::of(any::<u64>()));
-    numbers.prop_map(|(ttl_ms, keys, granted, until_ms)| LeaseRecord { ttl_ms, keys, granted, until_ms })
+    let numbers =
+        (any::<u64>(), any::<u64>(), any::<u64>(), option::of(any::<u64>()), option::of(any::<u64>()));
+    numbers.prop_map(|(ttl_ms, keys, granted, until_ms, ends_ms)| LeaseRecord {
+        ttl_ms,
+        keys,
+        granted,
+        until_ms,
+        ends_ms,
+    })
 }
 
 fn commands() -> impl Strategy<Value = LeaseCommand> {

@@ -1,5 +1,6 @@
 //! Tests of the state machine. They share one binary, so that they build once and run side by side.
 
+mod clock;
 mod history;
 mod lease_properties;
 mod memory;

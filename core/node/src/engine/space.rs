@@ -63,9 +63,12 @@ fn only_deletes(txn: &Txn) -> bool {
     })
 }
 
-/// As [`frees`], for an entry of the log. The entry that opens a term is needed to commit those after it.
+/// As [`frees`], for an entry of the log. The entry that opens a term is needed to commit those after it, and
+/// leases and history expire only while the clock is recorded.
 fn entry_frees(group: GroupId, data: &[u8]) -> bool {
-    data.is_empty() || decode_entry(data).is_ok_and(|entry| frees(group, &entry.command))
+    data.is_empty()
+        || keyspace::clock::is_clock_entry(data)
+        || decode_entry(data).is_ok_and(|entry| frees(group, &entry.command))
 }
 
 impl Host<'_> {

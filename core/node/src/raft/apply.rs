@@ -1,6 +1,6 @@
 //! Committed entries on their way into the state, and answers to the requests that proposed them.
 
-use keyspace::{Effect, Outcome, provisional::ProvisionalOutcome};
+use keyspace::{Effect, LeaseOutcome, Outcome, provisional::ProvisionalOutcome};
 use types::{Acks, Entry, GroupId, Guarantee, LogPosition, ReadLease, Role};
 
 use super::{RaftGroups, group::Group, leases::time_restored, pending_acks::PendingAck, streams::appends};
@@ -33,6 +33,16 @@ impl RaftGroups {
             let effect = keyspace::apply(host.store, group.id, position, &entry.data)
                 .map_err(|error| fatal(group.id, entry.index, error))?;
             self.applied_bytes += entry.data.len() as u64;
+            let leads = role == Role::Leader && entry.term == group.raft.term();
+            group.clock.applied(entry, leads, host.now.mono_ms);
+            if keyspace::clock::is_clock_entry(&entry.data) {
+                group
+                    .leases
+                    .take_logged()
+                    .into_iter()
+                    .rev()
+                    .for_each(|reads| group.reads.confirmed.push_front(reads));
+            }
             if group.comparing.wanted_index() == Some(entry.index) {
                 self.tell_hash(host, group)?;
             }
@@ -56,6 +66,11 @@ impl RaftGroups {
                 types::planted!(let now = super::planted::clock(host, now));
                 let free = group.leases.applied(now.mono_ms, outcome);
                 group.reads.waiting.extend(free);
+                if let LeaseOutcome::Granted { id, .. } = *outcome
+                    && keyspace::clock::reading_in(&entry.data).is_none()
+                {
+                    group.leases.request_first_end(id);
+                }
             }
             if let Some(Effect::Done { outcome: Outcome::Restored { .. }, .. }) = &effect {
                 time_restored(host, group, keyspace::restore::times(&entry.data))?;

@@ -12,7 +12,8 @@ use crate::{
     raft::{
         blocked_reads::BlockedReads, compare::ComparisonState, early_acks::EarlyWrites,
         history_retention::HistoryRetention, lag::AppendTimes, leases::Leases, lost_writes::LostOfGroup,
-        pending_acks::PendingAck, snapshots::IncomingSnapshot, staleness::Staleness, streams::Streams,
+        pending_acks::PendingAck, shard_clock::ShardClock, snapshots::IncomingSnapshot, staleness::Staleness,
+        streams::Streams,
     },
     request::forwards_seen::ForwardsSeen,
 };
@@ -40,6 +41,7 @@ pub(crate) struct Group {
     pub(super) reads: Reads,
     /// Reads that wait for a condition that the state does not meet yet.
     pub(super) blocked: BlockedReads,
+    pub(super) clock: ShardClock,
     /// The time of leases, while this node leads.
     pub(super) leases: Leases,
     /// A snapshot being received.
@@ -189,6 +191,7 @@ impl Group {
             appended: AppendTimes::default(),
             reads: Reads::default(),
             blocked: BlockedReads::default(),
+            clock: ShardClock::new(None, now_ms),
             leases: Leases::default(),
             receiving: None,
             installing: None,

@@ -1,15 +1,15 @@
 //! History retention: a leader's proposals to compact old revisions, and to reclaim compacted revisions.
 //!
 //! Guarantee G-HISTORY-TTL: no leader compacts a revision before it is as old as the contract's `history_ttl_s`,
-//! unless the group has more than `history_revisions_max` newer ones. Ages are measured by the leader's monotonic
-//! clock, from when it saw the revision while it led; after a change of leaders history lives longer, never
-//! shorter.
+//! unless the group has more than `history_revisions_max` newer ones. Ages are measured on the
+//! [shard's clock](super::shard_clock), from when a leader saw the revision. Leaders record some of these times in the
+//! log, and the next leader continues from them. Below cluster version 7 none are recorded, so each leader begins anew.
 
 use std::{collections::VecDeque, iter};
 
-use keyspace::{Command, codec::encode_command, history};
-use storage::ReadRows;
-use types::{GroupId, Role};
+use keyspace::{Command, clock, codec::encode_command, history};
+use storage::{ReadRows, StoreError};
+use types::GroupId;
 
 use crate::{
     api::{Fatal, space_level::SpaceLevel},
@@ -20,6 +20,10 @@ use crate::{
 /// Most samples of time and revision that a leader keeps. Ages are measured in steps of the time to live divided by
 /// this number.
 const MOMENTS_MAX: u64 = 32;
+/// Shortest time between the samples that are recorded in the log.
+const RECORDED_APART_MS: u64 = 1_000;
+/// Longest time between stamps while history ages. It bounds the age that history loses in a restart.
+const STAMP_EVERY_MS: u64 = 300_000;
 /// History may exceed its maximum by the maximum divided by this number before it is compacted, so that compaction
 /// takes few entries.
 const SLACK_PART: u64 = 16;
@@ -31,8 +35,10 @@ const RECLAIM_ENTRIES_MAX: usize = 16;
 pub(crate) struct HistoryRetention {
     /// The term that the other fields belong to.
     term: u64,
-    /// Samples of the time and the group's revision, taken while this node led; oldest first.
+    /// Samples of the shard's clock and the group's revision; oldest first.
     moments: VecDeque<(u64, u64)>,
+    /// The newest sample in the log; zeros if there is none.
+    recorded: (u64, u64),
     /// Index of the last proposal, while it is not applied.
     proposed: Option<u64>,
     /// Whether the group was checked since the last tick.
@@ -54,14 +60,11 @@ impl RaftGroups {
     /// Proposes the next step of retention, if there is one and none is under way. The check runs once per tick, and
     /// again as soon as a step is applied.
     pub(super) fn keep_history(&self, host: &Host<'_>, group: &mut Group) -> Result<(), Fatal> {
-        if group.id == GroupId::META || group.raft.role() != Role::Leader {
+        let Some(now_ms) = group.clock_ms(host).filter(|_| group.id != GroupId::META) else {
             group.retention.proposed = None;
             return Ok(());
-        }
-        let term = group.raft.term();
-        if group.retention.term != term {
-            group.retention = HistoryRetention { term, ..HistoryRetention::default() };
-        }
+        };
+        group.inherit_ages(host)?;
         let retention = &mut group.retention;
         match retention.proposed {
             Some(index) if index > host.store.state(group.id).applied_index => return Ok(()),
@@ -74,7 +77,7 @@ impl RaftGroups {
         let history_ms = keyspace.contract.history_ttl_s.saturating_mul(1_000);
         types::planted!(let history_ms = super::planted::history_ms(host, history_ms));
         let state = host.store.state(group.id);
-        let old = group.retention.old(host.now.mono_ms, state.revision, history_ms);
+        let old = group.retention.old(now_ms, state.revision, history_ms);
         let memtable_full = host.is_memory_full();
         if host.room() < SpaceLevel::Freeing || memtable_full {
             return Ok(());
@@ -98,7 +101,53 @@ impl RaftGroups {
     }
 }
 
+impl Group {
+    /// Continues from the recorded samples, once in each term. The shard's clock must be readable.
+    fn inherit_ages(&mut self, host: &Host<'_>) -> Result<(), StoreError> {
+        let term = self.raft.term();
+        if self.retention.term != term {
+            let ages = clock::revision_ages(host.store, self.id)?;
+            let moments: VecDeque<_> = ages.iter().map(|age| (age.at_ms, age.revision)).collect();
+            let recorded = moments.back().copied().unwrap_or_default();
+            self.retention = HistoryRetention { term, moments, recorded, ..HistoryRetention::default() };
+        }
+        Ok(())
+    }
+
+    /// Time between the samples that are recorded in the log. `None` if the group has no history that ages.
+    fn sample_interval_ms(&self, host: &Host<'_>) -> Result<Option<u64>, StoreError> {
+        let keyspace = host.directory.get(&self.name).filter(|_| self.id != GroupId::META);
+        let Some(keyspace) = keyspace else { return Ok(None) };
+        let ages = host.store.state(self.id).revision > history::floor(host.store, self.id)?.revision;
+        let part_ms = keyspace.contract.history_ttl_s.saturating_mul(1_000) / MOMENTS_MAX;
+        Ok(ages.then_some(part_ms.max(RECORDED_APART_MS)))
+    }
+
+    /// Longest time between stamps for the sake of history. `None` if the group has no history that ages.
+    pub(super) fn history_stamp_interval_ms(&self, host: &Host<'_>) -> Result<Option<u64>, StoreError> {
+        Ok(self.sample_interval_ms(host)?.map(|every_ms| every_ms.min(STAMP_EVERY_MS)))
+    }
+
+    /// The group's revision, if a sample is due in the log at this time on the shard's clock.
+    pub(super) fn revision_to_record(
+        &mut self,
+        host: &Host<'_>,
+        now_ms: u64,
+    ) -> Result<Option<u64>, StoreError> {
+        self.inherit_ages(host)?;
+        let ((at_ms, recorded), revision) = (self.retention.recorded, host.store.state(self.id).revision);
+        let is_due = revision > recorded
+            && self.sample_interval_ms(host)?.is_some_and(|every_ms| now_ms >= at_ms + every_ms);
+        Ok(is_due.then_some(revision))
+    }
+}
+
 impl HistoryRetention {
+    /// Records that an entry with this stamp, and perhaps with a sample, is proposed.
+    pub(super) fn recording(&mut self, now_ms: u64, revision: Option<u64>) {
+        self.recorded = revision.map_or(self.recorded, |revision| (now_ms, revision));
+    }
+
     pub(super) fn request_check(&mut self) {
         self.is_checked = false;
     }

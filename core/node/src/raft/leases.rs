@@ -5,13 +5,13 @@
 //! relies on a lease allows for the difference between its clock and the leader's (see
 //! `docs/concepts/leases-and-locks.md`). A lease that is not renewed ends soon after its time to live.
 //!
-//! - Time is counted on the leader's monotonic clock alone, and a deadline is only ever set anew, never taken from
-//!   another node. A leader that has applied the first entry of its term, and so all that earlier leaders committed,
-//!   gives every lease its whole time to live from that moment. It cannot know the earlier leaders' promises, but they
-//!   were at most that long.
+//! - The timers run on the leader's monotonic clock. A leader starts them once it has applied the first entry of its
+//!   term, and so all that earlier leaders committed. It cannot know the earlier leaders' promises. But none was longer
+//!   than the time to live, and none lasts beyond the lease's recorded end ([`super::renewals`]). Below cluster
+//!   version 7 no ends are recorded, so every lease gets its whole time to live again.
 //! - A keep-alive is acknowledged once a ReadIndex round has confirmed this leader. It counts from when the round
 //!   *began*, which is after the keep-alive was sent. A majority answered the round in this term after it began. No
-//!   later term therefore had a leader by then, and the whole time that a later leader gives begins afterwards. A
+//!   later term therefore had a leader by then, so a later leader starts its timers afterwards. A
 //!   leader that was deposed before the keep-alive was sent gets no confirmation. A follower's request
 //!   ([`super::read_index`]) or a read lease ([`super::read_leases`]) can replace the round: each proves that no later
 //!   term had a leader when the keep-alive was sent.
@@ -29,7 +29,8 @@ use std::{
 };
 
 use keyspace::{
-    Command, LeaseAnswer, LeaseCommand, LeaseOutcome, LeaseQuery, LeaseRecord, Query, QueryAnswer,
+    Command, LeaseCommand, LeaseOutcome, LeaseRecord,
+    clock::LeaseEnd,
     codec::encode_command,
     lease::{leases, record},
     restore::LeaseTime,
@@ -40,11 +41,18 @@ use types::{LeaseId, Now, Role, limits::LEASE_KEYS_MAX};
 use crate::{
     api::space_level::SpaceLevel,
     engine::Host,
-    raft::{RaftGroups, group::Group},
+    raft::{
+        RaftGroups,
+        group::{ConfirmedReads, Group},
+        renewals::{RENEWAL_SLACK_MS, inherited_ms},
+    },
 };
 
 /// Most leases that one proposal ends. If they have more than [`LEASE_KEYS_MAX`] keys in total, it ends only one.
 const EXPIRE_BATCH_MAX: usize = 32;
+
+/// Most ends of leases that one entry records.
+const LOGGED_ENDS_MAX: usize = 1_024;
 
 /// Leases that are swept for each grant, and the most that are swept at once.
 const SWEPT_PER_GRANT: usize = 2;
@@ -91,6 +99,11 @@ pub(crate) struct Leases {
     ends: BTreeSet<(u64, LeaseId)>,
     /// Keep-alives of leases whose end is proposed.
     held: Vec<(LeaseId, u64)>,
+    /// Leases whose renewals have to be logged, and other leases without a recorded end. All of them have timers.
+    renewed: BTreeSet<LeaseId>,
+    without_end: BTreeSet<LeaseId>,
+    /// Confirmed queries that wait for the next entry that records the clock.
+    held_for_log: Vec<ConfirmedReads>,
     /// Number of leases to sweep before the next poll ends, and the lease that was swept last: see [`sweep_leases`].
     to_sweep: usize,
     swept_to: Option<LeaseId>,
@@ -104,7 +117,7 @@ impl Leases {
 
     /// Whether a new leader still reads its leases, or keep-alives are held.
     pub(crate) fn has_work(&self) -> bool {
-        self.reading.is_some() || !self.held.is_empty()
+        self.reading.is_some() || !self.held.is_empty() || !self.held_for_log.is_empty()
     }
 
     /// Whether a lease has a timer here.
@@ -120,7 +133,9 @@ impl Leases {
 
     /// Forgets all leases, since this node no longer leads. Returns the keep-alives that were held.
     pub(crate) fn clear(&mut self) -> Vec<u64> {
-        std::mem::take(self).held.into_iter().map(|(_, request)| request).collect()
+        let Leases { held, held_for_log, .. } = std::mem::take(self);
+        let logging = held_for_log.into_iter().flat_map(|reads| reads.ids);
+        held.into_iter().map(|(_, request)| request).chain(logging).collect()
     }
 
     /// Starts reading the existing leases, since this node now leads. Leases that are granted or end meanwhile are
@@ -129,12 +144,18 @@ impl Leases {
         (self.term, self.reading) = (Some(term), Some(Read { to: None }));
     }
 
-    /// Gives each lease of the next batch its whole time to live from now. The batch ends at `to`, or at the last lease
-    /// if `to` is `None`.
-    fn renew(&mut self, now_ms: u64, found: Vec<(LeaseId, LeaseRecord)>, to: Option<LeaseId>) {
+    /// Starts the timers of the next batch, each with the milliseconds that `left_ms` returns. The batch ends at `to`,
+    /// or at the last lease if `to` is `None`.
+    fn inherit(
+        &mut self,
+        now_ms: u64,
+        found: Vec<(LeaseId, LeaseRecord)>,
+        to: Option<LeaseId>,
+        left_ms: impl Fn(&LeaseRecord) -> u64,
+    ) {
         for (id, record) in found {
-            types::mark!("lease_renewed_by_new_leader");
-            self.insert(id, record.ttl_ms, record.granted, now_ms);
+            types::mark!("lease_inherited");
+            self.start(id, &record, now_ms.saturating_add(left_ms(&record)));
         }
         if to.is_some() {
             types::mark!("leases_read_in_parts");
@@ -142,11 +163,15 @@ impl Leases {
         self.reading = to.map(|to| Read { to: Some(to) });
     }
 
-    fn insert(&mut self, id: LeaseId, ttl_ms: u64, granted: u64, now_ms: u64) {
-        self.insert_until(id, ttl_ms, granted, now_ms.saturating_add(ttl_ms));
+    /// Starts the timer of a lease that this leader has not granted.
+    fn start(&mut self, id: LeaseId, record: &LeaseRecord, ends_ms: u64) {
+        self.insert(id, record.ttl_ms, record.granted, ends_ms);
+        if record.ends_ms.is_none() {
+            self.request_first_end(id);
+        }
     }
 
-    fn insert_until(&mut self, id: LeaseId, ttl_ms: u64, granted: u64, ends_ms: u64) {
+    fn insert(&mut self, id: LeaseId, ttl_ms: u64, granted: u64, ends_ms: u64) {
         self.remove(id);
         self.timed.insert(id, LeaseTimer { ttl_ms, granted, ends_ms, expiring: false });
         self.ends.insert((ends_ms, id));
@@ -155,6 +180,8 @@ impl Leases {
     fn remove(&mut self, id: LeaseId) {
         if let Some(timed) = self.timed.remove(&id) {
             self.ends.remove(&(timed.ends_ms, id));
+            self.renewed.remove(&id);
+            self.without_end.remove(&id);
         }
     }
 
@@ -165,7 +192,7 @@ impl Leases {
         }
         match *outcome {
             LeaseOutcome::Granted { id, ttl_ms, granted, .. } => {
-                self.insert(id, ttl_ms, granted, now_ms);
+                self.insert(id, ttl_ms, granted, now_ms.saturating_add(ttl_ms));
                 self.to_sweep += SWEPT_PER_GRANT;
             }
             LeaseOutcome::Ended { id, .. } => self.remove(id),
@@ -201,9 +228,64 @@ impl Leases {
         self.held.push((id, request));
     }
 
+    /// Keeps a confirmed query waiting for the next entry that records the clock.
+    pub(super) fn hold_for_log(&mut self, reads: ConfirmedReads) {
+        self.held_for_log.push(reads);
+    }
+
+    /// Returns the queries that waited for an entry which is now applied.
+    pub(super) fn take_logged(&mut self) -> Vec<ConfirmedReads> {
+        std::mem::take(&mut self.held_for_log)
+    }
+
+    /// Requests an entry for the renewal of a lease that has a timer.
+    pub(super) fn request_renewal(&mut self, id: LeaseId) {
+        self.without_end.remove(&id);
+        self.renewed.insert(id);
+    }
+
+    /// Requests an entry that records the end of a lease's timer, if it has one.
+    pub(super) fn request_first_end(&mut self, id: LeaseId) {
+        if self.timed.contains_key(&id) {
+            self.without_end.insert(id);
+        }
+    }
+
+    /// Whether ends of leases wait for an entry.
+    pub(super) fn has_unlogged(&self) -> bool {
+        !self.renewed.is_empty() || !self.without_end.is_empty()
+    }
+
+    /// The ends for the next entry, whose stamp is `clock_ms`. Renewals come first, since clients wait for them.
+    pub(super) fn ends_to_log(&self, now_ms: u64, clock_ms: u64) -> Vec<LeaseEnd> {
+        let renewed =
+            self.renewed.iter().map(|id| (id, self.timed[id].ttl_ms.saturating_add(RENEWAL_SLACK_MS)));
+        let others = self.without_end.iter().map(|id| (id, self.timed[id].ends_ms.saturating_sub(now_ms)));
+        let end = |(id, left_ms): (&LeaseId, u64)| LeaseEnd {
+            id: id.0,
+            granted: self.timed[id].granted,
+            ends_ms: clock_ms.saturating_add(left_ms),
+        };
+        renewed.chain(others).take(LOGGED_ENDS_MAX).map(end).collect()
+    }
+
+    /// Records that an entry with these ends is proposed.
+    pub(super) fn logging(&mut self, ends: &[LeaseEnd]) {
+        for id in ends.iter().map(|end| LeaseId(end.id)) {
+            self.renewed.remove(&id);
+            self.without_end.remove(&id);
+        }
+    }
+
+    /// Whether a timer ends at this time or earlier.
+    pub(super) fn any_ends_by(&self, by_ms: u64) -> bool {
+        self.ends.first().is_some_and(|(ends_ms, _)| *ends_ms <= by_ms)
+    }
+
     /// Forgets the held keep-alives that no longer wait.
     fn keep(&mut self, waits: impl Fn(u64) -> bool) {
         self.held.retain(|(_, request)| waits(*request));
+        self.held_for_log.retain(|reads| reads.ids.iter().any(|id| waits(*id)));
     }
 
     /// Milliseconds for which a lease lives at least; 0 when its end is proposed.
@@ -235,29 +317,6 @@ impl Leases {
             self.ends.remove(&(timed.ends_ms, id));
         }
     }
-}
-
-/// Adds a lease's remaining time, which only a leader knows, to an answer. Carries out a keep-alive whose round began
-/// at `asked_ms`. If the request must instead wait for a lease to end, returns that lease.
-pub(crate) fn tell_time(
-    leases: &mut Leases,
-    now: Now,
-    asked_ms: u64,
-    query: &Query,
-    answer: &mut QueryAnswer,
-) -> Option<LeaseId> {
-    let Query::Lease(query) = query else { return None };
-    let QueryAnswer::Lease(LeaseAnswer::Lease { remaining_ms, .. }) = answer else { return None };
-    match query {
-        LeaseQuery::KeepAlive { id } => match leases.keep_alive(*id, asked_ms) {
-            KeepAliveOutcome::Alive(ttl_ms) => *remaining_ms = Some(ttl_ms),
-            KeepAliveOutcome::Ending => return Some(*id),
-            KeepAliveOutcome::Unknown => {}
-        },
-        LeaseQuery::Show { id } => *remaining_ms = leases.remaining_ms(*id, now.mono_ms),
-        _ => {}
-    }
-    None
 }
 
 impl RaftGroups {
@@ -306,8 +365,7 @@ impl RaftGroups {
     }
 }
 
-/// Starts the timers of leases restored from a backup, if this node runs the timers. A later leader gives them their
-/// whole time to live, like all other leases.
+/// Starts the timers of leases restored from a backup, if this node runs the timers.
 pub(super) fn time_restored(
     host: &Host<'_>,
     group: &mut Group,
@@ -315,10 +373,10 @@ pub(super) fn time_restored(
 ) -> Result<(), StoreError> {
     for LeaseTime { id, remaining_ms } in times {
         if group.leases.term.is_some()
-            && let Some(LeaseRecord { ttl_ms, granted, .. }) = record(host.store, group.id, id)?
+            && let Some(record) = record(host.store, group.id, id)?
         {
-            let ends_ms = host.now.mono_ms.saturating_add(remaining_ms.min(ttl_ms));
-            group.leases.insert_until(id, ttl_ms, granted, ends_ms);
+            let ends_ms = host.now.mono_ms.saturating_add(remaining_ms.min(record.ttl_ms));
+            group.leases.start(id, &record, ends_ms);
         }
     }
     Ok(())
@@ -337,7 +395,9 @@ fn read_leases(
     })?;
     let to = found.last().filter(|_| found.len() >= most).map(|(id, _)| *id);
     types::planted!(let (now, found) = super::planted::leases(host, now, &group.leases, found));
-    group.leases.renew(now.mono_ms, found, to);
+    let clock_ms = group.clock.at(host.now.mono_ms);
+    let outages = group.clock.outages(host.store, group.id)?;
+    group.leases.inherit(now.mono_ms, found, to, |record| inherited_ms(record, clock_ms, &outages));
     Ok(())
 }
 
@@ -386,7 +446,11 @@ mod tests {
     const B: LeaseId = LeaseId(11);
 
     fn record(ttl_ms: u64) -> LeaseRecord {
-        LeaseRecord { ttl_ms, keys: 0, granted: 3, until_ms: None }
+        LeaseRecord { ttl_ms, keys: 0, granted: 3, until_ms: None, ends_ms: None }
+    }
+
+    fn whole(record: &LeaseRecord) -> u64 {
+        record.ttl_ms
     }
 
     fn ended(id: LeaseId) -> LeaseOutcome {
@@ -394,10 +458,10 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_gives_every_lease_its_whole_time() {
+    fn a_new_leader_starts_a_timer_for_every_lease() {
         let mut leases = Leases::default();
         leases.begin(4);
-        leases.renew(1_000, vec![(A, record(500)), (B, record(2_000))], None);
+        leases.inherit(1_000, vec![(A, record(500)), (B, record(2_000))], None, whole);
         assert!(leases.counts_in(4) && !leases.counts_in(5));
         assert_eq!(leases.due(1_499), []);
         assert_eq!(leases.due(1_500), [(A, 3)]);
@@ -408,7 +472,7 @@ mod tests {
     fn a_keep_alive_counts_from_when_it_was_asked() {
         let mut leases = Leases::default();
         leases.begin(4);
-        leases.renew(0, vec![(A, record(500))], None);
+        leases.inherit(0, vec![(A, record(500))], None, whole);
         assert_eq!(leases.keep_alive(A, 300), KeepAliveOutcome::Alive(500));
         assert_eq!(leases.due(799), []);
         assert_eq!(leases.due(800), [(A, 3)]);
@@ -422,13 +486,13 @@ mod tests {
     fn no_time_counts_before_all_leases_were_read() {
         let mut leases = Leases::default();
         leases.begin(4);
-        leases.renew(1_000, vec![(A, record(500))], Some(A));
+        leases.inherit(1_000, vec![(A, record(500))], Some(A), whole);
         assert!(!leases.counts_in(4));
         // Grants and ends during the read are tracked: of a lease that will be read, and of a lease that never will.
         let granted = LeaseOutcome::Granted { revision: 1, id: B, ttl_ms: 300, granted: 9 };
         assert_eq!(leases.applied(1_010, &granted), [0_u64; 0]);
         assert_eq!(leases.applied(1_020, &ended(A)), [0_u64; 0]);
-        leases.renew(1_030, vec![(B, record(300))], None);
+        leases.inherit(1_030, vec![(B, record(300))], None, whole);
         assert!(leases.counts_in(4));
         assert_eq!(leases.due(1_329), []);
         assert_eq!(leases.due(1_330), [(B, 3)]);
@@ -439,7 +503,7 @@ mod tests {
     fn from_its_end_on_no_keep_alive_counts() {
         let mut leases = Leases::default();
         leases.begin(4);
-        leases.renew(0, vec![(A, record(500)), (B, record(500))], None);
+        leases.inherit(0, vec![(A, record(500)), (B, record(500))], None, whole);
         leases.expiring(A);
         assert_eq!(leases.keep_alive(A, 499), KeepAliveOutcome::Ending);
         assert_eq!(leases.remaining_ms(A, 100), Some(0));
@@ -454,7 +518,7 @@ mod tests {
     fn a_lease_that_is_granted_anew_is_another() {
         let mut leases = Leases::default();
         leases.begin(4);
-        leases.renew(0, vec![(A, record(500))], None);
+        leases.inherit(0, vec![(A, record(500))], None, whole);
         leases.expiring(A);
         leases.hold(A, 7);
         let granted = LeaseOutcome::Granted { revision: 1, id: A, ttl_ms: 300, granted: 9 };
@@ -467,7 +531,7 @@ mod tests {
     fn a_former_leader_forgets_all_leases() {
         let mut leases = Leases::default();
         leases.begin(4);
-        leases.renew(0, vec![(A, record(500))], None);
+        leases.inherit(0, vec![(A, record(500))], None, whole);
         leases.expiring(A);
         leases.hold(A, 7);
         assert_eq!(leases.clear(), [7]);

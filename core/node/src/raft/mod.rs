@@ -25,8 +25,10 @@ mod read_index;
 mod read_leases;
 pub mod read_proof;
 pub mod reads;
+mod renewals;
 mod requests;
 mod roles;
+mod shard_clock;
 pub mod shared_keep_alives;
 pub mod slow_log;
 mod snapshots;
@@ -173,6 +175,7 @@ impl RaftGroups {
         }
         let mut group = Group::new(id, name, raft, host.now.mono_ms);
         self.recover_differing(&mut group);
+        group.load_clock(host)?;
         group.frontier = keyspace::frontier(host.store, id)?;
         group.early.open = keyspace::acknowledges_early(host.store, id)?;
         self.groups.insert(Box::new(group));
@@ -312,6 +315,7 @@ impl RaftGroups {
         let group = self.groups.get_mut(id).expect("the caller found it");
         if matches!(raft.kind(), RaftKind::Append | RaftKind::Heartbeat) {
             group.lost.heard(host.now);
+            group.clock.note_leader(raft.term, host.now.mono_ms);
             group.leader_down = false;
         }
         let can_accept = !memory_full && group.raft.can_accept_entries();

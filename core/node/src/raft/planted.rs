@@ -14,7 +14,8 @@ use values::Operation;
 use super::{
     RaftGroups, RoutedRequest,
     group::{ConfirmedReads, Group, ReadEvidence, Reads},
-    leases::{Leases, tell_time},
+    leases::Leases,
+    renewals::LeaseWait,
     requests::{ActiveRequest, Stage},
 };
 use crate::{
@@ -99,6 +100,10 @@ pub(super) fn leases(
             let longest = found.iter().map(|(_, record)| record.ttl_ms).max().unwrap_or(0);
             (Now { mono_ms: now.mono_ms.saturating_sub(longest), ..now }, found)
         }
+        Some(Planted::LeasesRestarted) => {
+            found.iter_mut().for_each(|(_, record)| record.ends_ms = record.ends_ms.map(|_| u64::MAX));
+            (now, found)
+        }
         Some(Planted::LeasesOfOldTerm) => {
             found.retain(|(id, _)| !known.knows(*id));
             (now, found)
@@ -124,7 +129,7 @@ pub(super) fn keep_alive(
     }
     let mut group = engine.groups.take(id).expect("it was just there");
     let mut answer = keyspace::answer(host.store, id, query)?;
-    if tell_time(&mut group.leases, host.now, host.now.mono_ms, query, &mut answer).is_none() {
+    if !matches!(group.tell_time(host, host.now.mono_ms, query, &mut answer), Some(LeaseWait::Expiry(_))) {
         let term = group.raft.term();
         let (taken, deadline_ms) = (asked.request.clone(), asked.deadline_ms);
         engine.requests.insert(

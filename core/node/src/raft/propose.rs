@@ -16,7 +16,8 @@ use crate::{api::Op, engine::Host, problems, request::value_kinds::typed_contrac
 const PROPOSE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 impl RaftGroups {
-    /// Puts waiting commands into the log, as one proposal. Returns whether appends to streams wait for room.
+    /// Puts waiting commands into the log, as one proposal. Returns whether commands wait: appends to streams for room,
+    /// or commands on streams for the shard's clock.
     pub(super) fn propose(&mut self, host: &mut Host<'_>, group: &mut Group) -> bool {
         group.pace.charge(host.now.mono_ms, &group.raft, self.key_use.paces(host));
         let late_ms = host.late_ms();
@@ -28,6 +29,7 @@ impl RaftGroups {
         // Whether a command of this proposal is stamped with the time.
         let mut stamped = false;
         let memtable_full = host.is_memory_full();
+        let mut awaits_clock = false;
         while let Some(&id) = group.proposing.front() {
             // A request that was answered meanwhile, or is about to be refused since its deadline passed, must no
             // longer take effect.
@@ -41,6 +43,16 @@ impl RaftGroups {
                 Op::Once(key, command) => (command, Some(key)),
                 _ => unreachable!("only commands are proposed"),
             };
+            // A grant need not wait, since the leader records the end of an unstamped lease afterwards.
+            let is_of_streams = matches!(command, Command::Stream(_) | Command::StreamTxn { .. });
+            if is_of_streams && group.awaits_clock(host) {
+                awaits_clock = true;
+                break;
+            }
+            let is_grant = matches!(
+                command,
+                Command::Lease(LeaseCommand::Grant { .. } | LeaseCommand::GrantToKeys { .. })
+            );
             let is_bulk = appends::is_bulk(command);
             if is_bulk
                 && (memtable_full || !group.pace.has_room(host, group.raft.unapplied_bytes(), bulk_bytes))
@@ -70,8 +82,9 @@ impl RaftGroups {
                 shards: shards_of(host, group, command),
                 values: typed.map(|contract| contract.values),
                 at_least: typed.and_then(|contract| contract.at_least),
-                now: matches!(command, Command::Stream(_) | Command::StreamTxn { .. }).then_some(host.now),
+                now: is_of_streams.then_some(host.now),
                 ids_from: ids_from_of(host, group, command),
+                clock_ms: group.stamp_ms(host).filter(|_| is_of_streams || is_grant),
             };
             let early = terms.early.is_some();
             stamped |= key.is_some();
@@ -88,7 +101,7 @@ impl RaftGroups {
         }
         passed.iter().rev().for_each(|id| group.proposing.push_front(*id));
         if ids.is_empty() {
-            return !passed.is_empty();
+            return awaits_clock || !passed.is_empty();
         }
         match group.raft.propose(commands) {
             Ok(proposed) => {
@@ -123,7 +136,7 @@ impl RaftGroups {
                 }
             }
         }
-        !passed.is_empty()
+        awaits_clock || !passed.is_empty()
     }
 }
 

@@ -12,12 +12,13 @@ use super::{
     RaftGroups, RoutedRequest,
     blocked_reads::ends_wait,
     group::{ConfirmedReads, Group, ReadEvidence},
-    leases::tell_time,
+    renewals::LeaseWait,
     shared_keep_alives,
 };
 use crate::{
-    api::{Fatal, Op, ReplyBody, locks::needs_leader},
+    api::{Fatal, Op, ReplyBody, locks::needs_leader, space_level::SpaceLevel},
     engine::Host,
+    problems,
 };
 
 /// ReadIndex rounds under way per group. Reads that come meanwhile share the next round.
@@ -121,13 +122,28 @@ impl RaftGroups {
                     continue;
                 }
                 let asked_ms = confirmed.asked_ms;
-                let now = host.now;
-                types::planted!(let (now, asked_ms) = (super::planted::clock(host, now), super::planted::asked_ms(host, asked_ms)));
-                if let Some(ending) = tell_time(&mut group.leases, now, asked_ms, query, &mut answer) {
-                    group.leases.hold(ending, id);
+                let wait = match group.tell_time(host, asked_ms, query, &mut answer) {
+                    Some(expiry @ LeaseWait::Expiry(_)) => Some(expiry),
+                    own => own.or(shared_keep_alives::renew(
+                        host,
+                        group,
+                        asked_ms,
+                        &waiting.request,
+                        &mut answer,
+                    )?),
+                };
+                if let Some(wait) = wait {
+                    match wait {
+                        LeaseWait::Expiry(lease) => group.leases.hold(lease, id),
+                        LeaseWait::Log if host.room() < SpaceLevel::Freeing => {
+                            self.refuse(host, id, problems::no_space_left(host.config.node));
+                        }
+                        LeaseWait::Log => {
+                            group.leases.hold_for_log(ConfirmedReads { ids: vec![id], ..confirmed })
+                        }
+                    }
                     continue;
                 }
-                shared_keep_alives::renew(host, group, asked_ms, &waiting.request, &mut answer)?;
                 let body = ReplyBody::Answer(answer);
                 match confirmed.backing {
                     ReadEvidence::Majority => {

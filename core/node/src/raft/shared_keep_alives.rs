@@ -12,7 +12,7 @@ use keyspace::{LeaseAnswer, LeaseQuery, Query, QueryAnswer};
 use storage::StoreError;
 use types::LeaseId;
 
-use super::{group::Group, leases::KeepAliveOutcome};
+use super::{group::Group, leases::KeepAliveOutcome, renewals::LeaseWait};
 use crate::{
     api::{Op, Reply, ReplyBody, Request},
     engine::Host,
@@ -50,25 +50,28 @@ pub fn reply_for(id: LeaseId, shared: &Reply) -> Option<Reply> {
 }
 
 /// Renews the other leases of a keep-alive whose confirmation began at `asked_ms`, and adds them to its answer.
+/// Returns the event that the answer has to wait for, if there is one.
 pub(super) fn renew(
     host: &Host<'_>,
     group: &mut Group,
     asked_ms: u64,
     request: &Request,
     answer: &mut QueryAnswer,
-) -> Result<(), StoreError> {
+) -> Result<Option<LeaseWait>, StoreError> {
     let (Some(_), QueryAnswer::Lease(LeaseAnswer::Lease { also_renewed, .. })) = (lease_of(request), answer)
     else {
-        return Ok(());
+        return Ok(None);
     };
     types::planted!(let asked_ms = if host.has_bug(raft_group::Planted::SharedLeasesNotRenewed) { 0 } else { asked_ms });
+    let mut awaits_log = false;
     for &id in request.options.also_renew.iter().take(LEASES_MAX) {
         let found = keyspace::answer(host.store, group.id, &Query::Lease(LeaseQuery::KeepAlive { id }))?;
         if let QueryAnswer::Lease(LeaseAnswer::Lease { lease: Some(lease), .. }) = found
-            && group.leases.keep_alive(id, asked_ms) == KeepAliveOutcome::Alive(lease.ttl_ms)
+            && group.keep_alive(host, id, asked_ms) == KeepAliveOutcome::Alive(lease.ttl_ms)
         {
+            awaits_log |= group.log_renewal(host, id, &lease, asked_ms);
             also_renewed.push((id, lease));
         }
     }
-    Ok(())
+    Ok(awaits_log.then_some(LeaseWait::Log))
 }

@@ -37,18 +37,11 @@ impl RaftGroups {
 
     fn turn(&mut self, host: &mut Host<'_>, group: &mut Group) -> Result<(), Fatal> {
         self.take_read_index_answers(host, group);
-        let mut appends_wait = self.propose(host, group);
+        let commands_wait = self.propose(host, group);
         self.keep_time(host, group)?;
         self.keep_history(host, group)?;
         self.ask_reads(host, group);
-        let mut output = self.spare_output.take().unwrap_or_default();
-        group.raft.poll(&mut output);
-        while self.carry_out(host, group, &mut output)? {
-            appends_wait = appends_wait && self.propose(host, group);
-            group.raft.poll(&mut output);
-        }
-        output.committed.shrink_to(SPARE_ITEMS_MAX);
-        self.spare_output = Some(output);
+        self.run_engine(host, group, commands_wait)?;
         self.answer_early(host, group);
         self.count_leases(host, group)?;
         self.answer_pending(host, group);
@@ -57,9 +50,31 @@ impl RaftGroups {
             self.leave_to_others(host, group);
         }
         self.answer_reads(host, group)?;
+        // Keep-alives have just requested their renewals, which should not wait for the next poll.
+        if group.record_clock(host)? {
+            self.run_engine(host, group, false)?;
+        }
         let touched = host.store.take_touched();
         self.answer_fetches(host, group, touched)?;
         Ok(self.answer_blocked(host, group)?)
+    }
+
+    /// Polls the consensus engine until it has no output. Proposes waiting commands in between.
+    fn run_engine(
+        &mut self,
+        host: &mut Host<'_>,
+        group: &mut Group,
+        mut commands_wait: bool,
+    ) -> Result<(), Fatal> {
+        let mut output = self.spare_output.take().unwrap_or_default();
+        group.raft.poll(&mut output);
+        while self.carry_out(host, group, &mut output)? {
+            commands_wait = commands_wait && self.propose(host, group);
+            group.raft.poll(&mut output);
+        }
+        output.committed.shrink_to(SPARE_ITEMS_MAX);
+        self.spare_output = Some(output);
+        Ok(())
     }
 
     /// Carries out the engine's output. Returns whether there was any.

@@ -15,7 +15,7 @@ use crate::cluster::{Answer, Cluster, get, put};
 
 const TTL_MS: u64 = 1_000;
 
-fn grant(cluster: &mut Cluster, at: NodeId, ttl_ms: u64) -> LeaseId {
+pub fn grant(cluster: &mut Cluster, at: NodeId, ttl_ms: u64) -> LeaseId {
     let command = LeaseCommand::Grant { id: None, ttl_ms, beside: Vec::new() };
     match cluster.call(at, Op::Command(Command::Lease(command))).expect("there is a leader").body {
         ReplyBody::Outcome(Outcome::Lease(LeaseOutcome::Granted { id, .. })) => id,
@@ -28,7 +28,7 @@ fn put_leased(key: &str, lease: LeaseId) -> Op {
     Op::Command(Command::Put { key, value, expect: Expect::Anything, lease: Some(lease) })
 }
 
-fn keep_alive(id: LeaseId) -> Op {
+pub fn keep_alive(id: LeaseId) -> Op {
     Op::Query(Query::Lease(LeaseQuery::KeepAlive { id }))
 }
 
@@ -41,7 +41,7 @@ fn exists(cluster: &mut Cluster, key: &str) -> bool {
 }
 
 /// Result of a keep-alive: how long the lease lives from when the keep-alive was sent.
-fn alive_ms(answer: &Answer) -> Option<u64> {
+pub fn alive_ms(answer: &Answer) -> Option<u64> {
     match &answer.as_ref().expect("it was confirmed").body {
         ReplyBody::Answer(QueryAnswer::Lease(LeaseAnswer::Lease { lease, remaining_ms, .. })) => {
             assert_eq!(lease.is_some(), remaining_ms.is_some());
@@ -175,7 +175,7 @@ fn a_shared_keep_alive_reports_only_live_leases_within_its_limit() {
 }
 
 #[test]
-fn a_new_leader_gives_the_whole_time_again_and_the_old_one_acknowledges_nothing() {
+fn a_deposed_leader_acknowledges_no_keep_alive() {
     let mut cluster = Cluster::new(3, Limits::default());
     assert!(!the_old_leader_acknowledges(&mut cluster), "a leader that was deposed acknowledged");
 }
@@ -192,11 +192,10 @@ fn the_old_leader_acknowledges(cluster: &mut Cluster) -> bool {
     let leader = cluster.elect();
     let lease = grant(cluster, leader, 2_000);
     cluster.call(leader, put_leased("key", lease)).expect("there is a leader");
-    cluster.run_ms(1_500);
+    cluster.run_ms(1_000);
     cluster.isolate(leader);
     let token = cluster.ask(leader, keep_alive(lease), 3_000);
     cluster.run_ms(900);
-    // By the old leader's clock, the lease expired about 400 ms ago.
     let next = cluster
         .machines
         .values()

@@ -21,6 +21,7 @@ mod leases;
 mod lost;
 mod paxos;
 mod read_leases;
+mod shard_clock;
 mod shards;
 mod shared_reads;
 mod slow_log;

@@ -17,7 +17,7 @@ fn status(cluster: &Cluster, at: NodeId) -> UpgradeStatus {
     cluster.machines[&at].node.status(cluster.now).upgrade
 }
 
-fn change(cluster: &mut Cluster, at: NodeId, op: UpgradeOp) -> Answer {
+pub fn change(cluster: &mut Cluster, at: NodeId, op: UpgradeOp) -> Answer {
     call(cluster, at, "", Op::Catalog(CatalogOp::Upgrade(op)))
 }
 
@@ -30,7 +30,7 @@ fn restart(cluster: &mut Cluster, node: NodeId, version: u32) {
 }
 
 /// A cluster that started at the first version, and whose nodes have all been restarted with this release.
-fn upgraded(finalize_after_s: u64) -> Cluster {
+pub fn upgraded(finalize_after_s: u64) -> Cluster {
     let mut cluster = Cluster::of_first_version(3);
     cluster.finalize_after_s = finalize_after_s;
     cluster.elect();

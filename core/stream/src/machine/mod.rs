@@ -27,7 +27,7 @@ use types::{GroupId, Now};
 
 pub use locate::{LocatedBlocks, locate};
 pub use queries::answer;
-pub use timers::wants_tick;
+pub use timers::{by_shard_clock, needs_clock, wants_tick};
 
 use crate::{Change, ChangeResult, Command, OffsetCompare, Refusal, Relation, TxnPart, TxnStep};
 use rows::Rows;

@@ -87,13 +87,16 @@ pub mod key {
     }
 }
 
+/// Marks a reading of the shard's clock. No reading of a monotonic clock is as large.
+pub const SHARD_CLOCK: u64 = 1 << 62;
+
 /// Clock and counters of a keyspace's streams.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
-    /// Sum of the time between entries of the same term, by their leader's monotonic clock. It is never more than
-    /// the time that has passed, however wall clocks jump.
+    /// Sum of the time between entries that have readings of the same clock: the shard's clock, or the monotonic
+    /// clock of one term's leader. It is never more than the time that has passed, however wall clocks jump.
     pub clock_ms: u64,
-    /// Term and leader's clock of the last entry.
+    /// Term and reading of the last entry. A reading of the shard's clock has the bit [`SHARD_CLOCK`].
     pub term: u64,
     pub mono_ms: u64,
     pub last_id: u64,
@@ -122,7 +125,11 @@ impl Head {
 
     /// The clock for an entry that the leader of `term` proposes at `now`.
     pub fn clock_at(&self, term: u64, now: Now) -> u64 {
-        self.clock_ms + if term == self.term { now.mono_ms.saturating_sub(self.mono_ms) } else { 0 }
+        let is_same_clock = match (self.mono_ms >= SHARD_CLOCK, now.mono_ms >= SHARD_CLOCK) {
+            (false, false) => term == self.term,
+            (last, this) => last == this,
+        };
+        self.clock_ms + if is_same_clock { now.mono_ms.saturating_sub(self.mono_ms) } else { 0 }
     }
 }
 

@@ -7,11 +7,11 @@ use types::{GroupId, Now};
 use super::{
     Machine, Step,
     rows::{Key, Range, Rows, Value},
-    schema::{Timer, TimerId, key},
+    schema::{Head, SHARD_CLOCK, Timer, TimerId, key},
 };
 
-/// Longest time between ticks while there are streams or timers. It bounds the time that the streams' clock loses in a
-/// failover, in addition to the failover itself.
+/// Longest time between ticks while there are streams or timers. It bounds the time that the streams' clock loses
+/// when its nodes restart.
 const TICK_EVERY_MS: u64 = 10_000;
 /// Number of changed rows after which a tick runs no further timer.
 const TICK_ROWS: usize = 1_024;
@@ -23,8 +23,22 @@ pub fn wants_tick(rows: &dyn ReadRows, group: GroupId, term: u64, now: Now) -> R
     let Some(head) = Rows::new(rows, group).get(&key::head())? else { return Ok(false) };
     let is_due =
         head.term != term || head.clock_at(term, now) >= head.due_ms.min(head.clock_ms + TICK_EVERY_MS);
+    Ok(ages(&head) && is_due || head.due_wall_ms <= now.wall_ms)
+}
+
+/// Whether a group has streams or timers, which need the clock to advance.
+pub fn needs_clock(rows: &dyn ReadRows, group: GroupId) -> Result<bool, StoreError> {
+    Ok(Rows::new(rows, group).get(&key::head())?.is_some_and(|head| ages(&head)))
+}
+
+fn ages(head: &Head) -> bool {
     // Tombstones age by the clock, without a timer.
-    Ok((head.streams > 0 || head.due_ms < u64::MAX) && is_due || head.due_wall_ms <= now.wall_ms)
+    head.streams > 0 || head.due_ms < u64::MAX
+}
+
+/// The time of an entry for streams. With a reading of the shard's clock, their time continues across terms.
+pub fn by_shard_clock(now: Now, clock_ms: Option<u64>) -> Now {
+    Now { mono_ms: clock_ms.map_or(now.mono_ms, |clock_ms| clock_ms | SHARD_CLOCK), ..now }
 }
 
 impl Machine<'_> {

@@ -261,6 +261,7 @@ impl RaftGroups {
             host.log.push(write);
         }
         group.wake_fetches();
+        group.load_clock(host)?;
         group.frontier = keyspace::frontier(host.store, id)?;
         group.shorten_frontier(host.directory);
         group.early.open = keyspace::acknowledges_early(host.store, id)?;

@@ -76,10 +76,11 @@ impl RaftGroups {
     /// Proposes a tick if a timer is due. The check runs once per tick of the node, and as soon as the last tick entry
     /// is applied.
     pub(in crate::raft) fn keep_time(&self, host: &Host<'_>, group: &mut Group) -> Result<(), StoreError> {
-        if group.id == GroupId::META || group.raft.role() != Role::Leader {
+        if group.id == GroupId::META || group.raft.role() != Role::Leader || group.awaits_clock(host) {
             group.streams.ticks.proposed = None;
             return Ok(());
         }
+        let clock_ms = group.stamp_ms(host);
         let (term, ticks) = (group.raft.term(), &mut group.streams.ticks);
         match ticks.proposed {
             Some(proposed) if proposed > (term, host.store.state(group.id).applied_index) => return Ok(()),
@@ -93,8 +94,9 @@ impl RaftGroups {
             SpaceLevel::Everything => (Change::Tick, host.now),
             _ => (Change::Expire, Now { wall_ms: 0, ..host.now }),
         };
-        if has_room && stream::wants_tick(host.store, group.id, term, now)? {
-            let terms = Terms { now: Some(host.now), ..Terms::default() };
+        if has_room && stream::wants_tick(host.store, group.id, term, stream::by_shard_clock(now, clock_ms))?
+        {
+            let terms = Terms { now: Some(host.now), clock_ms, ..Terms::default() };
             let entry = encode_entry(&terms, &Command::Stream(change.into()));
             ticks.proposed = group.raft.propose(vec![entry.into()]).ok().map(|at| (at.term, at.first_index));
         }

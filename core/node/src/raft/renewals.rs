@@ -1,0 +1,109 @@
+//! The recorded ends of leases: their part in guarantee G-LEASE ([`super::leases`]).
+//!
+//! The state has an end on the [shard's clock](super::shard_clock) for each lease, and no response promises more than
+//! that end. A new leader can therefore end the lease at that time. A keep-alive that promises more waits until an
+//! entry has recorded a later end. That end includes [`RENEWAL_SLACK_MS`], so that the next keep-alives need no entry.
+
+use keyspace::{LeaseAnswer, LeaseQuery, LeaseRecord, Query, QueryAnswer, clock::Outage};
+use types::LeaseId;
+
+use super::{group::Group, leases::KeepAliveOutcome};
+use crate::engine::Host;
+
+/// Time that a logged renewal records beyond its promise. After a failover, a renewed lease may end this much later.
+pub(super) const RENEWAL_SLACK_MS: u64 = 5_000;
+/// Part of the slack that no keep-alive may use. The next leader's clock may gain on this leader's clock between the
+/// last stamp and the keep-alive, which is at most the slack.
+const DRIFT_MARGIN_MS: u64 = RENEWAL_SLACK_MS / 8;
+/// The last part of a lease's life, which an outage does not shorten: its holder cannot renew it meanwhile.
+const GRACE_MS: u64 = 10_000;
+
+/// The event that a confirmed query of a lease waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LeaseWait {
+    /// The proposed expiry of this lease.
+    Expiry(LeaseId),
+    /// The next entry that records the clock.
+    Log,
+}
+
+/// Milliseconds that a new leader gives a lease, at this time on the shard's clock. No promise is longer than the time
+/// to live, so that is the limit, and the time of a lease without a recorded end.
+pub(super) fn inherited_ms(lease: &LeaseRecord, now_ms: u64, outages: &[Outage]) -> u64 {
+    let Some(mut ends_ms) = lease.ends_ms else { return lease.ttl_ms };
+    // The expiry of a key has no holder.
+    if lease.until_ms.is_none() {
+        for outage in outages {
+            if ends_ms > outage.from_ms {
+                ends_ms = ends_ms.max(outage.to_ms + (ends_ms - outage.from_ms).min(GRACE_MS));
+            }
+        }
+    }
+    ends_ms.saturating_sub(now_ms).min(lease.ttl_ms)
+}
+
+impl Group {
+    /// Carries out a keep-alive whose confirmation began at `asked_ms`, or adds a lease's remaining time to an answer.
+    /// Returns the event that the answer has to wait for, if there is one.
+    pub(super) fn tell_time(
+        &mut self,
+        host: &Host<'_>,
+        asked_ms: u64,
+        query: &Query,
+        answer: &mut QueryAnswer,
+    ) -> Option<LeaseWait> {
+        let Query::Lease(query) = query else { return None };
+        let QueryAnswer::Lease(LeaseAnswer::Lease { lease: Some(lease), remaining_ms, .. }) = answer else {
+            return None;
+        };
+        match *query {
+            LeaseQuery::KeepAlive { id } => match self.keep_alive(host, id, asked_ms) {
+                KeepAliveOutcome::Alive(ttl_ms) => {
+                    *remaining_ms = Some(ttl_ms);
+                    self.log_renewal(host, id, lease, asked_ms).then_some(LeaseWait::Log)
+                }
+                KeepAliveOutcome::Ending => Some(LeaseWait::Expiry(id)),
+                KeepAliveOutcome::Unknown => None,
+            },
+            LeaseQuery::Show { id } => {
+                let now = host.now;
+                types::planted!(let now = super::planted::clock(host, now));
+                let recorded_ms =
+                    lease.ends_ms.unwrap_or(u64::MAX).saturating_sub(self.clock.at(host.now.mono_ms));
+                *remaining_ms =
+                    self.leases.remaining_ms(id, now.mono_ms).map(|left_ms| left_ms.min(recorded_ms));
+                (lease.ends_ms.is_some() && !self.clock.is_stamped_in(self.raft.term()))
+                    .then_some(LeaseWait::Log)
+            }
+            _ => None,
+        }
+    }
+
+    /// Restarts the timer of a lease from `asked_ms`.
+    pub(super) fn keep_alive(&mut self, _host: &Host<'_>, id: LeaseId, asked_ms: u64) -> KeepAliveOutcome {
+        types::planted!(let asked_ms = super::planted::asked_ms(_host, asked_ms));
+        self.leases.keep_alive(id, asked_ms)
+    }
+
+    /// Requests an entry for a renewal from `asked_ms`, unless the lease's recorded end covers it. Returns whether the
+    /// response has to wait for that entry.
+    pub(super) fn log_renewal(
+        &mut self,
+        host: &Host<'_>,
+        id: LeaseId,
+        lease: &LeaseRecord,
+        asked_ms: u64,
+    ) -> bool {
+        let needed_ms = self.clock.at(asked_ms).saturating_add(lease.ttl_ms).saturating_add(DRIFT_MARGIN_MS);
+        let is_covered = lease.ends_ms >= Some(needed_ms) && self.clock.is_stamped_in(self.raft.term());
+        if is_covered
+            || !self.clock.is_logged(host)
+            || types::has_bug!(host.has_bug(raft_group::Planted::RenewalNotLogged))
+        {
+            return false;
+        }
+        types::mark!("renewal_logged");
+        self.leases.request_renewal(id);
+        true
+    }
+}
