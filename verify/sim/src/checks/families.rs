@@ -114,6 +114,9 @@ families! {
         kept_keys_stay_bound,
         /// After recovery, a lease expires if no client renews it.
         dead_leases_end,
+        /// A lease that no client renews expires in time, however often the leader changes. Only the time in which a
+        /// leader can commit entries counts, and it adds up over terms (`lease_expiry.rs`).
+        leases_end_soon,
         /// The responses that lock holders received show no violation of mutual exclusion or fencing.
         holders_history,
     }

@@ -7,6 +7,7 @@ pub(crate) mod healed;
 pub(crate) mod histories;
 pub mod invariants;
 pub(crate) mod keyspaces;
+pub(crate) mod lease_expiry;
 pub(crate) mod leases;
 pub(crate) mod oracle;
 pub(crate) mod past;

@@ -17,6 +17,7 @@ use crate::{
         effects::Effects,
         invariants::CheckOutcome,
         keyspaces::Catalog,
+        lease_expiry::LeaseExpiry,
         leases::Lifetimes,
         past::{Compaction, RevisionHistory},
         read_leases,
@@ -87,6 +88,7 @@ pub struct Oracle {
     pub past: RevisionHistory,
     /// The promised and actual lifetimes of leases.
     pub lifetimes: Lifetimes,
+    expiry: LeaseExpiry,
     /// The row that a fault has written into a replica's state, until that state is replaced.
     pub(crate) foreign: Option<ForeignRow>,
     /// Number of elections won.
@@ -229,6 +231,9 @@ impl Oracle {
             self.check_group(now_us, hosts, host, group, raft, &process.node)?;
             for (group, lease) in std::mem::take(&mut self.effects.expired) {
                 self.lifetimes.expire(group, lease, now_us).unless_left_out()?;
+            }
+            if let Some(line) = self.past.of(group) {
+                self.expiry.after_poll(now_us, group, raft, line).unless_left_out()?;
             }
             let state = process.node.group_state(group);
             self.check_quota(host.id, group, state.bytes).unless_left_out()?;

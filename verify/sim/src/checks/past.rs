@@ -99,6 +99,11 @@ impl Line {
         }
     }
 
+    /// Returns the newest rows.
+    pub fn rows(&self) -> &dyn ReadRows {
+        &self.rows
+    }
+
     /// Returns the newest revision.
     pub fn revision(&self) -> u64 {
         self.rows.state.revision

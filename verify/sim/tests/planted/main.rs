@@ -287,6 +287,18 @@ fn not_extending_leases_is_caught() {
     is_caught(Planted::LeasesNotExtended, "leases_live_as_long_as_promised");
 }
 
+/// Leases that nobody renews outlive one leader after another.
+#[test]
+fn restarting_leases_with_each_leader_is_caught() {
+    is_caught(Planted::LeasesRestarted, "leases_end_soon");
+}
+
+/// A new leader ends a renewed lease at the end that its grant recorded.
+#[test]
+fn not_logging_renewals_is_caught() {
+    is_caught(Planted::RenewalNotLogged, "leases_live_as_long_as_promised");
+}
+
 /// A leader of an earlier term ends leases that the leader between its terms kept alive.
 #[test]
 fn going_by_the_times_of_an_old_term_is_caught() {
