@@ -46,6 +46,8 @@ pub mod kind {
     pub const RECLAIM: u8 = 41;
     /// [`crate::Command::CompactBefore`]. From cluster version 7 on.
     pub const COMPACT_BEFORE: u8 = 42;
+    /// [`crate::clock::ClockEntry`]. Only in a log entry, from cluster version 7 on.
+    pub const CLOCK: u8 = 43;
     /// [`crate::Command::Restore`]. Written from cluster version 2 on.
     pub const RESTORE: u8 = 44;
     /// [`crate::LeaseCommand::Grant`].

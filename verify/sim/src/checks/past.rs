@@ -105,6 +105,11 @@ impl Line {
         }
     }
 
+    /// Returns the newest rows.
+    pub fn rows(&self) -> &dyn ReadRows {
+        &self.rows
+    }
+
     /// Returns the newest revision.
     pub fn revision(&self) -> u64 {
         self.rows.state.revision

@@ -262,6 +262,7 @@ impl RaftGroups {
         }
         group.wake_fetches();
         group.counts = keyspace::KeyCounts::default();
+        group.load_clock(host)?;
         group.frontier = keyspace::frontier(host.store, id)?;
         group.shorten_frontier(host.directory);
         group.early.open = keyspace::acknowledges_early(host.store, id)?;
