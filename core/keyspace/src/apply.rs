@@ -99,6 +99,7 @@ pub fn apply(
             position,
             now: terms.now.unwrap_or_default(),
             ids_from: terms.ids_from.unwrap_or(0),
+            stream_rules: terms.stream_rules,
         };
         // The cluster's own group cannot be watched, and restored rows were recorded before.
         let recorded = group != GroupId::META && !matches!(command, Command::Restore { .. });
@@ -152,6 +153,8 @@ pub(crate) struct Bounds<'a> {
     pub once: Option<&'a IdempotencyTerms>,
     /// See [`crate::Terms::ids_from`].
     pub ids_from: u64,
+    /// See [`crate::Terms::stream_rules`].
+    pub stream_rules: stream::RuleSet,
     /// Position of the entry.
     pub position: LogPosition,
     /// See [`crate::Terms::now`].

@@ -4,6 +4,7 @@
 //! configurations and versions drop the same keys at the same entry.
 
 use prost::Message;
+use stream::RuleSet;
 use types::contract::Values;
 use types::limits::IDEMPOTENCY_KEY_BYTES_MAX;
 use types::{ErrorCode, GroupId, NodeId, Now, Problem, SessionToken};
@@ -97,6 +98,8 @@ pub struct Terms {
     /// Number above which the command chooses IDs of leases and streams, and fencing tokens of streams. Deleted
     /// keyspaces have used lower numbers. Written from cluster version 5 on.
     pub ids_from: Option<u64>,
+    /// The rules for a command on streams. The second set is written from cluster version 7 on.
+    pub stream_rules: RuleSet,
 }
 
 impl From<IdempotencyTerms> for Terms {
@@ -120,7 +123,19 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
     if *terms == Terms::default() {
         return command;
     }
-    let Terms { once, seen, quota_bytes, early, fence, shards, values, at_least, now, ids_from } = terms;
+    let Terms {
+        once,
+        seen,
+        quota_bytes,
+        early,
+        fence,
+        shards,
+        values,
+        at_least,
+        now,
+        ids_from,
+        stream_rules,
+    } = terms;
     let now = now.map(|Now { mono_ms, wall_ms }| NowBody { mono_ms, wall_ms });
     let once = once.as_ref().map(|once| OnceBody {
         key: once.key.0.clone(),
@@ -152,6 +167,7 @@ pub fn encode_entry(terms: &Terms, command: &Command) -> Vec<u8> {
             at_least: *at_least,
             now,
             ids_from: *ids_from,
+            stream_rules: (*stream_rules == RuleSet::Second).then_some(2),
         },
     )
 }
@@ -190,6 +206,7 @@ pub fn decode_entry(data: &[u8]) -> Result<LogCommand, DecodeError> {
         at_least: body.at_least,
         now: body.now.map(|NowBody { mono_ms, wall_ms }| Now { mono_ms, wall_ms }),
         ids_from: body.ids_from,
+        stream_rules: decode_rules(body.stream_rules)?,
     };
     // The terms may be empty: releases of cluster versions 1 and 2 wrote such an entry for a session that had seen
     // only leaderless groups.
@@ -234,6 +251,14 @@ pub fn is_early(data: &[u8]) -> bool {
 fn decode_kind(number: u32) -> Result<Values, DecodeError> {
     let kind = u8::try_from(number).ok().and_then(kind_of_number);
     kind.ok_or_else(|| malformed(format!("no kind of values has number {number}")))
+}
+
+fn decode_rules(number: Option<u32>) -> Result<RuleSet, DecodeError> {
+    match number {
+        None => Ok(RuleSet::First),
+        Some(2) => Ok(RuleSet::Second),
+        Some(number) => Err(malformed(format!("no rules of streams have number {number}"))),
+    }
 }
 
 fn decode_once(body: OnceBody) -> Result<IdempotencyTerms, DecodeError> {

@@ -67,6 +67,8 @@ pub struct EntryBody {
     pub now: Option<NowBody>,
     #[prost(uint64, optional, tag = "15")]
     pub ids_from: Option<u64>,
+    #[prost(uint32, optional, tag = "16")]
+    pub stream_rules: Option<u32>,
 }
 
 /// The leader's clocks.

@@ -37,7 +37,8 @@ pub(crate) fn run(
 }
 
 fn begin<'a>(rows: &'a dyn ReadRows, group: GroupId, bounds: Bounds<'_>) -> Result<Machine<'a>, StoreError> {
-    Ok(Machine::begin(rows, group, bounds.position.term, bounds.now)?.with_ids_from(bounds.ids_from))
+    let machine = Machine::begin(rows, group, bounds.position.term, bounds.now)?;
+    Ok(machine.with_ids_from(bounds.ids_from).with_rules(bounds.stream_rules))
 }
 
 fn exceeds(outcome: &impl Serialize, bounds: Bounds<'_>) -> bool {

@@ -20,6 +20,7 @@ mod machine;
 #[cfg(feature = "planted")]
 mod planted;
 mod validate;
+mod versions;
 
 pub use api::*;
 pub use codec::{decode, encode, encoded_bytes};
@@ -27,3 +28,4 @@ pub use machine::{
     LocatedBlocks, Machine, TxnEffects, Writes, answer, locate, needs_all_replicas, wants_tick,
 };
 pub use validate::validate_name;
+pub use versions::RuleSet;

@@ -1,5 +1,7 @@
 //! Limits of streams. The limits of a keyspace decide the effect of log entries, so a change needs a new entry kind.
 
+/// Seconds of a year.
+pub const YEAR_S: u64 = 365 * 24 * 60 * 60;
 /// Longest name of a stream, in bytes, as in Kafka.
 pub const STREAM_NAME_BYTES_MAX: usize = 249;
 /// Longest name of a group or member, and longest transactional ID, in bytes.
@@ -10,6 +12,10 @@ pub const STREAMS_MAX: u64 = 4_096;
 pub const STREAM_PARTITIONS_MAX: u32 = 1_024;
 /// Most partitions of a keyspace, and of one request.
 pub const PARTITIONS_MAX: u64 = 16_384;
+/// Longest time for which a contract can keep tombstones, in seconds.
+pub const TOMBSTONE_RETENTION_S_MAX: u64 = 1_000 * YEAR_S;
+/// Largest encoded size of a contract's hints, in bytes.
+pub const HINTS_BYTES_MAX: usize = 8_192;
 /// Largest batch that a contract can allow, in bytes.
 pub const BATCH_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Largest encoded command, in bytes. A command is one log entry.
@@ -30,7 +36,8 @@ pub const PRODUCER_EVICTED_MS: u64 = 15 * 60 * 1_000;
 pub const TRANSACTIONAL_IDLE_MS: u64 = 7 * PRODUCER_IDLE_MS;
 /// Longest timeout of a producer's transaction, in milliseconds.
 pub const TRANSACTION_MS_MAX: u64 = 15 * 60 * 1_000;
-/// Most partitions, and most offsets, of a producer's transaction. Also the most open transactions of a partition.
+/// Most open transactions of a partition. Under [`RuleSet::First`](crate::RuleSet::First), also the most partitions,
+/// and the most offsets, of a producer's transaction.
 pub const TRANSACTION_PARTS_MAX: usize = 1_024;
 /// Most consumer groups of a keyspace.
 pub const GROUPS_MAX: u64 = 10_000;

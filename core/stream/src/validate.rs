@@ -7,8 +7,6 @@ use crate::{
     encoded_bytes, limits::*,
 };
 
-const YEAR_S: u64 = 365 * 24 * 60 * 60;
-
 type Validation = Result<(), Refusal>;
 
 fn check(holds: bool, message: &str) -> Validation {
@@ -71,13 +69,14 @@ impl Contract {
     pub fn validate(&self) -> Validation {
         range("partitions", self.partitions, 1..=STREAM_PARTITIONS_MAX)?;
         range("retention_s", self.retention_s, 1..=10 * YEAR_S)?;
-        range("batch_bytes_max", self.batch_bytes_max, 1_024..=BATCH_BYTES_MAX as u64)?;
+        range("batch_bytes_max", self.batch_bytes_max, 1..=BATCH_BYTES_MAX as u64)?;
         range("attempts_max", self.attempts_max, 1..=1_000)?;
-        range("tombstone_retention_s", self.tombstone_retention_s, 0..=YEAR_S)?;
+        range("tombstone_retention_s", self.tombstone_retention_s, 0..=TOMBSTONE_RETENTION_S_MAX)?;
         range("segment_bytes", self.segment_bytes, 1_024..=1 << 30)?;
         range("segment_s", self.segment_s, 1..=10 * YEAR_S)?;
         range("the number of groups", self.groups.len(), 0..=64)?;
-        range("the size of hints", encoded_bytes(&self.hints), 0..=8_192)?;
+        range("the size of hints", encoded_bytes(&self.hints), 0..=HINTS_BYTES_MAX)?;
+        self.validate_compaction_lags()?;
         self.groups.iter().try_for_each(|name| group_name(name))?;
         self.dead_letter.as_deref().map_or(Ok(()), validate_name)?;
         let has = |cleanup| self.cleanup.contains(&cleanup);

@@ -2,6 +2,7 @@
 
 use keyspace::{Command, IdempotencyKey, IdempotencyTerms, LeaseCommand, Terms, entry::encode_entry};
 use raft_group::ProposeError;
+use stream::RuleSet;
 use types::{GroupId, versions};
 
 use super::{
@@ -61,6 +62,7 @@ impl RaftGroups {
             let key = key.or(own_key.as_ref());
             let typed = typed_contract(host.directory, &group.name, command);
             let is_other = |(seen, _): &(GroupId, u64)| ![group.id, GroupId::META].contains(seen);
+            let uses_streams = matches!(command, Command::Stream(_) | Command::StreamTxn { .. });
             let terms = Terms {
                 once: key.map(|key| once(host, group, key, stamped)),
                 seen: request.options.session.iter().filter(is_other).collect(),
@@ -70,8 +72,13 @@ impl RaftGroups {
                 shards: shards_of(host, group, command),
                 values: typed.map(|contract| contract.values),
                 at_least: typed.and_then(|contract| contract.at_least),
-                now: matches!(command, Command::Stream(_) | Command::StreamTxn { .. }).then_some(host.now),
+                now: uses_streams.then_some(host.now),
                 ids_from: ids_from_of(host, group, command),
+                stream_rules: if uses_streams {
+                    RuleSet::of_cluster(host.cluster_version)
+                } else {
+                    RuleSet::First
+                },
             };
             let early = terms.early.is_some();
             stamped |= key.is_some();

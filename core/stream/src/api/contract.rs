@@ -31,7 +31,7 @@ pub struct Contract {
     pub segment_bytes: u64,
     /// Age at which a segment is closed; `None`: an eighth of `retention_s`, and at most a day.
     pub segment_s: Option<u64>,
-    /// Topic settings of Kafka clients that are stored and shown, and have no effect.
+    /// Topic settings as Kafka's clients have set them. If a setting has a field, only the field has an effect.
     pub hints: BTreeMap<String, String>,
 }
 
@@ -58,6 +58,12 @@ impl Default for Contract {
 }
 
 impl Contract {
+    /// Age at which a record is removed, in milliseconds.
+    pub(crate) fn retention_ms(&self) -> Option<u64> {
+        let seconds = self.retention_s.filter(|_| self.cleanup.contains(&Cleanup::Delete))?;
+        Some(seconds.saturating_mul(1_000))
+    }
+
     /// Age at which a segment is closed, in milliseconds.
     pub(crate) fn segment_ms(&self) -> u64 {
         const DAY_S: u64 = 24 * 60 * 60;

@@ -8,11 +8,13 @@
 mod command;
 mod contract;
 mod fetch;
+mod hints;
 mod query;
 mod refusal;
 
 pub use command::*;
 pub use contract::*;
 pub use fetch::*;
+pub use hints::*;
 pub use query::*;
 pub use refusal::*;

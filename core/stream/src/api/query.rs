@@ -46,7 +46,8 @@ pub enum Query {
         at: Partition,
         epoch: i32,
     },
-    /// A page of the closed segments that end above `after`, up to the last stable offset.
+    /// A page of the segments that end above `after` and may be compacted: they are closed, below the last stable
+    /// offset, and older than the minimum compaction lag.
     Segments {
         at: Partition,
         after: u64,
@@ -56,6 +57,11 @@ pub enum Query {
     Committed {
         group: String,
         partitions: Vec<Partition>,
+    },
+    /// The time since the first append to the segment that has this offset, if it was never compacted.
+    SegmentAge {
+        at: Partition,
+        offset: u64,
     },
 }
 
@@ -97,6 +103,8 @@ pub enum Answer {
         segments: Vec<SegmentInfo>,
         more: bool,
     },
+    /// Milliseconds.
+    SegmentAge(Option<u64>),
 }
 
 /// A stream with its contract.

@@ -21,8 +21,9 @@ pub const KEYS_MAX: usize = 1_600_000;
 /// Number of segments at which a pass stops listing them.
 const SEGMENTS_MAX: usize = 256 * 1024;
 
-/// Runs one pass over a partition if at least half of its closed bytes were never compacted, or if tombstones or
-/// markers have expired. Returns whether it did. The pass fails with `Taken` if its segments change meanwhile.
+/// Runs one pass over a partition if enough of its bytes were never compacted, if a record has reached the maximum
+/// lag, or if tombstones or markers have expired. Returns whether it did. The pass fails with `Taken` if its segments
+/// change meanwhile.
 pub async fn compact<S: Streams>(
     streams: &S,
     stream: &Stream,
@@ -36,9 +37,10 @@ pub async fn compact<S: Streams>(
     let segments = pass.segments(u64::MAX).await?;
     let (clean, dirty) =
         segments.split_at(segments.iter().take_while(|one| one.compacted_for_ms.is_some()).count());
-    let bytes = |segments: &[SegmentInfo]| segments.iter().map(|segment| segment.bytes).sum::<u64>();
+    let bytes = |segments: &[SegmentInfo]| segments.iter().map(|segment| segment.bytes).sum::<u64>() as f64;
     if let (Some(first), Some(last)) = (dirty.first(), dirty.last())
-        && bytes(dirty) >= bytes(clean)
+        && (bytes(dirty) >= stream.contract.dirty_ratio() * bytes(&segments)
+            || pass.is_overdue(first).await?)
     {
         pass.deduplicate(first, last.end, keys_max).await?;
     } else if let Some(last) = clean.iter().rfind(|segment| !segment.purged && pass.has_expired(segment)) {
@@ -82,7 +84,16 @@ impl<S: Streams> Pass<'_, S> {
         }
     }
 
-    /// The closed segments that end at or below `end`.
+    /// Whether the first record of a segment has waited for the maximum lag.
+    async fn is_overdue(&self, segment: &SegmentInfo) -> Result<bool, S::Error> {
+        let Some(lag_ms) = self.stream.contract.max_compaction_lag_ms() else { return Ok(false) };
+        match self.streams.query(Query::SegmentAge { at: self.at.clone(), offset: segment.start }).await? {
+            Answer::SegmentAge(age_ms) => Ok(age_ms.is_some_and(|age_ms| age_ms >= lag_ms)),
+            _ => Err(mismatch()),
+        }
+    }
+
+    /// The segments that may be compacted, and that end at or below `end`.
     async fn segments(&self, end: u64) -> Result<Vec<SegmentInfo>, S::Error> {
         let mut all: Vec<SegmentInfo> = Vec::new();
         loop {

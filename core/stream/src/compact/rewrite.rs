@@ -12,7 +12,7 @@ use crate::batch::{self, BatchError};
 use crate::consume::scan::{StoredBatch, unreadable};
 use crate::consume::{Streams, mismatch};
 use crate::limits::REWRITE_SEGMENTS_MAX;
-use crate::{Change, ChangeResult, Cleanup, Contract, SegmentInfo};
+use crate::{Change, ChangeResult, Contract, SegmentInfo};
 
 /// Most bytes of a `Rewrite` with several batches. Other writes of the keyspace wait behind each entry.
 const ENTRY_BYTES: usize = 512 * 1024;
@@ -29,7 +29,7 @@ impl Run {
         let Some((last, survey)) = self.segments.last() else { return true };
         let segment_bytes = contract.segment_bytes;
         // A run gets the age of its last segment, so each pass would postpone the retention of the older records.
-        let is_aging = contract.cleanup.contains(&Cleanup::Delete) && contract.retention_s.is_some();
+        let is_aging = contract.retention_ms().is_some();
         // A run gets the compaction time of its last segment, so a newer segment would postpone the expiry.
         let is_expiring = survey.expires && last.compacted_for_ms.is_some();
         // The state forgets aborted transactions only in a purged run. An abort that outlived its marker would

@@ -10,7 +10,7 @@ use super::{
     within,
 };
 use crate::{
-    Cleanup, NewRecord, RecordPosition, Refusal, Stream, batch,
+    Cleanup, NewRecord, RecordPosition, Refusal, RuleSet, Stream, batch,
     limits::{DELAY_MS_MAX, DELAYED_BYTES_MAX, DELAYED_MAX},
 };
 
@@ -21,12 +21,13 @@ impl Machine<'_> {
     pub(super) fn append(&mut self, name: &str, records: &[NewRecord]) -> Step<Vec<RecordPosition>> {
         let stream = self.rows.stream(name)?;
         if stream.contract.cleanup.contains(&Cleanup::Compact)
-            && records.iter().any(|record| record.key.is_none())
+            && let Some(index) = records.iter().position(|record| record.key.is_none())
         {
-            return Err(Refusal::Invalid(
-                "the stream has cleanup = compact, so each record needs a key".to_owned(),
-            )
-            .into());
+            let mut message = "the stream has cleanup = compact, so each record needs a key".to_owned();
+            if self.rules != RuleSet::First && records.len() > 1 {
+                message += &format!("; the record at index {index} has none");
+            }
+            return Err(Refusal::Invalid(message).into());
         }
         self.append_records(&stream, records, stream.contract.batch_bytes_max)
     }

@@ -92,7 +92,7 @@ impl Machine<'_> {
         }
         let mut active = log.active.unwrap_or_else(|| self.new_segment(offset));
         if active.bytes == 0 {
-            self.review_in(log, contract.segment_ms());
+            self.review_in(log, self.closes_in_ms(contract, &active));
         }
         (log.end, log.bytes) = (header.end(), log.bytes + batch.len() as u64);
         self.write_batch(&mut active, &header, batch.into(), self.wall_ms)?;

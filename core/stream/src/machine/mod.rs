@@ -29,7 +29,7 @@ pub use locate::{LocatedBlocks, locate};
 pub use queries::answer;
 pub use timers::wants_tick;
 
-use crate::{Change, ChangeResult, Command, OffsetCompare, Refusal, Relation, TxnPart, TxnStep};
+use crate::{Change, ChangeResult, Command, OffsetCompare, Refusal, Relation, RuleSet, TxnPart, TxnStep};
 use rows::Rows;
 use schema::{Head, key};
 
@@ -78,6 +78,7 @@ pub struct Machine<'a> {
     wall_ms: u64,
     /// New IDs are above this number.
     ids_from: u64,
+    rules: RuleSet,
     /// Cached row of the group whose offset this entry used last. A group with many streams is costly to decode.
     last_group: Option<schema::Group>,
     segments: Vec<SegmentChange>,
@@ -100,6 +101,7 @@ impl<'a> Machine<'a> {
             head,
             wall_ms: now.wall_ms,
             ids_from: 0,
+            rules: RuleSet::default(),
             last_group: None,
             segments: Vec::new(),
             touched: BTreeSet::new(),
@@ -110,6 +112,11 @@ impl<'a> Machine<'a> {
     pub fn with_ids_from(mut self, ids_from: u64) -> Machine<'a> {
         (self.ids_from, self.head.last_id) = (ids_from, self.head.last_id.max(ids_from));
         self
+    }
+
+    /// Applies the entry under the rules that it names.
+    pub fn with_rules(self, rules: RuleSet) -> Machine<'a> {
+        Machine { rules, ..self }
     }
 
     /// Runs a command.
@@ -164,9 +171,7 @@ impl<'a> Machine<'a> {
                 self.trim(&at, before).map(|start| ChangeResult::Trimmed { start })
             }
             Change::Append { stream, records } => self.append(&stream, &records).map(ChangeResult::Appended),
-            Change::Produce { batches, joins } => self
-                .each(batches, |machine, (at, batch)| machine.produce(&at, batch, joins))
-                .map(ChangeResult::Produced),
+            Change::Produce { batches, joins } => self.produce(batches, joins).map(ChangeResult::Produced),
             Change::NewProducer => self.new_producer().map(|row| ChangeResult::Producer(row.producer)),
             Change::InitTransactions { id, timeout_ms, current } => {
                 self.init_transactions(id, timeout_ms, current).map(ChangeResult::Producer)

@@ -19,6 +19,14 @@ use crate::{
 /// Producers that one search for an idle producer examines.
 const EXAMINED_MAX: usize = 256;
 
+/// The producer of consecutive batches of one entry. Its row lists the partitions of its transaction, so reading and
+/// writing the row for each batch would take quadratic time.
+struct Sender {
+    row: ProducerRow,
+    is_registered: bool,
+    is_unsaved: bool,
+}
+
 impl ProducerRow {
     fn new(id: i64, returned: bool) -> ProducerRow {
         ProducerRow {
@@ -64,7 +72,43 @@ impl Machine<'_> {
         self.rows.put(key::producer(row.producer.id), row);
     }
 
-    pub(super) fn produce(&mut self, at: &Partition, batch: Bytes, joins: bool) -> Step<BatchPosition> {
+    pub(super) fn produce(
+        &mut self,
+        batches: Vec<(Partition, Bytes)>,
+        joins: bool,
+    ) -> Step<Vec<Result<BatchPosition, Refusal>>> {
+        let mut last = None;
+        let results =
+            self.each(batches, |machine, (at, batch)| machine.produce_batch(&at, batch, joins, &mut last))?;
+        self.save_sender(last);
+        Ok(results)
+    }
+
+    /// Makes the producer with this ID the `last` sender.
+    fn sender_of_batch<'s>(&mut self, id: i64, last: &'s mut Option<Sender>) -> Step<&'s mut Sender> {
+        self.save_sender(last.take_if(|last| last.row.producer.id != id));
+        if let Some(sender) = last {
+            return Ok(sender);
+        }
+        let known = self.rows.get(&key::producer(id))?;
+        let is_registered = known.is_some();
+        let row = known.unwrap_or_else(|| ProducerRow::new(id, true));
+        Ok(last.insert(Sender { row, is_registered, is_unsaved: false }))
+    }
+
+    fn save_sender(&mut self, sender: Option<Sender>) {
+        if let Some(Sender { mut row, is_unsaved: true, .. }) = sender {
+            self.save_producer(&mut row);
+        }
+    }
+
+    fn produce_batch(
+        &mut self,
+        at: &Partition,
+        batch: Bytes,
+        joins: bool,
+        last: &mut Option<Sender>,
+    ) -> Step<BatchPosition> {
         let (stream, mut log) = self.rows.partition(at)?;
         check_size(batch.len(), stream.contract.batch_bytes_max)?;
         let header = header_of(&batch)?;
@@ -75,10 +119,8 @@ impl Machine<'_> {
         if producer.id < 0 && !header.is_transactional() {
             return self.append_batch(&stream.contract, &mut log, batch.into());
         }
-        let known = self.rows.get(&key::producer(producer.id))?;
+        let Sender { row, is_registered, is_unsaved } = self.sender_of_batch(producer.id, last)?;
         let number = (producer.id as u64).saturating_sub(self.head.producer_base);
-        let is_known = known.is_some();
-        let mut row = known.unwrap_or_else(|| ProducerRow::new(producer.id, true));
         if row.transactional_id.is_some() {
             row.check(producer)?;
             require(header.is_transactional() || row.open.is_none(), Refusal::TransactionState)?;
@@ -114,11 +156,12 @@ impl Machine<'_> {
         require(first == expected, Refusal::OutOfOrder { expected })?;
 
         if header.is_transactional() {
-            self.write_in_transaction(&mut row, &mut log, joins)?;
-        } else if !is_known {
-            self.register(&mut row)?;
+            *is_unsaved |= self.write_in_transaction(row, &mut log, joins)?;
+        } else if !*is_registered {
+            self.register(row)?;
+            *is_registered = true;
         } else if self.head.clock_ms >= row.used_ms + USE_NOTED_MS {
-            self.save_producer(&mut row);
+            self.save_producer(row);
         }
         let produced = self.append_batch(&stream.contract, &mut log, batch.into())?;
         if recent.len() == RECENT_BATCHES {

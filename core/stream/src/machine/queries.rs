@@ -86,7 +86,12 @@ impl Rows<'_> {
                 let end = self.first(key::epoch(log.place, later).onwards(2))?;
                 Answer::EpochEnd(end.unwrap_or(log.end).max(log.start))
             }
-            Query::Segments { at, after } => self.segments(&self.partition(at)?.1, *after)?,
+            Query::Segments { at, after } => self.segments(at, *after)?,
+            Query::SegmentAge { at, offset } => {
+                let (segment, now_ms) = (self.segment_at(&self.partition(at)?.1, *offset)?, self.clock_ms()?);
+                let dirty = segment.filter(|segment| segment.compacted_ms.is_none());
+                Answer::SegmentAge(dirty.map(|segment| now_ms - segment.opened_ms))
+            }
         })
     }
 
@@ -189,13 +194,21 @@ impl Rows<'_> {
         Ok(found.map(|row| (row.span.start.max(log.start), row.span.max_timestamp)))
     }
 
-    fn segments(&self, log: &Log, after: u64) -> Step<Answer> {
-        let (mut page, now_ms) = (Page::new(), self.get(&key::head())?.map_or(0, |head| head.clock_ms));
-        self.scan(segments_from(log, after.max(log.start)), |_, segment| {
+    fn clock_ms(&self) -> Step<u64> {
+        Ok(self.get(&key::head())?.map_or(0, |head| head.clock_ms))
+    }
+
+    fn segments(&self, at: &Partition, after: u64) -> Step<Answer> {
+        let (stream, log) = self.partition(at)?;
+        let (mut page, now_ms, lag_ms) =
+            (Page::new(), self.clock_ms()?, stream.contract.min_compaction_lag_ms());
+        self.scan(segments_from(&log, after.max(log.start)), |_, segment| {
             let Segment { file, end, bytes, purged, .. } = segment;
             let compacted_for_ms = segment.compacted_ms.map(|at_ms| now_ms - at_ms);
             let start = segment.start.max(log.start);
-            end <= log.stable() && page.add(SegmentInfo { file, start, end, bytes, compacted_for_ms, purged })
+            end <= log.stable()
+                && now_ms - segment.appended_ms >= lag_ms
+                && page.add(SegmentInfo { file, start, end, bytes, compacted_for_ms, purged })
         })?;
         Ok(Answer::Segments { segments: page.items, more: page.more })
     }

@@ -8,9 +8,9 @@ use super::{
     Machine, Step,
     log::segments_from,
     require,
-    schema::{Log, Place, Timer, key},
+    schema::{Log, Place, Segment, Timer, key},
 };
-use crate::{Cleanup, Contract, Partition, Refusal};
+use crate::{Cleanup, Contract, Partition, Refusal, RuleSet};
 
 /// Most segments, and most leader epochs, that one review removes.
 const REMOVED_PER_REVIEW: usize = 64;
@@ -40,21 +40,33 @@ impl Machine<'_> {
         Ok(log.start)
     }
 
+    /// The time until the active segment is closed. Retention and compaction work on closed segments, so their
+    /// deadlines close it too.
+    pub(super) fn closes_in_ms(&self, contract: &Contract, active: &Segment) -> u64 {
+        let left_ms = |age_ms: u64, since_ms: u64| age_ms.saturating_sub(self.head.clock_ms - since_ms);
+        let by_age = left_ms(contract.segment_ms(), active.opened_ms);
+        if self.rules == RuleSet::First {
+            return by_age;
+        }
+        let by_retention = contract.retention_ms().map(|ms| left_ms(ms, active.appended_ms));
+        let by_compaction = contract.compaction_segment_ms().map(|ms| left_ms(ms, active.opened_ms));
+        by_retention.into_iter().chain(by_compaction).fold(by_age, u64::min)
+    }
+
     /// Closes an old active segment, removes the records that the contract no longer keeps, and plans the next review.
     pub(super) fn review(&mut self, place: Place) -> Step {
         let Some(stream) = self.rows.stream_by_id(place.0)? else { return Ok(()) };
         let (contract, now_ms) = (&stream.contract, self.head.clock_ms);
         let mut log = Log { review: None, ..self.rows.log(place)? };
         if let Some(active) = log.active {
-            match contract.segment_ms().saturating_sub(now_ms - active.opened_ms) {
+            match self.closes_in_ms(contract, &active) {
                 0 => self.close_segment(&mut log),
                 left_ms => self.review_in(&mut log, left_ms),
             }
         }
         let mut start = log.start.max(self.consumed(contract, &log)?);
         let deletes = contract.cleanup.contains(&Cleanup::Delete);
-        let retention_ms =
-            contract.retention_s.filter(|_| deletes).map(|seconds| seconds.saturating_mul(1_000));
+        let retention_ms = contract.retention_ms();
         for (number, (_, segment)) in (1..).zip(self.rows.take(segments_from(&log, 0), REMOVED_PER_REVIEW)?) {
             let left_ms =
                 retention_ms.map(|retention_ms| retention_ms.saturating_sub(now_ms - segment.appended_ms));

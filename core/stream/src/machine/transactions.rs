@@ -13,7 +13,6 @@ use crate::{
     limits::{PRODUCER_IDLE_MS, TRANSACTION_PARTS_MAX},
 };
 
-const PARTS_MAX: u64 = TRANSACTION_PARTS_MAX as u64;
 /// Most open transactions with an offset of the same group and partition.
 const STAGED_MAX: u64 = 64;
 
@@ -95,9 +94,9 @@ impl Machine<'_> {
     }
 
     fn add_partition(&mut self, row: &mut ProducerRow, place: Place) -> Step {
-        let partitions = &mut self.open(row).partitions;
+        let (parts_max, partitions) = (self.rules.transaction_parts_max(), &mut self.open(row).partitions);
         if let Err(at) = partitions.binary_search(&place) {
-            within(partitions.len() as u64 + 1, PARTS_MAX, "partitions of a transaction")?;
+            within(partitions.len() as u64 + 1, parts_max, "partitions of a transaction")?;
             partitions.insert(at, place);
         }
         Ok(())
@@ -116,21 +115,27 @@ impl Machine<'_> {
         Ok(())
     }
 
-    /// Admits a transactional batch at the end of a log. The caller appends it.
-    pub(super) fn write_in_transaction(&mut self, row: &mut ProducerRow, log: &mut Log, joins: bool) -> Step {
+    /// Admits a transactional batch at the end of a log. The caller appends it. Returns whether the caller has to save
+    /// the producer.
+    pub(super) fn write_in_transaction(
+        &mut self,
+        row: &mut ProducerRow,
+        log: &mut Log,
+        joins: bool,
+    ) -> Step<bool> {
         if log.open.iter().any(|(producer, _)| *producer == row.producer.id) {
-            return Ok(());
+            return Ok(false);
         }
-        within(log.open.len() as u64 + 1, PARTS_MAX, "open transactions of a partition")?;
-        if !row.open.as_ref().is_some_and(|open| open.partitions.contains(&log.place))
-            && (joins || !has_bug!(LateBatchBegins))
-        {
+        within(log.open.len() as u64 + 1, TRANSACTION_PARTS_MAX as u64, "open transactions of a partition")?;
+        let has_joined =
+            row.open.as_ref().is_some_and(|open| open.partitions.binary_search(&log.place).is_ok());
+        let adds = !has_joined && (joins || !has_bug!(LateBatchBegins));
+        if adds {
             require(joins, Refusal::TransactionState)?;
             self.add_partition(row, log.place)?;
-            self.save_producer(row);
         }
         log.open.push((row.producer.id, log.end));
-        Ok(())
+        Ok(adds)
     }
 
     pub(super) fn stage(
@@ -153,7 +158,11 @@ impl Machine<'_> {
             progress.staged.retain(|(producer, _)| *producer != by.producer.id);
             within(progress.staged.len() as u64 + 1, STAGED_MAX, "open transactions with the same offset")?;
             if let Err(at) = open.offsets.binary_search(&(progress.group, log.place)) {
-                within(open.offsets.len() as u64 + 1, PARTS_MAX, "offsets of a transaction")?;
+                within(
+                    open.offsets.len() as u64 + 1,
+                    machine.rules.transaction_parts_max(),
+                    "offsets of a transaction",
+                )?;
                 open.offsets.insert(at, (progress.group, log.place));
             }
             progress.staged.push((by.producer.id, offset));

@@ -340,7 +340,7 @@ pub struct Fields {
     /// Whose clock sets the records' timestamps [default: producer]
     #[arg(long, value_name = "WORD", value_parser = ["producer", "append"])]
     timestamps: Option<String>,
-    /// Largest batch of records, 1 KiB to 4 MiB [default: 1048588]
+    /// Largest batch of records, up to 4 MiB [default: 1048588]
     #[arg(long, value_name = "BYTES")]
     batch_bytes_max: Option<u64>,
     /// Deliveries to a group after which a record moves to --dead-letter

@@ -2,7 +2,7 @@
 
 use keyspace::{Command, Terms, entry::encode_entry};
 use storage::{ReadRows, StoreError};
-use stream::{Change, Purpose};
+use stream::{Change, Purpose, RuleSet};
 use types::{GroupId, Now, Role};
 
 use crate::{
@@ -94,7 +94,8 @@ impl RaftGroups {
             _ => (Change::Expire, Now { wall_ms: 0, ..host.now }),
         };
         if has_room && stream::wants_tick(host.store, group.id, term, now)? {
-            let terms = Terms { now: Some(host.now), ..Terms::default() };
+            let stream_rules = RuleSet::of_cluster(host.cluster_version);
+            let terms = Terms { now: Some(host.now), stream_rules, ..Terms::default() };
             let entry = encode_entry(&terms, &Command::Stream(change.into()));
             ticks.proposed = group.raft.propose(vec![entry.into()]).ok().map(|at| (at.term, at.first_index));
         }

@@ -1,0 +1,71 @@
+//! The parts of streams that need a newer cluster version than the first with streams.
+
+use types::versions::{FOURTH, SEVENTH};
+
+use crate::{
+    Change, Command, Contract, MAX_COMPACTION_LAG, MIN_COMPACTION_LAG, Query,
+    limits::{PARTITIONS_MAX, TRANSACTION_PARTS_MAX, YEAR_S},
+};
+
+/// The rules under which an entry is applied. The entry names them, so it has the same effect in every release.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RuleSet {
+    /// The rules of an entry that names none.
+    #[default]
+    First,
+    /// A transaction may span all partitions of a keyspace. The active segment is also closed for the deadlines of
+    /// retention and compaction. The refusal of a record without a key names the record.
+    Second,
+}
+
+impl RuleSet {
+    /// The rules for the new entries of a cluster at this version.
+    pub fn of_cluster(version: u32) -> RuleSet {
+        if version >= SEVENTH { RuleSet::Second } else { RuleSet::First }
+    }
+
+    /// Most partitions, and most offsets, of a producer's transaction.
+    pub(crate) fn transaction_parts_max(self) -> u64 {
+        match self {
+            RuleSet::First => TRANSACTION_PARTS_MAX as u64,
+            RuleSet::Second => PARTITIONS_MAX,
+        }
+    }
+}
+
+impl Contract {
+    /// Kafka's name of a setting that releases before cluster version 7 would ignore or reject with this value.
+    pub fn setting_of_seventh_version(&self) -> Option<&'static str> {
+        let settings = [
+            (MIN_COMPACTION_LAG, self.min_compaction_lag_ms() > 0),
+            (MAX_COMPACTION_LAG, self.max_compaction_lag_ms().is_some()),
+            ("delete.retention.ms", self.tombstone_retention_s > YEAR_S),
+            ("max.message.bytes", self.batch_bytes_max < 1_024),
+        ];
+        settings.into_iter().find_map(|(name, is_used)| is_used.then_some(name))
+    }
+}
+
+impl Command {
+    /// The first cluster version whose releases can all carry out the command.
+    pub fn cluster_version(&self) -> u32 {
+        match &self.change {
+            Change::Create { contract, .. } | Change::Alter { contract, .. }
+                if contract.setting_of_seventh_version().is_some() =>
+            {
+                SEVENTH
+            }
+            _ => FOURTH,
+        }
+    }
+}
+
+impl Query {
+    /// The first cluster version whose releases can all answer the query.
+    pub fn cluster_version(&self) -> u32 {
+        match self {
+            Query::SegmentAge { .. } => SEVENTH,
+            _ => FOURTH,
+        }
+    }
+}
