@@ -30,7 +30,7 @@ fn round_trip<T: Wire + PartialEq + Debug>(request: &Request) -> Option<T> {
 }
 
 fn serve(request: &Request) -> Option<()> {
-    let (settings, mut users) = (Settings::new(3, 1), Users::new([0; 32]));
+    let (settings, mut users) = (Settings::new(3, 1, u32::MAX), Users::new([0; 32]));
     match request.api() {
         Api::ApiVersions => drop(round_trip::<ApiVersionsRequest>(request)),
         Api::CreateTopics => {

@@ -3,14 +3,19 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use stream::batch::{HEADER_BYTES, Header, Record, UnpackedBatch, verify};
+use stream::batch::{
+    BatchRules, HEADER_BYTES, Header, Record, RecordReader, RecordRef, UNPACKED_BYTES_MAX, repack, verify,
+};
 
 fn records(batch: &Bytes) -> Vec<Record> {
-    UnpackedBatch::new(batch).unwrap().records().map(|record| record.unwrap().to_record()).collect()
+    let mut reader = RecordReader::new(batch).unwrap();
+    std::iter::from_fn(|| reader.read().unwrap().map(RecordRef::to_record)).collect()
 }
 
 fuzz_target!(|data: &[u8]| {
-    _ = verify(&Bytes::copy_from_slice(data), true);
+    // The comparison below holds all records in memory.
+    let rules = BatchRules { records_bytes_max: UNPACKED_BYTES_MAX, ..BatchRules::default() };
+    _ = verify(&Bytes::copy_from_slice(data), &BatchRules { needs_keys: true, ..rules });
     if data.len() < HEADER_BYTES {
         return;
     }
@@ -18,8 +23,8 @@ fuzz_target!(|data: &[u8]| {
     let mut batch = data.to_vec();
     batch[8..12].copy_from_slice(&(data.len() as u32 - 12).to_be_bytes());
     batch[17..21].copy_from_slice(&crc32c::crc32c(&data[21..]).to_be_bytes());
-    let Ok(batch) = verify(&batch.into(), false) else { return };
+    let Ok(batch) = verify(&batch.into(), &rules) else { return };
     let codec = Header::parse(&batch).unwrap().codec().unwrap();
-    let repacked = UnpackedBatch::new(&batch).unwrap().repack(codec, |_| true).unwrap();
-    assert_eq!(records(&verify(&repacked.into(), false).unwrap()), records(&batch));
+    let repacked = repack(&batch, codec, |_| true).unwrap();
+    assert_eq!(records(&verify(&repacked.into(), &rules).unwrap()), records(&batch));
 });

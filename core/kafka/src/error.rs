@@ -52,6 +52,7 @@ codes! {
     REBALANCE_IN_PROGRESS = 27,
     INVALID_COMMIT_OFFSET_SIZE = 28,
     CLUSTER_AUTHORIZATION_FAILED = 31,
+    INVALID_TIMESTAMP = 32,
     UNSUPPORTED_SASL_MECHANISM = 33,
     ILLEGAL_SASL_STATE = 34,
     UNSUPPORTED_VERSION = 35,
@@ -138,6 +139,9 @@ pub enum Failure {
     /// The node could not carry it out, or does not know the outcome.
     #[error("{}; {}", .0.message, .0.next_step)]
     Node(Box<Problem>),
+    /// A producer's batch is not acceptable.
+    #[error("{0}")]
+    Batch(#[from] BatchError),
     /// The Kafka API refused it.
     #[error("{1}")]
     Coded(Code, String),
@@ -146,12 +150,6 @@ pub enum Failure {
 impl From<Problem> for Failure {
     fn from(problem: Problem) -> Failure {
         Failure::Node(Box::new(problem))
-    }
-}
-
-impl From<BatchError> for Failure {
-    fn from(error: BatchError) -> Failure {
-        Code(error.kafka_code()).because(error.to_string())
     }
 }
 
@@ -177,6 +175,7 @@ impl Failure {
         match self {
             Failure::Refused(refusal) => refusal_code(refusal, role),
             Failure::Node(problem) => problem_code(problem, role),
+            Failure::Batch(error) => Code(error.kafka_code()),
             Failure::Coded(code, _) => *code,
         }
     }

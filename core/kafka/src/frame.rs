@@ -7,8 +7,8 @@ use crate::{
     codec::{DecodeError, Reader, Wire, Writer},
 };
 
-/// Largest request, in bytes.
-pub const REQUEST_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Largest request, in bytes, as in Kafka.
+pub const REQUEST_BYTES_MAX: usize = 100 * 1024 * 1024;
 
 /// A request for which the protocol has no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -22,14 +22,18 @@ const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 
 pub(super) async fn describe(call: &Call) -> Result<Response, Close> {
-    let request: DescribeConfigsRequest = call.decode()?;
+    let DescribeConfigsRequest { resources, include_synonyms, include_documentation } = call.decode()?;
     let admin = &Admin::begin(call).await;
-    let results = each(request.resources, |resource| async move {
+    let results = each(resources, |resource| async move {
         let configs = settings_of(call.door(), admin, &resource);
         let (error_code, error_message) = Role::Controller.report(&configs);
         let Resource { resource_type, resource_name, configs: wanted } = resource;
         let mut configs = configs.unwrap_or_default();
         configs.retain(|config| wanted.is_empty() || wanted.contains(&config.name));
+        for config in &mut configs {
+            config.synonyms.retain(|_| include_synonyms);
+            config.documentation.take_if(|_| !include_documentation);
+        }
         DescribedResource { error_code, error_message, resource_type, resource_name, configs }
     });
     Ok(call.respond(&DescribeConfigsResponse { throttle_time_ms: 0, results: results.await? }))

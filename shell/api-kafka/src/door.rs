@@ -23,8 +23,8 @@ use super::{
 use crate::{config::KafkaDoor, metrics::KafkaMetrics};
 
 /// Memory for the large requests of all connections. Further requests wait unread.
-const REQUESTS_BYTES_MAX: usize = 128 * 1024 * 1024;
-/// Maximum number of threads that check batches. Each may hold a decompressed batch.
+const REQUESTS_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// Maximum number of threads that check batches. Each may hold a decompressed record.
 const VERIFIERS_MAX: usize = 8;
 /// Threads that check passwords.
 const HASHERS: usize = 2;
@@ -121,7 +121,8 @@ impl Door {
     }
 
     pub(super) fn settings(&self) -> Settings {
-        Settings::new(self.brokers().len(), self.config().default_partitions)
+        let cluster_version = self.keyspace.node().cluster_version();
+        Settings::new(self.brokers().len(), self.config().default_partitions, cluster_version)
     }
 }
 

@@ -3,17 +3,18 @@
 use std::{
     iter, mem,
     sync::Arc,
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use bytes::Bytes;
 use kafka::{
     Code, Failure, Role, Topics,
-    messages::{ProduceRequest, ProduceResponse, ProducedPartition},
+    messages::{ProduceRequest, ProduceResponse, ProducedPartition, RecordError},
+    settings::Settings,
 };
 use stream::{
-    BatchPosition, Change, ChangeResult, Cleanup, Command, Partition, Refusal,
-    batch::{self, Codec, Header},
+    BatchPosition, Change, ChangeResult, Command, Partition, Refusal,
+    batch::{self, BatchError, BatchRules, Codec, Header},
     limits::{BATCH_BYTES_MAX, COMMAND_BYTES_MAX, PARTITIONS_MAX},
 };
 
@@ -25,6 +26,10 @@ const INLINE_BYTES_MAX: usize = 256 * 1024;
 const OVERHEAD_BYTES: usize = 32;
 /// Shortest time limit of an append, whatever the request says.
 const TIME_LIMIT_MIN: Duration = Duration::from_secs(1);
+/// Time that each further log entry of a request adds to the longest time limit.
+const TIME_PER_ENTRY: Duration = Duration::from_secs(1);
+/// Most invalid records that the responses of one submission name, in addition to the first of each batch.
+const NAMED_RECORDS_MAX: usize = 4_096;
 /// The first version in which a batch adds its partition to its transaction.
 const JOINS_FROM: i16 = 12;
 
@@ -40,15 +45,16 @@ pub(super) async fn submit(
     let requests = calls.into_iter().map(|call| call.decode().map(|request| (call, request)));
     let requests: Requests = requests.collect::<Result<_, _>>()?;
     let timeout_ms = requests.iter().map(|(_, request)| request.timeout_ms.unsigned_abs()).min().unwrap_or(0);
-    let time_limit = Duration::from_millis(timeout_ms.into()).clamp(TIME_LIMIT_MIN, TIME_LIMIT);
 
     let context = context(door, &requests).await;
-    let checked = check(door, admit(&requests, context.as_ref().map(|(_, topics)| &**topics))).await;
+    let topics = context.as_ref().map(|(_, topics)| &**topics);
+    let checked = check(door, admit(&requests, door.settings(), topics)).await;
     let mut batches = Vec::with_capacity(checked.len());
     let refusals: Vec<_> = checked.into_iter().map(|batch| batch.map(|batch| batches.push(batch))).collect();
     let (term, mut entries) = (context.ok().map(|(leader, _)| leader.term()), Vec::new());
-    for batches in split(batches) {
-        let count = batches.len();
+    for (earlier, batches) in (0_u32..).zip(split(batches)) {
+        let (count, longest) = (batches.len(), TIME_LIMIT + TIME_PER_ENTRY * earlier);
+        let time_limit = Duration::from_millis(timeout_ms.into()).clamp(TIME_LIMIT_MIN, longest);
         let command = Command { term, change: Change::Produce { batches, joins } };
         entries.push((count, door.keyspace().submit(command, time_limit).await));
     }
@@ -58,7 +64,7 @@ pub(super) async fn submit(
         for (count, outcome) in entries {
             match outcome.await {
                 Ok(ChangeResult::Produced(each)) if each.len() == count => {
-                    outcomes.extend(each.into_iter().map(|outcome| outcome.map_err(Failure::from)));
+                    outcomes.extend(each.into_iter().map(|outcome| outcome.map_err(explained)));
                 }
                 other => outcomes
                     .extend(iter::repeat_n(Err(other.err().unwrap_or_else(Failure::unexpected)), count)),
@@ -84,8 +90,13 @@ async fn context(door: &Door, requests: &Requests) -> Result<(Leader, Arc<Topics
     Ok((Leader::of(door.keyspace()).await?, door.keyspace().recent_topics(has_all).await?))
 }
 
-/// Each batch of the requests, and whether its records need keys. The state machine checks the rest of the contract.
-fn admit(requests: &Requests, topics: Result<&Topics, &Failure>) -> Vec<Result<(Batch, bool), Failure>> {
+/// Each batch of the requests, with the rules for its records. The state machine checks the rest of the contract.
+fn admit(
+    requests: &Requests,
+    settings: Settings,
+    topics: Result<&Topics, &Failure>,
+) -> Vec<Result<(Batch, BatchRules), Failure>> {
+    let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
     let mut batches = Vec::new();
     for (call, request) in requests {
         for topic in &request.topics {
@@ -100,35 +111,57 @@ fn admit(requests: &Requests, topics: Result<&Topics, &Failure>) -> Vec<Result<(
                 }
                 let contract = &topics.map_err(Failure::clone)?.require(&topic.name)?.contract;
                 if part.records.len() > BATCH_BYTES_MAX {
-                    return Err(Refusal::TooLarge {
-                        bytes: part.records.len() as u64,
-                        limit: contract.batch_bytes_max,
-                    }
-                    .into());
+                    let (bytes, limit) = (part.records.len() as u64, contract.batch_bytes_max);
+                    return Err(explained(Refusal::TooLarge { bytes, limit }));
                 }
                 let at = Partition::new(&topic.name, part.index.cast_unsigned());
-                Ok(((at, part.records.clone()), contract.cleanup.contains(&Cleanup::Compact)))
+                Ok(((at, part.records.clone()), settings.batch_rules(contract, wall_ms)))
             }));
         }
     }
     batches
 }
 
+/// The failure for a refused batch, which names the setting at fault as Kafka does.
+fn explained(refusal: Refusal) -> Failure {
+    let Refusal::TooLarge { bytes, limit } = refusal else { return refusal.into() };
+    Code::MESSAGE_TOO_LARGE.because(if limit < BATCH_BYTES_MAX as u64 {
+        format!(
+            "the batch has {bytes} bytes, and the topic's max.message.bytes is {limit}; send smaller batches"
+        )
+    } else {
+        format!(
+            "the batch has {bytes} bytes, and the server accepts at most {limit}, even with a higher \
+             max.message.bytes; send smaller batches"
+        )
+    })
+}
+
 /// Checks checksums and records. A small compressed batch can take long, so the work has a deadline.
-async fn check(door: &Door, batches: Vec<Result<(Batch, bool), Failure>>) -> Vec<Result<Batch, Failure>> {
+async fn check(
+    door: &Door,
+    batches: Vec<Result<(Batch, BatchRules), Failure>>,
+) -> Vec<Result<Batch, Failure>> {
     let is_plain = |bytes: &Bytes| Header::parse(bytes).and_then(|header| header.codec()) == Ok(Codec::None);
     let plain_bytes: Option<usize> =
         batches.iter().flatten().map(|((_, bytes), _)| is_plain(bytes).then_some(bytes.len())).sum();
     let deadline = Instant::now() + TIME_LIMIT;
-    let verify = move |((at, bytes), needs_keys): (Batch, bool)| {
+    let mut names_left = NAMED_RECORDS_MAX;
+    let mut verify = move |((at, bytes), rules): (Batch, BatchRules)| {
         if Instant::now() > deadline {
             return Err(
                 Code::REQUEST_TIMED_OUT.because("the batch was not checked in time, and not appended; retry")
             );
         }
-        Ok((at, batch::verify(&bytes, needs_keys)?))
+        let mut verified = batch::verify(&bytes, &rules);
+        if let Err(BatchError::Records(invalid)) = &mut verified {
+            invalid.truncate(1 + names_left);
+            invalid.shrink_to_fit();
+            names_left -= invalid.len() - 1;
+        }
+        Ok((at, verified?))
     };
-    let work = move || batches.into_iter().map(|batch| batch.and_then(verify)).collect();
+    let work = move || batches.into_iter().map(|batch| batch.and_then(&mut verify)).collect();
     if plain_bytes.is_some_and(|bytes| bytes <= INLINE_BYTES_MAX) {
         work()
     } else {
@@ -169,11 +202,13 @@ fn respond(
         Err(failure) => {
             let (error_code, error_message) = (failure.code(Role::Appender), Some(failure.to_string()));
             call.door().metrics().batch_failed(error_code);
+            let record_errors = record_errors(&failure);
             last_failure = Some(failure);
             let current_leader = redirect.after(error_code);
             ProducedPartition {
                 index,
                 error_code,
+                record_errors,
                 error_message,
                 current_leader,
                 ..ProducedPartition::default()
@@ -191,6 +226,16 @@ fn respond(
             node_endpoints: redirect.endpoints(),
         })),
     }
+}
+
+/// The records that caused a failure. Clients report the other records of the batch with another error.
+fn record_errors(failure: &Failure) -> Vec<RecordError> {
+    let Failure::Batch(BatchError::Records(invalid)) = failure else { return Vec::new() };
+    let errors = invalid.iter().map(|record| RecordError {
+        batch_index: record.index.cast_signed(),
+        batch_index_error_message: Some(record.to_string()),
+    });
+    errors.collect()
 }
 
 #[cfg(test)]

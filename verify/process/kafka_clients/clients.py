@@ -20,6 +20,7 @@ import confluent_security
 import confluent_transactions
 import harness
 import programs
+import settings_and_sizes
 import with_aiokafka
 import with_http
 import with_kcat
@@ -56,10 +57,13 @@ def run(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
             confluent_records,
             confluent_transactions,
             confluent_admin,
+            settings_and_sizes,
             with_aiokafka,
             with_http,
         )
         parts.run(brokers, [part for module in modules for part in module.PARTS])
+        for part in settings_and_sizes.LARGE_PARTS:
+            parts.run(brokers, [part])
         parts.run(brokers, [confluent_groups.failover])
     return parts.verdict()
 

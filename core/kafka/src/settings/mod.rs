@@ -1,5 +1,9 @@
 //! A stream's contract as the settings of a topic. Fields of the contract that Kafka has no setting for are kept.
+//!
+//! The contract's hints store each setting as it was set, so that it reads back unchanged where its field is coarser.
 
+mod describe;
+mod kind;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -7,20 +11,18 @@ mod tests;
 use std::collections::BTreeSet;
 
 use stream::{
-    Cleanup, Contract,
-    limits::{STREAM_PARTITIONS_MAX, TRANSACTION_MS_MAX},
+    Cleanup, Contract, Timestamps,
+    batch::{BatchRules, RECORDS_BYTES_MAX, TimestampLimit, UNPACKED_BYTES_MAX},
+    limits::{HINTS_BYTES_MAX, STREAM_PARTITIONS_MAX},
 };
+use types::versions::SEVENTH;
 
 use crate::{
     Code, Failure,
-    messages::{Config, ConfigChange, DescribedConfig, NewPartitions, NewTopic},
+    messages::{Config, ConfigChange, NewPartitions, NewTopic},
 };
-use table::{Effect, Kind, SETTINGS, items};
-
-// Kafka's numbers for the origin of a value.
-const FROM_TOPIC: i8 = 1;
-const FROM_BROKER: i8 = 4;
-const FROM_DEFAULT: i8 = 5;
+use kind::{Kind, items};
+use table::{Effect, SETTINGS, Setting, TIMESTAMP_AFTER, TIMESTAMP_BEFORE, TIMESTAMP_DIFFERENCE};
 
 // Kafka's numbers for the operations on a value.
 const SET: i8 = 0;
@@ -33,12 +35,13 @@ const SUBTRACT: i8 = 3;
 pub struct Settings {
     replicas: u64,
     default_partitions: u32,
+    cluster_version: u32,
 }
 
 impl Settings {
     /// Settings for a cluster of `replicas` nodes.
-    pub fn new(replicas: usize, default_partitions: u32) -> Settings {
-        Settings { replicas: replicas as u64, default_partitions }
+    pub fn new(replicas: usize, default_partitions: u32, cluster_version: u32) -> Settings {
+        Settings { replicas: replicas as u64, default_partitions, cluster_version }
     }
 
     /// The contract of a new topic. Assignments only count its partitions, since each node has all of them.
@@ -81,134 +84,123 @@ impl Settings {
 
     /// The contract with these settings, and with the defaults of all others.
     pub fn replace(self, mut contract: Contract, configs: &[Config]) -> Result<Contract, Failure> {
-        for (name, ..) in SETTINGS {
-            self.set(&mut contract, name, None)?;
+        for setting in SETTINGS {
+            self.set(&mut contract, setting, None)?;
         }
         for config in configs {
-            self.set(&mut contract, &config.name, config.value.as_deref())?;
+            self.set(&mut contract, find(&config.name)?, config.value.as_deref())?;
         }
-        validated(contract)
+        self.validated(contract)
     }
 
     /// The contract after changes of single settings.
     pub fn change(self, mut contract: Contract, changes: &[ConfigChange]) -> Result<Contract, Failure> {
         let mut changed = BTreeSet::new();
         for ConfigChange { name, config_operation, value } in changes {
-            let (kind, effect) = find(name)?;
+            let setting = find(name)?;
             if !changed.insert(name) {
                 return Err(Code::INVALID_REQUEST.because(format!("the request changes {name} twice")));
             }
-            let value = match (*config_operation, value, kind) {
+            let value = match (*config_operation, value, setting.kind) {
                 (SET, Some(value), _) => Some(value.clone()),
                 (DELETE, ..) => None,
                 (APPEND | SUBTRACT, Some(value), Kind::List) => {
-                    let current = self.get(&contract, name, effect);
-                    let (current, named): (BTreeSet<_>, _) =
-                        (items(&current).collect(), items(value).collect());
-                    let result =
-                        if *config_operation == APPEND { &current | &named } else { &current - &named };
-                    Some(Vec::from_iter(result).join(","))
+                    let current =
+                        self.own_value(&contract, setting).unwrap_or_else(|| self.default_value(setting));
+                    // An item is dropped if it is in this set, and is added to the set once it is kept.
+                    let mut seen: BTreeSet<&str> =
+                        items(value).filter(|_| *config_operation == SUBTRACT).collect();
+                    let kept: Vec<_> =
+                        items(&current).chain(items(value)).filter(|item| seen.insert(item)).collect();
+                    Some(kept.join(","))
                 }
                 _ => return Err(Code::INVALID_CONFIG.because(format!("set {name} to a value, or delete it"))),
             };
-            self.set(&mut contract, name, value.as_deref())?;
+            self.set(&mut contract, setting, value.as_deref())?;
         }
-        validated(contract)
+        self.validated(contract)
     }
 
-    /// All settings of a topic, with the values that hold.
-    pub fn describe(self, contract: &Contract) -> Vec<DescribedConfig> {
-        let defaults = Contract::default();
-        let described = SETTINGS.iter().map(|(name, kind, effect)| {
-            let value = self.get(contract, name, effect);
-            let source = if value == self.get(&defaults, name, effect) { FROM_DEFAULT } else { FROM_TOPIC };
-            let documentation =
-                matches!(effect, Effect::Hint(_)).then(|| "Stored without effect.".to_owned());
-            DescribedConfig { documentation, ..described(name, *kind, value, source) }
-        });
-        described.collect()
-    }
-
-    /// The settings of a broker that tools look for.
-    pub fn describe_broker(self, auto_create_topics: bool, rebalance_delay_ms: u64) -> Vec<DescribedConfig> {
-        let own = [
-            ("auto.create.topics.enable", Kind::Boolean, auto_create_topics.to_string()),
-            ("default.replication.factor", Kind::Int, self.replicas.to_string()),
-            ("delete.topic.enable", Kind::Boolean, true.to_string()),
-            ("group.initial.rebalance.delay.ms", Kind::Int, rebalance_delay_ms.to_string()),
-            ("num.partitions", Kind::Int, self.default_partitions.to_string()),
-            ("transaction.max.timeout.ms", Kind::Int, TRANSACTION_MS_MAX.to_string()),
-        ];
-        let of_topics = SETTINGS.iter().filter_map(|(name, kind, effect)| {
-            let shown = match *name {
-                "cleanup.policy" => "log.cleanup.policy",
-                "max.message.bytes" => "message.max.bytes",
-                "min.insync.replicas" => name,
-                "retention.ms" => "log.retention.ms",
-                _ => return None,
-            };
-            Some((shown, *kind, self.get(&Contract::default(), name, effect)))
-        });
-        own.into_iter()
-            .chain(of_topics)
-            .map(|(name, kind, value)| described(name, kind, value, FROM_BROKER))
-            .collect()
-    }
-
-    fn get(self, contract: &Contract, name: &str, effect: &Effect) -> String {
-        match *effect {
-            Effect::Mapped { get, .. } => get(contract, self.replicas),
-            Effect::Hint(default) => contract.hints.get(name).map_or(default, String::as_str).to_owned(),
-            Effect::Overruled(value) | Effect::Only(value) => value.to_owned(),
+    /// The rules for a batch that arrives at this time of the wall clock.
+    pub fn batch_rules(self, contract: &Contract, wall_ms: i64) -> BatchRules {
+        // The setting for one direction overrides the setting for both directions.
+        let limit = |setting: &'static str, bound: fn(i64, i64) -> i64| {
+            let mut set = [setting, TIMESTAMP_DIFFERENCE].into_iter().filter_map(|setting| {
+                let span_ms = contract.hint(setting).filter(|ms: &i64| (0..i64::MAX).contains(ms))?;
+                Some(TimestampLimit { setting, timestamp_ms: bound(wall_ms, span_ms) })
+            });
+            set.next().filter(|_| contract.timestamps == Timestamps::Producer)
+        };
+        BatchRules {
+            needs_keys: contract.cleanup.contains(&Cleanup::Compact),
+            earliest: limit(TIMESTAMP_BEFORE, i64::saturating_sub),
+            latest: limit(TIMESTAMP_AFTER, i64::saturating_add),
+            records_bytes_max: if self.cluster_version >= SEVENTH {
+                RECORDS_BYTES_MAX
+            } else {
+                UNPACKED_BYTES_MAX
+            },
         }
     }
 
-    /// Sets a value; `None` sets the default.
-    fn set(self, contract: &mut Contract, name: &str, value: Option<&str>) -> Result<(), Failure> {
-        let (kind, effect) = find(name)?;
+    /// Sets a value; `None` restores the default.
+    fn set(self, contract: &mut Contract, setting: &Setting, value: Option<&str>) -> Result<(), Failure> {
+        let Setting { name, kind, effect, .. } = setting;
+        let Some(given) = value else {
+            self.unset(contract, setting);
+            return Ok(());
+        };
+        let refuse =
+            |step: String| Code::INVALID_CONFIG.because(format!("{name} cannot be {given:?}; {step}"));
+        let value = kind.normalize(given).ok_or_else(|| refuse(format!("use {}", kind.takes())))?;
+        match effect {
+            Effect::Mapped { takes, set, .. } => {
+                set(contract, &value, self.replicas).ok_or_else(|| refuse(format!("use {takes}")))?;
+            }
+            Effect::Refused(feature) if value != "false" => {
+                return Err(refuse(format!("{feature} is not supported, so use false")));
+            }
+            Effect::Refused(_) | Effect::Enforced(_) | Effect::Hint(_) => {}
+        }
+        contract.hints.insert((*name).to_owned(), value);
+        if stream::encoded_bytes(&contract.hints) > HINTS_BYTES_MAX {
+            let message = format!(
+                "with {name}, the topic's settings exceed {HINTS_BYTES_MAX} bytes; use shorter values"
+            );
+            return Err(Code::INVALID_CONFIG.because(message));
+        }
+        Ok(())
+    }
+
+    fn unset(self, contract: &mut Contract, setting: &Setting) {
+        contract.hints.remove(setting.name);
+        let Effect::Mapped { get, set, .. } = setting.effect else { return };
         let mut defaults = Contract::default();
         // The default policy, `delete`, would remove records that the stream keeps for its groups.
         if contract.cleanup == [Cleanup::Consumed] {
             defaults.cleanup.clear();
         }
-        let default = self.get(&defaults, name, effect);
-        let value = value.map_or(default.as_str(), str::trim);
-        let refuse =
-            |takes: &str| Code::INVALID_CONFIG.because(format!("{name} cannot be {value:?}; use {takes}"));
-        if !kind.admits(value) {
-            return Err(refuse(&format!("a value like {default}")));
+        set(contract, &get(&defaults, self.replicas), self.replicas).expect("each default is valid");
+    }
+
+    fn validated(self, contract: Contract) -> Result<Contract, Failure> {
+        contract.validate().map_err(|refusal| Code::INVALID_CONFIG.because(refusal.to_string()))?;
+        match contract.setting_of_seventh_version() {
+            Some(name) if self.cluster_version < SEVENTH => Err(Code::INVALID_CONFIG.because(format!(
+                "this value of {name} needs cluster version {SEVENTH}, and the cluster is at {}; once all nodes run \
+                 this release, finalize the upgrade: quorate upgrade finalize",
+                self.cluster_version
+            ))),
+            _ => Ok(contract),
         }
-        match *effect {
-            Effect::Mapped { takes, set, .. } => {
-                set(contract, value, self.replicas).ok_or_else(|| refuse(takes))?
-            }
-            Effect::Hint(_) if value == default => drop(contract.hints.remove(name)),
-            Effect::Hint(_) => drop(contract.hints.insert(name.to_owned(), value.to_owned())),
-            Effect::Only(only) if !value.eq_ignore_ascii_case(only) => return Err(refuse(only)),
-            Effect::Only(_) | Effect::Overruled(_) => {}
-        }
-        Ok(())
     }
 }
 
-fn find(name: &str) -> Result<(Kind, &'static Effect), Failure> {
-    let found = SETTINGS.iter().find(|(known, ..)| *known == name).map(|(_, kind, effect)| (*kind, effect));
-    found.ok_or_else(|| {
+fn find(name: &str) -> Result<&'static Setting, Failure> {
+    SETTINGS.iter().find(|setting| setting.name == name).ok_or_else(|| {
         Code::INVALID_CONFIG
             .because(format!("{name:?} is not a topic setting; docs/concepts/kafka.md lists them"))
     })
-}
-
-fn described(name: &str, kind: Kind, value: String, source: i8) -> DescribedConfig {
-    DescribedConfig {
-        name: name.to_owned(),
-        value,
-        read_only: source == FROM_BROKER,
-        is_default: source == FROM_DEFAULT,
-        config_source: source,
-        config_type: kind as i8,
-        ..DescribedConfig::default()
-    }
 }
 
 fn more_partitions(current: u32, wanted: u32) -> Result<u32, Failure> {
@@ -218,9 +210,4 @@ fn more_partitions(current: u32, wanted: u32) -> Result<u32, Failure> {
         return Err(Code::INVALID_PARTITIONS.because(message));
     }
     Ok(wanted)
-}
-
-fn validated(contract: Contract) -> Result<Contract, Failure> {
-    contract.validate().map_err(|refusal| Code::INVALID_CONFIG.because(refusal.to_string()))?;
-    Ok(contract)
 }

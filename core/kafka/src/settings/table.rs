@@ -1,82 +1,93 @@
-//! The topic settings that are accepted, and the effect of each on a contract.
+//! The topic settings of Kafka 3 and 4, and the effect of each on a contract.
 
-use stream::{Ack, Cleanup, Contract, Timestamps, limits::BATCH_BYTES_MAX};
+use stream::{
+    Ack, Cleanup, Contract, DIRTY_RATIO, MAX_COMPACTION_LAG, MIN_COMPACTION_LAG, Timestamps,
+    limits::{BATCH_BYTES_MAX, TOMBSTONE_RETENTION_S_MAX, YEAR_S},
+};
 
-const YEAR_S: u64 = 365 * 24 * 60 * 60;
+use super::kind::{Kind, items};
+use Effect::{Enforced, Hint};
+
+pub(super) const TIMESTAMP_AFTER: &str = "message.timestamp.after.max.ms";
+pub(super) const TIMESTAMP_BEFORE: &str = "message.timestamp.before.max.ms";
+pub(super) const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
+
 const UNLIMITED: &str = "9223372036854775807";
+/// The longest age that a contract can state.
+const AGE_S_MAX: u64 = 10 * YEAR_S;
 
-/// The type of a value. Its discriminant is Kafka's number for it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    Boolean = 1,
-    Text = 2,
-    Int = 3,
-    Long = 5,
-    Double = 6,
-    List = 7,
-}
-
-impl Kind {
-    pub(super) fn admits(self, value: &str) -> bool {
-        match self {
-            Kind::Boolean => value.to_ascii_lowercase().parse::<bool>().is_ok(),
-            Kind::Int => value.parse::<i32>().is_ok(),
-            Kind::Long => value.parse::<i64>().is_ok(),
-            Kind::Double => value.parse::<f64>().is_ok(),
-            Kind::Text | Kind::List => true,
-        }
-    }
+/// A topic setting.
+pub(super) struct Setting {
+    pub(super) name: &'static str,
+    /// The broker's setting that has the default in Kafka; empty if there is none.
+    pub(super) broker_name: &'static str,
+    pub(super) kind: Kind,
+    pub(super) effect: Effect,
 }
 
 pub(super) enum Effect {
-    /// A part of the contract. The functions also take the number of replicas.
+    /// A field of the contract. The functions also take the number of replicas. `set` fails for a value of the right
+    /// kind that is not one of those that `takes` describes.
     Mapped {
         takes: &'static str,
         get: fn(&Contract, u64) -> String,
         set: fn(&mut Contract, &str, u64) -> Option<()>,
     },
+    /// Read from the contract's hints by the code that it controls. The value is its default.
+    Enforced(&'static str),
     /// Stored and shown, without effect. The value is its default.
     Hint(&'static str),
-    /// Accepted, but this stricter value holds.
-    Overruled(&'static str),
-    /// Refused unless it has this value.
-    Only(&'static str),
+    /// Switches on this feature, which is not supported. So it can only be false.
+    Refused(&'static str),
 }
 
-pub(super) const SETTINGS: &[(&str, Kind, Effect)] = &[
-    ("cleanup.policy", Kind::List, CLEANUP),
-    ("compression.gzip.level", Kind::Int, Effect::Hint("-1")),
-    ("compression.lz4.level", Kind::Int, Effect::Hint("9")),
-    ("compression.type", Kind::Text, Effect::Only("producer")),
-    ("compression.zstd.level", Kind::Int, Effect::Hint("3")),
-    ("delete.retention.ms", Kind::Long, TOMBSTONE_RETENTION),
-    ("file.delete.delay.ms", Kind::Long, Effect::Hint("60000")),
-    ("flush.messages", Kind::Long, Effect::Hint("1")),
-    ("flush.ms", Kind::Long, Effect::Hint("0")),
-    ("follower.replication.throttled.replicas", Kind::List, Effect::Hint("")),
-    ("index.interval.bytes", Kind::Int, Effect::Hint("4096")),
-    ("leader.replication.throttled.replicas", Kind::List, Effect::Hint("")),
-    ("local.retention.bytes", Kind::Long, Effect::Hint("-2")),
-    ("local.retention.ms", Kind::Long, Effect::Hint("-2")),
-    ("max.compaction.lag.ms", Kind::Long, Effect::Only(UNLIMITED)),
-    ("max.message.bytes", Kind::Int, BATCH_BYTES),
-    ("message.timestamp.after.max.ms", Kind::Long, Effect::Hint(UNLIMITED)),
-    ("message.timestamp.before.max.ms", Kind::Long, Effect::Hint(UNLIMITED)),
-    ("message.timestamp.type", Kind::Text, TIMESTAMPS),
-    ("min.cleanable.dirty.ratio", Kind::Double, Effect::Hint("0.5")),
-    ("min.compaction.lag.ms", Kind::Long, Effect::Only("0")),
-    ("min.insync.replicas", Kind::Int, IN_SYNC),
-    ("preallocate", Kind::Boolean, Effect::Hint("false")),
-    ("remote.log.copy.disable", Kind::Boolean, Effect::Hint("false")),
-    ("remote.log.delete.on.disable", Kind::Boolean, Effect::Hint("false")),
-    ("remote.storage.enable", Kind::Boolean, Effect::Only("false")),
-    ("retention.bytes", Kind::Long, RETENTION_BYTES),
-    ("retention.ms", Kind::Long, RETENTION),
-    ("segment.bytes", Kind::Int, SEGMENT_BYTES),
-    ("segment.index.bytes", Kind::Int, Effect::Hint("10485760")),
-    ("segment.jitter.ms", Kind::Long, Effect::Hint("0")),
-    ("segment.ms", Kind::Long, SEGMENT_AGE),
-    ("unclean.leader.election.enable", Kind::Boolean, Effect::Overruled("false")),
+const fn setting(name: &'static str, broker_name: &'static str, kind: Kind, effect: Effect) -> Setting {
+    Setting { name, broker_name, kind, effect }
+}
+
+const CODECS: Kind = Kind::Word(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]);
+const CLOCKS: Kind = Kind::Word(&["CreateTime", "LogAppendTime"]);
+
+#[rustfmt::skip]
+pub(super) const SETTINGS: &[Setting] = &[
+    setting("cleanup.policy", "log.cleanup.policy", Kind::List, CLEANUP),
+    setting("compression.gzip.level", "compression.gzip.level", Kind::Int, Hint("-1")),
+    setting("compression.lz4.level", "compression.lz4.level", Kind::Int, Hint("9")),
+    setting("compression.type", "compression.type", CODECS, Hint("producer")),
+    setting("compression.zstd.level", "compression.zstd.level", Kind::Int, Hint("3")),
+    setting("delete.retention.ms", "log.cleaner.delete.retention.ms", Kind::Long, TOMBSTONE_RETENTION),
+    setting("file.delete.delay.ms", "log.segment.delete.delay.ms", Kind::Long, Hint("60000")),
+    setting("flush.messages", "log.flush.interval.messages", Kind::Long, Hint("1")),
+    setting("flush.ms", "log.flush.interval.ms", Kind::Long, Hint("0")),
+    setting("follower.replication.throttled.replicas", "", Kind::List, Hint("")),
+    setting("index.interval.bytes", "log.index.interval.bytes", Kind::Int, Hint("4096")),
+    setting("leader.replication.throttled.replicas", "", Kind::List, Hint("")),
+    setting("local.retention.bytes", "log.local.retention.bytes", Kind::Long, Hint("-2")),
+    setting("local.retention.ms", "log.local.retention.ms", Kind::Long, Hint("-2")),
+    setting(MAX_COMPACTION_LAG, "log.cleaner.max.compaction.lag.ms", Kind::AtLeast(1), Enforced(UNLIMITED)),
+    setting("max.message.bytes", "message.max.bytes", Kind::Int, BATCH_BYTES),
+    setting("message.downconversion.enable", "log.message.downconversion.enable", Kind::Boolean, Hint("true")),
+    setting("message.format.version", "log.message.format.version", Kind::Text, Hint("3.0-IV1")),
+    setting(TIMESTAMP_AFTER, "log.message.timestamp.after.max.ms", Kind::AtLeast(0), Enforced(UNLIMITED)),
+    setting(TIMESTAMP_BEFORE, "log.message.timestamp.before.max.ms", Kind::AtLeast(0), Enforced(UNLIMITED)),
+    setting(TIMESTAMP_DIFFERENCE, "log.message.timestamp.difference.max.ms", Kind::AtLeast(0), Enforced(UNLIMITED)),
+    setting("message.timestamp.type", "log.message.timestamp.type", CLOCKS, TIMESTAMPS),
+    setting(DIRTY_RATIO, "log.cleaner.min.cleanable.ratio", Kind::Ratio, Enforced("0.5")),
+    setting(MIN_COMPACTION_LAG, "log.cleaner.min.compaction.lag.ms", Kind::AtLeast(0), Enforced("0")),
+    setting("min.insync.replicas", "min.insync.replicas", Kind::Int, IN_SYNC),
+    setting("preallocate", "log.preallocate", Kind::Boolean, Hint("false")),
+    setting("remote.copy.lag.bytes", "", Kind::Long, Hint("0")),
+    setting("remote.copy.lag.ms", "", Kind::Long, Hint("0")),
+    setting("remote.log.copy.disable", "", Kind::Boolean, Hint("false")),
+    setting("remote.log.delete.on.disable", "", Kind::Boolean, Hint("false")),
+    setting("remote.storage.enable", "", Kind::Boolean, Effect::Refused("tiered storage")),
+    setting("retention.bytes", "log.retention.bytes", Kind::Long, RETENTION_BYTES),
+    setting("retention.ms", "log.retention.ms", Kind::Long, RETENTION),
+    setting("segment.bytes", "log.segment.bytes", Kind::Int, SEGMENT_BYTES),
+    setting("segment.index.bytes", "log.index.size.max.bytes", Kind::Int, Hint("10485760")),
+    setting("segment.jitter.ms", "log.roll.jitter.ms", Kind::Long, Hint("0")),
+    setting("segment.ms", "log.roll.ms", Kind::Long, SEGMENT_AGE),
+    setting("unclean.leader.election.enable", "unclean.leader.election.enable", Kind::Boolean, Hint("false")),
 ];
 
 const POLICIES: [(&str, Cleanup); 2] = [("compact", Cleanup::Compact), ("delete", Cleanup::Delete)];
@@ -96,23 +107,24 @@ const CLEANUP: Effect = Effect::Mapped {
                 contract.cleanup.push(cleanup);
             }
         }
-        Some(())
+        (!contract.cleanup.is_empty()).then_some(())
     },
 };
 
 const TOMBSTONE_RETENTION: Effect = Effect::Mapped {
-    takes: "milliseconds, up to a year",
+    takes: "milliseconds",
     get: |contract, _| milliseconds(Some(contract.tombstone_retention_s)),
-    set: |contract, value, _| seconds(value).map(|seconds| contract.tombstone_retention_s = seconds),
+    set: |contract, value, _| {
+        seconds(value).map(|seconds| contract.tombstone_retention_s = seconds.min(TOMBSTONE_RETENTION_S_MAX))
+    },
 };
 
+/// The server's own limit holds beside the topic's, as a broker's limit for requests does in Kafka.
 const BATCH_BYTES: Effect = Effect::Mapped {
-    takes: "1024 to 4194304",
+    takes: "bytes",
     get: |contract, _| contract.batch_bytes_max.to_string(),
     set: |contract, value, _| {
-        contract.batch_bytes_max =
-            value.parse().ok().filter(|bytes| (1_024..=BATCH_BYTES_MAX as u64).contains(bytes))?;
-        Some(())
+        value.parse().ok().map(|bytes: u64| contract.batch_bytes_max = bytes.clamp(1, BATCH_BYTES_MAX as u64))
     },
 };
 
@@ -152,7 +164,9 @@ const RETENTION_BYTES: Effect = Effect::Mapped {
 const RETENTION: Effect = Effect::Mapped {
     takes: "milliseconds, or -1",
     get: |contract, _| milliseconds(contract.retention_s),
-    set: |contract, value, _| age(value).map(|age| contract.retention_s = age),
+    set: |contract, value, _| {
+        age(value).map(|age| contract.retention_s = age.filter(|age| *age <= AGE_S_MAX))
+    },
 };
 
 const SEGMENT_BYTES: Effect = Effect::Mapped {
@@ -166,7 +180,7 @@ const SEGMENT_BYTES: Effect = Effect::Mapped {
 const SEGMENT_AGE: Effect = Effect::Mapped {
     takes: "milliseconds, or -1",
     get: |contract, _| milliseconds(contract.segment_s),
-    set: |contract, value, _| age(value).map(|age| contract.segment_s = age),
+    set: |contract, value, _| age(value).map(|age| contract.segment_s = age.map(|age| age.min(AGE_S_MAX))),
 };
 
 fn clock_name(timestamps: Timestamps) -> &'static str {
@@ -176,22 +190,17 @@ fn clock_name(timestamps: Timestamps) -> &'static str {
     }
 }
 
-/// The items of a list.
-pub(super) fn items(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|item| !item.is_empty())
-}
-
 /// Rounds up, so that records stay at least as long as requested.
 fn seconds(milliseconds: &str) -> Option<u64> {
     milliseconds.parse().ok().map(|milliseconds: u64| milliseconds.div_ceil(1_000))
 }
 
-/// An age in seconds. It is unset for -1, and above the ten years that a contract can state.
+/// An age of at least a second; it is unset for -1.
 fn age(milliseconds: &str) -> Option<Option<u64>> {
     if milliseconds == "-1" {
         return Some(None);
     }
-    seconds(milliseconds).map(|seconds| (seconds <= 10 * YEAR_S).then_some(seconds.max(1)))
+    seconds(milliseconds).map(|seconds| Some(seconds.max(1)))
 }
 
 fn milliseconds(seconds: Option<u64>) -> String {

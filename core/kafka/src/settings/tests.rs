@@ -2,42 +2,123 @@
 
 use stream::Delivery;
 
-use super::*;
+use super::{describe::FROM_TOPIC, *};
 use crate::{Api, Role};
 
 fn settings() -> Settings {
-    Settings::new(5, 4)
+    Settings::new(5, 4, SEVENTH)
+}
+
+fn changed(contract: Contract, name: &str, operation: i8, value: &str) -> Result<Contract, Failure> {
+    let change = ConfigChange { name: name.into(), config_operation: operation, value: Some(value.into()) };
+    settings().change(contract, &[change])
+}
+
+/// The settings that are shown as the topic's own.
+fn own(contract: &Contract) -> Vec<String> {
+    let own = settings().describe(contract).into_iter().filter(|config| config.config_source == FROM_TOPIC);
+    own.map(|config| format!("{}={}", config.name, config.value)).collect()
 }
 
 #[test]
-fn a_setting_is_shown_with_the_value_that_holds_or_is_refused() {
-    for (name, operation, value, expected) in [
-        ("retention.ms", SET, "1001", Some("2000")),
-        ("retention.ms", SET, "0", Some("1000")),
-        ("retention.ms", SET, "315360000000", Some("315360000000")),
-        ("retention.ms", SET, "9223372036854775807", Some("-1")),
-        ("retention.ms", SET, "-2", None),
-        ("retention.ms", APPEND, "1", None),
-        ("retention.bytes", SET, "much", None),
-        ("segment.bytes", SET, "14", Some("1024")),
-        ("segment.bytes", SET, "2147483647", Some("1073741824")),
-        ("cleanup.policy", APPEND, "compact", Some("compact,delete")),
-        ("cleanup.policy", SUBTRACT, "delete", None),
-        ("min.insync.replicas", SET, "1", Some("3")),
-        ("min.insync.replicas", SET, "4", Some("5")),
-        ("min.insync.replicas", SET, "6", None),
-        ("unclean.leader.election.enable", SET, "true", Some("false")),
-        ("flush.ms", SET, "5", Some("5")),
-        ("min.compaction.lag.ms", SET, "5", None),
-        ("retention", SET, "5", None),
+fn a_setting_reads_back_as_it_was_set_and_its_field_keeps_the_promise() {
+    for (name, value, effective) in [
+        ("retention.ms", "1001", "2000"),
+        ("retention.ms", "0", "1000"),
+        ("retention.ms", "315360000000", "315360000000"),
+        ("retention.ms", "9223372036854775807", "-1"),
+        ("segment.ms", "9223372036854775807", "315360000000"),
+        ("segment.bytes", "14", "1024"),
+        ("segment.bytes", "2147483647", "1073741824"),
+        ("delete.retention.ms", "9223372036854775807", "31536000000000"),
+        ("max.message.bytes", "100", "100"),
+        ("max.message.bytes", "10485760", "4194304"),
+        ("cleanup.policy", "delete,compact", "compact,delete"),
+        ("min.insync.replicas", "1", "3"),
+        ("min.insync.replicas", "4", "5"),
     ] {
-        let change =
-            ConfigChange { name: name.into(), config_operation: operation, value: Some(value.into()) };
-        let shown = settings().change(Contract::default(), &[change]).ok().map(|contract| {
-            settings().describe(&contract).into_iter().find(|config| config.name == name).unwrap().value
-        });
-        assert_eq!(shown.as_deref(), expected, "{name} {value}");
+        let contract = changed(Contract::default(), name, SET, value).unwrap();
+        assert_eq!(own(&contract), [format!("{name}={value}")]);
+        let Effect::Mapped { get, .. } = find(name).unwrap().effect else { panic!("{name} has no field") };
+        assert_eq!(get(&contract, 5), effective, "{name} {value}");
     }
+}
+
+#[test]
+fn every_setting_is_shown_as_set_with_its_default_until_it_is_deleted() {
+    for setting in SETTINGS {
+        let (name, default) = (setting.name, settings().default_value(setting));
+        let contract = changed(Contract::default(), name, SET, &default).unwrap();
+        assert_eq!(own(&contract), [format!("{name}={default}")]);
+        assert_eq!(contract.setting_of_seventh_version(), None);
+        assert_eq!(changed(contract, name, DELETE, ""), Ok(Contract::default()));
+    }
+}
+
+#[test]
+fn a_field_that_another_api_has_changed_overrides_the_value_that_was_set() {
+    let contract = changed(Contract::default(), "retention.ms", SET, "1001").unwrap();
+    assert_eq!(own(&Contract { retention_s: Some(9), ..contract.clone() }), ["retention.ms=9000"]);
+    assert_eq!(own(&Contract { hints: contract.hints, ..Contract::default() }), [""; 0]);
+}
+
+#[test]
+fn lists_keep_their_order() {
+    let both = changed(Contract::default(), "cleanup.policy", APPEND, "compact, delete").unwrap();
+    assert_eq!(own(&both), ["cleanup.policy=delete,compact"]);
+    assert_eq!(
+        own(&changed(both, "cleanup.policy", SUBTRACT, "delete").unwrap()),
+        ["cleanup.policy=compact"]
+    );
+}
+
+#[test]
+fn a_refusal_names_the_setting() {
+    let lagging = changed(Contract::default(), "max.compaction.lag.ms", SET, "4").unwrap();
+    let long_list = "0:1,".repeat(3_000);
+    for (name, operation, value) in [
+        ("retention.ms", SET, "-2"),
+        ("retention.ms", APPEND, "1"),
+        ("retention.bytes", SET, "much"),
+        ("cleanup.policy", SUBTRACT, "delete"),
+        ("compression.type", SET, "zip"),
+        ("max.message.bytes", SET, "-1"),
+        ("min.insync.replicas", SET, "6"),
+        ("min.cleanable.dirty.ratio", SET, "NaN"),
+        ("min.compaction.lag.ms", SET, "5"),
+        ("message.timestamp.after.max.ms", SET, "-1"),
+        ("remote.storage.enable", SET, "TRUE"),
+        ("leader.replication.throttled.replicas", SET, long_list.as_str()),
+        ("retention", SET, "5"),
+    ] {
+        let failure = changed(lagging.clone(), name, operation, value).unwrap_err();
+        assert_eq!(failure.code(Role::Controller), Code::INVALID_CONFIG, "{name}");
+        assert!(failure.to_string().contains(name), "{failure}");
+    }
+}
+
+#[test]
+fn promises_that_an_earlier_release_would_break_wait_for_the_upgrade() {
+    let earlier = Settings::new(5, 4, SEVENTH - 1);
+    let set = |name: &str, value: &str| {
+        earlier.replace(Contract::default(), &[Config { name: name.into(), value: Some(value.into()) }])
+    };
+    for name in ["min.compaction.lag.ms", "max.compaction.lag.ms", "max.message.bytes"] {
+        assert!(set(name, "5").unwrap_err().to_string().contains(&format!("{name} needs cluster version 7")));
+    }
+    assert!(set("min.compaction.lag.ms", "0").is_ok() && set("compression.type", "lz4").is_ok());
+    assert_eq!(earlier.batch_rules(&Contract::default(), 0).records_bytes_max, UNPACKED_BYTES_MAX);
+}
+
+#[test]
+fn a_limit_of_timestamps_for_one_direction_overrides_the_limit_for_both() {
+    let both = changed(Contract::default(), TIMESTAMP_DIFFERENCE, SET, "100").unwrap();
+    let contract = changed(both, TIMESTAMP_AFTER, SET, "5").unwrap();
+    let BatchRules { earliest, latest, .. } = settings().batch_rules(&contract, 1_000);
+    assert_eq!(earliest, Some(TimestampLimit { setting: TIMESTAMP_DIFFERENCE, timestamp_ms: 900 }));
+    assert_eq!(latest, Some(TimestampLimit { setting: TIMESTAMP_AFTER, timestamp_ms: 1_005 }));
+    let stamped = Contract { timestamps: Timestamps::Append, ..contract };
+    assert_eq!(settings().batch_rules(&stamped, 1_000), BatchRules::default());
 }
 
 #[test]
@@ -88,14 +169,13 @@ fn the_manual_lists_exactly_the_requests_and_settings() {
         format!("`{}` {} {}-{}", api.name(), *api as i16, api.versions().start(), api.versions().end())
     };
     assert_eq!(rows("Requests"), Api::ALL.iter().map(request).collect::<Vec<_>>());
-    let expected = SETTINGS.iter().map(|(name, _, effect)| {
-        let treatment = match effect {
-            Effect::Mapped { .. } => "applied",
+    let expected = SETTINGS.iter().map(|setting| {
+        let treatment = match setting.effect {
+            Effect::Mapped { .. } | Effect::Enforced(_) => "applied",
             Effect::Hint(_) => "no effect",
-            Effect::Overruled(_) => "overruled",
-            Effect::Only(_) => "refused",
+            Effect::Refused(_) => "refused",
         };
-        format!("`{name}` {} {treatment}", Settings::new(3, 1).get(&Contract::default(), name, effect))
+        format!("`{}` {} {treatment}", setting.name, Settings::new(3, 1, SEVENTH).default_value(setting))
     });
     assert_eq!(rows("Topic settings"), expected.collect::<Vec<_>>());
 }

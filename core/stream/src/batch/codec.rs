@@ -1,8 +1,10 @@
 //! Compression of a batch's records.
 
-use std::io::{self, Read, Write};
+use std::borrow::Cow;
+use std::io::{self, BufWriter, Chain, Read, Write};
+use std::mem;
 
-use bytes::Bytes;
+use flate2::{bufread::GzDecoder, write::GzEncoder};
 use lz4_flex::frame::{BlockSize, FrameDecoder, FrameEncoder, FrameInfo};
 
 use super::{BatchError, UNPACKED_BYTES_MAX};
@@ -11,6 +13,8 @@ const UNREADABLE: BatchError = BatchError::Invalid("its records cannot be decomp
 /// Start of snappy-java's framing: a signature of 8 bytes and two versions. Blocks with their lengths follow.
 const SNAPPY_JAVA: &[u8; 16] = b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01";
 const SNAPPY_BLOCK_BYTES: usize = 32 * 1024;
+/// Least number of bytes that are decompressed at a time.
+const STEP_BYTES: usize = 64 * 1024;
 
 /// A compression type, with its number in a batch's attributes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,63 +35,132 @@ impl Codec {
     /// All codecs, by number.
     pub const ALL: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
 
-    pub(super) fn unpack(self, packed: Bytes) -> Result<Bytes, BatchError> {
-        let mut rest = &packed[..];
-        let plain = match self {
-            Codec::None => return Ok(packed),
-            Codec::Snappy => return unpack_snappy(rest).map(Bytes::from),
-            Codec::Gzip => read_bounded(flate2::bufread::GzDecoder::new(&mut rest))?,
-            Codec::Lz4 => unpack_lz4(&mut rest)?,
-            Codec::Zstd => read_bounded(zstd::Decoder::with_buffer(&mut rest).map_err(|_| UNREADABLE)?)?,
-        };
-        // Clients disagree about bytes after the compressed data.
-        if rest.is_empty() { Ok(plain.into()) } else { Err(UNREADABLE) }
-    }
-
-    pub(super) fn pack(self, plain: Vec<u8>) -> io::Result<Vec<u8>> {
+    /// Compresses the bytes that `write` writes. It fails if the result exceeds [`UNPACKED_BYTES_MAX`].
+    pub(super) fn pack(self, write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> io::Result<Vec<u8>> {
+        let mut packed = BoundedBuffer::default();
         match self {
-            Codec::None => Ok(plain),
+            Codec::None => write(&mut packed)?,
             Codec::Gzip => {
-                let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
-                encoder.write_all(&plain)?;
-                encoder.finish()
+                let mut encoder = BufWriter::new(GzEncoder::new(&mut packed, flate2::Compression::default()));
+                write(&mut encoder)?;
+                encoder.into_inner().map_err(io::IntoInnerError::into_error)?.finish()?;
             }
             Codec::Snappy => {
-                let (mut encoder, mut packed) = (snap::raw::Encoder::new(), SNAPPY_JAVA.to_vec());
-                for block in plain.chunks(SNAPPY_BLOCK_BYTES) {
+                let (mut encoder, mut plain) = (snap::raw::Encoder::new(), BoundedBuffer::default());
+                write(&mut plain)?;
+                packed.write_all(SNAPPY_JAVA)?;
+                for block in plain.0.chunks(SNAPPY_BLOCK_BYTES) {
                     let block = encoder.compress_vec(block)?;
-                    packed.extend((block.len() as u32).to_be_bytes());
-                    packed.extend(block);
+                    packed.write_all(&(block.len() as u32).to_be_bytes())?;
+                    packed.write_all(&block)?;
                 }
-                Ok(packed)
             }
             Codec::Lz4 => {
                 let frame = FrameInfo::new().block_size(BlockSize::Max64KB);
-                let mut encoder = FrameEncoder::with_frame_info(frame, Vec::new());
-                encoder.write_all(&plain)?;
-                Ok(encoder.finish()?)
+                let mut encoder = FrameEncoder::with_frame_info(frame, &mut packed);
+                write(&mut encoder)?;
+                encoder.finish()?;
             }
-            Codec::Zstd => zstd::bulk::compress(&plain, zstd::DEFAULT_COMPRESSION_LEVEL),
+            Codec::Zstd => {
+                let mut encoder = zstd::Encoder::new(&mut packed, zstd::DEFAULT_COMPRESSION_LEVEL)?;
+                write(&mut encoder)?;
+                encoder.finish()?;
+            }
         }
+        Ok(packed.0)
     }
 }
 
-fn read_bounded(decoder: impl Read) -> Result<Vec<u8>, BatchError> {
-    let mut plain = Vec::new();
-    let mut bounded = decoder.take(UNPACKED_BYTES_MAX as u64);
-    bounded.read_to_end(&mut plain).map_err(|_| UNREADABLE)?;
-    if bounded.limit() == 0 && bounded.into_inner().read(&mut [0]).map_err(|_| UNREADABLE)? > 0 {
-        return Err(BatchError::TooLarge);
+/// At most [`UNPACKED_BYTES_MAX`] bytes.
+#[derive(Default)]
+struct BoundedBuffer(Vec<u8>);
+
+impl Write for BoundedBuffer {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.0.len() + bytes.len() > UNPACKED_BYTES_MAX {
+            return Err(io::ErrorKind::OutOfMemory.into());
+        }
+        self.0.write(bytes)
     }
-    Ok(plain)
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
-fn unpack_lz4(rest: &mut &[u8]) -> Result<Vec<u8>, BatchError> {
-    // Unlike Kafka's clients, the decoder accepts a frame without its end mark. It then tries to read beyond the input,
-    // which the extra byte detects.
-    let mut beyond: &[u8] = &[0];
-    let plain = read_bounded(FrameDecoder::new(rest.chain(&mut beyond)))?;
-    if beyond.is_empty() { Err(UNREADABLE) } else { Ok(plain) }
+trait Decoder: Read {
+    /// Whether the compressed data ended exactly with the input. Clients disagree about bytes after that data.
+    fn has_ended_with_input(&self) -> bool;
+}
+
+impl Decoder for GzDecoder<&[u8]> {
+    fn has_ended_with_input(&self) -> bool {
+        self.get_ref().is_empty()
+    }
+}
+
+impl Decoder for zstd::Decoder<'_, &[u8]> {
+    fn has_ended_with_input(&self) -> bool {
+        self.get_ref().is_empty()
+    }
+}
+
+/// Unlike Kafka's clients, this decoder accepts a frame without its end mark. It then tries to read beyond the input,
+/// which an extra byte after the input detects.
+impl Decoder for FrameDecoder<Chain<&[u8], &[u8]>> {
+    fn has_ended_with_input(&self) -> bool {
+        let (input, beyond) = self.get_ref().get_ref();
+        input.is_empty() && !beyond.is_empty()
+    }
+}
+
+/// The bytes of a batch's records, which are decompressed as they are read.
+pub(super) struct Unpacker<'a> {
+    window: Cow<'a, [u8]>,
+    /// Position of the first unread byte in the window.
+    position: usize,
+    /// `None` once the window has all remaining bytes.
+    decoder: Option<Box<dyn Decoder + 'a>>,
+}
+
+impl<'a> Unpacker<'a> {
+    /// Uncompressed bytes are not copied.
+    pub(super) fn new(codec: Codec, packed: &'a [u8]) -> Result<Unpacker<'a>, BatchError> {
+        let whole = |window| Ok(Unpacker { window, position: 0, decoder: None });
+        let decoder: Box<dyn Decoder + 'a> = match codec {
+            Codec::None => return whole(Cow::Borrowed(packed)),
+            // A block can refer to any of its earlier bytes, but expands at most 22-fold.
+            Codec::Snappy => return whole(Cow::Owned(unpack_snappy(packed)?)),
+            Codec::Gzip => Box::new(GzDecoder::new(packed)),
+            Codec::Lz4 => Box::new(FrameDecoder::new(packed.chain(b"\0".as_slice()))),
+            Codec::Zstd => Box::new(zstd::Decoder::with_buffer(packed).map_err(|_| UNREADABLE)?),
+        };
+        Ok(Unpacker { window: Cow::Owned(Vec::new()), position: 0, decoder: Some(decoder) })
+    }
+
+    /// The next bytes, which stay unread. There are at least `wanted`, unless the records end before.
+    pub(super) fn peek(&mut self, wanted: usize) -> Result<&[u8], BatchError> {
+        if self.window.len() - self.position < wanted
+            && let Some(decoder) = &mut self.decoder
+        {
+            let window = self.window.to_mut();
+            window.drain(..mem::take(&mut self.position));
+            let missing = (wanted - window.len()).max(STEP_BYTES);
+            if decoder.take(missing as u64).read_to_end(window).map_err(|_| UNREADABLE)? < missing {
+                if !decoder.has_ended_with_input() {
+                    return Err(UNREADABLE);
+                }
+                self.decoder = None;
+            }
+        }
+        Ok(&self.window[self.position..])
+    }
+
+    /// Reads bytes that [`Unpacker::peek`] has returned.
+    pub(super) fn consume(&mut self, bytes: usize) -> &[u8] {
+        self.position += bytes;
+        &self.window[self.position - bytes..self.position]
+    }
 }
 
 fn unpack_snappy(packed: &[u8]) -> Result<Vec<u8>, BatchError> {
@@ -114,7 +187,7 @@ fn add_snappy_block(block: &[u8], plain: &mut Vec<u8>) -> Result<(), BatchError>
         return Err(UNREADABLE);
     }
     if length > UNPACKED_BYTES_MAX - start {
-        return Err(BatchError::TooLarge);
+        return Err(BatchError::TooLarge(UNPACKED_BYTES_MAX));
     }
     plain.resize(start + length, 0);
     snap::raw::Decoder::new().decompress(block, &mut plain[start..]).map(drop).map_err(|_| UNREADABLE)

@@ -16,16 +16,19 @@ pub use codec::Codec;
 pub use encode::{emptied, encode, encode_from, marker};
 pub use header::{HEADER_BYTES, Header, set_append_time, set_position};
 pub use partitioner::partition_of;
-pub use records::{Record, RecordRef, UnpackedBatch};
-pub use verify::verify;
+pub use records::{Record, RecordReader, RecordRef, aborts, repack};
+pub use verify::{BatchRules, InvalidRecord, RecordFault, TimestampLimit, verify};
 
-/// Largest size of a batch's records after decompression, in bytes.
+/// Largest size of a batch's records after decompression, in bytes. It bounds the time to read a batch.
+pub const RECORDS_BYTES_MAX: usize = 1024 * 1024 * 1024;
+/// Most decompressed bytes that a reader holds at a time: one record, or all records of a Snappy batch. Releases before
+/// cluster version 7 hold all records of any batch.
 pub const UNPACKED_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// Most headers of a record. A decoded header is up to 32 times as large as its encoding.
 pub const HEADERS_MAX: usize = 32_768;
 
 /// A reason why bytes are not an acceptable batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// The length or the checksum does not fit the bytes.
     #[error("the batch is damaged: {0}")]
@@ -36,23 +39,33 @@ pub enum BatchError {
     /// The codec's number is unknown.
     #[error("compression type {0} is unknown; use none, gzip, snappy, lz4 or zstd")]
     Codec(u8),
-    /// The records exceed [`UNPACKED_BYTES_MAX`].
-    #[error("the batch has more than {UNPACKED_BYTES_MAX} bytes after decompression; send smaller batches")]
-    TooLarge,
+    /// The records exceed this limit.
+    #[error("the batch has more than {0} bytes after decompression; send smaller batches")]
+    TooLarge(usize),
+    /// The record at this index exceeds [`UNPACKED_BYTES_MAX`].
+    #[error(
+        "the record at index {0} of the batch has more than {UNPACKED_BYTES_MAX} bytes; send smaller records"
+    )]
+    LongRecord(u32),
     /// The producer built a batch that breaks a rule.
     #[error("the batch is invalid: {0}")]
     Invalid(&'static str),
+    /// The first records that break a rule of the stream. There is at least one.
+    #[error("{}; no record of the batch was appended", .0[0])]
+    Records(Vec<InvalidRecord>),
 }
 
 impl BatchError {
     /// The error code of Kafka's protocol. Clients retry only after `Corrupt`.
-    pub fn kafka_code(self) -> i16 {
+    pub fn kafka_code(&self) -> i16 {
+        let is_mistimed = |record: &InvalidRecord| matches!(record.fault, RecordFault::Timestamp(..));
         match self {
-            BatchError::Corrupt(_) => 2,  // CORRUPT_MESSAGE
-            BatchError::TooLarge => 10,   // MESSAGE_TOO_LARGE
-            BatchError::Format(_) => 43,  // UNSUPPORTED_FOR_MESSAGE_FORMAT
-            BatchError::Codec(_) => 76,   // UNSUPPORTED_COMPRESSION_TYPE
-            BatchError::Invalid(_) => 87, // INVALID_RECORD
+            BatchError::Corrupt(_) => 2,                               // CORRUPT_MESSAGE
+            BatchError::TooLarge(_) | BatchError::LongRecord(_) => 10, // MESSAGE_TOO_LARGE
+            BatchError::Records(records) if records.iter().any(is_mistimed) => 32, // INVALID_TIMESTAMP
+            BatchError::Format(_) => 43,                               // UNSUPPORTED_FOR_MESSAGE_FORMAT
+            BatchError::Codec(_) => 76,                                // UNSUPPORTED_COMPRESSION_TYPE
+            BatchError::Invalid(_) | BatchError::Records(_) => 87,     // INVALID_RECORD
         }
     }
 }

@@ -1,10 +1,17 @@
 //! Reads the records of a batch.
 
+use std::io;
+
 use bytes::Bytes;
 
+use super::codec::Unpacker;
 use super::encode::NO_TIMESTAMP;
 use super::header::{APPEND_TIME, CODEC};
-use super::{BatchError, Codec, HEADER_BYTES, Header};
+use super::{BatchError, Codec, HEADER_BYTES, Header, UNPACKED_BYTES_MAX};
+
+const MALFORMED: BatchError = BatchError::Invalid("the fields of a record do not fit its length");
+/// Longest encoding of a record's length.
+const LENGTH_BYTES_MAX: usize = 5;
 
 /// A record that owns its bytes, so that it keeps no batch in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,7 +28,7 @@ pub struct Record {
     pub headers: Vec<(Bytes, Option<Bytes>)>,
 }
 
-/// A record inside an [`UnpackedBatch`] batch.
+/// A record inside a [`RecordReader`].
 #[derive(Clone, Copy, Debug)]
 pub struct RecordRef<'a> {
     /// Position in the partition.
@@ -35,7 +42,7 @@ pub struct RecordRef<'a> {
     pub(super) offset_delta: u32,
     pub(super) header_count: usize,
     headers: &'a [u8],
-    encoded: &'a [u8],
+    pub(super) encoded: &'a [u8],
 }
 
 impl RecordRef<'_> {
@@ -59,58 +66,69 @@ impl RecordRef<'_> {
     }
 }
 
-/// A decompressed batch.
-#[derive(Clone, Debug)]
-pub struct UnpackedBatch {
+/// Reads the records of a batch in order. It holds one record at a time, however far the batch expands.
+pub struct RecordReader<'a> {
     header: Header,
-    body: Bytes,
+    body: Unpacker<'a>,
+    /// Index of the next record.
+    index: u32,
 }
 
-impl UnpackedBatch {
-    /// Decompresses the first batch of `batch`. Uncompressed records are not copied.
-    pub fn new(batch: &Bytes) -> Result<UnpackedBatch, BatchError> {
+impl<'a> RecordReader<'a> {
+    /// A reader of the first batch of `batch`.
+    pub fn new(batch: &'a [u8]) -> Result<RecordReader<'a>, BatchError> {
         let header = Header::parse(batch)?;
-        Ok(UnpackedBatch { header, body: header.codec()?.unpack(batch.slice(HEADER_BYTES..header.bytes))? })
+        let body = Unpacker::new(header.codec()?, &batch[HEADER_BYTES..header.bytes])?;
+        Ok(RecordReader { header, body, index: 0 })
     }
 
-    /// The records in order, up to the first error.
-    pub fn records(&self) -> impl Iterator<Item = Result<RecordRef<'_>, BatchError>> {
-        let mut rest = Reader(&self.body);
-        std::iter::from_fn(move || {
-            (!rest.0.is_empty()).then(|| {
-                rest.record(&self.header).ok_or_else(|| {
-                    rest.0 = &[];
-                    BatchError::Invalid("the fields of a record do not fit its length")
-                })
-            })
-        })
+    /// The next record; `None` after the last.
+    pub fn read(&mut self) -> Result<Option<RecordRef<'_>>, BatchError> {
+        let start = self.body.peek(LENGTH_BYTES_MAX)?;
+        if start.is_empty() {
+            return Ok(None);
+        }
+        let mut rest = Reader(start);
+        let length = rest.int().and_then(|length| usize::try_from(length).ok()).ok_or(MALFORMED)?;
+        let bytes = start.len() - rest.0.len() + length;
+        let available = self.body.peek(bytes.min(UNPACKED_BYTES_MAX + 1))?.len();
+        if bytes.min(available) > UNPACKED_BYTES_MAX {
+            return Err(BatchError::LongRecord(self.index));
+        }
+        if available < bytes {
+            return Err(MALFORMED);
+        }
+        self.index += 1;
+        Reader(self.body.consume(bytes)).record(&self.header).map(Some).ok_or(MALFORMED)
     }
+}
 
-    /// Whether the batch is the marker of an aborted transaction.
-    pub fn aborts(&self) -> bool {
-        self.header.is_control() && self.records().flatten().any(|record| record.key == Some(&[0; 4]))
-    }
+/// Whether a batch is the marker of an aborted transaction.
+pub fn aborts(batch: &[u8]) -> Result<bool, BatchError> {
+    let mut reader = RecordReader::new(batch)?;
+    Ok(reader.header.is_control() && reader.read()?.is_some_and(|record| record.key == Some(&[0; 4])))
+}
 
-    /// Builds a batch of the records that `keep` selects. Offsets, producer and sequence stay as they are.
-    pub fn repack(
-        &self,
-        codec: Codec,
-        mut keep: impl FnMut(&RecordRef<'_>) -> bool,
-    ) -> Result<Vec<u8>, BatchError> {
-        let attributes = (self.header.attributes & !CODEC) | codec as u16;
-        let mut header = Header { attributes, records: 0, max_timestamp: NO_TIMESTAMP, ..self.header };
-        let mut body = Vec::new();
-        for record in self.records() {
-            let record = record?;
+/// Builds a batch of the records that `keep` selects. Offsets, producer and sequence stay as they are.
+pub fn repack(
+    batch: &[u8],
+    codec: Codec,
+    mut keep: impl FnMut(&RecordRef<'_>) -> bool,
+) -> Result<Vec<u8>, BatchError> {
+    let mut reader = RecordReader::new(batch)?;
+    let attributes = (reader.header.attributes & !CODEC) | codec as u16;
+    let mut header = Header { attributes, records: 0, max_timestamp: NO_TIMESTAMP, ..reader.header };
+    let body = codec.pack(|out| {
+        while let Some(record) = reader.read().map_err(io::Error::other)? {
             if keep(&record) {
                 header.records += 1;
                 header.max_timestamp = header.max_timestamp.max(record.timestamp_ms);
-                body.extend_from_slice(record.encoded);
+                out.write_all(record.encoded)?;
             }
         }
-        let body = codec.pack(body).map_err(|_| BatchError::Invalid("its records cannot be compressed"))?;
-        Ok(header.with_body(&body))
-    }
+        Ok(())
+    });
+    Ok(header.with_body(&body.map_err(|_| BatchError::Invalid("its records cannot be compressed"))?))
 }
 
 /// The unread bytes. Each method returns `None` if they are malformed.

@@ -21,8 +21,9 @@ fn at(timestamp_ms: u64) -> NewRecord {
 }
 
 fn decoded(batch: impl Into<Bytes>) -> Vec<NewRecord> {
-    let unpacked = UnpackedBatch::new(&batch.into()).unwrap();
-    let records = unpacked.records().map(|record| record.unwrap().to_record());
+    let batch: Bytes = batch.into();
+    let mut reader = RecordReader::new(&batch).unwrap();
+    let records = std::iter::from_fn(|| reader.read().unwrap().map(RecordRef::to_record));
     records
         .map(|Record { key, value, headers, timestamp_ms, .. }| NewRecord {
             key,
@@ -54,8 +55,8 @@ fn every_codec_is_verified_decoded_and_packed_again() {
         (header.attributes, *body) = (2, snap::raw::Encoder::new().compress_vec(body).unwrap());
     });
     for (batch, codec) in foreign().into_iter().zip(Codec::ALL).chain([(raw_snappy, Codec::Snappy)]) {
-        assert_eq!(verify(&batch, false).unwrap().as_ptr(), batch.as_ptr(), "{codec:?}");
-        let second = UnpackedBatch::new(&batch).unwrap().repack(codec, |record| record.offset == 1).unwrap();
+        assert_eq!(verify(&batch, &BatchRules::default()).unwrap().as_ptr(), batch.as_ptr(), "{codec:?}");
+        let second = repack(&batch, codec, |record| record.offset == 1).unwrap();
         let header = Header::parse(&second).unwrap();
         assert_eq!(
             (header.codec(), header.records, header.end(), header.max_timestamp),
@@ -70,7 +71,10 @@ fn every_codec_is_verified_decoded_and_packed_again() {
 fn timestamps_are_clamped_corrected_and_replaced() {
     let mut batch = encode(&[&at(u64::MAX), &at(0), &NewRecord::default()], 7);
     assert_eq!(decoded(batch.clone()), [at(i64::MAX as u64), at(0), at(7)]);
-    assert_eq!(verify(&changed(&batch, |header, _| header.max_timestamp = -1), false).unwrap(), batch);
+    assert_eq!(
+        verify(&changed(&batch, |header, _| header.max_timestamp = -1), &BatchRules::default()).unwrap(),
+        batch
+    );
     set_append_time(&mut batch, 9);
     set_position(&mut batch, 40, 3);
     assert!(header::is_sealed(&batch));
@@ -82,14 +86,16 @@ fn timestamps_are_clamped_corrected_and_replaced() {
 fn invalid_batches_get_kafkas_codes() {
     let [plain, gzip, .., zstd] = foreign();
     let with_byte = |at: usize, byte| Bytes::from([&plain[..at], &[byte], &plain[at + 1..]].concat());
-    let mebibyte = Codec::Zstd.pack(vec![0; 1 << 20]).unwrap();
+    let pack = |plain: &[u8]| Codec::Zstd.pack(|out| out.write_all(plain)).unwrap();
+    // The length of a record with 128 MiB, and its first 65 MiB.
+    let long_record = [pack(&[0x80, 0x80, 0x80, 0x80, 1]), pack(&vec![0; 1 << 20]).repeat(65)].concat();
     let cases = [
         (plain.slice(..60), 2),
         (plain.slice(..100), 2),
         (with_byte(100, 0), 2),
         (with_byte(16, 1), 43),
         (changed(&plain, |header, _| header.attributes = 5), 76),
-        (changed(&zstd, |_, body| *body = mebibyte.repeat(65)), 10),
+        (changed(&zstd, |_, body| *body = long_record), 10),
         (plain.repeat(2).into(), 87),
         (encode(&[], 0).into(), 87),
         (marker(Producer { id: 1, epoch: 0 }, true, 0).into(), 87),
@@ -101,9 +107,14 @@ fn invalid_batches_get_kafkas_codes() {
         (changed(&gzip, |_, body| body.push(0)), 87),
     ];
     for (number, (batch, code)) in cases.into_iter().enumerate() {
-        assert_eq!(verify(&batch, false).map_err(BatchError::kafka_code), Err(code), "case {number}");
+        assert_eq!(
+            verify(&batch, &BatchRules::default()).map_err(|error| error.kafka_code()),
+            Err(code),
+            "case {number}"
+        );
     }
-    assert!(verify(&gzip, true).unwrap_err().to_string().contains("needs a key"));
+    let compacted = BatchRules { needs_keys: true, ..BatchRules::default() };
+    assert!(verify(&gzip, &compacted).unwrap_err().to_string().contains("index 1 of the batch needs a key"));
 }
 
 #[test]
@@ -111,7 +122,7 @@ fn no_truncated_body_is_accepted() {
     for (batch, codec) in foreign().into_iter().zip(Codec::ALL) {
         for bytes in 0..batch.len() - HEADER_BYTES {
             assert!(
-                verify(&changed(&batch, |_, body| body.truncate(bytes)), false).is_err(),
+                verify(&changed(&batch, |_, body| body.truncate(bytes)), &BatchRules::default()).is_err(),
                 "{codec:?}, {bytes}"
             );
         }
@@ -126,7 +137,7 @@ fn a_damaged_body_is_refused_or_readable() {
             let at = random.usize(..body.len());
             body.splice(at..at + random.usize(..2), vec![random.u8(..); random.usize(..3)]);
         });
-        if let Ok(batch) = verify(&batch, false) {
+        if let Ok(batch) = verify(&batch, &BatchRules::default()) {
             assert_eq!(decoded(batch).len(), 2, "seed {seed}");
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::batch::{BatchError, RecordRef, UnpackedBatch};
+use crate::batch::{BatchError, RecordReader, RecordRef};
 use crate::consume::scan::StoredBatch;
 
 /// The records that are known to be superseded.
@@ -33,8 +33,8 @@ impl Keys {
     /// Adds the records from offset `from`, until the map is full.
     pub(super) fn with(mut self, from: u64, batches: &[StoredBatch]) -> Result<Keys, BatchError> {
         for batch in batches.iter().filter(|batch| batch.is_visible()) {
-            for record in UnpackedBatch::new(&batch.bytes)?.records() {
-                let record = record?;
+            let mut reader = RecordReader::new(&batch.bytes)?;
+            while let Some(record) = reader.read()? {
                 let Some(hash) = record.key.filter(|_| record.offset >= from).map(xxh3_128) else { continue };
                 if self.newest.len() == self.keys_max && !self.newest.contains_key(&hash) {
                     return Ok(Keys { full_at: Some(record.offset), ..self });
@@ -48,8 +48,8 @@ impl Keys {
     /// Marks the superseded records of these batches for later rounds.
     pub(super) fn marking(mut self, batches: &[StoredBatch]) -> Result<Keys, BatchError> {
         for batch in batches.iter().filter(|batch| batch.is_visible()) {
-            for record in UnpackedBatch::new(&batch.bytes)?.records() {
-                let record = record?;
+            let mut reader = RecordReader::new(&batch.bytes)?;
+            while let Some(record) = reader.read()? {
                 if let Some((byte, bit)) = self.mark_of(&record).filter(|_| self.supersedes(&record)) {
                     self.marks.resize(self.marks.len().max(byte + 1), 0);
                     self.marks[byte] |= bit;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::keys::Keys;
-use crate::batch::{BatchError, RecordRef, UnpackedBatch};
+use crate::batch::{self, BatchError, RecordReader, RecordRef};
 use crate::consume::scan::StoredBatch;
 
 /// The effect that a rewrite would have on a segment.
@@ -50,33 +50,34 @@ impl Sieve {
     /// Adds batches to the survey.
     pub(super) fn examine(mut self, batches: &[StoredBatch]) -> Result<Sieve, BatchError> {
         for batch in batches {
-            self.count(batch, &UnpackedBatch::new(&batch.bytes)?)?;
+            self.count(batch)?;
         }
         Ok(self)
     }
 
     /// The batch without its removed records; `None` if nothing is kept.
     pub(super) fn sift(&mut self, batch: &StoredBatch) -> Result<Option<Bytes>, BatchError> {
-        let unpacked = UnpackedBatch::new(&batch.bytes)?;
-        Ok(match self.count(batch, &unpacked)? {
+        Ok(match self.count(batch)? {
             0 => None,
             // A copy, since a slice would keep its whole fetch in memory.
             all if all == batch.header.records => Some(Bytes::copy_from_slice(&batch.bytes)),
-            _ => Some(unpacked.repack(batch.header.codec()?, |record| self.keeps(record))?.into()),
+            _ => {
+                Some(batch::repack(&batch.bytes, batch.header.codec()?, |record| self.keeps(record))?.into())
+            }
         })
     }
 
     /// Counts the records that stay.
-    fn count(&mut self, batch: &StoredBatch, unpacked: &UnpackedBatch) -> Result<u32, BatchError> {
+    fn count(&mut self, batch: &StoredBatch) -> Result<u32, BatchError> {
         let (header, mut kept) = (&batch.header, 0);
         if header.is_control() {
             let is_needed = self.unmarked.remove(&header.producer_id) && !has_bug!(MarkersFirst);
             self.survey.expires |= !is_needed && !self.expired;
             kept = u32::from(is_needed || !self.expired);
-            self.survey.ends_abort |= kept == 0 && unpacked.aborts();
+            self.survey.ends_abort |= kept == 0 && batch::aborts(&batch.bytes)?;
         } else if !batch.aborted || has_bug!(MarkersFirst) {
-            for record in unpacked.records() {
-                let record = record?;
+            let mut reader = RecordReader::new(&batch.bytes)?;
+            while let Some(record) = reader.read()? {
                 if self.keeps(&record) {
                     kept += 1;
                     self.survey.expires |= record.value.is_none();

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::Streams;
 use super::scan::{StoredBatch, fetch_one, unreadable};
-use crate::batch::{BatchError, Record, UnpackedBatch};
+use crate::batch::{BatchError, Record, RecordReader};
 use crate::{Bounds, FetchPart, FetchedBatches, Partition, Refusal};
 
 /// Most bytes that are fetched for each wanted record, so that a small page reads little from the disk.
@@ -68,8 +68,8 @@ fn decode(fetched: FetchedBatches, offsets: Range<u64>, wanted: PageLimits) -> R
             if records.len() == records_max {
                 break;
             }
-            for record in UnpackedBatch::new(&batch.bytes)?.records() {
-                let record = record?;
+            let mut reader = RecordReader::new(&batch.bytes)?;
+            while let Some(record) = reader.read()? {
                 if record.offset < offsets.start {
                     continue;
                 }

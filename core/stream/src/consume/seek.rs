@@ -2,7 +2,7 @@
 
 use super::scan::{Scan, StoredBatch, unreadable};
 use super::{Streams, mismatch};
-use crate::batch::{BatchError, UnpackedBatch};
+use crate::batch::{BatchError, RecordReader};
 use crate::{Answer, Partition, Query};
 
 /// The record that [`seek`] found.
@@ -57,8 +57,9 @@ impl Search {
             if header.is_control() || header.max_timestamp < self.least {
                 continue;
             }
-            for record in UnpackedBatch::new(bytes)?.records() {
-                let (offset, timestamp_ms) = record.map(|record| (record.offset, record.timestamp_ms))?;
+            let mut reader = RecordReader::new(bytes)?;
+            while let Some(record) = reader.read()? {
+                let (offset, timestamp_ms) = (record.offset, record.timestamp_ms);
                 if offset >= from && timestamp_ms >= self.least {
                     self.best = Some(SeekResult { offset, timestamp_ms, leader_epoch: header.leader_epoch });
                     if self.is_done() {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use storage::{MemFiles, Row, Store, StoreOptions, WriteRows};
-use stream::batch::{self, Codec, Record, UnpackedBatch};
+use stream::batch::{self, Codec, Record};
 use stream::consume::{self, PageLimits, Streams};
 use stream::*;
 use types::{GroupId, Now};
@@ -18,6 +18,7 @@ pub struct Replica {
     now_ms: Cell<u64>,
     /// Commands that succeed before the leadership is lost.
     commands_left: Cell<usize>,
+    pub rules: Cell<RuleSet>,
 }
 
 pub fn done<T>(future: impl Future<Output = T>) -> T {
@@ -40,7 +41,8 @@ impl Replica {
     /// A replica with the stream of [`at`].
     pub fn with(contract: Contract) -> (Replica, Stream) {
         let store = Store::open(Arc::new(MemFiles::new()), StoreOptions { cache_bytes: 1 << 20 }).unwrap();
-        let replica = Replica { store: store.into(), now_ms: 0.into(), commands_left: usize::MAX.into() };
+        let (commands_left, rules) = (usize::MAX.into(), RuleSet::Second.into());
+        let replica = Replica { store: store.into(), now_ms: 0.into(), commands_left, rules };
         let ChangeResult::Stream(stream) =
             replica.change(Change::Create { stream: at().stream, contract: contract.into() })
         else {
@@ -63,8 +65,8 @@ impl Replica {
     }
 
     pub fn append(&self, records: &[NewRecord], codec: Codec) {
-        let plain = batch::encode(&Vec::from_iter(records), 0).into();
-        self.produce(at(), UnpackedBatch::new(&plain).unwrap().repack(codec, |_| true).unwrap());
+        let plain = batch::encode(&Vec::from_iter(records), 0);
+        self.produce(at(), batch::repack(&plain, codec, |_| true).unwrap());
     }
 
     /// Opens a transaction with these records. All transactions of an ID have the same producer ID.
@@ -112,7 +114,11 @@ impl Streams for Replica {
         command.validate()?;
         let mut store = self.store.borrow_mut();
         let now = Now { mono_ms: self.now_ms(), wall_ms: self.now_ms() };
-        let result = Machine::begin(&*store, GROUP, 1, now).unwrap().run(command).unwrap();
+        let result = Machine::begin(&*store, GROUP, 1, now)
+            .unwrap()
+            .with_rules(self.rules.get())
+            .run(command)
+            .unwrap();
         Ok(result.map(|(changed, writes)| {
             for (key, value) in writes.rows {
                 match value {

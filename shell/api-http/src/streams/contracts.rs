@@ -110,7 +110,10 @@ async fn create(call: Call, body: Body) -> Result<Response, HttpProblem> {
         (Ok(_), _) => Err(unexpected().into()),
         (Err(Refusal::Exists(name)), _) => {
             let (stream, _, receipt) = look_up(&call.strong()).await?;
-            if stream.contract == contract {
+            // Hints repeat the fields that a Kafka client has set, so a contract without hints matches any hints.
+            let hints =
+                if contract.hints.is_empty() { stream.contract.hints.clone() } else { contract.hints };
+            if stream.contract == (Contract { hints, ..contract }) {
                 return Ok(changed(stream, &receipt));
             }
             let message = format!("stream {name:?} exists with another contract");

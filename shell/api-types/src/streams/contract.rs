@@ -159,7 +159,7 @@ struct KnownFields {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("nullable" = true))]
     segment_s: Option<u64>,
-    /// Kafka topic settings that are stored, but have no effect.
+    /// Kafka topic settings, as they were set. If a setting has a field, only the field has an effect.
     #[serde(skip_serializing_if = "Option::is_none")]
     hints: Option<BTreeMap<String, String>>,
 }

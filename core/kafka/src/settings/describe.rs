@@ -1,0 +1,105 @@
+//! Settings as DescribeConfigs shows them.
+
+use stream::{Contract, limits::TRANSACTION_MS_MAX};
+
+use super::{
+    Settings,
+    kind::Kind,
+    table::{Effect, SETTINGS, Setting},
+};
+use crate::{
+    REQUEST_BYTES_MAX,
+    messages::{DescribedConfig, Synonym},
+};
+
+// Kafka's numbers for the origin of a value.
+pub(super) const FROM_TOPIC: i8 = 1;
+const FROM_BROKER: i8 = 4;
+const FROM_DEFAULT: i8 = 5;
+
+impl Settings {
+    /// All settings of a topic. A setting that was set has the value that it was set to.
+    pub fn describe(self, contract: &Contract) -> Vec<DescribedConfig> {
+        let described = SETTINGS.iter().map(|setting| {
+            let (own, default) = (self.own_value(contract, setting), self.default_value(setting));
+            let documentation = match setting.effect {
+                Effect::Mapped { get, .. } => Some(format!("In effect: {}.", get(contract, self.replicas))),
+                Effect::Hint(_) => Some("Stored without effect.".to_owned()),
+                Effect::Enforced(_) | Effect::Refused(_) => None,
+            };
+            let mut config = match &own {
+                Some(value) => described(setting.name, setting.kind, value.clone(), FROM_TOPIC),
+                None => described(setting.name, setting.kind, default.clone(), FROM_DEFAULT),
+            };
+            config.synonyms.retain(|_| own.is_some());
+            if !setting.broker_name.is_empty() {
+                config.synonyms.push(Synonym {
+                    name: setting.broker_name.to_owned(),
+                    value: default,
+                    source: FROM_DEFAULT,
+                });
+            }
+            DescribedConfig { documentation, ..config }
+        });
+        described.collect()
+    }
+
+    /// The settings of a broker that tools look for, and the defaults of topics.
+    pub fn describe_broker(self, auto_create_topics: bool, rebalance_delay_ms: u64) -> Vec<DescribedConfig> {
+        let own = [
+            ("auto.create.topics.enable", Kind::Boolean, auto_create_topics.to_string()),
+            ("default.replication.factor", Kind::Int, self.replicas.to_string()),
+            ("delete.topic.enable", Kind::Boolean, true.to_string()),
+            ("group.initial.rebalance.delay.ms", Kind::Int, rebalance_delay_ms.to_string()),
+            ("num.partitions", Kind::Int, self.default_partitions.to_string()),
+            ("socket.request.max.bytes", Kind::Int, REQUEST_BYTES_MAX.to_string()),
+            ("transaction.max.timeout.ms", Kind::Int, TRANSACTION_MS_MAX.to_string()),
+        ];
+        let of_topics = SETTINGS.iter().filter(|setting| !setting.broker_name.is_empty());
+        own.into_iter()
+            .chain(of_topics.map(|setting| (setting.broker_name, setting.kind, self.default_value(setting))))
+            .map(|(name, kind, value)| described(name, kind, value, FROM_BROKER))
+            .collect()
+    }
+
+    /// The value that the topic has set. For a field of the contract, the hint counts only while it agrees with the
+    /// field, since the HTTP API changes the field alone.
+    pub(super) fn own_value(self, contract: &Contract, setting: &Setting) -> Option<String> {
+        let hint = contract.hints.get(setting.name).and_then(|hint| setting.kind.normalize(hint));
+        match setting.effect {
+            Effect::Mapped { get, set, .. } => {
+                let effective = get(contract, self.replicas);
+                let agrees = |hint: &String| {
+                    let mut hinted = Contract { cleanup: contract.cleanup.clone(), ..Contract::default() };
+                    set(&mut hinted, hint, self.replicas).is_some()
+                        && get(&hinted, self.replicas) == effective
+                };
+                hint.filter(agrees).or((effective != self.default_value(setting)).then_some(effective))
+            }
+            Effect::Refused(_) => hint.filter(|hint| hint == "false"),
+            Effect::Enforced(_) | Effect::Hint(_) => hint,
+        }
+    }
+
+    pub(super) fn default_value(self, setting: &Setting) -> String {
+        match setting.effect {
+            Effect::Mapped { get, .. } => get(&Contract::default(), self.replicas),
+            Effect::Enforced(default) | Effect::Hint(default) => default.to_owned(),
+            Effect::Refused(_) => false.to_string(),
+        }
+    }
+}
+
+/// A setting that is its own first synonym.
+fn described(name: &str, kind: Kind, value: String, source: i8) -> DescribedConfig {
+    DescribedConfig {
+        synonyms: vec![Synonym { name: name.to_owned(), value: value.clone(), source }],
+        name: name.to_owned(),
+        value,
+        read_only: source == FROM_BROKER,
+        is_default: source == FROM_DEFAULT,
+        config_source: source,
+        config_type: kind.number(),
+        ..DescribedConfig::default()
+    }
+}
