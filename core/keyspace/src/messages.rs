@@ -69,6 +69,8 @@ pub struct EntryBody {
     pub ids_from: Option<u64>,
     #[prost(uint64, optional, tag = "16")]
     pub clock_ms: Option<u64>,
+    #[prost(uint32, optional, tag = "17")]
+    pub stream_rules: Option<u32>,
 }
 
 /// The leader's clocks.

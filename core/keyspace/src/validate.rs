@@ -79,7 +79,7 @@ impl Command {
             Command::Lease(LeaseCommand::GrantToKeys { .. }) => true,
             Command::CompactBefore { .. } => return versions::SEVENTH,
             Command::Provisional(_) => return versions::THIRD,
-            Command::Stream(_) => return versions::FOURTH,
+            Command::Stream(command) => return command.cluster_version(),
             Command::StreamTxn { txn, .. } => return txn.cluster_version().max(versions::FOURTH),
             _ => false,
         };
@@ -94,7 +94,7 @@ impl Query {
             Query::Txn(txn) if txn.is_deep() => versions::SEVENTH,
             Query::Count { limit: COUNT_UNLIMITED, .. } => versions::SEVENTH,
             Query::At { query, .. } => query.cluster_version(),
-            Query::Stream(_) => versions::FOURTH,
+            Query::Stream(query) => query.cluster_version(),
             _ => versions::FIRST,
         }
     }

@@ -20,6 +20,7 @@ mod machine;
 #[cfg(feature = "planted")]
 mod planted;
 mod validate;
+mod versions;
 
 pub use api::*;
 pub use codec::{decode, encode, encoded_bytes};
@@ -28,3 +29,4 @@ pub use machine::{
     needs_clock, wants_tick,
 };
 pub use validate::validate_name;
+pub use versions::RuleSet;

@@ -2,6 +2,7 @@
 
 use keyspace::{Command, IdempotencyKey, IdempotencyTerms, LeaseCommand, Terms, entry::encode_entry};
 use raft_group::ProposeError;
+use stream::RuleSet;
 use types::{GroupId, versions};
 
 use super::{
@@ -85,6 +86,11 @@ impl RaftGroups {
                 now: is_of_streams.then_some(host.now),
                 ids_from: ids_from_of(host, group, command),
                 clock_ms: group.stamp_ms(host).filter(|_| is_of_streams || is_grant),
+                stream_rules: if is_of_streams {
+                    RuleSet::of_cluster(host.cluster_version)
+                } else {
+                    RuleSet::First
+                },
             };
             let early = terms.early.is_some();
             stamped |= key.is_some();

@@ -2,7 +2,7 @@
 
 use keyspace::{Command, Terms, entry::encode_entry};
 use storage::{ReadRows, StoreError};
-use stream::{Change, Purpose};
+use stream::{Change, Purpose, RuleSet};
 use types::{GroupId, Now, Role};
 
 use crate::{
@@ -96,7 +96,8 @@ impl RaftGroups {
         };
         if has_room && stream::wants_tick(host.store, group.id, term, stream::by_shard_clock(now, clock_ms))?
         {
-            let terms = Terms { now: Some(host.now), clock_ms, ..Terms::default() };
+            let stream_rules = RuleSet::of_cluster(host.cluster_version);
+            let terms = Terms { now: Some(host.now), clock_ms, stream_rules, ..Terms::default() };
             let entry = encode_entry(&terms, &Command::Stream(change.into()));
             ticks.proposed = group.raft.propose(vec![entry.into()]).ok().map(|at| (at.term, at.first_index));
         }
