@@ -77,7 +77,8 @@ impl Command {
             Command::Operate { operations, .. } => Operation::are_new(operations),
             Command::Lease(LeaseCommand::GrantToKeys { .. }) => true,
             Command::Provisional(_) => return versions::THIRD,
-            Command::Stream(_) | Command::StreamTxn { .. } => return versions::FOURTH,
+            Command::Stream(command) => return command.change.cluster_version(),
+            Command::StreamTxn { .. } => return versions::FOURTH,
             _ => false,
         };
         if is_new { versions::SECOND } else { versions::FIRST }

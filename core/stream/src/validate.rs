@@ -121,9 +121,10 @@ impl Command {
                 range("the transaction's timeout in milliseconds", *timeout_ms, 1..=TRANSACTION_MS_MAX)
             }
             Change::Join { partitions, .. } | Change::DeleteOffsets { partitions, .. } => parts(partitions),
-            Change::Stage { group, offsets, .. } | Change::Commit { group, offsets, .. } => {
-                commits(group, offsets)
-            }
+            Change::Stage { group, offsets, .. }
+            | Change::StageAhead { group, offsets, .. }
+            | Change::Commit { group, offsets, .. }
+            | Change::CommitAhead { group, offsets, .. } => commits(group, offsets),
             Change::Reset { group, offsets, .. } => group_name(group).and(parts(offsets)),
             Change::StoreGroup { group, summary, membership } => {
                 range(

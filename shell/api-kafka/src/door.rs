@@ -15,6 +15,7 @@ use gateway::{
 };
 use kafka::{messages::Broker, settings::Settings};
 use tokio::{sync::Semaphore, time::timeout};
+use types::versions;
 
 use super::{
     Close, Leader, call::Session, connection, frames::Frames, groups::Coordinator, keyspace::Keyspace,
@@ -89,6 +90,11 @@ pub(super) struct Door {
 impl Door {
     pub(super) fn gateway(&self) -> &Gateway {
         &self.api.gateway
+    }
+
+    /// The cluster's version, as far as this node knows it.
+    pub(super) fn cluster_version(&self) -> u32 {
+        self.gateway().view().map_or(versions::FIRST, |node| node.cluster_version())
     }
 
     pub(super) fn config(&self) -> &KafkaDoor {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use types::versions;
 
 use super::{Contract, Refusal, Stream};
 
@@ -151,6 +152,30 @@ pub enum Change {
     },
     /// A `Tick` that appends no delayed records, for a disk without room for them.
     Expire,
+    /// A `Commit` that also accepts an offset beyond the end, unless the stream's contract
+    /// [relies on](Contract::relies_on_offsets) the group's offsets.
+    CommitAhead {
+        group: String,
+        offsets: Vec<Commit>,
+        reset: bool,
+    },
+    /// A `Stage` that accepts the same offsets as `CommitAhead`.
+    StageAhead {
+        by: Transactional,
+        group: String,
+        offsets: Vec<Commit>,
+        joins: bool,
+    },
+}
+
+impl Change {
+    /// The first cluster version whose releases can all apply the change.
+    pub fn cluster_version(&self) -> u32 {
+        match self {
+            Change::CommitAhead { .. } | Change::StageAhead { .. } => versions::SEVENTH,
+            _ => versions::FOURTH,
+        }
+    }
 }
 
 /// The result of a change.

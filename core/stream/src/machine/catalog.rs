@@ -63,6 +63,7 @@ impl Machine<'_> {
         let shrinks =
             Refusal::Invalid(format!("the stream has {partitions} partitions, and their number only grows"));
         require(contract.partitions >= partitions, shrinks)?;
+        self.rows.check_reliance(&old, &contract)?;
         for (_, mut log) in self.rows.take(key::log((old.id, 0)).onwards(1), usize::MAX)? {
             self.review_in(&mut log, 0);
             self.save_log(&log);

@@ -34,10 +34,12 @@ impl Rows<'_> {
         let (mut offers, mut idle) = (Vec::new(), Vec::new());
         for partition in 0..stream.contract.partitions {
             let progress = self.progress(group, (stream.id, partition))?;
-            let offer = offer_of(&self.log(progress.place)?, &progress);
+            let log = self.log(progress.place)?;
+            let offer = offer_of(&log, &progress);
             match progress.lease {
                 Some(lease) if lease.member.as_deref() != Some(member) => {}
-                _ if offer.from >= offer.until => idle.push((partition, offer.from)),
+                // A fetch beyond the end would be refused instead of waiting.
+                _ if offer.from >= offer.until => idle.push((partition, offer.from.min(log.end))),
                 None => offers.push(offer),
                 Some(_) => {
                     offers = vec![offer];

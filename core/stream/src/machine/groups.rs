@@ -1,14 +1,14 @@
-//! Consumer groups and their committed offsets. An offset is never above its partition's high watermark.
+//! Consumer groups and their committed offsets.
 //!
 //! Guarantee G-OFFSET: a committed offset goes back only on request.
 
 use bytes::Bytes;
 
 use super::{
-    Machine, Step, require,
+    Machine, OffsetLimit, Step, require,
     retention::REVIEW_PAUSE_MS,
     rows::Rows,
-    schema::{Group, Log, Place, Progress, Timer, USE_NOTED_MS, key},
+    schema::{Group, Place, Progress, Timer, USE_NOTED_MS, key},
     within,
 };
 use crate::{
@@ -40,13 +40,6 @@ impl Rows<'_> {
     /// A group's committed offset, or 0.
     pub fn committed(&self, name: &str, place: Place) -> Step<u64> {
         self.get(&key::group(name))?.map_or(Ok(0), |group| Ok(self.progress(group.id, place)?.next()))
-    }
-
-    /// The partition, if an offset can be committed in it.
-    pub fn committable(&self, at: &Partition, offset: u64) -> Step<(Stream, Log)> {
-        let (stream, log) = self.partition(at)?;
-        require(offset <= log.end, Refusal::OutOfRange { offset, start: log.start, end: log.end })?;
-        Ok((stream, log))
     }
 }
 
@@ -135,8 +128,14 @@ impl Machine<'_> {
         self.set_offset(stream, progress, CommittedOffset { next, ..CommittedOffset::default() })
     }
 
-    pub(super) fn commit(&mut self, group: &str, Commit { at, offset }: Commit, reset: bool) -> Step {
-        let (stream, log) = self.rows.committable(&at, offset.next)?;
+    pub(super) fn commit(
+        &mut self,
+        group: &str,
+        Commit { at, offset }: Commit,
+        reset: bool,
+        limit: OffsetLimit,
+    ) -> Step {
+        let (stream, log) = self.rows.committable(group, &at, offset.next, limit)?;
         require(reset || stream.contract.delivery != Delivery::ExactlyOnce, Refusal::NeedsTransaction)?;
         let mut progress = self.use_group(group, &stream, log.place)?;
         self.set_offset(&stream, &mut progress, offset)?;
@@ -164,7 +163,7 @@ impl Machine<'_> {
         next: u64,
         is_guarded: bool,
     ) -> Step {
-        let (stream, log) = self.rows.committable(at, next)?;
+        let (stream, log) = self.rows.committable(group, at, next, OffsetLimit::End)?;
         let mut progress = self.use_group(group, &stream, log.place)?;
         let committed = progress.next();
         // The end of that Kafka transaction would set the offset back.
@@ -186,7 +185,7 @@ impl Machine<'_> {
     pub(super) fn reset(&mut self, group: &str, offsets: &[(Partition, u64)], backwards: bool) -> Step {
         self.rows.native_group(group)?;
         for (at, next) in offsets {
-            let (stream, log) = self.rows.committable(at, *next)?;
+            let (stream, log) = self.rows.committable(group, at, *next, OffsetLimit::End)?;
             let mut progress = self.use_group(group, &stream, log.place)?;
             require(progress.staged.is_empty(), Refusal::GroupBusy)?;
             require(

@@ -5,6 +5,7 @@
 //!
 //! Guarantee G-EFFECT: a transaction's offsets are committed if and only if its other effects are.
 
+mod ahead;
 mod append;
 mod catalog;
 mod claims;
@@ -30,6 +31,7 @@ pub use queries::answer;
 pub use timers::wants_tick;
 
 use crate::{Change, ChangeResult, Command, OffsetCompare, Refusal, Relation, TxnPart, TxnStep};
+use ahead::OffsetLimit;
 use rows::Rows;
 use schema::{Head, key};
 
@@ -172,10 +174,20 @@ impl<'a> Machine<'a> {
                 self.init_transactions(id, timeout_ms, current).map(ChangeResult::Producer)
             }
             Change::Join { by, partitions } => self.join(&by, &partitions).map(done),
-            Change::Stage { by, group, offsets, joins } => self.stage(&by, &group, offsets, joins),
+            Change::Stage { by, group, offsets, joins } => {
+                self.stage(&by, &group, offsets, joins, OffsetLimit::End)
+            }
+            Change::StageAhead { by, group, offsets, joins } => {
+                self.stage(&by, &group, offsets, joins, OffsetLimit::ByContract)
+            }
             Change::End { by, commit, bumps } => self.end(&by, commit, bumps).map(ChangeResult::Producer),
             Change::Commit { group, offsets, reset } => self
-                .each(offsets, |machine, commit| machine.commit(&group, commit, reset))
+                .each(offsets, |machine, commit| machine.commit(&group, commit, reset, OffsetLimit::End))
+                .map(ChangeResult::Each),
+            Change::CommitAhead { group, offsets, reset } => self
+                .each(offsets, |machine, commit| {
+                    machine.commit(&group, commit, reset, OffsetLimit::ByContract)
+                })
                 .map(ChangeResult::Each),
             Change::Reset { group, offsets, backwards } => self.reset(&group, &offsets, backwards).map(done),
             Change::DeleteOffsets { group, partitions } => self.delete_offsets(&group, partitions),

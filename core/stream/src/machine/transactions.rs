@@ -4,7 +4,7 @@
 //! Guarantee G-STREAM-TXN: readers of committed records get all of a transaction or nothing.
 
 use super::{
-    Machine, Step, require,
+    Machine, OffsetLimit, Step, require,
     schema::{AbortedTxn, Log, Place, ProducerRow, Timer, Transaction, key},
     within,
 };
@@ -139,6 +139,7 @@ impl Machine<'_> {
         group: &str,
         offsets: Vec<Commit>,
         joins: bool,
+        limit: OffsetLimit,
     ) -> Step<ChangeResult> {
         let mut row = self.sender(by)?;
         row.check(by.producer)?;
@@ -148,7 +149,7 @@ impl Machine<'_> {
         require(joins || row.open.is_some(), Refusal::TransactionState)?;
         let open = self.open(&mut row);
         let results = self.each(offsets, |machine, Commit { at, offset }| {
-            let (stream, log) = machine.rows.committable(&at, offset.next)?;
+            let (stream, log) = machine.rows.committable(group, &at, offset.next, limit)?;
             let mut progress = machine.use_group(group, &stream, log.place)?;
             progress.staged.retain(|(producer, _)| *producer != by.producer.id);
             within(progress.staged.len() as u64 + 1, STAGED_MAX, "open transactions with the same offset")?;

@@ -15,7 +15,7 @@ use stream::{
     Answer, Change, ChangeResult, Commit, Delivery, GroupOffset, Partition, Query, Refusal, Transactional,
     limits::COMMITTED_PARTITIONS_MAX,
 };
-use types::contract::Read;
+use types::{contract::Read, versions};
 
 use super::{Call, Close, LedTerm, term::TermOfCall};
 
@@ -69,8 +69,13 @@ async fn try_commit(term: LedTerm, request: &OffsetCommitRequest) -> Result<Verd
         transactional: false,
     };
     // Kafka's tools reset offsets by a commit without a generation, which only an empty group accepts.
+    let (committed, reset) = (partitions(&offsets), by.generation < 0);
+    let commit = match term.cluster_version() {
+        versions::SEVENTH.. => Change::CommitAhead { group: group.clone(), offsets, reset },
+        _ => Change::Commit { group: group.clone(), offsets, reset },
+    };
     let changes = [
-        (partitions(&offsets), Change::Commit { group: group.clone(), offsets, reset: by.generation < 0 }),
+        (committed, commit),
         (cleared.clone(), Change::DeleteOffsets { group: group.clone(), partitions: cleared }),
     ];
     let submit = || changes.map(|(at, change)| (!at.is_empty()).then(|| (at, term.submit(change))));
@@ -124,8 +129,11 @@ async fn try_stage(
         generation: request.generation_id,
         transactional: true,
     };
-    let staged = partitions(&offsets);
-    let change = Change::Stage { by, group: request.group_id.clone(), offsets, joins };
+    let (staged, group) = (partitions(&offsets), request.group_id.clone());
+    let change = match term.cluster_version() {
+        versions::SEVENTH.. => Change::StageAhead { by, group, offsets, joins },
+        _ => Change::Stage { by, group, offsets, joins },
+    };
     let outcome = admitted(term, &request.group_id, member, || term.submit(change)).await?;
     verdicts.record(staged, outcome.await?)?;
     Ok(verdicts)

@@ -146,11 +146,17 @@ impl Term {
 pub(super) struct TermOfCall {
     term: Arc<Term>,
     leader: Leader,
+    cluster_version: u32,
 }
 
 impl TermOfCall {
     pub(super) fn new(term: Arc<Term>, call: &Call) -> TermOfCall {
-        TermOfCall { leader: term.leader.through(call.door().keyspace().clone()), term }
+        let leader = term.leader.through(call.door().keyspace().clone());
+        TermOfCall { leader, term, cluster_version: call.door().cluster_version() }
+    }
+
+    pub(super) fn cluster_version(&self) -> u32 {
+        self.cluster_version
     }
 
     pub(super) fn leader(&self) -> &Leader {

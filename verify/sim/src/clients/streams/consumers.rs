@@ -40,7 +40,7 @@ pub async fn reader(client: Client) -> Result<(), Violation> {
         };
         if next > committed {
             let reset = client.setup.contract.delivery == Delivery::ExactlyOnce;
-            let commit = Change::Commit { group: READERS.into(), offsets: commit_of(&at, next), reset };
+            let commit = Change::CommitAhead { group: READERS.into(), offsets: commit_of(&at, next), reset };
             let form = LogForm::commit(READERS.into(), log(&at), next);
             _ = client.record(vec![form], client.change(commit), |_, _| ()).await;
         }

@@ -94,7 +94,7 @@ impl Session<'_> {
         let (group, transaction) = (COPIERS.to_owned(), Some(transaction.to_owned()));
         let form = LogForm::Commit { group, log: log(at), offset: page.next, transaction, backwards: false };
         let stage =
-            |by| Change::Stage { by, group: COPIERS.into(), offsets: commit_of(at, page.next), joins };
+            |by| Change::StageAhead { by, group: COPIERS.into(), offsets: commit_of(at, page.next), joins };
         client.record(vec![form], self.ask(Coordinator::Group, stage), |_, _| ()).await.map(drop)
     }
 
