@@ -79,6 +79,11 @@ fn serve(request: &Request) -> Option<()> {
         Api::OffsetDelete => drop(round_trip::<groups::OffsetDeleteRequest>(request)),
         Api::DescribeUserScramCredentials => drop(round_trip::<DescribeUserScramCredentialsRequest>(request)),
         Api::DescribeCluster => drop(round_trip::<DescribeClusterRequest>(request)),
+        Api::DescribeLogDirs => drop(round_trip::<DescribeLogDirsRequest>(request)),
+        Api::ListPartitionReassignments => drop(round_trip::<ListPartitionReassignmentsRequest>(request)),
+        Api::DescribeProducers => drop(round_trip::<DescribeProducersRequest>(request)),
+        Api::DescribeTransactions => drop(round_trip::<DescribeTransactionsRequest>(request)),
+        Api::ListTransactions => drop(round_trip::<ListTransactionsRequest>(request)),
         Api::ConsumerGroupHeartbeat => drop(round_trip::<groups::ConsumerGroupHeartbeatRequest>(request)),
         Api::ConsumerGroupDescribe => drop(round_trip::<groups::ConsumerGroupDescribeRequest>(request)),
     }

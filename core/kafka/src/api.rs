@@ -71,14 +71,19 @@ apis! {
     DeleteAcls = 31, 1..=3, flexible 2;
     DescribeConfigs = 32, 0..=4, flexible 4;
     AlterConfigs = 33, 0..=2, flexible 2;
+    DescribeLogDirs = 35, 0..=4, flexible 2;
     SaslAuthenticate = 36, 0..=2, flexible 2;
     CreatePartitions = 37, 0..=3, flexible 2;
     DeleteGroups = 42, 0..=2, flexible 2;
     IncrementalAlterConfigs = 44, 0..=1, flexible 1;
+    ListPartitionReassignments = 46, 0..=0, flexible 0;
     OffsetDelete = 47, 0..=0, flexible NEVER;
     DescribeUserScramCredentials = 50, 0..=0, flexible 0;
     AlterUserScramCredentials = 51, 0..=0, flexible 0;
     DescribeCluster = 60, 0..=1, flexible 0;
+    DescribeProducers = 61, 0..=0, flexible 0;
+    DescribeTransactions = 65, 0..=0, flexible 0;
+    ListTransactions = 66, 0..=1, flexible 0;
     ConsumerGroupHeartbeat = 68, 0..=1, flexible 0;
     ConsumerGroupDescribe = 69, 0..=1, flexible 0;
 }

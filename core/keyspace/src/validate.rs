@@ -77,7 +77,7 @@ impl Command {
             Command::Operate { operations, .. } => Operation::are_new(operations),
             Command::Lease(LeaseCommand::GrantToKeys { .. }) => true,
             Command::Provisional(_) => return versions::THIRD,
-            Command::Stream(command) => return command.change.cluster_version(),
+            Command::Stream(command) => return command.cluster_version(),
             Command::StreamTxn { .. } => return versions::FOURTH,
             _ => false,
         };

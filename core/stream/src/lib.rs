@@ -20,6 +20,7 @@ mod machine;
 #[cfg(feature = "planted")]
 mod planted;
 mod validate;
+mod versions;
 
 pub use api::*;
 pub use codec::{decode, encode, encoded_bytes};

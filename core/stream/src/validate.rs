@@ -174,6 +174,9 @@ impl Query {
             range("the number of partitions", partitions.len(), 0..=COMMITTED_PARTITIONS_MAX)?;
             return size(encoded_bytes(self), PAGE_BYTES_MAX);
         }
+        if let Query::Producers { partitions, .. } = self {
+            return parts(partitions).and(check(partitions.is_sorted(), "the partitions must ascend"));
+        }
         if let Query::Offer { group, member, .. } = self {
             group_name(group).and(member_name(member))?;
         }

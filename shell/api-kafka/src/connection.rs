@@ -10,8 +10,8 @@ use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesOrder
 use kafka::{Api, REQUEST_BYTES_MAX};
 
 use super::{
-    Call, Close, Response, call::Session, configs, fetch, frames::Frames, login, metadata, offsets, produce,
-    security, topics, transactions,
+    Call, Close, Response, call::Session, configs, fetch, frames::Frames, inspection, log_dirs, login,
+    metadata, offsets, produce, security, topics, transactions,
 };
 
 /// Maximum number of submissions that wait for their commit. Each submission has all Produce requests that arrived
@@ -106,6 +106,11 @@ async fn dispatch(call: &Call) -> Result<Response, Close> {
         Api::AddPartitionsToTxn => transactions::add_partitions(call).await,
         Api::AddOffsetsToTxn => transactions::add_offsets(call).await,
         Api::EndTxn => transactions::end(call).await,
+        Api::ListTransactions => inspection::list_transactions(call).await,
+        Api::DescribeTransactions => inspection::describe_transactions(call).await,
+        Api::DescribeProducers => inspection::describe_producers(call).await,
+        Api::DescribeLogDirs => log_dirs::describe(call).await,
+        Api::ListPartitionReassignments => log_dirs::list_reassignments(call),
         Api::CreateTopics => topics::create(call).await,
         Api::DeleteTopics => topics::delete(call).await,
         Api::CreatePartitions => topics::grow(call).await,

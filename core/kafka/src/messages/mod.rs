@@ -2,6 +2,7 @@
 
 mod cluster;
 mod configs;
+mod inspection;
 mod records;
 mod security;
 #[cfg(test)]
@@ -11,6 +12,7 @@ mod transactions;
 
 pub use cluster::*;
 pub use configs::*;
+pub use inspection::*;
 pub use records::*;
 pub use security::*;
 pub use topics::*;

@@ -41,6 +41,11 @@ fn messages_agree_with_the_oracle() {
         ApiVersions: ApiVersionsRequest ApiVersionsResponse;
         AlterConfigs: AlterConfigsResponse;
         DescribeAcls: DescribeAclsResponse;
+        DescribeLogDirs: DescribeLogDirsRequest DescribeLogDirsResponse;
+        ListPartitionReassignments: ListPartitionReassignmentsRequest ListPartitionReassignmentsResponse;
+        DescribeProducers: DescribeProducersRequest DescribeProducersResponse;
+        DescribeTransactions: DescribeTransactionsRequest DescribeTransactionsResponse;
+        ListTransactions: ListTransactionsRequest ListTransactionsResponse;
     }
     agree::<AlterConfigsRequest<Config>, theirs::AlterConfigsRequest>(Api::AlterConfigs);
     let incremental = Api::IncrementalAlterConfigs;
@@ -93,7 +98,8 @@ fn java_4_1_selects_the_expected_versions() {
     assert_eq!(
         ApiVersionsResponse::to(4).api_keys.iter().map(select).collect::<Vec<_>>().join(" "),
         "0:12 1:16 2:7 3:12 8:9 9:9 10:5 11:9 12:4 13:5 14:5 15:5 16:5 17:1 18:4 19:7 20:6 21:2 22:5 23:4 24:3 \
-         25:4 26:5 28:5 29:3 30:3 31:3 32:4 33:2 36:2 37:3 42:2 44:1 47:0 50:0 51:0 60:1 68:1 69:1"
+         25:4 26:5 28:5 29:3 30:3 31:3 32:4 33:2 35:4 36:2 37:3 42:2 44:1 46:0 47:0 50:0 51:0 60:1 61:0 \
+         65:0 66:1 68:1 69:1"
     );
 }
 

@@ -1,7 +1,7 @@
 //! Checks of a request that arrives, before it waits for its group.
 
 use keyspace::Query;
-use types::{Problem, versions};
+use types::Problem;
 
 use super::Router;
 use crate::{
@@ -26,9 +26,9 @@ impl Router {
                 command.validate().and_then(|()| refuse_newer(command, cluster_version))
             }
             // A leader of an earlier release could not decode the query.
-            Op::Query(query @ Query::Stream(_)) => {
-                query.validate().and_then(|()| refuse_version("request", versions::FOURTH, cluster_version))
-            }
+            Op::Query(query @ Query::Stream(of_streams)) => query
+                .validate()
+                .and_then(|()| refuse_version("request", of_streams.cluster_version(), cluster_version)),
             Op::Fetch(fetch) => fetch.validate().map_err(Problem::from),
             Op::Query(query) => query.validate(),
             Op::Superseded { .. } | Op::Provisional(_) => Ok(()),

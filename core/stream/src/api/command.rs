@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use types::versions;
 
 use super::{Contract, Refusal, Stream};
 
@@ -166,16 +165,6 @@ pub enum Change {
         offsets: Vec<Commit>,
         joins: bool,
     },
-}
-
-impl Change {
-    /// The first cluster version whose releases can all apply the change.
-    pub fn cluster_version(&self) -> u32 {
-        match self {
-            Change::CommitAhead { .. } | Change::StageAhead { .. } => versions::SEVENTH,
-            _ => versions::FOURTH,
-        }
-    }
 }
 
 /// The result of a change.

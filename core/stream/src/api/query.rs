@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{CommittedOffset, Contract, GroupSummary, Partition};
+use super::{CommittedOffset, Contract, GroupSummary, Partition, Producer};
 
 /// The queries. Each is answered by the variant of [`Answer`] with its name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +57,19 @@ pub enum Query {
         group: String,
         partitions: Vec<Partition>,
     },
+    /// A page of transactional IDs, by name.
+    Transactions {
+        after: Option<String>,
+    },
+    Transaction {
+        id: String,
+    },
+    /// A page of the producers that have written to some partitions, by producer. A partition is given as its stream's
+    /// ID and its number, and the list must ascend. A page may be empty although more follow.
+    Producers {
+        partitions: Vec<(u64, u32)>,
+        after: Option<(i64, (u64, u32))>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,6 +109,16 @@ pub enum Answer {
     Segments {
         segments: Vec<SegmentInfo>,
         more: bool,
+    },
+    Transactions {
+        transactions: Vec<TransactionInfo>,
+        more: bool,
+    },
+    /// The transactional ID, if it is known, with the partitions of its open transaction.
+    Transaction(Option<(TransactionInfo, Vec<Partition>)>),
+    Producers {
+        producers: Vec<ProducerInfo>,
+        next: Option<(i64, (u64, u32))>,
     },
 }
 
@@ -167,4 +190,40 @@ pub struct SegmentInfo {
     pub compacted_for_ms: Option<u64>,
     /// Whether it was compacted, and has neither tombstones nor abort markers.
     pub purged: bool,
+}
+
+/// A transactional ID with its producer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TransactionInfo {
+    pub id: String,
+    pub producer: Producer,
+    pub timeout_ms: u64,
+    pub state: TransactionState,
+}
+
+/// The state of a producer's latest transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TransactionState {
+    /// The producer has begun no transaction.
+    Empty,
+    /// The age is that at the last log entry of the keyspace's streams.
+    Open {
+        age_ms: u64,
+    },
+    Committed,
+    Aborted,
+}
+
+/// The last batch of a producer in a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProducerInfo {
+    /// The stream's ID and the partition's number.
+    pub partition: (u64, u32),
+    pub producer: Producer,
+    /// Sequence number of the batch's last record.
+    pub last_sequence: i32,
+    /// Wall time at which the batch was appended, to within ten seconds; `None` once it is removed.
+    pub appended_ms: Option<u64>,
+    /// First offset of the producer's open transaction in the partition.
+    pub open_from: Option<u64>,
 }

@@ -10,6 +10,7 @@ mod append;
 mod catalog;
 mod claims;
 mod groups;
+mod inspection;
 mod locate;
 mod log;
 mod producers;

@@ -87,6 +87,9 @@ impl Rows<'_> {
                 Answer::EpochEnd(end.unwrap_or(log.end).max(log.start))
             }
             Query::Segments { at, after } => self.segments(&self.partition(at)?.1, *after)?,
+            Query::Transactions { after } => self.transactions(after.as_deref())?,
+            Query::Transaction { id } => Answer::Transaction(self.transaction(id)?),
+            Query::Producers { partitions, after } => self.producers(partitions, *after)?,
         })
     }
 

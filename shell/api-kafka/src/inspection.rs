@@ -1,0 +1,239 @@
+//! Requests by which operators inspect producers and transactions. All of them are strong reads.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::UNIX_EPOCH,
+};
+
+use kafka::{
+    Code, Failure, Role, Topics,
+    codec::Topic,
+    messages::{
+        ActiveProducer, DescribeProducersRequest, DescribeProducersResponse, DescribeTransactionsRequest,
+        DescribeTransactionsResponse, DescribedTransaction, ListTransactionsRequest,
+        ListTransactionsResponse, ListedTransaction, PartitionProducers,
+    },
+};
+use stream::{Answer, Change, Partition, ProducerInfo, Query, Refusal, TransactionInfo, TransactionState};
+use types::contract::Read;
+
+use super::{Call, Close, Leader, Response, keyspace::Keyspace, topics::each};
+
+/// Most producers in one response, each counted once for each partition. They take about 10 MiB.
+const PRODUCERS_MAX: usize = 262_144;
+/// The states that a transaction can have here.
+const STATES: [TransactionState; 4] = [
+    TransactionState::Empty,
+    TransactionState::Open { age_ms: 0 },
+    TransactionState::Committed,
+    TransactionState::Aborted,
+];
+/// Kafka's further states. One log entry ends a transaction, so it never has one of them.
+const PASSING_STATES: [&str; 4] = ["PrepareCommit", "PrepareAbort", "PrepareEpochFence", "Dead"];
+
+/// A stream's ID and the number of a partition.
+type Place = (u64, u32);
+
+/// Kafka's name of a state.
+fn name_of(state: TransactionState) -> &'static str {
+    match state {
+        TransactionState::Empty => "Empty",
+        TransactionState::Open { .. } => "Ongoing",
+        TransactionState::Committed => "CompleteCommit",
+        TransactionState::Aborted => "CompleteAbort",
+    }
+}
+
+/// Advances the streams' clock, by which transactions age. An idle keyspace advances it only every 10 s.
+async fn advance_clock(leader: &Leader) {
+    // A full disk refuses the entry. The answer is still useful then, with ages that are too low.
+    let _ = leader.change(Change::Expire).await;
+}
+
+pub(super) async fn list_transactions(call: &Call) -> Result<Response, Close> {
+    let request: ListTransactionsRequest = call.decode()?;
+    let listed = match call.leader().await {
+        Ok(leader) => list(&leader, &request).await,
+        // Clients join the lists of all brokers, and a follower coordinates no transaction.
+        Err(Failure::Refused(Refusal::OtherTerm)) => Ok(Vec::new()),
+        Err(failure) => Err(failure),
+    };
+    let error_code = match Role::Coordinator.report(&listed) {
+        // Clients do not look for a coordinator for this request.
+        (Code::NOT_COORDINATOR, _) => Code::COORDINATOR_NOT_AVAILABLE,
+        (code, _) => code,
+    };
+    let mut unknown_state_filters = request.state_filters;
+    unknown_state_filters
+        .retain(|name| !STATES.map(name_of).iter().chain(&PASSING_STATES).any(|known| known == name));
+    Ok(call.respond(&ListTransactionsResponse {
+        throttle_time_ms: 0,
+        error_code,
+        unknown_state_filters,
+        transaction_states: listed.unwrap_or_default(),
+    }))
+}
+
+async fn list(leader: &Leader, request: &ListTransactionsRequest) -> Result<Vec<ListedTransaction>, Failure> {
+    let states: BTreeSet<&str> = request.state_filters.iter().map(String::as_str).collect();
+    let producers: BTreeSet<i64> = request.producer_id_filters.iter().copied().collect();
+    let older_than_ms = u64::try_from(request.duration_filter).ok();
+    let is_wanted = |info: &TransactionInfo| {
+        (states.is_empty() || states.contains(name_of(info.state)))
+            && (producers.is_empty() || producers.contains(&info.producer.id))
+            && older_than_ms
+                .is_none_or(|ms| matches!(info.state, TransactionState::Open { age_ms } if age_ms >= ms))
+    };
+    if older_than_ms.is_some() {
+        advance_clock(leader).await;
+    }
+    let (mut listed, mut after) = (Vec::new(), None);
+    loop {
+        let Answer::Transactions { transactions, more } = leader.query(Query::Transactions { after }).await?
+        else {
+            return Err(Failure::unexpected());
+        };
+        after = transactions.last().filter(|_| more).map(|last| last.id.clone());
+        listed.extend(transactions.into_iter().filter(is_wanted).map(|info| ListedTransaction {
+            transactional_id: info.id,
+            producer_id: info.producer.id,
+            transaction_state: name_of(info.state).to_owned(),
+        }));
+        if after.is_none() {
+            return Ok(listed);
+        }
+    }
+}
+
+pub(super) async fn describe_transactions(call: &Call) -> Result<Response, Close> {
+    let DescribeTransactionsRequest { transactional_ids: mut ids } = call.decode()?;
+    // A repeated ID is answered once, so that a small request cannot multiply a list of partitions.
+    let mut seen = BTreeSet::new();
+    ids.retain(|id| seen.insert(id.clone()));
+    let leader = &call.leader().await;
+    if let Ok(leader) = leader {
+        advance_clock(leader).await;
+    }
+    let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    let described = each(ids, |transactional_id| async move {
+        let found = match leader {
+            Ok(leader) => transaction(leader, &transactional_id).await,
+            Err(failure) => Err(failure.clone()),
+        };
+        let error_code = match found {
+            Ok(Some((info, partitions))) => return describe(info, &partitions, now_ms),
+            Ok(None) => Code::TRANSACTIONAL_ID_NOT_FOUND,
+            Err(failure) => failure.code(Role::Coordinator),
+        };
+        DescribedTransaction { error_code, transactional_id, ..Default::default() }
+    });
+    Ok(call
+        .respond(&DescribeTransactionsResponse { throttle_time_ms: 0, transaction_states: described.await? }))
+}
+
+/// A transactional ID, if it is known, with the partitions of its open transaction.
+pub(super) async fn transaction(
+    leader: &Leader,
+    id: &str,
+) -> Result<Option<(TransactionInfo, Vec<Partition>)>, Failure> {
+    match leader.query(Query::Transaction { id: id.to_owned() }).await? {
+        Answer::Transaction(found) => Ok(found),
+        _ => Err(Failure::unexpected()),
+    }
+}
+
+fn describe(info: TransactionInfo, partitions: &[Partition], now_ms: u64) -> DescribedTransaction {
+    let topics = partitions.chunk_by(|one, next| one.stream == next.stream).map(|same| Topic {
+        name: same[0].stream.clone(),
+        partitions: same.iter().map(|at| at.partition.cast_signed()).collect(),
+    });
+    DescribedTransaction {
+        error_code: Code::NONE,
+        transactional_id: info.id,
+        transaction_state: name_of(info.state).to_owned(),
+        transaction_timeout_ms: info.timeout_ms as i32,
+        transaction_start_time_ms: match info.state {
+            TransactionState::Open { age_ms } => now_ms.saturating_sub(age_ms).cast_signed(),
+            _ => -1,
+        },
+        producer_id: info.producer.id,
+        producer_epoch: info.producer.epoch,
+        topics: topics.collect(),
+    }
+}
+
+/// Every node answers, as every replica does in Kafka.
+pub(super) async fn describe_producers(call: &Call) -> Result<Response, Close> {
+    let DescribeProducersRequest { mut topics } = call.decode()?;
+    // A repeated partition is answered once, so that a small request cannot multiply a list of producers.
+    let mut seen = BTreeMap::<String, BTreeSet<i32>>::new();
+    for topic in &mut topics {
+        let seen = seen.entry(topic.name.clone()).or_default();
+        topic.partitions.retain(|index| seen.insert(*index));
+    }
+    let keyspace = call.door().keyspace();
+    let mut found = match keyspace.topics(Read::Strong).await {
+        Ok(known) => producers(keyspace, places(&known, &topics)).await.map(|producers| (known, producers)),
+        Err(failure) => Err(failure),
+    };
+    let mut answer = |name: &str, partition_index: i32| {
+        let result = found.as_mut().map_err(|failure| failure.clone()).and_then(|(known, producers)| {
+            Ok(producers.remove(&place_of(known, name, partition_index)?).unwrap_or_default())
+        });
+        let (error_code, error_message) = Role::Reader.report(&result);
+        PartitionProducers {
+            partition_index,
+            error_code,
+            error_message,
+            active_producers: result.unwrap_or_default(),
+        }
+    };
+    let topics = topics.iter().map(|topic| topic.map(|index| answer(&topic.name, *index))).collect();
+    Ok(call.respond(&DescribeProducersResponse { throttle_time_ms: 0, topics }))
+}
+
+fn place_of(known: &Topics, name: &str, index: i32) -> Result<Place, Refusal> {
+    Ok((known.require(name)?.id, known.partition(name, index)?.partition))
+}
+
+/// The partitions that exist, in ascending order.
+fn places(known: &Topics, topics: &[Topic<i32>]) -> Vec<Place> {
+    let mut places = BTreeSet::new();
+    for topic in topics {
+        places.extend(topic.partitions.iter().filter_map(|index| place_of(known, &topic.name, *index).ok()));
+    }
+    Vec::from_iter(places)
+}
+
+async fn producers(
+    keyspace: &Keyspace,
+    partitions: Vec<Place>,
+) -> Result<BTreeMap<Place, Vec<ActiveProducer>>, Failure> {
+    let (mut all, mut count, mut after) = (BTreeMap::<Place, Vec<ActiveProducer>>::new(), 0, None);
+    loop {
+        let page = Query::Producers { partitions: partitions.clone(), after };
+        let Answer::Producers { producers, next } = keyspace.query(page, Read::Strong).await? else {
+            return Err(Failure::unexpected());
+        };
+        count += producers.len();
+        if count > PRODUCERS_MAX {
+            let message =
+                format!("the partitions have more than {PRODUCERS_MAX} producers; name fewer partitions");
+            return Err(Code::POLICY_VIOLATION.because(message));
+        }
+        for ProducerInfo { partition, producer, last_sequence, appended_ms, open_from } in producers {
+            all.entry(partition).or_default().push(ActiveProducer {
+                producer_id: producer.id,
+                producer_epoch: producer.epoch.into(),
+                last_sequence,
+                last_timestamp: appended_ms.map_or(-1, u64::cast_signed),
+                coordinator_epoch: -1,
+                current_txn_start_offset: open_from.map_or(-1, u64::cast_signed),
+            });
+        }
+        after = next;
+        if after.is_none() {
+            return Ok(all);
+        }
+    }
+}

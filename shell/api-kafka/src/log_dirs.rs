@@ -1,0 +1,75 @@
+//! Requests about the placement of partitions. Each node has every partition in its data directory.
+
+use std::collections::BTreeSet;
+
+use gateway::streams::off_runtime;
+use kafka::{
+    Code, Failure,
+    codec::Topic,
+    messages::{
+        DescribeLogDirsRequest, DescribeLogDirsResponse, ListPartitionReassignmentsRequest,
+        ListPartitionReassignmentsResponse, LogDir, StoredPartition,
+    },
+};
+use stream::{Answer, Query, Refusal};
+use types::contract::Read;
+
+use super::{Call, Close, Response, keyspace::Keyspace};
+
+/// Describes the local replica, so a node without a majority answers too.
+pub(super) async fn describe(call: &Call) -> Result<Response, Close> {
+    let request: DescribeLogDirsRequest = call.decode()?;
+    let path = call.door().gateway().data_dir();
+    let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let mut dir = LogDir { log_dir: path.display().to_string(), ..LogDir::default() };
+    if let Ok(disk) = off_runtime(move || rustix::fs::statvfs(&path)).await {
+        let bytes = |blocks: u64| i64::try_from(blocks.saturating_mul(disk.f_frsize)).unwrap_or(i64::MAX);
+        (dir.total_bytes, dir.usable_bytes) = (bytes(disk.f_blocks), bytes(disk.f_bavail));
+    }
+    match sizes(call.door().keyspace(), request.topics.as_deref()).await {
+        Ok(topics) => dir.topics = topics,
+        // Clients expect no other error for a directory.
+        Err(_) => dir.error_code = Code::KAFKA_STORAGE_ERROR,
+    }
+    Ok(call.respond(&DescribeLogDirsResponse { results: vec![dir], ..Default::default() }))
+}
+
+/// The sizes of the wanted partitions that exist; `None` stands for all.
+async fn sizes(
+    keyspace: &Keyspace,
+    wanted: Option<&[Topic<i32>]>,
+) -> Result<Vec<Topic<StoredPartition>>, Failure> {
+    let named = wanted.unwrap_or_default().iter();
+    let named: BTreeSet<(&str, i32)> =
+        named.flat_map(|topic| topic.partitions.iter().map(|index| (topic.name.as_str(), *index))).collect();
+    let (known, mut topics) = (keyspace.topics(Read::Eventual).await?, Vec::new());
+    for stream in known.iter() {
+        let is_wanted = |index: i32| wanted.is_none() || named.contains(&(stream.name.as_str(), index));
+        if !(0..stream.contract.partitions.cast_signed()).any(is_wanted) {
+            continue;
+        }
+        let bounds = match keyspace.query(Query::Stream { stream: stream.name.clone() }, Read::Eventual).await
+        {
+            Ok(Answer::Stream { partitions, .. }) => partitions,
+            Ok(_) => return Err(Failure::unexpected()),
+            Err(Failure::Refused(Refusal::NoStream(_))) => continue,
+            Err(failure) => return Err(failure),
+        };
+        let partitions =
+            (0..).zip(bounds).filter(|(index, _)| is_wanted(*index)).map(|(partition_index, bounds)| {
+                StoredPartition {
+                    partition_index,
+                    partition_size: bounds.bytes.cast_signed(),
+                    ..Default::default()
+                }
+            });
+        topics.push(Topic { name: stream.name.clone(), partitions: partitions.collect() });
+    }
+    Ok(topics)
+}
+
+/// Partitions never move, so no reassignment is ever in progress.
+pub(super) fn list_reassignments(call: &Call) -> Result<Response, Close> {
+    call.decode::<ListPartitionReassignmentsRequest>()?;
+    Ok(call.respond(&ListPartitionReassignmentsResponse::default()))
+}
