@@ -1,15 +1,26 @@
-//! Record batches as Kafka's producers send them.
+//! Record batches and message sets as Kafka's producers send them.
 #![no_main]
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use stream::batch::{HEADER_BYTES, Header, Record, UnpackedBatch, verify};
+use stream::batch::{HEADER_BYTES, Header, MessageFormat, Record, UnpackedBatch, from_message_set, verify};
 
 fn records(batch: &Bytes) -> Vec<Record> {
     UnpackedBatch::new(batch).unwrap().records().map(|record| record.unwrap().to_record()).collect()
 }
 
+/// Takes the data for the fields of one message, which gets the right length and checksum.
+fn message_set(data: &[u8]) {
+    let (length, checksum) = (data.len() as u32 + 4, crc32fast::hash(data));
+    let set = [&[0; 8][..], &length.to_be_bytes(), &checksum.to_be_bytes(), data].concat();
+    let Ok(batch) = from_message_set(&set.into(), 1).and_then(|batch| verify(&batch, false)) else { return };
+    let set = MessageFormat::WithTimestamps.message_set(std::slice::from_ref(&batch), 0, |_| true).unwrap();
+    assert_eq!(records(&from_message_set(&set.into(), 1).unwrap()), records(&batch));
+}
+
 fuzz_target!(|data: &[u8]| {
+    _ = from_message_set(&Bytes::copy_from_slice(data), 1);
+    message_set(data);
     _ = verify(&Bytes::copy_from_slice(data), true);
     if data.len() < HEADER_BYTES {
         return;

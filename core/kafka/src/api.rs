@@ -1,4 +1,5 @@
-//! The requests that are served, with their versions.
+//! The requests that are served, with their versions. These include all versions of Kafka 3.0 to 3.9, because a client
+//! that is pinned to a release of Kafka does not negotiate.
 
 use std::ops::RangeInclusive;
 
@@ -42,13 +43,13 @@ macro_rules! apis {
 }
 
 apis! {
-    Produce = 0, 3..=12, flexible 9;
-    Fetch = 1, 4..=16, flexible 12;
-    ListOffsets = 2, 1..=7, flexible 6;
+    Produce = 0, 0..=12, flexible 9;
+    Fetch = 1, 0..=17, flexible 12;
+    ListOffsets = 2, 0..=9, flexible 6;
     Metadata = 3, 0..=12, flexible 9;
-    OffsetCommit = 8, 1..=9, flexible 8;
-    OffsetFetch = 9, 1..=9, flexible 6;
-    FindCoordinator = 10, 0..=5, flexible 3;
+    OffsetCommit = 8, 0..=9, flexible 8;
+    OffsetFetch = 9, 0..=9, flexible 6;
+    FindCoordinator = 10, 0..=6, flexible 3;
     JoinGroup = 11, 0..=9, flexible 6;
     Heartbeat = 12, 0..=4, flexible 4;
     LeaveGroup = 13, 0..=5, flexible 4;
@@ -57,18 +58,18 @@ apis! {
     ListGroups = 16, 0..=5, flexible 3;
     SaslHandshake = 17, 0..=1, flexible NEVER;
     ApiVersions = 18, 0..=4, flexible 3;
-    CreateTopics = 19, 2..=7, flexible 5;
-    DeleteTopics = 20, 1..=6, flexible 4;
+    CreateTopics = 19, 0..=7, flexible 5;
+    DeleteTopics = 20, 0..=6, flexible 4;
     DeleteRecords = 21, 0..=2, flexible 2;
     InitProducerId = 22, 0..=5, flexible 2;
-    OffsetForLeaderEpoch = 23, 2..=4, flexible 4;
-    AddPartitionsToTxn = 24, 0..=3, flexible 3;
+    OffsetForLeaderEpoch = 23, 0..=4, flexible 4;
+    AddPartitionsToTxn = 24, 0..=5, flexible 3;
     AddOffsetsToTxn = 25, 0..=4, flexible 3;
     EndTxn = 26, 0..=5, flexible 3;
     TxnOffsetCommit = 28, 0..=5, flexible 3;
-    DescribeAcls = 29, 1..=3, flexible 2;
-    CreateAcls = 30, 1..=3, flexible 2;
-    DeleteAcls = 31, 1..=3, flexible 2;
+    DescribeAcls = 29, 0..=3, flexible 2;
+    CreateAcls = 30, 0..=3, flexible 2;
+    DeleteAcls = 31, 0..=3, flexible 2;
     DescribeConfigs = 32, 0..=4, flexible 4;
     AlterConfigs = 33, 0..=2, flexible 2;
     DescribeLogDirs = 35, 0..=4, flexible 2;
@@ -92,10 +93,5 @@ impl Api {
     /// The kind with this key, if it is served.
     pub fn from_key(key: i16) -> Option<Api> {
         Api::ALL.iter().copied().find(|api| *api as i16 == key)
-    }
-
-    /// The versions that clients are offered. librdkafka before 2.11.1 compresses only if Produce 0 is among them.
-    pub fn advertised(self) -> RangeInclusive<i16> {
-        if self == Api::Produce { 0..=*self.versions().end() } else { self.versions() }
     }
 }

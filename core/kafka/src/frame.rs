@@ -17,7 +17,7 @@ pub enum FrameError {
     #[error(transparent)]
     Malformed(#[from] DecodeError),
     /// The key or the version is not served.
-    #[error("client {client_id:?} sent API key {key} in version {version}, which is not served")]
+    #[error("client {client_id:?} sent {}", unserved(*.key, *.version))]
     Unsupported {
         /// The start of the client's name for itself.
         client_id: String,
@@ -26,6 +26,18 @@ pub enum FrameError {
         /// The request's version.
         version: i16,
     },
+}
+
+/// Names a request that is not served, and the next step.
+fn unserved(key: i16, version: i16) -> String {
+    let Some(api) = Api::from_key(key) else {
+        return format!("API key {key}, which is not served; docs/concepts/kafka.md lists the requests");
+    };
+    let (name, newest) = (api.name(), *api.versions().end());
+    format!(
+        "{name} in version {version}, and only the versions 0 to {newest} are served; let the client negotiate \
+         versions, or pin it to Kafka 3.9 or earlier"
+    )
 }
 
 /// A request whose header is decoded. It has no `Debug`, since the body may contain a password.
@@ -43,7 +55,7 @@ impl Request {
         let mut header = Reader::new(frame, 0, false);
         let (key, version) = (i16::read(&mut header)?, i16::read(&mut header)?);
         let (correlation_id, mut client_id) = (i32::read(&mut header)?, String::read(&mut header)?);
-        let is_offered = |api: &Api| api.advertised().contains(&version);
+        let is_offered = |api: &Api| api.versions().contains(&version);
         let Some(api) = Api::from_key(key).filter(|api| is_offered(api) || *api == Api::ApiVersions) else {
             client_id.truncate(client_id.floor_char_boundary(128));
             return Err(FrameError::Unsupported { client_id, key, version });
@@ -63,7 +75,7 @@ impl Request {
         self.body.version()
     }
 
-    /// Whether the version is served. Only ApiVersions and Produce can arrive in other versions.
+    /// Whether the version is served. Only ApiVersions can arrive in other versions.
     pub fn is_served(&self) -> bool {
         self.api.versions().contains(&self.version())
     }

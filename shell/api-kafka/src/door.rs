@@ -13,7 +13,7 @@ use gateway::{
     Gateway, LogLimit, NodeHandle,
     connections::{Client, Port, Protocol, Server, Socket, Stopped},
 };
-use kafka::{messages::Broker, settings::Settings};
+use kafka::{FrameError, messages::Broker, settings::Settings};
 use tokio::{sync::Semaphore, time::timeout};
 use types::versions;
 
@@ -55,6 +55,7 @@ pub fn serve(port: Port, gateway: Gateway, node: NodeHandle, options: KafkaOptio
             memory: Arc::new(Semaphore::new(REQUESTS_BYTES_MAX)),
             connections: AtomicU64::new(1),
             closes_logged: LogLimit::default(),
+            unserved_logged: LogLimit::default(),
             gateway,
             config,
             brokers,
@@ -78,6 +79,8 @@ struct KafkaApi {
     memory: Arc<Semaphore>,
     connections: AtomicU64,
     closes_logged: LogLimit,
+    /// The limit for requests that are not served. Their clients get no error, so other lines must not displace these.
+    unserved_logged: LogLimit,
 }
 
 /// The Kafka API, as one caller uses it. Clones share it.
@@ -166,9 +169,13 @@ impl Protocol for Door {
         };
         self.metrics().disconnected(close.reason());
         let client = client.address;
+        let limit = match close {
+            Close::Unanswerable(FrameError::Unsupported { .. }) => &self.api.unserved_logged,
+            _ => &self.api.closes_logged,
+        };
         if !close.needs_attention() {
             tracing::debug!(%client, "a Kafka connection ended: {close}");
-        } else if let Some(left_out) = self.api.closes_logged.admit(Instant::now()) {
+        } else if let Some(left_out) = limit.admit(Instant::now()) {
             tracing::warn!(%client, left_out, "closed a Kafka connection: {close}");
         }
     }

@@ -10,7 +10,7 @@ use kafka::{
 };
 use stream::{Fetch, FetchPart, FetchedBatches, Partition, Query, Refusal, Stream, limits::FETCH_BYTES_MAX};
 
-use super::{Call, Close, Response, metadata::Redirect};
+use super::{Call, Close, Response, message_sets, metadata::Redirect};
 
 /// Longest wait for records. The node keeps the fetch of a client that has disconnected until then.
 const WAIT_MS_MAX: u64 = 30_000;
@@ -27,7 +27,11 @@ pub(super) async fn fetch(call: &Call) -> Result<Response, Close> {
             ..FetchResponse::default()
         }));
     }
-    let (mut results, reserved) = match read(call, &request).await {
+    let read = match message_sets::format_of_fetch(call.version()) {
+        Some(format) => message_sets::read(call, request.clone(), format).await,
+        None => read(call, &request, 0).await,
+    };
+    let (mut results, reserved) = match read {
         Ok((results, reserved)) => (Ok(results.into_iter()), Some(reserved)),
         Err(failure) => (Err(failure.code(Role::Reader)), None),
     };
@@ -57,11 +61,11 @@ pub(super) async fn fetch(call: &Call) -> Result<Response, Close> {
     Ok(call.respond(&response).holding(reserved))
 }
 
-/// The result for each partition of the request.
-async fn read(
-    call: &Call,
-    request: &FetchRequest,
-) -> Result<(Vec<Result<FetchedBatches, Code>>, FetchReservation), Failure> {
+/// The result for each partition of a request, and the memory that the results hold.
+pub(super) type Fetched = (Vec<Result<FetchedBatches, Code>>, FetchReservation);
+
+/// Reads the batches. The reservation has `spare_bytes` more than they need.
+pub(super) async fn read(call: &Call, request: &FetchRequest, spare_bytes: u64) -> Result<Fetched, Failure> {
     let (keyspace, by_id) = (call.door().keyspace(), call.version() >= IDS_FROM);
     let leader = call.leader().await?;
     let has_all = |topics: &Topics| request.topics.iter().all(|topic| find(topics, topic, by_id).is_ok());
@@ -94,7 +98,7 @@ async fn read(
         located = keyspace.locate(fetch) => located?,
         () = leader.lost() => return Err(Refusal::OtherTerm.into()),
     };
-    let (results, reserved) = budget.load(located).await;
+    let (results, reserved) = budget.load_with_spare(located, spare_bytes).await;
     // This error resets a consumer's position, so a deposed leader with a short log must not send it.
     if results.iter().any(|result| matches!(result, Err(Refusal::OutOfRange { .. }))) {
         leader.query(Query::Version).await?;
@@ -115,7 +119,7 @@ fn find<'a>(topics: &'a Topics, topic: &FetchTopic<FetchPartition>, by_id: bool)
     }
 }
 
-fn amount(number: i32) -> u64 {
+pub(super) fn amount(number: i32) -> u64 {
     u64::try_from(number).unwrap_or(0)
 }
 

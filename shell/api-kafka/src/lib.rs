@@ -16,6 +16,7 @@ mod keyspace;
 mod leader;
 mod log_dirs;
 mod login;
+mod message_sets;
 mod metadata;
 mod metrics;
 mod offsets;

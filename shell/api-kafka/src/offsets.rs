@@ -22,6 +22,8 @@ use super::{Call, Close, Leader, Response, door::Door, fetch::READ_COMMITTED, le
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const HIGHEST_TIMESTAMP: i64 = -3;
+const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
 
 pub(super) async fn list(call: &Call) -> Result<Response, Close> {
     let request: ListOffsetsRequest = call.decode()?;
@@ -31,6 +33,9 @@ pub(super) async fn list(call: &Call) -> Result<Response, Close> {
         let (mut bounds, mut partitions) = (Vec::new(), Vec::new());
         for wanted in &topic.partitions {
             let found = match &log {
+                Ok(log) if call.version() == 0 => {
+                    log.old_style_offsets(&topic.name, wanted, &mut bounds).await
+                }
                 Ok(log) => log.offset(&topic.name, wanted, committed, &mut bounds).await,
                 Err(code) => Err(*code),
             };
@@ -94,7 +99,9 @@ impl Log<'_> {
     ) -> Result<ListedOffset, Code> {
         let at = self.partition(topic, wanted.partition_index, wanted.current_leader_epoch)?;
         match wanted.timestamp {
-            LATEST | EARLIEST => {}
+            LATEST | EARLIEST | EARLIEST_LOCAL => {}
+            // No record is in tiered storage.
+            LATEST_TIERED => return Ok(ListedOffset::default()),
             HIGHEST_TIMESTAMP => return self.search(&at, None, committed).await,
             time_ms @ 0.. => return self.search(&at, Some(time_ms), committed).await,
             _ => return Err(Code::UNSUPPORTED_VERSION),
@@ -106,13 +113,28 @@ impl Log<'_> {
         }
         let bounds = bounds.get(at.partition as usize).ok_or(Code::UNKNOWN_TOPIC_OR_PARTITION)?;
         let offset = match wanted.timestamp {
-            EARLIEST => bounds.start,
+            EARLIEST | EARLIEST_LOCAL => bounds.start,
             _ if committed => bounds.stable,
             _ => bounds.end,
         };
         // Clients order positions by epoch first, so the epoch must not be above that of a later record.
         let leader_epoch = if offset == bounds.end { epoch_of(self.leader.term()) } else { -1 };
         Ok(ListedOffset { offset: offset.cast_signed(), leader_epoch, ..ListedOffset::default() })
+    }
+
+    /// Version 0 asks for offsets from which a consumer misses no record since a time. The answer is the last of them.
+    async fn old_style_offsets(
+        &self,
+        topic: &str,
+        wanted: &WantedOffset,
+        bounds: &mut Vec<Bounds>,
+    ) -> Result<ListedOffset, Code> {
+        // The end is read first, so that it is not beyond a record that arrives after the search.
+        let end = self.offset(topic, &WantedOffset { timestamp: LATEST, ..*wanted }, false, bounds).await?;
+        let found = self.offset(topic, wanted, false, bounds).await?;
+        let offset = if found.offset < 0 { end.offset } else { found.offset };
+        let old_style_offsets = Vec::from_iter((wanted.max_num_offsets > 0).then_some(offset));
+        Ok(ListedOffset { old_style_offsets, ..ListedOffset::default() })
     }
 
     async fn search(

@@ -17,7 +17,9 @@ use stream::{
     limits::{BATCH_BYTES_MAX, COMMAND_BYTES_MAX, PARTITIONS_MAX},
 };
 
-use super::{Call, Close, Leader, Response, door::Door, keyspace::TIME_LIMIT, metadata::Redirect};
+use super::{
+    Call, Close, Leader, Response, door::Door, keyspace::TIME_LIMIT, message_sets, metadata::Redirect,
+};
 
 /// Maximum number of uncompressed bytes that are checked on the connection's task, in about 0.1 ms.
 const INLINE_BYTES_MAX: usize = 256 * 1024;
@@ -30,6 +32,15 @@ const JOINS_FROM: i16 = 12;
 
 type Requests = Vec<(Call, ProduceRequest)>;
 type Batch = (Partition, Bytes);
+
+/// A batch before its check.
+struct UncheckedBatch {
+    at: Partition,
+    bytes: Bytes,
+    needs_keys: bool,
+    /// Whether the request's version also allows a message set.
+    may_be_message_set: bool,
+}
 
 /// Queues the batches of consecutive requests of one version, and returns the future of their responses.
 pub(super) async fn submit(
@@ -84,17 +95,12 @@ async fn context(door: &Door, requests: &Requests) -> Result<(Leader, Arc<Topics
     Ok((Leader::of(door.keyspace()).await?, door.keyspace().recent_topics(has_all).await?))
 }
 
-/// Each batch of the requests, and whether its records need keys. The state machine checks the rest of the contract.
-fn admit(requests: &Requests, topics: Result<&Topics, &Failure>) -> Vec<Result<(Batch, bool), Failure>> {
+/// Each batch of the requests. The state machine checks the rest of the contract.
+fn admit(requests: &Requests, topics: Result<&Topics, &Failure>) -> Vec<Result<UncheckedBatch, Failure>> {
     let mut batches = Vec::new();
     for (call, request) in requests {
         for topic in &request.topics {
             batches.extend(topic.partitions.iter().map(|part| {
-                if !call.api().versions().contains(&call.version()) {
-                    return Err(
-                        Code::UNSUPPORTED_FOR_MESSAGE_FORMAT.because("use Produce version 3 or later")
-                    );
-                }
                 if !(-1..=1).contains(&request.acks) {
                     return Err(Code::INVALID_REQUIRED_ACKS.because("acks must be all, 0 or 1"));
                 }
@@ -106,8 +112,12 @@ fn admit(requests: &Requests, topics: Result<&Topics, &Failure>) -> Vec<Result<(
                     }
                     .into());
                 }
-                let at = Partition::new(&topic.name, part.index.cast_unsigned());
-                Ok(((at, part.records.clone()), contract.cleanup.contains(&Cleanup::Compact)))
+                Ok(UncheckedBatch {
+                    at: Partition::new(&topic.name, part.index.cast_unsigned()),
+                    bytes: part.records.clone(),
+                    needs_keys: contract.cleanup.contains(&Cleanup::Compact),
+                    may_be_message_set: call.version() < message_sets::PRODUCES_BATCHES_FROM,
+                })
             }));
         }
     }
@@ -115,17 +125,21 @@ fn admit(requests: &Requests, topics: Result<&Topics, &Failure>) -> Vec<Result<(
 }
 
 /// Checks checksums and records. A small compressed batch can take long, so the work has a deadline.
-async fn check(door: &Door, batches: Vec<Result<(Batch, bool), Failure>>) -> Vec<Result<Batch, Failure>> {
+async fn check(door: &Door, batches: Vec<Result<UncheckedBatch, Failure>>) -> Vec<Result<Batch, Failure>> {
     let is_plain = |bytes: &Bytes| Header::parse(bytes).and_then(|header| header.codec()) == Ok(Codec::None);
-    let plain_bytes: Option<usize> =
-        batches.iter().flatten().map(|((_, bytes), _)| is_plain(bytes).then_some(bytes.len())).sum();
+    let plain_bytes: Option<usize> = batches
+        .iter()
+        .flatten()
+        .map(|UncheckedBatch { bytes, .. }| is_plain(bytes).then_some(bytes.len()))
+        .sum();
     let deadline = Instant::now() + TIME_LIMIT;
-    let verify = move |((at, bytes), needs_keys): (Batch, bool)| {
+    let verify = move |UncheckedBatch { at, bytes, needs_keys, may_be_message_set }| {
         if Instant::now() > deadline {
             return Err(
                 Code::REQUEST_TIMED_OUT.because("the batch was not checked in time, and not appended; retry")
             );
         }
+        let bytes = if may_be_message_set { message_sets::to_batch(&bytes)? } else { bytes };
         Ok((at, batch::verify(&bytes, needs_keys)?))
     };
     let work = move || batches.into_iter().map(|batch| batch.and_then(verify)).collect();

@@ -1,19 +1,23 @@
 //! Producer IDs and transactions. Each request is one log entry, which the state machine decides.
 
+use std::collections::BTreeSet;
+
 use kafka::{
     Api, Code, Failure, Role,
     messages::{
         AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest,
-        AddPartitionsToTxnResponse, AddedPartition, EndTxnRequest, EndTxnResponse, InitProducerIdRequest,
-        InitProducerIdResponse,
+        AddPartitionsToTxnResponse, AddedPartition, AddedPartitions, EndTxnRequest, EndTxnResponse,
+        InitProducerIdRequest, InitProducerIdResponse, PartitionsToAdd,
     },
 };
-use stream::{Change, ChangeResult, Producer, Refusal, Transactional, limits::TRANSACTION_MS_MAX};
+use stream::{Change, ChangeResult, Partition, Producer, Refusal, Transactional, limits::TRANSACTION_MS_MAX};
 
-use super::{Call, Close, Response};
+use super::{Call, Close, Response, inspection, topics::each};
 
 /// The first version of EndTxn that raises the producer's epoch.
 const BUMPS_FROM: i16 = 5;
+/// The first version of AddPartitionsToTxn that has a list of transactions.
+const BATCHED_FROM: i16 = 4;
 
 pub(super) async fn init_producer(call: &Call) -> Result<Response, Close> {
     let (error_code, producer_id, producer_epoch) = outcome(call, init(call, call.decode()?).await);
@@ -42,8 +46,21 @@ async fn init(call: &Call, request: InitProducerIdRequest) -> Result<ChangeResul
 }
 
 pub(super) async fn add_partitions(call: &Call) -> Result<Response, Close> {
-    let AddPartitionsToTxnRequest { transactional_id, producer_id, producer_epoch, topics } =
+    let AddPartitionsToTxnRequest { transactions, transactional_id, producer_id, producer_epoch, topics } =
         call.decode()?;
+    let mut response = AddPartitionsToTxnResponse::default();
+    if call.version() < BATCHED_FROM {
+        let only =
+            PartitionsToAdd { transactional_id, producer_id, producer_epoch, verify_only: false, topics };
+        response.topics = add(call, only).await?.topics;
+    }
+    let results = each(transactions, |one| add(call, one)).await?;
+    response.results_by_transaction = results.into_iter().collect::<Result<_, _>>()?;
+    Ok(call.respond(&response))
+}
+
+async fn add(call: &Call, request: PartitionsToAdd) -> Result<AddedPartitions, Close> {
+    let PartitionsToAdd { transactional_id, producer_id, producer_epoch, verify_only, topics } = request;
     let respond = |code: &dyn Fn(&str, i32) -> Code| {
         let topics = topics.iter().map(|topic| {
             topic.map(|&index| AddedPartition {
@@ -51,7 +68,7 @@ pub(super) async fn add_partitions(call: &Call) -> Result<Response, Close> {
                 partition_error_code: code(&topic.name, index),
             })
         });
-        Ok(call.respond(&AddPartitionsToTxnResponse { throttle_time_ms: 0, topics: topics.collect() }))
+        Ok(AddedPartitions { transactional_id: transactional_id.clone(), topics: topics.collect() })
     };
     let known = match async { call.leader().await?.topics().await }.await {
         Ok(known) => known,
@@ -68,10 +85,28 @@ pub(super) async fn add_partitions(call: &Call) -> Result<Response, Close> {
                 .map_or(Code::UNKNOWN_TOPIC_OR_PARTITION, |_| Code::OPERATION_NOT_ATTEMPTED)
         });
     };
-    let (code, ..) =
-        apply(call, transactional_id, producer_id, producer_epoch, |by| Change::Join { by, partitions })
-            .await?;
+    if verify_only {
+        let added = added(call, &transactional_id, Producer { id: producer_id, epoch: producer_epoch }).await;
+        return respond(&|name, index| match &added {
+            Ok(added) if added.contains(&Partition::new(name, index.cast_unsigned())) => Code::NONE,
+            Ok(_) => Code::INVALID_TXN_STATE,
+            Err(failure) => failure.code(Role::Coordinator),
+        });
+    }
+    let join = |by| Change::Join { by, partitions };
+    let (code, ..) = apply(call, transactional_id.clone(), producer_id, producer_epoch, join).await?;
     respond(&|_, _| code)
+}
+
+/// The partitions of a producer's open transaction.
+async fn added(call: &Call, id: &str, producer: Producer) -> Result<BTreeSet<Partition>, Failure> {
+    match inspection::transaction(&call.leader().await?, id).await? {
+        Some((info, partitions)) if info.producer == producer => Ok(BTreeSet::from_iter(partitions)),
+        Some((info, _)) if info.producer.id == producer.id => {
+            Err(Code::PRODUCER_FENCED.because(Refusal::ProducerFenced.to_string()))
+        }
+        _ => Err(Refusal::UnknownProducer.into()),
+    }
 }
 
 /// Opens the transaction. The group needs no record, since its offsets are in the same state.

@@ -15,7 +15,7 @@ where
     Ours: Wire + Sample + Debug + PartialEq,
     Theirs: Encodable + Decodable + Message + Debug,
 {
-    // Kafka 4 has dropped two versions that Sarama sends. The end-to-end tests cover them.
+    // The oracle lacks the versions that Kafka 4 has dropped. The end-to-end tests cover them.
     for version in api.versions().filter(|version| *version >= Theirs::VERSIONS.min) {
         let (flexible, case) = (api.is_flexible(version), format!("{api:?} {version}"));
         let mut sampler = Sampler { version, drawn: 0, fields: Vec::new() };

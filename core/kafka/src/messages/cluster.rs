@@ -146,7 +146,7 @@ impl ApiVersionsResponse {
     /// client can retry.
     pub fn to(version: i16) -> ApiVersionsResponse {
         let offer = |api: &Api| {
-            let (min_version, max_version) = api.advertised().into_inner();
+            let (min_version, max_version) = api.versions().into_inner();
             ApiVersion { api_key: *api as i16, min_version, max_version }
         };
         let is_served = Api::ApiVersions.versions().contains(&version);

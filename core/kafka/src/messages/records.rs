@@ -52,8 +52,8 @@ messages! {
         replica_id: i32 [0..=14] = -1,
         max_wait_ms: i32,
         min_bytes: i32,
-        max_bytes: i32,
-        isolation_level: i8,
+        max_bytes: i32 [3..] = i32::MAX,
+        isolation_level: i8 [4..],
         session_id: i32 [7..],
         session_epoch: i32 [7..] = -1,
         topics: Vec<FetchTopic<FetchPartition>>,
@@ -77,7 +77,7 @@ messages! {
     }
 
     struct FetchResponse {
-        throttle_time_ms: i32,
+        throttle_time_ms: i32 [1..],
         error_code: Code [7..],
         session_id: i32 [7..],
         topics: Vec<FetchTopic<FetchedPartition>>,
@@ -88,9 +88,9 @@ messages! {
         partition_index: i32,
         error_code: Code,
         high_watermark: i64 = -1,
-        last_stable_offset: i64 = -1,
+        last_stable_offset: i64 [4..] = -1,
         log_start_offset: i64 [5..] = -1,
-        aborted_transactions: Vec<AbortedTransaction>,
+        aborted_transactions: Vec<AbortedTransaction> [4..],
         preferred_read_replica: i32 [11..] = -1,
         records: Records,
         current_leader: CurrentLeader [16.., tag 1],
@@ -111,6 +111,7 @@ messages! {
         partition_index: i32,
         current_leader_epoch: i32 [4..] = -1,
         timestamp: i64,
+        max_num_offsets: i32 [0] = 1,
     }
 
     struct ListOffsetsResponse {
@@ -121,8 +122,9 @@ messages! {
     struct ListedOffset {
         partition_index: i32,
         error_code: Code,
-        timestamp: i64 = -1,
-        offset: i64 = -1,
+        old_style_offsets: Vec<i64> [0],
+        timestamp: i64 [1..] = -1,
+        offset: i64 [1..] = -1,
         leader_epoch: i32 [4..] = -1,
     }
 
@@ -133,19 +135,19 @@ messages! {
 
     struct WantedEpoch {
         partition: i32,
-        current_leader_epoch: i32,
+        current_leader_epoch: i32 [2..] = -1,
         leader_epoch: i32,
     }
 
     struct OffsetForLeaderEpochResponse {
-        throttle_time_ms: i32,
+        throttle_time_ms: i32 [2..],
         topics: Vec<Topic<EpochEnd>>,
     }
 
     struct EpochEnd {
         error_code: Code,
         partition: i32,
-        leader_epoch: i32 = -1,
+        leader_epoch: i32 [1..] = -1,
         end_offset: i64 = -1,
     }
 }

@@ -86,7 +86,7 @@ messages! {
     struct Acl {
         resource_type: i8,
         resource_name: String,
-        pattern_type: i8,
+        pattern_type: i8 [1..],
         principal: String,
         host: String,
         operation: i8,

@@ -97,7 +97,7 @@ fn java_4_1_selects_the_expected_versions() {
     };
     assert_eq!(
         ApiVersionsResponse::to(4).api_keys.iter().map(select).collect::<Vec<_>>().join(" "),
-        "0:12 1:16 2:7 3:12 8:9 9:9 10:5 11:9 12:4 13:5 14:5 15:5 16:5 17:1 18:4 19:7 20:6 21:2 22:5 23:4 24:3 \
+        "0:12 1:17 2:9 3:12 8:9 9:9 10:6 11:9 12:4 13:5 14:5 15:5 16:5 17:1 18:4 19:7 20:6 21:2 22:5 23:4 24:5 \
          25:4 26:5 28:5 29:3 30:3 31:3 32:4 33:2 35:4 36:2 37:3 42:2 44:1 46:0 47:0 50:0 51:0 60:1 61:0 \
          65:0 66:1 68:1 69:1"
     );
@@ -109,8 +109,26 @@ fn only_api_versions_is_answered_in_an_unknown_version() {
     let response =
         theirs::ApiVersionsResponse::decode(&mut Bytes::from(response.concat()).slice(8..), 0).unwrap();
     assert_eq!((response.error_code, response.api_keys.len()), (35, Api::ALL.len()));
-    for (key, version) in [(theirs::ApiKey::Fetch, 17), (theirs::ApiKey::Vote, 0)] {
-        assert!(matches!(request(key, version), Err(FrameError::Unsupported { .. })));
+    for (key, version, cause) in [
+        (theirs::ApiKey::Fetch, 18, "client \"app\" sent Fetch in version 18, and only the versions 0 to 17"),
+        (theirs::ApiKey::Vote, 0, "client \"app\" sent API key 52, which is not served"),
+    ] {
+        let Err(error @ FrameError::Unsupported { .. }) = request(key, version) else { panic!("{key:?}") };
+        assert!(error.to_string().starts_with(cause), "{error}");
+    }
+}
+
+#[test]
+fn all_versions_of_kafka_3_are_served() {
+    // API keys with their newest versions in Kafka 3.9, which still has all earlier versions.
+    let newest = "0:11 1:17 2:9 3:12 8:9 9:9 10:6 11:9 12:4 13:5 14:5 15:5 16:5 17:1 18:4 19:7 20:6 21:2 22:5 23:4 \
+                  24:5 25:4 26:4 28:4 29:3 30:3 31:3 32:4 33:2 35:4 36:2 37:3 42:2 44:1 46:0 47:0 50:0 51:0 60:1 \
+                  61:0 65:0 66:1 68:0 69:0";
+    assert_eq!(newest.split(' ').count(), Api::ALL.len());
+    for (pair, api) in newest.split(' ').zip(Api::ALL) {
+        let (key, version) = pair.split_once(':').unwrap();
+        assert_eq!((key.parse(), *api.versions().start()), (Ok(*api as i16), 0));
+        assert!(api.versions().contains(&version.parse().unwrap()), "{api:?}");
     }
 }
 

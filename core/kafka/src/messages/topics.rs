@@ -10,7 +10,7 @@ messages! {
     struct CreateTopicsRequest {
         topics: Vec<NewTopic>,
         timeout_ms: i32,
-        validate_only: bool,
+        validate_only: bool [1..],
     }
 
     struct NewTopic {
@@ -27,7 +27,7 @@ messages! {
     }
 
     struct CreateTopicsResponse {
-        throttle_time_ms: i32,
+        throttle_time_ms: i32 [2..],
         topics: Vec<CreatedTopic>,
     }
 
@@ -35,7 +35,7 @@ messages! {
         name: String,
         topic_id: Uuid [7..],
         error_code: Code,
-        error_message: Option<String>,
+        error_message: Option<String> [1..],
         num_partitions: i32 [5..] = -1,
         replication_factor: i16 [5..] = -1,
         configs: Vec<CreatedConfig> [5..],
@@ -61,7 +61,7 @@ messages! {
     }
 
     struct DeleteTopicsResponse {
-        throttle_time_ms: i32,
+        throttle_time_ms: i32 [1..],
         topics: Vec<DeletedTopic>,
     }
 

@@ -21,14 +21,30 @@ messages! {
     }
 
     struct AddPartitionsToTxnRequest {
+        transactions: Vec<PartitionsToAdd> [4..],
+        transactional_id: String [0..=3],
+        producer_id: i64 [0..=3],
+        producer_epoch: i16 [0..=3],
+        topics: Vec<Topic<i32>> [0..=3],
+    }
+
+    struct PartitionsToAdd {
         transactional_id: String,
         producer_id: i64,
         producer_epoch: i16,
+        verify_only: bool,
         topics: Vec<Topic<i32>>,
     }
 
     struct AddPartitionsToTxnResponse {
         throttle_time_ms: i32,
+        error_code: Code [4..],
+        results_by_transaction: Vec<AddedPartitions> [4..],
+        topics: Vec<Topic<AddedPartition>> [0..=3],
+    }
+
+    struct AddedPartitions {
+        transactional_id: String,
         topics: Vec<Topic<AddedPartition>>,
     }
 

@@ -9,12 +9,12 @@ pub const HEADER_BYTES: usize = 61;
 
 // Positions of fields. The length counts from the epoch, and the checksum from the attributes.
 const EPOCH_AT: usize = 12;
-const MAGIC_AT: usize = 16;
+pub(super) const MAGIC_AT: usize = 16;
 const CHECKSUM_AT: usize = 17;
 const ATTRIBUTES_AT: usize = 21;
 const MAX_TIMESTAMP_AT: usize = 35;
 
-const MAGIC: u8 = 2;
+pub(super) const MAGIC: u8 = 2;
 
 // Bits of the attributes.
 pub(super) const CODEC: u16 = 0x07;

@@ -6,6 +6,7 @@
 mod codec;
 mod encode;
 mod header;
+mod message_sets;
 mod partitioner;
 mod records;
 #[cfg(test)]
@@ -15,6 +16,7 @@ mod verify;
 pub use codec::Codec;
 pub use encode::{emptied, encode, encode_from, marker};
 pub use header::{HEADER_BYTES, Header, set_append_time, set_position};
+pub use message_sets::{MessageFormat, from_message_set};
 pub use partitioner::partition_of;
 pub use records::{Record, RecordRef, UnpackedBatch};
 pub use verify::verify;

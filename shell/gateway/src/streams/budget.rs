@@ -45,7 +45,17 @@ impl FetchBudget {
 
     /// Waits until the batches fit into the budget, and reads them. The caller must hold no other reservation.
     pub async fn load(&self, located: LocatedBlocks) -> (FetchResults, FetchReservation) {
-        let reserved = acquire(&self.bytes, located.bytes().min(BYTES_MAX.into()) as u32).await;
+        self.load_with_spare(located, 0).await
+    }
+
+    /// Like [`FetchBudget::load`], and also reserves bytes for data that the caller derives from the batches.
+    pub async fn load_with_spare(
+        &self,
+        located: LocatedBlocks,
+        spare_bytes: u64,
+    ) -> (FetchResults, FetchReservation) {
+        let reserved =
+            acquire(&self.bytes, (located.bytes() + spare_bytes).min(BYTES_MAX.into()) as u32).await;
         let reads_disk = located.reads_disk();
         let load = move || (located.load(), reserved);
         if reads_disk { limited(&self.reads, load).await } else { load() }

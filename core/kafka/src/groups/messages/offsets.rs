@@ -8,8 +8,8 @@ use crate::{
 messages! {
     struct OffsetCommitRequest {
         group_id: String,
-        generation_id_or_member_epoch: i32 = -1,
-        member_id: String,
+        generation_id_or_member_epoch: i32 [1..] = -1,
+        member_id: String [1..],
         group_instance_id: Option<String> [7..],
         retention_time_ms: i64 [2..=4] = -1,
         topics: Vec<Topic<NewOffset>>,
