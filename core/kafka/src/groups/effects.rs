@@ -52,6 +52,8 @@ pub enum Event {
     Left { member: String, client: Client, why: Departure },
     /// A generation, or an epoch, got its assignment.
     Assigned { generation: i32, members: usize },
+    /// A group with members changed to this `group.protocol`.
+    Converted { protocol: &'static str },
 }
 
 /// The reason for a member's removal.

@@ -6,6 +6,7 @@ use std::{collections::BTreeSet, mem, sync::Arc};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stream::GroupSummary;
+use types::versions;
 
 use super::{
     Event, Reply, Ticket,
@@ -38,6 +39,11 @@ impl Request {
             Request::Leave(request) => &request.group_id,
             Request::Consumer(request) => &request.group_id,
         }
+    }
+
+    /// Whether the request can assign partitions, or return an assignment.
+    pub fn needs_topics(&self) -> bool {
+        !matches!(self, Request::Heartbeat(_) | Request::Leave(_))
     }
 
     /// A response without content, for [`Reply::failed`].
@@ -135,6 +141,7 @@ impl Arrival {
 pub struct Group {
     membership: Membership,
     topics: Arc<Topics>,
+    cluster_version: u32,
     salt: u64,
     initial_delay_ms: u64,
     tickets: u64,
@@ -156,6 +163,7 @@ impl Group {
         Ok(Group {
             membership: Membership::load(stored, now_ms)?,
             topics: Arc::default(),
+            cluster_version: versions::FIRST,
             salt,
             initial_delay_ms,
             tickets: 0,
@@ -167,8 +175,10 @@ impl Group {
         })
     }
 
-    /// Adopts the topics unless the group knows newer ones. It must precede each [`Request::Consumer`].
-    pub fn observe(&mut self, topics: Arc<Topics>) {
+    /// Adopts the topics and the cluster's version, unless the group knows newer ones. It must precede each request
+    /// that [needs topics](Request::needs_topics).
+    pub fn observe(&mut self, topics: Arc<Topics>, cluster_version: u32) {
+        self.cluster_version = self.cluster_version.max(cluster_version);
         if topics.version() >= self.topics.version() {
             self.topics = topics;
         }
@@ -204,9 +214,10 @@ impl Group {
     }
 
     fn dispatch(&mut self, arrival: &Arrival, request: Request) -> Result<(), Failure> {
-        const MIXED: &str =
-            "the group's members use the other group.protocol; stop them all before changing it";
-        let out = &mut self.unstored;
+        const MIXED: &str = "the heartbeat was not applied: the group's members use the classic protocol; stop them \
+                             all, or finalize the upgrade to cluster version 7: quorate upgrade finalize";
+        let (out, topics) = (&mut self.unstored, &*self.topics);
+        let may_mix = self.cluster_version >= versions::SEVENTH;
         let result = match (&mut self.membership, request) {
             (Membership::Classic(group), Request::Join(request)) => group.join(arrival, request, out),
             (Membership::Classic(group), Request::Sync(request)) => group.sync(arrival, request, out),
@@ -214,18 +225,37 @@ impl Group {
                 group.heartbeat(arrival, &request, out)
             }
             (Membership::Consumer(group), Request::Consumer(request)) => {
-                return group.heartbeat(arrival, request, &self.topics, out);
+                return group.heartbeat(arrival, request, topics, out);
+            }
+            (Membership::Consumer(_), Request::Join(_)) if !may_mix => Err(Code::INCONSISTENT_GROUP_PROTOCOL),
+            (Membership::Consumer(group), Request::Join(request)) => {
+                group.join(arrival, request, topics, out)
+            }
+            (Membership::Consumer(group), Request::Sync(request)) => {
+                group.sync(arrival, request, topics, out)
+            }
+            (Membership::Consumer(group), Request::Heartbeat(request)) => {
+                group.classic_heartbeat(arrival, &request, out)
+            }
+            (Membership::Classic(group), Request::Consumer(request)) => {
+                if request.member_epoch != 0 {
+                    return Err(unknown_member());
+                }
+                if !may_mix {
+                    return Err(Code::GROUP_ID_NOT_FOUND.because(MIXED));
+                }
+                // The group stays classic if the heartbeat is refused.
+                let mut converted = Consumer::from_classic(group, topics, arrival.now_ms)?;
+                converted.heartbeat(arrival, request, topics, out)?;
+                self.membership = Membership::Consumer(converted);
+                out.record(Event::Converted { protocol: "consumer" });
+                Ok(())
             }
             (membership, Request::Leave(request)) => {
                 let response = leave(membership, arrival, request, out);
                 out.reply(arrival.ticket, Reply::Leave(response));
                 Ok(())
             }
-            (_, Request::Join(_)) => Err(Code::INCONSISTENT_GROUP_PROTOCOL),
-            (_, Request::Consumer(request)) if request.member_epoch == 0 => {
-                return Err(Code::GROUP_ID_NOT_FOUND.because(MIXED));
-            }
-            _ => return Err(unknown_member()),
         };
         // Responses of the classic protocol have no message.
         result.map_err(|code| code.because(""))
@@ -235,7 +265,13 @@ impl Group {
     pub fn advance(&mut self, now_ms: u64) {
         match &mut self.membership {
             Membership::Classic(group) => group.advance(now_ms, &mut self.unstored),
-            Membership::Consumer(group) => group.advance(now_ms, &mut self.unstored),
+            Membership::Consumer(group) => {
+                group.advance(now_ms, &mut self.unstored);
+                if let Some(classic) = group.to_classic(now_ms) {
+                    self.membership = Membership::Classic(classic);
+                    self.unstored.record(Event::Converted { protocol: "classic" });
+                }
+            }
         }
         if !self.unstored.changed {
             let next = self.storing.as_mut().map_or(&mut self.released, |(_, effects)| effects);
@@ -299,10 +335,7 @@ impl Group {
         }
         match &mut self.membership {
             Membership::Classic(group) => group.check_commit(now_ms, by),
-            Membership::Consumer(group) => match group.check_epoch(by.member, by.generation) {
-                Err(Code::STALE_MEMBER_EPOCH) if by.transactional => Err(Code::ILLEGAL_GENERATION),
-                result => result,
-            },
+            Membership::Consumer(group) => group.check_commit(now_ms, by),
         }
     }
 

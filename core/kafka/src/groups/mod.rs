@@ -1,4 +1,5 @@
-//! The coordinator of a consumer group, for the classic protocol and for the consumer protocol of KIP-848.
+//! The coordinator of a consumer group, for the classic protocol and for the consumer protocol of KIP-848. A group
+//! follows the consumer protocol as long as one of its members does.
 //!
 //! A member gets no response before the state behind that response is stored. The next leader therefore continues
 //! from a state that agrees with everything that members know: it needs no rebalance, and repeats no generation.
@@ -7,6 +8,7 @@ mod classic;
 mod consumer;
 mod effects;
 mod group;
+mod joiners;
 pub mod limits;
 pub mod messages;
 pub mod offsets;

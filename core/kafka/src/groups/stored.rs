@@ -1,14 +1,22 @@
 //! The stored form of a group: [`Membership`] in postcard's encoding, whose first byte numbers the variant.
 //!
-//! The encoding goes by position, so the stored fields never change. A new format is a new variant at the end. Timers
-//! are not stored: they start again at each load.
+//! A KIP-848 group with classic members has the first byte [`MIXED`] instead, and their further state follows.
+//!
+//! The encoding goes by position, so the stored fields never change. A new format has a new first byte. Timers are not
+//! stored: they start again at each load.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use stream::GroupSummary;
 
-use super::{classic::Classic, consumer::Consumer};
+use super::{
+    classic::Classic,
+    consumer::{ClassicState, Consumer},
+};
 use crate::{Code, Failure};
+
+/// First byte of a group with members of both protocols. It needs cluster version 7.
+const MIXED: u8 = 2;
 
 /// The members of a group, by their protocol.
 #[derive(Debug, Serialize, Deserialize)]
@@ -23,7 +31,7 @@ impl Membership {
         if bytes.is_empty() {
             return Ok(Membership::Classic(Classic::after(0)));
         }
-        let Ok((mut membership, [])) = postcard::take_from_bytes(bytes) else {
+        let Some(mut membership) = Membership::decode(bytes) else {
             let message = "this release cannot read the group's stored state; upgrade this node";
             return Err(Code::UNKNOWN_SERVER_ERROR.because(message));
         };
@@ -34,8 +42,20 @@ impl Membership {
         Ok(membership)
     }
 
+    fn decode(bytes: &[u8]) -> Option<Membership> {
+        let [MIXED, rest @ ..] = bytes else { return stream::decode(bytes).ok() };
+        let (group, classic): (Consumer, Vec<(String, ClassicState)>) = stream::decode(rest).ok()?;
+        group.with_classic_states(classic).map(Membership::Consumer)
+    }
+
     pub(super) fn encode(&self) -> Bytes {
-        postcard::to_stdvec(self).expect("all collections know their length").into()
+        let encoded = match self {
+            Membership::Consumer(group) if !group.classic_states().is_empty() => {
+                postcard::to_stdvec(&(MIXED, group, group.classic_states()))
+            }
+            _ => postcard::to_stdvec(self),
+        };
+        encoded.expect("all collections know their length").into()
     }
 
     pub(super) fn summary(&self) -> GroupSummary {

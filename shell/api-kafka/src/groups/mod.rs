@@ -90,9 +90,9 @@ impl Coordinator {
     async fn ask(&self, call: &Call, request: Request) -> Result<Reply, Failure> {
         let term = self.term(call).await?;
         let slot = term.slot(request.group())?;
-        if matches!(request, Request::Consumer(_)) {
+        if request.needs_topics() {
             let topics = term.leader().topics().await?;
-            slot.with(|group| group.observe(topics)).await?;
+            slot.with(|group| group.observe(topics, term.cluster_version())).await?;
         }
         // Kafka's tools expect an address as Java prints it.
         let client = Client::new(call.client_id(), format!("/{}", call.host()));

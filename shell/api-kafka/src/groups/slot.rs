@@ -143,6 +143,9 @@ impl LoadedGroup {
                 Event::Assigned { generation, members } => {
                     tracing::info!(group, generation, members, "a Kafka group has a new assignment");
                 }
+                Event::Converted { protocol } => {
+                    tracing::info!(group, protocol, "a Kafka group changed its protocol");
+                }
             }
         }
         for (ticket, reply) in self.group.replies() {

@@ -2,8 +2,6 @@
 
 use std::mem;
 
-use stream::limits::NAME_BYTES_MAX;
-
 use super::{
     CONSUMERS, Classic, Phase,
     member::{BlockedRequest, Member, Profile},
@@ -14,14 +12,12 @@ use crate::{
         Departure, Reply,
         effects::Effects,
         group::Arrival,
-        limits::{CLASSIC_BYTES_MAX, CLASSIC_SESSION_MS, MEMBERS_MAX, PROTOCOLS_MAX},
+        joiners::needs_id_first,
+        limits::{CLASSIC_BYTES_MAX, MEMBERS_MAX},
         messages::{JoinGroupRequest, JoinGroupResponse, JoinedMember},
-        roster,
     },
 };
 
-/// From this version a new member first gets its ID, so that a lost response leaves no member behind (KIP-394).
-const ID_FIRST_VERSION: i16 = 4;
 /// From this version a restarted leader can be instructed to compute no assignment (KIP-814).
 const SKIP_ASSIGNMENT_VERSION: i16 = 9;
 
@@ -32,30 +28,13 @@ impl Classic {
         request: JoinGroupRequest,
         out: &mut Effects,
     ) -> Result<(), Code> {
-        validate(&request)?;
-        let instance = request.group_instance_id.as_deref();
-        let (id, former) = if request.member_id.is_empty() {
-            (arrival.new_member_id(instance), roster::holder(&self.members, instance).cloned())
-        } else if instance.is_none() && self.expected.remove(&request.member_id).is_some() {
-            (request.member_id.clone(), None)
-        } else {
-            roster::check(&self.members, &request.member_id, instance)?;
-            (request.member_id.clone(), Some(request.member_id.clone()))
-        };
+        let (id, former) = self.expected.identify(&self.members, arrival, &request)?;
         let profile = Profile::new(&request, arrival.client.clone());
         self.admit(&id, former.as_ref(), &request.protocol_type, &profile)?;
         match former {
             Some(former) if former == id => self.rejoin(arrival, &id, profile, out),
             Some(former) => self.replace(arrival, &former, &id, profile, out),
-            None if request.member_id.is_empty()
-                && instance.is_none()
-                && arrival.version >= ID_FIRST_VERSION =>
-            {
-                out.reply(arrival.ticket, Reply::join_error(Code::MEMBER_ID_REQUIRED, &id));
-                // Rebalances wait for the member, which needs only one round trip.
-                self.expected
-                    .insert(id, arrival.now_ms + u64::from(CLASSIC_SESSION_MS.start().unsigned_abs()));
-            }
+            None if needs_id_first(arrival, &request) => self.expected.announce(arrival, id, out),
             None => {
                 if self.members.is_empty() || self.gathering_end_ms.is_some() {
                     self.gathering_end_ms = Some(arrival.now_ms.saturating_add(arrival.initial_delay_ms));
@@ -77,13 +56,14 @@ impl Classic {
         profile: &Profile,
     ) -> Result<(), Code> {
         let others = || self.members.iter().filter(|(other, _)| Some(*other) != former);
-        let shared = |name| others().all(|(_, other)| other.profile.names().any(|own| own == name));
-        if !profile.names().any(shared) || (!self.members.is_empty() && protocol_type != self.protocol_type) {
+        if !profile.agrees_with(others().map(|(_, other)| &other.profile))
+            || (!self.members.is_empty() && protocol_type != self.protocol_type)
+        {
             return Err(Code::INCONSISTENT_GROUP_PROTOCOL);
         }
         let profiles: usize = others().map(|(other, member)| member.profile.bytes(other)).sum();
         let assignments: usize = self.members.values().map(|member| member.assignment.len()).sum();
-        let full = others().count() + self.expected.len() >= MEMBERS_MAX;
+        let full = others().count() + self.expected.count() >= MEMBERS_MAX;
         if full || profile.bytes(id) + profiles + assignments > CLASSIC_BYTES_MAX {
             return Err(Code::GROUP_MAX_SIZE_REACHED);
         }
@@ -143,7 +123,7 @@ impl Classic {
             *self = Classic { protocol_type, expected, ..Classic::after(next) };
             return;
         }
-        let expects_more = self.gathering_end_ms.is_some() || !self.expected.is_empty();
+        let expects_more = self.gathering_end_ms.is_some() || self.expected.count() > 0;
         if self.rebalance_end_ms.is_some() && (expects_more || !self.members.values().all(Member::has_joined))
         {
             return;
@@ -165,7 +145,7 @@ impl Classic {
     }
 
     /// Each member votes for its favourite among the protocols that all support.
-    fn elect_protocol(&self) -> &str {
+    pub(super) fn elect_protocol(&self) -> &str {
         let profiles = || self.members.values().map(|member| &member.profile);
         let mut shared: Vec<&str> = profiles().take(1).flat_map(Profile::names).collect();
         shared.retain(|name| profiles().all(|profile| profile.names().any(|own| own == *name)));
@@ -191,19 +171,4 @@ impl Classic {
             ..Default::default()
         }
     }
-}
-
-fn validate(request: &JoinGroupRequest) -> Result<(), Code> {
-    if !CLASSIC_SESSION_MS.contains(&request.session_timeout_ms) {
-        return Err(Code::INVALID_SESSION_TIMEOUT);
-    }
-    if request.protocol_type.is_empty() {
-        return Err(Code::INCONSISTENT_GROUP_PROTOCOL);
-    }
-    let protocols = request.protocols.iter().map(|protocol| &protocol.name);
-    let mut names = protocols.chain([&request.protocol_type]).chain(&request.group_instance_id);
-    if request.protocols.len() > PROTOCOLS_MAX || names.any(|name| name.len() > NAME_BYTES_MAX) {
-        return Err(Code::INVALID_REQUEST);
-    }
-    Ok(())
 }

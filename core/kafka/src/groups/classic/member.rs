@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Code,
-    codec::{Reader, Wire},
+    codec::{Reader, Topic, Wire},
     groups::{
         Client, Reply, Ticket,
         effects::Effects,
         limits::MEMBER_OVERHEAD_BYTES,
-        messages::{ConsumerMetadata, JoinGroupRequest},
+        messages::{ConsumerMetadata, ConsumerOwnership, JoinGroupRequest},
         roster::GroupMember,
     },
 };
@@ -21,18 +21,18 @@ use crate::{
 const PROTOCOL_OVERHEAD_BYTES: usize = 6;
 
 /// The part of a member that its last JoinGroup has set.
-#[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Profile {
-    pub(super) instance: Option<String>,
-    pub(super) client: Client,
-    pub(super) session_ms: u64,
-    pub(super) rebalance_ms: u64,
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::groups) struct Profile {
+    pub(in crate::groups) instance: Option<String>,
+    pub(in crate::groups) client: Client,
+    pub(in crate::groups) session_ms: u64,
+    pub(in crate::groups) rebalance_ms: u64,
     /// Names and metadata, in the order of the member's preference.
-    pub(super) protocols: Vec<(String, Bytes)>,
+    pub(in crate::groups) protocols: Vec<(String, Bytes)>,
 }
 
 impl Profile {
-    pub(super) fn new(request: &JoinGroupRequest, client: Client) -> Profile {
+    pub(in crate::groups) fn new(request: &JoinGroupRequest, client: Client) -> Profile {
         let session_ms = u64::from(request.session_timeout_ms.unsigned_abs());
         let protocols = request.protocols.iter();
         Profile {
@@ -46,24 +46,43 @@ impl Profile {
         }
     }
 
-    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+    pub(in crate::groups) fn names(&self) -> impl Iterator<Item = &str> {
         self.protocols.iter().map(|(name, _)| name.as_str())
     }
 
-    pub(super) fn metadata(&self, protocol: &str) -> Bytes {
+    pub(in crate::groups) fn metadata(&self, protocol: &str) -> Bytes {
         let found = self.protocols.iter().find(|(name, _)| name == protocol);
         found.map(|(_, metadata)| metadata.clone()).unwrap_or_default()
     }
 
     /// The subscribed topics, if the metadata is a consumer's.
-    pub(super) fn topics(&self) -> Option<BTreeSet<String>> {
+    pub(in crate::groups) fn topics(&self) -> Option<BTreeSet<String>> {
         let (_, metadata) = self.protocols.first()?;
         let metadata = ConsumerMetadata::read(&mut Reader::new(metadata.clone(), 0, false)).ok()?;
         Some(metadata.topics.into_iter().collect())
     }
 
+    /// The partitions that a consumer still owned when it joined. An eager consumer gives up all of them before.
+    pub(in crate::groups) fn owned(&self) -> Vec<Topic<i32>> {
+        let read = |metadata: &Bytes| {
+            let mut reader = Reader::new(metadata.clone(), 0, false);
+            ConsumerMetadata::read(&mut reader).ok().filter(|start| start.version >= 1)?;
+            // Some eager clients name version 1 without having its field.
+            ConsumerOwnership::read(&mut reader).ok()
+        };
+        self.protocols.first().and_then(|(_, metadata)| read(metadata)).unwrap_or_default().owned
+    }
+
+    /// Whether the member supports a protocol that all others support too.
+    pub(in crate::groups) fn agrees_with<'a>(
+        &self,
+        others: impl Iterator<Item = &'a Profile> + Clone,
+    ) -> bool {
+        self.names().any(|name| others.clone().all(|other| other.names().any(|own| own == name)))
+    }
+
     /// An upper bound of the member's stored size without its assignment.
-    pub(super) fn bytes(&self, id: &str) -> usize {
+    pub(in crate::groups) fn bytes(&self, id: &str) -> usize {
         let protocols =
             self.protocols.iter().map(|(name, data)| PROTOCOL_OVERHEAD_BYTES + name.len() + data.len());
         let names = id.len() + self.instance.as_ref().map_or(0, String::len) + self.client.bytes();

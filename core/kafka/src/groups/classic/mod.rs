@@ -1,6 +1,7 @@
 //! The classic protocol. All members join, one of them computes the assignments, and all fetch theirs. Metadata and
 //! assignments are opaque, so eager and cooperative rebalancing differ only in the clients.
 
+mod handover;
 mod join;
 mod member;
 mod sync;
@@ -12,10 +13,15 @@ use serde::{Deserialize, Serialize};
 use stream::GroupSummary;
 
 use self::member::Member;
-use super::{Committer, Departure, Reply, State, effects::Effects, group::Arrival, messages::*, roster};
+pub(super) use self::member::Profile as ClassicProfile;
+use super::{
+    Committer, Departure, Reply, State, effects::Effects, group::Arrival, joiners::ExpectedIds, messages::*,
+    roster,
+};
 use crate::Code;
 
-const CONSUMERS: &str = "consumer";
+/// The protocol type of consumers.
+pub(super) const CONSUMERS: &str = "consumer";
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 enum Phase {
@@ -34,9 +40,9 @@ pub(super) struct Classic {
     protocol: String,
     leader: String,
     members: BTreeMap<String, Member>,
-    /// IDs that were sent with MEMBER_ID_REQUIRED, each with its expiry.
+    /// Rebalances wait for these members.
     #[serde(skip)]
-    expected: BTreeMap<String, u64>,
+    expected: ExpectedIds,
     /// The time by which all members must have joined, or after that must have sent SyncGroup.
     #[serde(skip)]
     rebalance_end_ms: Option<u64>,
@@ -110,7 +116,7 @@ impl Classic {
         leaving: &LeavingMember,
         out: &mut Effects,
     ) -> Result<(), Code> {
-        if self.expected.remove(&leaving.member_id).is_none() {
+        if !self.expected.remove(&leaving.member_id) {
             let (id, why) = roster::leaver(&self.members, leaving)?;
             self.remove(now_ms, &id, why, out);
         }
@@ -139,7 +145,7 @@ impl Classic {
 
     /// Removes the members whose time is over, and ends the join phase if it can end.
     pub(super) fn advance(&mut self, now_ms: u64, out: &mut Effects) {
-        self.expected.retain(|_, expiry_ms| *expiry_ms > now_ms);
+        self.expected.expire(now_ms);
         self.gathering_end_ms.take_if(|end_ms| *end_ms <= now_ms);
         let overdue = self.rebalance_end_ms.take_if(|end_ms| *end_ms <= now_ms).is_some();
         let departure = |member: &Member| {
@@ -163,8 +169,7 @@ impl Classic {
     }
 
     pub(super) fn deadline_ms(&self) -> Option<u64> {
-        let sessions =
-            self.members.values().filter_map(Member::expiry_ms).chain(self.expected.values().copied());
+        let sessions = self.members.values().filter_map(Member::expiry_ms).chain(self.expected.deadline_ms());
         sessions.chain(self.rebalance_end_ms).chain(self.gathering_end_ms).min()
     }
 

@@ -5,6 +5,7 @@ use stream::limits::NAME_BYTES_MAX;
 use super::{
     Consumer,
     assignor::{Assignor, Parts},
+    classic_members::ClassicState,
     member::{AWAY, JOINING, Member, Profile},
 };
 use crate::{
@@ -52,9 +53,14 @@ impl Consumer {
     /// Checks the sender. Returns its ID so far, which differs from the heartbeat's for a restarted static member.
     fn identify(&self, beat: &Beat, owned: Option<&Parts>) -> Result<String, Failure> {
         let (id, instance) = (&beat.member_id, beat.instance_id.as_deref());
+        if self.members.get(id).is_some_and(|member| member.classic.is_some()) {
+            return Err(unknown_member());
+        }
         if beat.member_epoch == JOINING {
             let former = roster::holder(&self.members, instance).unwrap_or(id);
-            if former != id && (self.members[former].epoch != AWAY || self.members.contains_key(id)) {
+            // A static member of the classic protocol stops without a notice.
+            let is_released = |member: &Member| member.epoch == AWAY || member.classic.is_some();
+            if former != id && (!is_released(&self.members[former]) || self.members.contains_key(id)) {
                 let message =
                     "another member has the group.instance.id; stop it, or wait for its session to end";
                 return Err(Code::UNRELEASED_INSTANCE_ID.because(message));
@@ -100,25 +106,42 @@ impl Consumer {
         if id == former && old == Some(&profile) {
             return Ok(());
         }
-        let same_demand = old
-            .is_some_and(|old| old.subscription == profile.subscription && old.assignor == profile.assignor);
-        self.admit(id, former, &profile)?;
-        let member = self.members.remove(former).unwrap_or_default();
+        self.admit(former, &profile, profile.bytes(id))?;
+        self.enrol(id, former, profile, None, out);
+        Ok(())
+    }
+
+    /// Adds a member, which takes over the epoch and the partitions of `former` if that exists.
+    pub(super) fn enrol(
+        &mut self,
+        id: &str,
+        former: &str,
+        profile: Profile,
+        classic: Option<ClassicState>,
+        out: &mut Effects,
+    ) {
+        let old = self.members.remove(former);
+        let same_demand = old.as_ref().is_some_and(|Member { profile: old, .. }| {
+            old.subscription == profile.subscription && old.assignor == profile.assignor
+        });
+        let member = old.unwrap_or_default();
         if id != former {
             out.left(former, &member.profile.client, Departure::Replaced);
         }
-        self.members.insert(id.clone(), Member { profile, ..member });
+        self.members.insert(id.to_owned(), Member { profile, classic, ..member });
         if !same_demand {
             self.next_epoch();
         }
         out.changed = true;
-        Ok(())
     }
 
-    fn admit(&mut self, id: &str, former: &str, profile: &Profile) -> Result<(), Failure> {
+    /// Checks the limits for a member of this stored size, which replaces `former`.
+    pub(super) fn admit(&mut self, former: &str, profile: &Profile, own_bytes: usize) -> Result<(), Failure> {
         let others = || self.members.iter().filter(|(other, _)| *other != former);
-        let bytes: usize = others().map(|(other, member)| member.profile.bytes(other)).sum();
-        if others().count() >= MEMBERS_MAX || bytes + profile.bytes(id) > CONSUMER_BYTES_MAX {
+        let bytes: usize = others().map(|(other, member)| member.bytes(other)).sum();
+        let is_full =
+            !self.members.contains_key(former) && self.members.len() + self.expected.count() >= MEMBERS_MAX;
+        if is_full || bytes + own_bytes > CONSUMER_BYTES_MAX {
             return Err(Code::GROUP_MAX_SIZE_REACHED.because(format!(
                 "the heartbeat was not applied: a group has at most {MEMBERS_MAX} members, with {CONSUMER_BYTES_MAX} \
                  bytes of names and subscriptions; split the group, or subscribe by regular expression"
@@ -129,18 +152,30 @@ impl Consumer {
         self.patterns.admit(pattern, &patterns.collect())
     }
 
-    /// Moves the member towards its target.
-    fn reconcile(&mut self, now_ms: u64, beat: &Beat, owned: Option<&Parts>, out: &mut Effects) -> Response {
-        let member = self.members.get_mut(&beat.member_id).expect("the update has added it");
+    /// Moves a member towards its target. `known_epoch` is the epoch in its request. Returns whether anything changed.
+    pub(super) fn approach(
+        &mut self,
+        now_ms: u64,
+        id: &str,
+        known_epoch: i32,
+        owned: Option<&Parts>,
+    ) -> bool {
+        let member = self.members.get_mut(id).expect("it is enrolled");
         member.heard_ms = now_ms;
         let mut changed = member.revoke(now_ms, owned, &mut self.held);
         if member.revoking.is_empty() {
             changed |= member.acquire(&mut self.held);
             if member.epoch != self.target_epoch {
-                (member.previous_epoch, member.epoch) = (beat.member_epoch, self.target_epoch);
+                (member.previous_epoch, member.epoch) = (known_epoch, self.target_epoch);
                 changed = true;
             }
         }
+        changed
+    }
+
+    /// Moves the member towards its target, and builds its response.
+    fn reconcile(&mut self, now_ms: u64, beat: &Beat, owned: Option<&Parts>, out: &mut Effects) -> Response {
+        let changed = self.approach(now_ms, &beat.member_id, beat.member_epoch, owned);
         out.changed |= changed;
         let member = &self.members[&beat.member_id];
         // After an error, clients send all fields again. The error may have replaced a response with an assignment.

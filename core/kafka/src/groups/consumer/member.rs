@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     assignor::{Assignor, Parts},
+    classic_members::ClassicState,
     subscription::Subscription,
 };
 use crate::groups::{
@@ -29,7 +30,7 @@ pub(super) struct Profile {
 }
 
 impl Profile {
-    /// An upper bound of the member's stored size without its partitions.
+    /// An upper bound of the stored size of a member with this profile, without its partitions.
     pub(super) fn bytes(&self, id: &str) -> usize {
         let Subscription { names, pattern } = &self.subscription;
         let texts = names.iter().chain(pattern).chain(&self.instance).chain(&self.rack);
@@ -54,17 +55,31 @@ pub(super) struct Member {
     pub(super) heard_ms: u64,
     #[serde(skip)]
     pub(super) revoking_since_ms: u64,
+    /// Present if the member uses the classic protocol. It is stored after the group.
+    #[serde(skip)]
+    pub(super) classic: Option<ClassicState>,
 }
 
 impl Member {
     /// The time of the member's removal unless it acts, and the reason.
     pub(super) fn expiry(&self) -> (u64, Departure) {
-        let session_end_ms = self.heard_ms + CONSUMER_SESSION_MS;
-        let revocation_end_ms = self.revoking_since_ms + self.profile.rebalance_ms;
-        if !self.revoking.is_empty() && revocation_end_ms < session_end_ms {
-            return (revocation_end_ms, Departure::NoRevocation);
+        let session_ms =
+            self.classic.as_ref().map_or(CONSUMER_SESSION_MS, |classic| classic.profile.session_ms);
+        let revocation =
+            (!self.revoking.is_empty()).then_some((self.revoking_since_ms, Departure::NoRevocation));
+        let request = self.classic.as_ref().and_then(|classic| classic.owed.clone());
+        let mut first = (self.heard_ms + session_ms, Departure::Silent(session_ms));
+        for (since_ms, why) in revocation.into_iter().chain(request) {
+            if since_ms + self.profile.rebalance_ms < first.0 {
+                first = (since_ms + self.profile.rebalance_ms, why);
+            }
         }
-        (session_end_ms, Departure::Silent(CONSUMER_SESSION_MS))
+        first
+    }
+
+    /// An upper bound of the member's stored size without its partitions.
+    pub(super) fn bytes(&self, id: &str) -> usize {
+        self.profile.bytes(id) + self.classic.as_ref().map_or(0, |classic| classic.bytes(id))
     }
 
     /// Whether a heartbeat is current, or repeats one whose response was lost.

@@ -3,6 +3,8 @@
 //! has a new epoch by then, which fences its delayed commits.
 
 mod assignor;
+mod classic_members;
+mod conversion;
 mod heartbeat;
 mod member;
 mod subscription;
@@ -12,12 +14,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use stream::GroupSummary;
 
+pub(super) use self::classic_members::ClassicState;
 use self::{
     assignor::{Assignor, AssignorInput, Parts},
     member::{AWAY, Member},
     subscription::Patterns,
 };
-use super::{Departure, Event, State, effects::Effects, messages::*, roster};
+use super::{
+    Committer, Departure, Event, State, effects::Effects, joiners::ExpectedIds, messages::*, roster,
+};
 use crate::{Code, Topics, codec::Uuid};
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -37,6 +42,8 @@ pub(super) struct Consumer {
     topics_version: Option<u64>,
     #[serde(skip)]
     patterns: Patterns,
+    #[serde(skip)]
+    expected: ExpectedIds,
 }
 
 impl Consumer {
@@ -75,6 +82,7 @@ impl Consumer {
 
     /// Removes the members whose time is over.
     pub(super) fn advance(&mut self, now_ms: u64, out: &mut Effects) {
+        self.expected.expire(now_ms);
         let late = self.members.iter().filter_map(|(id, member)| {
             let (expiry_ms, why) = member.expiry();
             (expiry_ms <= now_ms).then(|| (id.clone(), why))
@@ -85,7 +93,7 @@ impl Consumer {
     }
 
     pub(super) fn deadline_ms(&self) -> Option<u64> {
-        self.members.values().map(|member| member.expiry().0).min()
+        self.members.values().map(|member| member.expiry().0).chain(self.expected.deadline_ms()).min()
     }
 
     /// Computes new targets if members, subscriptions or subscribed topics have changed.
@@ -147,6 +155,16 @@ impl Consumer {
         topics.into_iter().map(|(topic_id, partitions)| TopicPartitions { topic_id, partitions }).collect()
     }
 
+    pub(super) fn check_commit(&mut self, now_ms: u64, by: Committer<'_>) -> Result<(), Code> {
+        if self.members.get(by.member).is_some_and(|member| member.classic.is_some()) {
+            return self.hear(now_ms, by.member, by.instance, by.generation);
+        }
+        match self.check_epoch(by.member, by.generation) {
+            Err(Code::STALE_MEMBER_EPOCH) if by.transactional => Err(Code::ILLEGAL_GENERATION),
+            result => result,
+        }
+    }
+
     pub(super) fn check_epoch(&self, id: &str, epoch: i32) -> Result<(), Code> {
         let member = self.members.get(id).ok_or(Code::UNKNOWN_MEMBER_ID)?;
         if member.epoch == epoch && epoch != AWAY { Ok(()) } else { Err(Code::STALE_MEMBER_EPOCH) }
@@ -197,7 +215,7 @@ impl Consumer {
             subscribed_topic_regex: profile.subscription.pattern.clone(),
             assignment: named(&member.assigned),
             target_assignment: named(&member.target),
-            ..Default::default()
+            member_type: i8::from(member.classic.is_none()),
         });
         ConsumerDescription {
             group_state: self.state().name(),

@@ -89,7 +89,7 @@ messages! {
         subscribed_topic_regex: Option<String>,
         assignment: Assignment<NamedPartitions>,
         target_assignment: Assignment<NamedPartitions>,
-        /// 1 stands for the consumer protocol.
+        /// 0 stands for the classic protocol, and 1 for the consumer protocol.
         member_type: i8 [1..] = 1,
     }
 

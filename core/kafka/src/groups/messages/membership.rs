@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::{
     Code,
-    codec::{Uuid, messages},
+    codec::{Topic, Uuid, messages},
 };
 
 messages! {
@@ -138,5 +138,18 @@ messages! {
     struct ConsumerMetadata {
         version: i16,
         topics: Vec<String>,
+    }
+
+    /// The fields that follow a `ConsumerMetadata` from its version 1.
+    struct ConsumerOwnership {
+        user_data: Bytes,
+        owned: Vec<Topic<i32>>,
+    }
+
+    /// A consumer's assignment in the classic protocol, which is the same in all of its versions.
+    struct ConsumerAssignment {
+        version: i16,
+        partitions: Vec<Topic<i32>>,
+        user_data: Bytes,
     }
 }

@@ -3,12 +3,12 @@
 use super::*;
 
 impl Broker {
-    fn joined(&mut self, ticket: Ticket) -> JoinGroupResponse {
+    pub(super) fn joined(&mut self, ticket: Ticket) -> JoinGroupResponse {
         let Some(Reply::Join(response)) = self.reply(ticket) else { panic!("the join waits") };
         response
     }
 
-    fn join(&mut self, version: i16, request: JoinGroupRequest) -> JoinGroupResponse {
+    pub(super) fn join(&mut self, version: i16, request: JoinGroupRequest) -> JoinGroupResponse {
         let ticket = self.send(version, Request::Join(request));
         self.joined(ticket)
     }
@@ -103,8 +103,10 @@ fn a_static_member_restarts_without_a_rebalance_unless_its_topics_change() {
 }
 
 #[test]
-fn only_an_empty_group_accepts_resets_and_the_other_protocol() {
-    let (mut broker, _) = stable(Some("i"));
+fn only_an_empty_group_accepts_resets_and_before_version_7_the_other_protocol() {
+    let mut broker = Broker { cluster_version: versions::SIXTH, ..Broker::new([1, 0, 0]) };
+    let id = broker.join(3, join("", Some("i"))).member_id;
+    assert_eq!(broker.code(sync(&id, 1, vec![share_of(&id, &[(1, 0)].into())])), Code::NONE);
     let consumer = Request::Consumer(beat("m", 0, &Parts::new()));
     assert_eq!(broker.code(consumer.clone()), Code::GROUP_ID_NOT_FOUND);
     assert_eq!(broker.group.check_commit(0, committer("", -1)), Err(Code::UNKNOWN_MEMBER_ID));
@@ -150,5 +152,7 @@ fn the_stored_format_is_fixed() {
     let member = b"\x01\x01i\x01c\x02/h\x90\x4e\xa0\x9c\x01\x01\x05range\x09\0\0\0\0\0\x01\0\x01a\x03all";
     assert_eq!(broker.disk, [group, id.as_bytes(), b"\x01\x14", id.as_bytes(), member].concat());
     assert!((1..broker.disk.len()).all(|length| Group::load(&broker.disk[..length], 0, 0, 0).is_err()));
-    assert!(Group::load(&[&[2], &broker.disk[1..]].concat(), 0, 0, 0).is_err());
+    assert!(
+        [2, 3].iter().all(|first| Group::load(&[&[*first], &broker.disk[1..]].concat(), 0, 0, 0).is_err())
+    );
 }

@@ -26,6 +26,8 @@ pub(super) struct Model {
     pub(super) claim: Claim,
     pub(super) waiting: Option<Ticket>,
     classic: bool,
+    /// Whether a classic member keeps its partitions while it joins.
+    cooperative: bool,
     instance: Option<String>,
     next: NextRequest,
     /// The last assignment of KIP-848, until the consumer has revoked everything else.
@@ -37,12 +39,22 @@ pub(super) struct Model {
 impl Model {
     pub(super) fn start(classic: bool, instance: Option<String>, rng: &mut Rng) -> Model {
         let member = if classic { String::new() } else { rng.u32(..).to_string() };
-        Model { claim: Claim { member, ..Claim::default() }, classic, instance, ..Model::default() }
+        Model {
+            claim: Claim { member, ..Claim::default() },
+            classic,
+            cooperative: rng.bool(),
+            instance,
+            ..Model::default()
+        }
     }
 
-    /// Restarts the process. Returns the last request of an orderly stop.
-    pub(super) fn restart(&mut self, rng: &mut Rng) -> Request {
-        let old = std::mem::replace(self, Model::start(self.classic, self.instance.clone(), rng));
+    pub(super) fn is_classic(&self) -> bool {
+        self.classic
+    }
+
+    /// Restarts the process with a protocol. Returns the last request of an orderly stop.
+    pub(super) fn restart(&mut self, classic: bool, rng: &mut Rng) -> Request {
+        let old = std::mem::replace(self, Model::start(classic, self.instance.clone(), rng));
         if old.classic {
             return leave(&old.claim.member, None);
         }
@@ -57,6 +69,9 @@ impl Model {
         if let Some(assigned) = self.unreconciled.take_if(|_| rng.bool()) {
             (self.claim.owned, self.reported) = (assigned, false);
         }
+        if self.classic && matches!(self.next, NextRequest::Join) && !self.cooperative {
+            self.claim.owned.clear();
+        }
         let Claim { member, generation, owned } = &self.claim;
         if !self.classic {
             let (member_id, member_epoch) = (member.clone(), *generation);
@@ -68,17 +83,12 @@ impl Model {
             });
         }
         match &self.next {
-            NextRequest::Join => Request::Join(join(member, self.instance.as_deref())),
+            NextRequest::Join => Request::Join(join_owning(member, self.instance.as_deref(), owned)),
             NextRequest::Heartbeat => heartbeat(member, *generation),
             NextRequest::Sync(members) => {
-                // Each assignment differs, so that a repeated generation shows as two owners.
-                let mut parts = all_parts(partitions);
-                rng.shuffle(&mut parts);
-                let shares = members.iter().enumerate().map(|(position, member)| {
-                    let share = parts.iter().skip(position).step_by(members.len());
-                    let assignment = share.flat_map(|&(id, index)| [id, index]).collect();
-                    MemberAssignment { member_id: member.member_id.clone(), assignment }
-                });
+                let owned: Vec<_> = members.iter().map(|member| owned_by(member.metadata.clone())).collect();
+                let shares = members.iter().zip(assign(&owned, partitions, rng));
+                let shares = shares.map(|(member, share)| share_of(&member.member_id, &share));
                 sync(member, *generation, shares.collect())
             }
         }
@@ -96,13 +106,13 @@ impl Model {
         self.waiting = None;
         match (code(&reply), reply) {
             (Code::NONE, Reply::Join(joined)) => {
-                self.claim =
-                    Claim { member: joined.member_id, generation: joined.generation_id, owned: Parts::new() };
+                (self.claim.member, self.claim.generation) = (joined.member_id, joined.generation_id);
                 self.next = NextRequest::Sync(joined.members);
             }
-            (Code::NONE, Reply::Sync(synced)) => {
-                self.claim.owned = synced.assignment.chunks(2).map(|part| (part[0], part[1])).collect();
-                self.next = NextRequest::Heartbeat;
+            (Code::NONE, Reply::Sync(response)) => {
+                let before = std::mem::replace(&mut self.claim.owned, synced(response));
+                let has_revoked = !before.is_subset(&self.claim.owned);
+                self.next = if has_revoked { NextRequest::Join } else { NextRequest::Heartbeat };
             }
             (Code::NONE, Reply::Consumer(response)) => {
                 (self.claim.generation, self.reported) = (response.member_epoch, true);
@@ -114,7 +124,11 @@ impl Model {
             }
             (Code::NONE, _) => {}
             (Code::MEMBER_ID_REQUIRED, Reply::Join(joined)) => self.claim.member = joined.member_id,
-            (Code::REBALANCE_IN_PROGRESS | Code::ILLEGAL_GENERATION, _) => self.next = NextRequest::Join,
+            (Code::REBALANCE_IN_PROGRESS, _) => self.next = NextRequest::Join,
+            (Code::ILLEGAL_GENERATION, _) => {
+                (self.next, self.claim.owned) = (NextRequest::Join, Parts::new())
+            }
+            (Code::COORDINATOR_LOAD_IN_PROGRESS, Reply::Consumer(_)) => {}
             // As in Kafka, a member is fenced if it starts on partitions whose withdrawal it has missed.
             (Code::UNKNOWN_MEMBER_ID | Code::UNRELEASED_INSTANCE_ID | Code::FENCED_MEMBER_EPOCH, _) => {
                 let member = if self.classic { String::new() } else { self.claim.member.clone() };
@@ -124,4 +138,29 @@ impl Model {
             (_, reply) => panic!("a correct client got {reply:?}"),
         }
     }
+}
+
+fn owned_by(metadata: Bytes) -> Parts {
+    let mut reader = Reader::new(metadata, 0, false);
+    ConsumerMetadata::read(&mut reader).unwrap();
+    numbered(ConsumerOwnership::read(&mut reader).unwrap().owned)
+}
+
+/// A cooperative assignor: members keep their partitions up to an even share, and a partition that has to move stays
+/// unassigned for one round. Free partitions go to random members, so that a repeated generation shows as two owners.
+fn assign(owned: &[Parts], partitions: [u8; 3], rng: &mut Rng) -> Vec<Parts> {
+    let mut free = all_parts(partitions);
+    let (total, owners) =
+        (free.len(), |part: &(u8, u8)| owned.iter().filter(|own| own.contains(part)).count());
+    free.retain(|part| owners(part) == 0);
+    rng.shuffle(&mut free);
+    let mut order: Vec<_> = (0..owned.len()).collect();
+    order.sort_by_key(|member| std::cmp::Reverse(owned[*member].len()));
+    let mut shares = vec![Parts::new(); owned.len()];
+    for (rank, member) in order.into_iter().enumerate() {
+        let kept = owned[member].iter().copied().filter(|part| owners(part) == 1);
+        let size = (total - rank.min(total)).div_ceil(owned.len());
+        shares[member] = kept.chain(std::iter::from_fn(|| free.pop())).take(size).collect();
+    }
+    shares
 }

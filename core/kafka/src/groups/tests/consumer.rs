@@ -6,7 +6,7 @@ const NOTHING: Parts = Parts::new();
 
 impl Broker {
     /// The member's epoch and assignment.
-    fn beat(&mut self, beat: Beat) -> Result<(i32, Parts), Code> {
+    pub(super) fn beat(&mut self, beat: Beat) -> Result<(i32, Parts), Code> {
         match self.ask(Request::Consumer(beat)) {
             Reply::Consumer(own) if own.error_code == Code::NONE => {
                 Ok((own.member_epoch, assigned(&own).unwrap_or_default()))

@@ -11,10 +11,25 @@ const SEEDS: u64 = 60;
 const STEP_MS: u64 = 500;
 const CONSUMERS: usize = 4;
 
+/// The protocols with which consumers start.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Protocols {
+    Classic,
+    Consumer,
+    /// Each start draws a protocol.
+    Both,
+}
+
+impl Protocols {
+    fn draw_is_classic(self, rng: &mut Rng) -> bool {
+        self == Protocols::Classic || (self == Protocols::Both && rng.u8(..3) > 0)
+    }
+}
+
 struct World {
     rng: Rng,
     broker: Broker,
-    classic: bool,
+    protocols: Protocols,
     partitions: [u8; 3],
     storing: Option<Bytes>,
     models: Vec<Model>,
@@ -24,15 +39,21 @@ struct World {
 }
 
 impl World {
-    fn new(seed: u64, classic: bool) -> World {
+    fn new(seed: u64, protocols: Protocols) -> World {
         let (mut rng, partitions) = (Rng::with_seed(seed), [3, 0, 4]);
-        let start = |number: usize| Model::start(classic, rng.bool().then(|| number.to_string()), &mut rng);
+        let start = |number: usize| {
+            Model::start(
+                protocols.draw_is_classic(&mut rng),
+                rng.bool().then(|| number.to_string()),
+                &mut rng,
+            )
+        };
         let models = (0..CONSUMERS).map(start).collect();
         let (storing, paused_until_ms, claims) = Default::default();
         World {
             rng,
             broker: Broker::new(partitions),
-            classic,
+            protocols,
             partitions,
             storing,
             models,
@@ -47,13 +68,14 @@ impl World {
             0..3 => self.interrupt(true),
             3..12 if self.storing.is_some() => self.interrupt(self.broker.now_ms.is_multiple_of(2 * STEP_MS)),
             12..16 => {
-                let farewell = self.models[victim].restart(&mut self.rng);
+                let farewell =
+                    self.models[victim].restart(self.protocols.draw_is_classic(&mut self.rng), &mut self.rng);
                 if self.rng.u8(..4) > 0 {
                     self.broker.send(5, farewell);
                 }
             }
             16 => self.paused_until_ms[victim] = self.broker.now_ms + self.rng.u64(..60_000),
-            17 if !self.classic => {
+            17 if self.protocols == Protocols::Consumer => {
                 self.partitions[victim % NAMES.len()] += 1;
                 self.broker.alter(self.partitions);
             }
@@ -125,6 +147,7 @@ impl World {
     /// Checks that the live consumers share all partitions evenly, and can commit.
     fn settled(&mut self) -> Vec<Claim> {
         assert_eq!(self.broker.group.state(), State::Stable);
+        assert_eq!(self.broker.group.describe_classic().is_some(), self.models.iter().all(Model::is_classic));
         let claims: Vec<_> = self.models.iter().map(|model| model.claim.clone()).collect();
         let mut owned: Vec<_> = claims.iter().flat_map(|claim| claim.owned.clone()).collect();
         owned.sort_unstable();
@@ -138,10 +161,10 @@ impl World {
     }
 }
 
-fn survive(classic: bool, timeouts_ms: u64) {
+fn survive(protocols: Protocols, timeouts_ms: u64) {
     for seed in 0..SEEDS {
         println!("seed {seed}");
-        let mut world = World::new(seed, classic);
+        let mut world = World::new(seed, protocols);
         for _ in 0..400 {
             world.fault();
             world.step();
@@ -163,10 +186,15 @@ fn survive(classic: bool, timeouts_ms: u64) {
 
 #[test]
 fn classic_groups_keep_one_owner_and_converge() {
-    survive(true, 2 * SESSION_MS);
+    survive(Protocols::Classic, 2 * SESSION_MS);
 }
 
 #[test]
 fn consumer_groups_keep_one_owner_and_converge() {
-    survive(false, limits::CONSUMER_SESSION_MS);
+    survive(Protocols::Consumer, limits::CONSUMER_SESSION_MS);
+}
+
+#[test]
+fn groups_whose_members_change_their_protocol_keep_one_owner_and_converge() {
+    survive(Protocols::Both, limits::CONSUMER_SESSION_MS + 2 * SESSION_MS);
 }

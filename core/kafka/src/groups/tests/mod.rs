@@ -5,6 +5,7 @@ mod classic;
 mod clients;
 mod consumer;
 mod faults;
+mod mixed;
 mod offsets;
 mod wire;
 
@@ -15,11 +16,12 @@ use std::{
 
 use bytes::Bytes;
 use stream::{Contract, Stream};
+use types::versions;
 
 use super::{messages::*, *};
 use crate::{
     Code, Topics,
-    codec::{Uuid, Writer},
+    codec::{Reader, Topic, Uuid, Wire, Writer},
 };
 
 const SESSION_MS: u64 = 10_000;
@@ -58,6 +60,40 @@ fn join(member: &str, instance: Option<&str>) -> JoinGroupRequest {
         protocols: vec![protocol("range", "a")],
         ..Default::default()
     }
+}
+
+fn named(parts: &Parts) -> Vec<Topic<i32>> {
+    let topic = |&(id, index): &(u8, u8)| Topic {
+        name: NAMES[usize::from(id) - 1].into(),
+        partitions: vec![index.into()],
+    };
+    parts.iter().map(topic).collect()
+}
+
+fn numbered(topics: Vec<Topic<i32>>) -> Parts {
+    let id = |name: &str| Uuid(NAMES.iter().position(|own| *own == name).unwrap() as u128 + 1);
+    topics.into_iter().flat_map(|topic| parts_of(id(&topic.name), topic.partitions)).collect()
+}
+
+/// The join of a consumer that subscribes to all streams, and still owns some partitions.
+fn join_owning(member: &str, instance: Option<&str>, owned: &Parts) -> JoinGroupRequest {
+    let writer = Writer::new(0, false);
+    let start = writer.nested(&ConsumerMetadata { version: 1, topics: NAMES.map(Into::into).into() });
+    let rest = writer.nested(&ConsumerOwnership { owned: named(owned), ..Default::default() });
+    let protocols = vec![Protocol { name: "range".into(), metadata: [start, rest].concat().into() }];
+    JoinGroupRequest { protocols, ..join(member, instance) }
+}
+
+fn share_of(member: &str, parts: &Parts) -> MemberAssignment {
+    let assignment = ConsumerAssignment { partitions: named(parts), ..Default::default() };
+    MemberAssignment {
+        member_id: member.into(),
+        assignment: Writer::new(0, false).nested(&assignment).into(),
+    }
+}
+
+fn synced(response: SyncGroupResponse) -> Parts {
+    numbered(ConsumerAssignment::read(&mut Reader::new(response.assignment, 0, false)).unwrap().partitions)
 }
 
 fn sync(member: &str, generation_id: i32, assignments: Vec<MemberAssignment>) -> Request {
@@ -127,13 +163,22 @@ struct Broker {
     topics: Arc<Topics>,
     now_ms: u64,
     term: u64,
+    cluster_version: u32,
     replies: BTreeMap<Ticket, Reply>,
 }
 
 impl Broker {
     fn new(partitions: [u8; 3]) -> Broker {
         let (group, topics) = (Group::load(&[], 0, 0, 0).unwrap(), topics(1, partitions));
-        Broker { group, disk: Bytes::new(), topics, now_ms: 0, term: 0, replies: BTreeMap::new() }
+        Broker {
+            group,
+            disk: Bytes::new(),
+            topics,
+            now_ms: 0,
+            term: 0,
+            cluster_version: versions::NEWEST,
+            replies: BTreeMap::new(),
+        }
     }
 
     fn fail_over(&mut self) {
@@ -147,7 +192,9 @@ impl Broker {
     }
 
     fn send(&mut self, version: i16, request: Request) -> Ticket {
-        self.group.observe(self.topics.clone());
+        if request.needs_topics() {
+            self.group.observe(self.topics.clone(), self.cluster_version);
+        }
         self.group.handle(self.now_ms, Client::new("c", "/h".into()), version, request)
     }
 

@@ -3,10 +3,7 @@
 use stream::{ChangeResult, CommittedOffset, GroupOffset, Partition, Refusal, limits::METADATA_BYTES_MAX};
 
 use super::*;
-use crate::{
-    codec::Topic,
-    groups::offsets::{Verdicts, answer, fetched},
-};
+use crate::groups::offsets::{Verdicts, answer, fetched};
 
 #[test]
 fn each_partition_of_a_commit_has_its_own_code() {
