@@ -19,6 +19,9 @@ import confluent_records
 import confluent_security
 import confluent_transactions
 import harness
+import migrations
+import operators
+import pinned_versions
 import programs
 import with_aiokafka
 import with_http
@@ -56,6 +59,9 @@ def run(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
             confluent_records,
             confluent_transactions,
             confluent_admin,
+            migrations,
+            operators,
+            pinned_versions,
             with_aiokafka,
             with_http,
         )
