@@ -1,10 +1,10 @@
-//! Record batches as Kafka's producers send them.
+//! Record batches and message sets as Kafka's producers send them.
 #![no_main]
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use stream::batch::{
-    BatchRules, HEADER_BYTES, Header, Record, RecordReader, RecordRef, UNPACKED_BYTES_MAX, repack, verify,
+    BatchRules, HEADER_BYTES, Header, MessageFormat, Record, RecordReader, RecordRef, UNPACKED_BYTES_MAX, from_message_set, repack, verify,
 };
 
 fn records(batch: &Bytes) -> Vec<Record> {
@@ -12,7 +12,18 @@ fn records(batch: &Bytes) -> Vec<Record> {
     std::iter::from_fn(|| reader.read().unwrap().map(RecordRef::to_record)).collect()
 }
 
+/// Takes the data for the fields of one message, which gets the right length and checksum.
+fn message_set(data: &[u8]) {
+    let (length, checksum) = (data.len() as u32 + 4, crc32fast::hash(data));
+    let set = [&[0; 8][..], &length.to_be_bytes(), &checksum.to_be_bytes(), data].concat();
+    let Ok(batch) = from_message_set(&set.into(), 1).and_then(|batch| verify(&batch, &BatchRules::default())) else { return };
+    let set = MessageFormat::WithTimestamps.message_set(std::slice::from_ref(&batch), 0, |_| true).unwrap();
+    assert_eq!(records(&from_message_set(&set.into(), 1).unwrap()), records(&batch));
+}
+
 fuzz_target!(|data: &[u8]| {
+    _ = from_message_set(&Bytes::copy_from_slice(data), 1);
+    message_set(data);
     // The comparison below holds all records in memory.
     let rules = BatchRules { records_bytes_max: UNPACKED_BYTES_MAX, ..BatchRules::default() };
     _ = verify(&Bytes::copy_from_slice(data), &BatchRules { needs_keys: true, ..rules });

@@ -120,9 +120,10 @@ impl Command {
                 range("the transaction's timeout in milliseconds", *timeout_ms, 1..=TRANSACTION_MS_MAX)
             }
             Change::Join { partitions, .. } | Change::DeleteOffsets { partitions, .. } => parts(partitions),
-            Change::Stage { group, offsets, .. } | Change::Commit { group, offsets, .. } => {
-                commits(group, offsets)
-            }
+            Change::Stage { group, offsets, .. }
+            | Change::StageAhead { group, offsets, .. }
+            | Change::Commit { group, offsets, .. }
+            | Change::CommitAhead { group, offsets, .. } => commits(group, offsets),
             Change::Reset { group, offsets, .. } => group_name(group).and(parts(offsets)),
             Change::StoreGroup { group, summary, membership } => {
                 range(
@@ -171,6 +172,9 @@ impl Query {
         if let Query::Committed { partitions, .. } = self {
             range("the number of partitions", partitions.len(), 0..=COMMITTED_PARTITIONS_MAX)?;
             return size(encoded_bytes(self), PAGE_BYTES_MAX);
+        }
+        if let Query::Producers { partitions, .. } = self {
+            return parts(partitions).and(check(partitions.is_sorted(), "the partitions must ascend"));
         }
         if let Query::Offer { group, member, .. } = self {
             group_name(group).and(member_name(member))?;

@@ -55,6 +55,7 @@ impl Command {
             {
                 SEVENTH
             }
+            Change::CommitAhead { .. } | Change::StageAhead { .. } => SEVENTH,
             _ => FOURTH,
         }
     }
@@ -64,7 +65,7 @@ impl Query {
     /// The first cluster version whose releases can all answer the query.
     pub fn cluster_version(&self) -> u32 {
         match self {
-            Query::SegmentAge { .. } => SEVENTH,
+            Query::SegmentAge { .. } | Query::Transactions { .. } | Query::Transaction { .. } | Query::Producers { .. } => SEVENTH,
             _ => FOURTH,
         }
     }

@@ -18,7 +18,9 @@ use stream::{
     limits::{BATCH_BYTES_MAX, COMMAND_BYTES_MAX, PARTITIONS_MAX},
 };
 
-use super::{Call, Close, Leader, Response, door::Door, keyspace::TIME_LIMIT, metadata::Redirect};
+use super::{
+    Call, Close, Leader, Response, door::Door, keyspace::TIME_LIMIT, message_sets, metadata::Redirect,
+};
 
 /// Maximum number of uncompressed bytes that are checked on the connection's task, in about 0.1 ms.
 const INLINE_BYTES_MAX: usize = 256 * 1024;
@@ -35,6 +37,15 @@ const JOINS_FROM: i16 = 12;
 
 type Requests = Vec<(Call, ProduceRequest)>;
 type Batch = (Partition, Bytes);
+
+/// A batch before its check.
+struct UncheckedBatch {
+    at: Partition,
+    bytes: Bytes,
+    rules: BatchRules,
+    /// Whether the request's version also allows a message set.
+    may_be_message_set: bool,
+}
 
 /// Queues the batches of consecutive requests of one version, and returns the future of their responses.
 pub(super) async fn submit(
@@ -95,17 +106,12 @@ fn admit(
     requests: &Requests,
     settings: Settings,
     topics: Result<&Topics, &Failure>,
-) -> Vec<Result<(Batch, BatchRules), Failure>> {
+) -> Vec<Result<UncheckedBatch, Failure>> {
     let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as i64;
     let mut batches = Vec::new();
     for (call, request) in requests {
         for topic in &request.topics {
             batches.extend(topic.partitions.iter().map(|part| {
-                if !call.api().versions().contains(&call.version()) {
-                    return Err(
-                        Code::UNSUPPORTED_FOR_MESSAGE_FORMAT.because("use Produce version 3 or later")
-                    );
-                }
                 if !(-1..=1).contains(&request.acks) {
                     return Err(Code::INVALID_REQUIRED_ACKS.because("acks must be all, 0 or 1"));
                 }
@@ -114,8 +120,12 @@ fn admit(
                     let (bytes, limit) = (part.records.len() as u64, contract.batch_bytes_max);
                     return Err(explained(Refusal::TooLarge { bytes, limit }));
                 }
-                let at = Partition::new(&topic.name, part.index.cast_unsigned());
-                Ok(((at, part.records.clone()), settings.batch_rules(contract, wall_ms)))
+                Ok(UncheckedBatch {
+                    at: Partition::new(&topic.name, part.index.cast_unsigned()),
+                    bytes: part.records.clone(),
+                    rules: settings.batch_rules(contract, wall_ms),
+                    may_be_message_set: call.version() < message_sets::PRODUCES_BATCHES_FROM,
+                })
             }));
         }
     }
@@ -138,21 +148,22 @@ fn explained(refusal: Refusal) -> Failure {
 }
 
 /// Checks checksums and records. A small compressed batch can take long, so the work has a deadline.
-async fn check(
-    door: &Door,
-    batches: Vec<Result<(Batch, BatchRules), Failure>>,
-) -> Vec<Result<Batch, Failure>> {
+async fn check(door: &Door, batches: Vec<Result<UncheckedBatch, Failure>>) -> Vec<Result<Batch, Failure>> {
     let is_plain = |bytes: &Bytes| Header::parse(bytes).and_then(|header| header.codec()) == Ok(Codec::None);
-    let plain_bytes: Option<usize> =
-        batches.iter().flatten().map(|((_, bytes), _)| is_plain(bytes).then_some(bytes.len())).sum();
+    let plain_bytes: Option<usize> = batches
+        .iter()
+        .flatten()
+        .map(|UncheckedBatch { bytes, .. }| is_plain(bytes).then_some(bytes.len()))
+        .sum();
     let deadline = Instant::now() + TIME_LIMIT;
     let mut names_left = NAMED_RECORDS_MAX;
-    let mut verify = move |((at, bytes), rules): (Batch, BatchRules)| {
+    let mut verify = move |UncheckedBatch { at, bytes, rules, may_be_message_set }| {
         if Instant::now() > deadline {
             return Err(
                 Code::REQUEST_TIMED_OUT.because("the batch was not checked in time, and not appended; retry")
             );
         }
+        let bytes = if may_be_message_set { message_sets::to_batch(&bytes)? } else { bytes };
         let mut verified = batch::verify(&bytes, &rules);
         if let Err(BatchError::Records(invalid)) = &mut verified {
             invalid.truncate(1 + names_left);

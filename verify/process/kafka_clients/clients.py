@@ -19,6 +19,9 @@ import confluent_records
 import confluent_security
 import confluent_transactions
 import harness
+import migrations
+import operators
+import pinned_versions
 import programs
 import settings_and_sizes
 import with_aiokafka
@@ -58,6 +61,9 @@ def run(options: argparse.Namespace, scratch: str, _dice: Random) -> str:
             confluent_transactions,
             confluent_admin,
             settings_and_sizes,
+            migrations,
+            operators,
+            pinned_versions,
             with_aiokafka,
             with_http,
         )

@@ -151,6 +151,20 @@ pub enum Change {
     },
     /// A `Tick` that appends no delayed records, for a disk without room for them.
     Expire,
+    /// A `Commit` that also accepts an offset beyond the end, unless the stream's contract
+    /// [relies on](Contract::relies_on_offsets) the group's offsets.
+    CommitAhead {
+        group: String,
+        offsets: Vec<Commit>,
+        reset: bool,
+    },
+    /// A `Stage` that accepts the same offsets as `CommitAhead`.
+    StageAhead {
+        by: Transactional,
+        group: String,
+        offsets: Vec<Commit>,
+        joins: bool,
+    },
 }
 
 /// The result of a change.

@@ -92,6 +92,9 @@ impl Rows<'_> {
                 let dirty = segment.filter(|segment| segment.compacted_ms.is_none());
                 Answer::SegmentAge(dirty.map(|segment| now_ms - segment.opened_ms))
             }
+            Query::Transactions { after } => self.transactions(after.as_deref())?,
+            Query::Transaction { id } => Answer::Transaction(self.transaction(id)?),
+            Query::Producers { partitions, after } => self.producers(partitions, *after)?,
         })
     }
 
