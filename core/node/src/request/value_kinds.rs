@@ -27,6 +27,7 @@ pub(crate) fn refuse_other_kind(directory: &Directory, request: &Request) -> Opt
     refuse_time(replication, &request.op)
         .or_else(|| refuse_streams(replication, &request.op))
         .or_else(refused)
+        .or_else(|| refuse_register_increment(&keyspace.contract, &request.op))
 }
 
 /// The error for the option `copies` in a keyspace that is not leaderless.
@@ -75,6 +76,21 @@ fn refuse_time(replication: Replication, op: &Op) -> Option<Problem> {
         refusal(
             format!("keys of a keyspace with replication = {replication} have no time to live of their own"),
             "use replication = leaderless; or use replication = raft, and bind the key to a lease: keys/{key}?lease=ID".into(),
+        )
+    })
+}
+
+/// The refusal of an increment of a leaderless register. The increment would be an assignment of the sum, which a
+/// concurrent increment supersedes.
+fn refuse_register_increment(contract: &Contract, op: &Op) -> Option<Problem> {
+    let Op::Command(Command::Operate { operations, .. }) = op else { return None };
+    let merges = contract.replication == Replication::Leaderless && contract.values == Values::Register;
+    (merges && operations.iter().any(|operation| matches!(operation, Operation::Add { .. }))).then(|| {
+        refusal(
+            "a keyspace with replication = leaderless cannot increment a register: of two concurrent increments, \
+             one would be lost"
+                .into(),
+            "use a keyspace with values = counter, or one with replication = raft".into(),
         )
     })
 }
