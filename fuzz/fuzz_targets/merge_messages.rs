@@ -56,6 +56,7 @@ impl Side {
         let rows = Memory::default();
         let mut replica = Replica::open(&config, &rows).expect("it is new");
         replica.start(&config);
+        replica.use_concurrent_rules();
         let mut side = Side { replica, rows, sent: Vec::new() };
         side.settle(0);
         side
@@ -92,11 +93,16 @@ fn change(kind: Values, byte: u8) -> Change {
     Change::Operate(vec![match kind {
         _ if byte > 240 => return Change::Delete,
         _ if byte > 225 => Operation::Expire { ttl_ms: 1 + 100 * u64::from(240 - byte) },
+        _ if byte > 220 => Operation::Persist,
         Values::Register | Values::Siblings => Operation::Assign { value: name },
         Values::Counter => Operation::Add { by: i64::from(byte) },
         Values::Set if byte.is_multiple_of(3) => Operation::Remove { members: vec![name] },
         Values::Set => Operation::Insert { members: vec![name] },
+        Values::Map if byte.is_multiple_of(3) => Operation::AddToField { field: name, by: i64::from(byte) },
         Values::Map => Operation::Put { field: name.clone(), value: name },
+        Values::SortedSet if byte.is_multiple_of(3) => {
+            Operation::AddScore { member: name, by: Score::new(f64::from(byte)).expect("it is finite") }
+        }
         Values::SortedSet => {
             Operation::Score { member: name, score: Score::new(f64::from(byte)).expect("it is finite") }
         }

@@ -9,6 +9,9 @@
 //! key themselves: the first replica may be down, and clocks differ. Reads return the key until the deletion is
 //! durable. Otherwise a session could see the key again at another replica.
 //!
+//! A replica that has just started may have missed a later time to live. It deletes no key until it has caught up with
+//! its peers, or until [`CATCH_UP_MS`] have passed.
+//!
 //! Not promised: that a key lives its whole time where the clock of another replica is ahead by more than
 //! [`PATIENCE_MS`].
 
@@ -17,12 +20,16 @@ use values::{Body, Value};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
+    floors::FloorRows,
+    parts::Head,
     rows::{ReplicaFailure, Rows},
     state::State,
 };
 
 /// Extra wait before a replica removes a key whose time to live another replica accepted, in milliseconds.
 pub(crate) const PATIENCE_MS: u64 = 1_000;
+/// Longest wait of a replica for its peers' changes before its first deletion of an expired key, in milliseconds.
+pub(crate) const CATCH_UP_MS: u64 = 3_000;
 /// Maximum number of expired keys that are deleted in one batch.
 const KEYS_AT_ONCE: usize = 128;
 /// First byte of the keys of rows that name keys by their expiry time.
@@ -33,26 +40,29 @@ const PREFIX: u8 = b'e';
 pub(crate) struct ValueMetadata {
     /// Number of siblings beyond the first.
     pub siblings: u64,
-    /// Whether the row holds only expiry metadata, for a key that does not exist.
+    /// Whether the row holds only expiry metadata or floors, for a key that does not exist.
     pub is_bare: bool,
     /// Row in the expiry index: the row's key, and its content (the actor that set the time to live, then the key).
     pub expiry: Option<(Vec<u8>, Vec<u8>)>,
+    /// Rows in the index of spent floors.
+    pub floors: FloorRows,
 }
 
 impl ValueMetadata {
-    /// Metadata of a key's value, or of a part of it. `is_there` says whether the whole value has any content.
-    pub fn of(key: &[u8], value: &Value, is_there: bool) -> ValueMetadata {
+    /// Metadata of a key's value, or of a part of it. `head` is the value's head if it is kept in parts.
+    pub fn of(key: &[u8], value: &Value, head: Option<&Head>) -> ValueMetadata {
         let siblings = match value.body() {
             Body::Siblings(siblings) => siblings.len().saturating_sub(1) as u64,
             _ => 0,
         };
-        let expiry = value.expires().map(|(at_ms, Dot { actor, .. })| {
+        let expiry = value.next_end().map(|(at_ms, Dot { actor, .. })| {
             // Hash the key, because a key may already be as long as a row's key can be.
             let print = xxh3_128(key).to_be_bytes();
             let row = [&[PREFIX][..], &at_ms.to_be_bytes(), &print].concat();
             (row, [&actor.to_be_bytes()[..], key].concat())
         });
-        ValueMetadata { siblings, is_bare: !is_there && !value.is_gone(), expiry }
+        let is_bare = head.map_or(value.is_empty() && !value.is_gone(), |head| !head.has_content());
+        ValueMetadata { siblings, is_bare, expiry, floors: FloorRows::of(key, value) }
     }
 }
 

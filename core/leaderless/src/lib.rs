@@ -7,7 +7,7 @@
 //! change is in that state, unless a change that had seen it replaced or removed it, or all disks behind its
 //! acknowledgement are lost. Among concurrent assignments, reads return the assignment with the greatest stamp, and the
 //! others are listed ([`SupersededRecord`]). A deletion is final for the changes that it had seen, although it leaves
-//! no tombstone.
+//! no lasting tombstone.
 //!
 //! Guarantee G-CAUSES: a client that sees an effect, and passes on its causal context, finds the effect's causes at any
 //! replica, or is refused there.
@@ -48,6 +48,7 @@ mod causal_buffer;
 mod convergence;
 mod exchange;
 mod expiry;
+mod floors;
 mod lag;
 mod listing;
 mod message;

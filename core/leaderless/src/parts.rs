@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use values::{
     Kind, UnloadedSize, Value,
-    codec::{CodecError, Reader, Writer, decode_value, encode_value, malformed},
+    codec::{CodecError, Reader, Writer, decode_value, encode_value, limited_bytes, malformed},
 };
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -38,7 +38,7 @@ pub(crate) struct Head {
     /// Number of pieces, and total number of members in them.
     pub names: u64,
     members: u64,
-    /// Bytes of all pieces.
+    /// Bytes of all pieces that count towards the size limit.
     bytes: u64,
     /// The sum of the fingerprints of all pieces.
     print: u128,
@@ -52,6 +52,8 @@ pub(crate) struct Parts {
     asked: Option<BTreeSet<Vec<u8>>>,
     /// Pieces, by the keys of their rows.
     rows: BTreeMap<Vec<u8>, Vec<u8>>,
+    /// Bytes of these pieces that count towards the size limit.
+    bytes: usize,
 }
 
 /// Whether a row is a head.
@@ -119,13 +121,18 @@ impl Head {
         to.0
     }
 
+    /// Whether the value has a member or field. Its pieces may have nothing but floors.
+    pub fn has_content(&self) -> bool {
+        self.members > 0
+    }
+
     /// The fingerprint of the whole value.
     pub fn fingerprint(&self, key: &[u8]) -> u128 {
         fingerprint(key, &encode_value(&self.frame)).wrapping_add(self.print)
     }
 
     fn count(&mut self, key: &[u8], piece: &Value, row: &[u8], is_new: bool) {
-        let (members, bytes) = (piece.body().members() as u64, row.len() as u64);
+        let (members, bytes) = (piece.body().members() as u64, limited_bytes(piece, row) as u64);
         if is_new {
             (self.names, self.members, self.bytes) =
                 (self.names + 1, self.members + members, self.bytes + bytes);
@@ -152,7 +159,7 @@ pub(crate) fn fingerprint_in_parts(key: &[u8], value: &Value) -> u128 {
 impl Parts {
     /// Parts of a value that has no rows yet.
     pub fn none(kind: Kind) -> Parts {
-        Parts { head: Head::new(kind), asked: None, rows: BTreeMap::new() }
+        Parts { head: Head::new(kind), asked: None, rows: BTreeMap::new(), bytes: 0 }
     }
 
     /// Reads the pieces of these names, or all, and makes a value of them.
@@ -182,15 +189,22 @@ impl Parts {
                 rows.scan(&pieces_prefix(key), &mut take).map_err(ReplicaFailure::Rows)?;
             }
         }
-        let mut value = head.frame.clone();
+        let (mut value, mut bytes) = (head.frame.clone(), 0);
         for row in found.values() {
-            value.add_piece(decode_value(row).map_err(corrupt("a piece of a value"))?);
+            let piece = decode_value(row).map_err(corrupt("a piece of a value"))?;
+            bytes += limited_bytes(&piece, row);
+            value.add_piece(piece);
         }
         if asked.is_none() && found.len() as u64 != head.names {
             let reason = format!("{} of {} pieces are there", found.len(), head.names);
             return Err(ReplicaFailure::Corrupt { what: "a value in parts", reason });
         }
-        Ok((Parts { head, asked: asked.cloned(), rows: found }, value))
+        Ok((Parts { head, asked: asked.cloned(), rows: found, bytes }, value))
+    }
+
+    /// The value's head, as it was read.
+    pub fn head(&self) -> &Head {
+        &self.head
     }
 
     /// Whether only some of the pieces were requested.
@@ -203,10 +217,9 @@ impl Parts {
         if self.asked.is_none() {
             return UnloadedSize::default();
         }
-        let bytes: usize = self.rows.values().map(Vec::len).sum();
         UnloadedSize {
             members: self.head.members as usize - value.body().members(),
-            bytes: self.head.bytes as usize - bytes,
+            bytes: self.head.bytes as usize - self.bytes,
         }
     }
 
@@ -221,7 +234,7 @@ impl Parts {
         key: &[u8],
         value: &Value,
     ) -> Result<Head, ReplicaFailure<R::Error>> {
-        let Parts { mut head, asked, rows: mut before } = self;
+        let Parts { mut head, asked, rows: mut before, .. } = self;
         for name in asked.unwrap_or_else(|| value.names()) {
             let row_key = piece_row(key, &name);
             let piece = value.piece(&name).map(|piece| (encode_value(&piece), piece));

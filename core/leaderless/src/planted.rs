@@ -37,4 +37,10 @@ catalogue! {
     ExpiredInSilence,
     /// A peer's report is dated by its arrival, instead of by the time at which it was requested.
     AgeByArrival,
+    /// Any replica drops the total that a deletion removed, although a concurrent increment can still arrive.
+    FloorDroppedEarly,
+    /// An increment does not record the expiry under which it is made.
+    ExpiryNotInherited,
+    /// An increment of a score assigns the sum.
+    ScoreIncrementAssigns,
 }

@@ -1,6 +1,8 @@
 //! Records of a replica's log, and their encoding. Applied in order to the rows that a replica began with, they give
 //! its state, without a clock or messages.
 
+use std::collections::BTreeSet;
+
 use types::{
     Hlc,
     clock::{Dot, VersionVector},
@@ -25,6 +27,13 @@ pub enum Change {
     Delete,
     /// Deletion of an expired key, made by the replica itself.
     End,
+    /// Removal of spent floors, made by the replica itself. Occurs from cluster version 7 on.
+    DropFloors {
+        /// The actor whose increments were removed.
+        actor: u64,
+        /// The members or fields with the floors.
+        names: BTreeSet<Vec<u8>>,
+    },
 }
 
 /// One replica's change of one value, as it is sent to others.
@@ -65,6 +74,8 @@ pub(crate) enum Record {
     Listed { writes: Vec<SupersededRecord> },
     /// Values with many members are kept in parts from here on. Written from cluster version 2 on.
     Parted,
+    /// Clients' operations follow [`values::Rules::Concurrent`] from here on. Written from cluster version 7 on.
+    ConcurrentRules,
 }
 
 pub(crate) fn write_vector(to: &mut Writer, vector: &VersionVector) {
@@ -145,13 +156,20 @@ impl Record {
                 to.fixed(at.0);
                 to.bytes(key);
             }
+            Record::Own { at, key, change: Change::DropFloors { actor, names } } => {
+                to.byte(10);
+                to.fixed(at.0);
+                to.bytes(key);
+                to.number(*actor);
+                to.list(names.iter(), |to, name| to.bytes(name));
+            }
             Record::Own { at, key, change } => {
                 to.byte(2);
                 to.fixed(at.0);
                 to.bytes(key);
                 let operations = match change {
                     Change::Operate(operations) => Some(encode_operations(operations)),
-                    Change::Delete | Change::End => None,
+                    Change::Delete | Change::End | Change::DropFloors { .. } => None,
                 };
                 to.option(operations, |to, operations| to.bytes(&operations));
             }
@@ -175,6 +193,7 @@ impl Record {
                 write_vector(&mut to, after);
             }
             Record::Parted => to.byte(8),
+            Record::ConcurrentRules => to.byte(9),
             Record::Listed { writes } => {
                 to.byte(6);
                 to.list(writes.iter(), |to, write| to.bytes(&write.encode()));
@@ -203,6 +222,19 @@ impl Record {
             6 => Record::Listed { writes: from.list(|from| SupersededRecord::decode(from.bytes()?))? },
             7 => Record::Own { at: Hlc(from.fixed()?), key: read_key(&mut from)?, change: Change::End },
             8 => Record::Parted,
+            9 => Record::ConcurrentRules,
+            10 => {
+                let (at, key, actor) = (Hlc(from.fixed()?), read_key(&mut from)?, from.number()?);
+                let names = from.list(|from| Ok(from.bytes()?.to_vec()))?;
+                if !names.is_sorted_by(|one, next| one < next) {
+                    return Err(malformed("the order of members"));
+                }
+                Record::Own {
+                    at,
+                    key,
+                    change: Change::DropFloors { actor, names: names.into_iter().collect() },
+                }
+            }
             _ => return Err(malformed("the kind of record")),
         };
         from.end()?;

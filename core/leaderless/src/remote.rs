@@ -42,8 +42,8 @@ impl Request {
                 to.bytes(key);
                 let operations = match change {
                     Change::Operate(operations) => Some(encode_operations(operations)),
-                    // Clients never send `End`: only a replica deletes expired keys.
-                    Change::Delete | Change::End => None,
+                    // Clients never send `End` or `DropFloors`: only a replica makes these changes.
+                    Change::Delete | Change::End | Change::DropFloors { .. } => None,
                 };
                 to.option(operations, |to, operations| to.bytes(&operations));
                 to.number((*copies).into());

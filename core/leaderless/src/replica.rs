@@ -1,6 +1,7 @@
 //! One replica of a group: [`Replica::handle`] takes inputs, [`Replica::poll`] returns outputs.
 
 mod answering;
+mod counting;
 mod freshness;
 mod meeting;
 mod parting;
@@ -20,7 +21,7 @@ use crate::{
     causal_buffer::CausalBuffer,
     convergence::{self, Convergence, ConvergenceTimer, PeerStatus},
     exchange::{self, Exchange, NextStep},
-    expiry::ExpiredKeys,
+    expiry::{CATCH_UP_MS, ExpiredKeys},
     lag::Lag,
     message::Message,
     outbox::Outbox,
@@ -57,6 +58,8 @@ pub struct Replica {
     meetings: ConvergenceTimer,
     /// Peers that wait for a progress report.
     owed: BTreeSet<NodeId>,
+    /// Time of the first tick.
+    started_ms: Option<u64>,
     have_ms: Option<u64>,
     asked_list_ms: Option<u64>,
     fresh: freshness::Freshness,
@@ -92,6 +95,7 @@ impl Replica {
             lag: Lag::default(),
             meetings: ConvergenceTimer::default(),
             owed: BTreeSet::new(),
+            started_ms: None,
             have_ms: None,
             asked_list_ms: None,
             fresh: freshness::Freshness::default(),
@@ -342,18 +346,6 @@ impl Replica {
         self.ask_first(now, rows)
     }
 
-    /// Postpones a change of a value that depends on unseen changes. The change is retried once this replica has seen
-    /// `after`.
-    fn put_off(&mut self, pending: Option<PendingChange>, record: &Record, after: VersionVector) {
-        if let (Some(PendingChange { id, copies, deadline_ms }), Record::Own { key, change, .. }) =
-            (pending, record)
-        {
-            self.requests.logging -= 1;
-            let request = Request::Change { key: key.clone(), change: change.clone(), copies, after };
-            self.requests.causes.push((id, deadline_ms, request));
-        }
-    }
-
     /// Completes an applied record: queues its change for the peers, and responds to the waiting client now or once
     /// there are enough copies.
     fn done(&mut self, pending: Option<PendingChange>, effect: Effect) {
@@ -445,7 +437,7 @@ impl Replica {
                 self.send(from, &answer);
             }
             Message::Read { question, key } => {
-                let (known, value) = (self.state.known(), self.state.value(rows, &key)?);
+                let (known, value) = (self.state.known(), self.state.copy(rows, &key)?);
                 self.send(from, &Message::Copy { question, known, value });
             }
             Message::Copy { question, known, value } => {
@@ -590,7 +582,11 @@ impl Replica {
         if let Some(seen) = lost.filter(|_| self.exchange.is_none()) {
             self.log(Record::Claimed { seen, after: VersionVector::default() }, None);
         }
-        self.end_keys(now, rows)?;
+        let started_ms = *self.started_ms.get_or_insert(now.mono_ms);
+        if self.age_ms(now.mono_ms).is_some() || now.mono_ms - started_ms >= CATCH_UP_MS {
+            self.end_keys(now, rows)?;
+        }
+        self.drop_floors(now, rows)?;
         self.meetings.tick(now.mono_ms, &self.state, &self.outbox);
         self.ask_for_copies(now.mono_ms);
         self.news_came(now, rows)?;

@@ -2,7 +2,8 @@
 //!
 //! `seen` is one version vector for all keys: every change in it has had its effect on the values here. A key without a
 //! row is therefore *known* to be absent: anything that another copy still holds, and that `seen` covers, was deleted.
-//! A deletion leaves nothing behind but its count in the vector.
+//! A deletion leaves nothing behind but its count in the vector, and for a while the [floors](crate::floors) of removed
+//! increments.
 //!
 //! While values are fetched from another replica ([`crate::exchange`]), some are ahead of `seen`. Their possible
 //! dependencies stay in `after` until `seen` has them. A value that is ahead is not changed before `seen` has caught
@@ -15,8 +16,8 @@ use types::{
     clock::{Dot, VersionVector, VersionVectorError},
 };
 use values::{
-    Answer, Delta, HiddenAssignment, Kind, Operation, Refusal, Stamp, UnloadedSize, Value,
-    codec::{CodecError, Reader, Writer, count_names, decode_value, encode_value, has_expiry},
+    Answer, Delta, HiddenAssignment, Kind, Operation, Refusal, Rules, Stamp, UnloadedSize, Value,
+    codec::{CodecError, Reader, Writer, count_names, decode_value, encode_value, is_plain_content},
 };
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -25,7 +26,7 @@ use crate::{
     message::KnownChanges,
     parts::{Head, Parts, WHOLE_NAMES_MAX, fingerprint_in_parts, is_head, read_value},
     record::{Change, Record, Write, encode_write, read_vector, write_vector},
-    rows::{OWN, ReplicaFailure, Rows, key_of_row, key_row, value_row, values_prefix},
+    rows::{CONCURRENT_RULES, OWN, ReplicaFailure, Rows, key_of_row, key_row, value_row, values_prefix},
     superseded::List,
     tree::Tree,
 };
@@ -52,6 +53,8 @@ pub(crate) struct State {
     bare: u64,
     /// Whether values with many members are kept in parts: see [`crate::parts`].
     parts: bool,
+    /// Rules for clients' operations.
+    pub rules: Rules,
     #[cfg(feature = "planted")]
     pub planted: Option<crate::Planted>,
 }
@@ -116,12 +119,16 @@ impl State {
             siblings: 0,
             bare: 0,
             parts: false,
+            rules: Rules::Plain,
             #[cfg(feature = "planted")]
             planted: None,
         };
         if let Some(own) = rows.get(OWN).map_err(ReplicaFailure::Rows)? {
             let dropped = state.read_own(&own).map_err(corrupt("the replica's own row"))?;
             state.list = List::open(rows, dropped)?;
+        }
+        if rows.get(CONCURRENT_RULES).map_err(ReplicaFailure::Rows)?.is_some() {
+            state.rules = Rules::Concurrent;
         }
         state.sum_up(rows)?;
         Ok(state)
@@ -135,9 +142,10 @@ impl State {
             let key = key_of_row(row_key);
             let mut note = || {
                 self.tree.add(key, self.fingerprint(key, row)?);
-                if !is_head(row) && (self.kind == Kind::Siblings || has_expiry(row)) {
-                    let value = decode_value(row)?;
-                    let noted = ValueMetadata::of(key, &value, !value.is_empty());
+                if is_head(row) {
+                    self.bare += u64::from(!Head::decode(row)?.has_content());
+                } else if self.kind == Kind::Siblings || !is_plain_content(row) {
+                    let noted = ValueMetadata::of(key, &decode_value(row)?, None);
                     self.siblings += noted.siblings;
                     self.bare += u64::from(noted.is_bare);
                 }
@@ -221,7 +229,7 @@ impl State {
         Ok(self.copy(rows, key)?.filter(|value| !value.is_empty()))
     }
 
-    /// The value of a key, or the expiry metadata of a key that does not exist.
+    /// The value of a key, or the expiry metadata and floors of a key that does not exist.
     pub fn copy<R: Rows>(&self, rows: &R, key: &[u8]) -> Result<Option<Value>, ReplicaFailure<R::Error>> {
         Ok(Some(self.kept(rows, key, None)?.value).filter(|value| !value.is_gone()))
     }
@@ -233,8 +241,8 @@ impl State {
         key: &[u8],
         names: &BTreeSet<Vec<u8>>,
     ) -> Result<Option<Value>, ReplicaFailure<R::Error>> {
-        let StoredValue { value, parts, .. } = self.kept(rows, key, Some(names))?;
-        Ok(Some(value).filter(|value| parts.is_some() || !value.is_empty()))
+        let StoredValue { value, print, noted, .. } = self.kept(rows, key, Some(names))?;
+        Ok((print.is_some() && !noted.is_bare).then_some(value))
     }
 
     /// Whether a key's value has changes that this replica has not seen: then it cannot be changed yet.
@@ -307,6 +315,11 @@ impl State {
                 self.sum_up(rows)?;
                 Effect::Silent
             }
+            Record::ConcurrentRules => {
+                self.rules = Rules::Concurrent;
+                rows.put(CONCURRENT_RULES, Vec::new());
+                Effect::Silent
+            }
             Record::Listed { writes } => {
                 for write in writes {
                     self.list.add(rows, write, false)?;
@@ -332,9 +345,14 @@ impl State {
         let dot = Dot { actor, counter: self.seen.get(actor) + 1 };
         let names = match change {
             Change::Operate(operations) => Operation::names(operations),
+            Change::DropFloors { names, .. } => Some(names.clone()),
             Change::Delete | Change::End => None,
         };
-        let StoredValue { mut value, parts, print, noted } = self.kept(rows, key, names.as_ref())?;
+        let mut kept = self.kept(rows, key, names.as_ref())?;
+        if kept.parts.as_ref().is_some_and(Parts::is_partial) && kept.value.has_orphans() {
+            kept = self.kept(rows, key, None)?;
+        }
+        let StoredValue { mut value, parts, print, noted } = kept;
         let rest = parts.as_ref().map_or(UnloadedSize::default(), |parts| parts.rest(&value));
         let ahead = beyond(value.seen(), &self.seen);
         if !ahead.is_empty() {
@@ -345,22 +363,38 @@ impl State {
                 value.clear(dot).map_err(too_many)?;
             }
         );
+        let rules = self.rules;
+        types::planted!(let rules = match self.planted {
+            Some(crate::Planted::ExpiryNotInherited) if value.expires().is_some() => Rules::Plain,
+            Some(crate::Planted::ScoreIncrementAssigns) if self.kind == Kind::SortedSet => Rules::Plain,
+            _ => rules,
+        });
         let (answers, delta) = match change {
-            Change::Operate(operations) => match value.apply_beside(rest, operations, Stamp { at, dot }) {
-                Ok((answers, _)) => (answers, Delta::of(&value, operations)),
-                Err(refusal) => return Ok(Effect::Refused(refusal)),
-            },
+            Change::Operate(operations) => {
+                match value.apply_beside(rest, operations, Stamp { at, dot }, rules) {
+                    Ok((answers, _)) => (answers, Delta::of(&value, operations)),
+                    Err(refusal) => return Ok(Effect::Refused(refusal)),
+                }
+            }
             Change::Delete if value.is_empty() => return Ok(Effect::Unchanged),
-            Change::End if value.expires().is_none_or(|(at_ms, _)| at.wall_ms() < at_ms) => {
+            Change::End if value.next_end().is_none_or(|(at_ms, _)| at.wall_ms() < at_ms) => {
                 return Ok(Effect::Unchanged);
             }
             Change::End if types::has_bug!(self.planted == Some(crate::Planted::ExpiredInSilence)) => {
                 self.keep(rows, key, StoredValue { value: Value::new(self.kind), parts, print, noted })?;
                 return Ok(Effect::Unchanged);
             }
-            Change::Delete | Change::End => {
+            Change::Delete => {
                 value.clear(dot).map_err(too_many)?;
                 (Vec::new(), Delta::whole(value.clone()))
+            }
+            Change::End => {
+                value.end(at.wall_ms(), dot).map_err(too_many)?;
+                (Vec::new(), Delta::whole(value.clone()))
+            }
+            Change::DropFloors { actor, names } => {
+                value.drop_floors(*actor, names, dot).map_err(too_many)?;
+                (Vec::new(), Delta::limited(&value, Some(names.clone())))
             }
         };
         let write = encode_write(dot, at, &self.context(), key, &delta);
@@ -423,7 +457,7 @@ impl State {
         };
         let print = Some(self.fingerprint(key, &row).map_err(corrupt("a value's row"))?);
         let (value, parts) = read_value(rows, key, &row, names)?;
-        let noted = ValueMetadata::of(key, &value, parts.is_some() || !value.is_empty());
+        let noted = ValueMetadata::of(key, &value, parts.as_ref().map(Parts::head));
         Ok(StoredValue { value, parts, print, noted })
     }
 
@@ -449,14 +483,15 @@ impl State {
         } else if let Some(parts) = parts {
             parts.write(rows, key, &Value::new(self.kind))?;
         }
-        let is_there = head.is_some() || !value.is_empty();
-        let noted = ValueMetadata::of(key, &value, is_there);
+        let is_there = head.as_ref().map_or(!value.is_empty(), Head::has_content);
+        let noted = ValueMetadata::of(key, &value, head.as_ref());
         self.siblings = self.siblings - before.siblings + noted.siblings;
         self.bare = self.bare - u64::from(before.is_bare) + u64::from(noted.is_bare);
         if before.expiry != noted.expiry {
             before.expiry.into_iter().for_each(|(row, _)| rows.delete(&row));
             noted.expiry.into_iter().for_each(|(row, stored)| rows.put(&row, stored));
         }
+        noted.floors.replace(&before.floors, rows);
         match (print.is_some() && !before.is_bare, is_there) {
             (false, true) => rows.put(&key_row(key), Vec::new()),
             (true, false) => rows.delete(&key_row(key)),

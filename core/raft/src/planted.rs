@@ -203,6 +203,12 @@ catalogue! {
     ExpiredInSilence,
     /// The freshness of another replica's data counts from its arrival, not from the request.
     AgeByArrival,
+    /// Any replica drops the total that a deletion removed, although a concurrent increment can still arrive.
+    FloorDroppedEarly,
+    /// An increment does not record the expiry under which it is made.
+    ExpiryNotInherited,
+    /// An increment of a score assigns the sum.
+    ScoreIncrementAssigns,
     /// A node rejects requests for keyspaces that it does not know yet as if they did not exist. A bug in the node,
     /// like the next two.
     UnknownIsNotFound,

@@ -10,6 +10,7 @@ use crate::{
     Kind,
     map::Map,
     operation::Operation,
+    parts::has_pieces,
     set::Set,
     sorted_set::SortedSet,
     value::{Body, Value},
@@ -32,7 +33,12 @@ impl Delta {
 
     /// The changes that these operations have just made to a value.
     pub fn of(value: &Value, operations: &[Operation]) -> Delta {
-        match Operation::names(operations) {
+        Delta::limited(value, Operation::names(operations))
+    }
+
+    /// A delta of these members or fields; of the whole value if it has none, or for `None`.
+    pub fn limited(value: &Value, names: Option<BTreeSet<Vec<u8>>>) -> Delta {
+        match names.filter(|_| has_pieces(value.kind())) {
             Some(names) => {
                 let (seen, expiry) = (value.seen.clone(), value.expiry.clone());
                 let value = Value { seen, body: value.body.pick(&names), expiry };

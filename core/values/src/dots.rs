@@ -1,6 +1,14 @@
 //! Pieces of state by dot, at most one for each actor, and the merge of two replicas' pieces.
 
+use std::collections::BTreeMap;
+
 use types::clock::{Dot, VersionVector};
+
+/// Chooses pieces by their dots.
+pub(crate) type Selection<'a> = &'a dyn Fn(Dot) -> bool;
+
+/// Chooses every piece.
+pub(crate) const ALL: Selection<'static> = &|_| true;
 
 /// Pieces in ascending order of actors. Each actor has at most one: that of its last operation here, unless it was
 /// removed.
@@ -25,6 +33,11 @@ impl<V: Clone> Dots<V> {
             Ok(at) => self.0[at] = (dot, piece),
             Err(at) => self.0.insert(at, (dot, piece)),
         }
+    }
+
+    /// Removes the selected pieces.
+    pub fn remove(&mut self, selected: Selection<'_>) {
+        self.0.retain(|(dot, _)| !selected(*dot));
     }
 
     /// Appends a decoded piece. Returns whether it was in order, after those of lower actors.
@@ -69,4 +82,18 @@ impl<V: Clone> Dots<V> {
         all.dedup_by_key(|(dot, _)| dot.actor);
         Dots(all)
     }
+}
+
+/// Merges pieces of which an actor can have several. A piece that one side lacks is kept if that side has not seen its
+/// dot.
+pub(crate) fn merge_by_dot<K: Ord + Copy, V: Clone>(
+    mine: &mut BTreeMap<K, V>,
+    seen: &VersionVector,
+    theirs: &BTreeMap<K, V>,
+    others_seen: &VersionVector,
+    dot_of: impl Fn(&K) -> Dot,
+) {
+    mine.retain(|key, _| !others_seen.contains(dot_of(key)) || theirs.contains_key(key));
+    let new = theirs.iter().filter(|(key, _)| !seen.contains(dot_of(key)));
+    mine.extend(new.map(|(key, piece)| (*key, piece.clone())));
 }

@@ -34,7 +34,7 @@ impl Value {
             }
             Body::SortedSet(set) => {
                 let text = |score: &crate::Score| score.to_string().into_bytes();
-                set.0.iter().flat_map(|(member, dots)| beside(Some(member), dots, text)).collect()
+                set.0.iter().flat_map(|(member, score)| beside(Some(member), &score.assigned, text)).collect()
             }
             Body::Counter(_) | Body::Set(_) | Body::Siblings(_) => Vec::new(),
         }

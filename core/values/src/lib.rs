@@ -13,17 +13,18 @@
 //! so each piece has one dot and nothing has to be merged. In a leaderless keyspace replicas merge (crate
 //! `leaderless`).
 //!
-//! Merging does not guarantee the following:
+//! Guarantee G-INCREMENTS, under [`Rules::Concurrent`]: a counter, a counter in a map and a score include every
+//! increment exactly once, unless a removal or an assignment had seen the increment. Content that was added under an
+//! expiry ends with that expiry, even if the key is deleted at the same time.
 //!
-//! - A reset of a counter need not undo a replica's additions if that replica concurrently adds more.
-//! - Of two concurrent assignments, or changes of one score, only the one with the greater stamp survives, except
-//!   for [`Siblings`].
+//! Not promised: of two concurrent assignments, only the one with the greater stamp survives, except for [`Siblings`].
 
 pub mod codec;
 mod counter;
 mod delta;
 mod dots;
 mod expiry;
+mod floors;
 mod hidden;
 mod map;
 mod operation;
@@ -31,6 +32,7 @@ mod parts;
 mod read;
 mod rebase;
 mod register;
+mod runs;
 mod score;
 mod set;
 mod siblings;
@@ -51,4 +53,4 @@ pub use set::Set;
 pub use siblings::{Context, NoContext, SIBLINGS_MAX, Siblings};
 pub use sorted_set::SortedSet;
 pub use types::contract::Values as Kind;
-pub use value::{Body, MEMBER_BYTES_MAX, MEMBERS_MAX, Stamp, Value, number};
+pub use value::{Body, MEMBER_BYTES_MAX, MEMBERS_MAX, Rules, Stamp, Value, number};

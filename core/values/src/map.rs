@@ -13,10 +13,11 @@ use types::clock::{Dot, VersionVector};
 use crate::{
     Kind,
     counter::Counter,
+    dots::{ALL, Selection},
     operation::Refusal,
     register::Register,
     set::{Set, merge_by_key},
-    value::{Stamp, number},
+    value::{Edit, Stamp, number},
 };
 
 /// Content of a field: at most one of each kind, and usually only one.
@@ -28,15 +29,59 @@ pub struct Field {
     pub counter: Option<Counter>,
     /// The set in the field.
     pub set: Option<Set>,
+    /// A counter that has floors but no increments. `counter` is then `None`.
+    removed: Option<Counter>,
 }
 
-/// Fields by name.
+/// Fields by name. An entry with nothing but floors is no field.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Map(pub(crate) BTreeMap<Vec<u8>, Field>);
 
 impl Field {
-    fn is_empty(&self) -> bool {
-        self.register.is_none() && self.counter.is_none() && self.set.is_none()
+    /// A field with those of the parts that are not empty.
+    pub(crate) fn new(register: Register, counter: Counter, set: Set) -> Field {
+        let register = Some(register).filter(|register| !register.0.is_empty());
+        let mut field = Field { register, set: Some(set).filter(|set| !set.is_empty()), ..Field::default() };
+        field.change_counter(|empty| *empty = counter);
+        field
+    }
+
+    pub(crate) fn exists(&self) -> bool {
+        self.register.is_some() || self.counter.is_some() || self.set.is_some()
+    }
+
+    pub(crate) fn is_gone(&self) -> bool {
+        !self.exists() && self.removed.is_none()
+    }
+
+    /// The counter, even if it has only floors.
+    pub(crate) fn increments(&self) -> Option<&Counter> {
+        self.counter.as_ref().or(self.removed.as_ref())
+    }
+
+    /// Changes the counter, which is created and dropped as necessary.
+    pub(crate) fn change_counter<T>(&mut self, change: impl FnOnce(&mut Counter) -> T) -> T {
+        let mut counter = self.counter.take().or(self.removed.take()).unwrap_or_default();
+        let changed = change(&mut counter);
+        if !counter.is_empty() {
+            self.counter = Some(counter);
+        } else if !counter.runs.is_gone() {
+            self.removed = Some(counter);
+        }
+        changed
+    }
+
+    /// Removes the selected content, as the operation `by`.
+    fn remove(&mut self, by: Dot, selected: Selection<'_>) {
+        self.register.take_if(|register| {
+            register.0.remove(selected);
+            register.0.is_empty()
+        });
+        self.change_counter(|counter| counter.remove(by, selected));
+        self.set.take_if(|set| {
+            set.remove(selected);
+            set.is_empty()
+        });
     }
 
     /// Checks that the field is empty, or of this kind only.
@@ -68,44 +113,39 @@ impl Field {
     fn merged(&self, seen: &VersionVector, other: &Field, others_seen: &VersionVector) -> Option<Field> {
         let mut register = self.register.clone().unwrap_or_default();
         register.merge(seen, other.register.as_ref().unwrap_or(&Register::default()), others_seen);
-        let mut counter = self.counter.clone().unwrap_or_default();
-        counter.merge(seen, other.counter.as_ref().unwrap_or(&Counter::default()), others_seen);
+        let mut counter = self.increments().cloned().unwrap_or_default();
+        counter.merge(seen, other.increments().unwrap_or(&Counter::default()), others_seen);
         let mut set = self.set.clone().unwrap_or_default();
         set.merge(seen, other.set.as_ref().unwrap_or(&Set::default()), others_seen);
-        let field = Field {
-            register: Some(register).filter(|register| !register.0.is_empty()),
-            counter: Some(counter).filter(|counter| !counter.0.is_empty()),
-            set: Some(set).filter(|set| !set.is_empty()),
-        };
-        (!field.is_empty()).then_some(field)
+        Some(Field::new(register, counter, set)).filter(|field| !field.is_gone())
     }
 }
 
 impl Map {
     /// The field with this name, if it exists.
     pub fn field(&self, name: &[u8]) -> Option<&Field> {
-        self.0.get(name)
+        self.0.get(name).filter(|field| field.exists())
     }
 
     /// All fields, in the order of their names.
     pub fn fields(&self) -> impl Iterator<Item = (&[u8], &Field)> {
-        self.0.iter().map(|(name, field)| (name.as_slice(), field))
+        self.0.iter().filter(|(_, field)| field.exists()).map(|(name, field)| (name.as_slice(), field))
     }
 
     /// Number of fields, plus the members of their sets.
     pub fn len(&self) -> usize {
-        self.0.values().map(|field| 1 + field.set.as_ref().map_or(0, Set::len)).sum()
+        self.fields().map(|(_, field)| 1 + field.set.as_ref().map_or(0, Set::len)).sum()
     }
 
     /// Whether it has no fields.
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.fields().next().is_none()
     }
 
     pub(crate) fn dots(&self) -> impl Iterator<Item = Dot> + '_ {
         self.0.values().flat_map(|field| {
             let register = field.register.iter().flat_map(|register| register.0.dots());
-            let counter = field.counter.iter().flat_map(|counter| counter.0.dots());
+            let counter = field.counter.iter().flat_map(Counter::dots);
             register.chain(counter).chain(field.set.iter().flat_map(Set::dots))
         })
     }
@@ -130,10 +170,8 @@ impl Map {
     ) -> Result<T, Refusal> {
         let field = self.0.entry(name.to_vec()).or_default();
         field.check(name, Kind::Counter)?;
-        let counter = field.counter.get_or_insert_default();
-        let changed = change(counter)?;
-        let gone = counter.0.is_empty();
-        if gone {
+        let changed = field.change_counter(change)?;
+        if field.is_gone() {
             self.0.remove(name);
         }
         Ok(changed)
@@ -147,10 +185,9 @@ impl Map {
     ) -> Result<T, Refusal> {
         let field = self.0.entry(name.to_vec()).or_default();
         field.check(name, Kind::Set)?;
-        let set = field.set.get_or_insert_default();
-        let changed = change(set)?;
-        let gone = set.is_empty();
-        if gone {
+        let changed = change(field.set.get_or_insert_default())?;
+        field.set.take_if(|set| set.is_empty());
+        if field.is_gone() {
             self.0.remove(name);
         }
         Ok(changed)
@@ -158,22 +195,36 @@ impl Map {
 
     /// Sets a field's register, and removes its other content. Returns whether the field existed.
     pub(crate) fn replace(&mut self, name: &[u8], value: Vec<u8>, stamp: Stamp) -> bool {
-        let mut register = Register::default();
-        register.assign(value, stamp);
-        self.0.insert(name.to_vec(), Field { register: Some(register), ..Field::default() }).is_some()
+        let existed = self.remove_field(name, stamp.dot);
+        self.0.entry(name.to_vec()).or_default().register.get_or_insert_default().assign(value, stamp);
+        existed
     }
 
     /// Adds to the number in a field, which is 0 if the field does not exist. Returns the sum.
-    pub(crate) fn add(&mut self, name: &[u8], by: i64, stamp: Stamp) -> Result<i64, Refusal> {
+    pub(crate) fn add(&mut self, name: &[u8], by: i64, edit: Edit) -> Result<i64, Refusal> {
         let field = self.0.entry(name.to_vec()).or_default();
         let sum = field.number()?.checked_add(by).ok_or(Refusal::Overflow)?;
-        field.counter.get_or_insert_default().add(by, stamp)?;
+        field.change_counter(|counter| counter.add(by, edit))?;
         Ok(sum)
     }
 
-    /// Removes a field. Returns whether it existed.
-    pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
-        self.0.remove(name).is_some()
+    /// Removes a field, as the operation `by`. Returns whether it existed.
+    pub(crate) fn remove_field(&mut self, name: &[u8], by: Dot) -> bool {
+        let Some(field) = self.0.get_mut(name) else { return false };
+        let existed = field.exists();
+        field.remove(by, ALL);
+        if field.is_gone() {
+            self.0.remove(name);
+        }
+        existed
+    }
+
+    /// Removes the selected content of all fields, as the operation `by`.
+    pub(crate) fn remove(&mut self, by: Dot, selected: Selection<'_>) {
+        self.0.retain(|_, field| {
+            field.remove(by, selected);
+            !field.is_gone()
+        });
     }
 
     pub(crate) fn merge(&mut self, seen: &VersionVector, other: &Map, others_seen: &VersionVector) {

@@ -168,6 +168,21 @@ impl Operation {
         }
     }
 
+    /// Whether the operation adds or assigns any content.
+    pub(crate) fn adds_content(&self) -> bool {
+        match self {
+            Operation::Reset
+            | Operation::Remove { .. }
+            | Operation::RemoveField { .. }
+            | Operation::Replace { value: None, .. }
+            | Operation::Expire { .. }
+            | Operation::ExpireAt { .. }
+            | Operation::Persist => false,
+            Operation::Within { operation, .. } => operation.adds_content(),
+            _ => true,
+        }
+    }
+
     /// Whether it may be inside [`Operation::Within`].
     pub(crate) fn may_be_within(&self) -> bool {
         matches!(

@@ -18,7 +18,7 @@ use crate::{
 pub struct UnloadedSize {
     /// Number of members, or of fields and the members in them.
     pub members: usize,
-    /// Their encoded size in bytes.
+    /// Their size in bytes, as [`crate::codec::limited_bytes`] counts it.
     pub bytes: usize,
 }
 
@@ -36,7 +36,7 @@ impl Operation {
 }
 
 impl Value {
-    /// The names of its members or fields.
+    /// The names of its members or fields, including removed ones that have left floors.
     pub fn names(&self) -> BTreeSet<Vec<u8>> {
         match &self.body {
             Body::Register(_) | Body::Counter(_) | Body::Siblings(_) => BTreeSet::new(),

@@ -51,7 +51,7 @@ fn rebase(body: &Body, operation: &Operation, sight: &mut VisibilityFn<'_>) -> O
         (Body::Set(set), _) => Some(on_set(set, operation, sight)),
         (Body::SortedSet(set), Operation::Remove { members }) => {
             let is_seen =
-                |member: &&Vec<u8>| set.0.get(*member).is_none_or(|dots| are_seen(dots.dots(), sight));
+                |member: &&Vec<u8>| set.0.get(*member).is_none_or(|score| are_seen(score.dots(), sight));
             Some(Operation::Remove { members: members.iter().filter(is_seen).cloned().collect() })
         }
         (Body::Map(map), Operation::RemoveField { field }) => {
@@ -93,7 +93,7 @@ fn is_field_seen(field: &Field, sight: &mut VisibilityFn<'_>) -> bool {
 }
 
 fn is_sum_seen(counter: &Counter, sight: &mut VisibilityFn<'_>) -> bool {
-    counter.0.dots().all(|dot| sight(dot) == Visibility::Seen)
+    counter.dots().all(|dot| sight(dot) == Visibility::Seen)
 }
 
 fn are_seen(mut dots: impl Iterator<Item = Dot>, sight: &mut VisibilityFn<'_>) -> bool {

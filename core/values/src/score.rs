@@ -34,6 +34,11 @@ impl Score {
         Score::new(self.0 + by.0)
     }
 
+    /// The sum, or the nearest finite number. Increments on different replicas can exceed the range together.
+    pub(crate) fn saturating_plus(self, by: f64) -> Score {
+        Score((self.0 + by).clamp(f64::MIN, f64::MAX) + 0.0)
+    }
+
     pub(crate) fn to_bits(self) -> u64 {
         self.0.to_bits()
     }

@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 
 use types::clock::{Dot, VersionVector};
 
-use crate::{dots::Dots, value::Stamp};
+use crate::{
+    dots::{Dots, Selection},
+    value::Stamp,
+};
 
 /// Members with the dots of their additions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,8 +45,16 @@ impl Set {
     }
 
     /// Removes a member. Returns whether it existed.
-    pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
+    pub(crate) fn remove_member(&mut self, member: &[u8]) -> bool {
         self.0.remove(member).is_some()
+    }
+
+    /// Removes the selected additions of all members.
+    pub(crate) fn remove(&mut self, selected: Selection<'_>) {
+        self.0.retain(|_, dots| {
+            dots.remove(selected);
+            !dots.is_empty()
+        });
     }
 
     pub(crate) fn merge(&mut self, seen: &VersionVector, other: &Set, others_seen: &VersionVector) {

@@ -18,6 +18,7 @@ use types::{
 };
 
 use crate::{
+    dots::merge_by_dot,
     operation::{Answer, Refusal},
     value::Stamp,
 };
@@ -84,9 +85,7 @@ impl Siblings {
     }
 
     pub(crate) fn merge(&mut self, seen: &VersionVector, other: &Siblings, others_seen: &VersionVector) {
-        self.0.retain(|dot, _| !others_seen.contains(*dot) || other.0.contains_key(dot));
-        let new = other.0.iter().filter(|(dot, _)| !seen.contains(**dot));
-        self.0.extend(new.map(|(dot, piece)| (*dot, piece.clone())));
+        merge_by_dot(&mut self.0, seen, &other.0, others_seen, |dot| *dot);
     }
 }
 

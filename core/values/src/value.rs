@@ -10,9 +10,9 @@ use types::{
 
 use crate::{
     Kind,
-    codec::encode_value,
+    codec::{encode_value, limited_bytes},
     counter::Counter,
-    dots::Dots,
+    dots::{ALL, Selection},
     expiry::Expiry,
     map::Map,
     operation::{Answer, Operation, Refusal},
@@ -20,7 +20,7 @@ use crate::{
     register::Register,
     set::Set,
     siblings::{Context, Siblings},
-    sorted_set::SortedSet,
+    sorted_set::{MemberScore, SortedSet},
 };
 
 /// Most members of a set or sorted set, and most fields of a map plus the members in them. An operation reads and
@@ -44,6 +44,27 @@ impl Stamp {
     pub fn of_revision(group: u64, revision: u64) -> Stamp {
         Stamp { at: Hlc::ZERO, dot: Dot { actor: group, counter: revision } }
     }
+}
+
+/// The way in which operations record increments and expiry times. Without concurrency both give the same results, up
+/// to the rounding of scores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rules {
+    /// A counter has one total for each actor, and an increment of a score is an assignment. These are the rules of
+    /// Raft keyspaces, whose log orders all operations, and of leaderless replicas before cluster version 7.
+    Plain,
+    /// A removal takes away exactly the increments that it has seen, increments of a score add up, and additions
+    /// inherit the key's expiry.
+    Concurrent,
+}
+
+/// The circumstances of operations that are applied together.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Edit {
+    pub stamp: Stamp,
+    pub rules: Rules,
+    /// The actor's runs up to this counter end at another time than a new increment, so they are not continued.
+    pub closed: u64,
 }
 
 /// Content of a value, by kind.
@@ -107,8 +128,8 @@ impl Value {
         &self.seen
     }
 
-    /// Applies all operations in order, under one dot that the value has not seen. Returns their results, with the
-    /// value's new encoding.
+    /// Applies all operations in order, under one dot that the value has not seen and by [`Rules::Plain`]. Returns
+    /// their results, with the value's new encoding.
     ///
     /// # Errors
     /// Nothing was changed.
@@ -117,10 +138,11 @@ impl Value {
         operations: &[Operation],
         stamp: Stamp,
     ) -> Result<(Vec<Answer>, Vec<u8>), Refusal> {
-        self.apply_beside(UnloadedSize::default(), operations, stamp)
+        self.apply_beside(UnloadedSize::default(), operations, stamp, Rules::Plain)
     }
 
-    /// Like [`Value::apply`], for a part of a value's pieces. The operations must not name any of the others.
+    /// Like [`Value::apply`], by any rules and for a part of a value's pieces. The operations must not name any of the
+    /// others, and a value that [has orphans](Value::has_orphans) must be whole.
     ///
     /// # Errors
     /// Nothing was changed.
@@ -129,12 +151,17 @@ impl Value {
         rest: UnloadedSize,
         operations: &[Operation],
         stamp: Stamp,
+        rules: Rules,
     ) -> Result<(Vec<Answer>, Vec<u8>), Refusal> {
         let mut after = self.clone();
         after.seen.add(stamp.dot).map_err(|_| Refusal::TooManyActors)?;
-        let apply = |operation: &Operation| match after.keep_time(rest, operation, stamp) {
+        // A write of a register or a sibling has its own expiry, and no increments to merge.
+        let rules = if matches!(self.kind(), Kind::Register | Kind::Siblings) { Rules::Plain } else { rules };
+        let inherits = rules == Rules::Concurrent && operations.iter().any(Operation::adds_content);
+        let edit = Edit { stamp, rules, closed: if inherits { after.inherit_expiry(stamp.dot) } else { 0 } };
+        let apply = |operation: &Operation| match after.keep_time(rest, operation, edit) {
             Some(answer) => Ok(answer),
-            None => after.body.apply(operation, stamp),
+            None => after.body.apply(operation, edit),
         };
         let answers: Result<Vec<Answer>, Refusal> = operations.iter().map(apply).collect();
         let answers = answers?;
@@ -144,9 +171,9 @@ impl Value {
         }
         let encoded = encode_value(&after);
         // Merging can produce values above the limit. Operations that shorten such a value are allowed.
-        let bytes = encoded.len() + rest.bytes;
-        if bytes > VALUE_BYTES_MAX && encoded.len() >= encode_value(self).len() {
-            return Err(Refusal::TooLarge { bytes: bytes as u64 });
+        let bytes = limited_bytes(&after, &encoded);
+        if bytes + rest.bytes > VALUE_BYTES_MAX && bytes >= limited_bytes(self, &encode_value(self)) {
+            return Err(Refusal::TooLarge { bytes: (bytes + rest.bytes) as u64 });
         }
         *self = after;
         Ok((answers, encoded))
@@ -195,7 +222,7 @@ impl Value {
             (Body::Siblings(mine), Body::Siblings(theirs)) => mine.merge(seen, theirs, others_seen),
             (mine, theirs) => panic!("{mine:?} and {theirs:?} are no copies of one value"),
         }
-        self.expiry = self.expiry.merged(seen, &other.expiry, others_seen);
+        self.expiry.merge(seen, &other.expiry, others_seen);
         self.seen = both;
         Ok(())
     }
@@ -207,26 +234,35 @@ impl Value {
     pub fn clear(&mut self, dot: Dot) -> Result<bool, VersionVectorError> {
         self.seen.add(dot)?;
         let existed = !self.is_empty();
-        (self.body, self.expiry) = (Value::new(self.kind()).body, Expiry::default());
+        self.body.remove(dot, ALL);
+        self.expiry = Expiry::default();
         Ok(existed)
     }
 
     /// Whether the value has no content.
     pub fn is_empty(&self) -> bool {
-        self.body.dots().is_empty()
+        match &self.body {
+            Body::Register(register) => register.0.is_empty(),
+            Body::Counter(counter) => counter.is_empty(),
+            Body::Set(set) => set.is_empty(),
+            Body::Map(map) => map.is_empty(),
+            Body::SortedSet(set) => set.is_empty(),
+            Body::Siblings(siblings) => siblings.is_empty(),
+        }
     }
 
-    /// Whether the value has neither content nor an expiry record. The latter can remain alone if one client set
-    /// the expiry of a key while another deleted it, and replicas have to agree on it.
+    /// Whether the value has no content, no floors and no expiry record. Floors remain for a while after a deletion. An
+    /// expiry record remains if one client set the expiry of a key while another deleted it. Replicas have to agree on
+    /// both.
     pub fn is_gone(&self) -> bool {
-        self.is_empty() && self.expiry.is_empty()
+        self.is_empty() && self.expiry.is_empty() && !self.body.has_runs()
     }
 
     /// Reduces the seen operations to those of the current content, if the store's history has the others. Equal
     /// contents then have equal encodings.
     pub fn trim(&mut self) {
         let mut seen = VersionVector::default();
-        for dot in self.body.dots().into_iter().chain(self.expiry.dots()) {
+        for dot in self.body.dots().into_iter().chain(self.body.floor_dots()).chain(self.expiry.dots()) {
             seen.add(dot).expect("the value has seen no fewer actors");
         }
         self.seen = seen;
@@ -244,19 +280,32 @@ impl Body {
         }
     }
 
-    /// Dots of all pieces.
-    fn dots(&self) -> BTreeSet<Dot> {
+    /// Dots of all content.
+    pub(crate) fn dots(&self) -> BTreeSet<Dot> {
         match self {
             Body::Register(register) => register.0.dots().collect(),
-            Body::Counter(counter) => counter.0.dots().collect(),
+            Body::Counter(counter) => counter.dots().collect(),
             Body::Set(set) => set.dots().collect(),
             Body::Map(map) => map.dots().collect(),
-            Body::SortedSet(set) => set.0.values().flat_map(Dots::dots).collect(),
+            Body::SortedSet(set) => set.0.values().flat_map(MemberScore::dots).collect(),
             Body::Siblings(siblings) => siblings.dots().collect(),
         }
     }
 
-    fn apply(&mut self, operation: &Operation, stamp: Stamp) -> Result<Answer, Refusal> {
+    /// Removes the selected content, as the operation `by`.
+    pub(crate) fn remove(&mut self, by: Dot, selected: Selection<'_>) {
+        match self {
+            Body::Register(register) => register.0.remove(selected),
+            Body::Counter(counter) => counter.remove(by, selected),
+            Body::Set(set) => set.remove(selected),
+            Body::Map(map) => map.remove(by, selected),
+            Body::SortedSet(set) => set.remove(by, selected),
+            Body::Siblings(siblings) => siblings.0.retain(|dot, _| !selected(*dot)),
+        }
+    }
+
+    fn apply(&mut self, operation: &Operation, edit: Edit) -> Result<Answer, Refusal> {
+        let stamp = edit.stamp;
         match (self, operation) {
             (Body::Register(register), Operation::Assign { value }) => {
                 let existed = register.get().is_some();
@@ -268,24 +317,24 @@ impl Body {
                 register.assign(sum.to_string().into_bytes(), stamp);
                 Ok(Answer::Count { value: sum })
             }
-            (Body::Counter(counter), operation) => on_counter(counter, operation, stamp),
+            (Body::Counter(counter), operation) => on_counter(counter, operation, edit),
             (Body::Set(set), operation) => on_set(set, operation, stamp),
             (Body::Map(map), Operation::Put { field, value }) => {
                 let ((), existed) = map.register(field, |register| register.assign(value.clone(), stamp))?;
                 Ok(Answer::Assigned { existed })
             }
             (Body::Map(map), Operation::RemoveField { field }) => {
-                Ok(Answer::Removed { members: u32::from(map.remove(field)) })
+                Ok(Answer::Removed { members: u32::from(map.remove_field(field, stamp.dot)) })
             }
             (Body::Map(map), Operation::SetField { field, value }) => {
                 Ok(Answer::Assigned { existed: map.replace(field, value.clone(), stamp) })
             }
             (Body::Map(map), Operation::AddToField { field, by }) => {
-                Ok(Answer::Count { value: map.add(field, *by, stamp)? })
+                Ok(Answer::Count { value: map.add(field, *by, edit)? })
             }
             (Body::Map(map), Operation::Within { field, operation }) => match &**operation {
                 Operation::Add { .. } | Operation::Reset => {
-                    map.counter(field, |counter| on_counter(counter, operation, stamp))
+                    map.counter(field, |counter| on_counter(counter, operation, edit))
                 }
                 _ => map.set(field, |set| on_set(set, operation, stamp)),
             },
@@ -294,13 +343,11 @@ impl Body {
                 Ok(Answer::Scored { score: *score, existed })
             }
             (Body::SortedSet(set), Operation::AddScore { member, by }) => {
-                let score = set.score(member).unwrap_or_default().plus(*by);
-                let score = score.map_err(|_| Refusal::ScoreNotFinite)?;
-                let existed = set.put(member, score, stamp);
+                let (score, existed) = set.add(member, *by, edit)?;
                 Ok(Answer::Scored { score, existed })
             }
             (Body::SortedSet(set), Operation::Remove { members }) => {
-                let removed = members.iter().filter(|member| set.remove(member)).count();
+                let removed = members.iter().filter(|member| set.remove_member(member, stamp.dot)).count();
                 Ok(Answer::Removed { members: removed as u32 })
             }
             (Body::Siblings(siblings), Operation::Assign { value }) => {
@@ -317,11 +364,11 @@ impl Body {
     }
 }
 
-fn on_counter(counter: &mut Counter, operation: &Operation, stamp: Stamp) -> Result<Answer, Refusal> {
+fn on_counter(counter: &mut Counter, operation: &Operation, edit: Edit) -> Result<Answer, Refusal> {
     match operation {
-        Operation::Add { by } => Ok(Answer::Count { value: counter.add(*by, stamp)? }),
+        Operation::Add { by } => Ok(Answer::Count { value: counter.add(*by, edit)? }),
         Operation::Reset => {
-            counter.reset();
+            counter.remove(edit.stamp.dot, ALL);
             Ok(Answer::Count { value: 0 })
         }
         _ => Err(Refusal::WrongKind { kind: Kind::Counter }),
@@ -335,7 +382,7 @@ fn on_set(set: &mut Set, operation: &Operation, stamp: Stamp) -> Result<Answer, 
             Ok(Answer::Inserted { members: inserted as u32 })
         }
         Operation::Remove { members } => {
-            let removed = members.iter().filter(|member| set.remove(member)).count();
+            let removed = members.iter().filter(|member| set.remove_member(member)).count();
             Ok(Answer::Removed { members: removed as u32 })
         }
         _ => Err(Refusal::WrongKind { kind: Kind::Set }),

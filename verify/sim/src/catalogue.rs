@@ -91,6 +91,9 @@ pub fn search(bug: Planted) -> Search {
         | Planted::CopiesNotMerged
         | Planted::ContextIgnored
         | Planted::ExpiredInSilence => Outcomes("leaderless"),
+        Planted::FloorDroppedEarly | Planted::ExpiryNotInherited | Planted::ScoreIncrementAssigns => {
+            Outcomes("leaderless_increments")
+        }
         Planted::FirstOperationOverwritten => Outcomes("quiet"),
         Planted::ReadUnconfirmed | Planted::QuestionJoined => Outcomes("one_key"),
         Planted::ReadSkipsIndex => Outcomes("threads_lagging_reads"),

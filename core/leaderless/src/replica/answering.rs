@@ -1,7 +1,12 @@
 //! Responses to clients that waited for disks or copies, or whose deadline has passed.
 
+use types::clock::VersionVector;
+
 use super::Replica;
-use crate::requests::{CopiesWait, PendingChange, ReplicatingChange, Reply, RequestError};
+use crate::{
+    record::Record,
+    requests::{CopiesWait, PendingChange, ReplicatingChange, Reply, Request, RequestError},
+};
 
 impl Replica {
     /// Responds to clients that wait for copies of the changes they have seen, once there are enough copies or the
@@ -50,6 +55,18 @@ impl Replica {
         for PendingChange { id, .. } in logging.collect::<Vec<_>>() {
             self.requests.logging -= 1;
             self.reply(id, Err(RequestError::LogSlow));
+        }
+    }
+
+    /// Postpones a change of a value that depends on unseen changes. The change is retried once this replica has seen
+    /// `after`.
+    pub(super) fn put_off(&mut self, pending: Option<PendingChange>, record: &Record, after: VersionVector) {
+        if let (Some(PendingChange { id, copies, deadline_ms }), Record::Own { key, change, .. }) =
+            (pending, record)
+        {
+            self.requests.logging -= 1;
+            let request = Request::Change { key: key.clone(), change: change.clone(), copies, after };
+            self.requests.causes.push((id, deadline_ms, request));
         }
     }
 }

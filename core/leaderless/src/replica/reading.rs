@@ -103,7 +103,7 @@ impl Replica {
         deadline_ms: u64,
         rows: &R,
     ) -> Result<(), ReplicaFailure<R::Error>> {
-        let value = self.state.value(rows, &key)?.unwrap_or_else(|| Value::new(self.kind));
+        let value = self.state.copy(rows, &key)?.unwrap_or_else(|| Value::new(self.kind));
         let times = (now.mono_ms, deadline_ms);
         let reading = PendingRead::new((id, key, copies), times, self.state.known(), value);
         self.requests.reading.insert(self.clock.tick(now.wall_ms).0, reading);
@@ -129,7 +129,7 @@ impl Replica {
         rows: &R,
     ) -> Result<Option<Value>, ReplicaFailure<R::Error>> {
         let reading = self.requests.reading.get(&question);
-        reading.map_or(Ok(None), |reading| self.state.value(rows, &reading.key))
+        reading.map_or(Ok(None), |reading| self.state.copy(rows, &reading.key))
     }
 
     /// Merges another replica's copy into a read, and responds once there are enough copies. The response also merges

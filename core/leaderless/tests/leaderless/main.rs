@@ -4,6 +4,7 @@ mod ages;
 mod anti_entropy;
 mod copies;
 mod expiry;
+mod increments;
 mod lists;
 mod properties;
 mod registers;

@@ -408,12 +408,15 @@ fn planted_bugs_are_noticed() {
         })
     };
     // Values here are maps of counters and sets. Other kinds of values, and the age of copies, have their own test
-    // files.
+    // files. The simulator catches the bugs of increments.
     let elsewhere = [
         Planted::SupersededInSilence,
         Planted::ContextIgnored,
         Planted::ExpiredInSilence,
         Planted::AgeByArrival,
+        Planted::FloorDroppedEarly,
+        Planted::ExpiryNotInherited,
+        Planted::ScoreIncrementAssigns,
     ];
     for bug in Planted::ALL.iter().filter(|bug| !elsewhere.contains(bug)) {
         let noticed = (0..100).find_map(|seed| Some((seed, fails(seed, Some(*bug))?)));

@@ -118,6 +118,11 @@ impl Replicas {
         self.groups.values_mut().for_each(|logged| logged.replica.keep_parts());
     }
 
+    /// Makes all replicas here merge increments exactly, once every node's release can read the resulting values.
+    pub fn use_concurrent_rules(&mut self) {
+        self.groups.values_mut().for_each(|logged| logged.replica.use_concurrent_rules());
+    }
+
     /// Every group that runs here.
     pub fn groups(&self) -> Vec<GroupId> {
         self.groups.keys().copied().collect()

@@ -102,6 +102,7 @@ impl LeaderlessGroups {
         };
         let started = self.replicas.start(host.store, group, &config, log);
         self.carry_out(host, group, started.map_err(fatal(group))?);
+        self.follow_cluster_version(host);
         Ok(())
     }
 
@@ -201,9 +202,7 @@ impl LeaderlessGroups {
 
     /// Lets time pass. There is nothing else to poll: every call does its work at once.
     pub fn tick(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
-        if host.cluster_version >= versions::SECOND {
-            self.replicas.keep_parts();
-        }
+        self.follow_cluster_version(host);
         let is_away = |peer: &NodeId| !host.peers.is_in_touch(host.now, *peer);
         let away: Vec<NodeId> = host.config.peers().filter(is_away).collect();
         for group in self.replicas.groups() {
@@ -216,6 +215,16 @@ impl LeaderlessGroups {
     /// Forgets a request that was answered: its replica's response no longer matters.
     pub fn forget(&mut self, id: u64) {
         self.requests.remove(&id);
+    }
+
+    /// Lets the replicas write the formats that the cluster version allows.
+    fn follow_cluster_version(&mut self, host: &Host<'_>) {
+        if host.cluster_version >= versions::SECOND {
+            self.replicas.keep_parts();
+        }
+        if host.cluster_version >= versions::SEVENTH {
+            self.replicas.use_concurrent_rules();
+        }
     }
 
     fn give(&mut self, host: &mut Host<'_>, group: GroupId, input: Input<'_>) -> Result<(), Fatal> {

@@ -104,6 +104,29 @@ fn both_sides_of_a_partition_take_writes_and_come_together() {
 }
 
 #[test]
+fn a_deletion_removes_exactly_the_increments_that_it_has_seen() {
+    let mut cluster = cluster(Limits::default());
+    assert!(call(&mut cluster, NodeId(0), "counts", add(100)).is_ok());
+    cluster.run_ms(100);
+    cluster.isolate(NodeId(0));
+    let delete = Op::Command(Command::Delete { key: "n".into(), expect: Expect::Anything });
+    assert!(call(&mut cluster, NodeId(1), "counts", delete).is_ok());
+    assert!(call(&mut cluster, NodeId(0), "counts", add(1)).is_ok());
+    cluster.cut.clear();
+    cluster.run_ms(5_000);
+    assert_eq!(NODES.map(|at| total(&mut cluster, at)), [1; 3]);
+}
+
+#[test]
+fn a_register_is_not_incremented() {
+    let mut cluster = cluster(Limits::default());
+    let problem = call(&mut cluster, NodeId(0), "l", add(1)).expect_err("an increment could be lost");
+    assert_eq!((problem.code, problem.applied), (ErrorCode::InvalidArgument, Applied::NotApplied));
+    assert!(problem.next_step.contains("values = counter"), "{problem:?}");
+    assert_eq!(read(&mut cluster, NodeId(0), "n"), None);
+}
+
+#[test]
 fn superseded_writes_are_listed_everywhere() {
     let mut cluster = cluster(Limits::default());
     cluster.isolate(NodeId(0));

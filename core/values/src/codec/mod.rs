@@ -13,7 +13,9 @@ pub use bytes::{Reader, Writer};
 pub use operations::{decode_answers, decode_operations, encode_answers, encode_operations};
 pub use operations::{decode_refusal, encode_refusal};
 pub use shown::{decode_part, decode_shown, encode_part, encode_shown};
-pub use values::{count_names, decode_delta, decode_value, encode_delta, encode_value, has_expiry};
+pub use values::{
+    count_names, decode_delta, decode_value, encode_delta, encode_value, is_plain_content, limited_bytes,
+};
 
 /// Decoding errors.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -29,9 +31,9 @@ pub enum CodecError {
     },
     /// The data was written by another version of the software, which is needed to read it.
     #[error(
-        "a value of format version {version}, this build knows {} and {}",
+        "a value of format version {version}, this build knows {} to {}",
         values::LASTING,
-        values::EXPIRING
+        values::CONCURRENT
     )]
     Version {
         /// The version in the data.

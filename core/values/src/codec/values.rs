@@ -11,31 +11,55 @@ use super::{
     CodecError,
     bytes::{Reader, Writer},
     kind_number, kind_of_number, malformed,
+    operations::read_score,
 };
 use crate::{
     Kind,
     counter::Counter,
     delta::Delta,
     dots::Dots,
-    expiry::Expiry,
+    expiry::{Deadline, Expiry, InheritedExpiry},
     map::{Field, Map},
     parts::has_pieces,
     register::Register,
-    score::Score,
+    runs::{Floor, Run, Runs},
     set::Set,
     siblings::Siblings,
-    sorted_set::SortedSet,
+    sorted_set::{MemberScore, SortedSet},
     value::{Body, Value},
 };
 
-/// Format version of a value without an expiry record.
+/// Format version of a value that has nothing but content, and no runs.
 pub const LASTING: u8 = 1;
-/// Format version of all other values: the expiry record follows the value.
-pub const EXPIRING: u8 = 2;
+/// Format version of such a value with an expiry record, which follows the content.
+const EXPIRING: u8 = 2;
+/// Format version of a value with anything that only [`crate::Rules::Concurrent`] produce.
+pub const CONCURRENT: u8 = 3;
 
-/// Whether an encoded value has an expiry record.
-pub fn has_expiry(value: &[u8]) -> bool {
-    value.first() == Some(&EXPIRING)
+/// Whether an encoded value certainly has neither an expiry record nor floors.
+pub fn is_plain_content(value: &[u8]) -> bool {
+    value.first() == Some(&LASTING)
+}
+
+/// The lowest format version that can hold a value.
+fn version_of(value: &Value) -> u8 {
+    if value.body.has_runs() || !value.expiry.is_plain() {
+        CONCURRENT
+    } else if value.expiry.is_empty() {
+        LASTING
+    } else {
+        EXPIRING
+    }
+}
+
+/// The bytes of a value that count towards its size limit, given its encoding. Runs, floors and inherited expiry times
+/// do not count: their size depends on the number of replicas, and on which of them are reachable.
+pub fn limited_bytes(value: &Value, encoded: &[u8]) -> usize {
+    match encoded.first() {
+        Some(&CONCURRENT) if value.is_empty() => 0,
+        Some(&CONCURRENT) => encode_as(value, LASTING).len(),
+        _ => encoded.len(),
+    }
 }
 
 /// Number of members or fields of an encoded value, as stated at its beginning; 0 for kinds without any.
@@ -54,37 +78,49 @@ pub fn count_names(data: &[u8]) -> Result<u64, CodecError> {
 
 /// The only valid encoding of a value.
 pub fn encode_value(value: &Value) -> Vec<u8> {
+    encode_as(value, version_of(value))
+}
+
+/// Encodes the parts of a value that a format version can hold.
+fn encode_as(value: &Value, version: u8) -> Vec<u8> {
+    let with_runs = version == CONCURRENT;
     let mut to = Writer::default();
-    to.byte(if value.expiry.is_empty() { LASTING } else { EXPIRING });
+    to.byte(version);
     to.byte(kind_number(value.kind()));
     to.number(value.seen.len() as u64);
     value.seen.dots().for_each(|dot| write_dot(&mut to, dot));
     match &value.body {
         Body::Register(register) => write_register(&mut to, register),
-        Body::Counter(counter) => write_counter(&mut to, counter),
+        Body::Counter(counter) => write_counter(&mut to, counter, with_runs),
         Body::Set(set) => write_set(&mut to, set),
-        Body::Map(map) => to.list(map.0.iter(), |to, (name, field)| {
-            to.bytes(name);
-            write_field(to, field);
-        }),
-        Body::SortedSet(set) => to.list(set.0.iter(), |to, (member, dots)| {
-            to.bytes(member);
-            write_dots(to, dots, |to, (at, score)| {
-                to.number(at.0);
-                to.fixed(score.to_bits());
+        Body::Map(map) => {
+            let is_written = |field: &Field| with_runs || field.exists();
+            write_by_name(&mut to, &map.0, is_written, |to, field| {
+                to.option(field.register.as_ref(), write_register);
+                to.option(field.increments(), |to, counter| write_counter(to, counter, with_runs));
+                to.option(field.set.as_ref(), write_set);
             });
-        }),
+        }
+        Body::SortedSet(set) => {
+            let is_written = |score: &MemberScore| with_runs || score.exists();
+            write_by_name(&mut to, &set.0, is_written, |to, score| {
+                write_dots(to, &score.assigned, |to, (at, score)| {
+                    to.number(at.0);
+                    to.fixed(score.to_bits());
+                });
+                if with_runs {
+                    write_runs(to, &score.added, |to, total| to.fixed(total.to_bits()));
+                }
+            });
+        }
         Body::Siblings(siblings) => to.list(siblings.0.iter(), |to, (dot, (at, value))| {
             write_dot(to, *dot);
             to.number(at.0);
             to.bytes(value);
         }),
     }
-    if !value.expiry.is_empty() {
-        write_dots(&mut to, &value.expiry, |to, (at, ends_ms)| {
-            to.number(at.0);
-            to.number(*ends_ms);
-        });
+    if version != LASTING {
+        write_expiry(&mut to, &value.expiry, version);
     }
     to.0
 }
@@ -96,7 +132,7 @@ pub fn encode_value(value: &Value) -> Vec<u8> {
 pub fn decode_value(data: &[u8]) -> Result<Value, CodecError> {
     let mut from = Reader(data);
     let version = from.byte()?;
-    if ![LASTING, EXPIRING].contains(&version) {
+    if !(LASTING..=CONCURRENT).contains(&version) {
         return Err(CodecError::Version { version });
     }
     let kind = kind_of_number(from.byte()?).ok_or(malformed("the kind of value"))?;
@@ -110,7 +146,7 @@ pub fn decode_value(data: &[u8]) -> Result<Value, CodecError> {
         last = Some(dot.actor);
         seen.add(dot).map_err(|_| malformed("the number of actors"))?;
     }
-    let mut read = Pieces { from, seen: &seen };
+    let mut read = Pieces { from, seen: &seen, version };
     let body = match kind {
         Kind::Register => Body::Register(read.register()?),
         Kind::Counter => Body::Counter(read.counter()?),
@@ -119,9 +155,10 @@ pub fn decode_value(data: &[u8]) -> Result<Value, CodecError> {
         Kind::SortedSet => Body::SortedSet(SortedSet(read.by_name(Pieces::scores)?)),
         Kind::Siblings => Body::Siblings(read.siblings()?),
     };
-    let expiry = if version == EXPIRING { read.expiry()? } else { Expiry::default() };
+    let expiry = if version == LASTING { Expiry::default() } else { read.expiry()? };
     read.from.end()?;
-    Ok(Value { seen, body, expiry })
+    let value = Value { seen, body, expiry };
+    if version_of(&value) == version { Ok(value) } else { Err(malformed("the format version")) }
 }
 
 /// The only valid encoding of a delta.
@@ -172,8 +209,25 @@ fn write_register(to: &mut Writer, register: &Register) {
     });
 }
 
-fn write_counter(to: &mut Writer, counter: &Counter) {
-    write_dots(to, &counter.0, |to, total| to.signed(*total));
+fn write_counter(to: &mut Writer, counter: &Counter, with_runs: bool) {
+    write_dots(to, &counter.totals, |to, total| to.signed(*total));
+    if with_runs {
+        write_runs(to, &counter.runs, Writer::signed);
+    }
+}
+
+fn write_runs<A: Copy>(to: &mut Writer, runs: &Runs<A>, write: impl Fn(&mut Writer, A)) {
+    to.list(runs.live.iter(), |to, (last, run)| {
+        write_dot(to, *last);
+        to.number(run.first);
+        write(to, run.total);
+    });
+    to.list(runs.floors.iter(), |to, ((first, by), floor)| {
+        write_dot(to, *first);
+        write_dot(to, *by);
+        to.number(floor.through);
+        write(to, floor.total);
+    });
 }
 
 fn write_set(to: &mut Writer, set: &Set) {
@@ -183,10 +237,36 @@ fn write_set(to: &mut Writer, set: &Set) {
     });
 }
 
-fn write_field(to: &mut Writer, field: &Field) {
-    to.option(field.register.as_ref(), write_register);
-    to.option(field.counter.as_ref(), write_counter);
-    to.option(field.set.as_ref(), write_set);
+fn write_by_name<V>(
+    to: &mut Writer,
+    all: &BTreeMap<Vec<u8>, V>,
+    is_written: impl Fn(&V) -> bool,
+    write: impl Fn(&mut Writer, &V),
+) {
+    let written = || all.iter().filter(|(_, piece)| is_written(piece));
+    to.number(written().count() as u64);
+    for (name, piece) in written() {
+        to.bytes(name);
+        write(to, piece);
+    }
+}
+
+fn write_expiry(to: &mut Writer, expiry: &Expiry, version: u8) {
+    write_dots(to, &expiry.deadlines, |to, deadline| {
+        to.number(deadline.at.0);
+        to.number(deadline.ends_ms);
+        if version == CONCURRENT {
+            to.number(deadline.since.0);
+            to.flag(deadline.is_cancelled);
+        }
+    });
+    if version == CONCURRENT {
+        to.list(expiry.inherited.iter(), |to, (dot, inherited)| {
+            write_dot(to, *dot);
+            to.number(inherited.at.0);
+            to.number(inherited.ends_ms);
+        });
+    }
 }
 
 pub(super) fn read_dot(from: &mut Reader<'_>) -> Result<Dot, CodecError> {
@@ -198,6 +278,8 @@ pub(super) fn read_dot(from: &mut Reader<'_>) -> Result<Dot, CodecError> {
 struct Pieces<'a> {
     from: Reader<'a>,
     seen: &'a VersionVector,
+    /// Format version of the value.
+    version: u8,
 }
 
 impl<'a> Pieces<'a> {
@@ -222,35 +304,79 @@ impl<'a> Pieces<'a> {
     }
 
     fn counter(&mut self) -> Result<Counter, CodecError> {
-        self.dots(Reader::signed).map(Counter)
+        Ok(Counter { totals: self.dots(Reader::signed)?, runs: self.runs(Reader::signed)? })
     }
 
     fn set(&mut self) -> Result<Set, CodecError> {
         self.by_name(|read| some(read.dots(|_| Ok(()))?)).map(Set)
     }
 
-    fn expiry(&mut self) -> Result<Expiry, CodecError> {
-        some(self.dots(|from| Ok((Hlc(from.number()?), from.number()?)))?)
+    /// A dot that the value has seen.
+    fn dot(&mut self) -> Result<Dot, CodecError> {
+        let dot = read_dot(&mut self.from)?;
+        if self.seen.contains(dot) { Ok(dot) } else { Err(malformed("a dot")) }
     }
 
-    fn scores(&mut self) -> Result<Dots<(Hlc, Score)>, CodecError> {
-        let score = |from: &mut Reader<'a>| Score::from_bits(from.fixed()?).ok_or(malformed("a score"));
-        some(self.dots(|from| Ok((Hlc(from.number()?), score(from)?)))?)
-    }
-
-    /// Siblings in ascending order of dots. An actor can have several.
-    fn siblings(&mut self) -> Result<Siblings, CodecError> {
-        let mut all = Siblings::default();
+    /// Pieces in ascending order of their dots. An actor can have several.
+    fn by_dot<K: Ord, V>(
+        &mut self,
+        read: impl Fn(&mut Pieces<'a>) -> Result<(K, V), CodecError>,
+    ) -> Result<BTreeMap<K, V>, CodecError> {
+        let mut all = BTreeMap::new();
         for _ in 0..self.from.number()? {
-            let dot = read_dot(&mut self.from)?;
-            let piece = (Hlc(self.from.number()?), self.from.bytes()?.to_vec());
-            let rises = all.0.last_key_value().is_none_or(|(last, _)| *last < dot);
-            if !self.seen.contains(dot) || !rises {
+            let (key, piece) = read(self)?;
+            if all.last_key_value().is_some_and(|(last, _)| *last >= key) {
                 return Err(malformed("a dot"));
             }
-            all.0.insert(dot, piece);
+            all.insert(key, piece);
         }
         Ok(all)
+    }
+
+    fn runs<A: Default>(
+        &mut self,
+        amount: impl Fn(&mut Reader<'a>) -> Result<A, CodecError>,
+    ) -> Result<Runs<A>, CodecError> {
+        if self.version != CONCURRENT {
+            return Ok(Runs::default());
+        }
+        let live = self.by_dot(|read| {
+            let (last, first, total) = (read.dot()?, read.from.number()?, amount(&mut read.from)?);
+            let is_run = (1..=last.counter).contains(&first);
+            if is_run { Ok((last, Run { first, total })) } else { Err(malformed("a run")) }
+        })?;
+        let floors = self.by_dot(|read| {
+            let (first, by) = (read.dot()?, read.dot()?);
+            let (through, total) = (read.from.number()?, amount(&mut read.from)?);
+            let is_floor = (first.counter..=read.seen.get(first.actor)).contains(&through);
+            if is_floor { Ok(((first, by), Floor { through, total })) } else { Err(malformed("a floor")) }
+        })?;
+        Ok(Runs { live, floors })
+    }
+
+    fn expiry(&mut self) -> Result<Expiry, CodecError> {
+        let is_plain = self.version != CONCURRENT;
+        let deadlines = self.dots(|from| {
+            let (at, ends_ms) = (Hlc(from.number()?), from.number()?);
+            let (since, is_cancelled) =
+                if is_plain { (Hlc::ZERO, false) } else { (Hlc(from.number()?), from.flag()?) };
+            Ok(Deadline { at, ends_ms, since, is_cancelled })
+        })?;
+        let inherited = |read: &mut Pieces<'a>| {
+            Ok((read.dot()?, InheritedExpiry { at: Hlc(read.from.number()?), ends_ms: read.from.number()? }))
+        };
+        Ok(Expiry { deadlines, inherited: if is_plain { BTreeMap::new() } else { self.by_dot(inherited)? } })
+    }
+
+    fn scores(&mut self) -> Result<MemberScore, CodecError> {
+        let assigned = self.dots(|from| Ok((Hlc(from.number()?), read_score(from)?)))?;
+        let score = MemberScore { assigned, added: self.runs(read_score)? };
+        if score.is_gone() { Err(malformed("a member")) } else { Ok(score) }
+    }
+
+    fn siblings(&mut self) -> Result<Siblings, CodecError> {
+        self.by_dot(|read| Ok((read.dot()?, (Hlc(read.from.number()?), read.from.bytes()?.to_vec()))))
+            .map(Siblings)
     }
 
     fn field(&mut self) -> Result<Field, CodecError> {
@@ -258,10 +384,11 @@ impl<'a> Pieces<'a> {
         let counter = if self.from.flag()? { Some(self.counter()?) } else { None };
         let set = if self.from.flag()? { Some(self.set()?) } else { None };
         let empty = register.as_ref().is_some_and(|register| register.0.is_empty())
-            || counter.as_ref().is_some_and(|counter| counter.0.is_empty())
-            || set.as_ref().is_some_and(Set::is_empty)
-            || (register.is_none() && counter.is_none() && set.is_none());
-        if empty { Err(malformed("a field")) } else { Ok(Field { register, counter, set }) }
+            || counter.as_ref().is_some_and(|counter| counter.is_empty() && counter.runs.is_gone())
+            || set.as_ref().is_some_and(Set::is_empty);
+        let field =
+            Field::new(register.unwrap_or_default(), counter.unwrap_or_default(), set.unwrap_or_default());
+        if empty || field.is_gone() { Err(malformed("a field")) } else { Ok(field) }
     }
 
     /// A map in ascending order of names.
