@@ -109,6 +109,8 @@ pub enum Kind {
     Paxos,
     /// Sets in keyspaces where each copy accepts changes, and copies merge.
     Leaderless,
+    /// Increments of counters and scores in such keyspaces, with removals and expiry.
+    Increments,
     /// Reads and provisional writes on all sides of a partition, in a keyspace with `on_partition = degrade`.
     Degrade,
     /// Appends to streams, reads, and consumer groups.
@@ -117,7 +119,7 @@ pub enum Kind {
 
 impl Kind {
     /// All kinds of operation.
-    pub const ALL: [Kind; 12] = [
+    pub const ALL: [Kind; 13] = [
         Kind::Registers,
         Kind::Transactions,
         Kind::Sessions,
@@ -128,6 +130,7 @@ impl Kind {
         Kind::EarlyAcks,
         Kind::Paxos,
         Kind::Leaderless,
+        Kind::Increments,
         Kind::Degrade,
         Kind::Streams,
     ];
@@ -145,6 +148,7 @@ impl Kind {
             Kind::EarlyAcks => "early_acks",
             Kind::Paxos => "paxos",
             Kind::Leaderless => "leaderless",
+            Kind::Increments => "increments",
             Kind::Degrade => "degrade",
             Kind::Streams => "streams",
         }

@@ -100,6 +100,12 @@ families! {
         /// each acknowledged sibling, unless a client read and then replaced it. No node has a sibling that an
         /// acknowledged write replaced (`siblings.rs`).
         siblings_stay_until_read | replaced_siblings_stay_away,
+        /// In a leaderless keyspace, a counter, a map's field or a score includes each increment that the session knows
+        /// of, unless a removal may have seen the increment. It includes no increment twice (`clients/increments`).
+        increments_add_up,
+        /// In a leaderless keyspace after recovery: no sum includes an increment that a client saw and then removed, or
+        /// an increment that was made while its key had a time to live.
+        removed_increments_stay_away | increments_end_with_their_expiry,
     }
     locks {
         /// An entry with a fencing token takes effect if and only if the token belongs to the lock's holder at that

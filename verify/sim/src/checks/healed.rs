@@ -72,6 +72,7 @@ impl World {
             || self.clients.tallies.any_open()
             || self.paxos_clients.are_busy()
             || self.leaderless_clients.are_busy()
+            || self.increment_clients.are_busy()
             || self.degraders.are_busy(self.now_us)
             || self.streams.are_busy()
             || self.awaits_outcomes()

@@ -4,6 +4,7 @@
 pub(crate) mod degrade;
 pub(crate) mod early_acks;
 pub(crate) mod idempotency;
+pub(crate) mod increments;
 pub(crate) mod keyspaces;
 pub(crate) mod leaderless;
 pub(crate) mod locks;

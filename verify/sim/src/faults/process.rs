@@ -191,6 +191,7 @@ impl World {
             self.clients.all_waiting().filter(|(_, w)| asked(w)).map(|(token, _)| token).collect();
         lost.extend(self.paxos_clients.waiting_at(node, boot));
         lost.extend(self.leaderless_clients.waiting_at(node, boot));
+        lost.extend(self.increment_clients.waiting_at(node, boot));
         lost.extend(self.degraders.waiting_at(node, boot));
         lost.extend(self.streams.waiting_at(node, boot));
         for token in lost {

@@ -321,6 +321,7 @@ fn quiet(nodes: u64) -> Plan {
         talliers: 0,
         paxos_clients: 0,
         leaderless_clients: 0,
+        increment_clients: 0,
         copies: None,
         by_majority: false,
         degraders: 0,

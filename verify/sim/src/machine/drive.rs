@@ -13,7 +13,8 @@ use crate::{
         promises,
     },
     clients::{
-        degrade::DegradeClients, leaderless::LeaderlessClients, paxos::PaxosClients, streams::StreamClients,
+        degrade::DegradeClients, increments::IncrementClients, leaderless::LeaderlessClients,
+        paxos::PaxosClients, streams::StreamClients,
     },
     machine::{
         network::LostDirection,
@@ -91,6 +92,9 @@ impl World {
         }
         if LeaderlessClients::owns(token) {
             return self.on_leaderless_request(node, token);
+        }
+        if IncrementClients::owns(token) {
+            return self.on_increment_request(node, token);
         }
         if DegradeClients::owns(token) {
             return self.on_degrader_request(node, token);

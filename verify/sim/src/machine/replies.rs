@@ -14,6 +14,7 @@ use crate::{
     clients::{
         ClientOp,
         degrade::DegradeClients,
+        increments::IncrementClients,
         keyspaces::{self, KeyspaceRequest},
         leaderless::LeaderlessClients,
         paxos::PaxosClients,
@@ -60,6 +61,9 @@ impl World {
         }
         if LeaderlessClients::owns(token) {
             return self.on_leaderless_reply(token, &result);
+        }
+        if IncrementClients::owns(token) {
+            return self.on_increment_reply(token, &result);
         }
         if DegradeClients::owns(token) {
             return self.on_degrader_reply(token, &result);

@@ -183,9 +183,10 @@ impl Constraints {
         plan.talliers = if wanted(Kind::Counters) { talliers } else { 0 };
         plan.paxos_clients = if wanted(Kind::Paxos) { dice.between(2, 4) } else { 0 };
         plan.leaderless_clients = if wanted(Kind::Leaderless) { dice.between(2, 4) } else { 0 };
+        plan.increment_clients = if wanted(Kind::Increments) { dice.between(3, 5) } else { 0 };
         plan.degraders = if wanted(Kind::Degrade) { dice.between(3, 4) } else { 0 };
         plan.streams = wanted(Kind::Streams);
-        if plan.leaderless_clients > 0 {
+        if plan.leaderless_clients + plan.increment_clients > 0 {
             // With so little space for missed changes, nodes that were away for a second must compare their data.
             plan.limits.handoff_bytes_max = dice.pick(&[1, 8, 1_024]) as usize * 1_024;
         }
@@ -216,6 +217,9 @@ impl Cut {
         }
         if plan.idle.contains(&Kind::Leaderless) {
             plan.leaderless_clients = 0;
+        }
+        if plan.idle.contains(&Kind::Increments) {
+            plan.increment_clients = 0;
         }
         if plan.idle.contains(&Kind::Degrade) {
             plan.degraders = 0;

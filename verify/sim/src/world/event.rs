@@ -55,6 +55,8 @@ pub enum Event {
     PaxosTurn(usize),
     /// The next turn of this client of a leaderless keyspace is due.
     LeaderlessTurn(usize),
+    /// The next turn of this client that increments is due.
+    IncrementTurn(usize),
     /// The next turn of this client of a keyspace that degrades is due.
     DegraderTurn(usize),
     /// The pause of this client of streams is over, or its request has ended.

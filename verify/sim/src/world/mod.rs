@@ -28,8 +28,9 @@ use crate::{
         verdict,
     },
     clients::{
-        Clients, degrade::DegradeClients, early_acks::EarlyWrites, leaderless::LeaderlessClients,
-        paxos::PaxosClients, silence::Silence, streams::StreamClients, watches::Watchers,
+        Clients, degrade::DegradeClients, early_acks::EarlyWrites, increments::IncrementClients,
+        leaderless::LeaderlessClients, paxos::PaxosClients, silence::Silence, streams::StreamClients,
+        watches::Watchers,
     },
     faults::{Injector, load::Load},
     lab::ResponseLog,
@@ -158,6 +159,7 @@ pub struct World {
     pub(crate) oracle: Oracle,
     pub(crate) paxos_clients: PaxosClients,
     pub(crate) leaderless_clients: LeaderlessClients,
+    pub(crate) increment_clients: IncrementClients,
     pub(crate) degraders: DegradeClients,
     /// The shards of the keyspace that degrades, once a node runs them.
     pub(crate) degradable: Vec<degrade::Shard>,
@@ -258,6 +260,7 @@ impl World {
             clients: Clients::new(dice.fork(), &plan),
             paxos_clients: PaxosClients::new(Dice::new(seed ^ 0xdec1de), &plan),
             leaderless_clients: LeaderlessClients::new(Dice::new(seed ^ 0x3e26e), &plan),
+            increment_clients: IncrementClients::new(Dice::new(seed ^ 0xadd5), &plan),
             degraders: DegradeClients::new(Dice::new(seed ^ 0xde62ade), &plan),
             degradable: Vec::new(),
             streams: StreamClients::new(Dice::new(seed ^ 0x5742ea), &plan),
@@ -300,6 +303,7 @@ impl World {
         for client in 0..self.leaderless_clients.count() {
             self.wake_leaderless_client(client, SECOND);
         }
+        self.start_increment_clients();
         self.start_degraders();
         self.start_stream_clients();
         for watcher in 0..self.watchers.count() {
@@ -371,6 +375,10 @@ impl World {
             }
             Event::LeaderlessTurn(client) => {
                 self.on_leaderless_turn(client);
+                Ok(())
+            }
+            Event::IncrementTurn(client) => {
+                self.on_increment_turn(client);
                 Ok(())
             }
             Event::DegraderTurn(client) => {
@@ -448,6 +456,7 @@ impl World {
         let asked = match PaxosClients::owns(token) {
             true => self.paxos_overdue(node, token),
             false if LeaderlessClients::owns(token) => self.leaderless_overdue(node, token),
+            false if IncrementClients::owns(token) => self.increment_clients.overdue(token),
             false if DegradeClients::owns(token) => self.degraders.overdue(token),
             false if StreamClients::owns(token) => self.streams.overdue(token),
             false => {
@@ -503,6 +512,9 @@ impl World {
         }
         if LeaderlessClients::owns(token) {
             return self.lose_leaderless_request(token);
+        }
+        if IncrementClients::owns(token) {
+            return self.lose_increment_request(token, applied);
         }
         if DegradeClients::owns(token) {
             return self.lose_degrader(token, applied);

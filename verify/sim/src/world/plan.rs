@@ -133,6 +133,8 @@ pub struct Plan {
     pub paxos_clients: u64,
     /// Number of further clients, which use keyspaces whose copies merge. 0 without a scenario that demands them.
     pub leaderless_clients: u64,
+    /// Number of further clients, which increment values in such keyspaces. 0 without a scenario that demands them.
+    pub increment_clients: u64,
     /// Number of nodes with a copy of these keyspaces; `None` for all nodes.
     pub copies: Option<u32>,
     /// Whether the contracts of these keyspaces demand a majority for every write and read.
@@ -263,6 +265,7 @@ impl Plan {
             talliers: dice.pick(&[0, 2, 3]),
             paxos_clients: 0,
             leaderless_clients: 0,
+            increment_clients: 0,
             copies: None,
             by_majority: false,
             degraders: 0,

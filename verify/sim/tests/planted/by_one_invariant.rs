@@ -40,6 +40,15 @@ fn bugs_of_degradation_and_reconciliation_are_caught() {
 }
 
 #[test]
+fn bugs_of_leaderless_increments_are_caught() {
+    are_caught(&[
+        (Planted::FloorDroppedEarly, "removed_increments_stay_away"),
+        (Planted::ExpiryNotInherited, "increments_end_with_their_expiry"),
+        (Planted::ScoreIncrementAssigns, "increments_add_up"),
+    ]);
+}
+
+#[test]
 fn bugs_of_streams_are_caught() {
     are_caught(&[
         (Planted::SegmentsUnsynced, "segments_are_durable"),

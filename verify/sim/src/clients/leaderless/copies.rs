@@ -8,15 +8,18 @@ use crate::world::World;
 impl World {
     /// Whether all nodes with copies have seen the same changes and have identical copies.
     pub(crate) fn copies_agree(&self) -> bool {
-        KEYSPACES[..self.leaderless_clients.exist].iter().all(|(name, _)| {
-            let left = self.hosts.iter().filter(|host| !host.gone);
-            let status = left.filter(|host| self.has_copy(name, host.id)).map(|host| {
-                let node = &host.process.as_ref()?.node;
-                Some(node.leaderless_replica(node.known_keyspace_group(name)?)?.status())
-            });
-            let all: Option<Vec<_>> = status.collect();
-            all.is_some_and(|all| all.iter().all(|own| own.missing.is_empty() && *own == all[0]))
-        })
+        KEYSPACES[..self.leaderless_clients.exist].iter().all(|(name, _)| self.copies_of_agree(name))
+    }
+
+    /// The same for one keyspace.
+    pub(crate) fn copies_of_agree(&self, name: &str) -> bool {
+        let left = self.hosts.iter().filter(|host| !host.gone);
+        let status = left.filter(|host| self.has_copy(name, host.id)).map(|host| {
+            let node = &host.process.as_ref()?.node;
+            Some(node.leaderless_replica(node.known_keyspace_group(name)?)?.status())
+        });
+        let all: Option<Vec<_>> = status.collect();
+        all.is_some_and(|all| all.iter().all(|own| own.missing.is_empty() && *own == all[0]))
     }
 
     /// Whether a node has a copy of a keyspace.
