@@ -13,6 +13,7 @@ pub mod peer_records;
 #[cfg(feature = "planted")]
 pub mod planted;
 pub mod records;
+pub mod reserve;
 pub mod rows;
 pub mod segments;
 pub mod snapshot;

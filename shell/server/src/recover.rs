@@ -5,7 +5,7 @@ use std::sync::Arc;
 use host::run::{Clock, RecoveredNode};
 use node::{Node, NodeConfig, Roster};
 use storage::{
-    Files, Identity, OwnDisk, PeerRecords, Store, StoreOptions,
+    DiskError, Files, Identity, OwnDisk, PeerRecords, Store, StoreOptions, reserve,
     wal::{Wal, WalOptions},
 };
 
@@ -13,13 +13,26 @@ use types::DiskId;
 
 use crate::{config::ServerConfig, error::ServerError};
 
-/// Opens everything in an order that finds mistakes early: the directory's identity, the log, the store, and
-/// whether these match.
+/// Recovers the node. On a full disk, the reserve provides the space for that.
 pub(crate) fn recover(
     config: &ServerConfig,
     files: Arc<dyn Files>,
     clock: Clock,
 ) -> Result<RecoveredNode, ServerError> {
+    let failed = |source: DiskError| ServerError::Disk {
+        data_dir: config.data_dir.display().to_string(),
+        source: source.into(),
+    };
+    let recovered =
+        reserve::with_room(&*files, reserve::RESERVE_BYTES, || open(config, files.clone(), clock));
+    let recovered = recovered.map_err(failed)??;
+    reserve::fill(&*files).map_err(failed)?;
+    Ok(recovered)
+}
+
+/// Opens everything in an order that finds mistakes early: the directory's identity, the log, the store, and
+/// whether these match.
+fn open(config: &ServerConfig, files: Arc<dyn Files>, clock: Clock) -> Result<RecoveredNode, ServerError> {
     let data_dir = || config.data_dir.display().to_string();
     let identity = Identity { cluster: config.cluster_id()?, node: config.node_id() };
     Identity::load_or_create(&*files, &identity)

@@ -2,6 +2,7 @@
 
 mod direct;
 mod lock;
+pub(crate) mod patience;
 mod real_files;
 #[cfg(test)]
 mod tests;

@@ -13,7 +13,11 @@ use std::{
 
 use storage::{DiskError, File, Files};
 
-use super::{direct::Direct, lock::LOCK_FILE};
+use super::{
+    direct::Direct,
+    lock::LOCK_FILE,
+    patience::{is_full, patiently},
+};
 
 /// Suffix of replacements that a crash left unfinished. They are not listed, and are removed when the directory is
 /// opened.
@@ -159,7 +163,7 @@ impl File for RealFile {
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
         *self.appender() = None;
-        self.done(self.file.write_all_at(bytes, offset))
+        self.done(patiently(|| self.file.write_all_at(bytes, offset)))
     }
 
     fn write_bulk_at(&self, offset: u64, pieces: &[&[u8]]) -> Result<(), DiskError> {
@@ -177,7 +181,7 @@ impl File for RealFile {
 
     fn set_len(&self, len: u64) -> Result<(), DiskError> {
         *self.appender() = None;
-        self.done(self.file.set_len(len))
+        self.done(patiently(|| self.file.set_len(len)))
     }
 
     fn sync(&self) -> Result<(), DiskError> {
@@ -194,8 +198,5 @@ fn named_error(name: &str, path: &Path, error: &io::Error) -> DiskError {
 }
 
 fn disk_error(path: &Path, error: &io::Error) -> DiskError {
-    match error.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => DiskError::NoSpace,
-        _ => DiskError::Io(format!("{}: {error}", path.display())),
-    }
+    if is_full(error) { DiskError::NoSpace } else { DiskError::Io(format!("{}: {error}", path.display())) }
 }

@@ -7,12 +7,15 @@ use std::{
 };
 
 use node::{Mismatch, Participation, Roster};
-use storage::{Files, PeerRecords};
+use storage::{Files, PeerRecords, reserve};
 use tokio::task::spawn_blocking;
 use types::NodeId;
 use wire::{Hello, Introduction};
 
 use super::Refusal;
+
+/// Free space that replacing the file `PEERS` needs, in bytes.
+const RECORDS_BYTES: u64 = 256 * 1024;
 
 /// Called when the node starts or stops taking part in the cluster.
 pub type StandingSink = Box<dyn Fn(Participation) + Send + Sync>;
@@ -85,7 +88,8 @@ impl Disks {
         let state = &mut *state;
         let changed = change(&mut state.roster, self.now_ms());
         if *state.roster.records() != state.saved {
-            state.roster.records().save(&*self.files)?;
+            let files = &*self.files;
+            reserve::with_room(files, RECORDS_BYTES, || state.roster.records().save(files))??;
             state.saved = state.roster.records().clone();
         }
         let standing = state.roster.standing();

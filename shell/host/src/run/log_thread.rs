@@ -17,6 +17,7 @@ use std::{
 use node::Input;
 use storage::{
     DiskError, Files,
+    reserve::{self, RESERVE_BYTES},
     wal::{AppendError, Wal},
 };
 use types::{GroupId, WriteBatch};
@@ -215,6 +216,9 @@ impl Work {
         self.parts.metrics.log_disk_bytes.set(stats.disk_bytes as i64);
         if stats.spares == 0 {
             self.parts.wal.try_make_spare().unwrap_or_else(|error| disk_failed(&error));
+        }
+        if self.free_bytes < RESERVE_BYTES && free_bytes >= RESERVE_BYTES {
+            reserve::fill(&*self.parts.files).unwrap_or_else(|error| disk_failed(&error));
         }
         self.free_bytes = free_bytes;
         self.report(self.log_is_full || !self.parts.wal.has_space_for_entries());

@@ -1,6 +1,7 @@
 //! The thread that writes checkpoints and installs snapshots, in the order in which they were begun.
 
 use std::{
+    rc::Rc,
     sync::{
         Arc,
         mpsc::{self, RecvTimeoutError},
@@ -16,7 +17,10 @@ use super::{
     inbox::Inbox,
     stop::{guard, stop_process, store_exit_code},
 };
-use crate::metrics::Metrics;
+use crate::{
+    disk::patience::{KeepsWaiting, waiting_for_space},
+    metrics::Metrics,
+};
 
 /// Pause before a job that found no disk space is retried or reported again.
 const NO_SPACE_PAUSE: Duration = Duration::from_millis(200);
@@ -57,8 +61,11 @@ fn yield_to_requests() {
     }
 }
 
-fn work(jobs: &mpsc::Receiver<StoreJob>, inbox: &Inbox, metrics: &Metrics) {
+fn work(jobs: &mpsc::Receiver<StoreJob>, inbox: &Arc<Inbox>, metrics: &Metrics) {
     yield_to_requests();
+    // A copy of the state file does not wait for space: it is given up instead.
+    let own_inbox = inbox.clone();
+    let is_running: KeepsWaiting = Rc::new(move || !own_inbox.is_closed());
     // The last checkpoint's data is freed on this thread. Freeing can take a tenth of a second, which would block the
     // node's thread.
     let mut written: Option<CheckpointJob> = None;
@@ -80,7 +87,7 @@ fn work(jobs: &mpsc::Receiver<StoreJob>, inbox: &Inbox, metrics: &Metrics) {
         let begun = Instant::now();
         match job {
             StoreJob::Checkpoint(job) => {
-                let done = checkpoint(&job);
+                let done = waiting_for_space(&is_running, || checkpoint(&job));
                 if done.is_some() {
                     metrics.checkpoints.inc();
                     metrics.checkpoint_seconds.observe(begun.elapsed().as_secs_f64());
@@ -92,10 +99,12 @@ fn work(jobs: &mpsc::Receiver<StoreJob>, inbox: &Inbox, metrics: &Metrics) {
                 inbox.push_input(Input::CheckpointDone(done));
             }
             StoreJob::Install(job) => {
-                inbox.push_input(Input::InstallDone(install(&job)));
+                inbox.push_input(Input::InstallDone(waiting_for_space(&is_running, || install(&job))));
                 metrics.installs.inc();
             }
-            StoreJob::Reclaim(job) => inbox.push_input(Input::ReclaimDone(reclaim(&job))),
+            StoreJob::Reclaim(job) => {
+                inbox.push_input(Input::ReclaimDone(waiting_for_space(&is_running, || reclaim(&job))))
+            }
             StoreJob::Shrink(job) => {
                 let done = job
                     .run()
