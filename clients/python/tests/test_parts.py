@@ -22,6 +22,16 @@ def test_sessions_join_to_the_greater_index_of_each_group() -> None:
     assert Session().header() == {}
 
 
+def test_a_session_loses_what_the_node_dropped_and_keeps_what_it_learnt_meanwhile() -> None:
+    sent = "64:5000000,128:3,192:9;256=7:1@9000.00000"
+    session = Session(sent)
+    session.follow(sent, "@1000.00000")
+    assert session.export() == sent
+    session.join("128:8,320:1")
+    session.follow(sent, "64:12,128:4@1000.00001")
+    assert session.export() == "64:12,128:8,320:1@1000.00001"
+
+
 def test_sessions_know_how_much_they_saw_of_each_replica_without_a_leader() -> None:
     session = Session("64:7;192=5:2,9:1;256=3:4@1763990000123.00007")
     session.join(";192=5:1,9:6,11:1")

@@ -18,6 +18,9 @@ use crate::{ErrorCode, GroupId, Hlc, Problem, clock::VersionVector, limits::GROU
 
 /// Most groups in one token: all that a cluster can have.
 pub const SESSION_GROUPS_MAX: usize = GROUPS_MAX as usize + 1;
+/// Most groups in the text of a token. A client that joins tokens also collects the groups of deleted keyspaces, which
+/// a node removes when the token arrives.
+const TEXT_GROUPS_MAX: usize = 16 * SESSION_GROUPS_MAX;
 
 /// Log indexes in ascending order of their groups. A request copies its token several times, and most tokens name one
 /// group, which then needs no allocation.
@@ -73,6 +76,20 @@ impl SessionToken {
     /// Adds the timestamp of a response.
     pub fn see_hlc(&mut self, hlc: Hlc) {
         self.hlc = self.hlc.max(hlc);
+    }
+
+    /// Replaces the timestamp.
+    pub fn set_hlc(&mut self, hlc: Hlc) {
+        self.hlc = hlc;
+    }
+
+    /// Lowers a group's index to `index` if it is greater. Index 0 removes the group.
+    pub fn lower(&mut self, group: GroupId, index: u64) {
+        match self.position(group) {
+            Ok(at) if index == 0 => drop(self.seen.remove(at)),
+            Ok(at) => self.seen[at].1 = self.seen[at].1.min(index),
+            Err(_) => {}
+        }
     }
 
     /// Adds a seen index. Returns whether the token changed.
@@ -169,7 +186,7 @@ impl fmt::Display for SessionToken {
 /// Error for text that is not a session token.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a session token has at most {SESSION_GROUPS_MAX} group:index pairs in ascending order of groups, and an \
+    "a session token has at most {TEXT_GROUPS_MAX} group:index pairs in ascending order of groups, and an \
      optional timestamp, as in 64:1045,128:77@1763990000123.00007"
 )]
 pub struct SessionTokenError;
@@ -192,7 +209,7 @@ impl FromStr for SessionToken {
             let (group, index) = pair.split_once(':').ok_or(SessionTokenError)?;
             let (group, index) = (number(group)?, number(index)?);
             let rises = seen.last().is_none_or(|(last, _)| last.0 < group);
-            if !rises || seen.len() == SESSION_GROUPS_MAX {
+            if !rises || seen.len() == TEXT_GROUPS_MAX {
                 return Err(SessionTokenError);
             }
             seen.push((GroupId(group), index));
@@ -203,7 +220,7 @@ impl FromStr for SessionToken {
             let (group, vector) = (number(group)?, vector.parse::<VersionVector>());
             let vector = vector.ok().filter(|vector| !vector.is_empty()).ok_or(SessionTokenError)?;
             let rises = vectors.last_key_value().is_none_or(|(last, _): (&GroupId, _)| last.0 < group);
-            if !rises || seen.len() + vectors.len() == SESSION_GROUPS_MAX {
+            if !rises || seen.len() + vectors.len() == TEXT_GROUPS_MAX {
                 return Err(SessionTokenError);
             }
             vectors.insert(GroupId(group), vector);
@@ -277,7 +294,7 @@ mod tests {
         for text in bad {
             assert!(text.parse::<SessionToken>().is_err(), "{text:?}");
         }
-        let long: Vec<String> = (1..=SESSION_GROUPS_MAX + 1).map(|group| format!("{group}:1")).collect();
+        let long: Vec<String> = (1..=TEXT_GROUPS_MAX + 1).map(|group| format!("{group}:1")).collect();
         assert!(long[1..].join(",").parse::<SessionToken>().is_ok());
         assert!(long.join(",").parse::<SessionToken>().is_err());
     }

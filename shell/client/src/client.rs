@@ -479,6 +479,7 @@ impl Client {
         attempt: Attempt,
         headers: Headers,
     ) -> Result<Reply, AttemptError> {
+        let token = headers.iter().find(|(name, _)| *name == SESSION_HEADER).map(|(_, token)| token.clone());
         let request = outgoing.request_with(headers);
         let endpoint = &self.shared.endpoints[attempt.node];
         let result = self.shared.transport.send(endpoint, &request, attempt.wait).await;
@@ -499,7 +500,8 @@ impl Client {
             Err(_) => None,
         };
         if let Some(seen) = seen {
-            self.join_session(&seen);
+            let sent = token.and_then(|token| token.to_str().ok()?.parse().ok());
+            lock(&self.shared.session).follow(&sent.unwrap_or_default(), &seen);
         }
         result
     }

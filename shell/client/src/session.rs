@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
-/// A session token: a record of everything that a client has seen. It grows with every response, and is sent with
+/// A session token: a record of everything that a client has seen. It follows every response, and is sent with
 /// every request. Pass its text on with your own messages, for example in a header: a client that
 /// [joins](crate::Client::join_session) it sees at least everything that you saw.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,6 +29,20 @@ impl Session {
             join(self.vectors.entry(*group).or_default(), vector);
         }
         self.hlc = self.hlc.max(other.hlc);
+    }
+
+    /// Takes the token of the response to a request that had the token `sent`. The response's token replaces the parts
+    /// that no other response has changed meanwhile, so the session loses whatever the node has dropped: deleted
+    /// keyspaces, and positions of another cluster. A token without groups is about the cluster, and replaces nothing.
+    pub(crate) fn follow(&mut self, sent: &Session, received: &Session) {
+        if !(received.seen.is_empty() && received.vectors.is_empty()) {
+            self.seen.retain(|group, index| sent.seen.get(group) != Some(index));
+            self.vectors.retain(|group, vector| sent.vectors.get(group) != Some(vector));
+            if self.hlc == sent.hlc {
+                self.hlc = (0, 0);
+            }
+        }
+        self.join(received);
     }
 
     /// Whether the session has seen nothing.
@@ -86,4 +100,21 @@ fn pairs(text: &str) -> Result<BTreeMap<u64, u64>, SessionError> {
 
 fn number(text: &str) -> Result<u64, SessionError> {
     text.parse().map_err(|_| SessionError)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_session_loses_what_the_node_dropped_and_keeps_what_it_learnt_meanwhile() {
+        let parse = |text: &str| text.parse::<Session>().expect("it is a token");
+        let sent = parse("64:5000000,128:3,192:9;256=7:1@9000.00000");
+        let mut session = sent.clone();
+        session.follow(&sent, &parse("@1000.00000"));
+        assert_eq!(session, sent);
+        session.join(&parse("128:8,320:1"));
+        session.follow(&sent, &parse("64:12,128:4@1000.00001"));
+        assert_eq!(session.to_string(), "64:12,128:8,320:1@1000.00001");
+    }
 }

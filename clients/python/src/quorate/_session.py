@@ -9,7 +9,7 @@ from ._errors import invalid
 
 class Session:
     """The state that was seen so far: the highest index of each group, or in leaderless groups the number of each
-    replica's changes. It grows with every response, and threads may share it.
+    replica's changes. It follows every response, and threads may share it.
 
     A client has one session and sends it with every request. To pass it on, send `export()` to another service with
     your message, and let that service `join()` the token. Its causal reads then show at least the state that you have
@@ -25,8 +25,23 @@ class Session:
 
     def join(self, token: str) -> None:
         """Adds the state that another session has seen."""
-        seen, merged, hlc = _parse(token)
+        self.follow("", token)
+
+    def follow(self, sent: str, received: str) -> None:
+        """Takes the token of the response to a request that had the token `sent`.
+
+        The response's token replaces the parts that no other response has changed meanwhile, so the session loses
+        whatever the node has dropped: deleted keyspaces, and positions of another cluster. A token without groups is
+        about the cluster, and replaces nothing.
+        """
+        sent_seen, sent_merged, sent_hlc = _parse(sent)
+        seen, merged, hlc = _parse(received)
         with self._lock:
+            if seen or merged:
+                self._seen = {group: at for group, at in self._seen.items() if sent_seen.get(group) != at}
+                self._merged = {group: at for group, at in self._merged.items() if sent_merged.get(group) != at}
+                if self._hlc == sent_hlc:
+                    self._hlc = (0, 0)
             _raise(self._seen, seen)
             for group, changes in merged.items():
                 _raise(self._merged.setdefault(group, {}), changes)

@@ -151,7 +151,7 @@ class AsyncClient:
         except httpx.TransportError as failure:
             return lost(failure, endpoint, request.changes)
         answer = Answer(answered.status_code, answered.headers, bytes(body))
-        self.session.join(answer.headers.get("quorate-session", ""))
+        self.session.follow(sent.headers.get("quorate-session", ""), answer.headers.get("quorate-session", ""))
         if answer.status < 300:
             return answer
         problem = answer.problem()
