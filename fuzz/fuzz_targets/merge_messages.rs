@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, convert::Infallible};
 
-use leaderless::{Change, Config, Input, Limits, Output, Replica, Request, Rows, decode_reply, encode_reply};
+use leaderless::{Change, Conditions, Config, Input, Limits, Output, Replica, Request, Rows, decode_reply, encode_reply};
 use types::{NodeId, Now, clock::VersionVector, contract::Values};
 use values::{
     Operation, Score,
@@ -56,6 +56,8 @@ impl Side {
         let rows = Memory::default();
         let mut replica = Replica::open(&config, &rows).expect("it is new");
         replica.start(&config);
+        // So short that values travel in chunks, and are logged in pieces.
+        replica.follow(&Conditions { bytes_max: 128, splits: true, ..Conditions::default() });
         let mut side = Side { replica, rows, sent: Vec::new() };
         side.settle(0);
         side

@@ -4,6 +4,7 @@
 //! covers everything that the entry's writer had seen of other groups. A read that waits for the frontier as for a
 //! session token then never shows an effect without its cause, across keyspaces. The frontier is one number for
 //! each other group, the greatest of all entries. So a read may wait for more than its cause, but never for less.
+//! A row may hold an impossible position, which a node corrects in its copy in memory.
 //!
 //! The records are rows with reserved keys: the prefix `s`, then the other group's number (8 bytes, big-endian),
 //! with the index as value (8 bytes, little-endian).

@@ -45,8 +45,8 @@ pub struct Config {
     pub kind: Kind,
     /// See [`Limits`].
     pub limits: Limits,
-    /// Actor id under which the replica counts its changes if it has no log yet. It is random, so that no replica ever
-    /// had it, not even a replica whose disk was lost.
+    /// Actor id under which the replica counts its changes if it has no log yet. It is random at each start, so that no
+    /// replica ever had it, not even a replica whose disk was lost.
     pub new_actor: u64,
     /// A bug to run with, in builds made to prove that it is caught.
     #[cfg(feature = "planted")]

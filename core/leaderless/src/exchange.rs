@@ -8,6 +8,9 @@
 //! - Until then no change in the claim is accepted from its writer ([`Exchange::may_take`]). If accepted after its part
 //!   was compared, the change could bring back data that a later change, also in the claim, has removed.
 //! - The comparison therefore begins when no such change is waiting to be written to the log.
+//!
+//! A replica whose disk has room only for removals runs the same exchange, but merges only the absence of keys, and
+//! claims nothing. So keys that clients delete at other replicas free its space.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +18,8 @@ use types::{NodeId, clock::Dot};
 use values::{Value, codec::encode_value};
 
 use crate::{
+    conditions::Room,
+    long::RESPONSE_BYTES_MAX,
     message::{KnownChanges, Leaf, LeafFingerprints, Message},
     record::Record,
     rows::{ReplicaFailure, Rows, leaf_of},
@@ -37,7 +42,7 @@ const QUESTIONS_MAX: u32 = 4;
 #[derive(Clone, Debug)]
 enum ExpectedResponse {
     Digests(Vec<Node>),
-    Leaves(Vec<u16>),
+    Leaves(Vec<LeafFingerprints>),
     /// The log's confirmation of the merged values.
     Log,
     /// The log's confirmation of the claim.
@@ -48,6 +53,9 @@ enum ExpectedResponse {
 #[derive(Clone, Debug)]
 pub(crate) struct Exchange {
     pub with: NodeId,
+    /// Room of the disk when the exchange began.
+    pub room: Room,
+    pub begun_ms: u64,
     claim: Option<KnownChanges>,
     nodes: BTreeSet<Node>,
     leaves: BTreeSet<u16>,
@@ -55,6 +63,8 @@ pub(crate) struct Exchange {
     question: u64,
     asked_ms: u64,
     times: u32,
+    /// The chunks of a long response that have arrived.
+    chunks: Vec<u8>,
 }
 
 /// Next step after an answer.
@@ -64,6 +74,10 @@ pub(crate) enum NextStep {
     Ask(Message),
     /// Append this record to the log, then continue.
     Log(Record),
+    /// Continue at once.
+    Proceed,
+    /// End the exchange without a claim.
+    End,
     /// The response does not belong to the last request, and is ignored.
     Nothing,
 }
@@ -76,9 +90,11 @@ pub(crate) struct InvalidResponse;
 impl Exchange {
     /// Starts at the root. Call [`Exchange::proceed`] once no change of another replica is waiting to be written to the
     /// log.
-    pub fn begin(with: NodeId) -> Exchange {
+    pub fn begin(begun_ms: u64, with: NodeId, room: Room) -> Exchange {
         Exchange {
             with,
+            room,
+            begun_ms,
             claim: None,
             nodes: BTreeSet::from([Node::ROOT]),
             leaves: BTreeSet::new(),
@@ -86,6 +102,7 @@ impl Exchange {
             question: 0,
             asked_ms: 0,
             times: 0,
+            chunks: Vec::new(),
         }
     }
 
@@ -97,6 +114,11 @@ impl Exchange {
     /// Whether the claim, which ends the exchange, is waiting to be written to the log.
     pub fn claims(&self) -> bool {
         matches!(self.asked, ExpectedResponse::Claim)
+    }
+
+    /// Whether a record of the exchange is waiting to be written to the log.
+    pub fn awaits_log(&self) -> bool {
+        !self.is_new() && matches!(self.asked, ExpectedResponse::Log | ExpectedResponse::Claim)
     }
 
     /// Whether no request was sent yet.
@@ -113,10 +135,14 @@ impl Exchange {
         rows: &R,
     ) -> Result<NextStep, ReplicaFailure<R::Error>> {
         (self.question, self.asked_ms, self.times) = (question, now_ms, 1);
+        self.chunks = Vec::new();
         if !self.nodes.is_empty() {
             let nodes: Vec<Node> = self.nodes.iter().copied().take(NODES_AT_ONCE).collect();
             self.asked = ExpectedResponse::Digests(nodes.clone());
             return Ok(NextStep::Ask(Message::Compare { question, nodes }));
+        }
+        if self.leaves.is_empty() && self.room < Room::Everything {
+            return Ok(NextStep::End);
         }
         if self.leaves.is_empty() {
             self.asked = ExpectedResponse::Claim;
@@ -124,7 +150,7 @@ impl Exchange {
             return Ok(NextStep::Log(Record::Claimed { seen, after }));
         }
         let leaves = self.fetch(state, rows)?;
-        self.asked = ExpectedResponse::Leaves(leaves.iter().map(|(leaf, _)| *leaf).collect());
+        self.asked = ExpectedResponse::Leaves(leaves.clone());
         Ok(NextStep::Ask(Message::Fetch { question, leaves }))
     }
 
@@ -149,26 +175,58 @@ impl Exchange {
         Ok(leaves)
     }
 
-    /// Repeats a request that has had no response for a while. Returns `None` when the exchange is abandoned.
+    /// Repeats a request that has had no response for a while.
     pub fn ask_again<R: Rows>(
         &mut self,
         now_ms: u64,
         question: u64,
         state: &State,
         rows: &R,
-    ) -> Result<Option<NextStep>, ReplicaFailure<R::Error>> {
+    ) -> Result<NextStep, ReplicaFailure<R::Error>> {
         if matches!(self.asked, ExpectedResponse::Log | ExpectedResponse::Claim)
             || now_ms - self.asked_ms < ASK_AGAIN_MS
         {
-            return Ok(Some(NextStep::Nothing));
+            return Ok(NextStep::Nothing);
         }
         if self.times == QUESTIONS_MAX {
-            return Ok(None);
+            return Ok(NextStep::End);
         }
         let times = self.times + 1;
-        let next = self.proceed(now_ms, question, state, rows)?;
-        self.times = times;
-        Ok(Some(next))
+        // A request for values keeps its number, because a long response can take longer than the timeout.
+        let next = match &self.asked {
+            ExpectedResponse::Leaves(_) if !self.chunks.is_empty() => self.ask_for_chunk(),
+            ExpectedResponse::Leaves(leaves) => {
+                NextStep::Ask(Message::Fetch { question: self.question, leaves: leaves.clone() })
+            }
+            _ => self.proceed(now_ms, question, state, rows)?,
+        };
+        (self.asked_ms, self.times) = (now_ms, times);
+        Ok(next)
+    }
+
+    fn ask_for_chunk(&self) -> NextStep {
+        NextStep::Ask(Message::More { question: self.question, position: self.chunks.len() as u64 })
+    }
+
+    /// Accepts the next chunk of a long response, and requests the following one. Ignores any other chunk.
+    pub fn chunk(&mut self, now_ms: u64, at: (u64, u64), bytes: &[u8]) -> Result<NextStep, InvalidResponse> {
+        if !matches!(self.asked, ExpectedResponse::Leaves(_))
+            || at != (self.question, self.chunks.len() as u64)
+        {
+            return Ok(NextStep::Nothing);
+        }
+        if bytes.is_empty() || self.chunks.len() + bytes.len() > RESPONSE_BYTES_MAX {
+            return Err(InvalidResponse);
+        }
+        self.chunks.extend_from_slice(bytes);
+        (self.asked_ms, self.times) = (now_ms, 1);
+        Ok(self.ask_for_chunk())
+    }
+
+    /// Returns the complete response. A repeated request would get the same bytes, so invalid ones end the exchange.
+    pub fn take_chunks(&mut self) -> Vec<u8> {
+        self.times = QUESTIONS_MAX;
+        std::mem::take(&mut self.chunks)
     }
 
     /// Whether a response belongs to the last request, and comes from a replica that has all changes in the claim.
@@ -177,18 +235,18 @@ impl Exchange {
         question == self.question && claim.all(|dot| known.seen.contains(dot))
     }
 
-    /// Notes which digests differ. Returns whether to continue.
+    /// Notes which digests differ.
     pub fn digests(
         &mut self,
         question: u64,
         known: KnownChanges,
         digests: &[[u64; CHILDREN]],
         state: &State,
-    ) -> Result<bool, InvalidResponse> {
+    ) -> Result<NextStep, InvalidResponse> {
         let fits = self.fits(question, &known);
-        let ExpectedResponse::Digests(nodes) = &self.asked else { return Ok(false) };
+        let ExpectedResponse::Digests(nodes) = &self.asked else { return Ok(NextStep::Nothing) };
         if !fits {
-            return Ok(false);
+            return Ok(NextStep::Nothing);
         }
         if digests.len() != nodes.len() {
             return Err(InvalidResponse);
@@ -198,7 +256,9 @@ impl Exchange {
         for (node, theirs) in nodes.iter().zip(digests) {
             self.nodes.remove(node);
             let ours = state.tree.children(*node);
-            for number in (0..CHILDREN).filter(|number| ours[*number] != theirs[*number]) {
+            // There is nothing to remove under an empty digest.
+            let matters = |number: &usize| self.room == Room::Everything || ours[*number] != 0;
+            for number in (0..CHILDREN).filter(|number| ours[*number] != theirs[*number]).filter(matters) {
                 let child = node.child(number);
                 match child.leaf() {
                     Some(leaf) => drop(self.leaves.insert(leaf)),
@@ -206,7 +266,7 @@ impl Exchange {
                 }
             }
         }
-        Ok(true)
+        Ok(NextStep::Proceed)
     }
 
     /// Accepts the values of a response. Returns the next step: the record that merges them, or nothing for a stale
@@ -224,14 +284,19 @@ impl Exchange {
         if !fits {
             return Ok(Ok(NextStep::Nothing));
         }
-        let elsewhere =
-            |(leaf, reported): (&u16, &Leaf)| reported.values.iter().any(|(key, _)| leaf_of(key) != *leaf);
+        let elsewhere = |((leaf, _), reported): (&LeafFingerprints, &Leaf)| {
+            reported.values.iter().any(|(key, _)| leaf_of(key) != *leaf)
+        };
         if leaves.is_empty() || leaves.len() > asked.len() || asked.iter().zip(&leaves).any(elsewhere) {
             return Ok(Err(InvalidResponse));
         }
         let mut values: BTreeMap<Vec<u8>, Option<Value>> = BTreeMap::new();
-        for (leaf, reported) in asked.iter().zip(leaves) {
+        for ((leaf, _), reported) in asked.iter().zip(leaves) {
             values.extend(reported.values.into_iter().map(|(key, value)| (key, Some(value))));
+            // A replica that stores no values would get the same part of the leaf again.
+            if !reported.more || self.room < Room::Everything {
+                self.leaves.remove(leaf);
+            }
             if reported.more {
                 continue;
             }
@@ -242,7 +307,12 @@ impl Exchange {
                 }
                 true
             })?;
-            self.leaves.remove(leaf);
+        }
+        if self.room < Room::Everything {
+            values.retain(|_, value| value.is_none());
+            if values.is_empty() {
+                return Ok(Ok(NextStep::Proceed));
+            }
         }
         self.asked = ExpectedResponse::Log;
         let values = values.into_iter().collect();

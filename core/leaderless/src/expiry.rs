@@ -10,7 +10,7 @@
 //! durable. Otherwise a session could see the key again at another replica.
 //!
 //! Not promised: that a key lives its whole time where the clock of another replica is ahead by more than
-//! [`PATIENCE_MS`].
+//! [`PATIENCE_MS`]. A node therefore corrects its clock by the majority's before it passes the time to a replica.
 
 use types::clock::Dot;
 use values::{Body, Value};

@@ -45,11 +45,13 @@ compile_error!("feature `planted` contains deliberate bugs: it needs debug asser
 mod api;
 pub mod beside;
 mod causal_buffer;
+mod conditions;
 mod convergence;
 mod exchange;
 mod expiry;
 mod lag;
 mod listing;
+mod long;
 mod message;
 mod outbox;
 mod parts;
@@ -67,8 +69,10 @@ mod tests;
 mod tree;
 
 pub use api::{Config, Input, Limits, MessageError, Output, Status};
+pub use conditions::{Conditions, Room};
 pub use convergence::{Convergence, PeerStatus};
 pub use listing::Span;
+pub use long::LongValue;
 #[cfg(feature = "planted")]
 pub use planted::Planted;
 pub use record::Change;

@@ -35,6 +35,10 @@ pub(crate) enum Message {
     Read { question: u64, key: Vec<u8> },
     /// Response to `Read`.
     Copy { question: u64, known: KnownChanges, value: Option<Value> },
+    /// Bytes of an encoded `Leaves` that is too long for a message. Sent from cluster version 7 on.
+    Chunk { question: u64, position: u64, is_last: bool, bytes: Vec<u8> },
+    /// Request for the next `Chunk`.
+    More { question: u64, position: u64 },
 }
 
 /// A replica's progress report: the changes that are on its disk.
@@ -188,6 +192,18 @@ impl Message {
                 write_known(&mut to, known);
                 to.option(value.as_ref(), |to, value| to.bytes(&encode_value(value)));
             }
+            Message::Chunk { question, position, is_last, bytes } => {
+                to.byte(11);
+                to.fixed(*question);
+                to.number(*position);
+                to.flag(*is_last);
+                to.bytes(bytes);
+            }
+            Message::More { question, position } => {
+                to.byte(12);
+                to.fixed(*question);
+                to.number(*position);
+            }
         }
         to.0
     }
@@ -246,6 +262,13 @@ impl Message {
                 known: read_known(&mut from)?,
                 value: from.option(|from| read_value(from, kind))?,
             },
+            11 => Message::Chunk {
+                question: from.fixed()?,
+                position: from.number()?,
+                is_last: from.flag()?,
+                bytes: from.bytes()?.to_vec(),
+            },
+            12 => Message::More { question: from.fixed()?, position: from.number()? },
             _ => return Err(malformed("the kind of message")),
         };
         from.end()?;

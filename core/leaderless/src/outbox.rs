@@ -10,6 +10,8 @@ use crate::{message::ProgressReport, message::encode_writes};
 
 /// Time without progress after which a peer is sent its missing changes again, in milliseconds.
 const RESEND_MS: u64 = 1_000;
+/// The same time for a peer that lacks disk space.
+const SHORT_RESEND_MS: u64 = 10_000;
 /// Silence after which a peer is sent nothing, in milliseconds.
 const SILENT_MS: u64 = 3_000;
 /// Memory that a buffered change takes beyond its encoding, in bytes.
@@ -101,9 +103,13 @@ impl Outbox {
         self.bytes = 0;
     }
 
-    /// Appends the next change, which is on disk.
-    pub fn push(&mut self, counter: u64, write: Vec<u8>) {
+    /// Appends the next change, which is on disk. A change that does not fit into a message of `message_bytes_max`
+    /// empties the buffer, so the peers compare values instead of waiting for that change.
+    pub fn push(&mut self, counter: u64, write: Vec<u8>, message_bytes_max: usize) {
         assert_eq!(counter, self.last + 1, "changes are counted without gaps");
+        if write.len() + OVERHEAD_BYTES > message_bytes_max {
+            return self.begin(self.actor, counter);
+        }
         self.last = counter;
         self.bytes += write.len() + OVERHEAD_BYTES;
         let before = self.writes.back().map_or(0, |(total, _)| *total);
@@ -167,13 +173,15 @@ impl Outbox {
         }
     }
 
-    /// Messages with the changes that peers lack, as far as their windows allow.
-    pub fn messages(&mut self, now_ms: u64) -> Vec<(NodeId, Vec<u8>)> {
+    /// Messages with the changes that peers lack, as far as their windows allow. `short` lists the peers that lack
+    /// disk space.
+    pub fn messages(&mut self, now_ms: u64, short: &[NodeId]) -> Vec<(NodeId, Vec<u8>)> {
         let (first, actor) = (self.first(), self.actor);
         let mut messages = Vec::new();
         for (node, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.is_there(now_ms)) {
             let held = peer.holds(actor);
-            if peer.sent > held && now_ms - peer.moved_ms >= RESEND_MS {
+            let resend_ms = if short.contains(node) { SHORT_RESEND_MS } else { RESEND_MS };
+            if peer.sent > held && now_ms - peer.moved_ms >= resend_ms {
                 peer.sent = held;
             }
             if peer.sent <= held {

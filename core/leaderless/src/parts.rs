@@ -39,7 +39,7 @@ pub(crate) struct Head {
     pub names: u64,
     members: u64,
     /// Bytes of all pieces.
-    bytes: u64,
+    pub bytes: u64,
     /// The sum of the fingerprints of all pieces.
     print: u128,
 }

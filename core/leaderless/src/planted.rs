@@ -37,4 +37,6 @@ catalogue! {
     ExpiredInSilence,
     /// A peer's report is dated by its arrival, instead of by the time at which it was requested.
     AgeByArrival,
+    /// An anti-entropy response that is too long for a message is dropped.
+    LongValueDropped,
 }

@@ -65,6 +65,10 @@ pub(crate) enum Record {
     Listed { writes: Vec<SupersededRecord> },
     /// Values with many members are kept in parts from here on. Written from cluster version 2 on.
     Parted,
+    /// A piece of an encoded record that is too long for the log. Written from cluster version 7 on.
+    Piece { is_first: bool, bytes: Vec<u8> },
+    /// The record that the preceding pieces make up. Written from cluster version 7 on.
+    Joined,
 }
 
 pub(crate) fn write_vector(to: &mut Writer, vector: &VersionVector) {
@@ -175,6 +179,12 @@ impl Record {
                 write_vector(&mut to, after);
             }
             Record::Parted => to.byte(8),
+            Record::Piece { is_first, bytes } => {
+                to.byte(9);
+                to.flag(*is_first);
+                to.bytes(bytes);
+            }
+            Record::Joined => to.byte(10),
             Record::Listed { writes } => {
                 to.byte(6);
                 to.list(writes.iter(), |to, write| to.bytes(&write.encode()));
@@ -203,6 +213,8 @@ impl Record {
             6 => Record::Listed { writes: from.list(|from| SupersededRecord::decode(from.bytes()?))? },
             7 => Record::Own { at: Hlc(from.fixed()?), key: read_key(&mut from)?, change: Change::End },
             8 => Record::Parted,
+            9 => Record::Piece { is_first: from.flag()?, bytes: from.bytes()?.to_vec() },
+            10 => Record::Joined,
             _ => return Err(malformed("the kind of record")),
         };
         from.end()?;

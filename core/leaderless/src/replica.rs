@@ -1,11 +1,14 @@
 //! One replica of a group: [`Replica::handle`] takes inputs, [`Replica::poll`] returns outputs.
 
 mod answering;
+mod expiring;
 mod freshness;
 mod meeting;
 mod parting;
 pub(crate) mod reading;
+mod repair;
 mod reports;
+mod sessions;
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -16,15 +19,16 @@ use types::{
 use values::Kind;
 
 use crate::{
-    api::{Config, Input, Limits, MessageError, Output, Status},
+    api::{Config, Input, Limits, Output, Status},
     causal_buffer::CausalBuffer,
+    conditions::{Conditions, Room},
     convergence::{self, Convergence, ConvergenceTimer, PeerStatus},
-    exchange::{self, Exchange, NextStep},
-    expiry::ExpiredKeys,
+    exchange::{self, Exchange},
     lag::Lag,
+    long::{LongResponses, LongValue},
     message::Message,
     outbox::Outbox,
-    record::{Change, Record, Write},
+    record::{Record, Write},
     requests::{CopiesWait, PendingChange, ReplicatingChange, Reply, Request, RequestError, Requests},
     rows::{ReplicaFailure, Rows},
     state::{Effect, State, follows},
@@ -41,6 +45,7 @@ const ASK_LIST_MS: u64 = 400;
 pub struct Replica {
     limits: Limits,
     kind: Kind,
+    conditions: Conditions,
     state: State,
     clock: HybridClock,
     /// Changes that were appended to the log. The state includes them once they are on disk.
@@ -52,7 +57,12 @@ pub struct Replica {
     waiting: CausalBuffer,
     outbox: Outbox,
     requests: Requests,
+    /// Number of the last request to a peer. It starts at random, so responses from before a restart match nothing.
+    question: u64,
     exchange: Option<Exchange>,
+    /// Earliest start of an exchange that only removes keys.
+    removals_at_ms: u64,
+    long_responses: LongResponses,
     lag: Lag,
     meetings: ConvergenceTimer,
     /// Peers that wait for a progress report.
@@ -79,6 +89,7 @@ impl Replica {
         Ok(Replica {
             limits,
             kind: config.kind,
+            conditions: Conditions::default(),
             state: State::open(config.kind, rows)?,
             clock: HybridClock::default(),
             logged: VersionVector::default(),
@@ -88,7 +99,10 @@ impl Replica {
             waiting: CausalBuffer::new(limits.waiting_bytes_max),
             outbox: Outbox::new(config.peers.iter().copied(), limits.outbox_bytes_max, limits.window_bytes),
             requests: Requests::default(),
+            question: config.new_actor.rotate_left(32),
             exchange: None,
+            removals_at_ms: 0,
+            long_responses: LongResponses::default(),
             lag: Lag::default(),
             meetings: ConvergenceTimer::default(),
             owed: BTreeSet::new(),
@@ -129,6 +143,16 @@ impl Replica {
                 self.log(Record::Began { actor: config.new_actor }, None);
             }
         }
+    }
+
+    /// Sets the conditions for the following inputs.
+    pub fn follow(&mut self, conditions: &Conditions) {
+        self.conditions.clone_from(conditions);
+    }
+
+    /// Number of values that merging has made longer than a client may write them, and the longest of them.
+    pub fn long_values(&self) -> Option<(u64, LongValue)> {
+        self.state.long.longest()
     }
 
     /// Status of this replica.
@@ -192,10 +216,13 @@ impl Replica {
                 self.follow_links(now, away);
                 self.tick(now, rows)?
             }
-            Input::Message { from, bytes } => match self.message(now, from, bytes, rows)? {
-                Ok(()) => {}
-                Err(error) => self.outputs.push(Output::BadMessage { from, error }),
-            },
+            Input::Message { from, bytes } => {
+                let result = match Message::decode(bytes, self.kind) {
+                    Ok(message) => self.message(now, from, message, bytes.len(), rows)?,
+                    Err(error) => Err(error.into()),
+                };
+                self.outputs.extend(result.err().map(|error| Output::BadMessage { from, error }));
+            }
             Input::Request { id, request, deadline_ms } => {
                 self.request(now, id, request, deadline_ms, rows)?
             }
@@ -212,7 +239,7 @@ impl Replica {
             self.early += records;
             self.written(now, records, rows)?;
         });
-        let sends = self.outbox.messages(now.mono_ms);
+        let sends = self.outbox.messages(now.mono_ms, &self.conditions.short_peers);
         self.outputs.extend(sends.into_iter().map(|(to, bytes)| Output::Send { to, bytes }));
         if self.unwritten.is_empty() {
             for to in std::mem::take(&mut self.owed) {
@@ -226,8 +253,22 @@ impl Replica {
         if let Record::Claimed { seen, .. } = &record {
             self.logged.join(seen).expect("it was met");
         }
-        self.outputs.push(Output::Log(record.encode()));
+        let mut encoded = record.encode();
+        if let Some(chunk_bytes) = self.conditions.chunk_bytes(encoded.len()) {
+            for (number, bytes) in encoded.chunks(chunk_bytes).enumerate() {
+                let piece = Record::Piece { is_first: number == 0, bytes: bytes.to_vec() };
+                self.outputs.push(Output::Log(piece.encode()));
+                self.unwritten.push_back((piece, None));
+            }
+            encoded = Record::Joined.encode();
+        }
+        self.outputs.push(Output::Log(encoded));
         self.unwritten.push_back((record, pending));
+    }
+
+    fn next_question(&mut self) -> u64 {
+        self.question = self.question.wrapping_add(1);
+        self.question
     }
 
     fn send(&mut self, to: NodeId, message: &Message) {
@@ -290,9 +331,13 @@ impl Replica {
                 self.reply(id, Ok(Reply::Counted { count, next, context: self.state.context() }));
             }
             Request::Change { key, change, copies, .. } => {
-                let at = self.clock.tick(now.wall_ms);
+                if let Some(refusal) = self.state.refuse_growth(rows, &key, &change)? {
+                    self.reply(id, Err(RequestError::Operation(refusal)));
+                    return Ok(());
+                }
+                let record = self.own_record(now, key, change, rows)?;
                 self.requests.logging += 1;
-                self.log(Record::Own { at, key, change }, Some(PendingChange { id, copies, deadline_ms }));
+                self.log(record, Some(PendingChange { id, copies, deadline_ms }));
             }
             Request::Spread { after, copies } => {
                 let pending = PendingChange { id, copies, deadline_ms };
@@ -360,7 +405,7 @@ impl Replica {
         self.requests.logging -= usize::from(pending.is_some());
         let (id, reply) = match (effect, pending) {
             (Effect::Changed { answers, dot, write }, pending) => {
-                self.outbox.push(dot.counter, write);
+                self.outbox.push(dot.counter, write, self.conditions.bytes_max);
                 let Some(pending) = pending else { return };
                 let context = self.state.context();
                 if pending.copies > 1 {
@@ -395,20 +440,17 @@ impl Replica {
         &mut self,
         now: Now,
         from: NodeId,
-        bytes: &[u8],
+        message: Message,
+        bytes: usize,
         rows: &R,
-    ) -> Result<Result<(), MessageError>, ReplicaFailure<R::Error>> {
-        let message = match Message::decode(bytes, self.kind).map_err(MessageError::from) {
-            Ok(message) => message,
-            Err(error) => return Ok(Err(error)),
-        };
+    ) -> repair::MessageResult<R::Error> {
         if let Err(error) = self.meet(&message) {
             return Ok(Err(error));
         }
         match message {
             Message::Writes(writes) => {
                 self.owed.insert(from);
-                self.take(now, writes, bytes.len());
+                self.take(now, writes, bytes);
             }
             Message::Have(have) => {
                 let lists_differ = have.listed != self.state.list.digest;
@@ -433,16 +475,16 @@ impl Replica {
                 self.send(from, &Message::Listed(writes));
             }
             Message::Listed(writes) => {
-                if !writes.is_empty() {
+                if !writes.is_empty() && self.conditions.room == Room::Everything {
                     self.log(Record::Listed { writes }, None);
                 }
             }
             Message::Compare { question, nodes } => {
                 self.send(from, &exchange::compare(question, &nodes, &self.state));
             }
-            Message::Fetch { question, leaves } => {
-                let answer = exchange::fetch(question, leaves, self.limits.answer_bytes, &self.state, rows)?;
-                self.send(from, &answer);
+            Message::Fetch { question, leaves } => self.on_fetch(now, (from, question), leaves, rows)?,
+            Message::More { question, position } => {
+                self.send_chunk(now, (from, question), position);
             }
             Message::Read { question, key } => {
                 let (known, value) = (self.state.known(), self.state.value(rows, &key)?);
@@ -457,35 +499,19 @@ impl Replica {
                     return Ok(Err(error.into()));
                 }
             }
-            Message::Digests { question, known, digests } => {
-                let Some(exchange) = self.exchange.as_mut().filter(|exchange| exchange.with == from) else {
-                    return Ok(Ok(()));
-                };
-                match exchange.digests(question, known, &digests, &self.state) {
-                    Ok(true) => self.proceed(now, rows)?,
-                    Ok(false) => {}
-                    Err(_) => return Ok(Err(MessageError::Unfit)),
-                }
-                // Changes outside the claim may now be accepted.
-                self.take_waiting(now);
-            }
-            Message::Leaves { question, known, leaves } => {
-                let Some(exchange) = self.exchange.as_mut().filter(|exchange| exchange.with == from) else {
-                    return Ok(Ok(()));
-                };
-                match exchange.leaves(question, known, leaves, &self.state, rows)? {
-                    Ok(next) => self.do_next(from, next),
-                    Err(_) => return Ok(Err(MessageError::Unfit)),
-                }
+            response @ (Message::Digests { .. } | Message::Leaves { .. } | Message::Chunk { .. }) => {
+                return self.on_response(now, from, response, rows);
             }
         }
         Ok(Ok(()))
     }
 
-    /// Accepts other replicas' changes: at once, or when their causes have arrived.
+    /// Accepts other replicas' changes: at once, or when their causes have arrived. A change that the disk has no room
+    /// for is dropped, and its writer sends it again.
     fn take(&mut self, now: Now, writes: Vec<Write>, bytes: usize) {
         let each = bytes / writes.len().max(1);
-        for write in writes {
+        let room = self.conditions.room;
+        for write in writes.into_iter().filter(|write| room.suffices_for(write)) {
             types::planted!(let write = self.planted_write(write));
             let may = self.exchange.as_ref().is_none_or(|exchange| exchange.may_take(write.dot));
             if may && follows(&write, &self.logged) {
@@ -523,77 +549,22 @@ impl Replica {
         self.log(Record::Others { at, write }, None);
     }
 
-    /// Sends the first request of a new exchange, once no change of another replica is waiting to be written to the
-    /// log.
-    fn ask_first<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), ReplicaFailure<R::Error>> {
-        let is_others = |(record, _): &(Record, _)| matches!(record, Record::Others { .. });
-        if self.exchange.as_ref().is_some_and(Exchange::is_new) && !self.unwritten.iter().any(is_others) {
-            self.proceed(now, rows)?;
-        }
-        Ok(())
-    }
-
-    /// Takes the next step of the exchange. The exchange exists until its last record is written.
-    fn proceed<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), ReplicaFailure<R::Error>> {
-        let question = self.clock.tick(now.wall_ms).0;
-        let exchange = self.exchange.as_mut().expect("whoever calls has one");
-        let (with, next) = (exchange.with, exchange.proceed(now.mono_ms, question, &self.state, rows)?);
-        self.do_next(with, next);
-        Ok(())
-    }
-
-    fn do_next(&mut self, with: NodeId, next: NextStep) {
-        match next {
-            NextStep::Ask(message) => self.send(with, &message),
-            NextStep::Log(record) => self.log(record, None),
-            NextStep::Nothing => {}
-        }
-    }
-
-    /// Deletes a batch of expired keys.
-    fn end_keys<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), ReplicaFailure<R::Error>> {
-        let ends = |(record, _): &(Record, _)| matches!(record, Record::Own { change: Change::End, .. });
-        if !self.unwritten.iter().any(ends) {
-            let ExpiredKeys { keys, next } = self.state.over(rows, now.wall_ms, self.ended_to.as_deref())?;
-            self.ended_to = next;
-            for key in keys {
-                let at = self.clock.tick(now.wall_ms);
-                self.log(Record::Own { at, key, change: Change::End }, None);
-            }
-        }
-        Ok(())
-    }
-
     fn tick<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), ReplicaFailure<R::Error>> {
         self.waiting.tick(now.mono_ms);
         if self.have_ms.is_none_or(|have_ms| now.mono_ms - have_ms >= HAVE_EVERY_MS) {
             self.have_ms = Some(now.mono_ms);
             self.ask_all(now, false);
         }
-        if let Some(exchange) = &mut self.exchange {
-            let question = self.clock.tick(now.wall_ms).0;
-            let (with, next) = (exchange.with, exchange.ask_again(now.mono_ms, question, &self.state, rows)?);
-            match next {
-                Some(next) => self.do_next(with, next),
-                None => {
-                    self.exchange = None;
-                    self.take_waiting(now);
-                }
-            }
-        }
-        if self.exchange.is_none() {
-            let with = self.lag.repair(now.mono_ms, &self.state, &self.outbox);
-            self.exchange = with.map(Exchange::begin);
-            self.ask_first(now, rows)?;
-        }
+        self.tick_exchange(now, rows)?;
         let lost = self.lag.lost(now.mono_ms, &self.state, &self.outbox);
-        if let Some(seen) = lost.filter(|_| self.exchange.is_none()) {
+        if let Some(seen) = lost.filter(|_| self.exchange.is_none() && self.conditions.room > Room::Nothing) {
             self.log(Record::Claimed { seen, after: VersionVector::default() }, None);
         }
         self.end_keys(now, rows)?;
         self.meetings.tick(now.mono_ms, &self.state, &self.outbox);
         self.ask_for_copies(now.mono_ms);
         self.news_came(now, rows)?;
+        self.drop_impossible_causes(now, rows)?;
         self.end_late(now.mono_ms);
         Ok(())
     }

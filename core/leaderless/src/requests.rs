@@ -85,6 +85,19 @@ impl Request {
         }
     }
 
+    /// Removes the changes that `known` lacks from those that the client has seen.
+    pub(crate) fn keep_causes(&mut self, known: &VersionVector) {
+        let (Request::Change { after, .. }
+        | Request::Read { after, .. }
+        | Request::ReadPart { after, .. }
+        | Request::List { after, .. }
+        | Request::Count { after, .. }
+        | Request::Spread { after, .. }) = self;
+        for dot in std::mem::take(after).dots().filter(|dot| known.contains(*dot)) {
+            after.add(dot).expect("it has no more actors than before");
+        }
+    }
+
     /// Whether the request lists several values, none of which may appear without its causes.
     pub(crate) fn is_causal_list(&self) -> bool {
         matches!(self, Request::List { causal: true, .. })
@@ -239,6 +252,8 @@ pub(crate) struct CopiesWait {
 pub(crate) struct Requests {
     /// Requests that wait for their causes or for progress reports of other replicas, in order of arrival.
     pub causes: Vec<(u64, u64, Request)>,
+    /// Requests that wait for changes which this replica has not heard of, with the time at which that was noticed.
+    pub doubted: BTreeMap<u64, u64>,
     /// Changes that wait for copies, by their number.
     pub copying: BTreeMap<u64, ReplicatingChange>,
     /// Requests that wait for copies of all that their clients have seen.

@@ -22,6 +22,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::{
     expiry::ValueMetadata,
+    long::{LongValues, Pieces},
     message::KnownChanges,
     parts::{Head, Parts, WHOLE_NAMES_MAX, fingerprint_in_parts, is_head, read_value},
     record::{Change, Record, Write, encode_write, read_vector, write_vector},
@@ -48,6 +49,9 @@ pub(crate) struct State {
     pub list: List,
     /// Total number of siblings beyond the first of each key.
     pub siblings: u64,
+    /// Values above the limit for clients' writes.
+    pub long: LongValues,
+    pieces: Pieces,
     /// Number of rows of keys that do not exist.
     bare: u64,
     /// Whether values with many members are kept in parts: see [`crate::parts`].
@@ -114,6 +118,8 @@ impl State {
             tree: Tree::default(),
             list: List::default(),
             siblings: 0,
+            long: LongValues::default(),
+            pieces: Pieces::open(rows)?,
             bare: 0,
             parts: false,
             #[cfg(feature = "planted")]
@@ -135,6 +141,7 @@ impl State {
             let key = key_of_row(row_key);
             let mut note = || {
                 self.tree.add(key, self.fingerprint(key, row)?);
+                self.long.set(key, if is_head(row) { Head::decode(row)?.bytes } else { row.len() as u64 });
                 if !is_head(row) && (self.kind == Kind::Siblings || has_expiry(row)) {
                     let value = decode_value(row)?;
                     let noted = ValueMetadata::of(key, &value, !value.is_empty());
@@ -270,7 +277,20 @@ impl State {
         rows: &mut R,
         record: &Record,
     ) -> Result<Effect, ReplicaFailure<R::Error>> {
+        // Any other record ends the pieces: it is the record that they make up, or the first after a crash.
+        if !matches!(record, Record::Piece { is_first: false, .. } | Record::Joined) {
+            self.pieces.clear(rows);
+        }
         let effect = match record {
+            Record::Piece { bytes, .. } => {
+                self.pieces.push(rows, bytes.clone());
+                Effect::Silent
+            }
+            Record::Joined => {
+                let whole = Record::decode(&self.pieces.joined(rows)?, self.kind);
+                self.pieces.clear(rows);
+                self.apply(rows, &whole.map_err(corrupt("a record in pieces"))?)?
+            }
             Record::Began { actor } => {
                 self.actor = Some(*actor);
                 Effect::Silent
@@ -465,13 +485,16 @@ impl State {
         print.into_iter().for_each(|print| self.tree.subtract(key, print));
         if let Some(head) = head {
             self.tree.add(key, head.fingerprint(key));
+            self.long.set(key, head.bytes);
             rows.put(&value_row(key), head.encode());
         } else if value.is_gone() {
+            self.long.set(key, 0);
             rows.delete(&value_row(key));
         } else {
             value.trim();
             let encoded = encode_value(&value);
             self.tree.add(key, fingerprint(key, &encoded));
+            self.long.set(key, encoded.len() as u64);
             rows.put(&value_row(key), encoded);
         }
         Ok(())

@@ -69,6 +69,8 @@ fn spellings(counters: &[u64], members: &[Vec<u8>], numbers: &[u64]) -> (Vec<Mes
         Message::Listed(vec![superseded.clone()]),
         Message::Read { question, key: key.clone() },
         Message::Copy { question, known: known.clone(), value: Some(value.clone()) },
+        Message::Chunk { question, position: at.0 / 7, is_last: at.0 % 2 == 0, bytes: members[0].clone() },
+        Message::More { question, position: at.0 / 7 },
     ];
     let records = vec![
         Record::Began { actor: at.0 },
@@ -79,6 +81,8 @@ fn spellings(counters: &[u64], members: &[Vec<u8>], numbers: &[u64]) -> (Vec<Mes
         Record::Merged { seen: known.seen, after: known.after, values: merged },
         Record::Claimed { after: vector(&[1]), seen },
         Record::Listed { writes: vec![superseded] },
+        Record::Piece { is_first: at.0 % 2 == 0, bytes: members[0].clone() },
+        Record::Joined,
     ];
     (messages, records)
 }

@@ -16,14 +16,21 @@ pub(crate) struct NodeClock {
     /// The lock is only for [`NodeClock::shared_answer_hlc`].
     clock: Mutex<HybridClock>,
     wall_ms: u64,
+    /// The greatest reading of the wall clock so far.
+    wall_ms_max: u64,
     refused: u64,
 }
 
 impl NodeClock {
-    /// Records a reading of the wall clock. A wall clock that is set back counts as paused, because peers may have
-    /// issued timestamps near its highest reading.
+    /// Records a reading of the wall clock.
     pub(crate) fn set_wall(&mut self, now: Now) {
-        self.wall_ms = self.wall_ms.max(now.wall_ms);
+        (self.wall_ms, self.wall_ms_max) = (now.wall_ms, self.wall_ms_max.max(now.wall_ms));
+    }
+
+    /// A time in milliseconds that does not fall when the wall clock is set back.
+    pub(crate) fn rising_ms(&mut self) -> u64 {
+        self.wall_ms_max = self.wall_ms_max.max(self.tick().wall_ms());
+        self.wall_ms_max
     }
 
     /// The timestamp of something that this node does now.
@@ -42,11 +49,10 @@ impl NodeClock {
     /// Observes a session's timestamp, and returns the timestamp of an answer. `None` if the session is too far ahead,
     /// which only [`NodeClock::observe`] counts.
     pub(crate) fn shared_answer_hlc(&self, now: Now, _config: &NodeConfig, session: Hlc) -> Option<Hlc> {
-        let wall_ms = self.wall_ms.max(now.wall_ms);
         types::planted!(if _config.has_bug(raft_group::Planted::HlcIsWallClock) {
-            return Some(Hlc::at_ms(wall_ms));
+            return Some(Hlc::at_ms(now.wall_ms));
         });
-        self.lock().observe(session, wall_ms).ok()
+        self.lock().observe(session, now.wall_ms).ok()
     }
 
     /// Advances the clock to the timestamp of a peer or a session. [`Hlc::ZERO`] is ignored.
@@ -63,7 +69,7 @@ impl NodeClock {
 
     /// A copy for a lane.
     pub(crate) fn fork(&self) -> NodeClock {
-        NodeClock { clock: Mutex::new(*self.lock()), wall_ms: self.wall_ms, refused: 0 }
+        NodeClock { clock: Mutex::new(*self.lock()), refused: 0, ..*self }
     }
 
     /// The timestamp of a lane's answer. Each lane uses its own remainder, so a node issues no timestamp twice.

@@ -42,7 +42,7 @@
 //! | `engine` | the interface of an engine: `take`, `step`, `written`, `poll` |
 //! | [`lanes`] | the work of Raft shards on several threads of the driver |
 //! | `disk` | batches for the log, checkpoints, space, and removal of deleted keyspaces |
-//! | `members` | disks of the other members, and whether they can be reached |
+//! | `members` | disks of the other members, whether they can be reached, and their wall clocks |
 //! | `directory`, `clock`, `outbox` | known keyspaces, the hybrid logical clock, and outputs that wait for the poll |
 //! | [`api`], `request`, `problems` | inputs and outputs, origins and checks of requests, and error messages |
 
@@ -90,6 +90,7 @@ pub use lanes::{Lane, Lanes};
 pub use members::{
     roster::{self, Mismatch, Participation, Roster},
     suspicion,
+    wall_clocks::{ClockStatus, PeerClock},
 };
 pub use node::Node;
 pub use raft::{

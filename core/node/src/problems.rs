@@ -136,6 +136,14 @@ pub(crate) fn provisional_unknown() -> Problem {
     )
 }
 
+pub(crate) fn session_unchecked() -> Problem {
+    Problem::not_applied(
+        ErrorCode::DeadlineExceeded,
+        "the deadline passed before this node could confirm the session's writes to other keyspaces or shards",
+        "send it again, or without the session token; quorate status shows which keyspaces have no leader",
+    )
+}
+
 pub(crate) fn deadline_not_applied() -> Problem {
     Problem::not_applied(
         ErrorCode::DeadlineExceeded,

@@ -12,6 +12,7 @@ use crate::{
     members::{
         roster::{GroupReport, Report, Roster},
         suspicion::PeerStatus,
+        wall_clocks::ClockStatus,
     },
     raft::{compare::ComparisonResult, slow_log::LogStatus},
 };
@@ -43,6 +44,8 @@ pub struct NodeStatus {
     pub hlc: Hlc,
     /// Timestamps that peers and sessions brought and that were too far ahead of its wall clock to be followed.
     pub hlc_refused: u64,
+    /// Its wall clock, compared with the clocks of its peers.
+    pub clock: ClockStatus,
     /// The other members, and whether they seem to have failed.
     pub peers: Vec<PeerStatus>,
     /// Speed of its log.
@@ -136,6 +139,10 @@ pub struct LeaderlessStatus {
     pub keys: u64,
     /// Number of sibling values beyond the first of each key, with `values = siblings`.
     pub siblings: u64,
+    /// Number of values that merging has made longer than a client may write them.
+    pub long_values: u64,
+    /// Key and length in bytes of the longest such value.
+    pub longest_value: Option<(Vec<u8>, u64)>,
     /// Bytes of its rows, including the metadata for merging.
     pub bytes: u64,
     /// Number of changes that this replica has seen, whichever replica made them.

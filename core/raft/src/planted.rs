@@ -201,6 +201,12 @@ catalogue! {
     ContextIgnored,
     /// A replica removes an expired key from its rows without a change that informs the others.
     ExpiredInSilence,
+    /// An anti-entropy response that is too long for a message is dropped. A bug in leaderless replicas.
+    LongValueDropped,
+    /// A node uses its own wall clock although a majority disagrees with it. A bug in the node.
+    WrongClockTrusted,
+    /// Every position in a session token counts as real. A bug in the node.
+    ForeignPositionTrusted,
     /// The freshness of another replica's data counts from its arrival, not from the request.
     AgeByArrival,
     /// A node rejects requests for keyspaces that it does not know yet as if they did not exist. A bug in the node,

@@ -5,7 +5,8 @@ use proptest::{collection::vec, prelude::*};
 use types::{
     Hlc, HybridClock, NodeId,
     clock::{
-        Causality, Dot, HLC_DRIFT_MS_MAX, Lamport, LamportClock, VERSION_VECTOR_ACTORS_MAX, VersionVector,
+        Causality, Dot, HLC_DRIFT_MS_MAX, HLC_RETURN_MS, Lamport, LamportClock, VERSION_VECTOR_ACTORS_MAX,
+        VersionVector,
     },
 };
 
@@ -70,6 +71,8 @@ proptest! {
         for (at, (node, moved, back)) in steps.iter().enumerate() {
             wall_ms[*node] = (wall_ms[*node] + moved).max(0);
             let now_ms = wall_ms[*node] as u64;
+            // Histories in which a clock returns to its wall clock are discarded.
+            prop_assume!(hybrids[*node].last().wall_ms() <= now_ms + HLC_RETURN_MS);
             let (hlc, lamport) = match received(at, *back) {
                 None => (hybrids[*node].tick(now_ms), lamports[*node].tick().unwrap()),
                 Some(cause) => {
@@ -97,31 +100,28 @@ proptest! {
         }
     }
 
-    /// With any input from peers and wall clocks, the clock rises. It is ahead of the greatest wall clock reading
-    /// by at most the bound plus the events that it counted.
+    /// With any input from peers and wall clocks, the clock rises unless it is too far ahead. It is ahead of the
+    /// current wall clock reading by at most the bound.
     #[test]
     fn a_hybrid_clock_keeps_its_bound(
         events in vec((any::<bool>(), prop_oneof![0..200_000_u64, any::<u64>()], 0..200_000_u64), 0..60),
     ) {
-        let (mut clock, mut wall_ms_max, mut count) = (HybridClock::default(), 0, 0);
+        let mut clock = HybridClock::default();
         for (is_received, remote, wall_ms) in events {
             let before = clock.last();
-            wall_ms_max = wall_ms_max.max(wall_ms);
+            let returns = before.wall_ms() > wall_ms + HLC_RETURN_MS;
             let remote = if remote < 200_000 { Hlc::at_ms(remote) } else { Hlc(remote) };
             let given = if is_received { clock.observe(remote, wall_ms) } else { Ok(clock.tick(wall_ms)) };
             match given {
                 Ok(hlc) => {
-                    count += 1;
-                    prop_assert!(hlc > before && hlc == clock.last() && (!is_received || hlc > remote));
-                    prop_assert!(hlc >= Hlc::at_ms(wall_ms));
+                    prop_assert!((returns || hlc > before) && hlc == clock.last() && (!is_received || hlc > remote));
+                    prop_assert!((wall_ms..=wall_ms + HLC_RETURN_MS).contains(&hlc.wall_ms()), "{hlc} at {wall_ms}");
                 }
                 Err(_) => {
-                    prop_assert!(is_received && remote.wall_ms() > wall_ms_max + HLC_DRIFT_MS_MAX);
+                    prop_assert!(is_received && remote.wall_ms() > wall_ms + HLC_DRIFT_MS_MAX);
                     prop_assert_eq!(clock.last(), before);
                 }
             }
-            let most = Hlc::at_ms(wall_ms_max + HLC_DRIFT_MS_MAX + 1).0 + count;
-            prop_assert!(clock.last().0 < most, "{} is too far ahead of {wall_ms_max}", clock.last());
         }
     }
 

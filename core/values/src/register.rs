@@ -16,6 +16,11 @@ impl Register {
         last.map(|(_, (_, value))| value.as_slice())
     }
 
+    /// The timestamp of the assignment that reads return.
+    pub fn assigned_at(&self) -> Option<Hlc> {
+        self.0.iter().map(|(_, (at, _))| *at).max()
+    }
+
     pub(crate) fn assign(&mut self, value: Vec<u8>, stamp: Stamp) {
         self.0 = Dots::replaced_by(stamp.dot, (stamp.at, value));
     }

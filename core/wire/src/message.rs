@@ -236,6 +236,15 @@ pub struct NodeHeartbeat {
     /// Time since that arrival, in microseconds.
     #[prost(uint64, tag = "12")]
     pub echo_held_us: u64,
+    /// The sender's wall clock, in milliseconds since the Unix epoch; 0 if the sender's release does not report it.
+    #[prost(uint64, tag = "13")]
+    pub wall_ms: u64,
+    /// The sender's monotonic clock, in milliseconds.
+    #[prost(uint64, tag = "14")]
+    pub mono_ms: u64,
+    /// The last `mono_ms` that the sender received from the receiver, plus the time since its arrival.
+    #[prost(uint64, optional, tag = "15")]
+    pub echo_mono_ms: Option<u64>,
 }
 
 /// A Raft message (Ongaro's thesis, chapters 3, 4, 6 and 9; etcd's message set).

@@ -210,6 +210,8 @@ pub(super) fn leaderless(status: LeaderlessStatus) -> api::LeaderlessStatus {
         state_hash,
         keys,
         siblings,
+        long_values: _,
+        longest_value: _,
         bytes,
         changes,
         seen,

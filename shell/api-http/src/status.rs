@@ -6,9 +6,12 @@ use gateway::{
     KEYSPACE_DEFAULT,
     member::{Member, reachable},
 };
-use node::{GroupStatus, NodeStatus, slow_log::LogStatus, suspicion::PeerStatus};
+use node::{
+    ClockStatus, GroupStatus, LeaderlessStatus, NodeStatus, PeerClock, slow_log::LogStatus,
+    suspicion::PeerStatus,
+};
 use quorate_api::status::{self as api, Status};
-use types::{NodeId, Timing};
+use types::{NodeId, Timing, limits::VALUE_BYTES_MAX};
 
 use super::{HttpProblem, RequestState, disk_space};
 use crate::{
@@ -41,6 +44,7 @@ async fn status(state: RequestState) -> Result<Json<Status>, HttpProblem> {
         disk,
         hlc,
         hlc_refused,
+        clock: _,
         peers,
         log,
         lost_writes: _,
@@ -104,7 +108,40 @@ pub(super) fn warnings(state: &RequestState, status: Option<&NodeStatus>) -> Vec
     warnings.extend(state.known_members().map(|members| members.refusals()).unwrap_or_default());
     warnings.extend(status.and_then(|status| disk_space::warning(&status.disk)));
     warnings.extend(status.iter().flat_map(|status| &status.groups).filter_map(differences));
+    warnings.extend(status.and_then(|status| wrong_clock(&status.clock)));
+    warnings.extend(status.iter().flat_map(|status| &status.leaderless).filter_map(long_values));
     warnings
+}
+
+/// Warning that merging has made values of a leaderless shard longer than a client may write them.
+fn long_values(shard: &LeaderlessStatus) -> Option<String> {
+    let (key, bytes) = shard.longest_value.as_ref()?;
+    Some(format!(
+        "key \"{}\" of {} has {bytes} bytes after merging, more than the limit of {VALUE_BYTES_MAX}: shorten or \
+         delete it (such keys in the shard: {})",
+        key.escape_ascii(),
+        shard.keyspace,
+        shard.long_values
+    ))
+}
+
+/// Warning that this node's wall clock disagrees with the clocks of other nodes.
+fn wrong_clock(clock: &ClockStatus) -> Option<String> {
+    let lead = |ahead_ms: i64| {
+        let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
+        format!("{:.1} s {direction}", ahead_ms.unsigned_abs() as f64 / 1_000.0)
+    };
+    if clock.correction_ms != 0 {
+        return Some(format!(
+            "the wall clock is {} the majority's, whose time this node uses instead: correct the clock",
+            lead(clock.correction_ms.saturating_neg())
+        ));
+    }
+    let describe = |peer: &PeerClock| {
+        format!("the wall clock of node {} is {} this node's", peer.node, lead(peer.ahead_ms))
+    };
+    let peers: Vec<String> = clock.peers.iter().filter(|peer| peer.disagrees).map(describe).collect();
+    (!peers.is_empty()).then(|| format!("{}: synchronize the clocks", peers.join(", and ")))
 }
 
 /// Warning that replicas of a group differ, on any nodes.

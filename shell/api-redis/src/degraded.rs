@@ -15,7 +15,6 @@ use types::{Problem, Receipt, SessionToken};
 use super::{
     Door,
     door::{TIME_LIMIT, unexpected},
-    info::now_ms,
     run::{CommandResults, ParsedCommand, check_bytes, failed, run_on},
 };
 
@@ -102,7 +101,8 @@ impl Door {
         let keys: BTreeSet<_> = asked.command.keys_of(&asked.arguments).cloned().collect();
         self.check_count(keys.len(), false)?;
         let (deadline, mut seen) = (Instant::now() + TIME_LIMIT, seen.clone());
-        let (mut view, mut bytes, mut weakest) = (View::new(now_ms(), fastrand::u64(..)), 0, None::<Receipt>);
+        let (mut view, mut bytes, mut weakest) =
+            (View::new(self.now_ms(), fastrand::u64(..)), 0, None::<Receipt>);
         for key in &keys {
             let get = Op::Query(Query::Get { key: key.to_vec() });
             let node::Reply { body, receipt } = self.ask_degradable(keyspace, get, &seen, deadline).await?;

@@ -14,9 +14,11 @@ fn since_epoch() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// Milliseconds since the Unix epoch.
-pub(super) fn now_ms() -> u64 {
-    since_epoch().as_millis() as u64
+impl Door {
+    /// Milliseconds since the Unix epoch, by the clock that the node uses for expiry.
+    pub(super) fn now_ms(&self) -> u64 {
+        self.gateway().view().map_or_else(|_| since_epoch().as_millis() as u64, |view| view.wall_ms())
+    }
 }
 
 /// `TIME`.

@@ -19,7 +19,6 @@ use values::{Part, ReadResult};
 use super::{
     Door,
     door::{TIME_LIMIT, unexpected},
-    info::now_ms,
     run::{CommandResults, ParsedCommand, check_bytes, run_on},
 };
 
@@ -51,7 +50,7 @@ impl Door {
         let mut done = CommandResults::default();
         let mut together = CommandGroup::default();
         for one in asked {
-            let moment = Moment { now_ms: now_ms(), is_new: self.is_new() };
+            let moment = Moment { now_ms: self.now_ms(), is_new: self.is_new() };
             let planned = plan(contract.values, one.command, &one.arguments, moment);
             let (parts, answers): (Vec<Op>, _) = match planned {
                 Ok(Plan::Read | Plan::Time) => (reads(contract, one).collect(), None),
@@ -73,7 +72,7 @@ impl Door {
             if parts.is_empty() {
                 // The command names no key, such as `PING`.
                 self.flush_leaderless(keyspace, contract, &mut together, seen, &mut done).await;
-                done.replies.push(read(contract, one, Vec::new()).unwrap_or_else(Reply::from));
+                done.replies.push(read(contract, one, Vec::new(), moment.now_ms).unwrap_or_else(Reply::from));
                 continue;
             }
             if answers.is_some() {
@@ -118,7 +117,7 @@ impl Door {
                     }
                     let reply = match how {
                         Some(how) => changed(how, own),
-                        None => read(contract, asked, own),
+                        None => read(contract, asked, own, self.now_ms()),
                     };
                     done.replies.push(reply.unwrap_or_else(Reply::from));
                 }
@@ -209,8 +208,13 @@ fn changed(how: Answers, answers: Vec<Result<ReplyBody, Problem>>) -> Answer {
 }
 
 /// Runs a read-only command on its keys.
-fn read(contract: &Contract, asked: &ParsedCommand, answers: Vec<Result<ReplyBody, Problem>>) -> Answer {
-    let mut view = View::new(now_ms(), getrandom::u64().unwrap_or_default());
+fn read(
+    contract: &Contract,
+    asked: &ParsedCommand,
+    answers: Vec<Result<ReplyBody, Problem>>,
+    now_ms: u64,
+) -> Answer {
+    let mut view = View::new(now_ms, getrandom::u64().unwrap_or_default());
     for (key, answer) in asked.command.keys_of(&asked.arguments).zip(answers) {
         match answer.map_err(|problem| Failure::from(&problem))? {
             ReplyBody::Answer(QueryAnswer::Get { row, .. }) => {

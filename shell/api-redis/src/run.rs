@@ -20,7 +20,6 @@ use super::{
     Door,
     door::{TIME_LIMIT, unexpected},
     expiry::freed,
-    info::now_ms,
     transaction::WatchedKeys,
 };
 
@@ -247,7 +246,7 @@ impl Door {
     ) -> Result<(View, Option<Read>), Problem> {
         let seed = fastrand::u64(..);
         loop {
-            let now_ms = now_ms();
+            let now_ms = self.now_ms();
             let mut view = View::new(now_ms, seed);
             if keys.is_empty() {
                 return Ok((view, None));

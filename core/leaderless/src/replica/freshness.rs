@@ -100,7 +100,8 @@ impl Replica {
 
     /// Sends this replica's progress to all peers, and requests theirs.
     pub(super) fn ask_all(&mut self, now: Now, is_urgent: bool) {
-        self.fresh.ask(now.mono_ms, self.clock.tick(now.wall_ms).0);
+        let question = self.next_question();
+        self.fresh.ask(now.mono_ms, question);
         let peers: Vec<NodeId> = self.outbox.peers.keys().copied().collect();
         peers.into_iter().for_each(|to| self.tell(to, is_urgent));
     }

@@ -23,7 +23,9 @@ impl Replica {
             | Message::Fetch { .. }
             | Message::List(_)
             | Message::Listed(_)
-            | Message::Read { .. } => {}
+            | Message::Read { .. }
+            | Message::Chunk { .. }
+            | Message::More { .. } => {}
             Message::Copy { known: KnownChanges { seen, after }, value, .. } => {
                 histories.extend([seen, after]);
                 histories.extend(value.iter().map(Value::seen));

@@ -106,7 +106,8 @@ impl Replica {
         let value = self.state.value(rows, &key)?.unwrap_or_else(|| Value::new(self.kind));
         let times = (now.mono_ms, deadline_ms);
         let reading = PendingRead::new((id, key, copies), times, self.state.known(), value);
-        self.requests.reading.insert(self.clock.tick(now.wall_ms).0, reading);
+        let question = self.next_question();
+        self.requests.reading.insert(question, reading);
         self.ask_for_copies(now.mono_ms);
         Ok(())
     }

@@ -5,6 +5,7 @@ mod anti_entropy;
 mod copies;
 mod expiry;
 mod lists;
+mod long_values;
 mod properties;
 mod registers;
 mod scripts;

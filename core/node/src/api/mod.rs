@@ -451,7 +451,8 @@ pub enum NodeEvent {
         /// Log index of the snapshot.
         index: u64,
     },
-    /// A leaderless value is too long to be exchanged with a peer, so the group's replication has stopped.
+    /// A leaderless value is too long for a message. A read of several copies of the value fails. Below cluster
+    /// version 7, the group's replication stops too.
     ValueTooLong {
         /// The group.
         group: GroupId,

@@ -22,7 +22,7 @@ impl Catalog {
         if config.keyspaces.iter().all(|name| directory.contains(name)) {
             return;
         }
-        let from = self.revisions_from_now(config, clock);
+        let from = self.revisions_from_now(clock);
         let meta = raft.meta().raft();
         if meta.role() != Role::Leader {
             return;

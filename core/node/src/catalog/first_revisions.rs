@@ -14,7 +14,7 @@ use types::GroupId;
 
 use super::{Catalog, facts, records};
 use crate::{
-    api::{Fatal, NodeConfig, Op, catalog::FactOp},
+    api::{Fatal, Op, catalog::FactOp},
     clock::NodeClock,
 };
 
@@ -25,8 +25,8 @@ const SINCE_VERSION: u32 = 2;
 
 impl Catalog {
     /// The number above which revisions begin in a keyspace that is created now.
-    pub(super) fn revisions_from_now(&self, config: &NodeConfig, clock: &mut NodeClock) -> u64 {
-        if self.cluster_version() < SINCE_VERSION { 0 } else { clock.answer_hlc(config).wall_ms() * 1_000 }
+    pub(super) fn revisions_from_now(&self, clock: &mut NodeClock) -> u64 {
+        if self.cluster_version() < SINCE_VERSION { 0 } else { clock.rising_ms() * 1_000 }
     }
 
     /// The request that records this cluster's first deletion. `None` if it is already recorded, or the cluster's

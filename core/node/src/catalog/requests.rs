@@ -93,7 +93,7 @@ impl Catalog {
         }
         let asked = match &op {
             CatalogOp::Create(contract) => {
-                Op::Command(records::create(&name, contract, self.revisions_from_now(config, clock)))
+                Op::Command(records::create(&name, contract, self.revisions_from_now(clock)))
             }
             CatalogOp::Show | CatalogOp::Alter { .. } | CatalogOp::Delete { .. } => {
                 Op::Query(Query::Get { key: records::keyspace_key(&name) })

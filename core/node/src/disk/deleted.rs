@@ -96,6 +96,7 @@ impl Disk {
                     if let Some((_, rows)) = self.deleted.groups.get_mut(&group) {
                         *rows = false;
                     }
+                    self.shrink_after_reclaim();
                     out.push(Output::Event(NodeEvent::GroupReclaimed { group }));
                 }
             }

@@ -95,6 +95,11 @@ impl Disk {
         }
     }
 
+    /// The rows of a deleted group were removed.
+    pub(super) fn shrink_after_reclaim(&mut self) {
+        self.shrinking.changed = true;
+    }
+
     /// Takes the result of a shrink job, and schedules the next check.
     pub fn on_shrink_done(&mut self, now: Now, done: ShrinkDone, out: &mut Outbox) -> Result<(), Fatal> {
         let (begun_ms, asked) = self.shrinking.begun.take().expect("it was begun here");

@@ -87,6 +87,7 @@ impl Engines {
                 ahead_changes: peer.ahead_changes,
             });
             let peers: Vec<PeerReplica> = peers.collect();
+            let (long_values, longest) = replica.long_values().unzip();
             Some(LeaderlessStatus {
                 group,
                 keyspace: keyspace.to_owned(),
@@ -94,6 +95,8 @@ impl Engines {
                 state_hash: format!("{:032x}", own.hash),
                 keys: own.keys,
                 siblings: own.siblings,
+                long_values: long_values.unwrap_or(0),
+                longest_value: longest.map(|value| (value.key, value.bytes)),
                 bytes: store.state(group).bytes,
                 changes: own.seen.dots().map(|dot| dot.counter).sum(),
                 seen: own.seen.dots().map(|dot| (dot.actor, dot.counter)).collect(),

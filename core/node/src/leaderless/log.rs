@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use leaderless::{Config, Input, Output, Replica, ReplicaFailure};
+use leaderless::{Conditions, Config, Input, Output, Replica, ReplicaFailure};
 use raft_group::GroupReady;
 use storage::{Store, StoreError, wal::RecoveredGroup};
 use types::{Entry, GroupId, GroupWrite, LogPosition, Now};
@@ -73,6 +73,7 @@ pub struct Work {
 #[derive(Debug, Default)]
 pub struct Replicas {
     groups: BTreeMap<GroupId, Box<LoggedReplica>>,
+    conditions: Conditions,
 }
 
 impl Replicas {
@@ -99,6 +100,7 @@ impl Replicas {
             replica.replay(&mut rows, &entry.data)?;
             rows.end(TERM, 1)?;
         }
+        replica.follow(&self.conditions);
         replica.start(config);
         let last_index = log_end.max(checkpointed);
         let reset = (log_end < checkpointed).then_some(LogPosition { index: checkpointed, term: TERM });
@@ -116,6 +118,19 @@ impl Replicas {
     /// Allows all replicas here to store large values in parts, once every node's release can read that format.
     pub fn keep_parts(&mut self) {
         self.groups.values_mut().for_each(|logged| logged.replica.keep_parts());
+    }
+
+    /// Sets the conditions of all replicas, including those that start later.
+    pub fn follow(&mut self, conditions: Conditions) {
+        if conditions != self.conditions {
+            self.groups.values_mut().for_each(|logged| logged.replica.follow(&conditions));
+            self.conditions = conditions;
+        }
+    }
+
+    /// Whether the replicas split records that are too long for the log.
+    pub fn split_records(&self) -> bool {
+        self.conditions.splits
     }
 
     /// Every group that runs here.

@@ -2,12 +2,13 @@
 //!
 //! Merging can make a value several times as long as a client may write it, and a replica sends such a value whole.
 //! All later changes of the replica wait behind that message. So a long message is sent in parts. If a part is lost,
-//! the whole message is lost, and the replica sends it again.
+//! the whole message is lost, and the replica sends it again. The replica itself splits values that are longer than
+//! [`LongMessages::bytes_max`].
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use types::{Limits, NodeId, limits::FRAME_BYTES_MAX};
+use types::{Limits, NodeId, limits::FRAME_BYTES_MAX, versions};
 use wire::{
     PeerBody,
     message::{LeaderlessPart, MERGE_BYTES_MAX},
@@ -32,11 +33,18 @@ impl LongMessages {
         bytes > PART_BYTES
     }
 
-    /// Whether a replica can take a message of this length. Its value becomes one entry, which must fit into a segment
-    /// of the log.
-    pub(super) fn fits(bytes: usize, limits: &Limits) -> bool {
-        !LongMessages::is_long(bytes)
-            || bytes <= MERGE_BYTES_MAX && bytes as u64 + SEGMENT_OVERHEAD_BYTES <= limits.segment_bytes
+    /// Whether a replica can take a message of this length. Unless the replica `splits` records, the value becomes one
+    /// entry, which must fit into a segment of the log.
+    pub(super) fn fits(bytes: usize, limits: &Limits, splits: bool) -> bool {
+        let fits_log = splits || bytes as u64 + SEGMENT_OVERHEAD_BYTES <= limits.segment_bytes;
+        !LongMessages::is_long(bytes) || bytes <= MERGE_BYTES_MAX && fits_log
+    }
+
+    /// Length of the longest value that fits into both a message and a segment of the log, in bytes.
+    pub(super) fn bytes_max(limits: &Limits, cluster_version: u32) -> usize {
+        let message =
+            if cluster_version >= versions::FIFTH { MERGE_BYTES_MAX } else { FRAME_BYTES_MAX - 1024 };
+        message.min((limits.segment_bytes - SEGMENT_OVERHEAD_BYTES.min(limits.segment_bytes / 4)) as usize)
     }
 
     /// Returns the parts of a message. `boot` is the random number of this node's start.

@@ -11,6 +11,7 @@
 
 mod answers;
 mod batches;
+mod conditions;
 mod copies;
 pub mod log;
 mod long_messages;
@@ -100,6 +101,8 @@ impl LeaderlessGroups {
             #[cfg(feature = "planted")]
             planted: replica_bug(host.config.planted),
         };
+        // The next tick says whether the clock is trusted.
+        self.replicas.follow(conditions::conditions(host, false));
         let started = self.replicas.start(host.store, group, &config, log);
         self.carry_out(host, group, started.map_err(fatal(group))?);
         Ok(())
@@ -185,7 +188,7 @@ impl LeaderlessGroups {
         group: GroupId,
         bytes: &[u8],
     ) -> Result<(), Fatal> {
-        if !LongMessages::fits(bytes.len(), &host.config.limits) {
+        if !LongMessages::fits(bytes.len(), &host.config.limits, self.replicas.split_records()) {
             host.event(NodeEvent::ValueTooLong { group, bytes: bytes.len() });
             return Ok(());
         }
@@ -199,8 +202,10 @@ impl LeaderlessGroups {
         Ok(())
     }
 
-    /// Lets time pass. There is nothing else to poll: every call does its work at once.
-    pub fn tick(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
+    /// Lets time pass. There is nothing else to poll: every call does its work at once. No key expires unless
+    /// the node `trusts_clock`.
+    pub fn tick(&mut self, host: &mut Host<'_>, trusts_clock: bool) -> Result<(), Fatal> {
+        self.replicas.follow(conditions::conditions(host, trusts_clock));
         if host.cluster_version >= versions::SECOND {
             self.replicas.keep_parts();
         }
@@ -225,7 +230,7 @@ impl LeaderlessGroups {
     }
 
     fn send(&mut self, host: &mut Host<'_>, group: GroupId, to: NodeId, message: bytes::Bytes) {
-        if !LongMessages::fits(message.len(), &host.config.limits) {
+        if !LongMessages::fits(message.len(), &host.config.limits, self.replicas.split_records()) {
             host.event(NodeEvent::ValueTooLong { group, bytes: message.len() });
         } else if LongMessages::is_long(message.len()) && host.cluster_version >= versions::FIFTH {
             for part in self.long_messages.split(host.boot, message) {

@@ -4,7 +4,7 @@
 use keyspace::{Command, Expect, KeyRange, Query};
 use leaderless::{Change, Request as Ask, Span};
 use types::{
-    ErrorCode, GroupId, Problem,
+    ErrorCode, GroupId, NodeId, Problem,
     clock::VersionVector,
     contract::{Read, Values},
     limits::{COUNT_KEYS_MAX, KEY_BYTES_MAX, RANGE_ITEMS_MAX},
@@ -111,6 +111,10 @@ impl LeaderlessGroups {
         if is_here && let Some(problem) = refuse_for_space(host, &ask) {
             return Err(problem);
         }
+        if let Some(problem) = refuse_for_copies(host, &ask, || host.config.holders(group, contract.replicas))
+        {
+            return Err(problem);
+        }
         if let Ask::Change { key, .. } | Ask::Read { key, .. } | Ask::ReadPart { key, .. } = &ask
             && key.len() > LEADERLESS_KEY_BYTES_MAX
         {
@@ -131,6 +135,16 @@ pub(super) fn refuse_for_space(host: &Host<'_>, ask: &Ask) -> Option<Problem> {
         Ask::Change { .. } => (host.room() < SpaceLevel::Everything).then(|| problems::no_space(&[node])),
         _ => None,
     }
+}
+
+/// The refusal of a write that needs more copies than there are replicas with room. It would be applied here, and then
+/// fail at its deadline.
+fn refuse_for_copies(host: &Host<'_>, ask: &Ask, holders: impl FnOnce() -> Vec<NodeId>) -> Option<Problem> {
+    let Ask::Change { change: Change::Operate(_), copies: copies @ 2.., .. } = ask else { return None };
+    let is_short = |node: &NodeId| host.peer_room(*node) < SpaceLevel::Everything;
+    host.config.peers().find(is_short)?;
+    let (short, others): (Vec<NodeId>, Vec<NodeId>) = holders().into_iter().partition(is_short);
+    (others.len() < *copies as usize).then(|| problems::no_space(&short))
 }
 
 /// Adds the siblings that a client has read to the changes that it has seen, so that they are replaced only at a

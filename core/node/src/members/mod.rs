@@ -3,6 +3,7 @@
 pub mod roster;
 mod stops;
 pub mod suspicion;
+pub mod wall_clocks;
 
 use std::collections::BTreeSet;
 
@@ -102,13 +103,17 @@ impl Peers {
         &mut self,
         now: Now,
         config: &NodeConfig,
-        heartbeat: impl Fn() -> NodeHeartbeat,
+        heartbeat: impl Fn(NodeId) -> NodeHeartbeat,
         out: &mut Outbox,
     ) {
         out.receivers().for_each(|peer| self.suspicion.on_said(now, peer));
         for peer in config.peers() {
             if self.suspicion.owes_heartbeat(now, peer) {
-                out.send(GroupId::META, peer, PeerBody::NodeHeartbeat(self.stops.add_to(heartbeat(), peer)));
+                out.send(
+                    GroupId::META,
+                    peer,
+                    PeerBody::NodeHeartbeat(self.stops.add_to(heartbeat(peer), peer)),
+                );
             }
         }
     }

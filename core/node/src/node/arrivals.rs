@@ -8,7 +8,6 @@ use crate::{
         Op, Request,
         watch::{WatchEvent, WatchRequest},
     },
-    request::{Origin, Submission},
     router::unknown_keyspaces::{Arrival, DeferredRequest},
 };
 
@@ -18,11 +17,12 @@ impl Node {
         if needs_keyspace && self.awaits_keyspace(now, &request.keyspace) {
             self.unknown.hold_request(now, &self.config, token, request, deadline_ms, &mut self.outbox);
         } else {
-            self.submit(Submission::new(Origin::Client { token }, request, deadline_ms));
+            self.submit_checked(now, token, request, deadline_ms);
         }
     }
 
-    pub(super) fn receive_watch(&mut self, now: Now, token: u64, request: WatchRequest) {
+    pub(super) fn receive_watch(&mut self, now: Now, token: u64, mut request: WatchRequest) {
+        self.directory.shorten(&mut request.session);
         let waits = request.validate().is_ok() && self.awaits_keyspace(now, &request.keyspace);
         if waits && self.unknown.len() < self.config.limits.watchers_max {
             self.unknown.hold_watch(now, token, request);
@@ -52,7 +52,7 @@ impl Node {
         for (Arrival { token, deadline_ms, what, .. }, refusal) in released {
             match (what, refusal) {
                 (DeferredRequest::Request(request), None) => {
-                    self.submit(Submission::new(Origin::Client { token }, *request, deadline_ms));
+                    self.submit_checked(now, token, *request, deadline_ms);
                 }
                 (DeferredRequest::Watch(request, asks), None) => {
                     self.admit_watch(token, request);
@@ -64,7 +64,9 @@ impl Node {
                 }
             }
         }
-        if let Some(submission) = self.unknown.request_proof(now, &self.config) {
+        if self.unknown.len() > 0
+            && let Some(submission) = self.unknown.request_proof(now, &self.config)
+        {
             self.router.insert(submission);
         }
     }

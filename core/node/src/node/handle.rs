@@ -18,6 +18,7 @@ impl Node {
     /// # Errors
     /// [`Fatal`]: stop the process and keep the files.
     pub fn handle(&mut self, now: Now, input: Input) -> Result<(), Fatal> {
+        let now = self.corrected(now);
         self.clock.set_wall(now);
         if !matches!(
             input,
@@ -39,13 +40,15 @@ impl Node {
                 self.engines.raft.forget_acknowledged(peer);
             }
             Input::DecideAnew { run } => self.engines.paxos.decide_anew(run),
-            Input::Client { token, request, deadline_ms } => match self.lane_group_of_request(&request) {
-                Some(group) => self.queue(group, LaneInput::Client { token, request, deadline_ms }),
-                None => {
-                    self.handle_queued(now)?;
-                    self.receive_request(now, token, request, deadline_ms);
+            Input::Client { token, mut request, deadline_ms } => {
+                match self.lane_group_of_request(now, &mut request) {
+                    Some(group) => self.queue(group, LaneInput::Client { token, request, deadline_ms }),
+                    None => {
+                        self.handle_queued(now)?;
+                        self.receive_request(now, token, request, deadline_ms);
+                    }
                 }
-            },
+            }
             Input::Watch { token, request } => self.receive_watch(now, token, request),
             Input::WatchCredit { token, bytes } => self.watches.credit(token, bytes),
             Input::WatchAsk { token } => {
@@ -97,8 +100,10 @@ impl Node {
         self.submit_all(upgrade);
         self.router.repeat_unanswered(now);
         self.watches.on_tick();
+        self.tick_sessions(now);
         self.engines.paxos.tick();
-        self.with_engines(now, |engines, host| engines.leaderless.tick(host))?;
+        let trusts_clock = self.wall_clocks.are_compared(now, &self.config);
+        self.with_engines(now, |engines, host| engines.leaderless.tick(host, trusts_clock))?;
         let keep_alives = self.router.due_keep_alives(now);
         self.submit_all(keep_alives);
         let takes_part = self.standing == Participation::Member;
@@ -143,6 +148,7 @@ impl Node {
             }
             PeerBody::NodeHeartbeat(heartbeat) => {
                 self.peers.on_heartbeat(from, &heartbeat);
+                self.wall_clocks.on_heartbeat(now, from, &heartbeat);
                 self.catalog.on_heartbeat(now, from, &heartbeat);
                 self.with_engines(now, |engines, host| {
                     engines.leaderless.on_boot(host, from, heartbeat.boot)

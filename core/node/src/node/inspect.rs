@@ -47,11 +47,17 @@ impl Node {
             lost_writes: self.engines.raft.lost_writes(),
             hlc: self.clock.last(),
             hlc_refused: self.clock.refused(),
+            clock: self.wall_clocks.status(now, config),
             peers: self.peers_heard(now),
             log: self.log_status(now),
             upgrade: self.catalog.upgrade_status(now, config),
             decided_anew: self.engines.paxos.decided_anew(),
         }
+    }
+
+    /// The time that the node uses when its own clocks show `own`. A majority may overrule its wall clock.
+    pub fn corrected(&self, own: Now) -> Now {
+        self.wall_clocks.corrected(own, &self.config)
     }
 
     /// The last comparison of a group's replicas.

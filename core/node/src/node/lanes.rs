@@ -23,9 +23,14 @@ struct Plan {
 }
 
 impl Node {
-    /// The group of a client's request, if a lane can handle the request.
-    pub(super) fn lane_group_of_request(&self, request: &Request) -> Option<GroupId> {
+    /// The group of a client's request, if a lane can handle the request. Lanes cannot check a session's positions, so
+    /// that happens here.
+    pub(super) fn lane_group_of_request(&self, now: Now, request: &mut Request) -> Option<GroupId> {
         if self.config.lanes == 1 || self.standing != Participation::Member || counts_pending(request) {
+            return None;
+        }
+        self.directory.shorten(&mut request.options.session);
+        if !self.checks.waiting.is_empty() || !self.has_real_positions(now, request) {
             return None;
         }
         only_group_of(&self.directory, request).filter(|group| {

@@ -6,6 +6,7 @@
 //! | `read` | reads between those calls, on any thread |
 //! | `arrivals` | clients' requests and watches, until their keyspace is known |
 //! | `requests` | the node's part of a request's path: submit, route, expire |
+//! | `sessions` | checks of the positions in session tokens and frontiers |
 //! | `lanes` | the queues of lanes, and the state that lanes borrow during a poll |
 //! | `keyspaces` | start and stop of groups |
 //! | `inspect`, `operations` | read-only access, and operators' commands |
@@ -19,6 +20,7 @@ mod operations;
 mod poll;
 mod read;
 mod requests;
+mod sessions;
 
 use keyspace::{Query, Txn};
 use rand_chacha::ChaCha8Rng;
@@ -36,11 +38,11 @@ use crate::{
     engine::{Effect, Host, SPARE_ITEMS_MAX},
     engines::Engines,
     lanes::Queue,
-    members::Peers,
+    members::{Peers, wall_clocks::WallClocks},
     outbox::Outbox,
     request::Submission,
     request_path::RequestPath,
-    router::{Router, unknown_keyspaces::UnknownKeyspaces},
+    router::{Router, positions::PositionChecks, unknown_keyspaces::UnknownKeyspaces},
     watch::Watches,
 };
 
@@ -52,8 +54,10 @@ pub struct Node {
     boot: u64,
     standing: Participation,
     clock: NodeClock,
+    wall_clocks: WallClocks,
     directory: Directory,
     unknown: UnknownKeyspaces,
+    checks: PositionChecks,
     /// Inputs that wait for the next poll, by lane. A node with one lane queues nothing.
     queues: Vec<Queue>,
     router: Router,
@@ -79,8 +83,10 @@ impl Node {
             boot,
             standing: Participation::default(),
             clock: NodeClock::default(),
+            wall_clocks: WallClocks::new(now),
             directory: Directory::default(),
             unknown: UnknownKeyspaces::default(),
+            checks: PositionChecks::default(),
             queues: (0..config.lanes).map(|_| Queue::new()).collect(),
             router: Router::new(boot),
             engines: Engines::new(now, config.node, boot, &store)?,

@@ -31,6 +31,7 @@ impl Node {
         lanes: Option<&mut dyn Lanes>,
         out: &mut Vec<Output>,
     ) -> Result<(), Fatal> {
+        let (own, now) = (now, self.corrected(now));
         self.clock.set_wall(now);
         self.follow_space(now);
         self.follow_and_route(now)?;
@@ -64,11 +65,9 @@ impl Node {
                 || router.awaits_outcome_from(peer)
                 || leaderless.awaits_outcome_from(peer)
         });
-        let heartbeat = || {
-            with_release(
-                &self.config,
-                NodeHeartbeat { boot: self.boot, ..self.disk.heartbeat(now, &self.config) },
-            )
+        let heartbeat = |to| {
+            let heartbeat = NodeHeartbeat { boot: self.boot, ..self.disk.heartbeat(now, &self.config) };
+            with_release(&self.config, self.wall_clocks.add_to(heartbeat, own, to))
         };
         self.peers.send_heartbeats(now, &self.config, heartbeat, &mut self.outbox);
         self.outbox.flush(&mut self.clock, out);
@@ -80,6 +79,7 @@ impl Node {
     fn follow_and_route(&mut self, now: Now) -> Result<(), Fatal> {
         self.with_engines(now, |engines, host| engines.raft.follow_roles(host));
         self.admit_known(now);
+        self.submit_waiting(now);
         self.route(now)
     }
 

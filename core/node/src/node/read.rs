@@ -27,6 +27,7 @@ impl Node {
         request: &Request,
         proof: Option<&ReadProof>,
     ) -> Result<Option<Reply>, Fatal> {
+        let now = self.corrected(now);
         let (config, directory, session) = (&self.config, &self.directory, &request.options.session);
         let is_strong = directory.read_level(request) == Read::Strong;
         if is_strong != proof.is_some() {

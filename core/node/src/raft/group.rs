@@ -12,7 +12,8 @@ use crate::{
     raft::{
         blocked_reads::BlockedReads, compare::ComparisonState, early_acks::EarlyWrites,
         history_retention::HistoryRetention, lag::AppendTimes, leases::Leases, lost_writes::LostOfGroup,
-        pending_acks::PendingAck, snapshots::IncomingSnapshot, staleness::Staleness, streams::Streams,
+        pending_acks::PendingAck, positions::FrontierAudit, snapshots::IncomingSnapshot,
+        staleness::Staleness, streams::Streams,
     },
     request::forwards_seen::ForwardsSeen,
 };
@@ -60,6 +61,7 @@ pub(crate) struct Group {
     pub(super) frontier: SessionToken,
     /// Whether `frontier` lacks stored groups that this node did not know.
     pub(super) is_frontier_partial: bool,
+    pub(super) audit: FrontierAudit,
     /// Highest index in the leader's answers that this node has relayed. This replica may not have applied it yet.
     pub(super) passed_on: u64,
     /// The term that recovery found. This node does not remember what it did as a leader up to that term.
@@ -199,6 +201,7 @@ impl Group {
             staleness: Staleness::default(),
             frontier: SessionToken::default(),
             is_frontier_partial: false,
+            audit: FrontierAudit::default(),
             passed_on: 0,
             recovered_term,
             #[cfg(feature = "planted")]
@@ -251,9 +254,10 @@ impl Group {
         !self.proposing.is_empty()
     }
 
-    /// Keeps the frontier within the limit of a session token.
+    /// Keeps a changed frontier within the limit of a session token, and schedules its audit.
     pub(super) fn shorten_frontier(&mut self, directory: &Directory) {
         self.is_frontier_partial |= directory.shorten(&mut self.frontier);
+        self.audit.is_due = true;
     }
 
     /// Adds to the facts of an answer that it comes from this replica's state at an index. Facts of the cluster are
@@ -263,6 +267,7 @@ impl Group {
             return facts;
         }
         let mut seen = self.frontier.clone();
+        seen.join(&self.audit.doubted);
         seen.see(self.id, index);
         ReceiptFacts { shard: Some(self.id), seen, ..facts }
     }

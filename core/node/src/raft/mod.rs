@@ -20,6 +20,7 @@ mod no_leader;
 mod pending_acks;
 #[cfg(feature = "planted")]
 pub mod planted;
+mod positions;
 mod propose;
 mod read_index;
 mod read_leases;

@@ -171,7 +171,7 @@ impl RaftGroups {
     }
 
     /// Requests a proof of this replica's age from the leader, unless there is a recent proof.
-    fn ask_for_proof(&mut self, host: &mut Host<'_>, id: GroupId, every_ms: u64) {
+    pub(super) fn ask_for_proof(&mut self, host: &mut Host<'_>, id: GroupId, every_ms: u64) {
         // The read that was just answered still counts as pending.
         if !self.groups.get(id).is_some_and(|group| group.is_proof_due(host.now, every_ms))
             || host.pending_requests > host.config.limits.pending_requests_max

@@ -57,6 +57,11 @@ impl Staleness {
         Some(elapsed_ms + elapsed_ms.div_ceil(DRIFT) + 1)
     }
 
+    /// The index of the newest proof, and the time at which that proof was requested.
+    pub fn newest(&self) -> Option<(u64, u64)> {
+        self.proofs.back().copied()
+    }
+
     /// Whether to ask for a proof now: none was received or requested within `every_ms`.
     pub fn is_due(&self, now_ms: u64, every_ms: u64) -> bool {
         let newest_ms = self.proofs.back().map(|(_, asked_ms)| *asked_ms);

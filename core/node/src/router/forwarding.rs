@@ -87,11 +87,12 @@ impl Router {
             Ok(mut result) => {
                 if let (Ok(answered), Place::Forwarded(group, _)) = (&mut result, waiting.place) {
                     let (sent_ms, is_query) = (waiting.sent_ms, waiting.is_query());
-                    let proved = answered.receipt.session.clone();
-                    answered.receipt.session.join(&waiting.request.options.session);
                     if answered.receipt.delivered == Guarantee::Linearizable {
                         let read_sent_ms = is_query.then_some(sent_ms);
-                        raft.learn(store, group, read_sent_ms, &proved);
+                        raft.learn(store, group, read_sent_ms, &answered.receipt.session);
+                    } else {
+                        // The leader got the session without this position.
+                        answered.receipt.session.see(group, waiting.request.options.session.seen(group));
                     }
                 }
                 Some(result)

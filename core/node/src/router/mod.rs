@@ -14,6 +14,7 @@ mod codec;
 mod deadlines;
 pub mod forwarding;
 mod gather;
+pub mod positions;
 mod receipts;
 pub mod routing;
 mod table;

@@ -1,7 +1,7 @@
 //! Receipts, built from the engine's facts about an answer and the router's facts about its request.
 
 use keyspace::provisional::Records;
-use types::{GroupId, Hlc, Receipt, SessionToken};
+use types::{GroupId, Guarantee, Hlc, Receipt, SessionToken};
 
 use crate::{engine::ReceiptFacts, raft::reads::Replicas};
 
@@ -18,9 +18,10 @@ impl Replicas<'_> {
         // A degraded replica shows the session's provisional writes.
         let shard = facts.shard.filter(|_| facts.degraded.is_none());
         let pending = shard.and_then(|shard| self.pending_of(session, shard));
-        let mut session = session.clone();
+        let mut session = without_replaced(session, &facts);
         session.join(&facts.seen);
-        session.see_hlc(hlc);
+        // The timestamp is above the session's, unless the session's is from a wrong clock.
+        session.set_hlc(hlc);
         self.directory.shorten(&mut session);
         Receipt {
             keyspace: keyspace.to_owned(),
@@ -60,4 +61,21 @@ impl Replicas<'_> {
         }
         (pending > 0).then_some(pending)
     }
+}
+
+/// A session without the groups in which an answer includes every real write of the session. The answer's own state
+/// takes their place, which drops impossible positions.
+fn without_replaced(session: &SessionToken, facts: &ReceiptFacts) -> SessionToken {
+    let mut session = session.clone();
+    match (facts.delivered, facts.shard) {
+        _ if facts.degraded.is_some() => {}
+        (Guarantee::Linearizable, Some(shard)) => session.lower(shard, facts.seen.seen(shard)),
+        (Guarantee::Causal, None) => {
+            for (group, _) in facts.seen.vectors().filter(|(group, _)| group.provisional_log_of().is_none()) {
+                session = session.without(group);
+            }
+        }
+        _ => {}
+    }
+    session
 }

@@ -135,13 +135,18 @@ impl UnknownKeyspaces {
 
     /// The request for the revision of the meta group's leader, if it is due.
     pub fn request_proof(&mut self, now: Now, config: &NodeConfig) -> Option<Submission> {
-        if self.arrivals.is_empty() || self.is_asking || now.mono_ms < self.ask_not_before_ms {
+        if self.is_asking || now.mono_ms < self.ask_not_before_ms {
             return None;
         }
         (self.is_asking, self.ask_not_before_ms) = (true, now.mono_ms + QUESTION_EVERY_MS);
         let query = Op::Query(Query::Get { key: records::keyspace_key("") });
         let origin = Origin::KeyspaceList { asked_ms: now.mono_ms };
         Some(Submission::new(origin, Request::new(META_NAME, query), config.late_ms(now) + QUESTION_MS))
+    }
+
+    /// The revision that the leader of the meta group had, and when it was asked.
+    pub fn proof(&self) -> Option<(u64, u64)> {
+        self.proof
     }
 
     /// Counts a request for the progress of a waiting watch. Returns false if the watch does not wait here.

@@ -121,6 +121,14 @@ impl Watches {
             let Some(watcher) = watched.watchers.get_mut(&token) else { continue };
             watcher.wake(idle_from);
             if watcher.position.is_none() {
+                let seen = watcher.request.session.seen(id);
+                if seen > state.applied_index {
+                    let since_ms = *watcher.behind_since_ms.get_or_insert(now.mono_ms);
+                    match raft.get(id).and_then(|group| group.real_position(seen, since_ms)) {
+                        Some(real) => watcher.request.session.lower(id, real),
+                        None => drop(self.groups_behind.insert(id)),
+                    }
+                }
                 let waits_for_session = watcher.request.session.seen(id) > state.applied_index;
                 if waits_for_session {
                     types::mark!("watch_waits_for_session");

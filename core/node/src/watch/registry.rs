@@ -1,6 +1,9 @@
 //! The watches of a node, and the next events of each.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use keyspace::{
     KeyRange,
@@ -23,6 +26,8 @@ const PROGRESS_MS: u64 = 1_000;
 pub(crate) struct Watches {
     groups: BTreeMap<GroupId, GroupWatches>,
     tokens: BTreeMap<u64, GroupId>,
+    /// Groups in which a watch waits for a position that may not exist.
+    pub(super) groups_behind: BTreeSet<GroupId>,
 }
 
 /// The watches of one group.
@@ -48,6 +53,8 @@ pub(super) struct Watcher {
     range: KeyRange,
     /// The first revision that the watch has not received; `None` before it begins.
     pub(super) position: Option<u64>,
+    /// Time since which the watch has waited for its session's position.
+    pub(super) behind_since_ms: Option<u64>,
     /// Whether the watch only waits for new changes. Polls skip it meanwhile, so its `position` is out of date.
     is_idle: bool,
     /// The revision that the client knows to be complete.
@@ -149,6 +156,11 @@ impl Watches {
         self.groups.values_mut().for_each(|watched| watched.unfinished = true);
     }
 
+    /// Returns the groups in which a watch has waited for a doubtful position since the last call.
+    pub(crate) fn take_groups_behind(&mut self) -> BTreeSet<GroupId> {
+        std::mem::take(&mut self.groups_behind)
+    }
+
     pub(super) fn groups(&self) -> Vec<GroupId> {
         self.groups.keys().copied().collect()
     }
@@ -206,6 +218,7 @@ impl Watcher {
             request,
             range,
             position: None,
+            behind_since_ms: None,
             is_idle: false,
             known: 0,
             last_event_ms: 0,

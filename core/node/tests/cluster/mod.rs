@@ -61,6 +61,8 @@ impl Lanes for SequentialLanes {
 pub struct Cluster {
     pub machines: BTreeMap<NodeId, Machine>,
     pub now: Now,
+    /// Lead of each node's wall clock over `now`, in milliseconds; 0 for nodes that are not listed.
+    pub ahead_ms: BTreeMap<NodeId, u64>,
     /// Pairs (from, to) whose messages vanish.
     pub cut: BTreeSet<(NodeId, NodeId)>,
     /// Nodes whose incoming messages stay in the network.
@@ -116,8 +118,13 @@ impl Cluster {
 
     /// A cluster whose nodes run a release that knows only the first cluster version.
     pub fn of_first_version(size: u64) -> Cluster {
-        let mut cluster = Cluster::unborn(size, Limits::default());
-        cluster.knows = cluster.members.iter().map(|node| (*node, versions::FIRST)).collect();
+        Cluster::knowing(versions::FIRST, size, Limits::default())
+    }
+
+    /// A cluster whose nodes run a release that knows no cluster version above this one.
+    pub fn knowing(version: u32, size: u64, limits: Limits) -> Cluster {
+        let mut cluster = Cluster::unborn(size, limits);
+        cluster.knows = cluster.members.iter().map(|node| (*node, version)).collect();
         cluster.begin();
         cluster
     }
@@ -152,6 +159,7 @@ impl Cluster {
         Cluster {
             machines: BTreeMap::new(),
             now: Now { mono_ms: 1_000, wall_ms: 1_700_000_000_000 },
+            ahead_ms: BTreeMap::new(),
             cut: BTreeSet::new(),
             delayed: BTreeSet::new(),
             copies: 1,
@@ -240,13 +248,20 @@ impl Cluster {
         machine.files
     }
 
+    /// The readings of a node's clocks.
+    pub fn now_at(&self, node: NodeId) -> Now {
+        Now { wall_ms: self.now.wall_ms + self.ahead_ms.get(&node).unwrap_or(&0), ..self.now }
+    }
+
     /// Lets time pass, tick by tick.
     pub fn run_ms(&mut self, milliseconds: u64) {
         for _ in 0..milliseconds / 20 {
             self.now.mono_ms += 20;
             self.now.wall_ms += 20;
-            for machine in self.machines.values_mut() {
-                machine.node.handle(self.now, Input::Tick).expect("no node fails");
+            for id in self.members.clone() {
+                let now = self.now_at(id);
+                let Some(machine) = self.machines.get_mut(&id) else { continue };
+                machine.node.handle(now, Input::Tick).expect("no node fails");
             }
             self.settle();
         }
@@ -271,10 +286,11 @@ impl Cluster {
     pub fn deliver(&mut self) -> bool {
         let mut worked = false;
         for (from, to, message) in std::mem::take(&mut self.network) {
+            let now = self.now_at(to);
             if self.delayed.contains(&to) {
                 self.network.push_back((from, to, message));
             } else if let Some(machine) = self.machines.get_mut(&to) {
-                machine.node.handle(self.now, Input::Peer { from, message }).expect("no node fails");
+                machine.node.handle(now, Input::Peer { from, message }).expect("no node fails");
                 worked = true;
             }
         }
@@ -283,6 +299,7 @@ impl Cluster {
 
     /// Polls one node once, and carries out its outputs. Returns whether there were any.
     pub fn poll(&mut self, id: NodeId) -> bool {
+        let now = self.now_at(id);
         let machine = self.machines.get_mut(&id).expect("its id was listed");
         let mut outputs = Vec::new();
         let mut unwritten = std::mem::take(&mut machine.unwritten);
@@ -291,7 +308,7 @@ impl Cluster {
         }
         machine.unwritten = unwritten;
         let lanes = self.lanes.as_mut().map(|lanes| lanes as &mut dyn Lanes);
-        machine.node.poll_on(self.now, lanes, &mut outputs).expect("no node fails");
+        machine.node.poll_on(now, lanes, &mut outputs).expect("no node fails");
         let worked = !outputs.is_empty();
         for output in outputs {
             if let Output::Send { to, message } = &output
@@ -318,7 +335,7 @@ impl Cluster {
                     let seq = batch.seq;
                     machine.wal.append(&[batch]).expect("the log takes it");
                     let took_us = self.sync_us.get(&id).copied().unwrap_or(100);
-                    machine.node.handle(self.now, Input::Written { seq, took_us }).expect("no node fails");
+                    machine.node.handle(now, Input::Written { seq, took_us }).expect("no node fails");
                 }
                 Output::Checkpoint(_) if self.full.contains(&id) => {
                     machine.node.handle(self.now, Input::CheckpointDone(None)).expect("no node fails");
@@ -396,9 +413,9 @@ impl Cluster {
     pub fn ask_request(&mut self, at: NodeId, request: Request, timeout_ms: u64) -> u64 {
         self.last_token += 1;
         let token = self.last_token;
-        let deadline_ms = self.now.mono_ms + timeout_ms;
+        let (now, deadline_ms) = (self.now_at(at), self.now.mono_ms + timeout_ms);
         let machine = self.machines.get_mut(&at).expect("it runs");
-        machine.node.handle(self.now, Input::Client { token, request, deadline_ms }).expect("no node fails");
+        machine.node.handle(now, Input::Client { token, request, deadline_ms }).expect("no node fails");
         self.settle();
         token
     }

@@ -270,45 +270,41 @@ fn a_long_frontier_loses_the_groups_of_deleted_keyspaces_and_no_others() {
     let home = created(call(&mut cluster, at, "home", create(60))).0.group;
     let wide = Op::Catalog(CatalogOp::Create(Contract { shards: 40, ..Contract::default() }));
     let wide = created(call(&mut cluster, at, "wide", wide)).0.group;
-    let unknown = GroupId::of_keyspace(1_000);
-    let seen = (0..40).map(|shard| wide.shard(shard)).chain([unknown]);
+    let other = cluster.group();
+    let seen = (0..40).map(|shard| wide.shard(shard)).chain([other]);
     assert_eq!(groups_after_write(&mut cluster, at, seen).len(), 42);
     call(&mut cluster, at, "wide", Op::Catalog(CatalogOp::Delete { version: None })).expect("it exists");
     cluster.run_ms(200);
     for node in (0..3).map(NodeId) {
-        assert_eq!(groups_after_write(&mut cluster, node, [].into_iter()), [home, unknown]);
+        assert_eq!(groups_after_write(&mut cluster, node, [].into_iter()), [other, home]);
     }
 }
 
 #[test]
-fn forged_groups_in_a_frontier_leave_a_keyspace_usable_at_every_node() {
+fn forged_groups_are_not_stored() {
     let mut cluster = Cluster::new(3, Limits::default());
     let at = cluster.elect();
     let home = created(call(&mut cluster, at, "home", create(60))).0.group;
     for (node, first) in [(0, 100_000), (1, 200_000), (2, 300_000)] {
         let groups = groups_after_write(&mut cluster, NodeId(node), (first..first + 1_025).map(GroupId));
-        assert!(groups.len() <= 1_025 && groups.contains(&home), "{groups:?}");
+        assert_eq!(groups, [home]);
     }
     for node in (0..3).map(NodeId) {
-        // The rows of the frontier still have all groups.
         let files = cluster.kill(node);
         cluster.boot(node, files);
         cluster.run_ms(3_000);
         let groups = groups_after_write(&mut cluster, node, [].into_iter());
-        assert!(groups.len() <= 1_025 && groups.contains(&home), "{groups:?}");
+        assert_eq!(groups, [home]);
     }
 }
 
 #[test]
-fn a_group_that_an_overfull_frontier_dropped_returns_once_it_is_known() {
+fn a_token_with_more_groups_than_a_cluster_can_have_is_shortened() {
     let mut cluster = Cluster::new(3, Limits::default());
     let at = cluster.elect();
-    let home = created(call(&mut cluster, at, "home", create(60))).0.group;
-    let next = GroupId::of_keyspace(home.create_revision() + 1);
-    groups_after_write(&mut cluster, at, (100_000..101_025).map(GroupId));
-    groups_after_write(&mut cluster, at, [next].into_iter());
-    assert_eq!(groups_after_write(&mut cluster, at, [].into_iter()), [home]);
-    assert_eq!(created(call(&mut cluster, at, "next", create(60))).0.group, next);
-    cluster.run_ms(200);
-    assert_eq!(groups_after_write(&mut cluster, at, [].into_iter()), [home, next]);
+    let (home, other) = (created(call(&mut cluster, at, "home", create(60))).0.group, cluster.group());
+    assert_eq!(
+        groups_after_write(&mut cluster, at, (100_000..103_000).map(GroupId).chain([other])),
+        [other, home]
+    );
 }

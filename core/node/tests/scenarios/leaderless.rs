@@ -5,6 +5,7 @@ use node::{CatalogOp, Op, Options, ReplyBody};
 use types::{
     Applied, Contract, ErrorCode, Guarantee, Limits, NodeId, SessionToken,
     contract::{Ack, Copies, OnPartition, Read, Replication, Values},
+    versions,
 };
 use values::{Body, Operation, Part, ReadResult};
 
@@ -25,7 +26,7 @@ pub fn accepting(values: Values) -> Contract {
     }
 }
 
-fn cluster(limits: Limits) -> Cluster {
+pub fn cluster(limits: Limits) -> Cluster {
     let mut cluster = Cluster::new(3, limits);
     cluster.elect();
     for (name, values) in [("l", Values::Register), ("counts", Values::Counter)] {
@@ -36,7 +37,7 @@ fn cluster(limits: Limits) -> Cluster {
     cluster
 }
 
-fn read(cluster: &mut Cluster, at: NodeId, key: &str) -> Option<String> {
+pub fn read(cluster: &mut Cluster, at: NodeId, key: &str) -> Option<String> {
     match call(cluster, at, "l", get(key)).expect("it is read").body {
         ReplyBody::Answer(QueryAnswer::Get { row, .. }) => {
             row.map(|row| String::from_utf8(row.value).expect("tests write text"))
@@ -65,7 +66,7 @@ fn total(cluster: &mut Cluster, at: NodeId) -> i128 {
 }
 
 /// Whether all replicas have seen the same changes, and are equal.
-fn agree(cluster: &Cluster) -> bool {
+pub fn agree(cluster: &Cluster) -> bool {
     let group = cluster.machines[&NodeId(0)].node.keyspace_group("l").expect("it exists");
     let status =
         |node| cluster.machines[node].node.leaderless_replica(group).map(leaderless::Replica::status);
@@ -291,8 +292,8 @@ fn requests_of_single_keys_go_together_and_copies_are_counted() {
 }
 
 /// Grows one value by concurrent writes, and returns whether the replicas agree after each round.
-fn agreement_on_growing_value<const ROUNDS: usize>(segment_bytes: u64) -> [bool; ROUNDS] {
-    let mut cluster = Cluster::new(3, Limits { segment_bytes, ..Limits::default() });
+fn agreement_on_growing_value<const ROUNDS: usize>(version: u32, segment_bytes: u64) -> [bool; ROUNDS] {
+    let mut cluster = Cluster::knowing(version, 3, Limits { segment_bytes, ..Limits::default() });
     cluster.elect();
     let contract = accepting(Values::Siblings);
     created(call(&mut cluster, NodeId(0), "l", Op::Catalog(CatalogOp::Create(contract))));
@@ -314,6 +315,8 @@ fn agreement_on_growing_value<const ROUNDS: usize>(segment_bytes: u64) -> [bool;
         read = values::Context::of(dot);
         cluster.cut.clear();
         cluster.run_ms(1_500);
+        let status = cluster.machines[&NodeId(0)].node.status(cluster.now).leaderless.remove(0);
+        assert!(status.long_values == 1 && status.longest_value.is_some_and(|(key, _)| key == b"k"));
         assert_eq!(cluster.saw_too_long, !agree(&cluster), "a node reports why replication has stopped");
         agree(&cluster)
     })
@@ -321,17 +324,22 @@ fn agreement_on_growing_value<const ROUNDS: usize>(segment_bytes: u64) -> [bool;
 
 #[test]
 fn a_merged_value_longer_than_a_frame_does_not_stop_replication() {
-    assert_eq!(agreement_on_growing_value(16 << 20), [true; 4]);
+    assert_eq!(agreement_on_growing_value(versions::SIXTH, 16 << 20), [true; 4]);
 }
 
 #[test]
-fn a_merged_value_longer_than_a_segment_of_the_log_stops_no_node() {
-    assert_eq!(agreement_on_growing_value(6_307_840), [true, true, false]);
+fn a_merged_value_longer_than_a_segment_of_the_log_stops_no_node_before_the_upgrade() {
+    assert_eq!(agreement_on_growing_value(versions::SIXTH, 6_307_840), [true, true, false]);
+}
+
+#[test]
+fn a_merged_value_longer_than_a_segment_of_the_log_is_replicated() {
+    assert_eq!(agreement_on_growing_value(versions::SEVENTH, 6_307_840), [true; 3]);
 }
 
 #[test]
 fn a_merged_value_that_nearly_fills_a_segment_of_the_log_is_replicated() {
-    assert_eq!(agreement_on_growing_value(7 << 20), [true; 3]);
+    assert_eq!(agreement_on_growing_value(versions::SIXTH, 7 << 20), [true; 3]);
 }
 
 /// Time that a quorum write at node 0 takes.

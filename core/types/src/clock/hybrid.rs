@@ -1,11 +1,11 @@
 //! A hybrid logical clock (Kulkarni, Demirbas, Madappa, Avva and Leone 2014, "Logical physical clocks").
 //!
-//! Guarantee: a clock never goes back, whatever the wall clock does, and each timestamp is greater than all that it
-//! returned or received before. It is ahead of the greatest wall clock reading that it was given by at most
-//! [`HLC_DRIFT_MS_MAX`], plus a millisecond for each 65,536 events within one millisecond.
+//! Guarantee: each timestamp is greater than all that the clock returned or accepted before, unless these are more
+//! than [`HLC_RETURN_MS`] ahead of the wall clock. The clock is never further ahead of its wall clock than that.
 //!
-//! When the wall clock jumps back, the clock continues from its own value and counts events, until the wall clock
-//! has caught up. When it jumps forward, so does the clock, and stays there when the jump is corrected.
+//! When the wall clock jumps back a little, the clock continues from its own value and counts events, until the wall
+//! clock has caught up. After a longer jump it returns to the wall clock, so a wall clock that was far ahead leaves no
+//! trace.
 //!
 //! A greater timestamp is not necessarily later in real time, and its event need not know of the smaller one's.
 
@@ -17,6 +17,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 /// clocks that NTP synchronizes differ by less than a second. A difference of a minute is an error, and accepting
 /// it would spread the error to every node permanently.
 pub const HLC_DRIFT_MS_MAX: u64 = 60_000;
+/// Lead over the wall clock beyond which a clock returns to it, in milliseconds. It exceeds [`HLC_DRIFT_MS_MAX`], so
+/// that an accepted timestamp is not forgotten at the next event.
+pub const HLC_RETURN_MS: u64 = HLC_DRIFT_MS_MAX + 1_000;
 /// Largest wall clock reading in a timestamp: 48 bits of milliseconds, until the year 10889. Greater readings are
 /// reduced to it.
 pub const HLC_WALL_MS_MAX: u64 = (1 << 48) - 1;
@@ -100,7 +103,7 @@ pub enum HlcError {
     TooFarAhead {
         /// The rejected timestamp.
         remote: Hlc,
-        /// Difference to the greatest wall clock reading.
+        /// Difference to the wall clock.
         ahead_ms: u64,
     },
 }
@@ -109,31 +112,26 @@ pub enum HlcError {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HybridClock {
     last: Hlc,
-    /// The greatest wall clock reading so far.
-    wall_ms_max: u64,
 }
 
 impl HybridClock {
     /// Timestamp for a local event, such as sending a message.
     pub fn tick(&mut self, wall_ms: u64) -> Hlc {
-        self.see_wall(wall_ms);
-        self.last = Hlc::at_ms(wall_ms).max(self.last.next());
+        self.last = Hlc::at_ms(wall_ms).max(self.last_near(wall_ms).next());
         self.last
     }
 
-    /// Timestamp for the receipt of a message with the timestamp `remote`. It is greater than `remote`, and than
-    /// all earlier ones.
+    /// Timestamp for the receipt of a message with the timestamp `remote`. It is greater than `remote`.
     ///
     /// # Errors
     /// [`HlcError::TooFarAhead`]: the clock ignored the timestamp.
     pub fn observe(&mut self, remote: Hlc, wall_ms: u64) -> Result<Hlc, HlcError> {
-        self.see_wall(wall_ms);
-        let ahead_ms = remote.wall_ms().saturating_sub(self.wall_ms_max);
-        // A timestamp that the clock has already reached is harmless, whatever the wall clock says.
-        if remote > self.last && ahead_ms > HLC_DRIFT_MS_MAX {
+        let (last, ahead_ms) = (self.last_near(wall_ms), remote.wall_ms().saturating_sub(wall_ms));
+        // A timestamp that the clock has already reached is harmless.
+        if remote > last && ahead_ms > HLC_DRIFT_MS_MAX {
             return Err(HlcError::TooFarAhead { remote, ahead_ms });
         }
-        self.last = Hlc::at_ms(wall_ms).max(self.last.max(remote).next());
+        self.last = Hlc::at_ms(wall_ms).max(last.max(remote).next());
         Ok(self.last)
     }
 
@@ -142,7 +140,8 @@ impl HybridClock {
         self.last
     }
 
-    fn see_wall(&mut self, wall_ms: u64) {
-        self.wall_ms_max = self.wall_ms_max.max(wall_ms.min(HLC_WALL_MS_MAX));
+    /// The last timestamp, or [`Hlc::ZERO`] if it is too far ahead of the wall clock.
+    fn last_near(&self, wall_ms: u64) -> Hlc {
+        if self.last.wall_ms().saturating_sub(wall_ms) > HLC_RETURN_MS { Hlc::ZERO } else { self.last }
     }
 }

@@ -11,7 +11,9 @@ mod hybrid;
 mod lamport;
 mod version_vector;
 
-pub use hybrid::{HLC_DRIFT_MS_MAX, HLC_WALL_MS_MAX, Hlc, HlcError, HlcTextError, HybridClock};
+pub use hybrid::{
+    HLC_DRIFT_MS_MAX, HLC_RETURN_MS, HLC_WALL_MS_MAX, Hlc, HlcError, HlcTextError, HybridClock,
+};
 pub use lamport::{Lamport, LamportClock, LamportError};
 pub use version_vector::{
     Causality, Dot, DottedVersion, VERSION_VECTOR_ACTORS_MAX, VersionVector, VersionVectorError,

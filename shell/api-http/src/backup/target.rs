@@ -4,7 +4,7 @@
 //! interrupted. A record in the cluster's own group, `restore/KEYSPACE`, names the backup and the group until the
 //! restore has ended.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use backup::{
     IdempotencyRecord, Kind, Lease, LeaseTime, REVISIONS_SKIPPED, Row, Section, SectionError, Shard,
@@ -398,8 +398,7 @@ impl Target<'_> {
 
     /// Writes a leaderless value by operations that create it again. Returns the reason if it exceeds a limit.
     async fn write_value(&self, key: &[u8], value: &Value) -> Result<Option<String>, Problem> {
-        let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
-        let Some(commands) = rebuilt::commands(value, wall_ms) else {
+        let Some(commands) = rebuilt::commands(value, self.node.wall_ms()) else {
             return Ok(Some("a counter exceeds 64 bits".to_owned()));
         };
         for operations in commands {

@@ -64,6 +64,7 @@ pub(crate) struct GroupMetrics {
     leaderless: LeaderlessMetrics,
     peer_suspected: Family<Peer, Gauge>,
     peer_phi: Family<Peer, Gauge<f64, AtomicU64>>,
+    peer_clock_ahead_ms: Family<Peer, Gauge>,
     slow_log_hand_overs: Gauge,
 }
 
@@ -110,6 +111,8 @@ impl GroupMetrics {
         registry.register("peer_suspected", suspected, metrics.peer_suspected.clone());
         let phi = "Suspicion of a silent peer (phi accrual): 3 means one silence in a thousand";
         registry.register("peer_phi", phi, metrics.peer_phi.clone());
+        let ahead = "Lead of a peer's wall clock over this node's; negative if the peer's clock is behind";
+        registry.register("peer_clock_ahead_milliseconds", ahead, metrics.peer_clock_ahead_ms.clone());
         let slow = "Leadership transfers that this node started because its log is slow";
         registry.register("slow_log_hand_overs", slow, metrics.slow_log_hand_overs.clone());
         metrics
@@ -129,6 +132,9 @@ impl GroupMetrics {
             if let Some(phi) = peer.phi {
                 self.peer_phi.get_or_create(&labels).set(phi.as_f64());
             }
+        }
+        for peer in &status.clock.peers {
+            self.peer_clock_ahead_ms.get_or_create(&Peer { peer: peer.node.0 }).set(peer.ahead_ms);
         }
         // Only a leader knows the lag of others. Values from an earlier leadership of this node would be wrong.
         self.lag_entries.clear();

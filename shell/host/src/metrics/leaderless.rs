@@ -11,6 +11,7 @@ pub(super) struct LeaderlessMetrics {
     changes: PerGroup,
     behind: PerGroup,
     siblings: PerGroup,
+    long_values: PerGroup,
     converging_ms: PerGroup,
     converged_in_ms: PerGroup,
     peer_lacks: Family<Replica, Gauge>,
@@ -28,6 +29,11 @@ impl LeaderlessMetrics {
                 &metrics.behind,
             ),
             ("leaderless_siblings", "Additional siblings of keys", &metrics.siblings),
+            (
+                "leaderless_long_values",
+                "Values that merging has made longer than the limit",
+                &metrics.long_values,
+            ),
             (
                 "leaderless_converging_milliseconds",
                 "Time for which replicas have been converging; absent if they are not",
@@ -61,6 +67,7 @@ impl LeaderlessMetrics {
             set(&self.changes, &group, of.changes);
             set(&self.behind, &group, of.behind_changes);
             set(&self.siblings, &group, of.siblings);
+            set(&self.long_values, &group, of.long_values);
             of.converging_ms.into_iter().for_each(|ms| set(&self.converging_ms, &group, ms));
             of.converged_in_ms.into_iter().for_each(|ms| set(&self.converged_in_ms, &group, ms));
             for peer in &of.peers {

@@ -3,7 +3,13 @@
 //! The monotonic clock includes the time while the machine sleeps, if the operating system has such a clock: a
 //! leader that slept must not believe that its lease is still valid. On Linux, `Instant` stops meanwhile.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use types::Now;
 
@@ -29,6 +35,36 @@ impl Clock {
     /// Milliseconds since the start.
     pub fn mono_ms(&self) -> u64 {
         monotonic().saturating_sub(self.start).as_millis() as u64
+    }
+}
+
+/// The wall clock that the node uses, for the client APIs. It differs from the process's wall clock while a majority of
+/// the members disagree with that clock. Clones share it.
+#[derive(Clone, Debug)]
+pub(crate) struct AgreedClock {
+    clock: Clock,
+    /// The node's wall time minus its monotonic time, in its last round.
+    origin_ms: Arc<AtomicU64>,
+}
+
+impl AgreedClock {
+    /// Smaller differences come from reading the two clocks at different moments.
+    const DIFFERENCE_MS_MIN: u64 = 1_000;
+
+    pub(crate) fn new(clock: Clock) -> AgreedClock {
+        let agreed = AgreedClock { clock, origin_ms: Arc::default() };
+        agreed.set(clock.now());
+        agreed
+    }
+
+    pub(crate) fn set(&self, now: Now) {
+        self.origin_ms.store(now.wall_ms.wrapping_sub(now.mono_ms), Ordering::Relaxed);
+    }
+
+    pub(crate) fn wall_ms(&self) -> u64 {
+        let own = self.clock.now();
+        let agreed_ms = self.origin_ms.load(Ordering::Relaxed).wrapping_add(own.mono_ms);
+        if agreed_ms.abs_diff(own.wall_ms) < Self::DIFFERENCE_MS_MIN { own.wall_ms } else { agreed_ms }
     }
 }
 

@@ -48,7 +48,7 @@ pub(super) fn log_event(event: &NodeEvent) {
             tracing::info!(%group, index, "installed a snapshot");
         }
         NodeEvent::ValueTooLong { group, bytes } => {
-            tracing::error!(%group, bytes, "a leaderless value is too long to replicate; delete its key on every node");
+            tracing::error!(%group, bytes, "a leaderless value is too long for a message; quorate status names its key");
         }
         NodeEvent::BlockDamaged { file, position } => {
             tracing::error!(file, position, "a block of a stream is damaged; requesting it from peers");

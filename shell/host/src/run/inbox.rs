@@ -326,6 +326,11 @@ impl Inbox {
         self.wake_thread.notify_all();
     }
 
+    /// Whether the node is stopping.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.lock().closed
+    }
+
     fn push(&self, mut queue: MutexGuard<'_, Queue>, message: NodeMessage) {
         if !queue.closed {
             queue.messages.push_back(message);

@@ -14,7 +14,7 @@ use types::{Contract, GroupId, NodeId, Now, Problem};
 use wire::PeerMessage;
 
 use super::{
-    clock::Clock,
+    clock::{AgreedClock, Clock},
     degradation::Degradation,
     event_log::log_event,
     inbox::{ClientRequest, Inbox, NodeMessage},
@@ -73,6 +73,8 @@ pub(crate) struct Parts {
     pub(crate) degradation: Degradation,
     /// Publishes terms and leaders.
     pub(crate) leadership: Leadership,
+    /// Publishes the node's wall time.
+    pub(crate) agreed_clock: AgreedClock,
 }
 
 /// The node, and the clients that wait for it.
@@ -183,6 +185,7 @@ impl Rounds {
     }
 
     fn poll(&mut self, now: Now) -> Result<(), Fatal> {
+        self.parts.agreed_clock.set(self.parts.node.corrected(now));
         let lanes = self.parts.lanes.as_mut().map(|lanes| lanes as &mut dyn Lanes);
         self.parts.node.poll_on(now, lanes, &mut self.outputs)
     }

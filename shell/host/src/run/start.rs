@@ -9,8 +9,8 @@ use types::{ClusterId, NodeId};
 use wire::{PeerBody, PeerMessage, message::ChannelMessage};
 
 use super::{
-    Clock, Members, NodeLink, NodeView, inbox::Inbox, lanes, log_thread, node_thread, rounds, stop,
-    store_thread,
+    Clock, Members, NodeLink, NodeView, clock::AgreedClock, inbox::Inbox, lanes, log_thread, node_thread,
+    rounds, stop, store_thread,
 };
 use crate::{
     metrics::Metrics,
@@ -101,6 +101,7 @@ impl Host {
             leaderless: leaderless.subscribe(),
             degradation: Default::default(),
             leadership: Default::default(),
+            clock: AgreedClock::new(clock),
         };
         let link = NodeLink::new(inbox.clone(), clock, view.clone(), metrics.clone());
         let runner = node_thread::Runner::new(link.shared().clone(), inbox.clone(), peers.clone());
@@ -125,6 +126,7 @@ impl Host {
             leaderless,
             degradation: view.degradation,
             leadership: view.leadership,
+            agreed_clock: view.clock,
         });
         members.connect(link.clone(), peers);
         Host { link, members, transport, inbox, threads: [node_thread, log_thread, store_thread] }

@@ -4,6 +4,7 @@ use tokio::sync::watch;
 use types::Contract;
 
 use super::{
+    clock::AgreedClock,
     degradation::Degradation,
     leadership::Leadership,
     rounds::{Contracts, Facts, Leaderless},
@@ -17,6 +18,7 @@ pub struct NodeView {
     pub(super) leaderless: watch::Receiver<Leaderless>,
     pub(super) degradation: Degradation,
     pub(super) leadership: Leadership,
+    pub(super) clock: AgreedClock,
 }
 
 impl NodeView {
@@ -45,6 +47,11 @@ impl NodeView {
                 std::future::pending::<()>().await;
             }
         }
+    }
+
+    /// Milliseconds since the Unix epoch, corrected if a majority of the members disagree with this machine's clock.
+    pub fn wall_ms(&self) -> u64 {
+        self.clock.wall_ms()
     }
 
     /// The degraded replicas of this node.

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use leaderless::{Config, Input, Limits, Output, Replica, Reply, Request, RequestError, Rows};
+use leaderless::{Conditions, Config, Input, Limits, Output, Replica, Reply, Request, RequestError, Rows};
 use types::{NodeId, Now};
 use values::Kind;
 
@@ -102,6 +102,8 @@ pub struct World {
     pub machines: Vec<Machine>,
     pub random: Random,
     pub faults: Faults,
+    /// Conditions of the replicas that start from now on.
+    pub conditions: Conditions,
     /// Whether a sync omits the newest record, as if that had arrived during the sync.
     pub syncs_overlap: bool,
     pub now_ms: u64,
@@ -124,6 +126,7 @@ impl World {
             machines: Vec::new(),
             random: Random(seed),
             faults: Faults::default(),
+            conditions: Conditions::default(),
             syncs_overlap: false,
             now_ms: 1_000,
             sides: vec![0; machines],
@@ -184,6 +187,7 @@ impl World {
         for record in &machine.log[first..] {
             replica.replay(&mut rows, record).unwrap();
         }
+        replica.follow(&self.conditions);
         replica.start(&machine.config);
         if machine.parts {
             replica.keep_parts();
@@ -247,7 +251,10 @@ impl World {
         let outputs = self.machines[at].replica.as_mut().unwrap().poll();
         for output in outputs {
             match output {
-                Output::Log(record) => self.machines[at].log.push(record),
+                Output::Log(record) => {
+                    assert!(record.len() <= self.conditions.bytes_max, "a record has {} bytes", record.len());
+                    self.machines[at].log.push(record);
+                }
                 Output::Send { to, bytes } => self.send(at, to.0 as usize, bytes),
                 Output::Reply { id, reply } => {
                     assert!(self.replies.insert(id, reply).is_none(), "request {id} is answered twice");
@@ -258,6 +265,7 @@ impl World {
     }
 
     fn send(&mut self, from: usize, to: usize, bytes: Vec<u8>) {
+        assert!(bytes.len() <= self.conditions.bytes_max, "a message has {} bytes", bytes.len());
         self.bytes += bytes.len() as u64;
         if self.messages.len() == MESSAGES_KEPT {
             self.messages.pop_front();

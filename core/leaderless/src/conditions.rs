@@ -1,0 +1,55 @@
+//! The conditions under which a replica works. Unlike its configuration, they change while it runs.
+
+use types::NodeId;
+use values::Value;
+
+use crate::record::Write;
+
+/// Changes of other replicas that a replica's disk has room for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Room {
+    /// None.
+    Nothing,
+    /// Changes that only remove data.
+    Removals,
+    /// All.
+    Everything,
+}
+
+impl Room {
+    /// Whether there is room for a change.
+    pub(crate) fn suffices_for(self, write: &Write) -> bool {
+        let only_removes = || {
+            let mut added = Value::new(write.delta.kind());
+            added.merge_delta(&Default::default(), &write.delta).is_ok() && added.is_empty()
+        };
+        self == Room::Everything || self == Room::Removals && only_removes()
+    }
+}
+
+/// State of a replica's node and cluster. The default restricts nothing, and splits nothing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Conditions {
+    /// Room on this replica's disk.
+    pub room: Room,
+    /// Peers that lack room. They reject most changes, so changes are repeated to them less often.
+    pub short_peers: Vec<NodeId>,
+    /// Length of the longest record, and of the longest value in a message, in bytes.
+    pub bytes_max: usize,
+    /// Whether longer records and anti-entropy responses are split. Allowed from cluster version 7 on.
+    pub splits: bool,
+    /// Whether keys may expire by the wall clock.
+    pub trusts_clock: bool,
+}
+
+impl Default for Conditions {
+    fn default() -> Conditions {
+        Conditions {
+            room: Room::Everything,
+            short_peers: Vec::new(),
+            bytes_max: usize::MAX,
+            splits: false,
+            trusts_clock: true,
+        }
+    }
+}

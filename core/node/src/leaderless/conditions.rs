@@ -1,0 +1,27 @@
+//! The conditions of this node's replicas: disk space, the formats of the cluster's version, and the clock.
+
+use leaderless::{Conditions, Room};
+use types::{NodeId, versions};
+
+use super::long_messages::LongMessages;
+use crate::{api::space_level::SpaceLevel, engine::Host};
+
+/// The conditions of all replicas now.
+pub(super) fn conditions(host: &Host<'_>, trusts_clock: bool) -> Conditions {
+    let is_short = |peer: &NodeId| host.peer_room(*peer) < SpaceLevel::Everything;
+    let room = match host.room() {
+        SpaceLevel::Everything => Room::Everything,
+        // No node accepts puts any more. Deletes wait behind the last puts, so these are stored in the reserve.
+        SpaceLevel::Following if host.config.peers().all(|peer| is_short(&peer)) => Room::Everything,
+        // The node keeps the room to follow its Raft groups, and to shorten its state file.
+        SpaceLevel::Following | SpaceLevel::Freeing => Room::Removals,
+        SpaceLevel::Nothing => Room::Nothing,
+    };
+    Conditions {
+        room,
+        short_peers: host.config.peers().filter(is_short).collect(),
+        bytes_max: LongMessages::bytes_max(&host.config.limits, host.cluster_version),
+        splits: host.cluster_version >= versions::SEVENTH,
+        trusts_clock,
+    }
+}

@@ -1,0 +1,147 @@
+//! Session tokens of another cluster: their positions are dropped, and their requests are served.
+
+use keyspace::{Command, Expect, Keys, Terms, entry::encode_entry};
+use node::{Input, Options, WatchEvent, WatchRequest};
+use types::{
+    Applied, Entry, ErrorCode, GroupId, GroupWrite, Hlc, Limits, NodeId, SessionToken, WriteBatch, WriteSeq,
+    contract::Read, limits::WATCH_BUFFER_BYTES_MAX,
+};
+
+use super::{
+    keyspaces::{call, call_with, create, created},
+    leaderless,
+};
+use crate::cluster::{Cluster, get, put};
+
+const FOREIGN: u64 = 5_000_000;
+
+fn with(session: &SessionToken) -> Options {
+    Options { session: session.clone(), ..Options::default() }
+}
+
+/// Creates the keyspace `orders`, and returns a token with an impossible position in `default`.
+fn prepare(cluster: &mut Cluster) -> SessionToken {
+    let at = cluster.elect();
+    created(call(cluster, at, "orders", create(60)));
+    cluster.run_ms(1_000);
+    [(cluster.group(), FOREIGN)].into_iter().collect()
+}
+
+/// The position in `default` that a new client gets with a read of `orders`.
+fn inherited(cluster: &mut Cluster, at: NodeId) -> u64 {
+    call(cluster, at, "orders", get("unrelated")).expect("it is read").receipt.session.seen(cluster.group())
+}
+
+#[test]
+fn a_write_stores_the_end_of_the_log_instead_of_an_impossible_position() {
+    for mut cluster in
+        [Cluster::new(3, Limits::default()), Cluster::new(3, Limits::default()).with_lanes(false)]
+    {
+        let mut foreign = prepare(&mut cluster);
+        foreign.see(GroupId::of_keyspace(1_000), 7);
+        foreign.see_hlc(Hlc::at_ms(2 * cluster.now.wall_ms));
+        let group = cluster.group();
+        let end = cluster.call(NodeId(0), put("k", "v")).expect("it is written").receipt.session.seen(group);
+        for at in (0..3).map(NodeId) {
+            let receipt = call_with(&mut cluster, at, "orders", put("o", "x"), with(&foreign))
+                .expect("it is served")
+                .receipt;
+            assert_eq!((receipt.session.seen(group), receipt.session.groups()), (end, 2));
+            assert_eq!(receipt.session.hlc(), receipt.hlc);
+            assert_eq!(inherited(&mut cluster, at), end);
+        }
+    }
+}
+
+#[test]
+fn a_write_is_not_stored_while_nobody_can_check_its_positions() {
+    let mut cluster = Cluster::new(3, Limits::default());
+    let foreign = prepare(&mut cluster);
+    cluster.mute = Some(cluster.group());
+    let refused = call_with(&mut cluster, NodeId(0), "orders", put("o", "x"), with(&foreign)).unwrap_err();
+    assert_eq!((refused.code, refused.applied), (ErrorCode::DeadlineExceeded, Applied::NotApplied));
+    assert_eq!(inherited(&mut cluster, NodeId(0)), 0);
+}
+
+#[test]
+fn a_real_position_that_a_node_lacks_is_kept() {
+    let mut cluster = Cluster::new(3, Limits::default());
+    prepare(&mut cluster);
+    let leader = cluster.leader().expect("it was elected");
+    let behind = NodeId((leader.0 + 1) % 3);
+    cluster.isolate(behind);
+    let session = cluster.call(leader, put("k", "v")).expect("two of three have it").receipt.session;
+    cluster.cut.clear();
+    call_with(&mut cluster, behind, "orders", put("o", "x"), with(&session)).expect("it is served");
+    assert_eq!(inherited(&mut cluster, leader), session.seen(cluster.group()));
+}
+
+#[test]
+fn reads_and_watches_are_served_and_lose_the_position() {
+    let mut cluster = Cluster::new(3, Limits::default());
+    let (foreign, group) = (prepare(&mut cluster), cluster.group());
+    for at in (0..3).map(NodeId) {
+        let causal = Options { read: Some(Read::Causal), ..with(&foreign) };
+        let reply = call_with(&mut cluster, at, "default", get("k"), causal).expect("it is read");
+        assert!(reply.receipt.session.seen(group) < FOREIGN);
+        let request = WatchRequest {
+            keyspace: "default".into(),
+            keys: Keys::One(b"k".into()),
+            shard: None,
+            from: None,
+            prev: false,
+            session: foreign.clone(),
+            buffer_bytes: WATCH_BUFFER_BYTES_MAX,
+        };
+        let machine = cluster.machines.get_mut(&at).expect("it runs");
+        machine.node.handle(cluster.now, Input::Watch { token: 1, request }).expect("no node fails");
+        cluster.run_ms(200);
+        cluster.call(at, put("k", "v")).expect("it is written");
+        let events = &cluster.machines[&at].watched[&1];
+        let [WatchEvent::Started { receipt, .. }, WatchEvent::Changed(_), ..] = &events[..] else {
+            panic!("the watch is silent: {events:?}")
+        };
+        assert!(receipt.session.seen(group) < FOREIGN);
+    }
+}
+
+#[test]
+fn a_keyspace_that_has_stored_an_impossible_position_recovers() {
+    let mut cluster = Cluster::new(1, Limits::default());
+    let (mut seen, at) = (prepare(&mut cluster), NodeId(0));
+    seen.see(GroupId::of_keyspace(1_000), 7);
+    // Release 0.2.0 wrote such an entry.
+    let machine = cluster.machines.get_mut(&at).expect("it runs");
+    let group = machine.node.keyspace_group("orders").expect("it exists");
+    let raft = machine.node.raft(group).expect("it runs").status();
+    let delete = Command::Delete { key: b"o".into(), expect: Expect::Anything };
+    let data = encode_entry(&Terms { seen, ..Terms::default() }, &delete).into();
+    let entries = vec![Entry { index: raft.last_index + 1, term: raft.term, data }];
+    let groups = vec![GroupWrite { group, reset: None, entries, hard_state: None }];
+    machine.wal.append(&[WriteBatch { seq: WriteSeq(0), groups }]).expect("the log takes it");
+    for _ in 0..2 {
+        let files = cluster.kill(at);
+        cluster.boot(at, files);
+        assert_eq!(inherited(&mut cluster, at), FOREIGN);
+        cluster.run_ms(2_000);
+        let session = call(&mut cluster, at, "orders", get("unrelated")).expect("it is read").receipt.session;
+        let end = cluster.machines[&at].node.group_state(cluster.group()).applied_index;
+        assert_eq!((session.seen(cluster.group()), session.groups()), (end, 2));
+    }
+}
+
+#[test]
+fn a_leaderless_keyspace_drops_changes_that_no_replica_has() {
+    let mut cluster = leaderless::cluster(Limits::default());
+    let real = call(&mut cluster, NodeId(0), "l", put("k", "v")).expect("it is written").receipt.session;
+    let (group, vector) = real.vectors().next().expect("the session has seen a change");
+    let mut foreign = real.clone();
+    foreign.see_vector(group, &"7:5000000".parse().expect("it is a vector"));
+    cluster.isolate(NodeId(2));
+    let refused = call_with(&mut cluster, NodeId(1), "l", get("k"), with(&foreign)).unwrap_err();
+    assert_eq!(refused.code, ErrorCode::TooStale, "the unreachable replica may have the changes");
+    cluster.cut.clear();
+    let reply = call_with(&mut cluster, NodeId(1), "l", get("k"), with(&foreign)).expect("it is read");
+    assert_eq!(&reply.receipt.session.vector(group), vector);
+    call_with(&mut cluster, NodeId(1), "l", put("k", "w"), with(&foreign)).expect("it is written");
+}
