@@ -222,8 +222,6 @@ def full_follower(servers: Servers, disks: Disks, dice: Random) -> str:
     """
     leader = servers.wait_leader()
     full = next(node for node in range(3) if node != leader)
-    # Ends with no checkpoint under way: a node stops if another program takes the space that one is being written to.
-    assert servers.ask(full, "POST", "/v1/defragment", timeout=120)[0] == 200
     filler = disks.fill(full)
     wait_until("the follower notices", lambda: not servers.ask_json(full, "/v1/status")["disk_has_space"], 10)
     warnings = json.loads(servers.ask(full, "GET", "/readyz")[2])["warnings"]

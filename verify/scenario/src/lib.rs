@@ -12,4 +12,6 @@ mod scenario;
 
 pub use fault::Fault;
 pub use read::{Problem, load, load_folder, parse};
-pub use scenario::{Checkers, Cluster, Disk, Duration, Faults, Kind, Network, Scenario, Span, Workload};
+pub use scenario::{
+    Checkers, Cluster, Disk, Duration, Faults, Kind, Network, Probe, Scenario, Span, Workload,
+};

@@ -83,6 +83,20 @@ pub struct Workload {
     /// Leaderless keyspaces reject requests on the minority side of a partition. All their other writes and reads
     /// reach a majority.
     pub by_majority: bool,
+    /// A further client that repeats one unusual case, and checks its result.
+    pub probe: Option<Probe>,
+}
+
+/// An unusual case. Each needs the kinds of operation `registers` and `leaderless`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Probe {
+    /// Keys get a time to live. Faults of clocks hit only the first node.
+    WrongClock,
+    /// Requests carry a session token of another cluster.
+    ForeignSession,
+    /// A leaderless value grows beyond a segment of the log.
+    LongValue,
 }
 
 /// A kind of operation.

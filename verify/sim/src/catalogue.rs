@@ -91,6 +91,9 @@ pub fn search(bug: Planted) -> Search {
         | Planted::CopiesNotMerged
         | Planted::ContextIgnored
         | Planted::ExpiredInSilence => Outcomes("leaderless"),
+        Planted::LongValueDropped => Breach(Promise::Liveness, "leaderless_long_values"),
+        Planted::WrongClockTrusted => Outcomes("one_wrong_clock"),
+        Planted::ForeignPositionTrusted => Outcomes("foreign_sessions"),
         Planted::FirstOperationOverwritten => Outcomes("quiet"),
         Planted::ReadUnconfirmed | Planted::QuestionJoined => Outcomes("one_key"),
         Planted::ReadSkipsIndex => Outcomes("threads_lagging_reads"),

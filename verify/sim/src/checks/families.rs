@@ -51,8 +51,11 @@ families! {
         causal_reads_see_the_session,
         /// The hybrid logical timestamp (`hlc`) of a response is greater than the timestamp in the request's session
         /// token. This rule does not apply if the token's timestamp is more than 60 s ahead of the node's wall clock.
-        /// The response's own timestamp is never more than 60 s ahead (`times.rs`).
+        /// The response's own timestamp is at most 61 s ahead, also after the clock was set back (`times.rs`).
         hlc_follows_causality,
+        /// Requests with a session token of another cluster are served, watches included. The token that a write
+        /// returns has no impossible position (`probes.rs`).
+        foreign_positions_are_dropped,
         /// Clients add elements to sets in a leaderless keyspace. A session's reads must return every element that the
         /// session has observed. A session has observed the elements that it added or read. It also counts as having
         /// observed everything that the writers of these elements had observed (`clients/leaderless`).
@@ -96,6 +99,9 @@ families! {
         /// every node once all these times to live have expired. After a session has seen that a key expired, the
         /// session never finds the key again on any node (`expiry.rs`).
         keys_end | ended_keys_stay_away,
+        /// While the wall clock of one node is wrong, and afterwards, a leaderless key lives for its time to live, to
+        /// within 3 s (`probes.rs`).
+        lives_ignore_a_wrong_clock,
         /// In a leaderless keyspace after recovery: siblings are concurrently written values of one key. Every node has
         /// each acknowledged sibling, unless a client read and then replaced it. No node has a sibling that an
         /// acknowledged write replaced (`siblings.rs`).
@@ -307,6 +313,9 @@ families! {
         /// Nodes reserve some disk space for operations that free space: deletions, compactions and lease revocations.
         /// As long as every disk still has its reserve, these operations are never rejected for lack of space.
         what_frees_space_gets_through,
+        /// After recovery, a write reaches all replicas of a leaderless shard, although another key of the shard is
+        /// longer than a segment of the log (`probes.rs`).
+        one_key_stops_no_others,
         /// A replica that can reach neither a leader nor a majority degrades within `degrade_after_ms` plus 2 s.
         cut_off_replicas_degrade,
         /// At most 15 s after the last fault, all stream transactions have ended, and the native consumer group has no

@@ -74,6 +74,7 @@ impl World {
             || self.leaderless_clients.are_busy()
             || self.degraders.are_busy(self.now_us)
             || self.streams.are_busy()
+            || self.prober.is_busy
             || self.awaits_outcomes()
             || !self.copies_agree();
         let (by_us, missing) = match self.stage {

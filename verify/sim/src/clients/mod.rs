@@ -9,6 +9,7 @@ pub(crate) mod leaderless;
 pub(crate) mod locks;
 pub(crate) mod operations;
 pub(crate) mod paxos;
+pub(crate) mod probes;
 pub(crate) mod sessions;
 pub(crate) mod silence;
 pub(crate) mod streams;

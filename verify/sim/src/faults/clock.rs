@@ -1,10 +1,13 @@
 //! Faults of clocks. Monotonic clocks run faster or slower within the bounds that contracts allow for; wall clocks
 //! are arbitrary.
 
-use scenario::Fault;
+use scenario::{Fault, Probe};
 use types::NodeId;
 
-use crate::world::{World, event::Recovery, plan::SECOND};
+use crate::{
+    clients::probes::FIRST_ROUND_US,
+    world::{World, event::Recovery, plan::SECOND},
+};
 
 /// Possible largest errors of a wall clock. Wrong settings usually cause small errors, but sometimes errors of
 /// years.
@@ -13,6 +16,12 @@ const OFFSETS_MS: [u64; 4] = [1_000, 70_000, 600_000, 10 * 365 * 86_400_000];
 impl World {
     /// Injects a fault into a node's clock. Returns whether the fault was possible.
     pub(super) fn harm_clock(&mut self, kind: Fault, node: NodeId) -> bool {
+        // A majority can overrule a wrong clock only after the nodes have compared their clocks.
+        let node = match self.plan.probe {
+            Some(Probe::WrongClock) if self.now_us < FIRST_ROUND_US => return false,
+            Some(Probe::WrongClock) => NodeId(0),
+            _ => node,
+        };
         let far_ms = self.dice.pick(&OFFSETS_MS);
         let offset_ms = self.dice.below(2 * far_ms) as i64 - far_ms as i64;
         let clock = &mut self.hosts[node.0 as usize].clock;

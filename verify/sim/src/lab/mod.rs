@@ -68,7 +68,7 @@ impl ResponseLog {
         token >= TOKENS_FROM
     }
 
-    fn token(&mut self, now_us: u64) -> u64 {
+    pub(crate) fn token(&mut self, now_us: u64) -> u64 {
         self.last += 1;
         let token = TOKENS_FROM + self.last;
         self.asked_us.insert(token, now_us);
@@ -79,6 +79,16 @@ impl ResponseLog {
     pub fn on_reply(&mut self, now_us: u64, token: u64, result: Result<Reply, Problem>) {
         let after_us = now_us - self.asked_us.get(&token).copied().unwrap_or(now_us);
         self.answers.insert(token, Response { after_us, result });
+    }
+
+    /// Removes the response to a request, if there is one.
+    pub(crate) fn take_response(&mut self, token: u64) -> Option<Response> {
+        self.answers.remove(&token)
+    }
+
+    /// Removes the events of a watch, and returns the first.
+    pub(crate) fn take_first_event(&mut self, token: u64) -> Option<WatchEvent> {
+        self.watched.remove(&token)?.into_iter().next()
     }
 
     /// Records an event of a watch.
@@ -323,6 +333,7 @@ fn quiet(nodes: u64) -> Plan {
         leaderless_clients: 0,
         copies: None,
         by_majority: false,
+        probe: None,
         degraders: 0,
         streams: false,
         keys: 1,

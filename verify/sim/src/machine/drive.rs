@@ -140,7 +140,7 @@ impl World {
         let now = self.now(node);
         let host = &mut self.hosts[node.0 as usize];
         let Some(process) = &mut host.process else { return Ok(()) };
-        self.times.on_clock(node, host.boot, now.wall_ms);
+        self.times.on_clock(node, host.boot, process.node.corrected(now).wall_ms);
         self.trace.line(self.now_us, format_args!("node {node} <- {}", InputSummary(&input)));
         process.node.handle(now, input).map_err(fatal)?;
         if !process.poll_due {
@@ -155,7 +155,7 @@ impl World {
         let now = self.now(node);
         let host = &mut self.hosts[node.0 as usize];
         let Some(process) = &mut host.process else { return Ok(()) };
-        self.times.on_clock(node, host.boot, now.wall_ms);
+        self.times.on_clock(node, host.boot, process.node.corrected(now).wall_ms);
         process.poll_due = false;
         let silent = self.oracle.silent_group(now, node, &process.node);
         let mut outputs = std::mem::take(&mut self.spare_outputs);

@@ -79,7 +79,7 @@ impl World {
         if process.poll_due {
             return Ok(false);
         }
-        self.times.on_clock(node, host.boot, now.wall_ms);
+        self.times.on_clock(node, host.boot, process.node.corrected(now).wall_ms);
         let reply = match process.node.read(now, request, proof.as_ref()) {
             Ok(Some(reply)) => reply,
             Ok(None) => return Ok(false),

@@ -131,6 +131,7 @@ impl Constraints {
         }
         plan.hot_key_per_mille = workload.hot_key_per_mille.unwrap_or(plan.hot_key_per_mille);
         plan.by_majority = workload.by_majority;
+        plan.probe = workload.probe;
         plan.copies = workload.copies.map(|Span { from, to }| dice.between(from, to) as u32);
 
         if let Some(kinds) = &faults.kinds {
@@ -216,6 +217,7 @@ impl Cut {
         }
         if plan.idle.contains(&Kind::Leaderless) {
             plan.leaderless_clients = 0;
+            plan.probe = None;
         }
         if plan.idle.contains(&Kind::Degrade) {
             plan.degraders = 0;
@@ -255,6 +257,10 @@ fn fits(scenario: &Scenario) -> Result<(), String> {
             "disk.idempotency_keys requires workload.kinds = [\"degrade\"]: other clients rely on their keys"
                 .into(),
         );
+    }
+    let has = |kind| workload.kinds.as_ref().is_some_and(|kinds| kinds.contains(&kind));
+    if workload.probe.is_some() && !(has(Kind::Registers) && has(Kind::Leaderless)) {
+        return Err("workload.probe requires \"registers\" and \"leaderless\" in workload.kinds".into());
     }
     let most = keyspaces::NAMES.len();
     if workload.keyspaces.is_some_and(|keyspaces| keyspaces.to > most as u64) {

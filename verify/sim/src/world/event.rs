@@ -59,6 +59,8 @@ pub enum Event {
     DegraderTurn(usize),
     /// The pause of this client of streams is over, or its request has ended.
     StreamTurn(usize, Option<Box<CallResult>>),
+    /// The next turn of the probing client is due.
+    ProbeTurn,
     /// The time limit of a request has passed.
     Overdue {
         /// The node asked.

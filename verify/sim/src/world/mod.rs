@@ -29,7 +29,7 @@ use crate::{
     },
     clients::{
         Clients, degrade::DegradeClients, early_acks::EarlyWrites, leaderless::LeaderlessClients,
-        paxos::PaxosClients, silence::Silence, streams::StreamClients, watches::Watchers,
+        paxos::PaxosClients, probes::Prober, silence::Silence, streams::StreamClients, watches::Watchers,
     },
     faults::{Injector, load::Load},
     lab::ResponseLog,
@@ -162,6 +162,7 @@ pub struct World {
     /// The shards of the keyspace that degrades, once a node runs them.
     pub(crate) degradable: Vec<degrade::Shard>,
     pub(crate) streams: StreamClients,
+    pub(crate) prober: Prober,
     pub(crate) early: EarlyWrites,
     pub(crate) proofs: Proofs,
     /// An empty buffer for the outputs of the next poll.
@@ -261,6 +262,7 @@ impl World {
             degraders: DegradeClients::new(Dice::new(seed ^ 0xde62ade), &plan),
             degradable: Vec::new(),
             streams: StreamClients::new(Dice::new(seed ^ 0x5742ea), &plan),
+            prober: Prober::default(),
             early: EarlyWrites::default(),
             proofs: Proofs::default(),
             spare_outputs: Vec::new(),
@@ -302,6 +304,7 @@ impl World {
         }
         self.start_degraders();
         self.start_stream_clients();
+        self.start_prober();
         for watcher in 0..self.watchers.count() {
             self.wake_watcher(watcher);
         }
@@ -378,6 +381,7 @@ impl World {
                 Ok(())
             }
             Event::StreamTurn(client, response) => self.on_stream_turn(client, response),
+            Event::ProbeTurn => self.on_probe_turn(),
             Event::Overdue { node, token } => self.on_overdue(node, token),
             Event::Fault => self.on_fault(),
             Event::Recover(recovery) => self.on_recover(recovery),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use node::Timing;
-use scenario::{Fault, Kind};
+use scenario::{Fault, Kind, Probe};
 use types::{Limits, limits::SNAPSHOT_CHUNK_BYTES};
 
 use crate::{
@@ -137,6 +137,8 @@ pub struct Plan {
     pub copies: Option<u32>,
     /// Whether the contracts of these keyspaces demand a majority for every write and read.
     pub by_majority: bool,
+    /// The unusual case that a further client repeats. Only a scenario can demand it.
+    pub probe: Option<Probe>,
     /// Number of further clients, which use a keyspace that degrades. 0 without a scenario that demands them.
     pub degraders: u64,
     /// Whether further clients use streams. Only a scenario can demand them.
@@ -265,6 +267,7 @@ impl Plan {
             leaderless_clients: 0,
             copies: None,
             by_majority: false,
+            probe: None,
             degraders: 0,
             streams: false,
             keys: dice.between(1, 6),

@@ -5,6 +5,7 @@
 #![cfg(feature = "planted")]
 
 mod by_one_invariant;
+mod probes;
 
 use std::{path::Path, sync::Arc};
 

@@ -11,8 +11,8 @@ mod copies;
 mod expiry;
 mod marks;
 mod ops;
-mod registers;
-mod siblings;
+pub(super) mod registers;
+pub(super) mod siblings;
 mod staleness;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
