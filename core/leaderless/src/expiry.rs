@@ -13,7 +13,7 @@
 //! its peers, or until [`CATCH_UP_MS`] have passed.
 //!
 //! Not promised: that a key lives its whole time where the clock of another replica is ahead by more than
-//! [`PATIENCE_MS`].
+//! [`PATIENCE_MS`]. A node therefore corrects its clock by the majority's before it passes the time to a replica.
 
 use types::clock::Dot;
 use values::{Body, Value};

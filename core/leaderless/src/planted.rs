@@ -43,4 +43,6 @@ catalogue! {
     ExpiryNotInherited,
     /// An increment of a score assigns the sum.
     ScoreIncrementAssigns,
+    /// An anti-entropy response that is too long for a message is dropped.
+    LongValueDropped,
 }

@@ -76,6 +76,10 @@ pub(crate) enum Record {
     Parted,
     /// Clients' operations follow [`values::Rules::Concurrent`] from here on. Written from cluster version 7 on.
     ConcurrentRules,
+    /// A piece of an encoded record that is too long for the log. Written from cluster version 7 on.
+    Piece { is_first: bool, bytes: Vec<u8> },
+    /// The record that the preceding pieces make up. Written from cluster version 7 on.
+    Joined,
 }
 
 pub(crate) fn write_vector(to: &mut Writer, vector: &VersionVector) {
@@ -194,6 +198,12 @@ impl Record {
             }
             Record::Parted => to.byte(8),
             Record::ConcurrentRules => to.byte(9),
+            Record::Piece { is_first, bytes } => {
+                to.byte(11);
+                to.flag(*is_first);
+                to.bytes(bytes);
+            }
+            Record::Joined => to.byte(12),
             Record::Listed { writes } => {
                 to.byte(6);
                 to.list(writes.iter(), |to, write| to.bytes(&write.encode()));
@@ -235,6 +245,8 @@ impl Record {
                     change: Change::DropFloors { actor, names: names.into_iter().collect() },
                 }
             }
+            11 => Record::Piece { is_first: from.flag()?, bytes: from.bytes()?.to_vec() },
+            12 => Record::Joined,
             _ => return Err(malformed("the kind of record")),
         };
         from.end()?;

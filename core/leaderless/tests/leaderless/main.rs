@@ -6,6 +6,7 @@ mod copies;
 mod expiry;
 mod increments;
 mod lists;
+mod long_values;
 mod properties;
 mod registers;
 mod scripts;

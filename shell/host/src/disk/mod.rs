@@ -3,6 +3,7 @@
 mod direct;
 mod lock;
 mod private;
+pub(crate) mod patience;
 mod real_files;
 mod shortage;
 #[cfg(test)]

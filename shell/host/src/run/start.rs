@@ -9,8 +9,8 @@ use types::{ClusterId, NodeId};
 use wire::{PeerBody, PeerMessage, message::ChannelMessage};
 
 use super::{
-    Clock, Members, NodeLink, NodeView, inbox::Inbox, lanes, log_thread, node_thread, rounds, stop,
-    store_thread,
+    Clock, Members, NodeLink, NodeView, clock::AgreedClock, inbox::Inbox, lanes, log_thread, node_thread,
+    rounds, stop, store_thread,
 };
 use crate::{
     liveness::Liveness,
@@ -105,6 +105,7 @@ impl Host {
             degradation: Default::default(),
             leadership: Default::default(),
             liveness: liveness.clone(),
+            clock: AgreedClock::new(clock),
         };
         let link = NodeLink::new(inbox.clone(), clock, view.clone(), metrics.clone());
         let runner = node_thread::Runner::new(link.shared().clone(), inbox.clone(), peers.clone());
@@ -130,6 +131,7 @@ impl Host {
             leaderless,
             degradation: view.degradation,
             leadership: view.leadership,
+            agreed_clock: view.clock,
         };
         let node_thread = runner.start(parts, liveness.event_loop);
         members.connect(link.clone(), peers);

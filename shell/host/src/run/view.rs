@@ -6,6 +6,7 @@ use tokio::sync::watch;
 use types::Contract;
 
 use super::{
+    clock::AgreedClock,
     degradation::Degradation,
     leadership::Leadership,
     rounds::{Contracts, Facts, Leaderless},
@@ -21,6 +22,7 @@ pub struct NodeView {
     pub(super) degradation: Degradation,
     pub(super) leadership: Leadership,
     pub(super) liveness: Liveness,
+    pub(super) clock: AgreedClock,
 }
 
 impl NodeView {
@@ -54,6 +56,11 @@ impl NodeView {
     /// A sentence for each of the node's threads that has stopped; empty if the node is alive.
     pub fn stalls(&self) -> Vec<String> {
         self.liveness.stalls(Instant::now())
+    }
+
+    /// Milliseconds since the Unix epoch, corrected if a majority of the members disagree with this machine's clock.
+    pub fn wall_ms(&self) -> u64 {
+        self.clock.wall_ms()
     }
 
     /// The degraded replicas of this node.
