@@ -83,7 +83,8 @@ step_failover() {
 
 step faults "partitions, lost writes, kills, clock jumps, lag, watches, hostile connections" quorate check ip faketime
 step_faults() {
-    each process partition leaderless lost_writes payments clock_jump lag watch fencing hostile
+    each process partition leaderless lost_writes payments clock_jump lag watch fencing hostile \
+        redis_clients/increments
 }
 
 step besieged "hostile connections to the Redis API" quorate
@@ -96,9 +97,9 @@ step_degrade() {
     process degrade --short
 }
 
-step operations "emptied disks, old copies, restarts, full disks, backups" quorate mount redis-cli
+step operations "emptied disks, old copies, restarts, full disks, logs and descriptors, backups" quorate mount redis-cli
 step_operations() {
-    each process disks restart disk_space
+    each process disks restart disk_space full_disk surroundings
     process backup --golden core/backup/testdata/golden.qbk
 }
 
