@@ -84,7 +84,7 @@ def pause(options, scratch, dice):
             )
             who = "its leader is killed" if keyspace == "raft" else "each node is killed in turn"
             said.append(f"{keyspace} {longest:.0f} ms")
-            rows.append([Panel(keyspace, f"{who}: the longest write took {longest:.0f} ms", found)])
+            rows.append([Panel(keyspace, who, found)])
     if options.out:
         draw(options.out, "How long writes take while a node is killed", rows, (-BEFORE_S, AFTER_S), ("killed", 0))
     return "the longest write: " + ", ".join(said)
