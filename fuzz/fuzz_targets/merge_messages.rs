@@ -4,7 +4,9 @@
 
 use std::{collections::BTreeMap, convert::Infallible};
 
-use leaderless::{Change, Conditions, Config, Input, Limits, Output, Replica, Request, Rows, decode_reply, encode_reply};
+use leaderless::{
+    Change, Conditions, Config, Input, Limits, Output, Replica, Request, Rows, decode_reply, encode_reply,
+};
 use types::{NodeId, Now, clock::VersionVector, contract::Values};
 use values::{
     Operation, Score,

@@ -4,7 +4,8 @@
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use stream::batch::{
-    BatchRules, HEADER_BYTES, Header, MessageFormat, Record, RecordReader, RecordRef, UNPACKED_BYTES_MAX, from_message_set, repack, verify,
+    BatchRules, HEADER_BYTES, Header, MessageFormat, Record, RecordReader, RecordRef, UNPACKED_BYTES_MAX,
+    from_message_set, repack, verify,
 };
 
 fn records(batch: &Bytes) -> Vec<Record> {
@@ -16,7 +17,10 @@ fn records(batch: &Bytes) -> Vec<Record> {
 fn message_set(data: &[u8]) {
     let (length, checksum) = (data.len() as u32 + 4, crc32fast::hash(data));
     let set = [&[0; 8][..], &length.to_be_bytes(), &checksum.to_be_bytes(), data].concat();
-    let Ok(batch) = from_message_set(&set.into(), 1).and_then(|batch| verify(&batch, &BatchRules::default())) else { return };
+    let Ok(batch) = from_message_set(&set.into(), 1).and_then(|batch| verify(&batch, &BatchRules::default()))
+    else {
+        return;
+    };
     let set = MessageFormat::WithTimestamps.message_set(std::slice::from_ref(&batch), 0, |_| true).unwrap();
     assert_eq!(records(&from_message_set(&set.into(), 1).unwrap()), records(&batch));
 }

@@ -65,7 +65,10 @@ impl Query {
     /// The first cluster version whose releases can all answer the query.
     pub fn cluster_version(&self) -> u32 {
         match self {
-            Query::SegmentAge { .. } | Query::Transactions { .. } | Query::Transaction { .. } | Query::Producers { .. } => SEVENTH,
+            Query::SegmentAge { .. }
+            | Query::Transactions { .. }
+            | Query::Transaction { .. }
+            | Query::Producers { .. } => SEVENTH,
             _ => FOURTH,
         }
     }

@@ -1,7 +1,7 @@
 //! Tests of the state machine. They share one binary, so that they build once and run side by side.
 
-mod counts;
 mod clock;
+mod counts;
 mod history;
 mod lease_properties;
 mod memory;

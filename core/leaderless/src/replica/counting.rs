@@ -33,7 +33,11 @@ impl Replica {
             matches!(record, Record::Own { change: Change::DropFloors { .. }, .. })
         };
         // Values that are ahead of the seen changes cannot be changed yet.
-        if !has_floors || self.conditions.room < Room::Removals || !self.state.after.is_empty() || self.unwritten.iter().any(drops) {
+        if !has_floors
+            || self.conditions.room < Room::Removals
+            || !self.state.after.is_empty()
+            || self.unwritten.iter().any(drops)
+        {
             return Ok(());
         }
         let actors = self.state.seen.dots().map(|dot| dot.actor);

@@ -13,8 +13,8 @@ use crate::{
     raft::{
         blocked_reads::BlockedReads, compare::ComparisonState, early_acks::EarlyWrites,
         history_retention::HistoryRetention, lag::AppendTimes, leases::Leases, lost_writes::LostOfGroup,
-        pending_acks::PendingAck, positions::FrontierAudit, shard_clock::ShardClock, snapshots::IncomingSnapshot, staleness::Staleness,
-        streams::Streams,
+        pending_acks::PendingAck, positions::FrontierAudit, shard_clock::ShardClock,
+        snapshots::IncomingSnapshot, staleness::Staleness, streams::Streams,
     },
     request::forwards_seen::ForwardsSeen,
 };

@@ -8,7 +8,9 @@ use bytes::{Buf, BufMut, Bytes};
 
 use super::codec::Unpacker;
 use super::header::{APPEND_TIME, CODEC, MAGIC, MAGIC_AT};
-use super::{BatchError, Codec, HEADER_BYTES, Header, RecordReader, RecordRef, UNPACKED_BYTES_MAX, encode, repack};
+use super::{
+    BatchError, Codec, HEADER_BYTES, Header, RecordReader, RecordRef, UNPACKED_BYTES_MAX, encode, repack,
+};
 use crate::NewRecord;
 
 /// Most messages of a set. A decoded message takes five times the memory of the shortest encoding.

@@ -39,10 +39,6 @@ fn owner_of(key: &[u8]) -> (i64, Place) {
 }
 
 impl Rows<'_> {
-    fn clock_ms(&self) -> Step<u64> {
-        Ok(self.get(&key::head())?.map_or(0, |head| head.clock_ms))
-    }
-
     pub fn transactions(&self, after: Option<&str>) -> Step<Answer> {
         let first = after.map_or_else(|| key::transactional(""), |id| key::transactional(id).next());
         let (rows, clock_ms) = (self.take(first.onwards(0), PAGE_ROWS)?, self.clock_ms()?);

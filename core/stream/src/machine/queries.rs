@@ -197,7 +197,7 @@ impl Rows<'_> {
         Ok(found.map(|row| (row.span.start.max(log.start), row.span.max_timestamp)))
     }
 
-    fn clock_ms(&self) -> Step<u64> {
+    pub(super) fn clock_ms(&self) -> Step<u64> {
         Ok(self.get(&key::head())?.map_or(0, |head| head.clock_ms))
     }
 

@@ -2,8 +2,8 @@
 
 mod direct;
 mod lock;
-mod private;
 pub(crate) mod patience;
+mod private;
 mod real_files;
 mod shortage;
 #[cfg(test)]

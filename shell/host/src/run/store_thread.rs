@@ -99,7 +99,9 @@ fn work(jobs: &mpsc::Receiver<StoreJob>, inbox: &Arc<Inbox>, metrics: &Metrics, 
                 inbox.push_input(Input::CheckpointDone(done));
             }
             StoreJob::Install(job) => {
-                inbox.push_input(Input::InstallDone(waiting_for_space(&is_running, || install(&job, progress))));
+                inbox.push_input(Input::InstallDone(waiting_for_space(&is_running, || {
+                    install(&job, progress)
+                })));
                 metrics.installs.inc();
             }
             StoreJob::Reclaim(job) => {

@@ -29,8 +29,8 @@ use crate::{
     },
     clients::{
         Clients, degrade::DegradeClients, early_acks::EarlyWrites, increments::IncrementClients,
-        leaderless::LeaderlessClients, paxos::PaxosClients, probes::Prober, silence::Silence, streams::StreamClients,
-        watches::Watchers,
+        leaderless::LeaderlessClients, paxos::PaxosClients, probes::Prober, silence::Silence,
+        streams::StreamClients, watches::Watchers,
     },
     faults::{Injector, load::Load},
     lab::ResponseLog,
