@@ -178,8 +178,8 @@ impl Plan {
         let mut plan = Plan::any(dice);
         plan.draw_later(own.clone().fork());
         constraints.apply(&mut plan, own);
-        // Decisions by majorities depend on the promises of every node.
-        if plan.faults.iter().any(|kind| kinds::may_forget(*kind)) {
+        // Decisions by majorities depend on the promises of every node. Only the loss of a whole disk is always noticed.
+        if plan.faults.iter().any(|kind| *kind != Fault::DiskLoss && kinds::may_forget(*kind)) {
             plan.paxos_clients = 0;
         }
         plan
