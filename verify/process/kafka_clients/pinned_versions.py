@@ -48,9 +48,9 @@ def messages(leader: Connection, version: int, topic: str, start: int, max_bytes
 
 
 def librdkafka(brokers: Brokers) -> None:
-    """Pinned and current clients read each other's records. Kafka 0.9 has message format 0, and 0.10 has format 1."""
+    """Pinned and current clients read each other's records. From Kafka 0.10 on, librdkafka always negotiates."""
     kafka = brokers.kafka
-    for release in ("0.9.0", "0.10.2"):
+    for release in ("0.8.2", "0.9.0"):
         pinned = {"api.version.request": False, "broker.version.fallback": release}
         topic, sent = kafka.create(f"pinned-{release}"), []
         for codec in ("none", "gzip", "snappy", "lz4"):
@@ -65,10 +65,11 @@ def librdkafka(brokers: Brokers) -> None:
 
 
 def message_sets(brokers: Brokers) -> None:
+    """Each version of Produce sends messages of format 1 with another codec: gzip, Snappy and LZ4."""
     topic = brokers.kafka.create("message-sets")
     with connect(brokers) as leader:
         for version, request in enumerate(PRODUCES):
-            builder = LegacyRecordBatchBuilder(1, version, 1 << 20)
+            builder = LegacyRecordBatchBuilder(1, version + 1, 1 << 20)
             for index in range(2):
                 builder.append(index, 2 * version + index, None, b"old")
             response = ask(leader, request(-1, WAIT_S * 1000, [(topic, [(0, bytes(builder.build()))])]))
