@@ -5,10 +5,12 @@ import os
 import time
 from typing import Any
 
+from aiokafka.protocol.produce import ProduceRequest_v7
+from aiokafka.protocol.transaction import InitProducerIdRequest_v0
 from aiokafka.protocol.types import Boolean, CompactArray, CompactString, Int16, Int32, Int64, Schema
 
 from brokers import Brokers
-from parts import equal
+from parts import WAIT_S, equal
 from rdkafka import numbered, send
 from wire import Connection, batch, error_name, frame
 
@@ -118,4 +120,20 @@ def transactions(brokers: Brokers) -> None:
     equal(kafka.values(topic), [b"plain"])
 
 
-PARTS = [transactions, log_dirs]
+def pages(brokers: Brokers) -> None:
+    """The server reads 512 rows at a time. Its responses still have each producer and transactional ID once."""
+    count, leader = 520, brokers.wait_leader()
+    topic, names = brokers.kafka.create("pages", count), [f"page-{number:03}" for number in range(count)]
+    with Connection(brokers.address(leader)) as connection:
+        for name in names:
+            equal(connection.ask(InitProducerIdRequest_v0(name, 60_000)).error_code, 0)
+        producer_id = connection.ask(InitProducerIdRequest_v0(None, 0)).producer_id
+        batches = [(partition, batch([b""], (producer_id, 0), 0)) for partition in range(count)]
+        connection.ask(ProduceRequest_v7(None, -1, WAIT_S * 1000, [(topic, batches)]))
+    _, _, listed = ask(brokers, leader, LIST_TRANSACTIONS, [], [], -1)
+    equal([name for name, *_ in listed if name.startswith("page-")], names)
+    (((_, partitions),),) = ask(brokers, leader, DESCRIBE_PRODUCERS, [(topic, list(range(count)))])
+    equal([[producer[0] for producer in producers] for *_, producers in partitions], [[producer_id]] * count)
+
+
+PARTS = [pages, transactions, log_dirs]
