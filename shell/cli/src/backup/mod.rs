@@ -78,8 +78,9 @@ pub async fn run(args: Backup, json: bool) -> Result<(), Failure> {
     }
     let omitted = OmittedStreams::of(&client, known.iter().map(|keyspace| &*keyspace.name)).await?;
     let mut output = Output::create(&args.file)?;
+    let counting = args.connection.client_within(omissions::TIMEOUT)?;
     let omissions =
-        omissions::find(&client, &known, &omitted, args.connection.named_keyspace().is_none()).await;
+        omissions::find(&counting, &known, &omitted, args.connection.named_keyspace().is_none()).await;
     let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64;
     let id = std::iter::repeat_with(|| fastrand::u8(..)).take(16).collect();
     let start = Start {

@@ -1,5 +1,7 @@
 //! The data of a cluster that a backup leaves out. The file lists this data, so a restore can name it too.
 
+use std::time::Duration;
+
 use backup::{Omission, Start};
 use quorate::Client;
 use serde_json::{Value, json};
@@ -14,6 +16,9 @@ use crate::{
     provisional::words::{command, counted},
     streams::{NAMES_MAX, OmittedStreams, group_names, name_list},
 };
+
+/// Time limit of a request that counts omitted data. A list that is unavailable must not delay the backup for long.
+pub const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The sentence about the data that every keyspace loses.
 pub const ALWAYS_OMITTED: &str =

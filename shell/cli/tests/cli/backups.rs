@@ -10,6 +10,9 @@ async fn a_restore_keeps_and_names_the_data_that_the_backup_lacks() {
     for line in [
         "keyspace create shop",
         "keyspace create wide --shards 2",
+        "keyspace create registers --replication paxos",
+        "keyspace create stock --values counter --on-partition degrade",
+        "keyspace create feed --replication leaderless --on-partition accept --ack leader --read causal",
         "put price 10 --keyspace shop",
         "put old 1 --keyspace wide",
         "stream create orders --keyspace shop",
@@ -30,6 +33,7 @@ async fn omissions_are_named(cluster: &Cluster) {
     let omitted = json!([
         {"keyspace": "shop", "kind": "stream", "count": 1, "names": ["orders"]},
         {"keyspace": "shop", "kind": "consumer_group", "count": 1, "names": ["billing"]},
+        {"keyspace": "stock", "kind": "reservation", "count": null, "names": []},
         {"keyspace": null, "kind": "kafka_user", "count": 1, "names": ["app"]},
     ]);
     for line in ["backup all.qbk", "backup --check all.qbk"] {
@@ -65,6 +69,7 @@ async fn a_keyspace_with_streams_is_never_created_again(cluster: &Cluster) {
 }
 
 async fn an_unfinished_restore_is_not_continued(cluster: &Cluster) {
+    cluster.run(0, "keyspace delete copy --yes").await;
     cluster.run(0, "put kept 1").await;
     cluster.run(0, "backup newer.qbk").await;
     cluster.run(0, "delete kept").await;
