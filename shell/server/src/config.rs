@@ -11,7 +11,6 @@ mod reference;
 mod secrets;
 #[cfg(test)]
 mod tests;
-mod units;
 mod unknown;
 
 use std::{
@@ -66,13 +65,8 @@ pub enum ConfigError {
         advice: String,
     },
     /// A duration or a size is invalid.
-    #[error("configuration: {key}: {reason}")]
-    Quantity {
-        /// The key, with its tables.
-        key: String,
-        /// The reason, and what a valid value looks like.
-        reason: String,
-    },
+    #[error("configuration: {0}")]
+    Quantity(spelling::SettingError),
     /// A value is invalid.
     #[error("configuration: {key}: {reason}")]
     Value {
@@ -218,7 +212,8 @@ impl ServerConfig {
     /// Reads TOML.
     pub fn from_toml(text: &str) -> Result<ServerConfig, ConfigError> {
         unknown::check(&text.parse()?)?;
-        let config: ServerConfig = toml::from_str(&units::replace_with_numbers(text)?)?;
+        let config: ServerConfig =
+            toml::from_str(&spelling::with_numbers(text).map_err(ConfigError::Quantity)?)?;
         config.check()?;
         Ok(config)
     }
