@@ -6,6 +6,8 @@
 
 use std::{cell::RefCell, io, rc::Rc, thread, time::Duration};
 
+use crate::liveness;
+
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -42,6 +44,8 @@ pub(super) fn patiently(write: impl Fn() -> io::Result<()>) -> io::Result<()> {
         if std::mem::take(&mut is_first) {
             tracing::error!("the disk became full during a write to the state store; waiting for free space");
         }
+        // A restart would not free space, so the wait must not fail the probe of liveness.
+        liveness::record_disk_access();
         thread::sleep(PAUSE);
     }
 }

@@ -5,7 +5,9 @@
 
 use std::{fs, io, os::unix::fs::PermissionsExt, path::Path};
 
-use storage::{STATE_FILE, identity::IDENTITY_FILE, own_disk, peer_records::PEERS_FILE};
+use storage::{
+    STATE_FILE, identity::IDENTITY_FILE, own_disk, peer_records::PEERS_FILE, reserve::RESERVE_FILE,
+};
 
 use super::lock::LOCK_FILE;
 
@@ -21,8 +23,15 @@ const WRITE_NOT_OWNER: u32 = 0o022;
 const STICKY: u32 = 0o1000;
 
 /// Fixed names of the node's files. Each may also have the suffix `.tmp`.
-const NAMES: [&str; 6] =
-    [LOCK_FILE, IDENTITY_FILE, own_disk::DISK_FILE, own_disk::STARTS_FILE, PEERS_FILE, STATE_FILE];
+const NAMES: [&str; 7] = [
+    LOCK_FILE,
+    IDENTITY_FILE,
+    own_disk::DISK_FILE,
+    own_disk::STARTS_FILE,
+    PEERS_FILE,
+    RESERVE_FILE,
+    STATE_FILE,
+];
 /// Prefixes and suffixes of the node's numbered files.
 const PATTERNS: [(&str, &str); 5] =
     [("wal-", ".log"), ("wal-spare-", ""), ("seg-", ".log"), ("snapshot-", ".tmp"), ("differs-", "")];
