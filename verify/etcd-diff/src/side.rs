@@ -171,7 +171,8 @@ impl Side {
                 }
                 let mut answer = self.kv().txn(txn).await?.into_inner();
                 txn_answer(&mut answer, base);
-                Ok(words(&answer))
+                // One line for each operation, since indenting a deep response takes seconds.
+                Ok(format!("{answer:?}").replace("ResponseOp {", "\nResponseOp {"))
             }
             Operation::Compact(mut compact) => {
                 for id in self.watching().ids() {
