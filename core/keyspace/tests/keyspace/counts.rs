@@ -182,9 +182,13 @@ fn a_list_reads_rows_in_proportion_to_its_keys_while_they_change_and_nodes_take_
     let mut rows = MeteredRows::default();
     rows.write(puts(0..KEYS));
     // Every key has an old version, and the first key has more versions than a page examines.
-    (0..10_100).for_each(|_| drop(rows.write(puts([0]))));
+    for _ in 0..10_100 {
+        rows.write(puts([0]));
+    }
     let revision = rows.write(puts(0..KEYS));
-    (0..5_000).for_each(|_| drop(rows.write(puts([0]))));
+    for _ in 0..5_000 {
+        rows.write(puts([0]));
+    }
     let nodes: [KeyCounts; 3] = Default::default();
     let (mut listed, mut next) = (Vec::new(), Some(key(0)));
     rows.visited.set(0);
