@@ -109,7 +109,7 @@ def epoch_end(leader: Connection, version: int, topic: str, epoch: int) -> Any:
 def first_versions(brokers: Brokers) -> None:
     topic = group = "first-versions"
     with connect(brokers) as leader:
-        new = [(topic, 1, 3, [], [])]
+        new: list[tuple[object, ...]] = [(topic, 1, 3, [], [])]
         equal(ask(leader, admin.CreateTopicsRequest_v1(new, 0, True)).topic_errors, [(topic, 0, None)])
         equal(ask(leader, admin.CreateTopicsRequest_v0(new, 0)).topic_errors, [(topic, 0)])
         equal(leader.produce(topic, batch(numbered(3))), 0)
