@@ -134,8 +134,10 @@ fn a_leader_with_a_lease_acknowledges_keep_alives_alone() {
     let show = Op::Query(keyspace::Query::Lease(keyspace::LeaseQuery::Show { id }));
     let shown = call(&mut cluster, leader, "quotes", show).expect("it lives");
     assert_eq!((shown.receipt.read_lease, shown.receipt.acks.got), (None, 2));
-    cluster.isolate(leader);
     let keep_alive = Op::Query(keyspace::Query::Lease(keyspace::LeaseQuery::KeepAlive { id }));
+    // The first renewal is logged, and its recorded end covers the following renewals.
+    call(&mut cluster, leader, "quotes", keep_alive.clone()).expect("it is logged");
+    cluster.isolate(leader);
     let kept = call(&mut cluster, leader, "quotes", keep_alive.clone()).expect("the read lease holds");
     assert_eq!((kept.receipt.read_lease.is_some(), kept.receipt.acks.got), (true, 0));
     outlive(&mut cluster);
