@@ -61,7 +61,7 @@ pub enum ReplicaFailure<E> {
 /// The row with the replica's own metadata.
 pub(crate) const OWN: &[u8] = b"m";
 /// The empty row that exists once operations follow [`values::Rules::Concurrent`].
-pub(crate) const CONCURRENT_RULES: &[u8] = b"c";
+pub(crate) const CONCURRENT_RULES: &[u8] = b"r";
 const VALUE: u8 = b'v';
 const KEY: u8 = b'k';
 
