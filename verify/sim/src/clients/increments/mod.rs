@@ -27,7 +27,7 @@ use crate::world::{
 use history::{KeyHistory, KeyUse};
 use operations::{KEYSPACES, REMOVALS};
 
-const TOKENS_FROM: u64 = 1 << 59;
+const TOKENS_FROM: u64 = 1 << 51;
 /// Mean pause between a client's requests, in microseconds.
 const PAUSE_US: u64 = 5 * MS;
 /// Number of a key's first increments that may set its time to live. No later time hides an increment that survives.
