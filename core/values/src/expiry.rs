@@ -252,7 +252,7 @@ impl Value {
                 None
             }
             _ => {
-                if self.is_empty() && rest.members == 0 {
+                if !self.expiry.is_empty() && rest.members == 0 && self.is_empty() {
                     self.expiry = Expiry::default();
                 }
                 None
