@@ -309,7 +309,8 @@ impl Exchange {
             })?;
         }
         if self.room < Room::Everything {
-            values.retain(|_, value| value.is_none());
+            // A deleted key may have left floors.
+            values.retain(|_, value| value.as_ref().is_none_or(Value::is_empty));
             if values.is_empty() {
                 return Ok(Ok(NextStep::Proceed));
             }
