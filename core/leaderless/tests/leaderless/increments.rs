@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use leaderless::{Change, Limits, Reply, Request};
+use leaderless::{Change, Conditions, Limits, Reply, Request, Room};
 use proptest::{prelude::*, sample::select};
 use types::clock::VersionVector;
 use values::{Answer, Body, Kind, Operation, Score, Value};
@@ -278,6 +278,22 @@ fn floors_stay_until_their_replica_has_seen_the_deletion() {
     assert_eq!(world.machines[0].replica.as_ref().unwrap().status().keys, 0);
     settle(&mut world);
     assert_eq!(sums(read(&mut world, 0, 1)), [(7, 1)].into());
+}
+
+/// The deletion follows an addition that the replica has no room for, so it arrives only by anti-entropy.
+#[test]
+fn a_replica_with_little_space_learns_of_a_deletion_with_floors() {
+    let mut world = world(Kind::Counter, Limits::default(), 1);
+    change(&mut world, 1, increment(Kind::Counter, 0, 100));
+    let short = Conditions { room: Room::Removals, ..Conditions::default() };
+    world.machines[1].replica.as_mut().unwrap().follow(&short);
+    change(&mut world, 0, increment(Kind::Counter, 0, 1));
+    change(&mut world, 0, Change::Delete);
+    world.run(20_000);
+    assert_eq!(read(&mut world, 1, 1), None);
+    world.machines[1].replica.as_mut().unwrap().follow(&Conditions::default());
+    settle(&mut world);
+    assert!(is_nothing_left(&world));
 }
 
 #[test]
