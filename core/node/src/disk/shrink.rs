@@ -76,7 +76,10 @@ impl Disk {
         if !asked && !looks {
             return Ok(must_checkpoint);
         }
-        if let Some(job) = self.store.begin_shrink(asked, self.copy_leaves_bytes(config, asked)) {
+        if let Some(mut job) = self.store.begin_shrink(asked, self.copy_leaves_bytes(config, asked)) {
+            if self.room() < SpaceLevel::Everything {
+                job.release_pages_first();
+            }
             if asked {
                 self.shrinking.asked = None;
             }
@@ -95,9 +98,12 @@ impl Disk {
         }
     }
 
-    /// The rows of a deleted group were removed.
+    /// The rows of a deleted group were removed. If disk space is short, the file is checked without a pause.
     pub(super) fn shrink_after_reclaim(&mut self) {
         self.shrinking.changed = true;
+        if self.room() < SpaceLevel::Everything {
+            self.shrinking.not_before_ms = 0;
+        }
     }
 
     /// Takes the result of a shrink job, and schedules the next check.

@@ -374,7 +374,8 @@ impl Store {
         }
         let number = self.next_job();
         self.shrinking = Some(number);
-        Some(ShrinkJob { slot: self.slot.clone(), number, asked, leaves_bytes, replaced: Mutex::default() })
+        let (slot, replaced) = (self.slot.clone(), Mutex::default());
+        Some(ShrinkJob { slot, number, asked, leaves_bytes, releases_pages: false, replaced })
     }
 
     /// From now on the store reads the file that the job left.

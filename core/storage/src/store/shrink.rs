@@ -76,6 +76,8 @@ pub struct ShrinkJob {
     pub(super) asked: bool,
     /// Free space that the copy leaves for the log and for checkpoints, in bytes.
     pub(super) leaves_bytes: u64,
+    /// See [`ShrinkJob::release_pages_first`].
+    pub(super) releases_pages: bool,
     /// The replaced file. Closing it takes time, so it is closed on the thread that drops the job.
     pub(super) replaced: Mutex<Option<Arc<Engine>>>,
 }
@@ -128,6 +130,12 @@ impl From<StoreError> for CopyError {
 }
 
 impl ShrinkJob {
+    /// Makes the job begin with an empty commit. The engine counts the pages that a commit has freed as used until the
+    /// next commit, which may never come on a disk that refuses puts.
+    pub fn release_pages_first(&mut self) {
+        self.releases_pages = true;
+    }
+
     /// Whether a reader still uses the replaced file. Its space is freed when the job is dropped after that.
     pub fn is_read(&self) -> bool {
         let replaced = self.replaced.lock().unwrap_or_else(PoisonError::into_inner);
@@ -140,6 +148,13 @@ impl ShrinkJob {
     /// Every error is final. Lack of space is no error, but part of the result.
     pub fn run(&self) -> Result<ShrinkDone, StoreError> {
         let old = self.slot.engine();
+        if self.releases_pages {
+            match old.check_space(0, 0) {
+                Ok(()) => guarded(|| old.begin_write()?.commit().map_err(engine_error))?,
+                Err(StoreError::Disk(DiskError::NoSpace)) => {}
+                Err(error) => return Err(error),
+            }
+        }
         let before_bytes = old.file_bytes()?;
         let done = |view, after_bytes, lacks_room| {
             let shrunk = ShrinkResult { before_bytes, after_bytes, lacks_room };

@@ -77,6 +77,20 @@ fn without_a_request_only_a_file_that_lost_data_is_copied() {
     assert!(shrunk.after_bytes < shrunk.before_bytes / 2, "{shrunk:?}");
 }
 
+#[test]
+fn a_job_that_releases_pages_sees_the_last_deletions() {
+    let files = MemFiles::new();
+    let (mut store, mut model) = (open(&files).unwrap(), GroupModel::default());
+    for value in [Some(value(1_000_000, 0)), None] {
+        (0..40u64).for_each(|key| apply(&mut store, &mut model, GROUP, &key.to_be_bytes(), value.clone()));
+        checkpoint(&mut store).unwrap();
+    }
+    let mut job = store.begin_shrink(false, LEAVES_BYTES).unwrap();
+    job.release_pages_first();
+    let shrunk = job.run().unwrap().shrunk();
+    assert!(shrunk.after_bytes < shrunk.before_bytes / 2, "{shrunk:?}");
+}
+
 /// Changes made during the copy are in memory, and the next checkpoint writes them to the new file. Readers of the
 /// old file can finish.
 #[test]
