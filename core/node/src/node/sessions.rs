@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use types::{GroupId, Now, SessionToken};
+use types::{GroupId, Now, SessionToken, contract::Read};
 
 use super::Node;
 use crate::{
-    api::{Request, participation::Participation},
+    api::{Op, Request, participation::Participation},
     problems,
     request::{Origin, Submission},
     router::{
@@ -70,7 +70,11 @@ impl Node {
             {
                 self.submit(Submission::new(Origin::Client { token }, waiting.request, deadline_ms));
             } else if deadline_ms <= self.config.late_ms(now) {
-                self.outbox.reply(token, Err(problems::session_unchecked()));
+                let problem = match waiting.request.op {
+                    Op::Fetch(_) => problems::too_stale(&waiting.request.keyspace, Read::Causal),
+                    _ => problems::session_unchecked(),
+                };
+                self.outbox.reply(token, Err(problem));
             } else {
                 self.checks.waiting.push(waiting);
             }
