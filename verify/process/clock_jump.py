@@ -5,8 +5,8 @@ usage: clock_jump.py BINARY [--seed N]
 
 libfaketime (Debian package `libfaketime`) changes the clock, and the time in the node's own log proves it. The
 results of clients must stay linearizable with growing revisions. The jump must cause no election, leases must expire
-neither early nor late, and the timestamps in receipts may follow the jump only within their documented limit. Prints
-`not run` without libfaketime.
+neither early nor late, and the timestamps in receipts must not follow the jump. Prints `not run` without
+libfaketime.
 """
 
 import datetime
@@ -22,8 +22,8 @@ from history import History, Register
 from servers import Client, Servers, key_path, timing, wait_until
 
 HOUR_S = 3600
-# Most that a hybrid clock may be ahead of the highest time that a wall clock has shown.
-AHEAD_S_MAX = 60
+# Most that a hybrid clock may differ from the wall clocks of the majority.
+OFF_S_MAX = 61
 # Elections begin after 1.5 to 3 s, so that a loaded machine causes none. `STEADY_LEADER` would need longer states.
 TIMING = timing(election_min_ms=1500, no_quorum_after_ms=3500)
 # Duration of each state. It is longer than every election and no-quorum timeout, and than two of the leases.
@@ -198,7 +198,7 @@ def clock_jump(options, scratch, dice):
         said.append(f"leases of {LEASE_TTL_MS / 1000:.0f} s lived {min(lives):.2f} to {max(lives):.2f} s")
     else:
         said.append(f"leases not tried: {why_not[:80]!r}")
-    assert drifts and max(drifts) <= HOUR_S + AHEAD_S_MAX, f"the receipts' clock was ahead by {drifts} s"
+    assert drifts and max(map(abs, drifts)) <= OFF_S_MAX, f"the receipts' clock was off by {drifts} s"
     said.append(f"receipts' clock was {min(drifts):.1f} to {max(drifts):.1f} s off")
     return "; ".join(said)
 

@@ -173,9 +173,12 @@ def refuses_to_start(servers: Servers, node: int, old: str, newest: int) -> None
         code = servers.processes[node].wait(30)
     except subprocess.TimeoutExpired:
         raise AssertionError("the old release keeps running in a cluster that was finalized") from None
-    # The first release takes the text from the row with the cluster's version, unless it first reads a state file or
-    # a leaderless keyspace's log record in a newer format.
-    refusal = rf"cluster was upgraded.* cluster version {newest}|state.redb has format \d|kind of record is not one"
+    # The old release names the cluster's version, unless it first reads newer data: the state file, a leaderless
+    # keyspace's log record, or an entry of a shard's clock.
+    refusal = (
+        rf"cluster was upgraded.* cluster version {newest}|state.redb has format \d|kind of record is not one"
+        r"|kind 43 is not a command"
+    )
     assert code != 0 and re.search(refusal, servers.last_words(node)), (code, servers.last_words(node))
 
 
