@@ -207,7 +207,10 @@ impl Case<'_> {
         let there_ms = reach.delay_ms(node, leader);
         let circle = reach.circle(leader);
         let majority_ms = there_ms + circle.get(reach.majority() - 1).copied().unwrap_or(0);
-        let read_ms = if node == leader { majority_ms } else { Timing::forwarded_within_ms(majority_ms) };
+        // A keep-alive may have to be logged after its confirmation, behind one entry that is already in flight.
+        let logging_ms = if asked == Operation::KeepAlive { 2 * (majority_ms - there_ms) } else { 0 };
+        let slowest_ms = majority_ms + logging_ms;
+        let read_ms = if node == leader { slowest_ms } else { Timing::forwarded_within_ms(slowest_ms) };
         match asked {
             Operation::Write(ack) => match self.acknowledged(ack) {
                 Ack::None => Outcome::served(0, Staleness::No),
