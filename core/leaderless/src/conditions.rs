@@ -7,7 +7,7 @@ use crate::record::Write;
 
 /// Changes of other replicas that a replica's disk has room for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Room {
+pub enum DiskAllowance {
     /// None.
     Nothing,
     /// Changes that only remove data.
@@ -16,14 +16,14 @@ pub enum Room {
     Everything,
 }
 
-impl Room {
+impl DiskAllowance {
     /// Whether there is room for a change.
     pub(crate) fn suffices_for(self, write: &Write) -> bool {
         let only_removes = || {
             let mut added = Value::new(write.delta.kind());
             added.merge_delta(&Default::default(), &write.delta).is_ok() && added.is_empty()
         };
-        self == Room::Everything || self == Room::Removals && only_removes()
+        self == DiskAllowance::Everything || self == DiskAllowance::Removals && only_removes()
     }
 }
 
@@ -31,7 +31,7 @@ impl Room {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conditions {
     /// Room on this replica's disk.
-    pub room: Room,
+    pub room: DiskAllowance,
     /// Peers that lack room. They reject most changes, so changes are repeated to them less often.
     pub short_peers: Vec<NodeId>,
     /// Length of the longest record, and of the longest value in a message, in bytes.
@@ -45,7 +45,7 @@ pub struct Conditions {
 impl Default for Conditions {
     fn default() -> Conditions {
         Conditions {
-            room: Room::Everything,
+            room: DiskAllowance::Everything,
             short_peers: Vec::new(),
             bytes_max: usize::MAX,
             splits: false,

@@ -18,7 +18,7 @@ use types::{NodeId, clock::Dot};
 use values::{Value, codec::encode_value};
 
 use crate::{
-    conditions::Room,
+    conditions::DiskAllowance,
     long::RESPONSE_BYTES_MAX,
     message::{KnownChanges, Leaf, LeafFingerprints, Message},
     record::Record,
@@ -54,7 +54,7 @@ enum ExpectedResponse {
 pub(crate) struct Exchange {
     pub with: NodeId,
     /// Room of the disk when the exchange began.
-    pub room: Room,
+    pub room: DiskAllowance,
     pub begun_ms: u64,
     claim: Option<KnownChanges>,
     nodes: BTreeSet<Node>,
@@ -90,7 +90,7 @@ pub(crate) struct InvalidResponse;
 impl Exchange {
     /// Starts at the root. Call [`Exchange::proceed`] once no change of another replica is waiting to be written to the
     /// log.
-    pub fn begin(begun_ms: u64, with: NodeId, room: Room) -> Exchange {
+    pub fn begin(begun_ms: u64, with: NodeId, room: DiskAllowance) -> Exchange {
         Exchange {
             with,
             room,
@@ -141,7 +141,7 @@ impl Exchange {
             self.asked = ExpectedResponse::Digests(nodes.clone());
             return Ok(NextStep::Ask(Message::Compare { question, nodes }));
         }
-        if self.leaves.is_empty() && self.room < Room::Everything {
+        if self.leaves.is_empty() && self.room < DiskAllowance::Everything {
             return Ok(NextStep::End);
         }
         if self.leaves.is_empty() {
@@ -257,7 +257,7 @@ impl Exchange {
             self.nodes.remove(node);
             let ours = state.tree.children(*node);
             // There is nothing to remove under an empty digest.
-            let matters = |number: &usize| self.room == Room::Everything || ours[*number] != 0;
+            let matters = |number: &usize| self.room == DiskAllowance::Everything || ours[*number] != 0;
             for number in (0..CHILDREN).filter(|number| ours[*number] != theirs[*number]).filter(matters) {
                 let child = node.child(number);
                 match child.leaf() {
@@ -294,7 +294,7 @@ impl Exchange {
         for ((leaf, _), reported) in asked.iter().zip(leaves) {
             values.extend(reported.values.into_iter().map(|(key, value)| (key, Some(value))));
             // A replica that stores no values would get the same part of the leaf again.
-            if !reported.more || self.room < Room::Everything {
+            if !reported.more || self.room < DiskAllowance::Everything {
                 self.leaves.remove(leaf);
             }
             if reported.more {
@@ -308,7 +308,7 @@ impl Exchange {
                 true
             })?;
         }
-        if self.room < Room::Everything {
+        if self.room < DiskAllowance::Everything {
             // A deleted key may have left floors.
             values.retain(|_, value| value.as_ref().is_none_or(Value::is_empty));
             if values.is_empty() {

@@ -70,7 +70,7 @@ mod tests;
 mod tree;
 
 pub use api::{Config, Input, Limits, MessageError, Output, Status};
-pub use conditions::{Conditions, Room};
+pub use conditions::{Conditions, DiskAllowance};
 pub use convergence::{Convergence, PeerStatus};
 pub use listing::Span;
 pub use long::LongValue;

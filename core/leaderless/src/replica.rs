@@ -22,7 +22,7 @@ use values::Kind;
 use crate::{
     api::{Config, Input, Limits, Output, Status},
     causal_buffer::CausalBuffer,
-    conditions::{Conditions, Room},
+    conditions::{Conditions, DiskAllowance},
     convergence::{self, Convergence, ConvergenceTimer, PeerStatus},
     exchange::{self, Exchange},
     expiry::CATCH_UP_MS,
@@ -468,7 +468,7 @@ impl Replica {
                 self.send(from, &Message::Listed(writes));
             }
             Message::Listed(writes) => {
-                if !writes.is_empty() && self.conditions.room == Room::Everything {
+                if !writes.is_empty() && self.conditions.room == DiskAllowance::Everything {
                     self.log(Record::Listed { writes }, None);
                 }
             }
@@ -550,7 +550,9 @@ impl Replica {
         }
         self.tick_exchange(now, rows)?;
         let lost = self.lag.lost(now.mono_ms, &self.state, &self.outbox);
-        if let Some(seen) = lost.filter(|_| self.exchange.is_none() && self.conditions.room > Room::Nothing) {
+        if let Some(seen) =
+            lost.filter(|_| self.exchange.is_none() && self.conditions.room > DiskAllowance::Nothing)
+        {
             self.log(Record::Claimed { seen, after: VersionVector::default() }, None);
         }
         let started_ms = *self.started_ms.get_or_insert(now.mono_ms);

@@ -5,7 +5,7 @@ use values::{Kind, Rules};
 
 use super::Replica;
 use crate::{
-    conditions::Room,
+    conditions::DiskAllowance,
     floors,
     outbox::Peer,
     record::{Change, Record},
@@ -34,7 +34,7 @@ impl Replica {
         };
         // Values that are ahead of the seen changes cannot be changed yet.
         if !has_floors
-            || self.conditions.room < Room::Removals
+            || self.conditions.room < DiskAllowance::Removals
             || !self.state.after.is_empty()
             || self.unwritten.iter().any(drops)
         {

@@ -8,7 +8,7 @@ use values::{Body, Kind, Operation};
 
 use super::Replica;
 use crate::{
-    conditions::Room,
+    conditions::DiskAllowance,
     expiry::ExpiredKeys,
     record::{Change, Record},
     rows::{ReplicaFailure, Rows},
@@ -61,7 +61,7 @@ impl Replica {
     /// Deletes a batch of expired keys.
     pub(super) fn end_keys<R: Rows>(&mut self, now: Now, rows: &R) -> Result<(), ReplicaFailure<R::Error>> {
         let ends = |(record, _): &(Record, _)| matches!(record, Record::Own { change: Change::End, .. });
-        let may_end = self.conditions.trusts_clock && self.conditions.room >= Room::Removals;
+        let may_end = self.conditions.trusts_clock && self.conditions.room >= DiskAllowance::Removals;
         if may_end && !self.unwritten.iter().any(ends) {
             let ExpiredKeys { keys, next } = self.state.over(rows, now.wall_ms, self.ended_to.as_deref())?;
             self.ended_to = next;

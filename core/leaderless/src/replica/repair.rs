@@ -5,7 +5,7 @@ use types::{NodeId, Now};
 use super::Replica;
 use crate::{
     api::{MessageError, Output},
-    conditions::Room,
+    conditions::DiskAllowance,
     exchange::{self, Exchange, InvalidResponse, NextStep},
     message::{LeafFingerprints, Message},
     record::Record,
@@ -36,8 +36,8 @@ impl Replica {
             self.do_next(now, next, rows)?;
         }
         let room = self.conditions.room;
-        let may_begin =
-            room == Room::Everything || room == Room::Removals && now.mono_ms >= self.removals_at_ms;
+        let may_begin = room == DiskAllowance::Everything
+            || room == DiskAllowance::Removals && now.mono_ms >= self.removals_at_ms;
         if self.exchange.is_none() && may_begin {
             let with = self.lag.repair(now.mono_ms, &self.state, &self.outbox);
             self.exchange = with.map(|with| Exchange::begin(now.mono_ms, with, room));
@@ -85,7 +85,9 @@ impl Replica {
 
     /// Ends the exchange without a claim.
     fn end_exchange(&mut self, now: Now) {
-        if let Some(exchange) = self.exchange.take().filter(|exchange| exchange.room == Room::Removals) {
+        if let Some(exchange) =
+            self.exchange.take().filter(|exchange| exchange.room == DiskAllowance::Removals)
+        {
             let pause_ms = REMOVALS_PAUSE_TIMES * (now.mono_ms - exchange.begun_ms);
             self.removals_at_ms = now.mono_ms + pause_ms.max(REMOVALS_PAUSE_MS);
         }

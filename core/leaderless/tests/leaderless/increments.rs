@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use leaderless::{Change, Conditions, Limits, Reply, Request, Room};
+use leaderless::{Change, Conditions, DiskAllowance, Limits, Reply, Request};
 use proptest::{prelude::*, sample::select};
 use types::clock::VersionVector;
 use values::{Answer, Body, Kind, Operation, Score, Value};
@@ -285,7 +285,7 @@ fn floors_stay_until_their_replica_has_seen_the_deletion() {
 fn a_replica_with_little_space_learns_of_a_deletion_with_floors() {
     let mut world = world(Kind::Counter, Limits::default(), 1);
     change(&mut world, 1, increment(Kind::Counter, 0, 100));
-    let short = Conditions { room: Room::Removals, ..Conditions::default() };
+    let short = Conditions { room: DiskAllowance::Removals, ..Conditions::default() };
     world.machines[1].replica.as_mut().unwrap().follow(&short);
     change(&mut world, 0, increment(Kind::Counter, 0, 1));
     change(&mut world, 0, Change::Delete);

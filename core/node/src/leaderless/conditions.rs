@@ -1,6 +1,6 @@
 //! The conditions of this node's replicas: disk space, the formats of the cluster's version, and the clock.
 
-use leaderless::{Conditions, Room};
+use leaderless::{Conditions, DiskAllowance};
 use types::{NodeId, versions};
 
 use super::long_messages::LongMessages;
@@ -10,12 +10,12 @@ use crate::{api::space_level::SpaceLevel, engine::Host};
 pub(super) fn conditions(host: &Host<'_>, trusts_clock: bool) -> Conditions {
     let is_short = |peer: &NodeId| host.peer_room(*peer) < SpaceLevel::Everything;
     let room = match host.room() {
-        SpaceLevel::Everything => Room::Everything,
+        SpaceLevel::Everything => DiskAllowance::Everything,
         // No node accepts puts any more. Deletes wait behind the last puts, so these are stored in the reserve.
-        SpaceLevel::Following if host.config.peers().all(|peer| is_short(&peer)) => Room::Everything,
+        SpaceLevel::Following if host.config.peers().all(|peer| is_short(&peer)) => DiskAllowance::Everything,
         // The node keeps the room to follow its Raft groups, and to shorten its state file.
-        SpaceLevel::Following | SpaceLevel::Freeing => Room::Removals,
-        SpaceLevel::Nothing => Room::Nothing,
+        SpaceLevel::Following | SpaceLevel::Freeing => DiskAllowance::Removals,
+        SpaceLevel::Nothing => DiskAllowance::Nothing,
     };
     Conditions {
         room,
