@@ -48,7 +48,7 @@ pub(crate) fn view(
     let contract = keyspace.contract;
     let group = keyspace.group.shard(keyspace::checked_shard(Some(shard), contract.shards)?);
     if !engines.runs(group) {
-        return Err(problems::no_copy_here(shard, &config.holders(group, contract.replicas)));
+        return Err(problems::no_copy_here(shard, &directory.holders(group).current));
     }
     if engines.raft.get(group).is_some_and(|group| group.differs().is_some()) {
         return Err(problems::replica_differs(name, config.node));
@@ -59,7 +59,7 @@ pub(crate) fn view(
         engines.raft.request_checkpoint();
         return Ok(ViewOutcome::Later(index));
     }
-    let (nodes, node, rows) = (config.nodes(), config.node, store.checkpoint());
+    let (nodes, node, rows) = (directory.topology().size(), config.node, store.checkpoint());
     Ok(ViewOutcome::Now(Box::new(ShardView { group, contract, nodes, node, rows })))
 }
 

@@ -1,12 +1,16 @@
-//! The keyspaces that this node knows, as its replica of the meta group has them.
+//! The keyspaces and nodes that this node knows, as its replica of the meta group has them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use keyspace::{Command, Expect};
 use storage::{ReadRows, Store};
 use types::{
-    Contract, GroupId, Guarantee, SessionToken,
+    Contract, GroupId, Guarantee, SessionToken, Topology,
     contract::{Read, Replication},
+    topology::Holders,
 };
 
 use crate::api::{Op, Request, locks::needs_leader};
@@ -29,6 +33,8 @@ pub(crate) struct Keyspace {
     pub version: u64,
     /// Contract, with everything spelled out.
     pub contract: Contract,
+    /// The number of replicas if it stays the same while the cluster's size changes.
+    pub fixed_replicas: Option<u32>,
     /// Revisions are above this one.
     pub revisions_from: u64,
 }
@@ -38,6 +44,19 @@ impl Keyspace {
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + use<> {
         let first = self.group;
         (0..self.contract.shards).map(move |shard| first.shard(shard))
+    }
+
+    /// The holders of its groups, unless they use Raft. Acceptors are sorted, and leaderless replicas are in the order
+    /// of their weights.
+    fn holders(&self, topology: &Topology) -> impl Iterator<Item = (GroupId, Holders)> {
+        self.groups().filter(|_| self.contract.replication != Replication::Raft).map(|group| {
+            let mut holders = topology.holders(group, self.fixed_replicas);
+            if self.contract.replication == Replication::Paxos {
+                holders.current.sort_unstable();
+                holders.outgoing.sort_unstable();
+            }
+            (group, holders)
+        })
     }
 }
 
@@ -49,9 +68,33 @@ pub(crate) struct Directory {
     groups: BTreeSet<GroupId>,
     /// Revision of the meta group up to which every created keyspace is either here or deleted.
     revision: u64,
+    topology: Arc<Topology>,
+    /// The holders of each Paxos and leaderless group in that topology.
+    holders: BTreeMap<GroupId, Holders>,
 }
 
 impl Directory {
+    /// The cluster's nodes.
+    pub fn topology(&self) -> &Arc<Topology> {
+        &self.topology
+    }
+
+    pub fn set_topology(&mut self, topology: Arc<Topology>) {
+        self.holders = self.keyspaces.values().flat_map(|keyspace| keyspace.holders(&topology)).collect();
+        self.topology = topology;
+    }
+
+    /// The holders of a Paxos or leaderless group. Any other group has no holders.
+    pub fn holders(&self, group: GroupId) -> &Holders {
+        static NONE: Holders = Holders { generation: 0, current: Vec::new(), outgoing: Vec::new(), needs_all_outgoing: false };
+        self.holders.get(&group).unwrap_or(&NONE)
+    }
+
+    /// The holders of all Paxos and leaderless groups.
+    pub fn all_holders(&self) -> impl Iterator<Item = &Holders> {
+        self.holders.values()
+    }
+
     pub fn get(&self, name: &str) -> Option<&Keyspace> {
         self.keyspaces.get(name)
     }
@@ -66,6 +109,7 @@ impl Directory {
 
     pub fn insert(&mut self, name: String, keyspace: Keyspace) {
         self.groups.extend(keyspace.groups());
+        self.holders.extend(keyspace.holders(&self.topology));
         self.keyspaces.insert(name, keyspace);
     }
 
@@ -73,6 +117,7 @@ impl Directory {
         let keyspace = self.keyspaces.remove(name)?;
         for group in keyspace.groups() {
             self.groups.remove(&group);
+            self.holders.remove(&group);
         }
         Some(keyspace)
     }

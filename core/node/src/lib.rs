@@ -31,11 +31,12 @@
 //!
 //! | module | content |
 //! |---|---|
+//! | [`recovery`] | the offline recovery from a lost majority |
 //! | `node` | the coordinator: the driver's calls, and the path of a request through the parts |
 //! | [`watch`], [`backup`], [`status`] | watches, views for backups, and the types of the status |
 //! | `request_path` | the steps of a request that the node and its lanes have in common |
 //! | `router` | requests that wait: admission, forwarding, deadlines and receipts |
-//! | [`catalog`] | the meta group: keyspaces and their contracts, the cluster's version |
+//! | [`catalog`] | the meta group: keyspaces and their contracts, the cluster's version and its nodes |
 //! | `engines` | all engines of a node, and the choice among them |
 //! | `raft`, [`paxos`], [`leaderless`] | an engine for each kind of replication; its head describes a write's path |
 //! | [`degrade`] | the fallback of a Raft shard without a majority: old reads and provisional writes |
@@ -68,6 +69,7 @@ pub mod paxos;
 mod planted;
 mod problems;
 mod raft;
+pub mod recovery;
 mod request;
 mod request_path;
 mod router;
@@ -80,7 +82,7 @@ pub use api::{
     space_level::SpaceLevel,
 };
 pub use catalog::{
-    CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo,
+    CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo, TopologyAnswer, TopologyOp,
     cluster_version::{MemberRelease, UpgradeOp, UpgradeStatus},
     facts::{Fact, FactOp},
 };

@@ -1,6 +1,6 @@
 //! Outputs that wait for the end of the next poll.
 
-use types::{GroupId, NodeId, Problem};
+use types::{GroupId, NodeId, Problem, Replica};
 use wire::PeerBody;
 
 use crate::{
@@ -53,12 +53,13 @@ impl Outbox {
         })
     }
 
-    /// Moves all outputs to `out`. The messages among them get one common timestamp.
-    pub fn flush(&mut self, clock: &mut NodeClock, out: &mut Vec<Output>) {
+    /// Moves all outputs to `out`. The messages among them get one common timestamp, and this node's replica ID.
+    pub fn flush(&mut self, own: Replica, clock: &mut NodeClock, out: &mut Vec<Output>) {
         let mut hlc = None;
         for output in &mut self.outputs {
             if let Output::Send { message, .. } = output {
                 message.hlc = hlc.get_or_insert_with(|| clock.tick()).0;
+                message.from_replica = own.id.to_field(own.node);
             }
         }
         // Outputs are large, so they are not copied if the buffers can be swapped.

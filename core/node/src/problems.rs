@@ -359,3 +359,8 @@ pub(crate) fn keyspace_deleted(name: &str, applied: Applied) -> Problem {
     let next_step = "its data is gone, whether or not the request was applied; create the keyspace again if you still need it";
     Problem { applied, ..Problem::not_applied(ErrorCode::KeyspaceNotFound, message, next_step) }
 }
+
+pub(crate) fn joining(node: NodeId) -> Problem {
+    let message = format!("node {node} is joining the cluster, and has no data yet");
+    Problem::not_applied(ErrorCode::Unavailable, message, "use another node; `quorate node list` shows the progress")
+}

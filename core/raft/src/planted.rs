@@ -290,6 +290,42 @@ catalogue! {
     DamageEndsSegment,
     /// A poll commits its records whatever the contract says.
     CommittedAtDelivery,
+    /// A leader exchanges the voters in one entry, without a joint step.
+    JointSkipped,
+    /// A learner's acknowledgements count towards the commit.
+    LearnerCommits,
+    /// A replica accepts messages that were meant for the node's earlier disk.
+    ReplicaIdReused,
+    /// A read that a learner forwards counts as confirmed by a majority.
+    LearnerConfirmsRead,
+    /// A read lease continues after the members have changed.
+    LeaseOutlivesChange,
+    /// A receipt counts the voters at the time of the response, not those that committed the entry.
+    AcksOfLaterMembers,
+    /// No leader ends a joint change that an earlier leader began.
+    JointNeverLeft,
+    /// A leader sends a snapshot whose members lack its receiver.
+    SnapshotLacksReceiver,
+    /// An acceptor reports its keys as handed over without deciding them anew.
+    KeysNotDecidedAnew,
+    /// A new acceptor does not adopt the floor of the old acceptors.
+    FloorNotAdopted,
+    /// An acceptor answers requests of an earlier generation.
+    GenerationNotChecked,
+    /// A leaving node reports that it has drained while it still has data of its own.
+    RetiredBeforeDrained,
+    /// A learner that lacks a block of a stream counts as caught up.
+    LastBlockDeleted,
+    /// The bound of lost writes ends when the lost node is removed.
+    BoundEndsWithRemoval,
+    /// A node refuses a new disk whose binding it does not know yet.
+    LaggingPeerRefusesNewDisk,
+    /// The first node of a grown cluster founds a cluster again on an empty disk.
+    FirstNodeFoundsAgain,
+    /// A recovery continues with the survivor's revisions and indexes.
+    RecoveryReusesNumbers,
+    /// A recovery selects the survivor with the shortest log.
+    RecoveryPicksShorterLog,
 }
 
 impl RaftGroup {

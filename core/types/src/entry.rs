@@ -21,7 +21,7 @@ pub struct Entry {
 pub struct HardState {
     /// Latest term seen.
     pub term: u64,
-    /// The raft-internal id voted for in `term`: node number plus one; 0 for none.
+    /// The [replica ID](crate::ReplicaId) voted for in `term`; 0 for none.
     pub vote: u64,
     /// Highest index known to be committed. After a crash it may be lower than the actual commit index.
     pub commit: u64,

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits::SHARDS_MAX;
 
-/// A member of the cluster, numbered from 0. Fixed for the life of its data directory.
+/// A member of the cluster, numbered from 0. Fixed for the life of its data directory. The number of a removed node
+/// can be used again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct NodeId(pub u64);

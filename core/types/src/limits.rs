@@ -81,6 +81,21 @@ pub const GROUPS_MAX: u64 = 1_024;
 /// Most shards of a keyspace. Each is a group with its own timers and log on every node. Group numbers are spaced
 /// by this number, so it is part of the format of a cluster's data and never changes.
 pub const SHARDS_MAX: u32 = 64;
+/// Most voters that a cluster grows to. Each further voter costs every write a message, and adds little safety.
+pub const VOTERS_MAX: usize = 7;
+
+/// Most nodes and invitations that a cluster grows to, including learners and nodes that leave.
+pub const NODES_MAX: usize = 16;
+
+/// Number of changes of the active nodes after which a cluster invites no further node. One row records them all.
+pub const STAGES_MAX: usize = 4_096;
+
+/// Time for which an invitation admits a node, in milliseconds.
+pub const INVITATION_MS: u64 = 60 * 60 * 1_000;
+
+/// Longest address or zone of a node, in bytes.
+pub const ADDRESS_BYTES_MAX: usize = 255;
+
 /// Largest peer frame, in bytes, both before and after decompression.
 pub const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// Most peer messages in one frame.

@@ -14,6 +14,9 @@ pub struct PeerMessage {
     /// is valid with any value.
     #[prost(fixed64, tag = "50")]
     pub hlc: u64,
+    /// The sender's replica ID ([`types::ReplicaId::from_field`]).
+    #[prost(uint64, tag = "51")]
+    pub from_replica: u64,
 }
 
 /// The kinds of message.
@@ -245,6 +248,31 @@ pub struct NodeHeartbeat {
     /// The last `mono_ms` that the sender received from the receiver, plus the time since its arrival.
     #[prost(uint64, optional, tag = "15")]
     pub echo_mono_ms: Option<u64>,
+    /// How far the sender has followed the topology; absent while the cluster's nodes have never changed.
+    #[prost(message, optional, tag = "16")]
+    pub report: Option<WireReport>,
+}
+
+/// The fields of a [`types::topology::NodeReport`].
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+#[allow(missing_docs, reason = "`NodeReport` documents the fields")]
+pub struct WireReport {
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+    #[prost(uint32, tag = "2")]
+    pub groups: u32,
+    #[prost(uint32, tag = "3")]
+    pub groups_caught_up: u32,
+    #[prost(uint32, tag = "4")]
+    pub groups_settled: u32,
+    #[prost(uint64, tag = "5")]
+    pub missing_bytes: u64,
+    #[prost(bool, tag = "6")]
+    pub is_pacing: bool,
+    #[prost(bool, tag = "7")]
+    pub has_handed_over: bool,
+    #[prost(bool, tag = "8")]
+    pub is_drained: bool,
 }
 
 /// A Raft message (Ongaro's thesis, chapters 3, 4, 6 and 9; etcd's message set).
@@ -295,6 +323,16 @@ pub struct RaftMessage {
     /// Sender's election priority.
     #[prost(int64, tag = "15")]
     pub priority: i64,
+    /// The sender's replica ID ([`types::ReplicaId::from_field`]).
+    #[prost(uint64, tag = "16")]
+    pub from_replica: u64,
+    /// The replica ID that the message is meant for, in the same form. Any other replica drops the message.
+    #[prost(uint64, tag = "17")]
+    pub to_replica: u64,
+    /// Members at `snapshot_index`, encoded as in a log entry; empty while the group has the founders as its first
+    /// members.
+    #[prost(bytes = "vec", tag = "18")]
+    pub snapshot_members: Vec<u8>,
 }
 
 /// Kinds of Raft messages that may be sent between nodes. Any other kind from a peer is an error.

@@ -1,6 +1,12 @@
-//! Operations on the cluster's list of keyspaces, its facts and its version.
+//! Operations on the cluster's list of keyspaces, its facts, its version and its nodes.
 
-use types::{Contract, GroupId, contract::Changes};
+use std::collections::BTreeMap;
+
+use types::{
+    Contract, GroupId, NodeId, Topology,
+    contract::Changes,
+    topology::{ChangeFacts, NodeAddresses, TopologyChange},
+};
 
 /// An operation on the cluster's list of keyspaces; the request names the keyspace.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,6 +33,8 @@ pub enum CatalogOp {
     Fact(FactOp),
     /// Operation on the cluster's version.
     Upgrade(UpgradeOp),
+    /// Operation on the cluster's nodes; the request's keyspace is ignored.
+    Topology(Box<TopologyOp>),
 }
 
 /// The new contract of a keyspace.
@@ -65,6 +73,8 @@ pub enum CatalogAnswer {
     Fact(Fact),
     /// Answer to [`CatalogOp::Upgrade`]: the change has this revision of the meta group, and this node follows it.
     Upgraded(u64),
+    /// Answer to [`CatalogOp::Topology`]. It waits until this node follows the topology, or until the deadline.
+    Topology(Box<TopologyAnswer>),
 }
 
 /// A keyspace as the meta group records it.
@@ -78,6 +88,35 @@ pub struct KeyspaceInfo {
     pub version: u64,
     /// The contract, with everything spelled out.
     pub contract: Contract,
+    /// The number of replicas if it stays the same while the cluster's size changes.
+    pub fixed_replicas: Option<u32>,
+}
+
+/// An operation on the cluster's nodes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TopologyOp {
+    /// Read the topology. With `read = eventual`, this node's replica answers.
+    Show,
+    /// Change the topology.
+    Change {
+        /// The change.
+        change: TopologyChange,
+        /// Whether the change is only checked.
+        is_dry_run: bool,
+        /// The addresses that the driver knows. They complete the founders' records.
+        addresses: BTreeMap<NodeId, NodeAddresses>,
+    },
+}
+
+/// The answer to a [`TopologyOp`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TopologyAnswer {
+    /// The topology after the operation. After a dry run, this is the topology that the change would have written.
+    pub topology: Topology,
+    /// Whether the operation changed the topology, or would have.
+    pub is_changed: bool,
+    /// What this node knew about the nodes when the request arrived.
+    pub facts: ChangeFacts,
 }
 
 /// An operation on a fact; the request's keyspace is the fact's name.

@@ -10,7 +10,7 @@ pub(crate) mod space_level;
 pub(crate) mod superseded;
 pub(crate) mod watch;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use keyspace::{
     Command, IdempotencyKey, Outcome, Query, QueryAnswer, Txn,
@@ -21,7 +21,7 @@ use storage::{
     ShrinkResult,
 };
 use types::{
-    ClusterId, Degraded, GroupId, Limits, NodeId, Now, Problem, Receipt, Role, Timing, WriteBatch, WriteSeq,
+    ClusterId, Degraded, DiskId, GroupId, Limits, Members, NodeId, Now, Problem, Receipt, Replica, ReplicaId, Role, Timing, Topology, WriteBatch, WriteSeq,
 };
 use wire::PeerMessage;
 
@@ -44,8 +44,11 @@ pub struct NodeConfig {
     pub cluster: ClusterId,
     /// Id of this node.
     pub node: NodeId,
-    /// All members, this one included, sorted.
-    pub members: Vec<NodeId>,
+    /// The ID of this node's replicas.
+    pub replica: ReplicaId,
+    /// The nodes that founded the cluster, sorted. The meta group records all later changes. The list is empty while a
+    /// new node waits to be admitted.
+    pub founders: Vec<NodeId>,
     /// Keyspaces that the first leader creates when the cluster is new.
     pub keyspaces: Vec<String>,
     /// Intervals and timeouts.
@@ -66,13 +69,14 @@ pub struct NodeConfig {
 }
 
 impl NodeConfig {
-    /// Configuration of `node` with default timing and limits, no keyspaces and no planted bug. Sorts `members`.
-    pub fn new(cluster: ClusterId, node: NodeId, mut members: Vec<NodeId>, seed: u64) -> NodeConfig {
-        members.sort();
+    /// Configuration of a founder with default timing and limits, no keyspaces and no planted bug. Sorts `founders`.
+    pub fn new(cluster: ClusterId, node: NodeId, mut founders: Vec<NodeId>, seed: u64) -> NodeConfig {
+        founders.sort();
         NodeConfig {
             cluster,
             node,
-            members,
+            replica: ReplicaId::of_founder(node),
+            founders,
             keyspaces: Vec::new(),
             timing: Timing::default(),
             limits: Limits::default(),
@@ -91,30 +95,15 @@ impl NodeConfig {
         self.planted == Some(bug)
     }
 
-    /// Number of nodes in the cluster.
-    pub(crate) fn nodes(&self) -> u32 {
-        self.members.len() as u32
-    }
-
-    /// The other members.
-    pub(crate) fn peers(&self) -> impl Iterator<Item = NodeId> {
-        self.members.iter().copied().filter(|node| *node != self.node)
-    }
-
-    /// Number of nodes in a majority.
-    pub(crate) fn quorum(&self) -> u32 {
-        self.nodes() / 2 + 1
+    /// This node on its disk.
+    pub fn own(&self) -> Replica {
+        Replica { node: self.node, id: self.replica }
     }
 
     /// Cutoff for deadlines: a request whose deadline is at or before this time must be answered now. The cutoff is two
     /// ticks ahead, so that the answer leaves before the deadline.
     pub(crate) fn late_ms(&self, now: Now) -> u64 {
         now.mono_ms + 2 * self.timing.tick_ms
-    }
-
-    /// Nodes that hold a replica of a leaderless group; all nodes if `replicas` is `None`.
-    pub(crate) fn holders(&self, group: GroupId, replicas: Option<u32>) -> Vec<NodeId> {
-        types::placement::holders(group, replicas.unwrap_or(self.nodes()), &self.members)
     }
 }
 
@@ -134,6 +123,22 @@ pub enum Input {
     PeerDown(NodeId),
     /// A peer's disk was replaced by an empty disk: the peer's earlier acknowledgements no longer count.
     PeerReplaced(NodeId),
+    /// The cluster has bound this node's disk. The node has no data yet, and has not taken part.
+    Admitted {
+        /// The ID of this node's replicas.
+        replica: ReplicaId,
+        /// The nodes that founded the cluster, sorted.
+        founders: Vec<NodeId>,
+    },
+    /// A node on an empty disk asks to join. Its disk is bound if it has an invitation. Repeat the input until then.
+    Applicant {
+        /// The node.
+        node: NodeId,
+        /// Its disk.
+        disk: DiskId,
+        /// The invitation in its token; 0 without a token.
+        invitation: u64,
+    },
     /// Decide anew all registers of Paxos keyspaces for which this node has state
     /// ([`crate::NodeStatus::decided_anew`]).
     DecideAnew {
@@ -375,6 +380,15 @@ pub enum NodeEvent {
         term: u64,
         /// The leader it follows, if it knows one.
         leader: Option<NodeId>,
+    },
+    /// This node follows a new topology. If the topology has removed this node, stop the process.
+    Topology(Arc<Topology>),
+    /// This node's replica of a Raft group applied a change of the group's members.
+    MembersChanged {
+        /// The group.
+        group: GroupId,
+        /// The members from now on.
+        members: Box<Members>,
     },
     /// A keyspace's group started here.
     GroupStarted {

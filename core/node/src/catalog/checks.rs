@@ -11,6 +11,7 @@ use types::{
 use super::{
     Catalog, facts, records,
     refusals::{configured, not_a_change},
+    topology,
 };
 use crate::{
     api::NodeConfig,
@@ -33,7 +34,7 @@ impl Catalog {
         raft: &RaftGroups,
         command: &Command,
     ) -> Option<Problem> {
-        if let Some(verdict) = self.refuse_raise(now, config, command) {
+        if let Some(verdict) = self.refuse_raise(now, config, directory.topology(), command) {
             return verdict;
         }
         if raft.meta().raft().role() != Role::Leader {
@@ -44,7 +45,8 @@ impl Catalog {
         {
             return Some(configured(name));
         }
-        if lost_writes::is_about_lost(command) || records::alters(command) || facts::records(command) {
+        let is_record = facts::records(command) || topology::is_written_by(command);
+        if is_record || lost_writes::is_about_lost(command) || records::alters(command) {
             return None;
         }
         let Command::Put { key, .. } = command else { return Some(not_a_change()) };

@@ -20,7 +20,7 @@ use keyspace::Command;
 use prost::Message;
 use serde::Serialize;
 use storage::{ReadRows, Row, Store};
-use types::{ErrorCode, GroupId, NodeId, Now, Problem, Role, versions};
+use types::{ErrorCode, GroupId, NodeId, Now, Problem, Role, Topology, versions};
 use wire::message::NodeHeartbeat;
 
 use super::{Catalog, facts, records};
@@ -205,7 +205,7 @@ impl Catalog {
     }
 
     /// Status of the cluster's version and its members.
-    pub(crate) fn upgrade_status(&self, now: Now, config: &NodeConfig) -> UpgradeStatus {
+    pub(crate) fn upgrade_status(&self, now: Now, config: &NodeConfig, topology: &Topology) -> UpgradeStatus {
         let Upgrade { version, held, ran, reports, counted_ms, .. } = &self.upgrade;
         let newest = config.newest_version;
         let member = |node: &NodeId| {
@@ -230,28 +230,28 @@ impl Catalog {
         let held = held.version == newest && *version < newest;
         let recorded_s = if ran.version == newest { ran.ran_s } else { 0 };
         let ran_s = recorded_s + counted_ms / 1_000;
-        let pending = *version < newest && !held && !self.runs_older(config);
+        let pending = *version < newest && !held && !self.runs_older(config, topology);
         UpgradeStatus {
             cluster_version: *version,
             newest_version: newest,
             held,
             finalizes_in_s: pending.then(|| config.finalize_after_s.saturating_sub(ran_s)),
-            members: config.members.iter().map(member).collect(),
+            members: topology.nodes.keys().map(member).collect(),
         }
     }
 
     /// Whether any member last reported an older version than the newest that this node knows.
-    fn runs_older(&self, config: &NodeConfig) -> bool {
+    fn runs_older(&self, config: &NodeConfig, topology: &Topology) -> bool {
         types::planted!(if config.has_bug(raft_group::Planted::FinalizedUnasked) {
             return false;
         });
         let newest = config.newest_version;
         let report = |node: &NodeId| self.upgrade.reports.get(node);
-        config.members.iter().filter_map(report).any(|report| report.newest_version < newest)
+        topology.nodes.keys().filter_map(report).any(|report| report.newest_version < newest)
     }
 
     /// Why the cluster's version cannot be raised to this one now.
-    fn refuse_version(&self, now: Now, config: &NodeConfig, version: u32) -> Option<Problem> {
+    fn refuse_version(&self, now: Now, config: &NodeConfig, topology: &Topology, version: u32) -> Option<Problem> {
         types::planted!(if config.has_bug(raft_group::Planted::FinalizedUnasked) {
             return None;
         });
@@ -262,8 +262,8 @@ impl Catalog {
             let message = format!("this node supports cluster versions up to {}", config.newest_version);
             return refused(message, "upgrade every node first: quorate upgrade status shows them");
         }
-        for node in config.members.iter().filter(|node| **node != config.node) {
-            let report = self.upgrade.reports.get(node);
+        for node in topology.peers_of(config.node) {
+            let report = self.upgrade.reports.get(&node);
             if let Some(Report { newest_version, .. }) =
                 report.filter(|report| report.newest_version < version)
             {
@@ -288,11 +288,12 @@ impl Catalog {
         &self,
         now: Now,
         config: &NodeConfig,
+        topology: &Topology,
         command: &Command,
     ) -> Option<Option<Problem>> {
         let version = records::raises_version(command)?;
         Some(match version {
-            Ok(version) if version > self.upgrade.version => self.refuse_version(now, config, version),
+            Ok(version) if version > self.upgrade.version => self.refuse_version(now, config, topology, version),
             _ => Some(Problem::not_applied(
                 ErrorCode::InvalidArgument,
                 format!("the cluster's version is {}, and cannot be lowered", self.upgrade.version),
@@ -303,7 +304,7 @@ impl Catalog {
 
     /// Counts for how long all members have run a pending upgrade. Returns the request that records this time, or that
     /// finalizes the upgrade.
-    pub fn tick_upgrade(&mut self, now: Now, config: &NodeConfig, raft: &RaftGroups) -> Option<Submission> {
+    pub fn tick_upgrade(&mut self, now: Now, config: &NodeConfig, topology: &Topology, raft: &RaftGroups) -> Option<Submission> {
         let newest = config.newest_version;
         if self.upgrade.version >= newest || now.mono_ms < self.upgrade.looked_ms + LOOK_EVERY_MS {
             return None;
@@ -315,7 +316,7 @@ impl Catalog {
             return None;
         }
         let ran = Some(self.upgrade.ran).filter(|ran| ran.version == newest).unwrap_or_default();
-        if self.runs_older(config) {
+        if self.runs_older(config, topology) {
             self.upgrade.counted_ms = 0;
             if ran.ran_s > 0 {
                 return Some(self.change_upgrade(now, record(RAN, newest, 0, self.upgrade.ran_revision)));
@@ -326,7 +327,7 @@ impl Catalog {
             self.upgrade.counted_ms = 0;
             return None;
         }
-        if self.refuse_version(now, config, newest).is_some() {
+        if self.refuse_version(now, config, topology, newest).is_some() {
             return None;
         }
         self.upgrade.counted_ms += passed_ms;

@@ -33,8 +33,8 @@ impl Catalog {
             if directory.contains(name) || self.proposed.contains(&proposed) {
                 continue;
             }
-            let contract = Contract::default().resolved(config.nodes());
-            if raft.propose_own(GroupId::META, &records::create(name, &contract, from)) {
+            let contract = Contract::default().resolved(directory.topology().size());
+            if raft.propose_own(GroupId::META, &records::create(name, &contract, false, from)) {
                 self.proposed.retain(|(of_term, _)| *of_term == term);
                 self.proposed.insert(proposed);
             }

@@ -12,18 +12,19 @@ pub mod first_revisions;
 pub mod records;
 mod refusals;
 mod requests;
+pub mod topology;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use storage::{ReadRows, Store};
-use types::GroupId;
+use types::{GroupId, Topology};
 
 use crate::{
     api::{Fatal, NodeConfig},
     directory::{Directory, Keyspace},
 };
 
-pub use crate::api::catalog::{CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo};
+pub use crate::api::catalog::{CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo, TopologyAnswer, TopologyOp};
 
 /// The cluster's list of keyspaces, as this node follows it, and its clients' requests about the list.
 #[derive(Debug, Default)]
@@ -56,14 +57,14 @@ impl Catalog {
 }
 
 /// Reads every keyspace from this node's replica of the meta group.
-pub(crate) fn keyspaces(config: &NodeConfig, store: &Store) -> Result<Vec<KeyspaceInfo>, Fatal> {
+pub(crate) fn keyspaces(topology: &Topology, store: &Store) -> Result<Vec<KeyspaceInfo>, Fatal> {
     let range = records::all_keyspaces();
     let mut found = Vec::new();
     store.scan(GroupId::META, &range.start, range.end.as_deref(), &mut |key, row| {
         if key == records::version_key() {
             return true;
         }
-        found.push(records::info(key, &row, config.nodes()));
+        found.push(records::info(key, &row, topology));
         true
     })?;
     let understood = found.into_iter().collect::<Result<_, _>>();

@@ -4,7 +4,7 @@
 use keyspace::{Command, Expect};
 use prost::Message;
 use storage::Row;
-use types::{Contract, GroupId, versions};
+use types::{Contract, GroupId, Topology, contract::Replication, versions};
 
 use crate::{api::catalog::KeyspaceInfo, catalog::facts, directory::KEYSPACES};
 
@@ -31,6 +31,10 @@ struct KeyspaceRecord {
     /// before. Written from cluster version 2 on; 0 in earlier records.
     #[prost(uint64, tag = "5")]
     revisions_from: u64,
+    /// Whether a leaderless keyspace keeps its number of replicas while the cluster's size changes. Without this field,
+    /// it does if the number is below the cluster's size at the keyspace's creation.
+    #[prost(bool, optional, tag = "6")]
+    has_fixed_replicas: Option<bool>,
 }
 
 /// The cluster's version. Releases of version 1 read it as a [`KeyspaceRecord`], and show `needs` when they stop.
@@ -77,13 +81,14 @@ pub(crate) fn decode_version(bytes: &[u8]) -> Result<u32, String> {
 }
 
 /// Encodes the record of a contract in which every setting is spelled out.
-pub(crate) fn encode_contract(contract: &Contract, revisions_from: u64) -> Vec<u8> {
+pub(crate) fn encode_contract(contract: &Contract, has_fixed_replicas: bool, revisions_from: u64) -> Vec<u8> {
     let record = KeyspaceRecord {
         replication: contract.replication.to_string(),
         on_partition: contract.on_partition.to_string(),
         shards: contract.shards,
         contract: Some(serde_json::to_string(contract).expect("a contract is plain data")),
         revisions_from,
+        has_fixed_replicas: (contract.replication == Replication::Leaderless).then_some(has_fixed_replicas),
     };
     record.encode_to_vec()
 }
@@ -93,37 +98,39 @@ pub(crate) fn revisions_from(bytes: &[u8]) -> u64 {
     KeyspaceRecord::decode(bytes).map_or(0, |record| record.revisions_from)
 }
 
-/// The contract in a record.
-///
-/// # Errors
-/// When this version does not understand it.
-pub(crate) fn decode_contract(bytes: &[u8], nodes: u32) -> Result<Contract, String> {
+/// The contract in a group's record, for the cluster's present size, and the number of replicas if it is fixed.
+fn decode_contract(bytes: &[u8], group: GroupId, topology: &Topology) -> Result<(Contract, Option<u32>), String> {
     let record = KeyspaceRecord::decode(bytes).map_err(|error| error.to_string())?;
-    let contract = match &record.contract {
+    let contract: Contract = match &record.contract {
         Some(json) => serde_json::from_str(json).map_err(|error| error.to_string())?,
         None if record.replication == "raft" && record.on_partition == "reject" && record.shards == 1 => {
             Contract::default()
         }
         None => return Err(format!("{record:?} has a version that this release does not support")),
     };
-    Ok(contract.resolved(nodes))
+    let is_fixed = |replicas: &u32| {
+        let was_subset = || *replicas < topology.first_members(group).voter_count();
+        contract.replication == Replication::Leaderless && record.has_fixed_replicas.unwrap_or_else(was_subset)
+    };
+    let replicas = contract.replicas.filter(is_fixed);
+    Ok((Contract { replicas, ..contract }.resolved(topology.size()), replicas))
 }
 
 /// The change that creates a keyspace, unless one of the name exists.
-pub(crate) fn create(name: &str, contract: &Contract, revisions_from: u64) -> Command {
+pub(crate) fn create(name: &str, contract: &Contract, has_fixed_replicas: bool, revisions_from: u64) -> Command {
     Command::Put {
         key: keyspace_key(name),
-        value: encode_contract(contract, revisions_from),
+        value: encode_contract(contract, has_fixed_replicas, revisions_from),
         expect: Expect::Absent,
         lease: None,
     }
 }
 
 /// The change that gives a keyspace another contract, provided that `record` is still current.
-pub(crate) fn alter(name: &str, contract: &Contract, record: &Row) -> Command {
+pub(crate) fn alter(wanted: &KeyspaceInfo, record: &Row) -> Command {
     let expect = Expect::Revision(record.mod_revision);
-    let value = encode_contract(contract, revisions_from(&record.value));
-    Command::Put { key: keyspace_key(name), value, expect, lease: None }
+    let value = encode_contract(&wanted.contract, wanted.fixed_replicas.is_some(), revisions_from(&record.value));
+    Command::Put { key: keyspace_key(&wanted.name), value, expect, lease: None }
 }
 
 /// The change that deletes a keyspace, if its record is still of this revision.
@@ -166,16 +173,12 @@ pub(crate) fn all_keyspaces() -> keyspace::KeyRange {
 ///
 /// # Errors
 /// When this version does not understand its record.
-pub(crate) fn info(key: &[u8], row: &Row, nodes: u32) -> Result<KeyspaceInfo, String> {
+pub(crate) fn info(key: &[u8], row: &Row, topology: &Topology) -> Result<KeyspaceInfo, String> {
     let name = String::from_utf8_lossy(key.get(KEYSPACES.len()..).unwrap_or_default()).into_owned();
-    let contract =
-        decode_contract(&row.value, nodes).map_err(|reason| format!("keyspace {name:?}: {reason}"))?;
-    Ok(KeyspaceInfo {
-        name,
-        group: GroupId::of_keyspace(row.create_revision),
-        version: row.version,
-        contract,
-    })
+    let group = GroupId::of_keyspace(row.create_revision);
+    let (contract, fixed_replicas) =
+        decode_contract(&row.value, group, topology).map_err(|reason| format!("keyspace {name:?}: {reason}"))?;
+    Ok(KeyspaceInfo { name, group, version: row.version, contract, fixed_replicas })
 }
 
 #[cfg(test)]

@@ -8,25 +8,26 @@
 
 use keyspace::{Command, Outcome, Query, QueryAnswer};
 use storage::{ReadRows, Row, Store};
-use types::{Applied, GroupId, Now, Problem, Receipt, contract::Read, limits::RANGE_ITEMS_MAX};
+use types::{Applied, GroupId, Now, Problem, Receipt, Topology, contract::{Read, Replication}, limits::RANGE_ITEMS_MAX, topology::ChangeFacts, versions};
 
 use super::{
     Catalog,
     checks::refuse_contract,
     cluster_version, facts, records,
     refusals::{changed_meanwhile, configured, fixed, other_contract, other_version, upgraded_meanwhile},
+    topology::{self, TaskStep, TopologyTask},
 };
 use crate::{
     api::{
         NodeConfig, Op, Options, Reply, ReplyBody, Request,
-        catalog::{CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo},
+        catalog::{CatalogAnswer, CatalogOp, ContractChange, KeyspaceInfo, TopologyOp},
     },
     clock::NodeClock,
     directory::{Directory, META_NAME},
     outbox::Outbox,
     problems::{self, not_understood},
     raft::RaftGroups,
-    request::{Origin, Submission},
+    request::{Origin, Submission, versions::refuse_version},
 };
 
 /// Request that waits for the meta group, or for this node to follow its change.
@@ -42,6 +43,10 @@ pub(super) struct Task {
     found: Option<(KeyspaceInfo, Vec<String>)>,
     /// Whether this task has already asked the meta group to record the cluster's first deletion.
     noted: bool,
+    /// The number of replicas that a creation fixes.
+    fixed_replicas: Option<u32>,
+    /// The state of a request about the topology.
+    topology: Option<Box<TopologyTask>>,
     /// Answer to give once this node follows the change.
     done: Option<(CatalogAnswer, Receipt)>,
 }
@@ -56,10 +61,12 @@ enum CatchUpState {
 }
 
 impl Catalog {
-    /// Accepts a client's [`Op::Catalog`]. Returns the first request to the meta group.
+    /// Accepts a client's [`Op::Catalog`] in a cluster with this many nodes. Returns the first request to the meta
+    /// group. Only a request about the topology needs `facts`.
     pub fn take(
         &mut self,
         config: &NodeConfig,
+        (nodes, facts): (u32, ChangeFacts),
         clock: &mut NodeClock,
         token: u64,
         request: Request,
@@ -68,7 +75,10 @@ impl Catalog {
         let Request { keyspace: name, op: Op::Catalog(op), options } = request else {
             unreachable!("the caller matched the operation")
         };
-        let nodes = config.nodes();
+        let fixed_replicas = match &op {
+            CatalogOp::Create(contract) if contract.replication == Replication::Leaderless => contract.replicas,
+            _ => None,
+        };
         let op = match op {
             CatalogOp::Create(contract) => {
                 match refuse_contract(&name, &contract, nodes, self.cluster_version()) {
@@ -93,7 +103,7 @@ impl Catalog {
         }
         let asked = match &op {
             CatalogOp::Create(contract) => {
-                Op::Command(records::create(&name, contract, self.revisions_from_now(clock)))
+                Op::Command(records::create(&name, contract, fixed_replicas.is_some(), self.revisions_from_now(clock)))
             }
             CatalogOp::Show | CatalogOp::Alter { .. } | CatalogOp::Delete { .. } => {
                 Op::Query(Query::Get { key: records::keyspace_key(&name) })
@@ -104,11 +114,19 @@ impl Catalog {
             }
             CatalogOp::Fact(op) => facts::asked(&name, op),
             CatalogOp::Upgrade(op) => Op::Query(Query::Get { key: cluster_version::key_of(*op) }),
+            CatalogOp::Topology(op) => {
+                if **op != TopologyOp::Show {
+                    refuse_version("change of nodes", versions::SEVENTH, self.cluster_version())?;
+                }
+                topology::query()
+            }
         };
-        let read = options
-            .read
-            .filter(|read| *read == Read::Eventual && matches!(op, CatalogOp::Show | CatalogOp::List));
-        let task = Task { token, name, op, read, deadline_ms, found: None, noted: false, done: None };
+        let (only_reads, topology) = match &op {
+            CatalogOp::Topology(op) => (**op == TopologyOp::Show, Some(Box::new(TopologyTask::new((**op).clone(), facts)))),
+            op => (matches!(op, CatalogOp::Show | CatalogOp::List), None),
+        };
+        let read = options.read.filter(|read| *read == Read::Eventual && only_reads);
+        let task = Task { token, name, op, read, deadline_ms, found: None, noted: false, fixed_replicas, topology, done: None };
         Ok(self.ask_meta(task, asked))
     }
 
@@ -129,6 +147,7 @@ impl Catalog {
     pub fn on_answer(
         &mut self,
         config: &NodeConfig,
+        known: &Topology,
         store: &Store,
         id: u64,
         result: Result<Reply, Problem>,
@@ -148,13 +167,23 @@ impl Catalog {
             out.reply(task.token, reply);
             return None;
         }
+        if let Some(topology) = &mut task.topology {
+            match topology.step(&config.founders, body) {
+                Ok(TaskStep::Ask(op)) => return Some(self.ask_meta(task, op)),
+                Ok(TaskStep::Answer(answer)) => {
+                    self.insert(Task { done: Some((CatalogAnswer::Topology(answer), receipt)), ..task });
+                }
+                Err(problem) => out.reply(task.token, Err(problem)),
+            }
+            return None;
+        }
         let answer = match (&task.op, body) {
             (
                 CatalogOp::Create(contract),
                 ReplyBody::Outcome(Outcome::Put { create_revision, version, .. }),
             ) => {
                 let group = GroupId::of_keyspace(create_revision);
-                let keyspace = KeyspaceInfo { name: task.name.clone(), group, version, contract: *contract };
+                let keyspace = KeyspaceInfo { name: task.name.clone(), group, version, contract: *contract, fixed_replicas: task.fixed_replicas };
                 task.done = Some((CatalogAnswer::Created { keyspace, created: true }, receipt));
                 self.insert(task);
                 return None;
@@ -162,7 +191,7 @@ impl Catalog {
             (
                 CatalogOp::Alter { .. } | CatalogOp::Delete { .. },
                 ReplyBody::Answer(QueryAnswer::Get { row: Some(row), .. }),
-            ) => match self.begin_change(config, &mut task, &row) {
+            ) => match self.begin_change(known, &mut task, &row) {
                 Ok(Some(command)) => {
                     // Record the fact of the deletion first, and only then delete.
                     let note = if records::deletes(&command).is_some() && !task.noted {
@@ -212,7 +241,7 @@ impl Catalog {
                 return Some(self.ask_meta(task, Op::Query(Query::Get { key })));
             }
             (CatalogOp::Create(contract), ReplyBody::Answer(QueryAnswer::Get { row: Some(row), .. })) => {
-                match info_of(config, &task.name, &row) {
+                match info_of(known, &task.name, &row) {
                     Ok(existing) if existing.contract == *contract => {
                         let answer = CatalogAnswer::Created { keyspace: existing, created: false };
                         task.done = Some((answer, receipt));
@@ -244,7 +273,7 @@ impl Catalog {
                 Err(upgraded_meanwhile(current))
             }
             (CatalogOp::Show, ReplyBody::Answer(QueryAnswer::Get { row, .. })) => match row {
-                Some(row) => info_of(config, &task.name, &row).map(CatalogAnswer::Shown),
+                Some(row) => info_of(known, &task.name, &row).map(CatalogAnswer::Shown),
                 // Only a majority can tell that a keyspace does not exist.
                 None if task.read.is_some() => {
                     let key = records::keyspace_key(&task.name);
@@ -253,9 +282,8 @@ impl Catalog {
                 None => Err(problems::keyspace_not_found(&task.name)),
             },
             (CatalogOp::List, ReplyBody::Answer(QueryAnswer::Range { items, .. })) => {
-                let nodes = config.nodes();
                 let keyspaces = items.iter().filter(|item| item.key != records::version_key());
-                let found = keyspaces.map(|item| records::info(&item.key, &item.row, nodes));
+                let found = keyspaces.map(|item| records::info(&item.key, &item.row, known));
                 found.collect::<Result<_, _>>().map(CatalogAnswer::Listed).map_err(not_understood)
             }
             _ => Err(not_understood("the meta group's answer is to another question".into())),
@@ -268,11 +296,11 @@ impl Catalog {
     /// The command that carries out a change of this record; `None` if there is nothing to change.
     fn begin_change(
         &self,
-        config: &NodeConfig,
+        known: &Topology,
         task: &mut Task,
         row: &Row,
     ) -> Result<Option<Command>, Problem> {
-        let found = info_of(config, &task.name, row)?;
+        let found = info_of(known, &task.name, row)?;
         let (CatalogOp::Alter { version, .. } | CatalogOp::Delete { version }) = &task.op else {
             unreachable!("only changes begin")
         };
@@ -284,7 +312,7 @@ impl Catalog {
             task.found = Some((found, Vec::new()));
             return Ok(Some(command));
         };
-        let nodes = config.nodes();
+        let nodes = known.size();
         let wanted = match to {
             ContractChange::But(changes) => changes.apply(found.contract),
             ContractChange::Whole(contract) => *contract,
@@ -297,9 +325,10 @@ impl Catalog {
         }
         let wanted = wanted.resolved(nodes);
         let changes = found.contract.differences(&wanted);
-        let command = records::alter(&task.name, &wanted, row);
+        let wanted = KeyspaceInfo { contract: wanted, ..found };
+        let command = records::alter(&wanted, row);
         let changed = !changes.is_empty();
-        task.found = Some((KeyspaceInfo { contract: wanted, ..found }, changes));
+        task.found = Some((wanted, changes));
         Ok(changed.then_some(command))
     }
 
@@ -326,7 +355,7 @@ impl Catalog {
             let task = self.tasks.remove(&id).expect("its number was just listed");
             let (answer, receipt) = task.done.expect("only those that are done were listed");
             let result = match (followed, answer) {
-                (CatchUpState::Yes, answer) => Ok(Reply { body: ReplyBody::Catalog(answer), receipt }),
+                (CatchUpState::Yes, answer) | (CatchUpState::NotYet, answer @ CatalogAnswer::Topology(_)) => Ok(Reply { body: ReplyBody::Catalog(answer), receipt }),
                 (CatchUpState::Deleted, _) => Err(problems::keyspace_deleted(&task.name, Applied::Applied)),
                 (CatchUpState::NotYet, CatalogAnswer::Created { .. }) => {
                     Err(problems::not_started(&task.name))
@@ -348,6 +377,9 @@ fn follows(directory: &Directory, store: &Store, raft: &RaftGroups, answer: &Cat
         CatalogAnswer::Upgraded(revision) if store.state(GroupId::META).revision >= *revision => {
             return CatchUpState::Yes;
         }
+        CatalogAnswer::Topology(answer) if directory.topology().revision >= answer.topology.revision => {
+            return CatchUpState::Yes;
+        }
         _ => return CatchUpState::NotYet,
     };
     // Other groups need no leader, or are on other nodes.
@@ -362,8 +394,8 @@ fn follows(directory: &Directory, store: &Store, raft: &RaftGroups, answer: &Cat
     }
 }
 
-fn info_of(config: &NodeConfig, name: &str, row: &Row) -> Result<KeyspaceInfo, Problem> {
-    records::info(&records::keyspace_key(name), row, config.nodes()).map_err(not_understood)
+fn info_of(known: &Topology, name: &str, row: &Row) -> Result<KeyspaceInfo, Problem> {
+    records::info(&records::keyspace_key(name), row, known).map_err(not_understood)
 }
 
 /// The answer to an alteration that changes nothing.
@@ -385,6 +417,7 @@ fn of_change(op: &CatalogOp, problem: Problem) -> Problem {
         }
         CatalogOp::Fact(_) => "read the record again: its revision shows whether the change was applied",
         CatalogOp::Upgrade(_) => "check the result with quorate upgrade status",
+        CatalogOp::Topology(_) => "repeat the command: this is safe, and shows the result",
         CatalogOp::Show | CatalogOp::List => return problem,
     };
     Problem { next_step: next_step.into(), ..problem }

@@ -200,7 +200,7 @@ impl Disk {
         if room == before && !news {
             return false;
         }
-        peers.hasten_heartbeats(config);
+        peers.hasten_heartbeats();
         if room != before {
             out.event(NodeEvent::Room { room, free_bytes });
         }
@@ -226,6 +226,13 @@ impl Disk {
             self.space.entries.retain(|(_, peer), _| *peer != from);
             self.space.snapshots.retain(|(_, peer), _| *peer != from);
         }
+    }
+
+    /// Forgets a removed peer.
+    pub fn forget_peer_room(&mut self, peer: NodeId) {
+        self.space.peers.remove(&peer);
+        self.space.entries.retain(|(_, to), _| *to != peer);
+        self.space.snapshots.retain(|(_, to), _| *to != peer);
     }
 
     /// Whether memory holds so much that its checkpoint would soon not fit the disk.

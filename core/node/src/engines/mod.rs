@@ -79,6 +79,12 @@ impl Engines {
         Ok(self.raft.stop(store, group)? || self.paxos.stop(group) || self.leaderless.stop(group))
     }
 
+    /// Adapts the groups without a log to their holders in a new topology. Raft's leaders follow it on their ticks.
+    pub fn follow_topology(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
+        self.paxos.follow_topology(host)?;
+        self.leaderless.follow_topology(host)
+    }
+
     /// Whether this node has a replica of a group.
     pub fn runs(&self, group: GroupId) -> bool {
         self.raft.get(group).is_some()

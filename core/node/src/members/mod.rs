@@ -1,5 +1,6 @@
 //! The other members of the cluster, as this node knows them: their disks, and whether they can be reached.
 
+pub mod reports;
 pub mod roster;
 mod stops;
 pub mod suspicion;
@@ -7,7 +8,7 @@ pub mod wall_clocks;
 
 use std::collections::BTreeSet;
 
-use types::{GroupId, NodeId, Now, Timing};
+use types::{GroupId, NodeId, Now, Timing, Topology};
 use wire::{PeerBody, message::NodeHeartbeat};
 
 use crate::{api::NodeConfig, outbox::Outbox};
@@ -58,10 +59,16 @@ impl Peers {
         self.stops.on_down(peer);
     }
 
+    /// Forgets a removed peer, whose number another node may get.
+    pub fn forget(&mut self, peer: NodeId) {
+        self.unreachable.remove(&peer);
+        self.suspicion.forget(peer);
+    }
+
     /// Notifies all peers that this node is about to stop.
-    pub fn announce_stop(&mut self, config: &NodeConfig) {
+    pub fn announce_stop(&mut self) {
         self.stops.begin();
-        self.hasten_heartbeats(config);
+        self.hasten_heartbeats();
     }
 
     /// Whether this node has announced its stop.
@@ -75,11 +82,11 @@ impl Peers {
     }
 
     /// Whether all peers that keep running have released this node.
-    pub fn have_released(&self, now: Now, config: &NodeConfig) -> bool {
+    pub fn have_released(&self, now: Now, config: &NodeConfig, topology: &Topology) -> bool {
         types::planted!(if config.has_bug(raft_group::Planted::StopsUnreleased) {
             return true;
         });
-        config.peers().all(|peer| !self.keeps_running(now, peer) || self.stops.is_released_by(peer))
+        topology.peers_of(config.node).all(|peer| !self.keeps_running(now, peer) || self.stops.is_released_by(peer))
     }
 
     /// Whether a peer has sent a message since this node started, and still seems reachable.
@@ -93,8 +100,8 @@ impl Peers {
     }
 
     /// Makes a heartbeat to every peer due, because its content changed.
-    pub fn hasten_heartbeats(&mut self, config: &NodeConfig) {
-        config.peers().for_each(|peer| self.suspicion.on_back(peer));
+    pub fn hasten_heartbeats(&mut self) {
+        self.suspicion.owe_all();
     }
 
     /// Sends the heartbeats that are due. All other messages of this poll must be in `out`, since they can replace a
@@ -102,12 +109,12 @@ impl Peers {
     pub fn send_heartbeats(
         &mut self,
         now: Now,
-        config: &NodeConfig,
+        peers: impl Iterator<Item = NodeId>,
         heartbeat: impl Fn(NodeId) -> NodeHeartbeat,
         out: &mut Outbox,
     ) {
         out.receivers().for_each(|peer| self.suspicion.on_said(now, peer));
-        for peer in config.peers() {
+        for peer in peers {
             if self.suspicion.owes_heartbeat(now, peer) {
                 out.send(
                     GroupId::META,
@@ -137,9 +144,8 @@ impl Peers {
     }
 
     /// Other members, as this node hears them.
-    pub fn status(&self, now: Now, config: &NodeConfig) -> Vec<PeerStatus> {
-        let others = config.members.iter().filter(|node| **node != config.node);
-        others.map(|peer| self.suspicion.status(now, *peer)).collect()
+    pub fn status(&self, now: Now, peers: impl Iterator<Item = NodeId>) -> Vec<PeerStatus> {
+        peers.map(|peer| self.suspicion.status(now, peer)).collect()
     }
 
     /// Whether a peer seems reachable, so that requests may be sent to it now. Otherwise they wait for a message from

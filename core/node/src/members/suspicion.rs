@@ -137,6 +137,17 @@ impl Suspicion {
         self.said_ms.remove(&from);
     }
 
+    /// Makes a heartbeat to every peer due.
+    pub fn owe_all(&mut self) {
+        self.said_ms.clear();
+    }
+
+    /// Forgets a removed peer.
+    pub fn forget(&mut self, peer: NodeId) {
+        self.heard.remove(&peer);
+        self.said_ms.remove(&peer);
+    }
+
     /// Notes a message from a peer. Messages within one heartbeat count once, so load does not change the intervals.
     pub fn on_message(&mut self, now: Now, from: NodeId) {
         let new = || ArrivalHistory {

@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 
 use serde::Serialize;
-use types::{NodeId, Now};
+use types::{NodeId, Now, Topology};
 use wire::message::NodeHeartbeat;
 
 use crate::api::NodeConfig;
@@ -94,33 +94,39 @@ impl WallClocks {
         }
     }
 
+    /// Forgets a removed peer.
+    pub fn forget(&mut self, peer: NodeId) {
+        self.readings.remove(&peer);
+        self.echoes.remove(&peer);
+    }
+
     /// The time that the node uses: its own, or the time of a majority that disagrees with it.
-    pub fn corrected(&self, own: Now, config: &NodeConfig) -> Now {
-        types::planted!(if config.has_bug(raft_group::Planted::WrongClockTrusted) {
+    pub fn corrected(&self, own: Now, _config: &NodeConfig, topology: &Topology) -> Now {
+        types::planted!(if _config.has_bug(raft_group::Planted::WrongClockTrusted) {
             return own;
         });
         let others = || self.readings.values().filter(|reading| !reading.agrees(own, own.wall_ms));
         let has_majority = |candidate: &&Reading| {
             let agreeing = others().filter(|reading| reading.agrees(own, candidate.wall_ms(own)));
-            agreeing.count() >= config.quorum() as usize
+            agreeing.count() > topology.nodes.len() / 2
         };
         let newest = others().filter(has_majority).max_by_key(|reading| reading.at_ms);
         newest.map_or(own, |reading| Now { wall_ms: reading.wall_ms(own), ..own })
     }
 
     /// Whether every peer's clock was measured, or the node has waited long enough for that since its start.
-    pub fn are_compared(&self, now: Now, config: &NodeConfig) -> bool {
-        self.readings.len() + 1 >= config.members.len() || now.mono_ms >= self.started_ms + FIRST_READINGS_MS
+    pub fn are_compared(&self, now: Now, topology: &Topology) -> bool {
+        self.readings.len() + 1 >= topology.nodes.len() || now.mono_ms >= self.started_ms + FIRST_READINGS_MS
     }
 
-    pub fn status(&self, own: Now, config: &NodeConfig) -> ClockStatus {
+    pub fn status(&self, own: Now, config: &NodeConfig, topology: &Topology) -> ClockStatus {
         let ahead_ms = |wall_ms: u64| wall_ms.wrapping_sub(own.wall_ms).cast_signed();
         let peer = |(node, reading): (&NodeId, &Reading)| PeerClock {
             node: *node,
             ahead_ms: ahead_ms(reading.wall_ms(own)),
             disagrees: !reading.agrees(own, own.wall_ms),
         };
-        let correction_ms = ahead_ms(self.corrected(own, config).wall_ms);
+        let correction_ms = ahead_ms(self.corrected(own, config, topology).wall_ms);
         ClockStatus { correction_ms, peers: self.readings.iter().map(peer).collect() }
     }
 }

@@ -8,11 +8,15 @@ use crate::{
         Op, Request,
         watch::{WatchEvent, WatchRequest},
     },
+    problems,
     router::unknown_keyspaces::{Arrival, DeferredRequest},
 };
 
 impl Node {
     pub(super) fn receive_request(&mut self, now: Now, token: u64, request: Request, deadline_ms: u64) {
+        if self.is_joining() {
+            return self.outbox.reply(token, Err(problems::joining(self.config.node)));
+        }
         let needs_keyspace = !matches!(request.op, Op::Catalog(_) | Op::Lost(_));
         if needs_keyspace && self.awaits_keyspace(now, &request.keyspace) {
             self.unknown.hold_request(now, &self.config, token, request, deadline_ms, &mut self.outbox);
@@ -22,6 +26,9 @@ impl Node {
     }
 
     pub(super) fn receive_watch(&mut self, now: Now, token: u64, mut request: WatchRequest) {
+        if self.is_joining() {
+            return self.outbox.notify(token, WatchEvent::Ended(problems::joining(self.config.node)));
+        }
         self.directory.shorten(&mut request.session);
         let waits = request.validate().is_ok() && self.awaits_keyspace(now, &request.keyspace);
         if waits && self.unknown.len() < self.config.limits.watchers_max {

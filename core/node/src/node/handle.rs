@@ -1,6 +1,6 @@
 //! Dispatch of inputs to the parts of the node.
 
-use types::{GroupId, Hlc, NodeId, Now};
+use types::{GroupId, Hlc, NodeId, Now, Replica, ReplicaId};
 use wire::{PeerBody, PeerMessage};
 
 use super::Node;
@@ -39,6 +39,8 @@ impl Node {
             Input::PeerReplaced(peer) => {
                 self.engines.raft.forget_acknowledged(peer);
             }
+            Input::Admitted { replica, founders } => self.on_admitted(now, replica, founders)?,
+            Input::Applicant { node, disk, invitation } => self.on_applicant(now, node, disk, invitation),
             Input::DecideAnew { run } => self.engines.paxos.decide_anew(run),
             Input::Client { token, mut request, deadline_ms } => {
                 match self.lane_group_of_request(now, &mut request) {
@@ -96,13 +98,14 @@ impl Node {
         self.disk.on_tick();
         let log_sync_us = self.disk.log_sync_us(now, &self.config);
         self.with_engines(now, |engines, host| engines.maintain(host, log_sync_us))?;
-        let upgrade = self.catalog.tick_upgrade(now, &self.config, &self.engines.raft);
+        let upgrade = self.catalog.tick_upgrade(now, &self.config, self.directory.topology(), &self.engines.raft);
         self.submit_all(upgrade);
+        self.tick_topology(now)?;
         self.router.repeat_unanswered(now);
         self.watches.on_tick();
         self.tick_sessions(now);
         self.engines.paxos.tick();
-        let trusts_clock = self.wall_clocks.are_compared(now, &self.config);
+        let trusts_clock = self.wall_clocks.are_compared(now, self.directory.topology());
         self.with_engines(now, |engines, host| engines.leaderless.tick(host, trusts_clock))?;
         let keep_alives = self.router.due_keep_alives(now);
         self.submit_all(keep_alives);
@@ -112,6 +115,11 @@ impl Node {
 
     /// Takes a peer's message. A message that breaks the protocol closes the connection, and never stops this node.
     fn on_peer(&mut self, now: Now, from: NodeId, message: PeerMessage) -> Result<(), Fatal> {
+        let sender = Replica { node: from, id: ReplicaId::from_field(message.from_replica, from) };
+        if message.body.as_ref().is_some_and(|body| self.is_from_stranger(sender, body)) {
+            types::mark!("stranger_ignored");
+            return Ok(());
+        }
         if self.peers.on_message(now, &self.config, from) {
             self.engines.raft.compare_anew();
         }
@@ -148,6 +156,9 @@ impl Node {
             }
             PeerBody::NodeHeartbeat(heartbeat) => {
                 self.peers.on_heartbeat(from, &heartbeat);
+                if let Some(report) = heartbeat.report {
+                    self.steering.reports.on_heartbeat(from, report);
+                }
                 self.wall_clocks.on_heartbeat(now, from, &heartbeat);
                 self.catalog.on_heartbeat(now, from, &heartbeat);
                 self.with_engines(now, |engines, host| {
@@ -169,8 +180,10 @@ impl Node {
     }
 
     /// The connection to a peer was lost: requests to it may not have arrived, and its answers may be lost.
-    fn on_peer_down(&mut self, now: Now, peer: NodeId) {
-        self.peers.on_down(peer);
+    pub(super) fn on_peer_down(&mut self, now: Now, peer: NodeId) {
+        if self.directory.topology().nodes.contains_key(&peer) {
+            self.peers.on_down(peer);
+        }
         self.catalog.on_peer_down(peer);
         self.with_engines(now, |engines, host| engines.on_peer_down(host, peer));
         for id in self.router.forwarded_to(peer) {

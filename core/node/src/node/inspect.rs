@@ -1,11 +1,14 @@
 //! Read-only access to a node: for status, metrics, doors and the simulator's checks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use leaderless::Replica;
 use raft_group::RaftGroup;
 use storage::{GroupState, ReadRows, ScrubJob, StoreError};
-use types::{Degraded, GroupId, NodeId, Now, Problem};
+use types::{Degraded, GroupId, NodeId, Now, Problem, Topology};
 
 use super::Node;
 use crate::{
@@ -36,7 +39,7 @@ impl Node {
         let group_status = |id| engines.group_status(now, config, directory, store, peers, id);
         NodeStatus {
             node: self.config.node,
-            members: self.config.members.clone(),
+            members: self.members(),
             timing: self.config.timing,
             groups: self.engines.raft.ids().into_iter().map(group_status).collect(),
             leaderless: engines.leaderless_status(now, directory, store),
@@ -47,17 +50,17 @@ impl Node {
             lost_writes: self.engines.raft.lost_writes(),
             hlc: self.clock.last(),
             hlc_refused: self.clock.refused(),
-            clock: self.wall_clocks.status(now, config),
+            clock: self.wall_clocks.status(now, config, directory.topology()),
             peers: self.peers_heard(now),
             log: self.log_status(now),
-            upgrade: self.catalog.upgrade_status(now, config),
+            upgrade: self.catalog.upgrade_status(now, config, directory.topology()),
             decided_anew: self.engines.paxos.decided_anew(),
         }
     }
 
     /// The time that the node uses when its own clocks show `own`. A majority may overrule its wall clock.
     pub fn corrected(&self, own: Now) -> Now {
-        self.wall_clocks.corrected(own, &self.config)
+        self.wall_clocks.corrected(own, &self.config, self.directory.topology())
     }
 
     /// The last comparison of a group's replicas.
@@ -94,7 +97,7 @@ impl Node {
     ) -> Result<Result<SupersededPage, Problem>, Fatal> {
         match self.directory.get(name) {
             Some(keyspace) => {
-                self.engines.leaderless.superseded(self.disk.store(), &self.config, keyspace, after)
+                self.engines.leaderless.superseded(self.disk.store(), &self.config, &self.directory, keyspace, after)
             }
             None => Ok(Err(problems::keyspace_not_found(name))),
         }
@@ -102,7 +105,7 @@ impl Node {
 
     /// Status of the other members.
     pub fn peers_heard(&self, now: Now) -> Vec<PeerStatus> {
-        self.peers.status(now, &self.config)
+        self.peers.status(now, self.directory.topology().peers_of(self.config.node))
     }
 
     /// Every keyspace, as this node's replica of the meta group has it now: perhaps not the newest.
@@ -110,7 +113,10 @@ impl Node {
     /// # Errors
     /// When the replica cannot be read, or not be understood: then this node cannot run.
     pub fn known_keyspaces(&self) -> Result<Vec<KeyspaceInfo>, Fatal> {
-        catalog::keyspaces(&self.config, self.disk.store())
+        if self.is_joining() {
+            return Ok(Vec::new());
+        }
+        catalog::keyspaces(self.directory.topology(), self.disk.store())
     }
 
     /// Every fact, by name, as this node's replica of the meta group has it now.
@@ -146,8 +152,18 @@ impl Node {
     }
 
     /// All members, this node included.
-    pub fn members(&self) -> &[NodeId] {
-        &self.config.members
+    pub fn members(&self) -> Vec<NodeId> {
+        self.directory.topology().node_ids().collect()
+    }
+
+    /// The cluster's nodes, as this node's replica of the meta group has them: perhaps not the newest.
+    pub fn topology(&self) -> &Arc<Topology> {
+        self.directory.topology()
+    }
+
+    /// This node on its disk.
+    pub fn own_replica(&self) -> types::Replica {
+        self.config.own()
     }
 
     /// Groups that run on this node, meta first.

@@ -1,7 +1,7 @@
 //! Start and stop of groups, as the meta group's list of keyspaces changes.
 
 use storage::ReadRows;
-use types::{Applied, GroupId, Now, contract::OnPartition};
+use types::{Applied, GroupId, Now, contract::{OnPartition, Replication}};
 
 use super::Node;
 use crate::{
@@ -15,9 +15,14 @@ use crate::{
 impl Node {
     /// Follows the meta group's state: stops deleted keyspaces, updates contracts, and starts new keyspaces.
     pub(super) fn follow_catalog(&mut self, now: Now) -> Result<(), Fatal> {
-        let recorded = self.known_keyspaces()?;
         self.catalog.follow_version(&self.config, self.disk.store())?;
         self.disk.follow_version(self.catalog.cluster_version());
+        let revision = self.directory.topology().revision;
+        self.follow_topology(now)?;
+        if self.is_joining() {
+            return Ok(());
+        }
+        let recorded = self.known_keyspaces()?;
         for name in catalog::deleted_names(&self.config, &self.directory, &recorded) {
             self.stop_keyspace(&name)?;
         }
@@ -26,6 +31,11 @@ impl Node {
                 Some(own) => (own.version, own.contract) = (info.version, info.contract),
                 None => self.start_keyspace(now, info)?,
             }
+        }
+        if self.directory.topology().revision != revision {
+            let names: Vec<String> = self.directory.iter().map(|(name, _)| name.to_owned()).collect();
+            names.iter().try_for_each(|name| self.start_groups(now, name))?;
+            self.with_engines(now, |engines, host| engines.follow_topology(host))?;
         }
         self.directory.set_revision(self.disk.store().state(GroupId::META).revision);
         self.engines.raft.follow_directory(self.disk.store(), &self.directory)?;
@@ -42,18 +52,26 @@ impl Node {
     }
 
     fn start_keyspace(&mut self, now: Now, info: KeyspaceInfo) -> Result<(), Fatal> {
-        let KeyspaceInfo { name, group, version, contract } = info;
+        let KeyspaceInfo { name, group, version, contract, fixed_replicas } = info;
         types::planted!(let group = crate::planted::group(&self.config, &self.directory, group));
         let revisions_from = catalog::first_revisions::revisions_from(self.disk.store(), &name)?;
-        let keyspace = Keyspace { group, version, contract, revisions_from };
+        self.directory.insert(name.clone(), Keyspace { group, version, contract, fixed_replicas, revisions_from });
+        self.start_groups(now, &name)
+    }
+
+    /// Starts this node's replicas of a keyspace that do not run yet. Every node runs all Raft and Paxos groups. A
+    /// leaderless replica keeps running after it has lost its place, because it may still have data to hand over.
+    fn start_groups(&mut self, now: Now, name: &str) -> Result<(), Fatal> {
+        let Some(keyspace) = self.directory.get(name).cloned() else { return Ok(()) };
         for group in keyspace.groups() {
-            if self.config.holders(group, contract.replicas).contains(&self.config.node) {
+            let belongs_here = keyspace.contract.replication != Replication::Leaderless
+                || self.directory.topology().has_held(group, keyspace.fixed_replicas, self.config.own());
+            if belongs_here && !self.engines.runs(group) {
                 let log = self.disk.claim_log(group);
-                self.with_engines(now, |engines, host| engines.start(host, &name, &keyspace, group, log))?;
-                self.outbox.event(NodeEvent::GroupStarted { group, keyspace: name.clone() });
+                self.with_engines(now, |engines, host| engines.start(host, name, &keyspace, group, log))?;
+                self.outbox.event(NodeEvent::GroupStarted { group, keyspace: name.to_owned() });
             }
         }
-        self.directory.insert(name, keyspace);
         Ok(())
     }
 

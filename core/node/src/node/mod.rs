@@ -9,6 +9,7 @@
 //! | `sessions` | checks of the positions in session tokens and frontiers |
 //! | `lanes` | the queues of lanes, and the state that lanes borrow during a poll |
 //! | `keyspaces` | start and stop of groups |
+//! | `topology` | nodes that join and leave |
 //! | `inspect`, `operations` | read-only access, and operators' commands |
 
 mod arrivals;
@@ -21,12 +22,15 @@ mod poll;
 mod read;
 mod requests;
 mod sessions;
+mod topology;
+
+use std::sync::Arc;
 
 use keyspace::{Query, Txn};
 use rand_chacha::ChaCha8Rng;
 use rand_core::{RngCore, SeedableRng};
 use storage::{Store, wal::RecoveredWal};
-use types::{GroupId, Now};
+use types::{GroupId, Now, Topology};
 
 use crate::{
     api::{Fatal, NodeConfig, Op, Request, participation::Participation},
@@ -65,6 +69,7 @@ pub struct Node {
     disk: Disk,
     catalog: Catalog,
     peers: Peers,
+    steering: topology::Steering,
     watches: Watches,
     outbox: Outbox,
     /// An empty buffer, which saves an allocation in each call of an engine.
@@ -93,11 +98,13 @@ impl Node {
             disk: Disk::new(store, log.groups, &config.limits),
             catalog: Catalog::default(),
             peers: Peers::new(&config.timing),
+            steering: topology::Steering::default(),
             watches: Watches::default(),
             outbox: Outbox::default(),
             spare_effects: Vec::new(),
             config,
         };
+        node.directory.set_topology(Arc::new(Topology::founding(&node.config.founders)));
         let log = node.disk.claim_log(GroupId::META);
         node.with_engines(now, |engines, host| {
             engines.raft.start(host, META_NAME.into(), GroupId::META, log)

@@ -19,8 +19,8 @@ impl Node {
     /// groups.
     pub fn transfer_leadership(&mut self, keyspace: &str, to: NodeId) -> Result<(), Problem> {
         let groups = self.keyspace_groups(keyspace)?;
-        if !self.config.members.contains(&to) {
-            let message = format!("node {to} is not a member of this cluster");
+        if !self.directory.topology().goal_voters().iter().any(|voter| voter.node == to) {
+            let message = format!("node {to} is not a member of this cluster, or has no vote");
             let next_step = "use a node that `quorate status` lists";
             return Err(Problem::not_applied(ErrorCode::InvalidArgument, message, next_step));
         }
@@ -29,7 +29,7 @@ impl Node {
 
     /// Starts transferring all of this node's leaderships, now and later, because the process is about to stop.
     pub fn prepare_stop(&mut self, now: Now) {
-        self.peers.announce_stop(&self.config);
+        self.peers.announce_stop();
         self.with_engines(now, |engines, host| engines.raft.transfer_to_stop(host));
     }
 
@@ -37,7 +37,7 @@ impl Node {
     /// running also have the responses to the writes that they forwarded to this node.
     pub fn may_stop(&self, now: Now) -> bool {
         self.engines.raft.may_stop(now, &self.config, &self.peers)
-            && self.peers.have_released(now, &self.config)
+            && self.peers.have_released(now, &self.config, self.directory.topology())
     }
 
     /// Requests a checkpoint of a group's present state, and a comparison of its replicas if the group has leaders.
@@ -57,7 +57,7 @@ impl Node {
             Some(own) => return Err(problems::no_snapshots(keyspace, own.contract.replication)),
             None => return Err(problems::keyspace_not_found(keyspace)),
         };
-        if self.config.members.len() == 1 {
+        if self.directory.topology().nodes.len() == 1 {
             return Err(problems::no_other_replica(keyspace));
         }
         self.engines.raft.rebuild(&groups);

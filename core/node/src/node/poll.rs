@@ -66,11 +66,12 @@ impl Node {
                 || leaderless.awaits_outcome_from(peer)
         });
         let heartbeat = |to| {
-            let heartbeat = NodeHeartbeat { boot: self.boot, ..self.disk.heartbeat(now, &self.config) };
+            let heartbeat = NodeHeartbeat { boot: self.boot, report: self.steering.reports.for_heartbeat(self.config.node), ..self.disk.heartbeat(now, &self.config) };
             with_release(&self.config, self.wall_clocks.add_to(heartbeat, own, to))
         };
-        self.peers.send_heartbeats(now, &self.config, heartbeat, &mut self.outbox);
-        self.outbox.flush(&mut self.clock, out);
+        let peers = self.directory.topology().peers_of(self.config.node);
+        self.peers.send_heartbeats(now, peers, heartbeat, &mut self.outbox);
+        self.outbox.flush(self.config.own(), &mut self.clock, out);
         out.extend(self.disk.take_batches().into_iter().map(Output::Write));
         Ok(())
     }

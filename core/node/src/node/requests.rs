@@ -5,11 +5,11 @@
 //! 3. `expire` refuses the request at its deadline.
 //! 4. `reply_to_part` passes the result of an internal request to its origin, which may submit a further request.
 
-use types::{Acks, GroupId, Guarantee, Hlc, Now, Problem};
+use types::{Acks, GroupId, Guarantee, Hlc, Now, Problem, topology::ChangeFacts};
 
 use super::Node;
 use crate::{
-    api::{Fatal, Op, Reply, ReplyBody, Request, participation::Participation},
+    api::{Fatal, Op, Reply, ReplyBody, Request, catalog::CatalogOp, participation::Participation},
     degrade::Step,
     engine::{Host, ReceiptFacts},
     problems,
@@ -20,6 +20,24 @@ use crate::{
 };
 
 impl Node {
+    /// Accepts a client's request whose positions are checked.
+    pub(super) fn submit_client(&mut self, now: Now, token: u64, request: Request, deadline_ms: u64) {
+        let facts = match &request.op {
+            Op::Catalog(_) if self.standing == Participation::Refused => None,
+            Op::Catalog(CatalogOp::Topology(_)) => Some(self.change_facts(now)),
+            Op::Catalog(_) => Some(ChangeFacts::default()),
+            _ => None,
+        };
+        let Some(facts) = facts else {
+            return self.submit(Submission::new(Origin::Client { token }, request, deadline_ms));
+        };
+        let cluster = (self.directory.topology().size(), facts);
+        match self.catalog.take(&self.config, cluster, &mut self.clock, token, request, deadline_ms) {
+            Ok(step) => self.admit(step),
+            Err(problem) => self.outbox.reply(token, Err(problem)),
+        }
+    }
+
     /// Accepts a request, or refuses it at once. An operation of several steps is replaced by its first step.
     pub(super) fn submit(&mut self, submission: Submission) {
         let Submission { origin, deadline_ms, .. } = submission;
@@ -29,9 +47,6 @@ impl Node {
         let Origin::Client { token } = origin else { return self.admit(submission) };
         let first_step = match &submission.request.op {
             Op::Lost(op) => lost_writes::submission(token, op, deadline_ms),
-            Op::Catalog(_) => {
-                self.catalog.take(&self.config, &mut self.clock, token, submission.request, deadline_ms)
-            }
             Op::Acquire(_) => self.router.take_acquire(&self.config, token, submission.request, deadline_ms),
             _ => return self.admit(submission),
         };
@@ -146,7 +161,7 @@ impl Node {
     fn answer_superseded(&mut self, id: u64, request: &Request, after: &[u8]) -> Result<(), Fatal> {
         match self.known_superseded(&request.keyspace, after)? {
             Ok(page) => {
-                let of = self.directory.contract_of(request).replicas.unwrap_or(self.config.nodes());
+                let of = self.directory.contract_of(request).replicas.unwrap_or(self.directory.topology().size());
                 let acks = Acks { required: 0, got: 0, of, durable: 0 };
                 let facts = ReceiptFacts::new(Guarantee::Eventual, Guarantee::Eventual, acks);
                 self.answer_with(id, ReplyBody::Superseded(page), facts);
@@ -209,7 +224,7 @@ impl RequestPath for Node {
                 self.submit_all(next);
             }
             Origin::Catalog { id } => {
-                let next = self.catalog.on_answer(&self.config, self.disk.store(), id, result, out);
+                let next = self.catalog.on_answer(&self.config, self.directory.topology(), self.disk.store(), id, result, out);
                 self.submit_all(next);
             }
             Origin::Upgrade => self.catalog.on_upgrade_changed(),

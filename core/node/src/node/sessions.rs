@@ -43,7 +43,7 @@ impl Node {
         self.submit_waiting(now);
         let limit = self.config.limits.pending_requests_max;
         if self.has_real_positions(now, &mut request) || self.is_cut_off(now, &request) {
-            self.submit(Submission::new(Origin::Client { token }, request, deadline_ms));
+            self.submit_client(now, token, request, deadline_ms);
         } else if self.checks.waiting.len() >= limit {
             self.outbox.reply(token, Err(problems::overloaded("requests waiting on this node", limit)));
         } else {
@@ -68,7 +68,7 @@ impl Node {
             if self.known_positions(now).correct_request(&mut waiting.request, came_ms, &mut to_ask)
                 || self.is_cut_off(now, &waiting.request)
             {
-                self.submit(Submission::new(Origin::Client { token }, waiting.request, deadline_ms));
+                self.submit_client(now, token, waiting.request, deadline_ms);
             } else if deadline_ms <= self.config.late_ms(now) {
                 let problem = match waiting.request.op {
                     Op::Fetch(_) => problems::too_stale(&waiting.request.keyspace, Read::Causal),

@@ -15,7 +15,7 @@ use super::{Contract, OnPartition, parse::FieldValue};
 const FIXED: [(&str, &str); 5] = [
     ("replication", "each replication protocol stores and orders writes in its own way"),
     ("on_partition", "a node that is partitioned away would continue with the old setting"),
-    ("replicas", "the members of a group are fixed when it is created"),
+    ("replicas", "a keyspace either follows the cluster's size, or keeps its number of replicas"),
     ("values", "stored values cannot be converted to another type"),
     ("shards", "keys would have to move between shards, and each shard has revisions of its own"),
 ];

@@ -246,6 +246,11 @@ impl Contract {
         }
     }
 
+    /// Whether an acknowledged write may be on a single disk.
+    pub fn allows_single_copy(&self) -> bool {
+        matches!(self.ack, Ack::None | Ack::Leader) || self.on_partition != OnPartition::Reject || self.replicas == Some(1)
+    }
+
     /// The first cluster version whose releases can all keep the contract.
     pub fn cluster_version(&self) -> u32 {
         let is_new = self.on_partition == OnPartition::Degrade || self.at_least.is_some();

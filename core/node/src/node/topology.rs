@@ -1,0 +1,164 @@
+//! The node's part in changes of the cluster's [nodes](types::topology): it follows the topology, and reports its
+//! progress. As the meta group's leader, it takes the steps that need no operator.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use types::{
+    DiskId, GroupId, NodeId, Now, Replica, ReplicaId, Role, Topology,
+    topology::{ChangeFacts, NodeReport, NodeState, TopologyChange},
+};
+use wire::PeerBody;
+
+use super::Node;
+use crate::{
+    api::{Fatal, NodeEvent, Op, Request},
+    catalog::topology,
+    directory::META_NAME,
+    members::reports::Reports,
+    request::{Origin, Submission},
+};
+
+/// Interval at which a node computes its report, in milliseconds.
+const REPORT_EVERY_MS: u64 = 100;
+/// Time after which a step that has not taken effect is proposed again, in milliseconds.
+const REPEAT_STEP_MS: u64 = 1_000;
+/// Silence after which a node counts as unreachable for a change, in milliseconds.
+const SILENCE_MS_MAX: u64 = 2_000;
+
+/// The reports of the nodes, and the times of this node's own work.
+#[derive(Debug, Default)]
+pub(super) struct Steering {
+    pub reports: Reports,
+    next_report_ms: u64,
+    /// The revision of the topology on which this node last proposed a step, and the time.
+    proposed: Option<(u64, u64)>,
+}
+
+impl Node {
+    /// Follows the topology in this node's replica of the meta group.
+    pub(super) fn follow_topology(&mut self, now: Now) -> Result<(), Fatal> {
+        let before = self.directory.topology().clone();
+        let found = topology::read(self.disk.store(), &self.config.founders)?;
+        if found == *before {
+            return Ok(());
+        }
+        let found = Arc::new(found);
+        for peer in before.peers_of(self.config.node).filter(|peer| found.replica_of(*peer) != before.replica_of(*peer)) {
+            self.on_peer_down(now, peer);
+            self.peers.forget(peer);
+            self.wall_clocks.forget(peer);
+            self.steering.reports.forget(peer);
+            self.disk.forget_peer_room(peer);
+        }
+        self.directory.set_topology(found.clone());
+        // Reports name only a revision that survives a crash.
+        self.engines.raft.request_checkpoint();
+        self.outbox.event(NodeEvent::Topology(found));
+        Ok(())
+    }
+
+    /// Whether this node's replica of the meta group has not reached the binding of this node's disk. The node then
+    /// runs no keyspace, and serves no client.
+    pub fn is_joining(&self) -> bool {
+        let (topology, own) = (self.directory.topology(), self.config.own());
+        topology.state_of(own).is_none() && !topology.is_removed(own)
+    }
+
+    /// Gives a node without data the ID under which the cluster has bound its disk.
+    pub(super) fn on_admitted(&mut self, now: Now, replica: ReplicaId, founders: Vec<NodeId>) -> Result<(), Fatal> {
+        if replica == self.config.replica {
+            return Ok(());
+        }
+        assert_eq!(self.engines.raft.meta().raft().last_index(), 0, "only a node without data is admitted");
+        self.directory.set_topology(Arc::new(Topology::founding(&founders)));
+        (self.config.replica, self.config.founders) = (replica, founders);
+        self.engines.raft.stop(self.disk.store(), GroupId::META)?;
+        self.with_engines(now, |engines, host| engines.raft.start(host, META_NAME.into(), GroupId::META, None))
+    }
+
+    /// Binds an empty disk if it has an invitation. The driver repeats the input until the disk is bound.
+    pub(super) fn on_applicant(&mut self, now: Now, node: NodeId, disk: DiskId, invitation: u64) {
+        let facts = ChangeFacts { wall_ms: now.wall_ms, ..ChangeFacts::default() };
+        let known = self.directory.topology();
+        let bound = known.changed(&TopologyChange::Bind { node, disk, invitation }, &facts);
+        if let Some(bound) = bound.ok().filter(|bound| bound != &**known) {
+            let request = Request::new(META_NAME, Op::Command(topology::write(&bound)));
+            self.submit(Submission::new(Origin::Nobody, request, now.mono_ms + REPEAT_STEP_MS));
+        }
+    }
+
+    /// Whether a message must be dropped, because its sender is not the replica that this node knows under that node
+    /// number. Raft groups decide by their own members, since a lagging node may not know its leader yet.
+    pub(super) fn is_from_stranger(&self, from: Replica, body: &PeerBody) -> bool {
+        let known = self.directory.topology().replica_of(from.node);
+        match body {
+            PeerBody::Raft(_) | PeerBody::SnapshotChunk(_) | PeerBody::SnapshotAck(_) | PeerBody::Block(_) => false,
+            PeerBody::ForwardReply(_) => false,
+            PeerBody::Forward(_) => known.is_some_and(|known| known != from.id),
+            _ => known != Some(from.id),
+        }
+    }
+
+    fn reachable(&self, now: Now) -> BTreeSet<NodeId> {
+        let is_reachable = |node: &NodeId| {
+            *node == self.config.node
+                || (self.peers.seems_there(now, *node) && self.peers.has_heard_within(now, *node, SILENCE_MS_MAX))
+        };
+        self.directory.topology().node_ids().filter(is_reachable).collect()
+    }
+
+    /// What this node knows for the check of a change.
+    pub(super) fn change_facts(&self, now: Now) -> ChangeFacts {
+        let reachable = self.reachable(now);
+        let fixed = self.directory.iter().filter_map(|(name, keyspace)| Some((name.to_owned(), keyspace.fixed_replicas?)));
+        let at_risk = self.directory.iter().filter(|(_, keyspace)| keyspace.contract.allows_single_copy());
+        ChangeFacts {
+            wall_ms: now.wall_ms,
+            reports: self.steering.reports.of(reachable.iter().copied()),
+            reachable,
+            most_fixed_replicas: fixed.max_by_key(|(_, replicas)| *replicas),
+            single_disk_keyspaces: at_risk.map(|(name, _)| name.to_owned()).collect(),
+            ..ChangeFacts::default()
+        }
+    }
+
+    /// Updates this node's report, and takes the next automatic step if this node leads the meta group.
+    pub(super) fn tick_topology(&mut self, now: Now) -> Result<(), Fatal> {
+        let revision = self.directory.topology().revision;
+        let is_durable = self.disk.store().checkpointed(GroupId::META).revision >= revision;
+        if revision == 0 || now.mono_ms < self.steering.next_report_ms || !is_durable || self.is_joining() {
+            return Ok(());
+        }
+        self.steering.next_report_ms = now.mono_ms + REPORT_EVERY_MS;
+        let report = self.own_report(now)?;
+        if self.steering.reports.set_own(self.config.node, report) {
+            self.peers.hasten_heartbeats();
+        }
+        let is_under_way = |(on, at_ms): (u64, u64)| on == revision && now.mono_ms < at_ms + REPEAT_STEP_MS;
+        if self.engines.raft.meta().raft().role() != Role::Leader || self.steering.proposed.is_some_and(is_under_way) {
+            return Ok(());
+        }
+        let reports = self.steering.reports.of(self.reachable(now).into_iter());
+        if let Some(next) = self.directory.topology().next_step(&reports, self.directory.all_holders())
+            && self.engines.raft.propose_own(GroupId::META, &topology::write(&next))
+        {
+            self.steering.proposed = Some((revision, now.mono_ms));
+        }
+        Ok(())
+    }
+
+    fn own_report(&mut self, now: Now) -> Result<NodeReport, Fatal> {
+        self.with_engines(now, |engines, host| {
+            let topology = host.directory.topology();
+            let is_leaving = topology.state_of(host.config.own()) == Some(NodeState::Leaving);
+            let report = NodeReport { revision: topology.revision, ..engines.raft.report(host) };
+            let has_handed_over =
+                topology.is_moving && engines.paxos.has_handed_over(host) && engines.leaderless.has_handed_over(host);
+            let may_have_drained = is_leaving && report.is_settled() && !topology.is_moving;
+            let is_drained = may_have_drained
+                && (types::has_bug!(host.has_bug(raft_group::Planted::RetiredBeforeDrained))
+                    || (engines.leaderless.is_drained(host) && engines.are_shards_drained(host)?));
+            Ok(NodeReport { has_handed_over, is_drained, ..report })
+        })
+    }
+}

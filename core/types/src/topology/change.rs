@@ -1,0 +1,390 @@
+//! Changes of the topology that operators and joining nodes request, and the rules that refuse them.
+//!
+//! Guarantee G-NO-QUORUM-LOST: no change is accepted after which the nodes that can be reached are not a majority, or
+//! after which a keyspace has fewer nodes than its fixed number of replicas.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Invitation, NodeAddresses, NodeRecord, NodeReport, NodeState, Promotion, Topology};
+use crate::{
+    DiskId, ErrorCode, NodeId, Problem, Replica, ReplicaId,
+    limits::{ADDRESS_BYTES_MAX, INVITATION_MS, NODES_MAX, STAGES_MAX, VOTERS_MAX},
+    members::is_majority,
+};
+
+/// An operator's statements about a node that leaves.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Departure {
+    /// The node's disk is lost, so the node hands over nothing.
+    pub is_lost: bool,
+    /// Writes that only the lost disk had may be lost.
+    pub accepts_data_loss: bool,
+    /// Fewer than three voters may remain.
+    pub allows_below_three: bool,
+}
+
+/// A change of the topology. Repeating a change has no further effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TopologyChange {
+    /// Invites a node.
+    Add {
+        /// The node's number.
+        node: NodeId,
+        /// The node's addresses, of which the peer address is required.
+        addresses: NodeAddresses,
+        /// Whether the node stays a learner until an operator promotes it.
+        is_learner: bool,
+        /// A random number other than 0, for the invitation.
+        invitation: u64,
+    },
+    /// Admits an empty disk under an invitation.
+    Bind {
+        /// The invited node.
+        node: NodeId,
+        /// The node's disk.
+        disk: DiskId,
+        /// The invitation in the node's token; 0 without a token.
+        invitation: u64,
+    },
+    /// Promotes a learner that has caught up.
+    Promote(NodeId),
+    /// Lets a node leave, or withdraws its invitation.
+    Remove(NodeId, Departure),
+    /// Lets a node leave once another node, which is invited or a learner, is promoted. A lost node leaves at once.
+    Replace {
+        /// The node that leaves.
+        node: NodeId,
+        /// The node that takes its place.
+        with: NodeId,
+        /// Statements about the node that leaves.
+        departure: Departure,
+    },
+    /// Removes a node whose disk is lost, and invites an empty disk under the same number.
+    ReplaceDisk {
+        /// The node.
+        node: NodeId,
+        /// The empty disk that the node already runs on, if it is known. If that disk is bound, nothing changes.
+        new_disk: Option<DiskId>,
+    },
+    /// Sets those addresses of a node that are given.
+    Update(NodeId, NodeAddresses),
+}
+
+/// What the node that checks a change knows beside the topology.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ChangeFacts {
+    /// The time, in milliseconds since the Unix epoch.
+    pub wall_ms: u64,
+    /// The nodes that can be reached, including the checking node.
+    pub reachable: BTreeSet<NodeId>,
+    /// The last report of each of these nodes.
+    pub reports: BTreeMap<NodeId, NodeReport>,
+    /// Addresses from the configuration and from the peers' hellos. They complete the founders' records.
+    pub addresses: BTreeMap<NodeId, NodeAddresses>,
+    /// The keyspace with the highest fixed number of replicas, and that number.
+    pub most_fixed_replicas: Option<(String, u32)>,
+    /// The keyspaces whose contracts allow writes that are on a single disk.
+    pub single_disk_keyspaces: Vec<String>,
+}
+
+fn refused(message: String, next_step: impl Into<String>) -> Problem {
+    Problem::not_applied(ErrorCode::InvalidArgument, message, next_step)
+}
+
+fn unknown_node(node: NodeId) -> Problem {
+    refused(format!("node {node} is not a member of this cluster"), "use a node that `quorate node list` shows")
+}
+
+impl NodeAddresses {
+    /// These addresses, and those of `fallback` where these are absent.
+    pub fn or(self, fallback: NodeAddresses) -> NodeAddresses {
+        NodeAddresses {
+            peer: self.peer.or(fallback.peer),
+            http: self.http.or(fallback.http),
+            etcd: self.etcd.or(fallback.etcd),
+            kafka: self.kafka.or(fallback.kafka),
+            zone: self.zone.or(fallback.zone),
+        }
+    }
+
+    fn check(&self) -> Result<(), Problem> {
+        let is_text = |text: &str| (1..=ADDRESS_BYTES_MAX).contains(&text.len()) && !text.contains(char::is_control);
+        if self.zone.as_deref().is_some_and(|zone| !is_text(zone)) {
+            let message = format!("a zone has 1 to {ADDRESS_BYTES_MAX} bytes, and no control characters");
+            return Err(refused(message, "use a short name, such as eu-west-1a"));
+        }
+        for address in [&self.peer, &self.http, &self.etcd, &self.kafka].into_iter().flatten() {
+            let has_port = |(host, port): (&str, &str)| !host.is_empty() && port.parse::<u16>().is_ok();
+            if !is_text(address) || !address.rsplit_once(':').is_some_and(has_port) {
+                let message = format!("the address {address:?} is not HOST:PORT of at most {ADDRESS_BYTES_MAX} bytes");
+                return Err(refused(message, "write it like node3.example.org:7500"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Topology {
+    /// The topology after a change. It equals this topology if the change was made before.
+    ///
+    /// # Errors
+    /// The reason why the change is refused.
+    pub fn changed(&self, change: &TopologyChange, facts: &ChangeFacts) -> Result<Topology, Problem> {
+        let mut next = self.clone();
+        match change {
+            TopologyChange::Add { node, addresses, is_learner, invitation } => {
+                let promotion = Promotion { is_manual: *is_learner, replaces: None };
+                let ends_ms = facts.wall_ms.saturating_add(INVITATION_MS);
+                let invitation = Invitation { id: *invitation, ends_ms, addresses: addresses.clone(), promotion };
+                next.invite(*node, invitation, facts)?;
+            }
+            TopologyChange::Bind { node, disk, invitation } => next.bind(*node, *disk, *invitation, facts)?,
+            TopologyChange::Promote(node) => next.promote_on_request(*node, facts)?,
+            TopologyChange::Remove(node, departure) => {
+                next.invitations.remove(node);
+                next.let_leave(*node, *departure, 0, facts)?;
+            }
+            TopologyChange::Replace { node, with, departure } => next.replace(*node, *with, *departure, facts)?,
+            TopologyChange::ReplaceDisk { node, new_disk } => next.replace_disk(*node, *new_disk, facts)?,
+            TopologyChange::Update(node, addresses) => {
+                addresses.check()?;
+                next.refuse_shared_address(*node, addresses, facts)?;
+                let invited = next.invitations.get_mut(node).map(|invitation| &mut invitation.addresses);
+                let bound = next.nodes.get_mut(node).map(|record| &mut record.addresses);
+                let recorded = invited.or(bound).ok_or_else(|| unknown_node(*node))?;
+                *recorded = addresses.clone().or(recorded.clone());
+            }
+        }
+        if next == *self {
+            return Ok(next);
+        }
+        for (node, record) in next.nodes.iter_mut().filter(|(_, record)| record.disk.is_none()) {
+            record.addresses = record.addresses.clone().or(facts.addresses.get(node).cloned().unwrap_or_default());
+        }
+        next.begin_stage();
+        Ok(next)
+    }
+
+    fn invite(&mut self, node: NodeId, invitation: Invitation, facts: &ChangeFacts) -> Result<(), Problem> {
+        invitation.addresses.check()?;
+        if invitation.addresses.peer.is_none() || node.0 >= u64::from(u32::MAX) {
+            let message = format!("a new node needs a peer address, and a number below {}", u32::MAX);
+            return Err(refused(message, "run quorate node add N --peer HOST:PORT"));
+        }
+        if let Some(record) = self.nodes.get(&node) {
+            let stays = matches!(record.state, NodeState::Learner | NodeState::Active);
+            if stays && record.disk.is_some() && record.addresses.peer == invitation.addresses.peer {
+                return Ok(());
+            }
+            let next_step = format!("use another number, or wait for `quorate node remove {node} --wait` first");
+            return Err(Problem::not_applied(ErrorCode::Conflict, format!("node {node} is a member already"), next_step));
+        }
+        self.refuse_shared_address(node, &invitation.addresses, facts)?;
+        if let Some(open) = self.invitations.get_mut(&node).filter(|open| open.id != 0 && open.ends_ms > facts.wall_ms) {
+            (open.addresses, open.promotion.is_manual) = (invitation.addresses, invitation.promotion.is_manual);
+            return Ok(());
+        }
+        let others = self.invitations.keys().filter(|invited| **invited != node).count();
+        if self.nodes.len() + others >= NODES_MAX {
+            let message = format!("the cluster has {NODES_MAX} nodes and invitations, which is the limit");
+            return Err(refused(message, "remove a node or an invitation first: quorate node remove N"));
+        }
+        self.refuse_further_stage()?;
+        let replaces = self.invitations.get(&node).and_then(|ended| ended.promotion.replaces);
+        self.invitations.insert(node, Invitation { promotion: Promotion { replaces, ..invitation.promotion }, ..invitation });
+        Ok(())
+    }
+
+    fn refuse_further_stage(&self) -> Result<(), Problem> {
+        if self.stages.len() < STAGES_MAX && self.next_replica < ReplicaId::UNADMITTED {
+            return Ok(());
+        }
+        let message = format!("the cluster's nodes have changed {STAGES_MAX} times, or all replica IDs are used");
+        Err(refused(message, "restore a backup into a new cluster"))
+    }
+
+    fn refuse_shared_address(&self, node: NodeId, addresses: &NodeAddresses, facts: &ChangeFacts) -> Result<(), Problem> {
+        let Some(peer) = &addresses.peer else { return Ok(()) };
+        let configured = |other: &NodeId| facts.addresses.get(other).and_then(|known| known.peer.as_ref());
+        let staying = self.nodes.iter().filter(|(_, record)| record.state != NodeState::Lost);
+        let bound = staying.map(|(other, record)| (other, record.addresses.peer.as_ref().or(configured(other))));
+        let invited = self.invitations.iter().map(|(other, invitation)| (other, invitation.addresses.peer.as_ref()));
+        match bound.chain(invited).find(|(other, address)| **other != node && *address == Some(peer)) {
+            Some((other, _)) => Err(refused(format!("node {other} has the peer address {peer}"), "use another address")),
+            None => Ok(()),
+        }
+    }
+
+    fn bind(&mut self, node: NodeId, disk: DiskId, invitation: u64, facts: &ChangeFacts) -> Result<(), Problem> {
+        let invite_again = format!("run `quorate node add {node} --peer HOST:PORT`, and use its token");
+        match self.nodes.get(&node) {
+            Some(record) if record.disk == Some(disk) => return Ok(()),
+            Some(_) => return Err(refused(format!("node {node} has another disk"), "wait until that disk is removed")),
+            None => {}
+        }
+        let Some(open) = self.invitations.remove(&node).filter(|open| open.id == invitation || open.id == 0) else {
+            return Err(refused(format!("node {node} has no such invitation"), invite_again));
+        };
+        if open.ends_ms <= facts.wall_ms {
+            return Err(refused(format!("the invitation of node {node} has expired"), invite_again));
+        }
+        let Invitation { addresses, promotion, .. } = open;
+        let replica = self.next_replica;
+        self.next_replica.0 += 1;
+        self.nodes.insert(node, NodeRecord { replica, state: NodeState::Learner, disk: Some(disk), addresses, promotion });
+        Ok(())
+    }
+
+    fn promote_on_request(&mut self, node: NodeId, facts: &ChangeFacts) -> Result<(), Problem> {
+        let not_ready = |reason: &str| {
+            let next_step = "repeat this command later; `quorate node list` shows the progress";
+            Problem::not_applied(ErrorCode::Unavailable, format!("node {node} {reason}"), next_step)
+        };
+        let Some(record) = self.nodes.get(&node) else {
+            return Err(if self.invitations.contains_key(&node) { not_ready("has not joined yet") } else { unknown_node(node) });
+        };
+        match record.state {
+            NodeState::Active => return Ok(()),
+            NodeState::Leaving | NodeState::Lost => {
+                return Err(refused(format!("node {node} is leaving"), "add it again once it is removed"));
+            }
+            NodeState::Learner => {}
+        }
+        if record.promotion.replaces.is_none() && self.goal_voters().len() >= VOTERS_MAX {
+            let next_step = format!("let it take a voter's place: quorate node replace N --with {node}");
+            return Err(refused(format!("the cluster has {VOTERS_MAX} voters, which is the limit"), next_step));
+        }
+        if !facts.reports.get(&node).is_some_and(NodeReport::is_caught_up) {
+            return Err(not_ready("has not caught up yet"));
+        }
+        self.promote(node);
+        self.refuse_lost_quorum(facts)
+    }
+
+    /// Whether a promotion lets an active node leave.
+    pub(super) fn takes_place(&self, promotion: Promotion) -> bool {
+        promotion.replaces.is_some_and(|replica| self.state_of(replica) == Some(NodeState::Active))
+    }
+
+    pub(super) fn promote(&mut self, node: NodeId) {
+        let Some(record) = self.nodes.get_mut(&node) else { return };
+        record.state = NodeState::Active;
+        let promotion = std::mem::take(&mut record.promotion);
+        if let Some(replaced) = promotion.replaces.filter(|_| self.takes_place(promotion)) {
+            self.nodes.entry(replaced.node).and_modify(|record| record.state = NodeState::Leaving);
+        }
+    }
+
+    /// Lets a node leave. `successors` is the number of nodes that are about to take its place.
+    fn let_leave(&mut self, node: NodeId, departure: Departure, successors: usize, facts: &ChangeFacts) -> Result<(), Problem> {
+        let Some(before) = self.nodes.get(&node).map(|record| record.state) else { return Ok(()) };
+        let is_reachable = facts.reachable.contains(&node);
+        let state = match before {
+            NodeState::Lost => return Ok(()),
+            NodeState::Leaving if !departure.is_lost => return Ok(()),
+            // A learner has no data of its own.
+            NodeState::Learner if !is_reachable => NodeState::Lost,
+            _ if departure.is_lost && is_reachable => {
+                let next_step = "leave out --lost, so that the node hands over its data";
+                return Err(refused(format!("node {node} is running, and its disk is not lost"), next_step));
+            }
+            _ if departure.is_lost => NodeState::Lost,
+            _ if is_reachable => NodeState::Leaving,
+            _ => {
+                let message = format!("node {node} cannot be reached, so it cannot hand over its data");
+                return Err(refused(message, format!("start it, or run `quorate node remove {node} --lost`")));
+            }
+        };
+        let at_risk = &facts.single_disk_keyspaces;
+        if state == NodeState::Lost && before != NodeState::Learner && !at_risk.is_empty() && !departure.accepts_data_loss {
+            let message = format!("node {node} may have had the only copy of writes to {}", at_risk.join(", "));
+            return Err(refused(message, "start the node if its disk still exists; otherwise add --accept-data-loss"));
+        }
+        self.nodes.entry(node).and_modify(|record| record.state = state);
+        if before != NodeState::Active {
+            return Ok(());
+        }
+        let voters = self.goal_voters().len();
+        if voters == 0 {
+            return Err(refused(format!("node {node} is the last voter"), "add another node first: quorate node add"));
+        }
+        self.refuse_lost_quorum(facts)?;
+        let voters = voters + successors;
+        if let Some((keyspace, replicas)) = facts.most_fixed_replicas.as_ref().filter(|(_, count)| *count as usize > voters) {
+            let message = format!("keyspace {keyspace:?} has {replicas} replicas, and only {voters} nodes would remain");
+            return Err(refused(message, "add another node first: quorate node add"));
+        }
+        if voters < 3 && successors == 0 && !departure.allows_below_three {
+            let message = format!("without node {node}, the cluster has fewer than three voters, and survives no failure");
+            return Err(refused(message, "add another node first, or repeat this command with --below-three"));
+        }
+        Ok(())
+    }
+
+    fn refuse_lost_quorum(&self, facts: &ChangeFacts) -> Result<(), Problem> {
+        let voters: Vec<NodeId> = self.goal_voters().iter().map(|replica| replica.node).collect();
+        if is_majority(voters.iter().copied(), |node| facts.reachable.contains(&node)) {
+            return Ok(());
+        }
+        let list = |nodes: &mut dyn Iterator<Item = &NodeId>| nodes.map(NodeId::to_string).collect::<Vec<_>>().join(", ");
+        let (all, silent) = (list(&mut voters.iter()), list(&mut voters.iter().filter(|node| !facts.reachable.contains(node))));
+        let message = format!("the voters would be the nodes {all}, which have no majority while node {silent} cannot be reached");
+        Err(Problem::not_applied(ErrorCode::NoQuorum, message, "start the silent nodes, or remove them first with --lost"))
+    }
+
+    fn replace(&mut self, node: NodeId, with: NodeId, departure: Departure, facts: &ChangeFacts) -> Result<(), Problem> {
+        if node == with {
+            return Err(refused(format!("node {node} cannot replace itself"), "use --new-disk for a lost disk"));
+        }
+        let replica = self.replica_of(node).map(|id| Replica { node, id });
+        let learner = self.nodes.get_mut(&with).filter(|record| record.state == NodeState::Learner);
+        let invited = self.invitations.get_mut(&with).map(|invitation| &mut invitation.promotion);
+        let Some(promotion) = learner.map(|record| &mut record.promotion).or(invited) else {
+            if self.nodes.get(&with).is_some_and(|record| record.state == NodeState::Active) {
+                return self.let_leave(node, departure, 0, facts);
+            }
+            let next_step = format!("invite it first: quorate node add {with} --peer HOST:PORT --learner");
+            return Err(refused(format!("node {with} is neither invited nor a learner"), next_step));
+        };
+        match (promotion.replaces, replica) {
+            (Some(other), _) if other.node != node => {
+                return Err(refused(format!("node {with} replaces node {} already", other.node), "use another new node"));
+            }
+            (None, None) => return Err(unknown_node(node)),
+            (recorded, found) => *promotion = Promotion { is_manual: false, replaces: found.or(recorded) },
+        }
+        // A running node stays until its successor is promoted.
+        if departure.is_lost || !facts.reachable.contains(&node) {
+            self.let_leave(node, departure, 1, facts)?;
+        }
+        Ok(())
+    }
+
+    fn replace_disk(&mut self, node: NodeId, new_disk: Option<DiskId>, facts: &ChangeFacts) -> Result<(), Problem> {
+        let ends_ms = facts.wall_ms.saturating_add(INVITATION_MS);
+        if let Some(invitation) = self.invitations.get_mut(&node).filter(|invitation| invitation.id == 0) {
+            if invitation.ends_ms <= facts.wall_ms {
+                invitation.ends_ms = ends_ms;
+            }
+            return Ok(());
+        }
+        let record = self.nodes.get(&node).ok_or_else(|| unknown_node(node))?;
+        if new_disk.is_some() && record.disk == new_disk {
+            return Ok(());
+        }
+        if facts.reachable.contains(&node) {
+            let message = format!("the other members accept node {node}: nothing has to be replaced");
+            return Err(refused(message, "check the node's number with `quorate node list`"));
+        }
+        self.refuse_further_stage()?;
+        let addresses = record.addresses.clone().or(facts.addresses.get(&node).cloned().unwrap_or_default());
+        let promotion = match record.state {
+            NodeState::Learner => record.promotion,
+            _ => Promotion { is_manual: false, replaces: Some(Replica { node, id: record.replica }) },
+        };
+        let departure = Departure { is_lost: true, accepts_data_loss: true, allows_below_three: true };
+        self.let_leave(node, departure, 1, facts)?;
+        self.invitations.insert(node, Invitation { id: 0, ends_ms, addresses, promotion });
+        Ok(())
+    }
+}
