@@ -118,6 +118,8 @@ pub const PROVISIONAL_KEY_BYTES_MAX: usize = 4_000;
 pub const PROVISIONAL_VALUE_BYTES_MAX: usize = 1024 * 1024;
 /// Most starts of nodes whose provisional writes are pending on one node. Each takes an entry in version vectors.
 pub const PROVISIONAL_WRITERS_MAX: usize = 100;
+// Only voters accept provisional writes, so one vector can name the writers of all sides of a partition.
+const _: () = assert!(VOTERS_MAX * PROVISIONAL_WRITERS_MAX <= crate::clock::VERSION_VECTOR_ACTORS_MAX);
 /// Most unacknowledged differences of a shard. At the limit nodes accept no provisional writes, and no difference is
 /// dropped.
 pub const DIFFERENCES_MAX: u64 = 100_000;
@@ -191,6 +193,10 @@ pub struct Limits {
     /// limit applies only while the leader also serves key-value requests. A higher percentage increases stream
     /// throughput, but also increases the latency of key-value requests.
     pub stream_share_percent: u64,
+    /// Maximum rate at which a joining node copies the records of streams, in bytes per second. A leaving node has
+    /// the remaining copies verified at the same rate. A higher rate shortens these changes, but takes more of the
+    /// disks and the network from clients.
+    pub move_bytes_per_s: u64,
     /// Leases that a new leader reads in one poll, before it measures their time.
     pub leases_per_poll: usize,
     /// Size of the rows in one chunk of a sent snapshot, in bytes; at most [`SNAPSHOT_CHUNK_BYTES`].
@@ -218,6 +224,7 @@ impl Default for Limits {
             history_revisions_max: 1_000_000,
             watchers_max: 65_536,
             stream_share_percent: 30,
+            move_bytes_per_s: 50 * MIB,
             leases_per_poll: 8_192,
             snapshot_chunk_bytes: SNAPSHOT_CHUNK_BYTES,
             handoff_bytes_max: 16 * MIB as usize,

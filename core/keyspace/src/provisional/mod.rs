@@ -20,7 +20,7 @@ pub use command::{ProvisionalCommand, ProvisionalOutcome};
 pub use decision::{Decision, Reason, Verdict};
 pub use differences::{Difference, PriorVersion};
 pub use records::{OUTCOMES_MAX, Records, Totals};
-pub use reservations::{Holder, RESERVATIONS_MAX, Reservation, ReservationSpend};
+pub use reservations::{Holder, RESERVATIONS_MAX, Reservation, ReservationPage, ReservationSpend};
 pub use write::{Base, Preview, ProvisionalId, Write, key_of, preview};
 
 pub(crate) use codec::{decode_command, decode_outcome, encode_command, encode_outcome};

@@ -46,6 +46,15 @@ pub struct Reservation {
     pub remaining: u64,
 }
 
+/// Some reservations of one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReservationPage {
+    /// Each reservation, after its counter's key. The list may be empty although a page follows.
+    pub reservations: Vec<(Vec<u8>, Reservation)>,
+    /// Position of the next page; `None` after the last page.
+    pub next: Option<Vec<u8>>,
+}
+
 fn counter_key(key: &[u8]) -> Vec<u8> {
     [&Table::Reservations.key([key.len() as u64]), key].concat()
 }
@@ -73,6 +82,35 @@ impl Records<'_> {
         };
         found.into_iter().map(|found| found.map(reservation).ok_or_else(|| self.damaged())).collect()
     }
+
+    /// The reservations of a node on all its disks, among the shard's next `limit` reservations from a position. The
+    /// empty position is the beginning.
+    pub fn reservations_of(
+        self,
+        node: NodeId,
+        from: &[u8],
+        limit: usize,
+    ) -> Result<ReservationPage, StoreError> {
+        let table = Table::Reservations.key([]);
+        let (range, mut found, mut next) = (prefix_range(&table), Vec::new(), None);
+        self.rows.scan(self.group, &[&table[..], from].concat(), range.end.as_deref(), &mut |key, row| {
+            let position = &key[table.len()..];
+            found.push(decode_row(position, &row.value));
+            next = (found.len() >= limit).then(|| [position, &[0]].concat());
+            next.is_none()
+        })?;
+        let mut reservations: Vec<(Vec<u8>, Reservation)> =
+            found.into_iter().collect::<Option<_>>().ok_or_else(|| self.damaged())?;
+        reservations.retain(|(_, reservation)| reservation.holder.node == node);
+        Ok(ReservationPage { reservations, next })
+    }
+}
+
+/// The counter's key and the reservation in a row. `key` is the part after the table's prefix.
+fn decode_row(key: &[u8], value: &[u8]) -> Option<(Vec<u8>, Reservation)> {
+    let (counter, holder) = key.get(size_of::<u64>()..)?.split_last_chunk::<16>()?;
+    let ([node, disk], [remaining]) = (decode_numbers(holder)?, decode_numbers(value)?);
+    Some((counter.to_vec(), Reservation { holder: Holder { node: NodeId(node), disk }, remaining }))
 }
 
 impl Shard<'_> {

@@ -180,3 +180,24 @@ fn an_id_has_one_text() {
         assert!(text.parse::<ProvisionalId>().is_err(), "{text}");
     }
 }
+
+#[test]
+fn pages_of_any_size_list_the_reservations_of_a_node_on_all_its_disks() {
+    let mut rows = MemoryRows::default();
+    run(&mut rows, &entry(reconcile(write(1, add(20)), Reconcile::Apply)));
+    for (node, disk, amount) in [(1, 9, 1), (2, 8, 2), (2, 9, 3), (3, 9, 4)] {
+        let holder = Some(Holder { node: NodeId(node), disk });
+        run(&mut rows, &entry(ProvisionalCommand::Reserve { key: b"stock".to_vec(), amount, holder }));
+    }
+    for limit in 1..6 {
+        let (mut next, mut listed) = (Some(Vec::new()), Vec::new());
+        while let Some(from) = next {
+            let page = Records::of(&rows, GROUP).reservations_of(NodeId(2), &from, limit).unwrap();
+            listed.extend(
+                page.reservations.into_iter().map(|(key, own)| (key, own.holder.disk, own.remaining)),
+            );
+            next = page.next;
+        }
+        assert_eq!(listed, [(b"stock".to_vec(), 8, 2), (b"stock".to_vec(), 9, 3)]);
+    }
+}

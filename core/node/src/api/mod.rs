@@ -1,5 +1,6 @@
 //! Inputs and outputs of a node.
 
+mod blocks;
 pub(crate) mod catalog;
 pub(crate) mod locks;
 pub(crate) mod lost_writes;
@@ -21,11 +22,15 @@ use storage::{
     ShrinkResult,
 };
 use types::{
-    ClusterId, Degraded, DiskId, GroupId, Limits, Members, NodeId, Now, Problem, Receipt, Replica, ReplicaId, Role, Timing, Topology, WriteBatch, WriteSeq,
+    ClusterId, Degraded, DiskId, GroupId, Limits, Members, NodeId, Now, Problem, Receipt, Replica, ReplicaId,
+    Role, Timing, Topology, WriteBatch, WriteSeq,
 };
 use wire::PeerMessage;
 
-pub use self::options::{CLIENT_BYTES_MAX, Options};
+pub use self::{
+    blocks::BlockResponse,
+    options::{CLIENT_BYTES_MAX, Options},
+};
 use self::{
     catalog::{CatalogAnswer, CatalogOp},
     locks::{Acquire, HeldLock},
@@ -327,6 +332,8 @@ pub enum Output {
         /// The message.
         message: PeerMessage,
     },
+    /// Call [`BlockResponse::load`] off the loop, in the order given, and send its message. The job may be dropped.
+    SendBlock(Box<BlockResponse>),
     /// Append to the write-ahead log and sync, in order; then [`Input::Written`]. Several batches may
     /// share one write. If there is no space, keep it and try again; if the disk fails, stop the process.
     Write(WriteBatch),
@@ -365,6 +372,17 @@ pub enum Output {
     },
     /// An event for logs and metrics; no action is needed.
     Event(NodeEvent),
+}
+
+impl Output {
+    /// The message for a peer, if the output has one.
+    pub(crate) fn message_mut(&mut self) -> Option<&mut PeerMessage> {
+        match self {
+            Output::Send { message, .. } => Some(message),
+            Output::SendBlock(response) => Some(&mut response.message),
+            _ => None,
+        }
+    }
 }
 
 /// An event to report to an operator.

@@ -2,7 +2,7 @@
 
 use keyspace::{
     Query, checked_shard,
-    provisional::{Decision, Difference, ProvisionalId, Reservation, Write},
+    provisional::{Decision, Difference, ProvisionalId, Reservation, ReservationPage, Write},
 };
 use serde::Serialize;
 use types::{Degraded, NodeId, Problem, shard_of};
@@ -54,6 +54,15 @@ pub enum Lookup {
         /// The counter.
         key: Vec<u8>,
     },
+    /// A page of the reservations of a node, on all its disks.
+    ReservationsOf {
+        /// The shard.
+        shard: u32,
+        /// The node.
+        node: NodeId,
+        /// [`ReservationPage::next`] of the previous page; empty for the first page.
+        from: Vec<u8>,
+    },
 }
 
 impl Lookup {
@@ -63,6 +72,7 @@ impl Lookup {
             Lookup::Write(ProvisionalId { shard, .. })
             | Lookup::Pending { shard, .. }
             | Lookup::Decisions { shard, .. }
+            | Lookup::ReservationsOf { shard, .. }
             | Lookup::Differences { shard, .. } => checked_shard(Some(*shard), shards),
             Lookup::Reservations { key } => {
                 Query::Get { key: key.clone() }.validate().map(|()| shard_of(key, shards))
@@ -108,6 +118,8 @@ pub enum LookupAnswer {
         /// The amount that this node can spend now.
         available: u64,
     },
+    /// Reservations of a node.
+    ReservationsOf(ReservationPage),
 }
 
 /// State of a provisional write, as one node knows it.

@@ -2,16 +2,18 @@
 //!
 //! A replica asks a peer which writes it has on disk, and sends the others in batches, causes first and one batch at a
 //! time. Only durable writes leave a node, so a node never forgets a write of its own that takes effect. A replica with
-//! a leader and without pending writes sends nothing.
+//! a leader and without pending writes sends nothing. Learners and leaving nodes get no copies unless they lead,
+//! because such a node can be removed without handing its copies over.
 
 use std::collections::BTreeMap;
 
 use keyspace::provisional::Write;
 use storage::StoreError;
 use types::{
-    NodeId,
+    NodeId, Role,
     clock::{Dot, VersionVector},
     limits::VALUE_BYTES_MAX,
+    topology::NodeState,
 };
 use wire::{PeerBody, message::ProvisionalSync};
 
@@ -61,6 +63,12 @@ impl Exchange {
     }
 }
 
+/// Whether a peer gets copies of pending writes.
+pub(super) fn takes_copies(host: &Host<'_>, replica: &Replica, peer: NodeId) -> bool {
+    let record = host.directory.topology().nodes.get(&peer);
+    replica.leader == Some(peer) || record.is_some_and(|record| record.state == NodeState::Active)
+}
+
 impl Fallback {
     pub(super) fn on_sync(
         &mut self,
@@ -84,7 +92,8 @@ impl Fallback {
         peer.durable = vector_of(durable.dots().chain(peer.durable.dots()));
         peer.asked_about = durable;
         let mut last = None;
-        if host.room() >= SpaceLevel::Following
+        if (self.state == Some(NodeState::Active) || replica.facts.role == Role::Leader)
+            && host.room() >= SpaceLevel::Following
             && !host.is_memory_full()
             && self.log.knows_all(host, &after)?
         {
@@ -105,8 +114,8 @@ impl Fallback {
 
     /// Sends the acknowledgements, questions and batches that are due.
     pub(super) fn send_syncs(&mut self, host: &mut Host<'_>, replica: &Replica) -> Result<(), StoreError> {
-        let durable = self.log.durable();
-        for to in host.config.peers() {
+        let (durable, directory) = (self.log.durable(), host.directory);
+        for to in directory.topology().peers_of(host.config.node) {
             let peer = self.exchange.peers.entry(to).or_default();
             if peer
                 .unacknowledged
@@ -130,7 +139,7 @@ impl Fallback {
         };
         peer.in_flight.take_if(is_over);
         let mut writes = Vec::new();
-        let has_room = host.peer_room(to) >= SpaceLevel::Following;
+        let has_room = host.peer_room(to) >= SpaceLevel::Following && takes_copies(host, replica, to);
         if peer.in_flight.is_none() && has_room && self.isolation.reaches(host.now, to) {
             for (write, _) in self.log.beyond(&peer.durable, BATCH_WRITES_MAX) {
                 let encoded = write.encode();

@@ -1,11 +1,12 @@
 //! The decision whether a replica is degraded.
 //!
 //! A replica degrades after `degrade_after_ms` in which it knew no leader, no replica within its reach knew one, and no
-//! majority responded to it. A node that only lost its link to the leader therefore keeps rejecting requests.
+//! quorum of the voters responded to it. A node that only lost its link to the leader therefore keeps rejecting
+//! requests.
 
 use std::collections::BTreeMap;
 
-use types::{Degraded, NodeId, Now};
+use types::{Degraded, Members, NodeId, Now};
 use wire::message::ProvisionalSync;
 
 use crate::engine::Host;
@@ -47,12 +48,12 @@ impl Isolation {
 
     /// Lets time pass. `after_ms` is the contract's wait; `None` if the replica knows a leader or may not degrade.
     /// Returns whether the degradation began or ended.
-    pub fn follow(&mut self, host: &Host<'_>, after_ms: Option<u64>) -> bool {
+    pub fn follow(&mut self, host: &Host<'_>, members: &Members, after_ms: Option<u64>) -> bool {
         let now = host.now;
         let passed_ms = now.mono_ms - std::mem::replace(&mut self.followed_ms, now.mono_ms);
-        let reached = self.responded_ms.keys().filter(|peer| self.reaches(now, **peer)).count() as u32;
-        types::planted!(let reached = super::planted::reached(host, reached));
-        if after_ms.is_none() || self.no_leader_since_ms.is_none() || reached + 1 >= host.config.quorum() {
+        let counts_peers = !types::has_bug!(host.has_bug(raft_group::Planted::DegradesBesideAMajority));
+        let is_reached = |node: NodeId| node == host.config.node || counts_peers && self.reaches(now, node);
+        if after_ms.is_none() || self.no_leader_since_ms.is_none() || members.is_quorum(is_reached) {
             self.isolated_ms = 0;
         } else {
             self.isolated_ms += passed_ms.min(PAUSE_TICKS * host.config.timing.tick_ms);
@@ -62,8 +63,8 @@ impl Isolation {
         if after_ms.is_some() == self.degraded.is_some() {
             return false;
         }
-        self.degraded =
-            after_ms.map(|after_ms| Degraded { since_ms: now.wall_ms, reason: self.reason(host, after_ms) });
+        self.degraded = after_ms
+            .map(|after_ms| Degraded { since_ms: now.wall_ms, reason: self.reason(host, members, after_ms) });
         self.restored_ms = self.degraded.is_none().then_some(now.mono_ms);
         true
     }
@@ -96,8 +97,9 @@ impl Isolation {
         self.responded_ms.get(&peer).is_some_and(|at_ms| now.mono_ms <= at_ms + REACHED_MS)
     }
 
-    fn reason(&self, host: &Host<'_>, after_ms: u64) -> String {
-        let silent = host.config.peers().filter(|peer| !self.reaches(host.now, *peer));
+    fn reason(&self, host: &Host<'_>, members: &Members, after_ms: u64) -> String {
+        let peers = members.all_voters().map(|voter| voter.node).filter(|node| *node != host.config.node);
+        let silent = peers.filter(|peer| !self.reaches(host.now, *peer));
         let silent: Vec<String> = silent.map(|peer| peer.to_string()).collect();
         let nodes = if silent.len() == 1 { "node" } else { "nodes" };
         format!("no leader for {after_ms} ms, and no response from {nodes} {}", silent.join(", "))

@@ -40,6 +40,9 @@ impl Fallback {
                     absent: absent(host),
                 }
             }
+            Lookup::ReservationsOf { node, from, .. } => {
+                LookupAnswer::ReservationsOf(records.reservations_of(*node, from, PAGE_MAX)?)
+            }
             Lookup::Reservations { key } => LookupAnswer::Reservations {
                 reservations: records.reservations(key)?,
                 available: self.log.available(host, key)?,
@@ -62,7 +65,7 @@ impl Fallback {
 
 /// The nodes that this node cannot reach.
 fn absent(host: &Host<'_>) -> Vec<UnreachableNode> {
-    let peers = host.peers.status(host.now, host.config).into_iter();
+    let peers = host.peers.status(host.now, host.directory.topology().peers_of(host.config.node)).into_iter();
     let limit_ms = host.config.timing.no_quorum_after_ms;
     let absent = peers.filter(|peer| {
         peer.silent_ms.is_none_or(|ms| ms >= limit_ms) || !host.peers.seems_there(host.now, peer.node)

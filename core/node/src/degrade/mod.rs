@@ -12,7 +12,9 @@
 //! | `exchange` | copies them to the other replicas of the side, and later to the leader |
 //! | `reconcile` | proposes them at the leader; [`keyspace::provisional`] decides each |
 //! | `lookup` | reads outcomes, differences and reservations |
+//! | `drain` | releases the reservations of a node that leaves |
 
+mod drain;
 mod exchange;
 mod isolation;
 mod log;
@@ -29,13 +31,13 @@ use std::collections::BTreeMap;
 
 use keyspace::provisional::{Records, Totals};
 use storage::{ReadRows, wal::RecoveredGroup};
-use types::{Contract, Degraded, GroupId, NodeId, Now, Role};
+use types::{Contract, Degraded, GroupId, Members, NodeId, Now, Role, topology::NodeState};
 use wire::message::ProvisionalSync;
 
 pub use crate::api::provisional::{
     Lookup, LookupAnswer, ProvisionalAck, ProvisionalStatus, UnreachableNode, WriteState,
 };
-pub(crate) use refusals::refuse_by_contract;
+pub(crate) use refusals::{refuse_by_contract, refuse_reservation};
 pub(crate) use requests::{Step, may_degrade};
 
 use crate::{
@@ -51,6 +53,10 @@ pub(crate) struct Replica {
     pub is_sound: bool,
     /// Whether the replica lacks entries whose responses this node has passed on.
     pub is_behind: bool,
+    /// Whether the replica is a voter by the members that it has applied.
+    pub has_vote: bool,
+    /// Whether the replica has these members again after a crash.
+    pub are_members_durable: bool,
     /// Facts for the receipt of a read from the replica.
     pub facts: ReceiptFacts,
 }
@@ -61,6 +67,13 @@ pub(crate) struct Fallback {
     group: GroupId,
     keyspace: String,
     shard: u32,
+    /// The members that the Raft replica has applied.
+    members: Members,
+    /// The revision of the topology that `state` and `exchange` reflect.
+    topology_revision: u64,
+    /// This node's state in that topology; `None` once the node is removed.
+    state: Option<NodeState>,
+    releases: drain::Releases,
     isolation: isolation::Isolation,
     log: log::PendingLog,
     view: view::Cache,
@@ -90,6 +103,10 @@ impl Fallback {
             group,
             keyspace,
             shard,
+            members: Members::default(),
+            topology_revision: host.directory.topology().revision,
+            state: host.directory.topology().state_of(host.config.own()),
+            releases: drain::Releases::default(),
             isolation: isolation::Isolation::new(host.now),
             log: log::PendingLog::open(host, group, log)?,
             view: view::Cache::default(),
@@ -105,7 +122,16 @@ impl Fallback {
     }
 
     /// Catches up with the Raft replica. It precedes every other call with a [`Host`].
-    pub fn follow(&mut self, host: &mut Host<'_>, replica: &Replica) -> Result<(), Fatal> {
+    pub fn follow(&mut self, host: &mut Host<'_>, replica: &Replica, members: &Members) -> Result<(), Fatal> {
+        if self.members != *members {
+            self.members.clone_from(members);
+        }
+        let topology = host.directory.topology();
+        if topology.revision != self.topology_revision {
+            (self.topology_revision, self.state) = (topology.revision, topology.state_of(host.config.own()));
+            // A peer's number may stand for another disk now.
+            self.exchange = exchange::Exchange::default();
+        }
         let applied_index = host.store.state(self.group).applied_index;
         if applied_index != self.applied_index {
             self.applied_index = applied_index;
@@ -118,9 +144,10 @@ impl Fallback {
         }
         let is_due = replica.leader.is_some() && self.log.len() > 0;
         self.stalled_since_ms = is_due.then(|| self.stalled_since_ms.unwrap_or(host.now.mono_ms));
-        let may_degrade = replica.leader.is_none() && replica.is_sound;
+        let may_degrade =
+            replica.leader.is_none() && replica.is_sound && replica.has_vote && !self.is_leaving();
         let after_ms = self.contract(host).degrade_after_ms.filter(|_| may_degrade);
-        if self.isolation.follow(host, after_ms) {
+        if self.isolation.follow(host, members, after_ms) {
             let (group, keyspace, degraded) = (self.group, self.keyspace.clone(), self.degraded().cloned());
             host.event(NodeEvent::Degraded { group, keyspace, degraded });
         }
@@ -201,6 +228,11 @@ impl Fallback {
             differences: self.totals.differences,
             decisions: self.totals.decisions,
         }
+    }
+
+    /// Whether this node leaves the cluster, or has left.
+    fn is_leaving(&self) -> bool {
+        !matches!(self.state, Some(NodeState::Learner | NodeState::Active))
     }
 
     fn contract(&self, host: &Host<'_>) -> Contract {

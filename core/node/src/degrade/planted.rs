@@ -74,11 +74,6 @@ pub(super) fn drawn(host: &Host<'_>, drawn: u64) -> u64 {
     if host.has_bug(Planted::ReservationSpentTwice) { 0 } else { drawn }
 }
 
-/// The number of peers that a node with a bug counts towards a majority.
-pub(super) fn reached(host: &Host<'_>, reached: u32) -> u32 {
-    if host.has_bug(Planted::DegradesBesideAMajority) { 0 } else { reached }
-}
-
 /// A peer's message as a node with a bug reads it.
 pub(super) fn sync(host: &Host<'_>, sync: &ProvisionalSync) -> ProvisionalSync {
     let has_leader = sync.has_leader && !host.has_bug(Planted::DegradesBesideAMajority);

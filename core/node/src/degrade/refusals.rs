@@ -5,7 +5,7 @@ use keyspace::{
     provisional::{ProvisionalCommand, Totals, Write},
 };
 use types::{
-    Contract, ErrorCode, NodeId, Problem,
+    Contract, ErrorCode, Members, NodeId, Problem,
     contract::{OnPartition, Replication, Values},
     limits::{
         DIFFERENCES_BYTES_MAX, DIFFERENCES_MAX, PROVISIONAL_BYTES_MAX, PROVISIONAL_KEY_BYTES_MAX,
@@ -116,6 +116,32 @@ pub(crate) fn refuse_by_contract(contract: &Contract, request: &Request) -> Opti
     Some(Problem::not_applied(ErrorCode::InvalidArgument, message, next_step))
 }
 
+/// A leader's error for a reservation whose holder is not among the voters that stay. The leader calls this as the
+/// command enters its log. It ends a joint change only after it has applied that change, so no reservation follows its
+/// holder's demotion.
+pub(crate) fn refuse_reservation(members: &Members, command: &Command) -> Option<Problem> {
+    let Command::Provisional(ProvisionalCommand::Reserve { holder: Some(holder), .. }) = command else {
+        return None;
+    };
+    members.voters.iter().all(|voter| voter.node != holder.node).then(|| not_a_voter(holder.node))
+}
+
+pub(super) fn not_a_voter(node: NodeId) -> Problem {
+    Problem::not_applied(
+        ErrorCode::Unavailable,
+        format!("node {node} is joining or leaving the cluster, and only a voter can have a reservation"),
+        "use a node that `quorate node list` shows as active",
+    )
+}
+
+pub(super) fn leaving(node: NodeId) -> Problem {
+    Problem::not_applied(
+        ErrorCode::Unavailable,
+        format!("node {node} is leaving the cluster, and returns its reservations to their counters"),
+        "reserve and spend on a node that `quorate node list` shows as active",
+    )
+}
+
 pub(super) fn leased() -> Problem {
     let message =
         "no majority can be reached, and a key that is bound to a lease cannot be written provisionally";
@@ -154,4 +180,26 @@ pub(super) fn unsound(keyspace: &str) -> Problem {
         ),
         "ask another node; `quorate status` shows the state of this one",
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use keyspace::provisional::Holder;
+
+    use super::*;
+
+    #[test]
+    fn only_a_voter_that_stays_gets_a_reservation() {
+        let replicas =
+            |nodes: &[u64]| nodes.iter().map(|node| types::Replica::founder(NodeId(*node))).collect();
+        let (voters, outgoing, learners) = (replicas(&[0, 1, 3]), replicas(&[0, 1, 2]), replicas(&[4]));
+        let members = Members { voters, outgoing, learners, ..Members::default() };
+        let is_refused = |node| {
+            let holder = Some(Holder { node: NodeId(node), disk: 7 });
+            let command =
+                Command::Provisional(ProvisionalCommand::Reserve { key: vec![1], amount: 1, holder });
+            refuse_reservation(&members, &command).is_some()
+        };
+        assert_eq!([0, 1, 2, 3, 4, 5].map(is_refused), [false, false, true, false, true, true]);
+    }
 }

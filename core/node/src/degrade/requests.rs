@@ -57,7 +57,7 @@ impl Fallback {
         match &request.op {
             Op::Command(Command::Provisional(ProvisionalCommand::Reserve { .. }))
             | Op::Once(_, Command::Provisional(ProvisionalCommand::Reserve { .. })) => {
-                self.name_holder(host, id, request)
+                self.name_holder(host, replica, id, request)
             }
             // Writes that were reconciled since the checkpoint are in neither the log nor the replica now.
             op if self.applied_index < self.highest_index
@@ -82,13 +82,30 @@ impl Fallback {
     }
 
     /// Completes a request for a reservation with this node as its holder.
-    fn name_holder(&mut self, host: &mut Host<'_>, id: u64, request: &Request) -> Result<Step, Fatal> {
+    fn name_holder(
+        &mut self,
+        host: &mut Host<'_>,
+        replica: &Replica,
+        id: u64,
+        request: &Request,
+    ) -> Result<Step, Fatal> {
+        if self.is_leaving() {
+            host.refuse(id, refusals::leaving(host.config.node));
+            return Ok(Step::Done);
+        }
+        if !replica.has_vote {
+            host.refuse(id, refusals::not_a_voter(host.config.node));
+            return Ok(Step::Done);
+        }
         if host.room() < SpaceLevel::Everything {
             host.refuse(id, problems::no_space(&[host.config.node]));
             return Ok(Step::Done);
         }
         self.log.number_disk(host)?;
-        let Some(own) = self.log.holder(host) else { return Ok(Step::Done) };
+        // A holder that forgot its promotion in a crash could take itself for demoted, and drain too early.
+        let Some(own) = self.log.holder(host).filter(|_| replica.are_members_durable) else {
+            return Ok(Step::Done);
+        };
         let mut request = Box::new(request.clone());
         if let Op::Command(command) | Op::Once(_, command) = &mut request.op
             && let Command::Provisional(ProvisionalCommand::Reserve { holder, .. }) = command

@@ -12,7 +12,7 @@ use keyspace::{
 use storage::{ReadRows, StoreError};
 use types::{Acks, GroupId, Guarantee, NodeId, Problem, clock::Dot};
 
-use super::{Fallback, ProvisionalAck, Replica, Step, refusals};
+use super::{Fallback, ProvisionalAck, Replica, Step, exchange::takes_copies, refusals};
 use crate::{
     api::{Fatal, Op, ReplyBody, Request},
     engine::{Host, ReceiptFacts},
@@ -37,6 +37,8 @@ pub(super) struct PendingResponse {
     facts: ReceiptFacts,
     /// End of the wait for other disks.
     until_ms: u64,
+    /// Size of a quorum at the time of acceptance.
+    quorum: u32,
 }
 
 /// Result of admitting a write.
@@ -66,6 +68,7 @@ impl Fallback {
         let deduplicated = repeated.is_some();
         let admission = match repeated {
             Some(admission) => admission,
+            None if self.is_leaving() => Admission::Refused(refusals::leaving(host.config.node)),
             None => self.admit(host, request, command, idempotency_key)?,
         };
         let requested =
@@ -76,14 +79,21 @@ impl Fallback {
             Admission::Accepted(response) => {
                 let wait_ms = COPIES_WAIT_MS.min(deadline_ms.saturating_sub(host.late_ms()) / 2);
                 let facts = ReceiptFacts { staleness_ms: None, ..facts };
-                self.unanswered
-                    .insert(id, PendingResponse { response, facts, until_ms: host.now.mono_ms + wait_ms });
+                let (until_ms, quorum) = (host.now.mono_ms + wait_ms, self.members.quorum_size());
+                self.unanswered.insert(id, PendingResponse { response, facts, until_ms, quorum });
                 return Ok(Step::Accepted);
             }
             Admission::Answered(outcome) => host.answer(id, ReplyBody::Outcome(outcome), facts),
             Admission::Refused(problem) => host.refuse(id, problem),
         }
         Ok(Step::Done)
+    }
+
+    /// Releases this node's reservation of a counter without a client. Returns whether the write was accepted.
+    pub(super) fn release(&mut self, host: &mut Host<'_>, key: Vec<u8>) -> Result<bool, StoreError> {
+        let command = Command::Provisional(ProvisionalCommand::Release { key });
+        let request = Request::new(self.keyspace.clone(), Op::Command(command.clone()));
+        Ok(matches!(self.admit(host, &request, &command, None)?, Admission::Accepted(_)))
     }
 
     /// The response to a request whose idempotency key this node knows; `None` if the key is new here.
@@ -199,10 +209,13 @@ impl Fallback {
         if self.unanswered.is_empty() {
             return;
         }
-        let (durable, config, now) = (self.log.durable(), host.config, host.now);
-        let in_reach =
-            |peer: &NodeId| self.isolation.reaches(now, *peer) && host.peers.seems_there(now, *peer);
-        let in_reach: Vec<NodeId> = config.peers().filter(in_reach).collect();
+        let (durable, own, now, directory) = (self.log.durable(), host.config.node, host.now, host.directory);
+        let in_reach = |peer: &NodeId| {
+            self.isolation.reaches(now, *peer)
+                && host.peers.seems_there(now, *peer)
+                && takes_copies(host, replica, *peer)
+        };
+        let in_reach: Vec<NodeId> = directory.topology().peers_of(own).filter(in_reach).collect();
         let is_ready = |_: &u64, write: &mut PendingResponse| {
             let dot = write.response.id.dot;
             let is_shared =
@@ -210,16 +223,18 @@ impl Fallback {
             self.log.get(dot).is_none()
                 || durable.contains(dot) && (is_shared || now.mono_ms >= write.until_ms)
         };
-        for (id, PendingResponse { mut response, mut facts, .. }) in self.unanswered.extract_if(.., is_ready)
+        for (id, PendingResponse { mut response, mut facts, quorum, .. }) in
+            self.unanswered.extract_if(.., is_ready)
         {
             let dot = response.id.dot;
-            let members = config.members.iter().copied();
+            let has_copy = |node: NodeId| self.members.is_voter(node) && self.exchange.has(node, dot);
             response.disks =
-                members.filter(|node| *node == config.node || self.exchange.has(*node, dot)).collect();
-            // A reconciled write is in the Raft log of a majority.
-            let committed = if self.log.get(dot).is_none() { config.quorum() } else { 0 };
+                directory.topology().node_ids().filter(|node| *node == own || has_copy(*node)).collect();
+            // A reconciled write is in the Raft log of a majority, of the earlier voters or of the current ones.
+            let committed =
+                if self.log.get(dot).is_none() { quorum.min(self.members.quorum_size()) } else { 0 };
             let got = committed.max(response.disks.len() as u32);
-            facts.acks = Acks { required: 1, got, of: config.nodes(), durable: got };
+            facts.acks = Acks { required: 1, got, of: self.members.voter_count().max(got), durable: got };
             if response.drawn.is_none() {
                 facts.seen.see_vector(self.group.provisional_log(), &durable);
             } else {

@@ -89,12 +89,28 @@ impl Engines {
             leader: raft.raft().leader(),
             is_sound: standing == Participation::Member && raft.differs().is_none(),
             is_behind: raft.known_index() > host.store.state(group).applied_index,
+            has_vote: raft.has_vote(host.config.own()),
+            are_members_durable: raft.raft().are_members_durable(),
             facts: self.raft.watch_facts(host.store, host.config, host.now, group),
         };
         let fallback = self.fallbacks.get_mut(&group).expect("the caller started it");
         self.due_fallbacks.insert(group);
-        fallback.follow(host, &replica)?;
+        fallback.follow(host, &replica, raft.raft().members())?;
         call(fallback, host, &replica)
+    }
+
+    /// Continues to drain the Raft shards of a leaving node. Returns whether they have no pending write, reservation
+    /// or block of a stream left that would be lost with the node.
+    pub fn are_shards_drained(&mut self, host: &mut Host<'_>) -> Result<bool, Fatal> {
+        let mut are_drained = true;
+        for group in self.raft.ids() {
+            are_drained &= self.raft.hand_over_blocks(host, group)?;
+            // A shard without a fallback has no provisional log, and so no reservation for this disk.
+            if self.has_fallback(group) {
+                are_drained &= self.with_fallback(host, Participation::Member, group, Fallback::drain)?;
+            }
+        }
+        Ok(are_drained)
     }
 
     /// Notifies a shard's fallback that a request was answered.

@@ -73,6 +73,23 @@ impl Block {
     }
 }
 
+/// A position among a group's blocks, for [`crate::Store::next_blocks`]. It pins no checkpoint.
+#[derive(Clone, Debug)]
+pub struct BlockCursor {
+    pub(crate) group: GroupId,
+    /// Key from which the remaining rows begin; `None` at the end.
+    pub(crate) next: Option<Vec<u8>>,
+    /// The number after the last file that existed at the beginning.
+    pub(crate) end_file: u64,
+}
+
+impl BlockCursor {
+    /// Whether all blocks were listed.
+    pub fn is_at_end(&self) -> bool {
+        self.next.is_none()
+    }
+}
+
 /// A block that any thread can read: a part in its file, followed by batches in memory.
 #[derive(Clone, Debug)]
 pub struct BlockRead {
@@ -94,6 +111,11 @@ impl BlockRead {
     /// The block's last batches, which are in memory.
     pub fn tail(&self) -> &[Bytes] {
         &self.tail
+    }
+
+    /// Whether the block's file has a peer's bytes that a power cut may still lose.
+    pub fn awaits_sync(&self) -> bool {
+        self.files.awaits_sync(self.group, self.block.file)
     }
 
     /// Reads and verifies the block; `None` if this replica does not have it intact.

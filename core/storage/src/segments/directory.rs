@@ -48,6 +48,8 @@ pub struct SegmentFiles {
 struct State {
     /// Files with blocks from peers, which the next job syncs.
     unsynced: BTreeSet<(GroupId, u64)>,
+    /// Such files that a job is syncing.
+    syncing: BTreeSet<(GroupId, u64)>,
     damaged: BTreeSet<(GroupId, Block)>,
     pins: Vec<Weak<Pin>>,
     /// Groups that copy blocks for a snapshot. No row describes these yet, so all their files stay.
@@ -105,6 +107,11 @@ impl SegmentFiles {
         Ok(())
     }
 
+    pub(super) fn awaits_sync(&self, group: GroupId, file: u64) -> bool {
+        let state = self.state();
+        state.unsynced.contains(&(group, file)) || state.syncing.contains(&(group, file))
+    }
+
     pub(super) fn report_damaged(&self, group: GroupId, block: Block) {
         let damaged = &mut self.state().damaged;
         if damaged.len() < DAMAGED_MAX {
@@ -118,7 +125,7 @@ impl SegmentFiles {
     }
 
     /// Keeps all files of a group, until a snapshot is installed or [`SegmentFiles::release`] is called.
-    pub(crate) fn hold(&self, group: GroupId) {
+    pub fn hold(&self, group: GroupId) {
         self.state().held.insert(group);
     }
 
@@ -163,11 +170,19 @@ impl SegmentFiles {
 
     /// Makes the blocks from peers durable.
     pub(crate) fn sync_restored(&self) -> Result<(), DiskError> {
-        let unsynced = std::mem::take(&mut self.state().unsynced);
-        unsynced.into_iter().try_for_each(|(group, file)| match self.files.open(&file_name(group, file)) {
-            Err(DiskError::NotFound(_)) => Ok(()),
-            opened => sync(opened?),
-        })
+        let syncing = {
+            let mut state = self.state();
+            state.syncing = std::mem::take(&mut state.unsynced);
+            state.syncing.clone()
+        };
+        for (group, file) in syncing {
+            match self.files.open(&file_name(group, file)) {
+                Err(DiskError::NotFound(_)) => {}
+                opened => sync(opened?)?,
+            }
+        }
+        self.state().syncing.clear();
+        Ok(())
     }
 
     /// Removes the files that have no rows in the newest checkpoint. `released` says whether the checkpoint's job

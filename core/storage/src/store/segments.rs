@@ -7,7 +7,7 @@ use types::GroupId;
 use super::{StagedSnapshot, Store};
 use crate::{
     ReadRows, StoreError,
-    segments::{Block, BlockRead, SegmentChange, SegmentFiles, block_key},
+    segments::{Block, BlockCursor, BlockRead, SegmentChange, SegmentFiles, block_key},
 };
 
 impl Store {
@@ -36,17 +36,46 @@ impl Store {
 
     /// Whether a group has blocks in a file.
     pub fn has_segment(&self, group: GroupId, file: u64) -> Result<bool, StoreError> {
+        self.has_blocks(group, file, file.saturating_add(1))
+    }
+
+    fn has_blocks(&self, group: GroupId, first_file: u64, end_file: u64) -> Result<bool, StoreError> {
         let mut has = false;
-        self.scan_meta(
-            group,
-            &block_key(file, 0),
-            Some(&block_key(file.saturating_add(1), 0)),
-            &mut |_, _| {
-                has = true;
-                false
-            },
-        )?;
+        self.scan_meta(group, &block_key(first_file, 0), Some(&block_key(end_file, 0)), &mut |_, _| {
+            has = true;
+            false
+        })?;
         Ok(has)
+    }
+
+    /// A cursor over the blocks of the files that a group has now. It ends even while the group's streams grow.
+    pub fn block_cursor(&self, group: GroupId) -> Result<BlockCursor, StoreError> {
+        // Rows cannot be scanned backwards, so a binary search finds the last file.
+        let (mut end_file, mut above) = (0, u64::MAX);
+        while end_file < above {
+            let middle = end_file.midpoint(above);
+            if self.has_blocks(group, middle, u64::MAX)? {
+                end_file = middle + 1;
+            } else {
+                above = middle;
+            }
+        }
+        Ok(BlockCursor { group, next: (end_file > 0).then(|| block_key(0, 0)), end_file })
+    }
+
+    /// The next blocks of a cursor, at most `limit`.
+    pub fn next_blocks(&self, cursor: &mut BlockCursor, limit: usize) -> Result<Vec<Block>, StoreError> {
+        let Some(start) = &cursor.next else { return Ok(Vec::new()) };
+        let (mut blocks, mut next) = (Vec::new(), None);
+        self.scan(cursor.group, start, Some(&block_key(cursor.end_file, 0)), &mut |key, row| {
+            blocks.extend(Block::of_row(key, &row.value).map(|(block, _)| block));
+            // The row of a file's last block gets a lower key when the block is closed, so the next page begins
+            // directly after this key.
+            next = (blocks.len() >= limit).then(|| [key, &[0]].concat());
+            next.is_none()
+        })?;
+        cursor.next = next;
+        Ok(blocks)
     }
 
     /// The blocks that a snapshot has described since the last call, and that the last checkpoint does not have. They

@@ -15,6 +15,7 @@ mod locate;
 mod log;
 mod producers;
 mod queries;
+mod recovery;
 mod retention;
 mod rewrite;
 mod rows;

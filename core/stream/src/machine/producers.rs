@@ -202,7 +202,7 @@ impl Machine<'_> {
         Ok(())
     }
 
-    fn forget_producer(&mut self, id: i64) -> Step {
+    pub(super) fn forget_producer(&mut self, id: i64) -> Step {
         if let Some(row) = self.rows.get(&key::producer(id))? {
             self.head.producers -= 1;
             self.rows.delete(key::producer(id));

@@ -207,7 +207,7 @@ impl Machine<'_> {
     }
 
     /// Ends the open transaction, if there is one. Its streams and groups may have been deleted.
-    fn finish_transaction(&mut self, row: &mut ProducerRow, commit: bool) -> Step {
+    pub(super) fn finish_transaction(&mut self, row: &mut ProducerRow, commit: bool) -> Step {
         let Some(open) = row.open.take() else { return Ok(()) };
         let producer = row.producer.id;
         self.cancel(Some(open.timeout));

@@ -19,6 +19,9 @@ use crate::{
     },
 };
 
+/// Most snapshots that a node receives or installs at once, beside that of the meta group. Each has an open file.
+const INCOMING_MAX: usize = 64;
+
 impl RaftGroups {
     /// The engine wants a follower to get a snapshot instead of entries.
     pub(in crate::raft) fn start_sending(
@@ -36,12 +39,20 @@ impl RaftGroups {
         }
         let reader = host.store.open_snapshot(group.id, host.config.limits.snapshot_chunk_bytes)?;
         let position = reader.position();
-        // The checkpoint may have moved on since the engine last heard of it.
+        // The checkpoint may have moved on since the engine last heard of it. The announcement names the earlier
+        // members, so the engine has to ask again if they have changed.
+        if group.members_at(position.index).index > announce.snapshot_index {
+            group.raft.report_snapshot(to, false);
+            return Ok(());
+        }
         let announce =
             RaftMessage { snapshot_index: position.index, snapshot_term: position.term, ..announce };
         let sends = self.sending.start(host.now.mono_ms, group.id, to, announce, reader)?;
         for body in sends {
             host.send(group.id, to, body);
+        }
+        if !group.raft.members().is_voter(to) {
+            group.pace.learners.on_snapshot_begun(to);
         }
         let event = NodeEvent::SnapshotSending { group: group.id, to, index: position.index };
         host.event(event);
@@ -52,6 +63,7 @@ impl RaftGroups {
         for TransferResult { group, to, ok } in ended {
             if let Some(group) = self.groups.get_mut(group) {
                 group.raft.report_snapshot(to, ok);
+                group.pace.learners.on_snapshot_ended(to, ok);
             }
         }
     }
@@ -102,7 +114,10 @@ impl RaftGroups {
             }
             ChunkStep::Begin => {
                 group.abandon_snapshot()?;
-                if !host.space.has_room_for_snapshot(0) {
+                // The sender of a snapshot without room tries again at growing intervals.
+                if !host.space.has_room_for_snapshot(0)
+                    || id != GroupId::META && self.incoming() >= INCOMING_MAX
+                {
                     return self.refuse_snapshot(host, id, from, transfer, DiskError::NoSpace.into());
                 }
                 let group = self.groups.get_mut(id).expect("the caller found it");
@@ -151,6 +166,11 @@ impl RaftGroups {
         }
         receiving.announce = Some(announce);
         self.offer_snapshot(host, id)
+    }
+
+    /// Number of snapshots that are being received or installed. Their groups are never idle.
+    fn incoming(&self) -> usize {
+        self.groups.active().filter(|group| group.receiving.is_some() || group.installing.is_some()).count()
     }
 
     /// Gives the announcement to the consensus engine, if the staged snapshot is whole and all its blocks are here.
@@ -263,6 +283,7 @@ impl RaftGroups {
         group.wake_fetches();
         group.counts = keyspace::KeyCounts::default();
         group.load_clock(host)?;
+        group.members_installed(host)?;
         group.frontier = keyspace::frontier(host.store, id)?;
         group.shorten_frontier(host.directory);
         group.early.open = keyspace::acknowledges_early(host.store, id)?;

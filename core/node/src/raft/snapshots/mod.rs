@@ -5,7 +5,7 @@
 //!
 //! The sender keeps a window of unacknowledged chunks and repeats them when nothing is heard; the
 //! receiver stages chunks in a file, in order, and lets the engine see the announcement only once the
-//! file is whole.
+//! file is whole. The announcement names the members at the snapshot's position, and the rows record them too.
 
 mod install;
 mod transfer;

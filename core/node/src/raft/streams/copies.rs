@@ -1,7 +1,7 @@
 //! Blocks on their way between replicas. A replica requests a block by position and checksum, so any peer can send it.
 //!
 //! The receiver of a snapshot requests the blocks that it lacks before it accepts the snapshot. A replica that fails
-//! to read a block requests it in the same way.
+//! to read a block requests it in the same way. The sender's driver reads the block outside the event loop.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,23 +9,24 @@ use storage::{
     DiskError, StoreError,
     segments::{Block, file_name},
 };
-use types::{GroupId, NodeId, Role};
-use wire::{PeerBody, message::SegmentBlock};
+use types::{GroupId, NodeId, Role, Topology, topology::NodeState};
+use wire::{PeerBody, PeerMessage, message::SegmentBlock};
 
+use super::budget::ByteBudget;
 use crate::{
-    api::{Fatal, NodeEvent},
-    engine::Host,
-    raft::RaftGroups,
+    api::{BlockResponse, Fatal, NodeEvent, Output},
+    engine::{Effect, Host},
+    raft::{RaftGroups, group::Group},
 };
 
 /// Limits on the number and the bytes of requested blocks. At either limit, further requests wait until some blocks
 /// arrive.
-const IN_FLIGHT: (usize, u64) = (256, 4 * 1024 * 1024);
+pub(super) const IN_FLIGHT: (usize, u64) = (256, 4 * 1024 * 1024);
 /// Most queued blocks. At this limit a snapshot's next chunk waits, and a damaged block is queued only when a later
 /// read reports it again.
 const WANTED_MAX: usize = 32_768;
 /// Time without any block after which the next peer is asked.
-const SILENCE_MS: u64 = 1_000;
+pub(super) const SILENCE_MS: u64 = 1_000;
 /// Pause before the next peer is asked for a block that a peer lacks.
 const LACKING_MS: u64 = 100;
 /// Requests to each peer after which a block is given up.
@@ -37,6 +38,7 @@ const BLOCK_BYTES_MAX: u32 = 6 * 1024 * 1024;
 #[derive(Debug, Default)]
 pub(crate) struct MissingBlocks {
     queued: BTreeSet<Block>,
+    queued_bytes: u64,
     requested: BTreeMap<Block, BlockRequest>,
     /// The peer to ask first: the last that has sent a block.
     source: Option<NodeId>,
@@ -49,8 +51,25 @@ struct BlockRequest {
     peer: Option<NodeId>,
     tries: usize,
     again_ms: u64,
-    /// Whether the snapshot's sender has answered that its own copy is damaged.
-    sender_lacks: bool,
+    /// The peers that have answered that they lack the block.
+    lacking: BTreeSet<NodeId>,
+}
+
+/// The request for a block.
+pub(super) fn request_for(Block { file, position, bytes, checksum }: Block) -> SegmentBlock {
+    SegmentBlock { file, position, bytes, checksum, data: None, is_check: false }
+}
+
+/// Whether this node has not been promoted. It then votes in no group.
+fn is_learner(host: &Host<'_>) -> bool {
+    host.directory.topology().state_of(host.config.own()) == Some(NodeState::Learner)
+}
+
+/// The nodes that may have a block. Every bound node has a replica of each Raft group. The group's members would not
+/// do, because a replica that waits for its first snapshot knows only the first members.
+fn other_replicas(topology: &Topology, own: NodeId) -> impl Iterator<Item = NodeId> {
+    let others = topology.nodes.iter().filter(move |(node, _)| **node != own);
+    others.filter(|(_, record)| record.state != NodeState::Lost).map(|(node, _)| *node)
 }
 
 impl MissingBlocks {
@@ -60,7 +79,13 @@ impl MissingBlocks {
 
     /// Adds a block. Returns whether it was not wanted yet.
     pub fn add(&mut self, block: Block) -> bool {
-        !self.requested.contains_key(&block) && self.queued.insert(block)
+        let is_new = !self.requested.contains_key(&block) && self.queued.insert(block);
+        self.queued_bytes += if is_new { u64::from(block.bytes) } else { 0 };
+        is_new
+    }
+
+    fn bytes(&self) -> u64 {
+        self.queued_bytes + self.requested.keys().map(|block| u64::from(block.bytes)).sum::<u64>()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -72,46 +97,48 @@ impl MissingBlocks {
     }
 
     /// Sends the requests that are due. Returns false if a block was given up. A block that the snapshot's sender lacks
-    /// too counts as damaged instead, since one lost block must not keep a replica out of the majority.
-    pub fn request(&mut self, host: &mut Host<'_>, group: GroupId) -> bool {
+    /// too counts as damaged instead, since one lost block must not keep a voter out of the majority. No majority needs
+    /// a learner, so a learner asks until every replica has answered that it lacks the block.
+    pub fn request(&mut self, host: &mut Host<'_>, group: GroupId, budget: &mut ByteBudget) -> bool {
+        let (now_ms, is_learner) = (host.now.mono_ms, is_learner(host));
         let mut bytes: u64 = self.requested.keys().map(|block| u64::from(block.bytes)).sum();
         for _ in self.requested.len()..IN_FLIGHT.0 {
-            let Some(block) = (bytes < IN_FLIGHT.1).then(|| self.queued.pop_first()).flatten() else { break };
+            let has_room = bytes < IN_FLIGHT.1 && (!is_learner || budget.has_room(now_ms));
+            let Some(block) = has_room.then(|| self.queued.pop_first()).flatten() else { break };
             bytes += u64::from(block.bytes);
+            self.queued_bytes -= u64::from(block.bytes);
             if !host.store.segments().adopt(group, block) {
                 self.requested.insert(block, BlockRequest::default());
+                if is_learner {
+                    budget.spend(now_ms, block.bytes.into(), host.config.limits.move_bytes_per_s);
+                }
             }
         }
-        let (config, now_ms, mut continues) = (host.config, host.now.mono_ms, true);
+        let (directory, own, mut continues) = (host.directory, host.config.node, true);
+        let peers = || other_replicas(directory.topology(), own);
+        let is_patient = is_learner && !types::has_bug!(host.has_bug(raft_group::Planted::LastBlockDeleted));
         self.requested.retain(|block, requested| {
             if requested.again_ms > now_ms {
                 return true;
             }
-            if requested.tries == ROUNDS * config.members.len() {
-                if requested.sender_lacks {
+            let awaits_peer = is_patient && peers().any(|peer| !requested.lacking.contains(&peer));
+            if requested.tries >= ROUNDS * (peers().count() + 1) && !awaits_peer {
+                let sender_lacks = self.sender.is_some_and(|sender| requested.lacking.contains(&sender));
+                if sender_lacks {
                     host.event(NodeEvent::BlockDamaged {
                         file: file_name(group, block.file),
                         position: block.position,
                     });
                 }
-                continues &= requested.sender_lacks;
+                continues &= sender_lacks;
                 return false;
             }
-            let next = requested.peer.map_or(self.source, |last| config.peers().find(|peer| *peer > last));
-            let peer = next.or(config.peers().next());
-            *requested = BlockRequest {
-                peer,
-                tries: requested.tries + 1,
-                again_ms: now_ms + SILENCE_MS,
-                ..*requested
-            };
-            if let Some(peer) = peer {
-                let Block { file, position, bytes, checksum } = *block;
-                host.send(
-                    group,
-                    peer,
-                    PeerBody::Block(SegmentBlock { file, position, bytes, checksum, data: None }),
-                );
+            let next = requested.peer.map_or(self.source, |last| peers().find(|peer| *peer > last));
+            requested.peer = next.or_else(|| peers().next());
+            requested.tries += 1;
+            requested.again_ms = now_ms + SILENCE_MS;
+            if let Some(peer) = requested.peer {
+                host.send(group, peer, PeerBody::Block(request_for(*block)));
             }
             true
         });
@@ -122,7 +149,7 @@ impl MissingBlocks {
     fn receive(&mut self, now_ms: u64, from: NodeId, block: Block, data: &[u8]) -> bool {
         let Some(requested) = self.requested.get_mut(&block) else { return false };
         if !block.matches(&[data]) {
-            requested.sender_lacks |= self.sender == Some(from);
+            requested.lacking.insert(from);
             requested.again_ms = requested.again_ms.min(now_ms + LACKING_MS);
             return false;
         }
@@ -133,6 +160,29 @@ impl MissingBlocks {
             later.again_ms = now_ms + SILENCE_MS;
         }
         true
+    }
+}
+
+impl Group {
+    /// Bytes of the blocks that this replica is known to lack.
+    pub(crate) fn missing_bytes(&self) -> u64 {
+        self.streams.repairs.bytes() + self.receiving.as_ref().map_or(0, |receiving| receiving.blocks.bytes())
+    }
+
+    /// Whether this replica waits for no block that another replica may have.
+    pub(crate) fn has_all_blocks(&self, host: &Host<'_>) -> bool {
+        // A voter's repair is no part of a move.
+        !is_learner(host)
+            || self.missing_bytes() == 0
+            || types::has_bug!(host.has_bug(raft_group::Planted::LastBlockDeleted))
+    }
+
+    /// Keeps the blocks that a learner copied before its restart, for its next snapshot. No row describes them yet, so
+    /// the first checkpoint would remove their files.
+    pub(in crate::raft) fn keep_copied_blocks(&self, host: &Host<'_>) {
+        if self.id != GroupId::META && is_learner(host) {
+            host.store.segments().hold(self.id);
+        }
     }
 }
 
@@ -151,13 +201,21 @@ impl RaftGroups {
             return Ok(());
         }
         let (block, now_ms) = (Block { file, position, bytes, checksum }, host.now.mono_ms);
-        let Some(data) = message.data else {
-            // A follower may just be behind, while a leader has to repair its copy.
-            let (read, leads) = (host.store.block(id, block), self.groups[id].raft.role() == Role::Leader);
-            let data = if leads { read.load().ok() } else { read.try_load() }.unwrap_or_default().concat();
-            host.send(id, from, PeerBody::Block(SegmentBlock { data: Some(data.into()), ..message }));
+        let Some(data) = message.data.clone() else {
+            let message =
+                PeerMessage { group: id.0, body: Some(PeerBody::Block(message)), ..Default::default() };
+            let (read, is_leader) =
+                (host.store.block(id, block), self.groups[id].raft.role() == Role::Leader);
+            let response = Box::new(BlockResponse { to: from, message, read, is_leader });
+            host.effects.push(Effect::Output(Output::SendBlock(response)));
             return Ok(());
         };
+        if data.is_empty() {
+            self.on_block_checked(host, from, id, (block, message.is_check))?;
+            if message.is_check {
+                return Ok(());
+            }
+        }
         let group = self.groups.get_mut(id).expect("the caller found it");
         if group.streams.repairs.receive(now_ms, from, block, &data) && host.store.has_segment(id, file)? {
             match host.store.segments().restore(id, block, &data) {
@@ -208,10 +266,10 @@ impl RaftGroups {
     pub(in crate::raft) fn request_blocks(&mut self, host: &mut Host<'_>, id: GroupId) -> Result<(), Fatal> {
         let group = self.groups.get_mut(id).expect("the caller found it");
         if !group.streams.repairs.is_empty() {
-            group.streams.repairs.request(host, id);
+            group.streams.repairs.request(host, id, &mut self.move_budget);
         }
         let Some(receiving) = &mut group.receiving else { return Ok(()) };
-        if receiving.blocks.request(host, id) {
+        if receiving.blocks.request(host, id, &mut self.move_budget) {
             return self.offer_snapshot(host, id);
         }
         let reason = "no replica has sent one of its blocks".to_owned();

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use storage::{ReadRows, StoreError};
 use stream::limits::FETCHES_WAITING_MAX;
-use types::{Acks, GroupId, Guarantee};
+use types::{GroupId, Guarantee};
 
 use crate::{
     api::{Op, ReplyBody},
@@ -142,6 +142,9 @@ impl RaftGroups {
         let (now_ms, state, seen) =
             (host.now.mono_ms, host.store.state(group.id), request.options.session.seen(group.id));
         let waiting = BlockedFetch { until_ms, look_ms: until_ms, ..BlockedFetch::default() };
+        if group.is_new() {
+            return Ok(Some(BlockedFetch { look_ms: now_ms + host.config.timing.tick_ms, ..waiting }));
+        }
         if seen > state.applied_index {
             return Ok(Some(BlockedFetch { look_ms: *deadline_ms, index: Some(seen), ..waiting }));
         }
@@ -153,7 +156,7 @@ impl RaftGroups {
                 _ => BlockedFetch { look_ms: until_ms.min(now_ms + host.config.timing.tick_ms), ..waiting },
             }));
         }
-        let acks = Acks { required: 0, got: 0, of: host.config.nodes(), durable: 0 };
+        let acks = group.local_acks();
         let facts = ReceiptFacts {
             revision: Some(state.revision),
             staleness_ms: group.staleness_ms(state.applied_index, host.now),

@@ -4,12 +4,18 @@
 //! |---|---|
 //! | `appends` | the leader lets writes of keys pass waiting appends, and proposes ticks |
 //! | `pace` | the leader limits the appends in flight, and pauses them while clients use keys |
+//! | `catch_up` | the leader slows writes down for a learner that cannot catch up |
 //! | `fetches` | every replica answers fetches, and keeps those that wait for records |
 //! | `copies` | blocks travel between replicas, for a snapshot or a repair |
+//! | `handover` | a leaving node has the leader verify its copy of each block |
+//! | `budget` | limits the bytes per second of these copies, checks and writes |
 
 pub mod appends;
+pub mod budget;
+mod catch_up;
 pub mod copies;
 mod fetches;
+mod handover;
 pub mod pace;
 
 /// The state of a group's streams that is not replicated.
@@ -18,6 +24,7 @@ pub(crate) struct Streams {
     ticks: appends::Ticks,
     fetches: fetches::Fetches,
     repairs: copies::MissingBlocks,
+    handover: Option<handover::Handover>,
 }
 
 impl Streams {

@@ -5,8 +5,10 @@
 
 use keyspace::{Command, Query, Txn};
 use raft_group::RaftGroup;
+use types::Role;
 
-use crate::{api::Op, engine::Host};
+use super::{budget::ByteBudget, catch_up::LaggingLearners};
+use crate::{api::Op, engine::Host, raft::group::Group};
 
 /// Divisor of a group's limit for unapplied entries. Appends wait while that fraction of the limit is in use.
 const IN_FLIGHT_PART: u64 = 16;
@@ -62,6 +64,21 @@ pub(crate) struct Pace {
     /// Charged time that no tick has granted yet.
     used_us: u64,
     is_paced: bool,
+    pub learners: LaggingLearners,
+    /// The bytes per second that the group may write while a learner catches up.
+    learner_rate: Option<u64>,
+    /// Appends and other commands each have that rate, so that a busy stream does not delay the keys.
+    append_budget: ByteBudget,
+    key_budget: ByteBudget,
+    /// Whether `learners` has not followed the consensus engine since the last tick.
+    is_follow_due: bool,
+}
+
+impl Group {
+    /// Whether this node leads the group, and slows its writes down for a learner.
+    pub(crate) fn is_pacing_for_learner(&self) -> bool {
+        self.pace.learner_rate.is_some() && self.raft.role() == Role::Leader
+    }
 }
 
 impl Pace {
@@ -75,17 +92,41 @@ impl Pace {
         self.chargeable_us -= spent_us;
         self.used_us = if is_paced { self.used_us + spent_us } else { 0 };
         (self.charged_at_ms, self.is_paced) = (now_ms, is_paced);
+        if std::mem::take(&mut self.is_follow_due) {
+            self.learners.follow(&raft.status().progress, raft.last_index());
+        }
     }
 
     /// Grants the share of one tick.
     pub fn tick(&mut self, host: &Host<'_>) {
         self.used_us = self.used_us.saturating_sub(share_us(host));
+        self.is_follow_due = !self.learners.is_empty();
+        let is_reachable = |node| host.peers.seems_there(host.now, node);
+        self.learner_rate = self.learners.rate(host.config.limits.move_bytes_per_s, is_reachable);
+        if self.learner_rate.is_some() {
+            types::mark!("writes_paced_for_learner");
+        }
     }
 
     /// Notes a proposal with `bytes` of appends, which ends at this term and index.
     pub fn proposed(&mut self, last: (u64, u64), bytes: usize) {
         self.in_flight = Some(last);
         self.chargeable_us += bytes as u64 / BYTES_PER_US_MIN;
+        if let Some(rate) = self.learner_rate {
+            self.append_budget.spend(self.charged_at_ms, bytes as u64, rate);
+        }
+    }
+
+    /// Notes a proposal with `bytes` of commands other than appends.
+    pub fn proposed_keys(&mut self, bytes: usize) {
+        if let Some(rate) = self.learner_rate {
+            self.key_budget.spend(self.charged_at_ms, bytes as u64, rate);
+        }
+    }
+
+    /// Whether a command other than an append may enter the log.
+    pub fn has_room_for_keys(&self) -> bool {
+        self.learner_rate.is_none() || self.key_budget.has_room(self.charged_at_ms)
     }
 
     /// Whether an append may follow `bytes` of other appends in the current proposal.
@@ -96,6 +137,7 @@ impl Pace {
         let is_first = bytes == 0 && self.in_flight.is_none();
         (is_first || unapplied_bytes + bytes as u64 <= limits.unapplied_bytes_max / part)
             && self.used_us < share_us(host)
+            && (self.learner_rate.is_none() || self.append_budget.has_room(self.charged_at_ms))
             && host.store.tail_bytes() < 2 * limits.overlay_bytes
     }
 }

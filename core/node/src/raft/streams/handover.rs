@@ -1,0 +1,113 @@
+//! The check that a leaving node does not have the last good copy of a block.
+//!
+//! Damage stays unnoticed until a block is read. The leaving node therefore requests the leader, which stays, to verify
+//! each block. A leader that finds damage repairs it from the other replicas, among them the leaving node. Later
+//! segments need no check, since every voter writes them from its own log. A restart begins the check again.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use storage::{
+    StoreError,
+    segments::{Block, BlockCursor},
+};
+use types::{GroupId, NodeId, topology::NodeState};
+use wire::{PeerBody, message::SegmentBlock};
+
+use super::{
+    budget::ByteBudget,
+    copies::{IN_FLIGHT, SILENCE_MS, request_for},
+};
+use crate::{engine::Host, raft::RaftGroups};
+
+/// The blocks of a group that the leader has not confirmed yet.
+#[derive(Debug)]
+pub(super) struct Handover {
+    /// The blocks that were not listed yet.
+    cursor: BlockCursor,
+    queued: VecDeque<Block>,
+    /// Requested blocks, each with the time at which its request is repeated.
+    requested: BTreeMap<Block, u64>,
+}
+
+impl Handover {
+    fn is_complete(&self) -> bool {
+        self.cursor.is_at_end() && self.queued.is_empty() && self.requested.is_empty()
+    }
+
+    /// Sends the requests that are due.
+    fn request(
+        &mut self,
+        host: &mut Host<'_>,
+        (group, leader): (GroupId, NodeId),
+        budget: &mut ByteBudget,
+    ) -> Result<(), StoreError> {
+        let now_ms = host.now.mono_ms;
+        if self.queued.is_empty() {
+            self.queued = host.store.next_blocks(&mut self.cursor, IN_FLIGHT.0)?.into();
+        }
+        let mut bytes: u64 = self.requested.keys().map(|block| u64::from(block.bytes)).sum();
+        while self.requested.len() < IN_FLIGHT.0 && bytes < IN_FLIGHT.1 && budget.has_room(now_ms) {
+            let Some(block) = self.queued.pop_front() else { break };
+            bytes += u64::from(block.bytes);
+            budget.spend(now_ms, block.bytes.into(), host.config.limits.move_bytes_per_s);
+            self.requested.insert(block, now_ms);
+        }
+        for (block, again_ms) in self.requested.iter_mut().filter(|(_, again_ms)| **again_ms <= now_ms) {
+            *again_ms = now_ms + SILENCE_MS;
+            host.send(group, leader, PeerBody::Block(SegmentBlock { is_check: true, ..request_for(*block) }));
+        }
+        Ok(())
+    }
+}
+
+fn stays(host: &Host<'_>, node: NodeId) -> bool {
+    host.directory.topology().nodes.get(&node).is_some_and(|record| record.state == NodeState::Active)
+}
+
+impl RaftGroups {
+    /// Continues the check of a leaving node's blocks in a group. Returns whether it is complete.
+    pub fn hand_over_blocks(&mut self, host: &mut Host<'_>, id: GroupId) -> Result<bool, StoreError> {
+        if types::has_bug!(host.has_bug(raft_group::Planted::LastBlockDeleted))
+            || self.groups[id].streams.handover.as_ref().is_some_and(Handover::is_complete)
+        {
+            return Ok(true);
+        }
+        let group = self.groups.get_mut(id).expect("the caller found it");
+        // The store shows an earlier state during an installation.
+        let leader = group.raft.leader().filter(|leader| stays(host, *leader) && group.installing.is_none());
+        let Some(leader) = leader else { return Ok(false) };
+        let handover = match &mut group.streams.handover {
+            Some(handover) => handover,
+            unstarted => unstarted.insert(Handover {
+                cursor: host.store.block_cursor(id)?,
+                queued: VecDeque::new(),
+                requested: BTreeMap::new(),
+            }),
+        };
+        handover.request(host, (id, leader), &mut self.move_budget)?;
+        Ok(handover.is_complete())
+    }
+
+    /// Takes a peer's response about a block, which the peer has intact or lacks.
+    pub(super) fn on_block_checked(
+        &mut self,
+        host: &mut Host<'_>,
+        from: NodeId,
+        id: GroupId,
+        (block, is_intact): (Block, bool),
+    ) -> Result<(), StoreError> {
+        let handover = self.groups.get_mut(id).and_then(|group| group.streams.handover.as_mut());
+        let Some(handover) = handover.filter(|handover| handover.requested.contains_key(&block)) else {
+            return Ok(());
+        };
+        if is_intact && stays(host, from) {
+            types::mark!("block_handed_over");
+        } else if host.store.has_segment(id, block.file)? && host.store.block(id, block).try_load().is_some()
+        {
+            // The leader has to repair its copy first.
+            return Ok(());
+        }
+        handover.requested.remove(&block);
+        self.hand_over_blocks(host, id).map(drop)
+    }
+}
