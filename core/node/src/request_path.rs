@@ -69,9 +69,9 @@ pub(crate) trait RequestPath {
         if router.gather(directory, &submission) {
             return;
         }
-        let Replicas { config, directory, raft, .. } = self.replicas();
+        let Replicas { directory, raft, .. } = self.replicas();
         let is_degraded = |group| self.is_degraded(group);
-        if let Some(facts) = ack_none::early_facts(config, directory, raft, is_degraded, &submission) {
+        if let Some(facts) = ack_none::early_facts(directory, raft, is_degraded, &submission) {
             let hlc = self.answer_hlc();
             let receipt = self.receipt(hlc, request, attempts, facts);
             self.reply(origin, Ok(Reply { body: ReplyBody::Accepted, receipt }));

@@ -99,9 +99,17 @@ pub struct GroupStatus {
     pub differs_at_index: Option<u64>,
     /// Whether a snapshot is to replace the state of this node's replica.
     pub rebuilding: bool,
+    /// Whether this node's replica is still joining the group. It then serves nothing from its own state.
+    pub is_new: bool,
     /// Degradation and provisional writes; `None` for a shard that has no use for them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub provisional: Option<ProvisionalStatus>,
+    /// The voters, as this replica has applied them. During a joint change, these are the voters after the change.
+    pub voters: Vec<NodeId>,
+    /// During a joint change, all voters from before the change; otherwise empty.
+    pub outgoing_voters: Vec<NodeId>,
+    /// Members that get the log, but count for no quorum.
+    pub learners: Vec<NodeId>,
     /// Progress of each replica; empty unless this node leads.
     pub replicas: Vec<ReplicaStatus>,
 }
@@ -122,6 +130,8 @@ pub struct ReplicaStatus {
     pub state: String,
     /// Whether it answered within the last election timeout.
     pub recent_active: bool,
+    /// Whether it counts for no quorum.
+    pub is_learner: bool,
 }
 
 /// A node's replica of a leaderless keyspace.

@@ -4,7 +4,7 @@
 use keyspace::{Command, LeaseCommand, Txn, TxnOp, entry::decode_entry, provisional::ProvisionalCommand};
 use raft_group::RaftGroup;
 use stream::{Change, TxnStep};
-use types::{GroupId, NodeId, Problem};
+use types::{GroupId, Members, NodeId, Problem, members::is_members_entry};
 use wire::message::{RaftKind, RaftMessage};
 
 use super::Host;
@@ -67,10 +67,11 @@ fn only_deletes(txn: &Txn) -> bool {
 }
 
 /// As [`frees`], for an entry of the log. The entry that opens a term is needed to commit those after it, and
-/// leases and history expire only while the clock is recorded.
+/// leases and history expire only while the clock is recorded. A change of the members can replace a full disk.
 fn entry_frees(group: GroupId, data: &[u8]) -> bool {
     data.is_empty()
         || keyspace::clock::is_clock_entry(data)
+        || is_members_entry(data)
         || decode_entry(data).is_ok_and(|entry| frees(group, &entry.command))
 }
 
@@ -87,7 +88,12 @@ impl Host<'_> {
 
     /// Returns the error for a change that has no room on this node, or on so many peers that it could not be
     /// committed.
-    pub(crate) fn refuse_for_space(&self, group: GroupId, command: &Command) -> Option<Problem> {
+    pub(crate) fn refuse_for_space(
+        &self,
+        group: GroupId,
+        members: &Members,
+        command: &Command,
+    ) -> Option<Problem> {
         types::planted!(if self.has_bug(raft_group::Planted::DeletesNeedRoom)
             && self.room() < SpaceLevel::Everything
         {
@@ -99,7 +105,7 @@ impl Host<'_> {
         if self.room() < SpaceLevel::Everything {
             return Some(problems::no_space(&[self.config.node]));
         }
-        self.refuse_append(command).or_else(|| self.refuse_for_majority())
+        self.refuse_append(command).or_else(|| self.refuse_for_majority(members))
     }
 
     fn refuse_append(&self, command: &Command) -> Option<Problem> {
@@ -115,21 +121,28 @@ impl Host<'_> {
             .then(|| problems::no_space_for_records(self.config.node, required))
     }
 
-    /// Refuses a put that no majority has room for.
-    fn refuse_for_majority(&self) -> Option<Problem> {
-        let own = self.config.node;
-        let room = |node: NodeId| if node == own { self.room() } else { self.peer_room(node) };
-        let mut short = self.config.members.clone();
-        short.retain(|node| room(*node) < SpaceLevel::Everything);
-        if short.is_empty() {
-            return None;
-        }
-        let there = |peer: NodeId| self.peers.has_heard(peer) && self.peers.seems_there(self.now, peer);
-        short.retain(|node| *node == own || there(*node));
-        let has_room =
-            |node: &&NodeId| room(**node) == SpaceLevel::Everything && (**node == own || there(**node));
-        let with_room = self.config.members.iter().filter(has_room).count() as u32;
-        (with_room < self.config.quorum() && !short.is_empty()).then(|| problems::no_space(&short))
+    /// Refuses a put that no quorum of a Raft group's voters has room for. A learner's disk stops no write.
+    fn refuse_for_majority(&self, members: &Members) -> Option<Problem> {
+        let short = self.short_of_room(members.all_voters().map(|voter| voter.node));
+        (!short.is_empty() && !members.is_quorum(|node| self.can_store(node)))
+            .then(|| problems::no_space(&short))
+    }
+
+    /// Those of these nodes that can be reached, and have no room for puts.
+    fn short_of_room(&self, nodes: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
+        nodes.filter(|node| self.room_of(*node) < SpaceLevel::Everything && self.is_reached(*node)).collect()
+    }
+
+    fn can_store(&self, node: NodeId) -> bool {
+        self.room_of(node) == SpaceLevel::Everything && self.is_reached(node)
+    }
+
+    fn room_of(&self, node: NodeId) -> SpaceLevel {
+        if node == self.config.node { self.room() } else { self.peer_room(node) }
+    }
+
+    fn is_reached(&self, node: NodeId) -> bool {
+        node == self.config.node || self.peers.is_in_touch(self.now, node)
     }
 
     /// As [`Host::refuse_for_space`], for a key that is decided without a leader: this node's room counts the same as
@@ -137,7 +150,10 @@ impl Host<'_> {
     pub(crate) fn refuse_decision_for_space(&self, group: GroupId, op: &Op) -> Option<Problem> {
         match op {
             Op::Command(command) | Op::Once(_, command) if !frees(group, command) => {
-                self.refuse_for_majority()
+                let holders = self.directory.holders(group);
+                let short = self.short_of_room(holders.all());
+                (!short.is_empty() && !holders.is_quorum(|node| self.can_store(node)))
+                    .then(|| problems::no_space(&short))
             }
             _ => None,
         }
@@ -146,10 +162,15 @@ impl Host<'_> {
     /// Number of entries of a leader's append that this node accepts, given that its log already has `held` of them.
     /// Puts that a leader accepted before it began to refuse puts are stored in the reserve, since deletes wait behind
     /// them.
-    pub(crate) fn entries_taken(&self, group: GroupId, append: &RaftMessage, held: usize) -> usize {
+    pub(crate) fn entries_taken(
+        &self,
+        (group, raft): (GroupId, &RaftGroup),
+        append: &RaftMessage,
+        held: usize,
+    ) -> usize {
         match self.room() {
             SpaceLevel::Everything | SpaceLevel::Following => append.entries.len(),
-            SpaceLevel::Freeing if self.refuse_for_majority().is_some() => append.entries.len(),
+            SpaceLevel::Freeing if self.refuse_for_majority(raft.members()).is_some() => append.entries.len(),
             SpaceLevel::Freeing => {
                 let new = append.entries[held..].iter();
                 held + new.take_while(|entry| entry_frees(group, &entry.data)).count()
@@ -170,12 +191,11 @@ impl Host<'_> {
         let first = message.entries.first().filter(|_| message.kind == RaftKind::Append as i32);
         let Some(first) = first.filter(|_| room < SpaceLevel::Following) else { return false };
         if room == SpaceLevel::Freeing
-            && (entry_frees(group, &first.data) || self.refuse_for_majority().is_some())
+            && (entry_frees(group, &first.data) || self.refuse_for_majority(raft.members()).is_some())
         {
             return false;
         }
-        let progress = raft.status().progress;
-        let matched = progress.iter().find(|replica| replica.node == to).map_or(0, |replica| replica.matched);
+        let matched = raft.progress(to).map_or(0, |replica| replica.matched);
         self.space.keeps_entries_back(self.now, group, to, matched)
     }
 }

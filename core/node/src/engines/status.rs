@@ -1,7 +1,7 @@
 //! Status of the replicas on this node.
 
 use storage::{ReadRows, Store};
-use types::{GroupId, Now, contract::Replication};
+use types::{GroupId, Now, Replica, contract::Replication};
 
 use super::Engines;
 use crate::{
@@ -33,8 +33,10 @@ impl Engines {
             state: progress.state.to_string(),
             // The engine forgets which peers responded each time it checks its quorum.
             recent_active: progress.recent_active || peers.has_heard_within(now, progress.node, election_ms),
+            is_learner: progress.is_learner,
         };
-        let keyspace = directory.get(group.name());
+        let (keyspace, members) = (directory.get(group.name()), group.raft().members());
+        let nodes = |replicas: &[Replica]| replicas.iter().map(|replica| replica.node).collect();
         GroupStatus {
             group: id,
             keyspace: group.name().to_owned(),
@@ -52,22 +54,25 @@ impl Engines {
             bytes: state.bytes,
             quota_bytes: keyspace.and_then(|keyspace| keyspace.contract.quota_bytes),
             staleness_ms: group.staleness_ms(state.applied_index, now),
-            compared: self.raft.compared(now, config, id),
+            compared: self.raft.compared(now, id),
             differs_at_index: group.differs(),
             rebuilding: group.is_replaced(),
+            is_new: group.is_new(),
             provisional: self.fallbacks.get(&id).map(|fallback| fallback.status(now)),
+            voters: nodes(&members.voters),
+            outgoing_voters: nodes(&members.outgoing),
+            learners: nodes(&members.learners),
             replicas: raft.progress.iter().map(replica).collect(),
         }
     }
 
     /// Whether a majority of a Paxos group can be asked, as far as is known.
-    fn may_reach_majority(&self, config: &NodeConfig, peers: &Peers, group: GroupId) -> bool {
+    fn may_reach_majority(&self, directory: &Directory, peers: &Peers, group: GroupId) -> bool {
         // A majority may be back since the last request failed. A known leader indicates that: this node hears the
         // leader, and so does a majority.
         let led = self.raft.meta().raft().leader().is_some();
-        let members = config.members.iter();
-        let reached = members.filter(|node| !peers.is_down(**node)).count();
-        (led || !self.paxos.is_silent(group)) && reached as u32 >= config.quorum()
+        (led || !self.paxos.is_silent(group))
+            && directory.holders(group).is_quorum(|node| !peers.is_down(node))
     }
 
     /// Replicas of leaderless keyspaces.
@@ -112,7 +117,6 @@ impl Engines {
     /// Replicas of Paxos keyspaces.
     pub(crate) fn paxos_status(
         &self,
-        config: &NodeConfig,
         directory: &Directory,
         store: &Store,
         peers: &Peers,
@@ -127,7 +131,7 @@ impl Engines {
                 keys: state.keys,
                 bytes: state.bytes,
                 last_index: log.last_index(),
-                majority: self.may_reach_majority(config, peers, group),
+                majority: self.may_reach_majority(directory, peers, group),
             })
         };
         directory.shards_with(Replication::Paxos).filter_map(status).collect()

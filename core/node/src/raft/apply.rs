@@ -1,7 +1,7 @@
 //! Committed entries on their way into the state, and answers to the requests that proposed them.
 
 use keyspace::{Effect, LeaseOutcome, Outcome, provisional::ProvisionalOutcome};
-use types::{Acks, Entry, GroupId, Guarantee, LogPosition, ReadLease, Role};
+use types::{Acks, Entry, GroupId, Guarantee, LogPosition, ReadLease, Role, members::is_members_entry};
 
 use super::{RaftGroups, group::Group, leases::time_restored, pending_acks::PendingAck, streams::appends};
 use crate::{
@@ -42,6 +42,9 @@ impl RaftGroups {
                     .into_iter()
                     .rev()
                     .for_each(|reads| group.reads.confirmed.push_front(reads));
+            }
+            if is_members_entry(&entry.data) {
+                group.apply_members(host, entry)?;
             }
             if group.comparing.wanted_index() == Some(entry.index) {
                 self.tell_hash(host, group)?;

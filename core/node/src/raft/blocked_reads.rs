@@ -15,7 +15,7 @@ use crate::{
     api::{Op, ReplyBody},
     engine::Host,
     problems,
-    raft::{RaftGroups, apply::AckSummary, group::Group, requests::Stage},
+    raft::{RaftGroups, apply::AckSummary, group::Group, members, requests::Stage},
 };
 
 /// The waiting requests of one group.
@@ -78,7 +78,8 @@ impl RaftGroups {
             let answer = keyspace::answer(host.store, group.id, query)?;
             if ends_wait(query, &answer) {
                 let term = group.raft.term();
-                self.answer_confirmed(host, id, group, ReplyBody::Answer(answer), (Role::Leader, term));
+                let acks = members::confirmed_by(group.committers(group.raft.applied_index(), term));
+                self.answer_confirmed(host, id, group, ReplyBody::Answer(answer), (Role::Leader, term), acks);
             } else {
                 group.blocked.ids.insert(id);
             }
@@ -94,10 +95,9 @@ impl RaftGroups {
         group: &Group,
         body: ReplyBody,
         (role, term): (Role, u64),
+        acks: Acks,
     ) {
         use storage::ReadRows;
-        let quorum = host.config.quorum();
-        let acks = Acks { required: quorum, got: quorum, of: host.config.nodes(), durable: 0 };
         // The term is that of the confirmed leader, even if it has been deposed since.
         let at = (role, term, host.store.state(group.id).applied_index);
         let backing = AckSummary { acks, deduplicated: false, read_lease: None };

@@ -133,7 +133,7 @@ impl RaftGroups {
                 continue;
             }
             let got = group.raft.matched_count(index).max(1);
-            let acks = Acks { required: 1, got, of: host.config.nodes(), durable: got };
+            let acks = Acks { required: 1, got, durable: got, ..group.local_acks() };
             types::planted!(let acks = super::planted::early_acks(host, acks));
             group.early.answered.insert((index, term));
             host.answer(id, ReplyBody::Accepted, receipt_facts(acks, role, term));

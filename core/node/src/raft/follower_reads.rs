@@ -10,7 +10,7 @@
 //! A read is forwarded to the leader instead if the leader does not answer soon, or this replica is behind.
 
 use keyspace::Query;
-use types::{GroupId, Guarantee, LogPosition, NodeId, Problem, contract::Read};
+use types::{Acks, GroupId, Guarantee, LogPosition, NodeId, Problem, contract::Read};
 
 use crate::{
     api::{Op, Reply, locks::needs_leader},
@@ -18,6 +18,7 @@ use crate::{
     raft::{
         RaftGroups, RoutedRequest,
         group::{ConfirmedReads, Group, ReadEvidence},
+        members,
     },
     request::Origin,
 };
@@ -37,6 +38,8 @@ pub(crate) struct ReadIndexAnswer {
     number: u64,
     /// Index that the confirmed leader had applied, and its term; `None` without an answer.
     found: Option<LogPosition>,
+    /// The confirmations that the leader reported, unless it relied on its lease.
+    acks: Option<Acks>,
 }
 
 impl RaftGroups {
@@ -54,6 +57,7 @@ impl RaftGroups {
         asked.is_first
             && !leaders
             && group != GroupId::META
+            && !self.groups[group].is_new()
             && host.directory.read_level(&asked.request) == Read::Strong
     }
 
@@ -87,11 +91,13 @@ impl RaftGroups {
             return;
         }
         let confirmed = result.ok().filter(|reply| reply.receipt.delivered == Guarantee::Linearizable);
+        let by_round = confirmed.as_ref().filter(|reply| reply.receipt.read_lease.is_none());
+        let acks = by_round.map(|reply| reply.receipt.acks);
         let found = confirmed.map(|Reply { receipt, .. }| LogPosition {
             index: receipt.session.seen(group),
             term: receipt.term,
         });
-        self.read_index_answers.push(ReadIndexAnswer { group, number, found });
+        self.read_index_answers.push(ReadIndexAnswer { group, number, found, acks });
     }
 
     /// Handles the outcomes of ReadIndex requests. Reads of answered requests wait for the state to reach the returned
@@ -102,18 +108,20 @@ impl RaftGroups {
         }
         let of_group = |answered: &mut ReadIndexAnswer| answered.group == group.id;
         let answered: Vec<ReadIndexAnswer> = self.read_index_answers.extract_if(.., of_group).collect();
-        for ReadIndexAnswer { number, found, .. } in answered {
+        for ReadIndexAnswer { number, found, acks, .. } in answered {
             let Some((asked_ms, ids)) = group.reads.read_index.remove(&number) else { continue };
             match found {
                 Some(LogPosition { index, term }) => {
-                    let backing = ReadEvidence::ReadIndex { answered_ms: host.now.mono_ms };
+                    let acks = acks.unwrap_or_else(|| members::confirmed_by(group.raft.members()));
+                    let backing = ReadEvidence::ReadIndex { answered_ms: host.now.mono_ms, acks };
                     group.reads.confirmed.push_back(ConfirmedReads { index, term, asked_ms, ids, backing });
                 }
                 None => ids.into_iter().for_each(|id| self.retry(host, id)),
             }
         }
         group.reads.confirmed.retain_mut(|confirmed| {
-            let late = matches!(confirmed.backing, ReadEvidence::ReadIndex { answered_ms } if host.now.mono_ms >= answered_ms + BEHIND_MS);
+            let ReadEvidence::ReadIndex { answered_ms, .. } = confirmed.backing else { return true };
+            let late = host.now.mono_ms >= answered_ms + BEHIND_MS;
             if late {
                 types::mark!("follower_too_far_behind_to_read");
                 confirmed.ids.drain(..).for_each(|id| self.retry(host, id));

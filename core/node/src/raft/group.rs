@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use keyspace::KeyCounts;
 use raft_group::{GroupReady, RaftGroup};
 use storage::StoreError;
-use types::{GroupId, LogPosition, NodeId, Now, ReadLease, Role, SessionToken};
+use types::{Acks, GroupId, LogPosition, NodeId, Now, ReadLease, Role, SessionToken};
 
 use crate::{
     directory::Directory,
@@ -13,7 +13,7 @@ use crate::{
     raft::{
         blocked_reads::BlockedReads, compare::ComparisonState, early_acks::EarlyWrites,
         history_retention::HistoryRetention, lag::AppendTimes, leases::Leases, lost_writes::LostOfGroup,
-        pending_acks::PendingAck, positions::FrontierAudit, shard_clock::ShardClock,
+        members::Membership, pending_acks::PendingAck, positions::FrontierAudit, shard_clock::ShardClock,
         snapshots::IncomingSnapshot, staleness::Staleness, streams::Streams,
     },
     request::forwards_seen::ForwardsSeen,
@@ -25,6 +25,7 @@ pub(crate) struct Group {
     pub(super) id: GroupId,
     pub(super) name: String,
     pub(super) raft: RaftGroup,
+    pub(super) membership: Membership,
     /// Commands that wait to enter the log.
     pub(super) proposing: VecDeque<u64>,
     /// Commands in the log here, by index and the term in which they entered. If another term's
@@ -126,13 +127,15 @@ pub(crate) struct ConfirmedReads {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReadEvidence {
     /// A majority confirmed this leader.
-    Majority,
+    Majority(Acks),
     /// This leader had a lease.
     Lease(ReadLease),
     /// A majority confirmed the leader that this follower had asked.
     ReadIndex {
         /// Time of the answer.
         answered_ms: u64,
+        /// The confirmations that the leader reported.
+        acks: Acks,
     },
 }
 
@@ -180,13 +183,20 @@ pub(crate) struct Installation {
 }
 
 impl Group {
-    pub(crate) fn new(id: GroupId, name: String, raft: RaftGroup, now_ms: u64) -> Group {
+    pub(crate) fn new(
+        id: GroupId,
+        name: String,
+        raft: RaftGroup,
+        membership: Membership,
+        now_ms: u64,
+    ) -> Group {
         let recovered_term = raft.term();
         types::planted!(let (applied, last) = (raft.applied_index(), raft.last_index()));
         Group {
             id,
             name,
             raft,
+            membership,
             proposing: VecDeque::new(),
             proposed: BTreeMap::new(),
             pending_acks: VecDeque::new(),
@@ -225,6 +235,8 @@ impl Group {
     /// Advances the group's timers, and requests a check of its history and its streams.
     pub(super) fn tick(&mut self, host: &Host<'_>) -> Result<(), StoreError> {
         self.raft.tick(host.now.mono_ms);
+        self.follow_catch_up(host);
+        self.move_members(host);
         self.pace.tick(host);
         self.retention.request_check();
         self.streams.request_check();

@@ -2,7 +2,8 @@
 //!
 //! A write enters the leader's log (`propose`), becomes durable once a majority has it on disk, and is then applied and
 //! answered (`apply`). `turn` has the order of these steps. `reads` says which replica answers a read, and `read_index`
-//! how a leader does. The consensus algorithm itself is in the crate `raft_group`.
+//! how a leader does. `members` moves each group towards the cluster's topology. The consensus algorithm itself is in
+//! the crate `raft_group`.
 
 mod apply;
 pub mod blocked_reads;
@@ -16,6 +17,7 @@ mod lag;
 mod leases;
 mod lend;
 pub mod lost_writes;
+mod members;
 mod no_leader;
 mod pending_acks;
 #[cfg(feature = "planted")]
@@ -56,6 +58,7 @@ use follower_reads::ReadIndexAnswer;
 use group::Group;
 use groups::Groups;
 use lost_writes::LostSummary;
+use members::Membership;
 use requests::{ActiveRequest, Requests, Stage};
 use slow_log::LeadershipTransfers;
 use snapshots::OutgoingSnapshots;
@@ -79,6 +82,8 @@ pub(crate) struct RaftGroups {
     postponed_snapshots: Option<Vec<(GroupId, NodeId, RaftMessage)>>,
     slow_log: LeadershipTransfers,
     key_use: streams::pace::KeyUse,
+    /// Limits the blocks that this node copies or verifies while it joins or leaves.
+    move_budget: streams::budget::ByteBudget,
     /// While the disk is full: when this node next tries to transfer the leadership of its groups.
     transfer_not_before_ms: u64,
 }
@@ -87,8 +92,8 @@ pub(crate) struct RaftGroups {
 pub(crate) struct RoutedRequest {
     pub request: Arc<Request>,
     pub deadline_ms: u64,
-    /// A peer forwarded it, in a term in which this node led when it arrived. It is not forwarded again.
-    pub from_peer: bool,
+    /// The peer that forwarded it, in a term in which this node led when it arrived. It is not forwarded again.
+    pub from_peer: Option<NodeId>,
     /// Whether a read may be answered by this replica though it does not lead.
     pub may_read_here: bool,
     /// Whether it comes from a client of this node, and was not tried before.
@@ -130,6 +135,7 @@ impl RaftGroups {
             postponed_snapshots: None,
             slow_log: LeadershipTransfers::default(),
             key_use: streams::pace::KeyUse::default(),
+            move_budget: streams::budget::ByteBudget::default(),
             transfer_not_before_ms: 0,
         }
     }
@@ -157,10 +163,12 @@ impl RaftGroups {
         };
         let seed = host.config.seed;
         types::planted!(let seed = planted::seed(host.config, seed));
+        let members = members::stored(host, id)?;
         let config = GroupConfig {
             group: id,
             node: host.config.node,
-            voters: host.config.members.clone(),
+            replica: host.config.replica,
+            members: members.clone(),
             election_ticks: host.config.timing.election_ticks as usize,
             heartbeat_ticks: host.config.timing.heartbeat_ticks as usize,
             unapplied_bytes_max: host.config.limits.unapplied_bytes_max,
@@ -172,13 +180,15 @@ impl RaftGroups {
         let mut raft = RaftGroup::new(host.now.mono_ms, config, recovered)
             .map_err(|error| Fatal::Recover { group: id, reason: error.to_string() })?;
         if applied.index > 0 {
-            raft.snapshot_available(applied);
+            raft.snapshot_available(applied, &members);
         }
-        let mut group = Group::new(id, name, raft, host.now.mono_ms);
+        let membership = Membership::new(members, host.config.own());
+        let mut group = Group::new(id, name, raft, membership, host.now.mono_ms);
         self.recover_differing(&mut group);
         group.load_clock(host)?;
         group.frontier = keyspace::frontier(host.store, id)?;
         group.early.open = keyspace::acknowledges_early(host.store, id)?;
+        group.keep_copied_blocks(host);
         self.groups.insert(Box::new(group));
         types::planted!(planted::lose_records(host, id, raft_group::Planted::KeyApartFromEffect)?);
         Ok(())
@@ -223,7 +233,7 @@ impl RaftGroups {
         let stage = match (group.raft.role(), group.raft.leader()) {
             (Role::Leader, _) => match &asked.request.op {
                 Op::Command(command) | Op::Once(_, command) => {
-                    if let Some(problem) = host.refuse_for_space(group_id, command) {
+                    if let Some(problem) = host.refuse_for_space(group_id, group.raft.members(), command) {
                         host.refuse(id, problem);
                         return Ok(NextStep::Done);
                     }
@@ -236,7 +246,7 @@ impl RaftGroups {
                 }
                 _ => unreachable!("the router answers it, or turns it into others"),
             },
-            (_, leader) if asked.from_peer => {
+            (_, leader) if asked.from_peer.is_some() => {
                 host.refuse(id, problems::not_leader(leader));
                 return Ok(NextStep::Done);
             }
@@ -318,10 +328,13 @@ impl RaftGroups {
             group.lost.heard(host.now);
             group.clock.note_leader(raft.term, host.now.mono_ms);
             group.leader_down = false;
+            if raft.term >= group.raft.term() {
+                group.membership.catch_up.heard(raft.kind(), raft.commit, host.now.mono_ms);
+            }
         }
         let can_accept = !memory_full && group.raft.can_accept_entries();
         let held = if is_append { group.raft.held_of(&raft) } else { 0 };
-        let taken = if can_accept { host.entries_taken(id, &raft, held) } else { held };
+        let taken = if can_accept { host.entries_taken((id, &group.raft), &raft, held) } else { held };
         if is_append && taken < raft.entries.len() {
             // New entries stay unacknowledged, so the leader sends them again when there is room. The rest of the
             // append is answered, even if the answer only says where this log ends. A leader that does not know the end
@@ -364,7 +377,7 @@ impl RaftGroups {
     }
 
     /// The refusal of a request that was not answered by its deadline.
-    pub fn why_late(&self, config: &NodeConfig, id: GroupId, request: u64) -> Problem {
+    pub fn why_late(&self, id: GroupId, request: u64) -> Problem {
         let (Some(taken), Some(group)) = (self.requests.get(request), self.groups.get(id)) else {
             return problems::deadline_unknown();
         };
@@ -373,7 +386,7 @@ impl RaftGroups {
             Stage::Queued => problems::deadline_not_applied(),
             Stage::Proposed(index) if group.raft.commit_index() >= index => problems::deadline_unknown(),
             Stage::Proposed(_) => problems::no_quorum_unknown(name),
-            Stage::PendingAck(index) => pending_acks::why_pending(config, group, index),
+            Stage::PendingAck(index) => pending_acks::why_pending(group, index),
             Stage::Reading => problems::read_unconfirmed(name),
             Stage::ReadIndex if group.raft.leader().is_none() => problems::read_unconfirmed(name),
             Stage::ReadIndex => problems::deadline_not_applied(),
@@ -486,19 +499,19 @@ impl RaftGroups {
             // A snapshot being installed is in the checkpoint before the engine counts it as applied.
             if state.applied_index > 0 && state.applied_index <= group.raft.applied_index() {
                 let position = LogPosition { index: state.applied_index, term: state.applied_term };
-                group.raft.snapshot_available(position);
+                group.membership.checkpointed(position.index);
+                group.raft.snapshot_available(position, group.membership.at(position.index));
                 group.raft.compact(bytes_max, lagging_bytes_max);
             }
         }
     }
 
     /// Facts for the receipt of a watch or a degraded read, which see a group's state as it is here.
-    pub fn watch_facts(&self, rows: &Store, config: &NodeConfig, now: Now, id: GroupId) -> ReceiptFacts {
+    pub fn watch_facts(&self, rows: &Store, _config: &NodeConfig, now: Now, id: GroupId) -> ReceiptFacts {
         let (group, state) = (&self.groups[id], rows.state(id));
         let staleness_ms = group.staleness.staleness_ms(state.applied_index, now.mono_ms);
-        types::planted!(let staleness_ms = planted::staleness(config, staleness_ms));
-        let acks = types::Acks { required: 0, got: 0, of: config.nodes(), durable: 0 };
-        let facts = early_acks::receipt_facts(acks, group.raft.role(), group.raft.term());
+        types::planted!(let staleness_ms = planted::staleness(_config, staleness_ms));
+        let facts = early_acks::receipt_facts(group.local_acks(), group.raft.role(), group.raft.term());
         let facts = group.facts_at(state.applied_index, facts);
         ReceiptFacts { revision: Some(state.revision), staleness_ms, ..facts }
     }

@@ -1,11 +1,12 @@
 //! Writes that are applied, and answered only once every replica has them on disk (`ack = all`).
 //!
-//! Guarantee G-ALL: with `ack = all` a write is answered once every replica has its entry on disk.
+//! Guarantee G-ALL: with `ack = all` a write is answered once every voter has its entry on disk. During a joint
+//! change, these are the voters of both sets. Learners never count.
 
-use types::{Acks, Applied, ErrorCode, Problem, Role, contract};
+use types::{Acks, Applied, ErrorCode, Members, Problem, Role, contract};
 
 use crate::{
-    api::{NodeConfig, ReplyBody},
+    api::ReplyBody,
     engine::Host,
     raft::{
         RaftGroups,
@@ -29,18 +30,22 @@ pub(crate) struct PendingAck {
     pub needs_all: bool,
 }
 
-impl RaftGroups {
-    /// Replicas that must have a write on disk before it is answered.
-    fn required_acks(host: &Host<'_>, taken: &ActiveRequest) -> u32 {
-        let keyspace = host.directory.get(&taken.request.keyspace);
-        let of_contract = keyspace.map_or(contract::Ack::Quorum, |keyspace| keyspace.contract.ack);
-        match taken.request.options.ack.unwrap_or(of_contract) {
-            contract::Ack::All => host.config.nodes(),
-            _ => host.config.quorum(),
-        }
-    }
+/// Whether a write's request or contract has `ack = all`.
+fn asks_for_all(host: &Host<'_>, taken: &ActiveRequest) -> bool {
+    let keyspace = host.directory.get(&taken.request.keyspace);
+    let of_contract = keyspace.map_or(contract::Ack::Quorum, |keyspace| keyspace.contract.ack);
+    taken.request.options.ack.unwrap_or(of_contract) == contract::Ack::All
+}
 
-    /// An applied write is answered now, or once enough replicas have it.
+/// Number of these members' voters that this leader knows to have an entry on disk.
+fn voters_with(group: &Group, members: &Members, index: u64) -> u32 {
+    let progress = members.all_voters().filter_map(|voter| group.raft.progress(voter.node));
+    progress.filter(|progress| progress.matched >= index).count() as u32
+}
+
+impl RaftGroups {
+    /// An applied write is answered now, or once enough voters have it. A write that had to wait counts the voters of
+    /// the present members, so that it does not wait for a voter that has left.
     pub(crate) fn answer_applied(
         &mut self,
         host: &mut Host<'_>,
@@ -49,24 +54,29 @@ impl RaftGroups {
         pending: PendingAck,
     ) {
         let Some(taken) = self.requests.get(pending.id) else { return };
-        let required =
-            if pending.needs_all { host.config.nodes() } else { RaftGroups::required_acks(host, taken) };
-        let got = group.raft.matched_count(pending.index);
+        let has_waited = matches!(taken.stage, Stage::PendingAck(_));
+        let counts_present =
+            has_waited || types::has_bug!(host.has_bug(raft_group::Planted::AcksOfLaterMembers));
+        let committers = group.committers(pending.index, pending.term);
+        let members = if counts_present { group.raft.members() } else { committers };
+        let (quorum, of) = (members.quorum_size(), members.voter_count());
+        let required = if pending.needs_all || asks_for_all(host, taken) { of } else { quorum };
+        let got = voters_with(group, members, pending.index);
         types::planted!(let got = super::planted::acks(host, got, required));
-        // An applied entry is committed, and so on a majority, even when this node no longer leads and cannot count.
-        let got = got.max(host.config.quorum());
+        // An applied entry is on a quorum of its committers, even when this node no longer leads and cannot count.
+        let got = if has_waited { got } else { got.max(quorum) };
         if got < required {
             self.requests.place(pending.id, Stage::PendingAck(pending.index));
             group.pending_acks.push_back(pending);
             return;
         }
-        let acks = Acks { required, got, of: host.config.nodes(), durable: got };
+        let acks = Acks { required, got, of, durable: got };
         let PendingAck { id, index, term, body, deduplicated, .. } = pending;
         let backing = AckSummary { acks, deduplicated, read_lease: None };
         self.answer_from(host, id, group, body, (role, term, index), backing);
     }
 
-    /// Answers the writes that every replica has by now, and those whose replicas this node can no longer count.
+    /// Answers the writes that every voter has by now, and those whose replicas this node can no longer count.
     pub(crate) fn answer_pending(&mut self, host: &mut Host<'_>, group: &mut Group) {
         if group.pending_acks.is_empty() {
             return;
@@ -76,15 +86,17 @@ impl RaftGroups {
             if role == Role::Leader && pending.term == term {
                 self.answer_applied(host, group, role, pending);
             } else {
-                self.refuse(host, pending.id, not_on_all(host.config.quorum(), host.config.nodes()));
+                let members = group.committers(pending.index, pending.term);
+                self.refuse(host, pending.id, not_on_all(members.quorum_size(), members.voter_count()));
             }
         }
     }
 }
 
 /// The answer to a write that is not on all replicas by its deadline.
-pub(super) fn why_pending(config: &NodeConfig, group: &Group, index: u64) -> Problem {
-    not_on_all(group.raft.matched_count(index).max(config.quorum()), config.nodes())
+pub(super) fn why_pending(group: &Group, index: u64) -> Problem {
+    let members = group.committers(index, group.raft.term());
+    not_on_all(voters_with(group, members, index).max(members.quorum_size()), members.voter_count())
 }
 
 fn not_on_all(got: u32, of: u32) -> Problem {

@@ -60,9 +60,7 @@ pub(super) fn durable(host: &Host<'_>, persisted: u64) -> u64 {
 /// The acknowledgements that a leader with a bug reports in the receipt of an early-acknowledged write.
 pub(super) fn early_acks(host: &Host<'_>, acks: Acks) -> Acks {
     match host.config.planted {
-        Some(Planted::EarlyClaimsQuorum) => {
-            Acks { got: host.config.quorum(), durable: host.config.quorum(), ..acks }
-        }
+        Some(Planted::EarlyClaimsQuorum) => Acks { got: acks.of / 2 + 1, durable: acks.of / 2 + 1, ..acks },
         _ => acks,
     }
 }
@@ -137,7 +135,8 @@ pub(super) fn keep_alive(
             request,
             ActiveRequest { request: taken, deadline_ms, stage: Stage::Reading },
         );
-        engine.answer_confirmed(host, request, &group, ReplyBody::Answer(answer), (Role::Leader, term));
+        let acks = super::members::confirmed_by(group.raft.members());
+        engine.answer_confirmed(host, request, &group, ReplyBody::Answer(answer), (Role::Leader, term), acks);
     }
     engine.groups.insert(group);
     Ok(true)
@@ -169,7 +168,7 @@ pub(super) fn unconfirmed(engine: &RaftGroups, host: &Host<'_>, group: &mut Grou
         term,
         asked_ms: host.now.mono_ms,
         ids,
-        backing: ReadEvidence::Majority,
+        backing: ReadEvidence::Majority(super::members::confirmed_by(group.raft.members())),
     });
 }
 

@@ -70,6 +70,14 @@ impl RaftGroups {
                 self.refuse(host, id, problem);
                 continue;
             }
+            if let Some(problem) = crate::degrade::refuse_reservation(group.raft.members(), command) {
+                group.proposing.pop_front();
+                self.refuse(host, id, problem);
+                continue;
+            }
+            if !is_bulk && !group.pace.has_room_for_keys() {
+                break;
+            }
             let own_key = if let Command::Provisional(own) = command { own.idempotency_key() } else { None };
             let key = key.or(own_key.as_ref());
             let typed = typed_contract(host.directory, &group.name, command);
@@ -111,6 +119,7 @@ impl RaftGroups {
         }
         match group.raft.propose(commands) {
             Ok(proposed) => {
+                group.pace.proposed_keys(bytes - bulk_bytes);
                 if bulk_bytes > 0 {
                     group.pace.proposed((proposed.term, group.raft.last_index()), bulk_bytes);
                 }
@@ -130,6 +139,9 @@ impl RaftGroups {
                 for (id, _) in ids {
                     self.refuse(host, id, problems::overloaded("writes not applied yet", limit));
                 }
+            }
+            Err(ProposeError::ChangePending | ProposeError::InvalidMembers { .. }) => {
+                unreachable!("only a change of the members has these errors")
             }
             Err(ProposeError::NotLeader { .. } | ProposeError::Transferring) => {
                 // Return the waiting appends too, so that none overtakes an earlier append.

@@ -1,17 +1,18 @@
 //! Strong reads at the leader: one ReadIndex round confirms for all waiting reads that this node still leads.
 //!
-//! A read that a follower forwarded needs no round if two nodes are a majority. The follower sent it after the read
-//! began, and was then in this leader's term, as the leader was when the read arrived. So no later term had a leader
-//! when the read began, which is all that a round proves.
+//! A read that a follower forwarded needs no round if the follower and the leader are a quorum. The follower sent it
+//! after the read began, and was then in this leader's term, as the leader was when the read arrived. So no later term
+//! had a leader when the read began, which is all that a round proves.
 
 use raft_group::ReadError;
 use storage::ReadRows;
-use types::Role;
+use types::{NodeId, Role};
 
 use super::{
     RaftGroups, RoutedRequest,
     blocked_reads::ends_wait,
     group::{ConfirmedReads, Group, ReadEvidence},
+    members,
     renewals::LeaseWait,
     shared_keep_alives,
 };
@@ -35,17 +36,29 @@ impl Group {
     /// Takes a strong read at the leader. The read waits for a confirmation, unless the follower that forwarded it
     /// completes a majority.
     pub(super) fn take_read(&mut self, host: &Host<'_>, id: u64, asked: &RoutedRequest) {
-        let is_majority = host.config.quorum() <= 2
-            || types::has_bug!(host.has_bug(raft_group::Planted::FollowerIsMajority));
         // With read leases, reads must go through the queue, since they renew the lease.
-        let is_confirmed =
-            asked.from_peer && is_majority && !host.directory.contract_of(&asked.request).lease_reads;
+        let is_confirmed = asked.from_peer.is_some_and(|sender| self.is_quorum_with(host, sender))
+            && !host.directory.contract_of(&asked.request).lease_reads;
         let Some(index) = self.raft.committed_in_term().filter(|_| is_confirmed) else {
             return self.reads.waiting.push(id);
         };
         types::mark!("read_confirmed_by_forward");
-        let (term, asked_ms, backing) = (self.raft.term(), host.now.mono_ms, ReadEvidence::Majority);
+        let (term, asked_ms) = (self.raft.term(), host.now.mono_ms);
+        let backing = ReadEvidence::Majority(members::confirmed_by(self.raft.members()));
         self.reads.confirmed.push_back(ConfirmedReads { index, term, asked_ms, ids: vec![id], backing });
+    }
+
+    /// Whether this leader and the sender of a read are a quorum. The sender's node number may still stand for an
+    /// earlier disk in the members, and then does not count.
+    fn is_quorum_with(&self, host: &Host<'_>, sender: NodeId) -> bool {
+        let members = self.raft.members();
+        types::planted!(if host.has_bug(raft_group::Planted::FollowerIsMajority)
+            || (host.has_bug(raft_group::Planted::LearnerConfirmsRead) && !members.is_voter(sender))
+        {
+            return true;
+        });
+        members.is_quorum(|node| node == host.config.node || node == sender)
+            && members.replica_of(sender) == host.directory.topology().replica_of(sender)
     }
 }
 
@@ -146,15 +159,15 @@ impl RaftGroups {
                 }
                 let body = ReplyBody::Answer(answer);
                 match confirmed.backing {
-                    ReadEvidence::Majority => {
-                        self.answer_confirmed(host, id, group, body, (Role::Leader, confirmed.term));
+                    ReadEvidence::Majority(acks) => {
+                        self.answer_confirmed(host, id, group, body, (Role::Leader, confirmed.term), acks);
                     }
                     ReadEvidence::Lease(lease) => {
                         self.answer_leased(host, id, group, body, confirmed.term, lease)
                     }
-                    ReadEvidence::ReadIndex { .. } => {
+                    ReadEvidence::ReadIndex { acks, .. } => {
                         types::mark!("strong_read_at_follower");
-                        self.answer_confirmed(host, id, group, body, (Role::Follower, confirmed.term));
+                        self.answer_confirmed(host, id, group, body, (Role::Follower, confirmed.term), acks);
                     }
                 }
             }

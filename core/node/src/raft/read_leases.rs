@@ -11,7 +11,7 @@
 
 use keyspace::{LeaseQuery, Query};
 use storage::ReadRows;
-use types::{Acks, ReadLease, Role, limits::READ_LEASE_DRIFT};
+use types::{ReadLease, Role, limits::READ_LEASE_DRIFT};
 
 use crate::{
     api::{Op, ReplyBody},
@@ -77,9 +77,7 @@ impl RaftGroups {
         lease: ReadLease,
     ) {
         let at = (Role::Leader, term, host.store.state(group.id).applied_index);
-        // No other replica was contacted.
-        let acks = Acks { required: 0, got: 0, of: host.config.nodes(), durable: 0 };
-        let backing = AckSummary { acks, deduplicated: false, read_lease: Some(lease) };
+        let backing = AckSummary { acks: group.local_acks(), deduplicated: false, read_lease: Some(lease) };
         self.answer_from(host, id, group, body, at, backing);
     }
 }

@@ -9,7 +9,7 @@
 
 use storage::{ReadRows, Store, StoreError};
 use types::{
-    Acks, GroupId, Guarantee, Now, Role, SessionToken,
+    GroupId, Guarantee, Now, Role, SessionToken,
     contract::{OnPartition, Read},
 };
 
@@ -38,6 +38,7 @@ impl Replicas<'_> {
         types::planted!(let (applied, staleness_ms) = super::planted::read(self.config, applied, staleness_ms));
         match self.directory.read_level(request) {
             Read::Strong => None,
+            _ if group.is_new() => None,
             Read::Eventual
                 if types::has_bug!(self.config.has_bug(raft_group::Planted::EventualNeedsLeader)) =>
             {
@@ -73,7 +74,7 @@ impl Replicas<'_> {
         let applied = self.store.state(group.id).applied_index;
         let staleness_ms = group.staleness.staleness_ms(applied, now.mono_ms);
         types::planted!(let staleness_ms = super::planted::staleness(self.config, staleness_ms));
-        let acks = Acks { required: 0, got: 0, of: self.config.nodes(), durable: 0 };
+        let acks = group.local_acks();
         let facts = ReceiptFacts {
             revision: Some(answer.revision()),
             staleness_ms,
@@ -107,7 +108,8 @@ impl Replicas<'_> {
         request: &Request,
         proof: &ReadProof,
     ) -> Result<Option<ReadResponse>, StoreError> {
-        let group = self.raft.get(id).filter(|group| id == proof.group && group.differs().is_none());
+        let may_serve = |group: &&Group| id == proof.group && group.differs().is_none() && !group.is_new();
+        let group = self.raft.get(id).filter(may_serve);
         let (Some(group), Op::Query(query)) = (group, &request.op) else { return Ok(None) };
         let applied = self.store.state(id).applied_index;
         if applied < proof.index && !types::has_bug!(self.config.has_bug(raft_group::Planted::ReadSkipsIndex))

@@ -18,7 +18,7 @@ use raft_group::RaftGroup;
 use serde::Serialize;
 use types::{GroupId, NodeId, Role};
 
-use super::RaftGroups;
+use super::{RaftGroups, transfer::keeps_vote};
 use crate::{
     api::{NodeEvent, space_level::SpaceLevel},
     engine::Host,
@@ -65,7 +65,8 @@ impl RaftGroups {
         if host.room() < SpaceLevel::Everything {
             return;
         }
-        let peers = host.peers.status(host.now, host.config).into_iter().filter(|peer| !peer.suspected);
+        let peers = host.peers.status(host.now, host.directory.topology().peers_of(host.config.node));
+        let peers = peers.into_iter().filter(|peer| !peer.suspected);
         let logs = peers.filter_map(|peer| Some((peer.node, peer.log_sync_us?)));
         types::planted!(let logs = logs.map(|(node, sync_us)| (node, super::planted::speed(host.config, sync_us))));
         let fast: BTreeMap<NodeId, u64> =
@@ -93,7 +94,10 @@ fn successor(group: GroupId, raft: &RaftGroup, fast: &BTreeMap<NodeId, u64>) -> 
     let status = raft.status();
     let ready = status.progress.iter().filter(|replica| {
         let up_to_date = replica.state == "replicate" && replica.matched >= status.commit;
-        replica.recent_active && up_to_date && fast.contains_key(&replica.node)
+        replica.recent_active
+            && up_to_date
+            && fast.contains_key(&replica.node)
+            && keeps_vote(raft, replica.node)
     });
     let ready: Vec<NodeId> = ready.map(|replica| replica.node).collect();
     ready.get(group.0 as usize % ready.len().max(1)).copied()

@@ -2,6 +2,7 @@
 //!
 //! - on an operator's request
 //! - before a node stops, so that writes do not wait for an election (G-PROMPT)
+//! - before the leader loses its vote (`members`)
 //! - when the leader's disk is full, since other nodes may have room, and the leader cannot even apply the entries that
 //!   they commit until its own log has them
 
@@ -82,11 +83,9 @@ impl RaftGroups {
             return;
         }
         self.transfer_not_before_ms = host.now.mono_ms + TRANSFER_EVERY_MS;
-        let members = host.config.members.iter().copied();
-        let roomy: Vec<NodeId> =
-            members.filter(|peer| host.peer_room(*peer) == SpaceLevel::Everything).collect();
+        let has_room = |to: NodeId| host.peer_room(to) == SpaceLevel::Everything;
         for group in self.groups.values_mut().filter(|group| group.raft.role() == Role::Leader) {
-            if let Some(to) = successor(&group.raft, host.config.node, |to| roomy.contains(&to)) {
+            if let Some(to) = successor(&group.raft, host.config.node, has_room) {
                 group.raft.transfer_leader(to);
             }
         }
@@ -98,9 +97,14 @@ fn heir(now: Now, config: &NodeConfig, peers: &Peers, raft: &RaftGroup) -> Optio
     successor(raft, config.node, |to| peers.keeps_running(now, to))
 }
 
-/// The live replica that holds most of the log, among those that may take over.
+/// Whether a node votes, and still does after the joint change that may be under way. Only such a node takes over.
+pub(super) fn keeps_vote(raft: &RaftGroup, node: NodeId) -> bool {
+    raft.members().voters.iter().any(|voter| voter.node == node)
+}
+
+/// The live voter that holds most of the log, among those that may take over.
 fn successor(raft: &RaftGroup, leader: NodeId, may: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-    let replicas = raft.status().progress.into_iter();
+    let replicas = raft.status().progress.into_iter().filter(|replica| keeps_vote(raft, replica.node));
     let live =
         replicas.filter(|replica| replica.node != leader && replica.recent_active && may(replica.node));
     live.max_by_key(|replica| replica.matched).map(|replica| replica.node)

@@ -9,6 +9,7 @@ use wire::PeerBody;
 use super::{
     RaftGroups,
     group::{ConfirmedReads, Group, ReadEvidence},
+    members,
 };
 use crate::{
     api::Fatal,
@@ -90,6 +91,8 @@ impl RaftGroups {
                 host.send(group.id, to, PeerBody::Raft(message));
             }
         }
+        // The rounds were confirmed before the entries below can change the members.
+        let confirmed = (!output.reads.is_empty()).then(|| members::confirmed_by(group.raft.members()));
         // Entries come before a snapshot in the same round, never after it.
         if !output.committed.is_empty() {
             progressed = true;
@@ -117,7 +120,7 @@ impl RaftGroups {
         }
         let next_round_is_due = !output.reads.is_empty() && !group.reads.waiting.is_empty();
         for (read, index) in output.reads.drain(..) {
-            if let Some((asked_ms, ids)) = group.reads.asked.remove(&read) {
+            if let Some(((asked_ms, ids), acks)) = group.reads.asked.remove(&read).zip(confirmed) {
                 let applied = host.store.state(group.id).applied_index;
                 group.staleness.prove(index, asked_ms, applied);
                 group.reads.last_round_ms = host.now.mono_ms.saturating_sub(asked_ms);
@@ -127,7 +130,7 @@ impl RaftGroups {
                     term,
                     asked_ms,
                     ids,
-                    backing: ReadEvidence::Majority,
+                    backing: ReadEvidence::Majority(acks),
                 });
             }
         }

@@ -3,7 +3,7 @@
 use types::{Acks, GroupId, Role, contract::Ack};
 
 use crate::{
-    api::{NodeConfig, Op},
+    api::Op,
     degrade::may_degrade,
     directory::Directory,
     engine::ReceiptFacts,
@@ -16,7 +16,6 @@ use crate::{
 
 /// Facts for the receipt of a valid write that is answered before it is carried out; `None` for any other request.
 pub(crate) fn early_facts(
-    config: &NodeConfig,
     directory: &Directory,
     raft: &RaftGroups,
     is_degraded: impl FnOnce(GroupId) -> bool,
@@ -35,8 +34,11 @@ pub(crate) fn early_facts(
     if may_degrade(request) && is_degraded(group) {
         return None;
     }
-    let (role, term) =
-        raft.get(group).map_or((Role::Follower, 0), |group| (group.raft().role(), group.raft().term()));
-    let acks = Acks { required: 0, got: 0, of: config.nodes(), durable: 0 };
-    Some(receipt_facts(acks, role, term))
+    Some(match raft.get(group) {
+        Some(group) => receipt_facts(group.local_acks(), group.raft().role(), group.raft().term()),
+        None => {
+            let acks = Acks { required: 0, got: 0, of: directory.topology().size(), durable: 0 };
+            receipt_facts(acks, Role::Follower, 0)
+        }
+    })
 }

@@ -71,7 +71,7 @@ impl Router {
                     problems::deadline_not_applied()
                 }
             }
-            Place::Raft(group) => raft.why_late(config, group, id),
+            Place::Raft(group) => raft.why_late(group, id),
             Place::Provisional(_) => problems::provisional_unknown(),
             Place::Proposing(group) => engines.paxos.why_late(group, id),
             Place::Leaderless(_) if waiting.is_query() => problems::deadline_not_applied(),

@@ -46,7 +46,7 @@ impl PendingRequest {
         RoutedRequest {
             request: self.request.clone(),
             deadline_ms: self.deadline_ms,
-            from_peer: matches!(self.origin, Origin::Peer { .. }),
+            from_peer: if let Origin::Peer { from, .. } = self.origin { Some(from) } else { None },
             may_read_here: !matches!(
                 self.origin,
                 Origin::Peer { .. }

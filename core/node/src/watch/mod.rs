@@ -3,7 +3,7 @@
 //! Guarantee G-WATCH: a watch from revision R receives every change of its keys from R on, in the order of
 //! revisions, all changes of one revision together and each revision once, or it ends with `COMPACTED`; and it is
 //! notified which revisions are complete, so that it can be resumed after them, at any replica. A replica that
-//! has not applied R yet waits until it has.
+//! has not applied R yet waits until it has. A replica that joins its group waits until it has caught up.
 //!
 //! A watch is a position in the history, not a queue, so a watch that falls behind costs no memory. Watches at the
 //! newest revisions share a cache of them (`recent`). Watches that are behind read the history from the store, in
@@ -114,6 +114,7 @@ impl Watches {
         let floor = history::floor(store, id)?.revision;
         // A watch that begins now waits for the writes that this node has answered, so that it does not report them.
         let known = raft.get(id).map_or(0, |group| group.known_index());
+        let is_new = raft.get(id).is_some_and(|group| group.is_new());
         watched.recent.fill(store, id, state.revision)?;
         let mut sources = Sources { rows: store, group: id, floor, selections: Selections::default(), pages };
         let (tokens, idle_from) = watched.in_turn(now.mono_ms, floor);
@@ -133,7 +134,10 @@ impl Watches {
                 if waits_for_session {
                     types::mark!("watch_waits_for_session");
                 }
-                if waits_for_session || watcher.request.from.is_none() && known > state.applied_index {
+                if is_new
+                    || waits_for_session
+                    || watcher.request.from.is_none() && known > state.applied_index
+                {
                     watcher.schedule(token, now.mono_ms, &watched.recent, &mut watched.due);
                     continue;
                 }

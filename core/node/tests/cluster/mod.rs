@@ -1,6 +1,8 @@
 //! Nodes on in-memory disks, joined by queues: every output is carried out at once, time moves only
 //! when a test says so.
 
+pub mod nodes;
+
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
@@ -8,10 +10,11 @@ use std::{
 
 use keyspace::{Command, Expect, Query};
 use node::{
-    Fatal, Input, Lane, Lanes, Node, NodeConfig, NodeEvent, Op, Output, Reply, Request, Timing, WatchEvent,
+    Fatal, Input, Lane, Lanes, Node, NodeConfig, NodeEvent, Op, Output, Participation, Reply, Request,
+    Timing, WatchEvent,
 };
 use storage::{Files, Identity, MemFiles, ShrinkResult, Store, StoreOptions, Wal, WalOptions};
-use types::{ClusterId, GroupId, Limits, NodeId, Now, Problem, Role, WriteBatch, versions};
+use types::{ClusterId, GroupId, Limits, NodeId, Now, Problem, ReplicaId, Role, WriteBatch, versions};
 use wire::{PeerBody, PeerMessage};
 
 pub const CLUSTER: ClusterId = ClusterId([7; 16]);
@@ -79,6 +82,8 @@ pub struct Cluster {
     pub catch_comparisons: bool,
     /// A group whose messages vanish.
     pub mute: Option<GroupId>,
+    /// A node, and a group whose messages to that node vanish.
+    pub deaf: Option<(NodeId, GroupId)>,
     /// Nodes whose log is paused.
     pub slow: BTreeSet<NodeId>,
     /// Sync time that each node's log reports, in microseconds; 100 for nodes that are not listed.
@@ -100,8 +105,15 @@ pub struct Cluster {
     pub differences: usize,
     /// The lanes of all nodes.
     pub lanes: Option<SequentialLanes>,
+    /// Numbers of voters that any group has had after a change of its members.
+    pub voter_counts: BTreeSet<usize>,
     limits: Limits,
+    /// All nodes that have ever run.
     members: Vec<NodeId>,
+    founders: Vec<NodeId>,
+    /// The replica IDs of the nodes that do not have a founder's ID.
+    replicas: BTreeMap<NodeId, ReplicaId>,
+    applicants: BTreeMap<NodeId, nodes::Applicant>,
     network: VecDeque<(NodeId, NodeId, PeerMessage)>,
     last_token: u64,
     boots: u64,
@@ -168,6 +180,7 @@ impl Cluster {
             stall_installs: false,
             catch_comparisons: false,
             mute: None,
+            deaf: None,
             slow: BTreeSet::new(),
             sync_us: BTreeMap::new(),
             full: BTreeSet::new(),
@@ -178,8 +191,12 @@ impl Cluster {
             saw_too_long: false,
             differences: 0,
             lanes: None,
+            voter_counts: BTreeSet::new(),
             limits,
+            founders: members.clone(),
             members,
+            replicas: BTreeMap::new(),
+            applicants: BTreeMap::new(),
             network: VecDeque::new(),
             last_token: 0,
             boots: 0,
@@ -205,10 +222,12 @@ impl Cluster {
         };
         let (wal, recovered) = Wal::open(disk.clone(), &identity, options).expect("the log opens");
         let store = Store::open(disk, StoreOptions { cache_bytes: 1 << 20 }).expect("the store opens");
+        let replica = self.replicas.get(&id).copied().unwrap_or(ReplicaId::of_founder(id));
         let config = NodeConfig {
             cluster: CLUSTER,
             node: id,
-            members: self.members.clone(),
+            replica,
+            founders: if replica == ReplicaId::UNADMITTED { Vec::new() } else { self.founders.clone() },
             keyspaces: vec!["default".into()],
             timing: Timing::default(),
             limits: self.limits,
@@ -235,6 +254,9 @@ impl Cluster {
             unwritten: Vec::new(),
         };
         self.machines.insert(id, machine);
+        if self.applicants.contains_key(&id) {
+            self.hand_input(id, Input::Standing(Participation::Waiting));
+        }
         self.settle();
     }
 
@@ -258,6 +280,7 @@ impl Cluster {
         for _ in 0..milliseconds / 20 {
             self.now.mono_ms += 20;
             self.now.wall_ms += 20;
+            self.exchange_hellos();
             for id in self.members.clone() {
                 let now = self.now_at(id);
                 let Some(machine) = self.machines.get_mut(&id) else { continue };
@@ -311,6 +334,13 @@ impl Cluster {
         machine.node.poll_on(now, lanes, &mut outputs).expect("no node fails");
         let worked = !outputs.is_empty();
         for output in outputs {
+            let output = match output {
+                Output::SendBlock(response) => {
+                    let (to, message) = response.load();
+                    Output::Send { to, message }
+                }
+                output => output,
+            };
             if let Output::Send { to, message } = &output
                 && !matches!(message.body, Some(PeerBody::Raft(_) | PeerBody::NodeHeartbeat(_)))
             {
@@ -324,12 +354,15 @@ impl Cluster {
                     if self.catch_comparisons => {}
                 Output::Send { message, .. } if wire::frame::message_bytes(&message).is_err() => {}
                 Output::Send { message, .. } if Some(GroupId(message.group)) == self.mute => {}
+                Output::Send { to, message } if Some((to, GroupId(message.group))) == self.deaf => {}
+                Output::Send { .. } if self.applicants.contains_key(&id) => {}
                 Output::Send { to, message } if !self.cut.contains(&(id, to)) => {
                     for _ in 0..self.copies {
                         self.network.push_back((id, to, message.clone()));
                     }
                 }
                 Output::Send { .. } => {}
+                Output::SendBlock(_) => unreachable!("the block was loaded"),
                 Output::Write(batch) if self.slow.contains(&id) => machine.unwritten.push(batch),
                 Output::Write(batch) => {
                     let seq = batch.seq;
@@ -372,6 +405,9 @@ impl Cluster {
                 Output::Event(NodeEvent::Shrunk { asked: true, shrunk }) => self.shrunk.push((id, shrunk)),
                 Output::Event(NodeEvent::ValueTooLong { .. }) => self.saw_too_long = true,
                 Output::Event(NodeEvent::ReplicasDiffer { .. }) => self.differences += 1,
+                Output::Event(NodeEvent::MembersChanged { members, .. }) => {
+                    self.voter_counts.insert(members.voters.len());
+                }
                 Output::Event(_) => {}
             }
         }

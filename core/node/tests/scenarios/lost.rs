@@ -38,7 +38,7 @@ fn accepted(cluster: &Cluster, at: NodeId, token: u64) -> bool {
 }
 
 /// A cluster whose leader was cut off and then acknowledged `a` and `b`, while the others elected a new leader.
-fn deposed() -> (Cluster, NodeId, NodeId) {
+pub fn deposed() -> (Cluster, NodeId, NodeId) {
     let mut cluster = Cluster::new(3, limits());
     let old = cluster.elect();
     // The first write notifies all replicas that writes may be acknowledged early from now on.

@@ -10,21 +10,21 @@ use wire::PeerBody;
 
 use crate::cluster::{Answer, Cluster, put};
 
-fn change(change: Change) -> Op {
+pub fn change(change: Change) -> Op {
     Op::Command(Command::Stream(change.into()))
 }
 
-fn append(bytes: usize) -> Op {
+pub fn append(bytes: usize) -> Op {
     let record = NewRecord { value: Some(vec![7; bytes].into()), ..NewRecord::default() };
     change(Change::Append { stream: "s".into(), records: vec![record] })
 }
 
-fn fetch(offset: u64, wait_ms: u64) -> Op {
+pub fn fetch(offset: u64, wait_ms: u64) -> Op {
     let parts = vec![FetchPart { at: Partition::new("s", 0), offset, max_bytes: u64::MAX }];
     Op::Fetch(Fetch { parts, min_bytes: 1, wait_ms, max_bytes: u64::MAX, committed: true })
 }
 
-fn batches(answer: &Answer) -> Result<Vec<Bytes>, Refusal> {
+pub fn batches(answer: &Answer) -> Result<Vec<Bytes>, Refusal> {
     let ReplyBody::Records(located) = answer.clone().unwrap().body else { panic!("{answer:?}") };
     located.load().remove(0).map(|fetched| fetched.batches)
 }

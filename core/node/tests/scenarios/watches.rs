@@ -11,7 +11,7 @@ use types::{Contract, ErrorCode, Limits, NodeId, Problem, limits::WATCH_BUFFER_B
 use super::keyspaces::call;
 use crate::cluster::{Cluster, get, put};
 
-fn of_prefix(prefix: &str, from: Option<u64>) -> WatchRequest {
+pub fn of_prefix(prefix: &str, from: Option<u64>) -> WatchRequest {
     WatchRequest {
         keyspace: "default".into(),
         keys: Keys::Range(prefix_range(prefix.as_bytes())),

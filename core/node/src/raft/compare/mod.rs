@@ -9,6 +9,9 @@
 //! compared at the same index. If no majority has one hash, the correct state is unknown: the difference is reported,
 //! and every replica continues.
 //!
+//! The majority is a quorum of the voters at the compared index, so a change of the members ends a comparison. Learners
+//! are compared, but do not count. A leader promotes a learner only after its hash has matched.
+//!
 //! Not found: a row that changed in memory or on disk and that no later entry touches. Checksums of the state store
 //! cover rows on disk.
 
@@ -19,11 +22,14 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::Serialize;
 use storage::ReadRows;
-use types::{GroupId, NodeId, Now, Role};
+use types::{
+    GroupId, Members, NodeId, Now, Replica, Role,
+    limits::{NODES_MAX, VOTERS_MAX},
+};
 use wire::{PeerBody, message::Compare};
 
 use crate::{
-    api::{Fatal, NodeConfig, NodeEvent},
+    api::{Fatal, NodeEvent},
     engine::Host,
     raft::{RaftGroups, group::Group},
 };
@@ -48,7 +54,7 @@ pub struct ComparisonResult {
     pub nodes: Vec<NodeId>,
     /// Nodes whose replicas differ from the majority.
     pub differing: Vec<NodeId>,
-    /// Whether a majority of all replicas is known to have one state. If not, the correct state is unknown.
+    /// Whether a majority of the voters is known to have one state. If not, the correct state is unknown.
     pub majority: bool,
 }
 
@@ -71,6 +77,10 @@ pub(crate) struct ComparisonState {
     anew: bool,
     /// Index, time and hashes of the last result.
     result: Option<(u64, u64, Hashes)>,
+    /// The hash that a majority had in that result.
+    right: Option<u128>,
+    /// Learners whose last hash matched that of a majority, as far as this node has seen.
+    matched: Vec<Replica>,
     /// The index at which this replica was found to differ. It is not read, and does not lead.
     differs: Option<u64>,
     /// Whether an operator ordered the state replaced, even if it does not differ.
@@ -93,6 +103,37 @@ impl ComparisonState {
         self.asked.map(|(index, _)| index)
     }
 
+    /// Whether a learner's state hash has matched that of a majority.
+    pub fn has_matched(&self, learner: Replica) -> bool {
+        self.matched.contains(&learner)
+    }
+
+    /// Whether a node's replica is not known to differ from a majority.
+    pub fn is_sound(&self, node: NodeId) -> bool {
+        let hash = self.result.as_ref().and_then(|(_, _, hashes)| hashes.get(&node));
+        hash.zip(self.right).is_none_or(|(hash, right)| *hash == right)
+    }
+
+    /// Makes a comparison due soon.
+    pub fn request(&mut self) {
+        self.anew = true;
+    }
+
+    /// Follows a change of the members. Hashes from before the change count for other voters.
+    pub fn members_changed(&mut self, members: &Members) {
+        self.collected = None;
+        self.matched.retain(|replica| members.learners.contains(replica));
+        self.anew = true;
+    }
+
+    /// Records which learners agree with the majority in these hashes.
+    fn note_learners(&mut self, hashes: &Hashes, members: &Members) {
+        let Some(right) = majority(hashes, members) else { return };
+        self.matched.retain(|learner| !hashes.contains_key(&learner.node));
+        self.matched
+            .extend(members.learners.iter().filter(|learner| hashes.get(&learner.node) == Some(&right)));
+    }
+
     fn is_due(&self, now: Now, last_index: u64, members: usize) -> bool {
         let same = |hashes: &Hashes| hashes.len() == members && !disagree(hashes);
         let known =
@@ -102,10 +143,9 @@ impl ComparisonState {
     }
 }
 
-/// The hash that a majority of `members` replicas has.
-fn majority(hashes: &Hashes, members: usize) -> Option<u128> {
-    let holders = |wanted: u128| hashes.values().filter(|hash| **hash == wanted).count();
-    hashes.values().copied().find(|hash| holders(*hash) > members / 2)
+/// The hash that a quorum of the voters has.
+fn majority(hashes: &Hashes, members: &Members) -> Option<u128> {
+    hashes.values().copied().find(|hash| members.is_quorum(|node| hashes.get(&node) == Some(hash)))
 }
 
 fn disagree(hashes: &Hashes) -> bool {
@@ -130,9 +170,9 @@ fn decode(bytes: &[u8]) -> Option<Hashes> {
 
 impl RaftGroups {
     /// The last comparison of a group.
-    pub fn compared(&self, now: Now, config: &NodeConfig, group: GroupId) -> Option<ComparisonResult> {
-        let (index, at_ms, hashes) = self.groups.get(group)?.comparing.result.as_ref()?;
-        let right = majority(hashes, config.members.len());
+    pub fn compared(&self, now: Now, group: GroupId) -> Option<ComparisonResult> {
+        let comparing = &self.groups.get(group)?.comparing;
+        let ((index, at_ms, hashes), right) = (comparing.result.as_ref()?, comparing.right);
         let differs = |(_, hash): &(&NodeId, &u128)| right.is_some_and(|right| **hash != right);
         Some(ComparisonResult {
             index: *index,
@@ -162,11 +202,13 @@ impl RaftGroups {
 
     /// Begins the comparisons that are due, and advances pending replacements of states.
     pub(crate) fn tick_comparisons(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
-        let members = host.config.members.len();
-        let leads = |group: &Group| group.raft.role() == Role::Leader && members > 1;
+        let members = |group: &Group| group.raft.members().all().count();
+        let leads = |group: &Group| group.raft.role() == Role::Leader && members(group) > 1;
         let due = |group: &Group| {
             group.comparing.is_replaced()
-                || (leads(group) && group.comparing.is_due(host.now, group.raft.last_index(), members))
+                || (leads(group)
+                    && group.comparing.is_due(host.now, group.raft.last_index(), members(group))
+                    && !group.raft.has_pending_members())
         };
         let due: Vec<GroupId> =
             self.groups.values().filter(|group| due(group)).map(|group| group.id).collect();
@@ -199,21 +241,21 @@ impl RaftGroups {
         let over = group.comparing.result.as_ref().map(|(index, ..)| *index);
         let unfinished = group.comparing.collected.replace((index, Hashes::new()));
         let says = |hashes: &Hashes| {
-            hashes.len() > 1 && (disagree(hashes) || majority(hashes, host.config.members.len()).is_some())
+            hashes.len() > 1 && (disagree(hashes) || majority(hashes, group.raft.members()).is_some())
         };
         let unfinished = unfinished.filter(|(index, hashes)| over != Some(*index) && says(hashes));
         (group.comparing.begun_ms, group.comparing.anew) = (Some(host.now.mono_ms), false);
         if let Some((before, hashes)) = unfinished {
             self.conclude(host, group, before, hashes)?;
         }
-        self.tell_replicas(host, group.id, &Compare { index, ..Compare::default() });
+        self.tell_replicas(host, group, &Compare { index, ..Compare::default() });
         self.ask_hash(host, group, index, host.config.node)
     }
 
-    fn tell_replicas(&mut self, host: &mut Host<'_>, group: GroupId, compare: &Compare) {
-        for to in host.config.members.clone() {
+    fn tell_replicas(&mut self, host: &mut Host<'_>, group: &Group, compare: &Compare) {
+        for Replica { node: to, .. } in group.raft.members().all() {
             if to != host.config.node {
-                host.send(group, to, PeerBody::Compare(compare.clone()));
+                host.send(group.id, to, PeerBody::Compare(compare.clone()));
             }
         }
     }
@@ -253,17 +295,19 @@ impl RaftGroups {
         index: u64,
         (node, hash): (NodeId, u128),
     ) -> Result<(), Fatal> {
-        let members = host.config.members.len();
-        let Some((_, hashes)) = group.comparing.collected.as_mut().filter(|(asked, _)| *asked == index)
-        else {
+        let members = group.raft.members();
+        let collected = group.comparing.collected.as_mut().filter(|(asked, _)| *asked == index);
+        let Some((_, hashes)) = collected.filter(|_| members.replica_of(node).is_some()) else {
             return Ok(());
         };
         hashes.insert(node, hash);
-        let differs = disagree(hashes) && majority(hashes, members).is_some();
-        if hashes.len() < members && !differs {
+        let hashes = hashes.clone();
+        // A promotion does not wait for the hashes of silent members.
+        group.comparing.note_learners(&hashes, members);
+        let differs = disagree(&hashes) && majority(&hashes, members).is_some();
+        if hashes.len() < members.all().count() && !differs {
             return Ok(());
         }
-        let hashes = hashes.clone();
         self.conclude(host, group, index, hashes)
     }
 
@@ -274,7 +318,7 @@ impl RaftGroups {
         index: u64,
         hashes: Hashes,
     ) -> Result<(), Fatal> {
-        self.tell_replicas(host, group.id, &Compare { index, hashes: encode(&hashes), collected: true });
+        self.tell_replicas(host, group, &Compare { index, hashes: encode(&hashes), collected: true });
         self.learn_hashes(host, group, index, hashes)
     }
 
@@ -286,8 +330,9 @@ impl RaftGroups {
         id: GroupId,
         compare: &Compare,
     ) -> Result<(), Fatal> {
-        let Some(hashes) = decode(&compare.hashes).filter(|hashes| hashes.len() <= host.config.members.len())
-        else {
+        // This replica may not know the present members. They may include voters that the topology has removed.
+        let members_max = host.config.founders.len() + NODES_MAX + VOTERS_MAX;
+        let Some(hashes) = decode(&compare.hashes).filter(|hashes| hashes.len() <= members_max) else {
             host.disconnect(from, "state hashes that cannot be read");
             return Ok(());
         };
@@ -321,10 +366,13 @@ impl RaftGroups {
     ) -> Result<(), Fatal> {
         let own = hashes.get(&host.config.node).map(|hash| (index, *hash));
         let newer = group.comparing.result.as_ref().is_some_and(|(known, ..)| *known > index);
-        if newer || (own.is_some() && own != group.comparing.last_sent) {
+        let members = group.raft.members();
+        if newer || members.index > index || (own.is_some() && own != group.comparing.last_sent) {
             return Ok(());
         }
-        let right = majority(&hashes, host.config.members.len());
+        let right = majority(&hashes, members);
+        group.comparing.right = right;
+        group.comparing.note_learners(&hashes, members);
         let differ = disagree(&hashes);
         let before = group.comparing.result.replace((index, host.now.mono_ms, hashes));
         if differ && !before.is_some_and(|(_, _, hashes)| disagree(&hashes)) {
@@ -342,7 +390,7 @@ impl RaftGroups {
 
     fn tell_of_difference(&mut self, host: &mut Host<'_>, group: &Group) {
         let Some((index, _, hashes)) = &group.comparing.result else { return };
-        let right = majority(hashes, host.config.members.len());
+        let right = group.comparing.right;
         let nodes = hashes.iter().filter(|(_, hash)| right != Some(**hash)).map(|(node, _)| *node).collect();
         let event = NodeEvent::ReplicasDiffer {
             group: group.id,
@@ -363,14 +411,32 @@ mod tests {
         (0..).map(NodeId).zip(of.iter().copied()).collect()
     }
 
+    fn voters(count: u64) -> Members {
+        Members::of_founders(&(0..count).map(NodeId).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn learners_count_for_no_majority() {
+        let learners = [1, 2].map(|node| Replica::founder(NodeId(node)));
+        let members = Members { learners: learners.to_vec(), ..voters(1) };
+        assert_eq!(majority(&hashes(&[7, 8, 8]), &members), Some(7));
+        let mut state = ComparisonState::default();
+        state.note_learners(&hashes(&[7, 7, 8]), &members);
+        assert_eq!(learners.map(|learner| state.has_matched(learner)), [true, false]);
+    }
+
     #[test]
     fn a_majority_of_all_replicas_decides() {
-        assert_eq!(majority(&hashes(&[7, 7, 8]), 3), Some(7));
-        assert_eq!(majority(&hashes(&[8, 7, 7]), 3), Some(7));
-        assert_eq!(majority(&hashes(&[7, 8]), 3), None, "one of them is right, and nobody knows which");
-        assert_eq!(majority(&hashes(&[7, 7]), 5), None, "three others may have another one");
-        assert_eq!(majority(&hashes(&[1, 2, 3]), 3), None);
-        assert_eq!(majority(&hashes(&[]), 3), None);
+        assert_eq!(majority(&hashes(&[7, 7, 8]), &voters(3)), Some(7));
+        assert_eq!(majority(&hashes(&[8, 7, 7]), &voters(3)), Some(7));
+        assert_eq!(
+            majority(&hashes(&[7, 8]), &voters(3)),
+            None,
+            "one of them is right, and nobody knows which"
+        );
+        assert_eq!(majority(&hashes(&[7, 7]), &voters(5)), None, "three others may have another one");
+        assert_eq!(majority(&hashes(&[1, 2, 3]), &voters(3)), None);
+        assert_eq!(majority(&hashes(&[]), &voters(3)), None);
     }
 
     #[test]

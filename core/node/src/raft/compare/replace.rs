@@ -5,12 +5,11 @@ use storage::{DiskError, Store, StoreError, differing};
 use types::{GroupId, NodeId, Role};
 use wire::{PeerBody, message::Compare};
 
-use super::majority;
 use crate::{
     api::Fatal,
     engine::{Effect, Host},
     problems,
-    raft::{NextStep, RaftGroups, RoutedRequest, group::Group},
+    raft::{NextStep, RaftGroups, RoutedRequest, group::Group, transfer::keeps_vote},
 };
 
 impl RaftGroups {
@@ -104,7 +103,7 @@ impl RaftGroups {
     }
 
     /// Takes the next step towards replacing the state: transfers leadership, then requests a snapshot from the leader.
-    /// Unless an operator ordered the replacement, the request waits until all other members are heard, because this
+    /// Unless an operator ordered the replacement, the request waits until all other voters are heard, because this
     /// replica acknowledges no writes until the snapshot arrives.
     pub(super) fn replace_state(&mut self, host: &mut Host<'_>, group: &mut Group) {
         if group.raft.role() == Role::Leader {
@@ -113,9 +112,10 @@ impl RaftGroups {
             }
             return;
         }
-        let others = host.config.members.iter().filter(|node| **node != host.config.node);
-        let safe =
-            group.comparing.ordered || others.into_iter().all(|node| host.peers.seems_there(host.now, *node));
+        let is_heard = |node: NodeId| node == host.config.node || host.peers.seems_there(host.now, node);
+        let safe = group.comparing.ordered
+            || !group.raft.is_voter()
+            || group.raft.members().all_voters().all(|voter| is_heard(voter.node));
         if group.comparing.leader_term != group.raft.term() {
             self.urge(host, group);
         } else if safe && group.raft.leader().is_some() {
@@ -123,17 +123,12 @@ impl RaftGroups {
         }
     }
 
-    /// The live replica with the longest log, of those that do not differ.
+    /// The live voter with the longest log, of those that do not differ.
     fn good_successor(&self, host: &Host<'_>, group: &Group) -> Option<NodeId> {
-        let result = group.comparing.result.as_ref();
-        let right = result.and_then(|(_, _, hashes)| majority(hashes, host.config.members.len()));
-        let good = |node: &NodeId| match result.and_then(|(_, _, hashes)| hashes.get(node)) {
-            Some(hash) => right.is_none_or(|right| *hash == right),
-            None => true,
-        };
+        let good = |node: NodeId| keeps_vote(&group.raft, node) && group.comparing.is_sound(node);
         let others =
             group.raft.status().progress.into_iter().filter(|replica| replica.node != host.config.node);
-        let live = others.filter(|replica| replica.recent_active && good(&replica.node));
+        let live = others.filter(|replica| replica.recent_active && good(replica.node));
         live.max_by_key(|replica| replica.matched).map(|replica| replica.node)
     }
 
@@ -149,7 +144,7 @@ impl RaftGroups {
         let leader = group.raft.leader().filter(|leader| *leader != host.config.node);
         let silent_ms = group.no_leader_ms(host.now);
         match leader {
-            leader if asked.from_peer => host.refuse(id, problems::not_leader(leader)),
+            leader if asked.from_peer.is_some() => host.refuse(id, problems::not_leader(leader)),
             Some(leader) if !group.leader_down && host.peers.seems_there(host.now, leader) => {
                 return NextStep::Forward(leader);
             }

@@ -4,13 +4,17 @@
 //! A node whose log matches the leader's up to the first entry of the leader's term holds no diverging entries: the
 //! writes that it had acknowledged early are in the history or on the list. A bound is listed only where a write was
 //! ever acknowledged early, and only when some node is not back after [`GRACE_MS`].
+//!
+//! A node whose disk is lost never rejoins. A bound that names such a node stays until an operator acknowledges it, and
+//! the group keeps the node as a member until that bound is listed.
 
 use keyspace::{Keys, Txn, TxnOp};
-use types::{GroupId, NodeId, Now, Role};
+use storage::ReadRows;
+use types::{GroupId, Now, Replica, Role, Topology, limits::TXN_OPS_MAX, topology::NodeState};
 
 use super::{change_list, records};
 use crate::{
-    api::lost_writes::LostBound,
+    api::{Fatal, lost_writes::LostBound},
     engine::Host,
     raft::{RaftGroups, group::Group},
     request::Origin,
@@ -30,12 +34,15 @@ pub(crate) struct BoundOfGroup {
 #[derive(Clone, Copy, Debug)]
 struct LeaderTenure {
     term: u64,
-    since_ms: u64,
+    /// Time from which the next check is due.
+    due_ms: u64,
     elected_wall_ms: u64,
     /// Last index of its log when it was elected.
     after_index: u64,
     listed: bool,
     done: bool,
+    /// Whether the meta group has the bound of this term, or no bound is needed.
+    is_recorded: bool,
 }
 
 impl BoundOfGroup {
@@ -48,31 +55,55 @@ impl BoundOfGroup {
     pub fn elected(&mut self, now: Now, term: u64, opened: u64) {
         self.led = Some(LeaderTenure {
             term,
-            since_ms: now.mono_ms,
+            due_ms: now.mono_ms + GRACE_MS,
             elected_wall_ms: now.wall_ms,
             after_index: opened.saturating_sub(1),
             listed: false,
             done: false,
+            is_recorded: false,
         });
+    }
+}
+
+impl Group {
+    /// Whether this leader may still have to list a bound for its term.
+    pub(in crate::raft) fn owes_lost_bound(&self) -> bool {
+        let is_recorded =
+            self.lost.bound.led.is_some_and(|led| led.term == self.raft.term() && led.is_recorded);
+        self.early.open && self.id != GroupId::META && !is_recorded
     }
 }
 
 impl RaftGroups {
     /// Lists the bounds of the groups that this node leads, and removes them when all nodes are back. Called on every
     /// tick.
-    pub(crate) fn bound_lost(&mut self, host: &mut Host<'_>) {
+    pub(crate) fn bound_lost(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
         let due = |group: &Group| {
             let leads =
                 |led: &LeaderTenure| group.raft.role() == Role::Leader && group.raft.term() == led.term;
             let led = group.lost.bound.led.filter(|led| !led.done && group.early.open).filter(leads)?;
-            let is_late = host.now.mono_ms >= led.since_ms + GRACE_MS;
+            let is_late = host.now.mono_ms >= led.due_ms;
             (is_late && group.id != GroupId::META && group.lost.reporting.is_none())
                 .then_some((group.id, led))
         };
         for (id, led) in self.groups.values().filter_map(due).collect::<Vec<_>>() {
             let group = self.groups.get_mut(id).expect("its id was just listed");
-            let missing = missing(group, led.after_index + 1);
+            let topology = host.directory.topology();
+            let missing = missing(group, topology, led.after_index + 1);
+            let has_lost = !topology.lost.is_empty() || topology.in_state(NodeState::Lost).next().is_some();
             let change = match (missing.is_empty(), led.listed) {
+                // An earlier leader may have removed a node that this node does not know to be lost.
+                (true, _) if topology.revision < group.raft.members().topology_revision => continue,
+                (true, _)
+                    if has_lost
+                        && !types::has_bug!(host.has_bug(raft_group::Planted::BoundEndsWithRemoval)) =>
+                {
+                    // This node's replica of the list may lag, so the check is repeated.
+                    let due_ms = host.now.mono_ms + GRACE_MS;
+                    group.lost.bound.led = Some(LeaderTenure { due_ms, is_recorded: true, ..led });
+                    remove_ended(host, id)?;
+                    continue;
+                }
                 (true, _) => TxnOp::delete(Keys::Range(records::bounds_of(id))),
                 (false, false) => {
                     let bound = LostBound {
@@ -80,11 +111,11 @@ impl RaftGroups {
                         keyspace: group.name.clone(),
                         term: led.term,
                         after_index: led.after_index,
-                        nodes: missing,
+                        nodes: missing.iter().map(|replica| replica.node).collect(),
                         since_wall_ms: group.lost.bound.heard_wall_ms,
                         elected_wall_ms: led.elected_wall_ms,
                     };
-                    TxnOp::put(bound.row_key(), bound.row_value())
+                    TxnOp::put(bound.row_key(), bound.row_value(&missing))
                 }
                 (false, true) => continue,
             };
@@ -93,20 +124,45 @@ impl RaftGroups {
             let txn = Txn { then: vec![change], ..Txn::default() };
             change_list(host, Origin::LostBound { group: id }, txn);
         }
+        Ok(())
     }
 
     /// Handles the meta group's answer to a bound, or to its removal. A change that was not accepted is requested
     /// again.
     pub fn on_lost_bound(&mut self, group: GroupId, taken: bool) {
         let group = self.groups.get_mut(group);
-        if let Some(led) = group.and_then(|group| group.lost.bound.led.as_mut()).filter(|_| !taken) {
+        let Some(led) = group.and_then(|group| group.lost.bound.led.as_mut()) else { return };
+        if taken {
+            led.is_recorded |= led.listed;
+        } else {
             (led.listed, led.done) = (false, false);
         }
     }
 }
 
-/// Nodes whose logs may differ from the leader's up to `opened`.
-fn missing(group: &Group, opened: u64) -> Vec<NodeId> {
-    let status = group.raft.status();
-    status.progress.iter().filter(|at| at.matched < opened).map(|at| at.node).collect()
+/// Replicas that may have led, and whose logs may differ from the leader's up to `opened`.
+fn missing(group: &Group, topology: &Topology, opened: u64) -> Vec<Replica> {
+    let members = group.raft.members();
+    let lags = |replica: &Replica| group.raft.progress(replica.node).is_some_and(|at| at.matched < opened);
+    let was_demoted = |learner: &Replica| {
+        topology.state_of(*learner) != Some(NodeState::Active)
+            && topology.stages.iter().any(|stage| stage.replicas.contains(learner))
+    };
+    members.all_voters().chain(members.learners.iter().copied().filter(was_demoted)).filter(lags).collect()
+}
+
+/// Removes those bounds of a group that name no lost replica. Call it when all members have rejoined.
+fn remove_ended(host: &mut Host<'_>, group: GroupId) -> Result<(), Fatal> {
+    let (range, topology) = (records::bounds_of(group), host.directory.topology());
+    let mut then = Vec::new();
+    host.store.scan(GroupId::META, &range.start, range.end.as_deref(), &mut |key, row| {
+        if !records::replicas_of_bound(&row.value).into_iter().any(|replica| topology.is_lost(replica)) {
+            then.push(TxnOp::delete(Keys::One(key.to_vec())));
+        }
+        then.len() < TXN_OPS_MAX
+    })?;
+    if !then.is_empty() {
+        change_list(host, Origin::Nobody, Txn { then, ..Txn::default() });
+    }
+    Ok(())
 }

@@ -36,7 +36,9 @@ use crate::{
     request::{Origin, Submission},
 };
 
-pub use crate::api::lost_writes::{LostAnswer, LostBound, LostItem, LostOp, LostWrite, UnlistedLosses};
+pub use crate::api::lost_writes::{
+    LostAnswer, LostBound, LostItem, LostOp, LostWrite, RecoveryRisks, UnlistedLosses,
+};
 pub use records::LOST_WRITES_MAX;
 
 /// Timeout of a report to the meta group, in milliseconds; then it is made again.

@@ -4,16 +4,18 @@
 //!   it was committed, and whose entry is about to leave that leader's log.
 //! - `lost-bound/`, group and term: a bound of the writes that may be lost, while they are not known exactly.
 //! - `lost-more/`, group, term and node: a count of the writes beyond [`LOST_WRITES_MAX`].
+//! - `lost-recovery/`, group and revision of the meta group: the risks that a recovery stated for a keyspace.
 
 use keyspace::{KeyRange, prefix_range};
 use prost::Message;
-use types::{GroupId, NodeId};
+use types::{GroupId, NodeId, Replica, ReplicaId};
 
-use crate::api::lost_writes::{LostBound, LostItem, LostWrite, UnlistedLosses};
+use crate::api::lost_writes::{LostBound, LostItem, LostWrite, RecoveryRisks, UnlistedLosses};
 
 const LOST: &[u8] = b"lost/";
 const BOUND: &[u8] = b"lost-bound/";
 const MORE: &[u8] = b"lost-more/";
+const RECOVERY: &[u8] = b"lost-recovery/";
 
 /// Most lost writes that are listed one by one, in the whole cluster. Further writes are counted.
 pub const LOST_WRITES_MAX: usize = 10_000;
@@ -52,6 +54,9 @@ struct BoundRow {
     since_wall_ms: u64,
     #[prost(uint64, tag = "5")]
     elected_wall_ms: u64,
+    /// The replica IDs of `nodes`, in the form of [`ReplicaId::to_field`]. Empty if all are founders.
+    #[prost(uint64, repeated, tag = "6")]
+    replicas: Vec<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -60,6 +65,18 @@ struct MoreRow {
     keyspace: String,
     #[prost(uint64, tag = "2")]
     writes: u64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct RecoveryRow {
+    #[prost(string, tag = "1")]
+    keyspace: String,
+    #[prost(uint64, repeated, tag = "2")]
+    nodes: Vec<u64>,
+    #[prost(uint64, tag = "3")]
+    wall_ms: u64,
+    #[prost(string, repeated, tag = "4")]
+    risks: Vec<String>,
 }
 
 /// The rows of all lost writes, without bounds and counts.
@@ -78,9 +95,17 @@ pub(crate) fn bounds_of(group: GroupId) -> KeyRange {
     prefix_range(&[BOUND, &group.0.to_be_bytes()].concat())
 }
 
+/// The replicas that the row of a bound names; none if the row is damaged.
+pub(crate) fn replicas_of_bound(value: &[u8]) -> Vec<Replica> {
+    let row = BoundRow::decode(value).unwrap_or_default();
+    let fields = row.replicas.into_iter().chain(std::iter::repeat(0));
+    let nodes = row.nodes.into_iter().map(NodeId).zip(fields);
+    nodes.map(|(node, field)| Replica { node, id: ReplicaId::from_field(field, node) }).collect()
+}
+
 /// Whether a row of the meta group is about lost writes.
 pub(crate) fn is_about_lost(key: &[u8]) -> bool {
-    [LOST, BOUND, MORE].iter().any(|prefix| key.starts_with(prefix))
+    [LOST, BOUND, MORE, RECOVERY].iter().any(|prefix| key.starts_with(prefix))
 }
 
 fn numbers<const N: usize>(rest: &[u8]) -> Option<[u64; N]> {
@@ -117,13 +142,16 @@ impl LostBound {
         [BOUND, &[self.group.0, self.term].map(u64::to_be_bytes).concat()].concat()
     }
 
-    pub(crate) fn row_value(&self) -> Vec<u8> {
+    /// The row's value. `replicas` are those of the bound's nodes, in the same order.
+    pub(crate) fn row_value(&self, replicas: &[Replica]) -> Vec<u8> {
+        let fields: Vec<u64> = replicas.iter().map(|replica| replica.id.to_field(replica.node)).collect();
         let row = BoundRow {
             keyspace: self.keyspace.clone(),
             after_index: self.after_index,
             nodes: self.nodes.iter().map(|node| node.0).collect(),
             since_wall_ms: self.since_wall_ms,
             elected_wall_ms: self.elected_wall_ms,
+            replicas: if fields.iter().all(|field| *field == 0) { Vec::new() } else { fields },
         };
         row.encode_to_vec()
     }
@@ -136,6 +164,18 @@ impl UnlistedLosses {
 
     pub(crate) fn row_value(&self) -> Vec<u8> {
         MoreRow { keyspace: self.keyspace.clone(), writes: self.writes }.encode_to_vec()
+    }
+}
+
+impl RecoveryRisks {
+    pub(crate) fn row_key(&self) -> Vec<u8> {
+        [RECOVERY, &[self.group.0, self.revision].map(u64::to_be_bytes).concat()].concat()
+    }
+
+    pub(crate) fn row_value(&self) -> Vec<u8> {
+        let (keyspace, risks) = (self.keyspace.clone(), self.risks.clone());
+        let nodes = self.nodes.iter().map(|node| node.0).collect();
+        RecoveryRow { keyspace, nodes, wall_ms: self.wall_ms, risks }.encode_to_vec()
     }
 }
 
@@ -158,6 +198,19 @@ impl LostItem {
                 request_id: row.request_id,
                 acknowledged: row.acknowledged,
                 decided: row.decided,
+            }));
+        }
+        if let Some(rest) = key.strip_prefix(RECOVERY) {
+            let [group, revision] = numbers(rest)?;
+            let RecoveryRow { keyspace, nodes, wall_ms, risks } = RecoveryRow::decode(value).ok()?;
+            let (group, nodes) = (GroupId(group), nodes.into_iter().map(NodeId).collect());
+            return Some(LostItem::Recovery(RecoveryRisks {
+                group,
+                keyspace,
+                revision,
+                nodes,
+                wall_ms,
+                risks,
             }));
         }
         if let Some(rest) = key.strip_prefix(BOUND) {
@@ -190,6 +243,7 @@ impl LostItem {
         match self {
             LostItem::Write(at) => format!("write-{}-{}-{}", at.group, at.term, at.index),
             LostItem::Bound(at) => format!("bound-{}-{}", at.group, at.term),
+            LostItem::Recovery(at) => format!("recovery-{}-{}", at.group, at.revision),
             LostItem::More(at) => format!("more-{}-{}-{}", at.group, at.term, at.leader),
         }
     }
@@ -200,6 +254,7 @@ impl LostItem {
         let (prefix, count) = match kind {
             "write" => (LOST, 3),
             "bound" => (BOUND, 2),
+            "recovery" => (RECOVERY, 2),
             "more" => (MORE, 3),
             _ => return None,
         };
@@ -246,10 +301,24 @@ mod tests {
             leader: NodeId(2),
             writes: 9,
         };
+        let (keyspace, risks) = ("fast".into(), vec!["writes after revision 7 may be lost".into()]);
+        let recovery = RecoveryRisks {
+            group: GroupId(64),
+            keyspace,
+            revision: 8,
+            nodes: vec![NodeId(1)],
+            wall_ms: 5,
+            risks,
+        };
+        for id in [ReplicaId::of_founder(NodeId(2)), ReplicaId(9)] {
+            let replicas = [Replica { node: NodeId(2), id }];
+            assert_eq!(replicas_of_bound(&bound.row_value(&replicas)), replicas);
+        }
         let rows = [
             (write.row_key(), write.row_value(), LostItem::Write(write)),
-            (bound.row_key(), bound.row_value(), LostItem::Bound(bound)),
+            (bound.row_key(), bound.row_value(&[Replica::founder(NodeId(2))]), LostItem::Bound(bound)),
             (more.row_key(), more.row_value(), LostItem::More(more)),
+            (recovery.row_key(), recovery.row_value(), LostItem::Recovery(recovery)),
         ];
         let all = everything();
         for (key, value, item) in rows {

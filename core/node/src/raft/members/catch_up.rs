@@ -1,0 +1,102 @@
+//! How far this node's replicas have followed their leaders and the topology.
+//!
+//! An empty replica would answer a weak read with "not found". A replica therefore serves nothing from its own state
+//! until it votes, or has caught up once since its start.
+
+use types::{NodeId, Role, topology::NodeReport};
+use wire::message::RaftKind;
+
+use crate::{
+    engine::Host,
+    raft::{RaftGroups, group::Group},
+};
+
+/// Lag from which a replica has not caught up, in milliseconds. A longer election timeout takes its place.
+const LAG_MS_MAX: u64 = 1_000;
+
+/// The lag of one replica, as the replica itself measures it.
+#[derive(Debug)]
+pub(crate) struct CatchUp {
+    may_serve: bool,
+    /// The leader's commit index, as far as it is known.
+    leader_commit: u64,
+    /// A commit index that this replica has not applied yet, and the time of the message that reported it.
+    awaited: Option<(u64, u64)>,
+    /// Time of the last such message whose index this replica has applied.
+    reached_ms: Option<u64>,
+}
+
+impl CatchUp {
+    pub(super) fn new(is_voter: bool) -> CatchUp {
+        CatchUp { may_serve: is_voter, leader_commit: 0, awaited: None, reached_ms: None }
+    }
+
+    /// Notes the commit index in an append or a heartbeat of the leader.
+    pub(in crate::raft) fn heard(&mut self, kind: RaftKind, commit: u64, now_ms: u64) {
+        // A heartbeat reports no index beyond the end of this replica's log.
+        self.leader_commit = if kind == RaftKind::Append { commit } else { self.leader_commit.max(commit) };
+        if self.awaited.is_none_or(|(index, _)| index > self.leader_commit) {
+            self.awaited = Some((self.leader_commit, now_ms));
+        }
+    }
+}
+
+/// The lag from which a replica has not caught up, in milliseconds.
+pub(super) fn lag_ms_max(host: &Host<'_>) -> u64 {
+    LAG_MS_MAX.max(host.config.timing.election_min_ms())
+}
+
+/// Whether a node is this node, or has sent a message within an election timeout.
+pub(super) fn is_heard(host: &Host<'_>, node: NodeId) -> bool {
+    let within_ms = host.config.timing.election_min_ms();
+    node == host.config.node
+        || (host.peers.seems_there(host.now, node) && host.peers.has_heard_within(host.now, node, within_ms))
+}
+
+impl Group {
+    /// Whether this replica is still joining its group. It then serves no read, watch or fetch from its own state.
+    pub(crate) fn is_new(&self) -> bool {
+        !self.membership.catch_up.may_serve
+    }
+
+    /// Measures this replica's lag, and lets a new replica serve once it has caught up.
+    pub(in crate::raft) fn follow_catch_up(&mut self, host: &Host<'_>) {
+        let (applied, catch_up) = (self.raft.applied_index(), &mut self.membership.catch_up);
+        if let Some((_, at_ms)) = catch_up.awaited.take_if(|(index, _)| *index <= applied) {
+            catch_up.reached_ms = Some(at_ms);
+        }
+        if self.is_new() && (self.raft.is_voter() || self.is_current(host)) {
+            self.membership.catch_up.may_serve = true;
+        }
+    }
+
+    /// Whether this replica has applied its own addition, and everything that its leader had committed a moment ago.
+    fn is_current(&self, host: &Host<'_>) -> bool {
+        let is_recent = |at_ms: u64| host.now.mono_ms < at_ms + lag_ms_max(host);
+        let follows = self.raft.leader().is_some()
+            && self.membership.catch_up.reached_ms.is_some_and(is_recent)
+            && self.receiving.is_none()
+            && self.installing.is_none();
+        self.raft.is_member() && (follows || self.raft.role() == Role::Leader)
+    }
+}
+
+impl RaftGroups {
+    /// The part of this node's report that is about its Raft groups.
+    pub fn report(&mut self, host: &mut Host<'_>) -> NodeReport {
+        let goal = host.directory.topology().goal_voters();
+        let mut report = NodeReport::default();
+        for group in self.groups.values() {
+            let members = group.raft.members();
+            let is_caught_up = group.is_current(host) && !group.is_replaced() && group.has_all_blocks(host);
+            let is_settled =
+                !members.is_joint() && members.voters == goal && group.raft.are_members_durable();
+            report.groups += 1;
+            report.groups_caught_up += u32::from(is_caught_up);
+            report.groups_settled += u32::from(is_settled);
+            report.missing_bytes = report.missing_bytes.saturating_add(group.missing_bytes());
+            report.is_pacing |= group.is_pacing_for_learner();
+        }
+        report
+    }
+}

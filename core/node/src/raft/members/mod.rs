@@ -1,0 +1,137 @@
+//! The members of a Raft group as this replica has applied them, and the voters that a receipt counts.
+//!
+//! [`goal`] computes the next change towards the topology, `steps` lets the leader take it, and `catch_up` says whether
+//! this replica may serve.
+
+mod catch_up;
+mod goal;
+mod steps;
+
+use storage::ReadRows;
+use types::{Acks, Entry, GroupId, Members, Replica, Role};
+
+use super::group::Group;
+use crate::{
+    api::{Fatal, NodeEvent},
+    engine::Host,
+};
+use catch_up::CatchUp;
+
+/// What one replica keeps about its group's members.
+#[derive(Debug)]
+pub(crate) struct Membership {
+    /// The members in the checkpoint, and those of each later change. Each change requests a checkpoint, which keeps
+    /// the list short.
+    history: Vec<Members>,
+    replaced: Option<ReplacedMembers>,
+    pub(super) catch_up: CatchUp,
+    /// Term and index of the members with which this leader last tried to transfer its leadership before its demotion.
+    transfer_tried: Option<(u64, u64)>,
+}
+
+/// The members before the last change. A change takes effect when it is applied, so they can commit later entries too.
+#[derive(Debug)]
+struct ReplacedMembers {
+    members: Members,
+    /// The commit index when this replica applied the change.
+    commit_index: u64,
+    /// The end of the log at that time.
+    last_index: u64,
+}
+
+impl Membership {
+    /// The state of a replica that starts from a checkpoint with these members.
+    pub(super) fn new(members: Members, own: Replica) -> Membership {
+        let catch_up = CatchUp::new(members.all_voters().any(|voter| voter == own));
+        Membership { history: vec![members], replaced: None, catch_up, transfer_tried: None }
+    }
+
+    /// Position in `history` of the members at an index.
+    fn position_at(&self, index: u64) -> usize {
+        self.history.partition_point(|members| members.index <= index).saturating_sub(1)
+    }
+
+    /// The members at an index from the checkpoint on.
+    pub(super) fn at(&self, index: u64) -> &Members {
+        &self.history[self.position_at(index)]
+    }
+
+    /// Forgets the members that were replaced before a checkpoint's index.
+    pub(super) fn checkpointed(&mut self, index: u64) {
+        let replaced = self.position_at(index);
+        self.history.drain(..replaced);
+    }
+}
+
+/// The members in this node's rows of a group.
+pub(super) fn stored(host: &Host<'_>, group: GroupId) -> Result<Members, Fatal> {
+    let stored = keyspace::members::read(&*host.store, group)?;
+    Ok(stored.unwrap_or_else(|| host.directory.topology().first_members(group)))
+}
+
+/// The acknowledgements of a read that a quorum of these members confirmed.
+pub(super) fn confirmed_by(members: &Members) -> Acks {
+    let quorum = members.quorum_size();
+    Acks { required: quorum, got: quorum, of: members.voter_count(), durable: 0 }
+}
+
+impl Group {
+    /// The members at an index from the checkpoint on.
+    pub(crate) fn members_at(&self, index: u64) -> &Members {
+        self.membership.at(index)
+    }
+
+    /// The acknowledgements of an answer for which no other replica was contacted.
+    pub(crate) fn local_acks(&self) -> Acks {
+        Acks { required: 0, got: 0, of: self.raft.members().voter_count(), durable: 0 }
+    }
+
+    /// The members whose quorum committed the entry at this index and term, which this replica has just applied.
+    pub(super) fn committers(&self, index: u64, term: u64) -> &Members {
+        let current = self.raft.members();
+        let Some(replaced) = &self.membership.replaced else { return current };
+        let is_earlier = if self.raft.role() == Role::Leader && self.raft.term() == term {
+            index <= replaced.commit_index
+        } else {
+            // Another leader may have counted either set. The receipt claims only the smaller quorum.
+            index <= replaced.last_index && replaced.members.quorum_size() <= current.quorum_size()
+        };
+        if is_earlier { &replaced.members } else { current }
+    }
+
+    /// Follows an applied entry that may have changed the members. An outdated change has no effect.
+    pub(super) fn apply_members(&mut self, host: &mut Host<'_>, entry: &Entry) -> Result<(), Fatal> {
+        let members = stored(host, self.id)?;
+        if members.index != entry.index {
+            return Ok(());
+        }
+        self.membership.replaced = Some(ReplacedMembers {
+            members: self.raft.members().clone(),
+            commit_index: self.raft.commit_index(),
+            last_index: self.raft.last_index(),
+        });
+        self.raft.apply_members(&members);
+        // A snapshot must list its receiver, and a node reports only members that survive a crash.
+        self.wants_checkpoint = true;
+        self.record_members(host, members);
+        Ok(())
+    }
+
+    /// Follows the members of an installed snapshot.
+    pub(crate) fn members_installed(&mut self, host: &mut Host<'_>) -> Result<(), Fatal> {
+        let members = stored(host, self.id)?;
+        if self.membership.history.last() != Some(&members) {
+            self.membership.replaced = None;
+            self.record_members(host, members);
+        }
+        self.membership.checkpointed(host.store.state(self.id).applied_index);
+        Ok(())
+    }
+
+    fn record_members(&mut self, host: &mut Host<'_>, members: Members) {
+        self.membership.history.push(members.clone());
+        self.comparing.members_changed(&members);
+        self.follow_catch_up(host);
+        host.event(NodeEvent::MembersChanged { group: self.id, members: Box::new(members) });
+    }
+}

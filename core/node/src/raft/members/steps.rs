@@ -1,0 +1,117 @@
+//! The leader's steps towards the topology's [goal](super::goal): at most one step on each tick.
+
+use raft_group::Progress;
+use types::{Members, NodeId, Replica, Role, topology::NodeState};
+
+use super::{
+    catch_up::{is_heard, lag_ms_max},
+    goal::{self, LeaderView},
+};
+use crate::{engine::Host, raft::group::Group};
+
+impl Group {
+    /// Takes the next step, if this node leads and the previous step is applied.
+    pub(in crate::raft) fn move_members(&mut self, host: &Host<'_>) {
+        let topology = host.directory.topology();
+        let is_due = self.raft.role() == Role::Leader
+            && (self.raft.members().is_joint() || (topology.revision > 0 && !self.is_at_goal(host)));
+        if !is_due
+            || self.raft.committed_in_term().is_none()
+            || self.raft.has_pending_members()
+            || self.raft.is_transferring()
+        {
+            return;
+        }
+        types::planted!(if host.has_bug(raft_group::Planted::JointNeverLeft)
+            && self.raft.members().is_joint()
+            && self.raft.term_at(self.raft.members().index) != Some(self.raft.term())
+        {
+            return;
+        });
+        let progress = self.raft.status().progress;
+        let view = self.leader_view(host, &progress);
+        let Some(next) = goal::next_members(self.raft.members(), topology, &view) else {
+            return self.hasten_comparison(host);
+        };
+        if !next.voters.contains(&host.config.own()) && self.transfer_before_demotion(host, &next, &progress)
+        {
+            return;
+        }
+        types::planted!(
+            let next = if host.has_bug(raft_group::Planted::JointSkipped) { goal::left(&next) } else { next }
+        );
+        // A rejected change is computed again on the next tick.
+        if self.raft.propose_members(next).is_ok() {
+            types::mark!("members_proposed");
+        }
+    }
+
+    /// Whether the members are exactly the bound nodes, and exactly the active nodes vote.
+    fn is_at_goal(&self, host: &Host<'_>) -> bool {
+        let (members, topology) = (self.raft.members(), host.directory.topology());
+        let is_learner =
+            |replica: &Replica| topology.state_of(*replica).is_some_and(|at| at != NodeState::Active);
+        members.voters.iter().copied().eq(topology.in_state(NodeState::Active))
+            && members.learners.iter().all(is_learner)
+            && members.voters.len() + members.learners.len() == topology.nodes.len()
+    }
+
+    fn leader_view(&self, host: &Host<'_>, progress: &[Progress]) -> LeaderView {
+        let members = self.raft.members();
+        let active = host.directory.topology().in_state(NodeState::Active);
+        let mut view = LeaderView {
+            running: active.filter(|replica| is_heard(host, replica.node)).collect(),
+            keeps_lost: self.owes_lost_bound(),
+            ..LeaderView::default()
+        };
+        for at in progress.iter().filter(|at| at.recent_active && is_heard(host, at.node)) {
+            let Some(replica) = members.all().find(|replica| replica.node == at.node) else { continue };
+            view.answering.push(replica);
+            if at.is_learner && self.has_caught_up(host, at) && self.comparing.has_matched(replica) {
+                view.ready.push(replica);
+            }
+        }
+        view
+    }
+
+    fn has_caught_up(&self, host: &Host<'_>, progress: &Progress) -> bool {
+        progress.state == "replicate"
+            && progress.matched >= self.raft.members().index
+            && self.lag_ms(progress.matched, host.now) < lag_ms_max(host)
+    }
+
+    /// Requests a comparison while a promotion waits for one.
+    fn hasten_comparison(&mut self, host: &Host<'_>) {
+        let waits = |learner: &Replica| {
+            host.directory.topology().state_of(*learner) == Some(NodeState::Active)
+                && !self.comparing.has_matched(*learner)
+        };
+        if self.raft.members().learners.iter().any(waits) {
+            self.comparing.request();
+        }
+    }
+
+    /// Begins to transfer the leadership to a voter that stays. Returns whether it did. A leader tries that once before
+    /// each of the two steps of its demotion, since writes wait during a transfer. After the second step it steps down.
+    fn transfer_before_demotion(&mut self, host: &Host<'_>, next: &Members, progress: &[Progress]) -> bool {
+        let attempt = Some((self.raft.term(), self.raft.members().index));
+        if self.membership.transfer_tried == attempt {
+            return false;
+        }
+        let stays = |node: NodeId| next.voters.iter().any(|voter| voter.node == node);
+        let successors = progress.iter().filter(|at| {
+            !at.is_learner
+                && stays(at.node)
+                && at.state == "replicate"
+                && host.peers.keeps_running(host.now, at.node)
+                && self.comparing.is_sound(at.node)
+        });
+        // The choice among equal logs varies by group, so that not all groups move to one node.
+        let turn = |node: NodeId| node.0.wrapping_add(self.id.0) % progress.len() as u64;
+        let Some(to) = successors.max_by_key(|at| (at.matched, turn(at.node))) else { return false };
+        types::mark!("departing_leader_transfers");
+        self.membership.transfer_tried = attempt;
+        self.raft.transfer_leader(to.node);
+        true
+    }
+}
