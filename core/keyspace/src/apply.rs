@@ -7,15 +7,16 @@
 //! `create_revision` and `version` start again when a deleted key is put again.
 
 use storage::{GroupState, Row, RowMeta, StoreError, WriteRows, rows::row_hash};
-use types::{GroupId, LogPosition, Now, contract::Values, limits::is_reserved_key};
+use types::{GroupId, LogPosition, Members, Now, contract::Values, limits::is_reserved_key};
 
 use crate::clock::{self, ClockEntry, Stamp};
-use crate::codec::DecodeError;
+use crate::codec::{COMMAND, DecodeError};
 use crate::command::{Command, Expect, Outcome};
 use crate::entry::{IdempotencyTerms, LogCommand, decode_entry};
 use crate::frontier;
 use crate::history::{self, Recorder};
 use crate::lease::{self, Fence};
+use crate::members;
 use crate::operate;
 use crate::provisional;
 use crate::remembered::IdempotencyTable;
@@ -66,7 +67,8 @@ pub enum ApplyError {
 }
 
 /// Applies the entry at `position`, and updates the group's state. Empty `data` is the entry with which a new
-/// leader begins its term: it changes no row and has no outcome. A [`ClockEntry`] has no outcome either.
+/// leader begins its term: it changes no row and has no outcome. A [`ClockEntry`] and a change of the
+/// [`Members`] have no outcome either.
 ///
 /// # Panics
 ///
@@ -89,6 +91,11 @@ pub fn apply(
         None
     } else if let Some(entry) = ClockEntry::from_entry(data) {
         entry.map_err(undecodable)?.apply(rows, group, &mut state, position)?;
+        None
+    } else if let Some(next) = Members::from_entry(data) {
+        let malformed = |reason: &str| DecodeError::Malformed { what: COMMAND, reason: reason.to_owned() };
+        let next = next.map_err(malformed).map_err(undecodable)?;
+        members::apply(rows, group, &mut state, position.index, next)?;
         None
     } else {
         let LogCommand { terms, command } = decode_entry(data).map_err(undecodable)?;

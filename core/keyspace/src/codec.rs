@@ -62,6 +62,8 @@ pub mod kind {
     pub const LOCK_STOP_WAITING: u8 = 52;
     /// [`crate::LeaseCommand::GrantToKeys`]. From cluster version 2 on.
     pub const LEASE_GRANT_TO_KEYS: u8 = 53;
+    /// [`types::Members`]. Only in a log entry, from cluster version 7 on.
+    pub const MEMBERS: u8 = types::members::ENTRY_KIND;
     /// [`crate::Command::Provisional`]. From cluster version 3 on.
     pub const PROVISIONAL: u8 = 57;
     /// [`crate::Command::Stream`]. From cluster version 4 on.

@@ -79,7 +79,7 @@ pub(crate) fn transact(
     })
 }
 
-fn write(
+pub(crate) fn write(
     rows: &mut dyn WriteRows,
     group: GroupId,
     state: &mut GroupState,

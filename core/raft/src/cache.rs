@@ -7,12 +7,13 @@
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use raft::eraftpb::{self, ConfState, Snapshot};
+use raft::eraftpb::{self, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Storage, StorageError};
-use types::{Entry, HardState, LogPosition};
+use types::members::is_members_entry;
+use types::{Entry, HardState, LogPosition, Members};
 
 use crate::config::CheckedLog;
-use crate::convert::{engine_entry, own_entry};
+use crate::convert::{conf_state, engine_entry, engine_snapshot, own_entry};
 
 /// Counted size of an entry besides its data: its place in the cache, and its allocation.
 pub const ENTRY_OVERHEAD_BYTES: u64 = 48;
@@ -21,26 +22,35 @@ pub(crate) fn entry_bytes(data_bytes: usize) -> u64 {
     data_bytes as u64 + ENTRY_OVERHEAD_BYTES
 }
 
+fn changes_among(entries: &[Entry]) -> impl Iterator<Item = u64> {
+    entries.iter().filter(|entry| is_members_entry(&entry.data)).map(|entry| entry.index)
+}
+
 /// Invariants: `entries` are consecutive from `start.index + 1`; `start.index <= applied`; `bytes` is
 /// the sum over `entries`, `unapplied_bytes` over those above `applied`.
 pub(crate) struct LogCache {
-    voters: Vec<u64>,
     initial: HardState,
     start: LogPosition,
     entries: VecDeque<Entry>,
     bytes: u64,
     applied: u64,
     unapplied_bytes: u64,
+    /// Indexes of the members entries above `applied`, ascending.
+    pending_changes: Vec<u64>,
     snapshot: LogPosition,
+    /// The members at `snapshot`.
+    snapshot_members: Members,
     wants_checkpoint: AtomicBool,
+    #[cfg(feature = "planted")]
+    planted: Option<crate::Planted>,
 }
 
 impl LogCache {
-    /// A cache of a recovered log. `voters` are engine ids.
-    pub fn new(voters: Vec<u64>, log: CheckedLog) -> LogCache {
+    /// A cache of a recovered log. `members` are those at its applied position.
+    pub fn new(members: Members, log: CheckedLog) -> LogCache {
         let bytes = log.entries.iter().map(|entry| entry_bytes(entry.data.len())).sum();
         let mut cache = LogCache {
-            voters,
+            pending_changes: changes_among(&log.entries).collect(),
             initial: log.hard_state,
             start: log.start,
             entries: log.entries.into(),
@@ -48,10 +58,19 @@ impl LogCache {
             applied: log.start.index,
             unapplied_bytes: bytes,
             snapshot: log.applied,
+            snapshot_members: members,
             wants_checkpoint: AtomicBool::new(false),
+            #[cfg(feature = "planted")]
+            planted: None,
         };
         cache.set_applied(log.applied.index);
         cache
+    }
+
+    /// The same cache with a planted bug.
+    #[cfg(feature = "planted")]
+    pub fn with(self, planted: Option<crate::Planted>) -> LogCache {
+        LogCache { planted, ..self }
     }
 
     /// Position before the first entry.
@@ -94,6 +113,12 @@ impl LogCache {
         assert!(self.applied <= index && index <= self.last_index());
         self.unapplied_bytes -= self.bytes_between(self.applied, index);
         self.applied = index;
+        self.pending_changes.retain(|change| *change > index);
+    }
+
+    /// Index of the first members entry above the applied index.
+    pub fn first_pending_change(&self) -> Option<u64> {
+        self.pending_changes.first().copied()
     }
 
     /// Writes entries at their indexes, and drops the old ones there and after them. Returns the entries in this
@@ -110,6 +135,8 @@ impl LogCache {
         let entries: Vec<Entry> = new.iter().map(own_entry).collect();
         let added = entries.iter().map(|entry| entry_bytes(entry.data.len())).sum::<u64>();
         self.entries.extend(entries.iter().cloned());
+        self.pending_changes.retain(|change| *change < first.index);
+        self.pending_changes.extend(changes_among(&entries));
         self.bytes = self.bytes - overwritten + added;
         self.unapplied_bytes = self.unapplied_bytes - overwritten + added;
         entries
@@ -121,6 +148,7 @@ impl LogCache {
         self.start = position;
         self.applied = position.index;
         self.entries.clear();
+        self.pending_changes.clear();
         (self.bytes, self.unapplied_bytes) = (0, 0);
     }
 
@@ -131,9 +159,12 @@ impl LogCache {
         entries.map(|entry| entry_bytes(entry.data.len())).sum()
     }
 
-    /// Records that a checkpoint at `position` can be streamed. An older one is ignored.
-    pub fn set_snapshot(&mut self, position: LogPosition) {
-        self.snapshot = self.snapshot.max(position);
+    /// Records that a checkpoint at `position`, with these members, can be streamed. An older one is ignored.
+    pub fn set_snapshot(&mut self, position: LogPosition, members: &Members) {
+        if position >= self.snapshot {
+            self.snapshot = position;
+            self.snapshot_members.clone_from(members);
+        }
     }
 
     pub fn snapshot_position(&self) -> LogPosition {
@@ -163,8 +194,7 @@ impl Storage for LogCache {
             commit: self.initial.commit,
             ..Default::default()
         };
-        let conf_state = ConfState { voters: self.voters.clone(), ..Default::default() };
-        Ok(RaftState::new(hard_state, conf_state))
+        Ok(RaftState::new(hard_state, conf_state(&self.snapshot_members)))
     }
 
     fn entries(
@@ -206,25 +236,26 @@ impl Storage for LogCache {
         Ok(LogCache::last_index(self))
     }
 
-    fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
-        let LogPosition { index, term } = self.snapshot;
-        if index == 0 || index < request_index || index < self.start.index {
-            // No leader gets here: a log begins after its snapshot only until a snapshot's installation is durable,
-            // and until then a node neither campaigns nor accepts a transfer.
+    fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
+        let index = self.snapshot.index;
+        // The receiver's engine ignores a snapshot whose members lack the receiver.
+        let has_receiver = self.snapshot_members.all().any(|member| member.id.0 == to)
+            || types::has_bug!(self.planted == Some(crate::Planted::SnapshotLacksReceiver));
+        if index == 0 || index < request_index || index < self.start.index || !has_receiver {
             self.wants_checkpoint.store(true, Ordering::Relaxed);
             return Err(Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         }
-        let mut snapshot = Snapshot::default();
-        let metadata = snapshot.mut_metadata();
-        (metadata.index, metadata.term) = (index, term);
-        metadata.mut_conf_state().voters = self.voters.clone();
-        Ok(snapshot)
+        Ok(engine_snapshot(self.snapshot, &self.snapshot_members))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn founders() -> Members {
+        Members::of_founders(&[0, 1, 2].map(types::NodeId))
+    }
 
     fn cache(start: u64, terms: &[u64], applied: u64) -> LogCache {
         let entries = terms.iter().zip(start + 1..).map(|(term, index)| Entry {
@@ -239,7 +270,7 @@ mod tests {
             applied: LogPosition { index: applied, term: 1 },
             reset: false,
         };
-        LogCache::new(vec![1, 2, 3], log)
+        LogCache::new(founders(), log)
     }
 
     /// The engine must not get a snapshot that leaves a gap before the log's first entry.
@@ -250,7 +281,7 @@ mod tests {
         assert!(Storage::snapshot(&cache, 0, 2).is_err());
         assert!(cache.take_wants_checkpoint());
         assert!(!cache.take_wants_checkpoint());
-        cache.set_snapshot(LogPosition { index: 9, term: 2 });
+        cache.set_snapshot(LogPosition { index: 9, term: 2 }, &founders());
         let snapshot = Storage::snapshot(&cache, 0, 2).unwrap();
         assert_eq!((snapshot.get_metadata().index, snapshot.get_metadata().term), (9, 2));
         assert!(Storage::snapshot(&cache, 10, 2).is_err());

@@ -8,12 +8,12 @@
 //! sent, as far as the replica's own state tells, before anything changes.
 
 use raft::{INVALID_ID, Raft, StateRole};
-use types::NodeId;
 use types::limits::FRAME_BYTES_MAX;
+use types::{Members, NodeId, Replica, ReplicaId};
 use wire::message::{RaftKind, RaftMessage};
 
 use crate::cache::LogCache;
-use crate::convert::engine_id;
+use crate::convert::announced_members;
 
 /// Highest term that a peer may name, so that arithmetic on terms cannot overflow.
 pub const TERM_MAX: u64 = 1 << 62;
@@ -46,13 +46,19 @@ pub(crate) enum Verdict {
     Ignore,
     /// A vote request that arrives while votes are refused.
     TooSoon,
+    /// A transfer of leadership that has to wait until the members allow a campaign.
+    Postpone,
 }
 
 /// State that the checks need besides the engine's own.
 pub(crate) struct Receiver<'a> {
     pub raft: &'a Raft<LogCache>,
-    /// Node numbers, sorted.
-    pub voters: &'a [NodeId],
+    /// This node.
+    pub node: NodeId,
+    /// The applied members.
+    pub members: &'a Members,
+    /// Whether the message is a `TimeoutNow`, and the members do not allow a campaign now.
+    pub cannot_take_over: bool,
     /// Whether an accepted snapshot is not installed yet.
     pub installing: bool,
     /// Highest term for which this node has requested votes since it started.
@@ -70,39 +76,54 @@ fn ensure(holds: bool, reason: &'static str) -> Check {
 }
 
 impl Receiver<'_> {
-    pub fn check(&self, from: NodeId, message: &RaftMessage) -> Result<Verdict, StepError> {
+    pub fn check(&self, from: Replica, message: &RaftMessage) -> Result<Verdict, StepError> {
         self.verdict(from, message).map_err(|reason| StepError::Malformed {
-            from,
+            from: from.node,
             kind: message.kind,
             reason,
         })
     }
 
-    fn verdict(&self, from: NodeId, message: &RaftMessage) -> Result<Verdict, &'static str> {
+    /// The sender need not be a member: this replica may lag behind the change that added its leader or a candidate.
+    fn verdict(&self, from: Replica, message: &RaftMessage) -> Result<Verdict, &'static str> {
         let kind = RaftKind::try_from(message.kind).map_err(|_| "unknown kind")?;
         ensure(kind != RaftKind::Unspecified, "unknown kind")?;
-        ensure(self.voters.binary_search(&from).is_ok(), "the sender is not a member")?;
-        ensure(engine_id(from) != self.raft.id, "it claims to be from this node")?;
+        ensure(from.node != self.node && from.id.0 != self.raft.id, "it claims to be from this node")?;
+        ensure(from.id != ReplicaId::UNADMITTED, "the sender is not admitted")?;
+        let member = self.members.all().find(|member| member.id == from.id);
+        ensure(member.is_none_or(|member| member == from), "another node has the sender's replica ID")?;
         check_bounds(kind, message)?;
         check_form(kind, message)?;
         if kind == RaftKind::Snapshot {
-            self.check_snapshot_voters(message)?;
+            self.check_snapshot_members(message)?;
         }
-        self.check_against_state(kind, from, message)
+        let is_response = matches!(
+            kind,
+            RaftKind::AppendResponse
+                | RaftKind::HeartbeatResponse
+                | RaftKind::RequestVoteResponse
+                | RaftKind::RequestPreVoteResponse
+        );
+        // The engine's members count here. They are ahead of the applied members while a snapshot is installed.
+        if is_response && self.raft.prs().get(from.id.0).is_none() {
+            return Ok(Verdict::Ignore);
+        }
+        self.check_against_state(kind, from.id, message)
     }
 
-    fn check_snapshot_voters(&self, message: &RaftMessage) -> Check {
-        ensure(message.snapshot_voters.len() == self.voters.len(), "a snapshot of another membership")?;
-        let mut voters = message.snapshot_voters.clone();
-        voters.sort_unstable();
-        let same = voters.iter().zip(self.voters).all(|(theirs, ours)| *theirs == ours.0);
-        ensure(same, "a snapshot of another membership")
+    fn check_snapshot_members(&self, message: &RaftMessage) -> Check {
+        let members = announced_members(message)?;
+        ensure(members.index <= message.snapshot_index, "a snapshot with members from after its position")?;
+        let is_comparable = members.index == self.members.index && !self.members.voters.is_empty();
+        ensure(!is_comparable || members == *self.members, "a snapshot of another membership")?;
+        let is_misplaced = |member: Replica| member.id.0 == self.raft.id && member.node != self.node;
+        ensure(!members.all().any(is_misplaced), "a snapshot with this replica on another node")
     }
 
     fn check_against_state(
         &self,
         kind: RaftKind,
-        from: NodeId,
+        from: ReplicaId,
         message: &RaftMessage,
     ) -> Result<Verdict, &'static str> {
         let raft = self.raft;
@@ -137,6 +158,9 @@ impl Receiver<'_> {
                 self.check_sender_leads(from, message)?;
                 if self.installing || self.aside {
                     return Ok(Verdict::Ignore);
+                }
+                if self.cannot_take_over {
+                    return Ok(Verdict::Postpone);
                 }
             }
             RaftKind::TransferLeader => {
@@ -181,13 +205,13 @@ impl Receiver<'_> {
     }
 
     /// Checks that a term has at most one leader (thesis 3.4).
-    fn check_sender_leads(&self, from: NodeId, message: &RaftMessage) -> Check {
+    fn check_sender_leads(&self, from: ReplicaId, message: &RaftMessage) -> Check {
         if message.term > self.raft.term {
             return Ok(());
         }
         ensure(self.raft.state != StateRole::Leader, "this node leads that term")?;
         let leader = self.raft.leader_id;
-        ensure(leader == INVALID_ID || leader == engine_id(from), "another node leads that term")
+        ensure(leader == INVALID_ID || leader == from.0, "another node leads that term")
     }
 
     fn check_append(&self, message: &RaftMessage) -> Check {
@@ -206,7 +230,7 @@ impl Receiver<'_> {
     fn check_append_response(
         &self,
         kind: RaftKind,
-        from: NodeId,
+        from: ReplicaId,
         message: &RaftMessage,
     ) -> Result<Verdict, &'static str> {
         let last = self.raft.raft_log.last_index();
@@ -216,7 +240,7 @@ impl Receiver<'_> {
             ensure(message.request_snapshot <= last, "it requests a snapshot of what was never sent")?;
             return Ok(Verdict::Step(kind));
         }
-        let matched = self.raft.prs().get(engine_id(from)).map_or(0, |progress| progress.matched);
+        let matched = self.raft.prs().get(from.0).map_or(0, |progress| progress.matched);
         // A rejection at or below the follower's acknowledged index is a late copy. The engine would lower `next`
         // to `matched` or below.
         if message.reject && message.index <= matched {

@@ -3,7 +3,8 @@
 //! The recovered log is checked here, before the engine sees it. The engine would panic if the hard state and the
 //! log contradict each other, while this check returns the reason.
 
-use types::{Entry, GroupId, HardState, LogPosition, NodeId};
+use types::members::is_members_entry;
+use types::{Entry, GroupId, HardState, LogPosition, Members, NodeId, ReplicaId};
 
 #[cfg(feature = "planted")]
 use crate::planted::Planted;
@@ -13,10 +14,12 @@ use crate::planted::Planted;
 pub struct GroupConfig {
     /// The group.
     pub group: GroupId,
-    /// This node, which is one of `voters`.
+    /// This node.
     pub node: NodeId,
-    /// All members.
-    pub voters: Vec<NodeId>,
+    /// The ID of this node's replicas. The replica need not be a member.
+    pub replica: ReplicaId,
+    /// The members at the applied position. A replica that does not know them has the default, which is empty.
+    pub members: Members,
     /// Ticks without a message from the leader before an election. The actual timeout is drawn from
     /// `election_ticks..2 * election_ticks` (thesis 3.4).
     pub election_ticks: usize,
@@ -82,17 +85,14 @@ pub(crate) struct CheckedLog {
 impl GroupConfig {
     pub(crate) fn check(&self) -> Result<(), RecoverError> {
         let fail = |reason| Err(RecoverError::Config { reason });
-        let mut voters = self.voters.clone();
-        voters.sort_unstable();
-        voters.dedup();
-        if voters.len() != self.voters.len() {
-            return fail("a voter is listed twice");
+        if self.members != Members::default() {
+            self.members.check().or_else(fail)?;
         }
-        if !voters.contains(&self.node) {
-            return fail("this node is not among the voters");
+        if self.replica.0 == 0 {
+            return fail("the replica ID is 0");
         }
-        if voters.last().is_some_and(|voter| voter.0 == u64::MAX) {
-            return fail("the highest node number is reserved");
+        if self.members.all().any(|member| member.id == self.replica && member.node != self.node) {
+            return fail("another node has this replica ID");
         }
         if self.heartbeat_ticks == 0 {
             return fail("heartbeat_ticks is 0");
@@ -122,7 +122,7 @@ impl RecoveredLog {
     ///
     /// A checkpoint beyond the log's end, or one whose term differs from the log's at that index,
     /// is a snapshot that was installed just before the crash: the log restarts from it.
-    pub(crate) fn check(self, voters: &[NodeId]) -> Result<CheckedLog, RecoverError> {
+    pub(crate) fn check(self) -> Result<CheckedLog, RecoverError> {
         let RecoveredLog { hard_state: mut hard, mut start, mut entries, applied } = self;
         let fail = |reason, index| Err(RecoverError::Log { reason, index });
         let mut last = start;
@@ -137,9 +137,6 @@ impl RecoveredLog {
         }
         if last.term > hard.term && !entries.is_empty() {
             return fail("an entry's term is above the hard state's", last.index);
-        }
-        if hard.vote != 0 && !voters.contains(&NodeId(hard.vote - 1)) {
-            return fail("the recorded vote is for no member", last.index);
         }
         if start.index > applied.index {
             return fail("the log begins after the checkpoint", start.index);
@@ -162,6 +159,10 @@ impl RecoveredLog {
             (hard.term, hard.vote) = (applied.term, 0);
         }
         hard.commit = hard.commit.max(applied.index);
+        // A members entry is committed if another follows it. The replica thus applies all but the last before it
+        // campaigns, whatever commit index was stored.
+        let mut changes = entries.iter().rev().filter(|entry| is_members_entry(&entry.data));
+        hard.commit = hard.commit.max(changes.nth(1).map_or(0, |entry| entry.index));
         if hard.commit > last.index {
             return fail("committed entries are missing from the log", hard.commit);
         }

@@ -5,17 +5,42 @@
 
 use raft::eraftpb;
 use raft::eraftpb::MessageType;
-use types::{Entry, NodeId};
+use types::{Entry, LogPosition, Members, NodeId, Replica, ReplicaId};
 use wire::message::{RaftKind, RaftMessage, WireEntry};
 
-/// The engine's id of a node: its number plus one, since 0 means no node.
-pub(crate) fn engine_id(node: NodeId) -> u64 {
-    node.0 + 1
+/// The engine's form of the members. Its IDs are the replica IDs.
+pub(crate) fn conf_state(members: &Members) -> eraftpb::ConfState {
+    let ids = |replicas: &[Replica]| replicas.iter().map(|replica| replica.id.0).collect();
+    eraftpb::ConfState {
+        voters: ids(&members.voters),
+        voters_outgoing: ids(&members.outgoing),
+        learners: ids(&members.learners),
+        ..Default::default()
+    }
 }
 
-/// The node of an engine id; `None` for 0.
-pub(crate) fn node_id(id: u64) -> Option<NodeId> {
-    id.checked_sub(1).map(NodeId)
+/// The engine's announcement of a snapshot. Its data are the encoded members. The data are empty if founders are the
+/// group's first members and still its members, because all releases read such an announcement.
+pub(crate) fn engine_snapshot(position: LogPosition, members: &Members) -> eraftpb::Snapshot {
+    let mut snapshot = eraftpb::Snapshot::default();
+    let nodes: Vec<NodeId> = members.voters.iter().map(|voter| voter.node).collect();
+    if *members != Members::of_founders(&nodes) {
+        snapshot.data = members.to_entry().into();
+    }
+    let metadata = snapshot.mut_metadata();
+    (metadata.index, metadata.term) = (position.index, position.term);
+    metadata.set_conf_state(conf_state(members));
+    snapshot
+}
+
+/// The members that a peer's announcement of a snapshot names, if they are valid.
+pub(crate) fn announced_members(message: &RaftMessage) -> Result<Members, &'static str> {
+    if !message.snapshot_members.is_empty() {
+        return Members::from_entry(&message.snapshot_members).ok_or("the members have an unknown format")?;
+    }
+    let nodes: Vec<NodeId> = message.snapshot_voters.iter().copied().map(NodeId).collect();
+    let members = Members::of_founders(&nodes);
+    members.check().map(|()| members)
 }
 
 /// Converts an entry without copying its data.
@@ -24,18 +49,18 @@ pub(crate) fn engine_entry(entry: &Entry) -> eraftpb::Entry {
 }
 
 pub(crate) fn own_entry(entry: &eraftpb::Entry) -> Entry {
-    assert_eq!(entry.get_entry_type(), eraftpb::EntryType::EntryNormal, "membership is fixed");
+    assert_eq!(
+        entry.get_entry_type(),
+        eraftpb::EntryType::EntryNormal,
+        "the engine changes no members itself"
+    );
     Entry { index: entry.index, term: entry.term, data: entry.data.clone() }
 }
 
 /// Converts a checked message for the engine. Fields that its kind does not use are dropped.
-pub(crate) fn to_engine(from: NodeId, kind: RaftKind, message: RaftMessage) -> eraftpb::Message {
-    let mut out = eraftpb::Message {
-        from: engine_id(from),
-        term: message.term,
-        commit: message.commit,
-        ..Default::default()
-    };
+pub(crate) fn to_engine(from: ReplicaId, kind: RaftKind, message: RaftMessage) -> eraftpb::Message {
+    let mut out =
+        eraftpb::Message { from: from.0, term: message.term, commit: message.commit, ..Default::default() };
     out.set_msg_type(engine_kind(kind));
     match kind {
         RaftKind::Append => {
@@ -63,10 +88,9 @@ pub(crate) fn to_engine(from: NodeId, kind: RaftKind, message: RaftMessage) -> e
             out.commit_term = message.commit_term;
         }
         RaftKind::Snapshot => {
-            let metadata = out.mut_snapshot().mut_metadata();
-            (metadata.index, metadata.term) = (message.snapshot_index, message.snapshot_term);
-            let voters = message.snapshot_voters.iter().map(|node| engine_id(NodeId(*node)));
-            metadata.mut_conf_state().voters = voters.collect();
+            let position = LogPosition { index: message.snapshot_index, term: message.snapshot_term };
+            let members = announced_members(&message).expect("the message check has accepted the members");
+            out.set_snapshot(engine_snapshot(position, &members));
         }
         RaftKind::Heartbeat | RaftKind::HeartbeatResponse => {
             out.context = message.context.into();
@@ -100,9 +124,11 @@ pub(crate) fn to_wire(mut message: eraftpb::Message) -> RaftMessage {
     if message.has_snapshot() {
         let metadata = message.get_snapshot().get_metadata();
         (out.snapshot_index, out.snapshot_term) = (metadata.index, metadata.term);
-        let voters = metadata.get_conf_state().voters.iter();
-        out.snapshot_voters = voters.filter_map(|id| node_id(*id)).map(|node| node.0).collect();
-        out.snapshot_voters.sort_unstable();
+        out.snapshot_members = message.get_snapshot().data.to_vec();
+        if out.snapshot_members.is_empty() {
+            // A founder's replica ID is its node number plus one.
+            out.snapshot_voters = metadata.get_conf_state().voters.iter().map(|id| id - 1).collect();
+        }
     }
     out
 }

@@ -1,18 +1,17 @@
-//! The group's inputs: ticks, messages, proposals, reads and completed writes. Its outputs are in the `ready`
-//! module.
+//! The group's inputs: ticks, messages, reads and completed writes. Proposals are in the `propose` module, and
+//! outputs in the `ready` module.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use bytes::Bytes;
 use raft::eraftpb::{self, MessageType};
 use raft::{Config, INVALID_ID, Progress, RawNode, ReadOnlyOption, SnapshotStatus, StateRole};
-use types::{Entry, GroupId, HardState, LogPosition, NodeId};
+use types::{Entry, GroupId, HardState, LogPosition, Members, NodeId, Replica, ReplicaId};
 use wire::message::{RaftKind, RaftMessage, WireEntry};
 
 use crate::cache::{LogCache, entry_bytes};
 use crate::check::{Receiver, StepError, Verdict};
 use crate::config::{GroupConfig, RecoverError, RecoveredLog};
-use crate::convert::{engine_id, node_id, to_engine};
+use crate::convert::{announced_members, to_engine};
 use crate::read_lease::{LeasedRead, ReadLease};
 use crate::succession::{self, Succession};
 use crate::timeout::ElectionTimeout;
@@ -21,38 +20,13 @@ use crate::timeout::ElectionTimeout;
 /// through.
 const APPEND_BYTES_MAX: u64 = 1024 * 1024;
 /// Most append messages in flight to one follower.
-const APPENDS_IN_FLIGHT_MAX: usize = 256;
+pub(crate) const APPENDS_IN_FLIGHT_MAX: usize = 256;
 /// Ticks without a write after which the commit index is written by itself: half a second by default.
 pub(crate) const COMMIT_WRITTEN_AFTER_TICKS: usize = 25;
+/// Most vote requests that are kept, one for each node.
+const EARLY_VOTES_MAX: usize = 256;
 /// Most read indexes that wait for a quorum. Each serves any number of reads, so few are needed.
 pub const READS_WAITING_MAX: usize = 1_024;
-
-/// Positions of proposed commands: consecutive indexes of one term. A new leader may still replace them. A command
-/// is committed when an entry with its index and this term is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ProposalPosition {
-    /// Index of the first command.
-    pub first_index: u64,
-    /// Term of all commands.
-    pub term: u64,
-}
-
-/// Reasons why nothing was proposed. The log is unchanged, so a retry is safe.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ProposeError {
-    /// This node does not lead. Send the command to the leader.
-    #[error("this node does not lead the group")]
-    NotLeader {
-        /// The leader, if known.
-        leader: Option<NodeId>,
-    },
-    /// Too many bytes wait for commit or application. Retry later.
-    #[error("too many entry bytes wait to be applied")]
-    Overloaded,
-    /// Leadership is being transferred. Retry soon, at the new leader.
-    #[error("leadership is being transferred")]
-    Transferring,
-}
 
 /// Reasons why no read index was requested. Nothing changed, so a retry is safe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -77,10 +51,14 @@ pub enum ReadError {
 /// the log on disk stays as it is. Peer messages cannot cause that.
 pub struct RaftGroup {
     pub(crate) group: GroupId,
-    pub(crate) node: NodeId,
-    /// All members, sorted.
-    pub(crate) voters: Vec<NodeId>,
-    unapplied_bytes_max: u64,
+    pub(crate) own: Replica,
+    /// The applied members.
+    pub(crate) members: Members,
+    /// The members of the last announced snapshot. They take effect if that snapshot is installed.
+    pub(crate) snapshot_members: Option<Members>,
+    /// Recent senders and former members that the applied members lack, oldest first.
+    pub(crate) strangers: Vec<Replica>,
+    pub(crate) unapplied_bytes_max: u64,
     seed: u64,
     pub(crate) engine: RawNode<LogCache>,
     timeout: ElectionTimeout,
@@ -91,6 +69,8 @@ pub struct RaftGroup {
     turn_ticks: usize,
     /// The last vote request of each peer that came too soon after the start, or after the leader was lost.
     early_votes: BTreeMap<NodeId, RaftMessage>,
+    /// A `TimeoutNow` that came before this replica had applied the change that allows its campaign.
+    postponed_transfer: Option<(NodeId, RaftMessage)>,
     pub(crate) vote_asked_term: u64,
     /// Whether this replica leaves leadership to others (`aside`).
     pub(crate) aside: bool,
@@ -102,6 +82,8 @@ pub struct RaftGroup {
     pub(crate) written_hard_state: HardState,
     /// Term of the last durable hard state.
     pub(crate) durable_term: u64,
+    /// Commit index with which this replica would restart.
+    pub(crate) durable_commit: u64,
     /// Number of the engine's last output.
     pub(crate) last_ready: u64,
     /// Ticks in which the commit index was above the one on disk while nothing was being written.
@@ -112,6 +94,9 @@ pub struct RaftGroup {
     pub(crate) released: Vec<eraftpb::Message>,
     #[cfg(feature = "planted")]
     pub(crate) planted: Option<crate::Planted>,
+    /// The ID under which a replica with [`crate::Planted::ReplicaIdReused`] responds.
+    #[cfg(feature = "planted")]
+    pub(crate) addressed_as: Option<ReplicaId>,
 }
 
 /// A write that is not durable yet, and the messages that wait for it.
@@ -119,13 +104,14 @@ pub(crate) struct PendingWrite {
     pub ready: u64,
     /// Number of the engine's last output that needs no later write than this one.
     pub through: u64,
-    pub term: u64,
+    pub hard_state: HardState,
     pub install: Option<LogPosition>,
     pub messages: Vec<eraftpb::Message>,
 }
 
 impl RaftGroup {
-    /// Creates the group from a recovered log. The only member of a group leads immediately.
+    /// Creates the group from a recovered log. The only voter of a group leads immediately, unless its log has a
+    /// later change of the members.
     ///
     /// A log that ends before the checkpoint, or contradicts it, is caused by an interrupted installation of a
     /// snapshot. The log then begins at the checkpoint.
@@ -135,13 +121,12 @@ impl RaftGroup {
         config.check()?;
         let written_hard_state = recovered.hard_state;
         let newborn = recovered.is_empty();
-        let log = recovered.check(&config.voters)?;
-        let durable_term = written_hard_state.term;
+        let log = recovered.check()?;
+        let (durable_term, durable_commit) = (written_hard_state.term, log.hard_state.commit);
         let (applied, reset_first) = (log.applied, log.reset.then_some(log.start));
-        let mut voters = config.voters;
-        voters.sort_unstable();
+        let (own, members) = (Replica { node: config.node, id: config.replica }, config.members);
         let engine_config = Config {
-            id: engine_id(config.node),
+            id: own.id.0,
             election_tick: config.election_ticks,
             heartbeat_tick: config.heartbeat_ticks,
             applied: applied.index,
@@ -153,19 +138,23 @@ impl RaftGroup {
             max_uncommitted_size: config.unapplied_bytes_max.max(APPEND_BYTES_MAX),
             ..Config::default()
         };
-        let cache = LogCache::new(voters.iter().map(|node| engine_id(*node)).collect(), log);
+        let cache = LogCache::new(members.clone(), log);
+        types::planted!(let cache = cache.with(config.planted));
+        let is_alone = members.all_voters().eq([own]) && cache.first_pending_change().is_none();
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let engine = match RawNode::new(&engine_config, cache, &logger) {
             Ok(engine) => engine,
             Err(error) => panic!("the engine refused a checked configuration: {error}"),
         };
-        // A single node has no one else to vote for.
-        let read_lease = ReadLease::new(config.vote_refusal_ms, now_ms, newborn || voters.len() == 1);
+        // A sole voter has no one else to vote for.
+        let read_lease = ReadLease::new(config.vote_refusal_ms, now_ms, newborn || is_alone);
         types::planted!(let read_lease = read_lease.with(config.planted));
         let mut group = RaftGroup {
             group: config.group,
-            node: config.node,
-            voters,
+            own,
+            members,
+            snapshot_members: None,
+            strangers: Vec::new(),
             unapplied_bytes_max: config.unapplied_bytes_max,
             seed: config.seed,
             engine,
@@ -175,21 +164,25 @@ impl RaftGroup {
             succession: Succession::default(),
             turn_ticks: config.heartbeat_ticks,
             early_votes: BTreeMap::new(),
+            postponed_transfer: None,
             vote_asked_term: 0,
             aside: false,
             reset_first,
             reset_outstanding: None,
             written_hard_state,
             durable_term,
+            durable_commit,
             last_ready: 0,
             commit_unwritten_ticks: 0,
             outstanding: VecDeque::new(),
             released: Vec::new(),
             #[cfg(feature = "planted")]
             planted: config.planted,
+            #[cfg(feature = "planted")]
+            addressed_as: None,
         };
         group.settle();
-        if group.voters.len() == 1 {
+        if is_alone {
             if let Err(error) = group.engine.campaign() {
                 panic!("the only voter cannot campaign: {error}");
             }
@@ -208,15 +201,22 @@ impl RaftGroup {
                 let _ = self.step(now_ms, from, message);
             }
         }
-        let leads = self.engine.raft.state == StateRole::Leader;
-        if self.installing() || (!leads && (self.read_lease.refuses_votes(now_ms) || self.leaves_campaign()))
+        if let Some((from, message)) = self.postponed_transfer.take()
+            && (self.may_campaign() || self.has_committed_change())
         {
+            let _ = self.step(now_ms, from, message);
+        }
+        let leads = self.engine.raft.state == StateRole::Leader;
+        let waits =
+            || self.read_lease.refuses_votes(now_ms) || self.leaves_campaign() || !self.may_campaign();
+        if self.installing() || (!leads && waits()) {
             if self.installing() {
                 types::mark!("no_campaign_while_installing");
             }
             // Time passes without a campaign, for one of these reasons: the node's entries cannot be read, the
-            // leader may rely on it for its lease, or it leaves leadership to others.
+            // leader may rely on it for its lease, it leaves leadership to others, or the members allow none.
             self.engine.raft.election_elapsed += 1;
+            self.forget_silent_leader();
         } else if self.succession.tick(self.engine.raft.leader_id) {
             types::mark!("campaign_for_lost_leader");
             self.engine.raft.election_elapsed = 0;
@@ -235,30 +235,50 @@ impl RaftGroup {
     ///
     /// A [`wire::message::RaftKind::Snapshot`] may be passed only when its data is staged completely. Poll then
     /// says whether to install it.
+    ///
+    /// A message for another replica of this node is dropped.
     pub fn step(&mut self, now_ms: u64, from: NodeId, message: RaftMessage) -> Result<(), StepError> {
         types::planted!(self.read_lease.came(now_ms));
+        let addressee = ReplicaId::from_field(message.to_replica, self.own.node);
+        let is_reused = types::has_bug!(self.planted == Some(crate::Planted::ReplicaIdReused));
+        types::planted!(if is_reused {
+            self.addressed_as = Some(addressee);
+        });
+        if addressee != self.own.id && !is_reused {
+            return Ok(());
+        }
+        let sender = Replica { node: from, id: ReplicaId::from_field(message.from_replica, from) };
+        let installing = self.installing();
         let receiver = Receiver {
             raft: &self.engine.raft,
-            voters: &self.voters,
-            installing: self.installing(),
+            node: self.own.node,
+            members: &self.members,
+            cannot_take_over: message.kind == RaftKind::TimeoutNow as i32 && !self.may_campaign(),
+            installing,
             vote_asked_term: self.vote_asked_term,
             refuses_votes: self.read_lease.refuses_votes(now_ms),
             aside: self.aside,
         };
-        let kind = match receiver.check(from, &message)? {
+        let kind = match receiver.check(sender, &message)? {
             Verdict::Step(kind) => kind,
             Verdict::Ignore => return Ok(()),
             Verdict::TooSoon => {
                 // A node that has heard of no leader since it started, or has lost its leader, may have the vote
                 // that decides an election. Candidates do not repeat their requests, so this one is kept.
-                if !self.read_lease.has_heard() || self.has_lost_leader() {
+                let has_room =
+                    self.early_votes.len() < EARLY_VOTES_MAX || self.early_votes.contains_key(&from);
+                if has_room && (!self.read_lease.has_heard() || self.has_lost_leader()) {
                     types::mark!("vote_request_kept");
-                    let message = RaftMessage { snapshot_voters: Vec::new(), ..message };
-                    self.early_votes.insert(from, message);
+                    self.early_votes.insert(from, without_lists(message));
                 }
                 return Ok(());
             }
+            Verdict::Postpone => {
+                self.postponed_transfer = Some((from, without_lists(message)));
+                return Ok(());
+            }
         };
+        self.remember(sender);
         let of_leader = matches!(kind, RaftKind::Append | RaftKind::Heartbeat | RaftKind::Snapshot);
         if of_leader && message.term >= self.engine.raft.term {
             self.read_lease.heard(now_ms);
@@ -273,53 +293,20 @@ impl RaftGroup {
             raft.election_elapsed = raft.election_elapsed.max(raft.election_timeout());
         }
         self.withdraw_request(message.term);
-        let mut message = to_engine(from, kind, message);
+        if kind == RaftKind::Snapshot && !installing {
+            self.snapshot_members = announced_members(&message).ok();
+        }
+        let mut message = to_engine(sender.id, kind, message);
         self.keep_next_above_matched(&mut message);
         let notice = self.commit_notice(&message);
         if let Err(error) = self.engine.step(message) {
             panic!("the engine refused a checked message: {error}");
         }
         self.drop_response_to(notice);
+        self.end_outdated_campaign();
         types::planted!(self.planted_commit());
         self.settle();
         Ok(())
-    }
-
-    /// Appends commands to the leader's log as one batch, at consecutive indexes.
-    ///
-    /// # Panics
-    ///
-    /// If there are no commands, or one is empty: empty entries are the leader's own.
-    pub fn propose(&mut self, commands: Vec<Bytes>) -> Result<ProposalPosition, ProposeError> {
-        assert!(!commands.is_empty() && commands.iter().all(|command| !command.is_empty()));
-        let raft = &self.engine.raft;
-        if raft.state != StateRole::Leader {
-            return Err(ProposeError::NotLeader { leader: self.leader() });
-        }
-        if raft.lead_transferee.is_some() {
-            return Err(ProposeError::Transferring);
-        }
-        let unapplied = self.unapplied_bytes();
-        let new: u64 = commands.iter().map(|command| entry_bytes(command.len())).sum();
-        if unapplied > 0 && unapplied.saturating_add(new) > self.unapplied_bytes_max {
-            types::mark!("proposal_too_large_for_now");
-            return Err(ProposeError::Overloaded);
-        }
-        let (count, term) = (commands.len() as u64, raft.term);
-        let first_index = raft.raft_log.last_index() + 1;
-        let mut message = eraftpb::Message::default();
-        message.set_msg_type(MessageType::MsgPropose);
-        message.from = raft.id;
-        let entries = commands.into_iter().map(|data| eraftpb::Entry { data, ..Default::default() });
-        message.set_entries(entries.collect::<Vec<_>>().into());
-        match self.engine.step(message) {
-            Ok(()) => {}
-            Err(raft::Error::ProposalDropped) => return Err(ProposeError::Overloaded),
-            Err(error) => panic!("the engine refused a proposal: {error}"),
-        }
-        self.settle();
-        assert_eq!(self.engine.raft.raft_log.last_index() + 1, first_index + count);
-        Ok(ProposalPosition { first_index, term })
     }
 
     /// Begins a round that confirms this node's leadership. The result appears in [`crate::GroupOutput::reads`]
@@ -351,6 +338,11 @@ impl RaftGroup {
     /// a lease. A leader has one for a while after each of its rounds, which the caller must begin.
     pub fn read_by_lease(&self, now_ms: u64) -> Option<LeasedRead> {
         let index = self.committed_in_term()?;
+        // A follower may have applied a committed change before this leader, and may now be the sole voter.
+        let is_changing = self.engine.store().first_pending_change().is_some_and(|change| change <= index);
+        if is_changing && !types::has_bug!(self.planted == Some(crate::Planted::LeaseOutlivesChange)) {
+            return None;
+        }
         Some(LeasedRead { index, left_ms: self.read_lease.left_ms(self.term(), now_ms)? })
     }
 
@@ -375,17 +367,18 @@ impl RaftGroup {
         self.settle();
     }
 
-    /// Records that a checkpoint at this applied position can be streamed to followers.
-    pub fn snapshot_available(&mut self, position: LogPosition) {
+    /// Records that a checkpoint at this applied position can be streamed to followers. `members` are those at the
+    /// position.
+    pub fn snapshot_available(&mut self, position: LogPosition, members: &Members) {
         assert!(position.index <= self.engine.store().applied(), "a checkpoint of unapplied entries");
-        self.engine.mut_store().set_snapshot(position);
+        self.engine.mut_store().set_snapshot(position, members);
     }
 
     /// Records the end of a snapshot's transfer. `ok` means that the follower has received all of it.
     pub fn report_snapshot(&mut self, to: NodeId, ok: bool) {
-        if self.is_other_voter(to) {
+        if let Some(id) = self.peer_id(to) {
             let status = if ok { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
-            self.engine.report_snapshot(engine_id(to), status);
+            self.engine.report_snapshot(id, status);
             self.settle();
         }
     }
@@ -393,12 +386,13 @@ impl RaftGroup {
     /// Records that the connection to this peer was lost. A leader then determines again where the peer's log ends.
     /// A follower of this leader does not wait for an election timeout.
     pub fn report_unreachable(&mut self, to: NodeId) {
-        if self.is_other_voter(to) {
-            if self.leader() == Some(to) {
-                let place = succession::place(&self.voters, to, self.node, self.group, self.term());
-                self.succession.lose(engine_id(to), place * self.turn_ticks);
-            }
-            self.engine.report_unreachable(engine_id(to));
+        if to != self.own.node && self.leader() == Some(to) {
+            let voters: Vec<NodeId> = self.members.all_voters().map(|voter| voter.node).collect();
+            let place = succession::place(&voters, to, self.own.node, self.group, self.term());
+            self.succession.lose(self.engine.raft.leader_id, place * self.turn_ticks);
+        }
+        if let Some(id) = self.peer_id(to) {
+            self.engine.report_unreachable(id);
             self.settle();
         }
     }
@@ -406,11 +400,11 @@ impl RaftGroup {
     /// Records that this peer's disk was replaced by an empty one. A leader then determines again where the peer's
     /// log ends.
     pub fn forget_acknowledged(&mut self, peer: NodeId) {
-        if self.engine.raft.state != StateRole::Leader || !self.is_other_voter(peer) {
+        let Some(id) = self.peer_id(peer).filter(|_| self.engine.raft.state == StateRole::Leader) else {
             return;
-        }
+        };
         let next = self.engine.raft.raft_log.last_index() + 1;
-        if let Some(progress) = self.engine.raft.mut_prs().get_mut(engine_id(peer)) {
+        if let Some(progress) = self.engine.raft.mut_prs().get_mut(id) {
             *progress = Progress::new(next, APPENDS_IN_FLIGHT_MAX);
         }
         self.settle();
@@ -429,25 +423,27 @@ impl RaftGroup {
         cache.compact(index.min(on_all), bytes_max);
     }
 
-    /// Index up to which every voter is known to have the log. A node that does not lead has no limit, since no
+    /// Index up to which every member is known to have the log. A node that does not lead has no limit, since no
     /// other node requests entries from it.
     fn index_on_all(&self) -> u64 {
         let raft = &self.engine.raft;
         if raft.state != StateRole::Leader {
             return u64::MAX;
         }
-        let matched = |node: &NodeId| raft.prs().get(engine_id(*node)).map_or(0, |progress| progress.matched);
-        self.voters.iter().map(matched).min().unwrap_or(0)
+        raft.prs().iter().map(|(_, progress)| progress.matched).min().unwrap_or(0)
     }
 
     /// Transfers leadership to another voter (thesis 3.10), and ends this leader's leases in its term. Until the
     /// transfer succeeds, or an election timeout has passed, proposals are rejected. A follower requests the
     /// transfer from its leader if `to` is the follower itself. Any other call has no effect.
     pub fn transfer_leader(&mut self, to: NodeId) {
-        let leads = self.engine.raft.state == StateRole::Leader;
-        let asks = self.engine.raft.state == StateRole::Follower && to == self.node;
-        if (leads && self.is_other_voter(to)) || asks {
-            self.engine.transfer_leader(engine_id(to));
+        let target = match self.engine.raft.state {
+            StateRole::Leader if self.members.is_voter(to) => self.peer_id(to),
+            StateRole::Follower if to == self.own.node && self.is_voter() => Some(self.own.id.0),
+            _ => None,
+        };
+        if let Some(id) = target {
+            self.engine.transfer_leader(id);
             self.settle();
         }
     }
@@ -516,7 +512,7 @@ impl RaftGroup {
 
     /// The leader of the current term, if known.
     pub fn leader(&self) -> Option<NodeId> {
-        node_id(self.engine.raft.leader_id)
+        self.node_of(self.engine.raft.leader_id)
     }
 
     /// Size of the entries that are in the log and not applied yet.
@@ -533,10 +529,6 @@ impl RaftGroup {
 
     fn has_lost_leader(&self) -> bool {
         self.succession.has_lost(self.engine.raft.leader_id)
-    }
-
-    fn is_other_voter(&self, node: NodeId) -> bool {
-        node != self.node && self.voters.binary_search(&node).is_ok()
     }
 
     /// Corrects a rejection's hint. A hint below the index that the follower acknowledged in this term is late, or
@@ -579,9 +571,13 @@ impl RaftGroup {
         assert!(log.applied <= log.committed && log.committed <= log.last_index());
         assert!(raft.leader_id != raft.id || raft.state == StateRole::Leader || raft.leader_id == INVALID_ID);
         if cfg!(debug_assertions) && raft.state == StateRole::Leader {
-            let holds =
-                |id: &NodeId| raft.prs().get(engine_id(*id)).is_some_and(|peer| peer.matched < peer.next_idx);
-            assert!(self.voters.iter().all(holds), "next fell to matched");
+            assert!(self.is_voter(), "a leader is a voter");
+            assert!(raft.prs().iter().all(|(_, peer)| peer.matched < peer.next_idx), "next fell to matched");
         }
     }
+}
+
+/// Drops the fields of unlimited size that only a snapshot uses, from another message that is kept for later.
+fn without_lists(message: RaftMessage) -> RaftMessage {
+    RaftMessage { snapshot_voters: Vec::new(), snapshot_members: Vec::new(), ..message }
 }

@@ -11,9 +11,8 @@
 //! - a read index is never below the commit index at the time of the request (thesis 6.4);
 //! - a leader that has a lease is the only one, within a stated bound of clocks (`read_lease`);
 //! - no peer message panics the process, and none reaches a Protocol Buffers parser of the engine;
+//! - these guarantees hold while the members change, and only voters count for a quorum (`members`);
 //! - the same inputs with the same seed give the same outputs.
-//!
-//! Membership is fixed when the group is created.
 
 #[cfg(all(feature = "planted", not(debug_assertions)))]
 compile_error!("feature `planted` contains deliberate bugs: it needs debug assertions");
@@ -25,9 +24,11 @@ mod commit_notice;
 mod config;
 mod convert;
 mod group;
+mod members;
 mod output;
 #[cfg(feature = "planted")]
 mod planted;
+mod propose;
 mod read_lease;
 mod ready;
 mod status;
@@ -35,10 +36,11 @@ mod succession;
 mod timeout;
 
 pub use config::{GroupConfig, RecoverError, RecoveredLog};
-pub use group::{ProposalPosition, ProposeError, RaftGroup, ReadError};
+pub use group::{RaftGroup, ReadError};
 pub use output::{GroupOutput, GroupReady};
 #[cfg(feature = "planted")]
 pub use planted::Planted;
+pub use propose::{ProposalPosition, ProposeError};
 pub use read_lease::LeasedRead;
 pub use status::{GroupStatus, Progress};
 

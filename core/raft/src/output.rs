@@ -26,7 +26,8 @@ pub struct GroupOutput {
     /// the snapshot is installed. Any other write is sent to the log immediately. That includes a write with a
     /// `reset` after a recovery that found the log behind its checkpoint.
     pub writes: Vec<GroupReady>,
-    /// Committed entries. Apply them in this order, then call [`crate::RaftGroup::applied`].
+    /// Committed entries. Apply them in this order, with [`crate::RaftGroup::apply_members`] for each change of the
+    /// members, then call [`crate::RaftGroup::applied`].
     pub committed: Vec<Entry>,
     /// Read id with its index: the read is linearizable once the state machine has applied up to
     /// the index (thesis 6.4).
@@ -38,7 +39,7 @@ pub struct GroupOutput {
     /// Followers that need the checkpoint, each with the message that announces it. Report the end of each transfer
     /// with [`crate::RaftGroup::report_snapshot`]: until then the follower gets nothing else.
     pub send_snapshot: Vec<(NodeId, RaftMessage)>,
-    /// Set if a follower needs a newer snapshot than the available one. Make a checkpoint, then call
-    /// [`crate::RaftGroup::snapshot_available`].
+    /// Set if a follower needs a newer snapshot than the available one, or is not among its members. Make a checkpoint,
+    /// then call [`crate::RaftGroup::snapshot_available`].
     pub wants_checkpoint: bool,
 }

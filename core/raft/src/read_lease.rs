@@ -14,6 +14,8 @@
 //!   to vote.
 //! - A transfer of leadership makes another node campaign, and others vote, without that wait. From then on the
 //!   leader has no lease in its term, even if the transfer seems to fail: the campaign may still begin.
+//! - A change of the members ends the lease, which rests on a quorum of the earlier members. Only a round that begins
+//!   later renews it.
 
 use std::collections::BTreeMap;
 
@@ -134,6 +136,12 @@ impl ReadLease {
         }
     }
 
+    /// Ends the lease. The rounds that have begun do not renew it.
+    pub fn end(&mut self) {
+        self.asked.clear();
+        self.confirmed_ms = None;
+    }
+
     /// Records that this node, leading in this term, transfers its leadership.
     pub fn transfer_leadership(&mut self, term: u64) {
         self.enter(term);
@@ -157,8 +165,7 @@ impl ReadLease {
         assert!(term >= self.term, "terms rise");
         if term > self.term {
             self.term = term;
-            self.asked.clear();
-            self.confirmed_ms = None;
+            self.end();
             self.handed_over = false;
         }
     }

@@ -8,9 +8,10 @@
 
 use raft::eraftpb::{self, MessageType};
 use raft::{Ready, StateRole};
-use types::{GroupWrite, HardState, LogPosition};
+use types::{GroupWrite, HardState, LogPosition, ReplicaId};
+use wire::message::RaftMessage;
 
-use crate::convert::{node_id, to_wire};
+use crate::convert::to_wire;
 use crate::group::{COMMIT_WRITTEN_AFTER_TICKS, PendingWrite, RaftGroup};
 use crate::output::{GroupOutput, GroupReady};
 
@@ -48,7 +49,8 @@ impl RaftGroup {
         let mut installed = None;
         while let Some(write) = self.outstanding.pop_front_if(|write| write.ready <= ready) {
             through = Some(write.through);
-            self.durable_term = write.term;
+            self.durable_term = write.hard_state.term;
+            self.durable_commit = self.durable_commit.max(write.hard_state.commit);
             installed = write.install.or(installed);
             self.released.extend(write.messages);
         }
@@ -58,7 +60,9 @@ impl RaftGroup {
         self.engine.on_persist_ready(through);
         if let Some(position) = installed {
             self.engine.advance_apply_to(position.index);
-            self.engine.mut_store().set_snapshot(position);
+            let members = self.snapshot_members.take().expect("an accepted snapshot has members");
+            self.engine.mut_store().set_snapshot(position, &members);
+            self.set_members(members);
         }
         self.settle();
     }
@@ -83,18 +87,29 @@ impl RaftGroup {
         types::planted!(let hard_state = self.damaged_hard_state(hard_state));
         let hard_state = Some(hard_state);
         let write = GroupWrite { group: self.group, reset: None, entries: Vec::new(), hard_state };
-        let (ready, term) = (self.last_ready, self.written_hard_state.term);
+        let (ready, hard_state) = (self.last_ready, self.written_hard_state);
         out.writes.push(GroupReady { ready, write });
         let messages = Vec::new();
-        self.outstanding.push_back(PendingWrite { ready, through: ready, term, install: None, messages });
+        self.outstanding.push_back(PendingWrite {
+            ready,
+            through: ready,
+            hard_state,
+            install: None,
+            messages,
+        });
     }
 
     fn drain_one(&mut self, out: &mut GroupOutput) {
         let mut ready = self.engine.ready();
         let number = ready.number();
         self.last_ready = number;
-        let now = ready.take_messages();
+        let mut now = ready.take_messages();
         let mut later = ready.take_persisted_messages();
+        // A sole voter leads before its term is durable. After a crash it would lead that term again, and give its
+        // learners other entries with the same indexes and term.
+        if self.engine.raft.term > self.durable_term {
+            later.append(&mut now);
+        }
         for read in ready.take_read_states() {
             let round = read_id(&read.request_ctx);
             self.read_lease.confirm(round);
@@ -127,12 +142,11 @@ impl RaftGroup {
                 if write.reset.is_some() {
                     self.reset_outstanding = Some(number);
                 }
-                let term = self.written_hard_state.term;
                 out.writes.push(GroupReady { ready: number, write });
                 self.outstanding.push_back(PendingWrite {
                     ready: number,
                     through: number,
-                    term,
+                    hard_state: self.written_hard_state,
                     install,
                     messages: later,
                 });
@@ -187,7 +201,7 @@ impl RaftGroup {
     }
 
     fn emit(&mut self, message: eraftpb::Message, out: &mut GroupOutput) {
-        let Some(to) = node_id(message.to) else { return };
+        let Some(to) = self.node_of(message.to) else { return };
         let kind = message.get_msg_type();
         if kind == MessageType::MsgRequestVote {
             self.vote_asked_term = self.vote_asked_term.max(message.term);
@@ -195,7 +209,10 @@ impl RaftGroup {
         if kind == MessageType::MsgTimeoutNow {
             assert!(self.read_lease.handed_over(message.term), "a campaign is called for under a lease");
         }
-        let message = to_wire(message);
+        let from = self.own.id;
+        types::planted!(let from = self.addressed_as.unwrap_or(from));
+        let (from_replica, to_replica) = (from.to_field(self.own.node), ReplicaId(message.to).to_field(to));
+        let message = RaftMessage { from_replica, to_replica, ..to_wire(message) };
         if kind != MessageType::MsgSnapshot {
             out.messages.push((to, message));
         } else if self.engine.raft.state == StateRole::Leader && message.term == self.engine.raft.term {

@@ -3,9 +3,8 @@
 use std::fmt;
 
 use raft::{ProgressState, StateRole};
-use types::{NodeId, Role};
+use types::{NodeId, Replica, Role};
 
-use crate::convert::{engine_id, node_id};
 use crate::group::RaftGroup;
 
 /// A group's state on this node.
@@ -15,7 +14,7 @@ pub struct GroupStatus {
     pub role: Role,
     /// Current term.
     pub term: u64,
-    /// The node that this node voted for in the term.
+    /// The node that this node voted for in the term. After a restart, it is unknown unless it is a member.
     pub vote: Option<NodeId>,
     /// Leader of the term, if it is known.
     pub leader: Option<NodeId>,
@@ -33,7 +32,7 @@ pub struct GroupStatus {
     pub log_bytes: u64,
     /// Size of the entries above the applied index in bytes, with their overhead.
     pub unapplied_bytes: u64,
-    /// The members, in order.
+    /// The voters, in order. During a joint change, the voters that leave follow the others.
     pub voters: Vec<NodeId>,
     /// The leader's view of every member; empty on other nodes.
     pub progress: Vec<Progress>,
@@ -44,6 +43,8 @@ pub struct GroupStatus {
 pub struct Progress {
     /// The member.
     pub node: NodeId,
+    /// Whether it counts for no quorum.
+    pub is_learner: bool,
     /// Highest index known to be durable there.
     pub matched: u64,
     /// Next index to send.
@@ -118,11 +119,10 @@ impl RaftGroup {
     pub fn status(&self) -> GroupStatus {
         let raft = &self.engine.raft;
         let cache = self.engine.store();
-        let voters = self.voters.iter();
         GroupStatus {
             role: role(raft.state),
             term: raft.term,
-            vote: node_id(raft.vote),
+            vote: self.node_of(raft.vote),
             leader: self.leader(),
             commit: raft.raft_log.committed,
             applied: cache.applied(),
@@ -131,35 +131,41 @@ impl RaftGroup {
             first_index: cache.start().index + 1,
             log_bytes: cache.bytes(),
             unapplied_bytes: self.unapplied_bytes(),
-            voters: self.voters.clone(),
-            progress: voters.filter_map(|node| self.progress(*node)).collect(),
+            voters: self.members.all_voters().map(|voter| voter.node).collect(),
+            progress: self.members.all().filter_map(|member| self.progress_of(member)).collect(),
         }
     }
 
-    /// Number of voters that have the entry at `index` durably, as the leader knows. The leader counts itself only
-    /// after its own write. 0 on other nodes.
+    /// Number of voters of both sets that have the entry at `index` durably, as the leader knows. The leader counts
+    /// itself only after its own write. 0 on other nodes.
     pub fn matched_count(&self, index: u64) -> u32 {
-        let progress = self.voters.iter().filter_map(|node| self.progress(*node));
+        let progress = self.members.all_voters().filter_map(|voter| self.progress_of(voter));
         progress.filter(|progress| progress.matched >= index).count() as u32
     }
 
-    fn progress(&self, node: NodeId) -> Option<Progress> {
+    /// The leader's view of a member; `None` on other nodes.
+    pub fn progress(&self, node: NodeId) -> Option<Progress> {
+        self.progress_of(Replica { node, id: self.members.replica_of(node)? })
+    }
+
+    fn progress_of(&self, member: Replica) -> Option<Progress> {
         let raft = &self.engine.raft;
         if raft.state != StateRole::Leader {
             return None;
         }
-        let progress = raft.prs().get(engine_id(node))?;
+        let progress = raft.prs().get(member.id.0)?;
         let state = match progress.state {
             ProgressState::Probe => "probe",
             ProgressState::Replicate => "replicate",
             ProgressState::Snapshot => "snapshot",
         };
         Some(Progress {
-            node,
+            node: member.node,
+            is_learner: self.members.learners.contains(&member),
             matched: progress.matched,
             next: progress.next_idx,
             state,
-            recent_active: node == self.node || progress.recent_active,
+            recent_active: member == self.own || progress.recent_active,
         })
     }
 }

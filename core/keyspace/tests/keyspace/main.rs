@@ -4,6 +4,7 @@ mod clock;
 mod counts;
 mod history;
 mod lease_properties;
+mod members;
 mod memory;
 mod once;
 mod properties;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
 
 use raft_group::{GroupConfig, GroupOutput, GroupReady, RaftGroup, ReadError, RecoveredLog, StepError};
-use types::{Entry, GroupId, HardState, LogPosition, NodeId, Role};
+use types::{Entry, GroupId, HardState, LogPosition, Members, NodeId, Replica, ReplicaId, Role};
 use wire::message::{RaftKind, RaftMessage};
 
 /// A message in flight.
@@ -26,6 +26,7 @@ pub struct Disk {
 }
 
 pub struct Member {
+    pub replica: ReplicaId,
     pub group: Option<RaftGroup>,
     pub disk: Disk,
     pub queue: VecDeque<GroupReady>,
@@ -45,6 +46,8 @@ pub const TICK_MS: u64 = 10;
 #[derive(Clone, Debug)]
 pub struct Setup {
     pub nodes: u64,
+    /// Number of nodes that are the first members; all by default. Another node's replica ID is its number plus 100.
+    pub founders: Option<u64>,
     pub election_ticks: usize,
     pub heartbeat_ticks: usize,
     pub log_cache_bytes_max: u64,
@@ -61,6 +64,7 @@ impl Default for Setup {
     fn default() -> Setup {
         Setup {
             nodes: 3,
+            founders: None,
             election_ticks: 10,
             heartbeat_ticks: 3,
             log_cache_bytes_max: 1 << 20,
@@ -99,7 +103,9 @@ impl Cluster {
             setup,
         };
         for node in 0..cluster.setup.nodes {
+            let is_founder = cluster.setup.founders.is_none_or(|founders| node < founders);
             cluster.members.push(Member {
+                replica: ReplicaId(node + if is_founder { 1 } else { 100 }),
                 group: None,
                 disk: Disk::default(),
                 queue: VecDeque::new(),
@@ -119,7 +125,8 @@ impl Cluster {
         GroupConfig {
             group: GroupId(7),
             node: NodeId(node),
-            voters: (0..self.setup.nodes).map(NodeId).collect(),
+            replica: self.members[node as usize].replica,
+            members: self.members_at(self.members[node as usize].disk.checkpoint.index),
             election_ticks: self.setup.election_ticks,
             heartbeat_ticks: self.setup.heartbeat_ticks,
             unapplied_bytes_max: self.setup.unapplied_bytes_max,
@@ -128,6 +135,29 @@ impl Cluster {
             #[cfg(feature = "planted")]
             planted: self.setup.planted,
         }
+    }
+
+    /// The members at an index, by a replay of the committed entries.
+    pub fn members_at(&self, index: u64) -> Members {
+        let founders: Vec<NodeId> =
+            (0..self.setup.founders.unwrap_or(self.setup.nodes)).map(NodeId).collect();
+        let entries = self.committed.range(..=index).map(|(_, (_, entry))| entry);
+        entries
+            .fold(Members::of_founders(&founders), |members, entry| members.after(entry).unwrap_or(members))
+    }
+
+    /// The node on its current disk.
+    pub fn replica(&self, node: u64) -> Replica {
+        Replica { node: NodeId(node), id: self.members[node as usize].replica }
+    }
+
+    /// Restarts a node on an empty disk, under a new replica ID.
+    pub fn replace_disk(&mut self, node: u64) {
+        self.crash(node);
+        let member = &mut self.members[node as usize];
+        member.disk = Disk::default();
+        member.replica.0 += 1_000;
+        self.start(node);
     }
 
     pub fn start(&mut self, node: u64) {
@@ -180,7 +210,7 @@ impl Cluster {
     }
 
     fn step(&mut self, to: u64, from: NodeId, message: RaftMessage) -> Option<Result<(), StepError>> {
-        let now_ms = self.members[to as usize].now_ms;
+        let now_ms = self.members.get(to as usize)?.now_ms;
         self.with(to, |group| group.step(now_ms, from, message))
     }
 
@@ -211,6 +241,10 @@ impl Cluster {
                 assert_eq!(entry.index, member.applied.index + 1, "node {node} skips entries");
                 assert!(member.install.is_none(), "entries came before the snapshot was installed");
                 member.applied = LogPosition { index: entry.index, term: entry.term };
+                let group = member.group.as_mut().expect("the node is up");
+                if let Some(members) = group.members().after(&entry) {
+                    group.apply_members(&members);
+                }
                 self.commit(node, entry);
             }
             let Some(applied) = applied else { break };
@@ -234,7 +268,7 @@ impl Cluster {
         }
     }
 
-    /// Checks thesis 3.2: election safety, log matching, leader completeness.
+    /// Checks thesis 3.2: election safety, log matching, leader completeness. Also checks the members.
     fn check(&mut self, node: u64) {
         let status = self.group(node).status();
         if status.role == Role::Leader {
@@ -267,6 +301,10 @@ impl Cluster {
                 }
                 same |= a.term == b.term;
             }
+        }
+        let member = &self.members[node as usize];
+        if *self.group(node).members() != self.members_at(member.applied.index) {
+            self.violate(format!("the members of node {node} do not follow the log"));
         }
     }
 
@@ -341,8 +379,9 @@ impl Cluster {
             log.drain(..=at);
             member.disk.start = position;
         }
+        let members = self.members_at(position.index);
         self.with(node, |group| {
-            group.snapshot_available(position);
+            group.snapshot_available(position, &members);
             group.compact(bytes_max, lagging_bytes_max);
         });
     }
@@ -376,6 +415,18 @@ impl Cluster {
             self.tick(node);
         }
         self.settle();
+    }
+
+    /// Proposes these voters, outgoing voters and learners, each on its current disk.
+    pub fn propose_members(
+        &mut self,
+        node: u64,
+        lists: [&[u64]; 3],
+    ) -> Result<raft_group::ProposalPosition, raft_group::ProposeError> {
+        let [voters, outgoing, learners]: [Vec<Replica>; 3] =
+            lists.map(|nodes| nodes.iter().map(|node| self.replica(*node)).collect());
+        let members = Members { voters, outgoing, learners, ..Members::default() };
+        self.with(node, |group| group.propose_members(members)).expect("the node is up")
     }
 
     pub fn propose(

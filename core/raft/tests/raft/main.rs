@@ -1,6 +1,8 @@
-//! Tests of a group through its public API: scripts, random schedules, hostile messages, recovery, planted bugs.
+//! Tests of a group through its public API: scripts, random schedules, changes of the members, hostile messages,
+//! recovery, planted bugs.
 
 mod cluster;
+mod members;
 mod messages;
 #[cfg(feature = "planted")]
 mod planted;

@@ -4,7 +4,7 @@ use crate::cluster::{Cluster, Envelope, Setup};
 use bytes::Bytes;
 use proptest::prelude::*;
 use raft_group::{INDEX_MAX, TERM_MAX};
-use types::NodeId;
+use types::{Members, NodeId, Replica};
 use wire::message::{RaftKind, RaftMessage, WireEntry};
 
 fn number(max: u64) -> impl Strategy<Value = u64> {
@@ -17,6 +17,20 @@ fn number(max: u64) -> impl Strategy<Value = u64> {
 
 fn entries() -> impl Strategy<Value = Vec<(u64, u64)>> {
     prop::collection::vec((number(TERM_MAX), number(INDEX_MAX)), 0..4)
+}
+
+/// Encoded members on four nodes, often invalid, or other bytes.
+fn encoded_members() -> impl Strategy<Value = Vec<u8>> {
+    let list = || {
+        let replicas = |nodes: std::collections::BTreeSet<u64>| -> Vec<Replica> {
+            nodes.into_iter().map(NodeId).map(Replica::founder).collect()
+        };
+        prop::collection::btree_set(0..4_u64, 0..3).prop_map(replicas)
+    };
+    let members = (0..4_u64, list(), list(), list()).prop_map(|(index, voters, outgoing, learners)| {
+        Members { index, topology_revision: 0, voters, outgoing, learners }.to_entry()
+    });
+    prop_oneof![5 => Just(Vec::new()), 5 => members, 1 => prop::collection::vec(any::<u8>(), 0..40)]
 }
 
 prop_compose! {
@@ -34,6 +48,10 @@ prop_compose! {
         ],
         extra in prop_oneof![10 => Just((0, 0)), 1 => (number(INDEX_MAX), any::<i64>())],
         voters in prop_oneof![10 => Just(vec![0, 1, 2]), 1 => prop::collection::vec(0..4_u64, 0..4)],
+        (snapshot_members, replicas) in (
+            encoded_members(),
+            prop_oneof![10 => Just((0, 0)), 1 => (number(INDEX_MAX), number(INDEX_MAX))],
+        ),
     ) -> RaftMessage {
         let carries = kind == RaftKind::Append as i32 || !in_order;
         let entries = entries.into_iter().enumerate().filter(|_| carries).map(|(i, (term, index))| {
@@ -60,6 +78,9 @@ prop_compose! {
             snapshot_term: terms.3,
             snapshot_voters: voters,
             priority: extra.1,
+            from_replica: replicas.0,
+            to_replica: replicas.1,
+            snapshot_members,
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     cluster::{Cluster, Envelope, Setup},
-    scripts,
+    members, scripts,
 };
 use raft_group::Planted;
 use wire::message::RaftKind;
@@ -109,4 +109,34 @@ fn counting_copies_of_an_earlier_terms_entry_is_noticed() {
 fn a_late_answer_to_a_reused_read_context_is_noticed() {
     let line = differs("read_deposed_leader.txt", Planted::ReadContextReused);
     assert!(line.contains("read=1"), "{line}");
+}
+
+fn with(bug: Planted) -> Setup {
+    Setup { planted: Some(bug), ..Setup::default() }
+}
+
+#[test]
+fn a_skipped_joint_step_loses_a_committed_entry() {
+    assert!(members::exchange_voters_at_once(with(Planted::JointSkipped)).violation.is_some());
+}
+
+#[test]
+fn a_commit_by_a_learner_is_noticed() {
+    let line = differs("members_learner.txt", Planted::LearnerCommits);
+    assert!(line.contains("commit=3"), "{line}");
+}
+
+#[test]
+fn a_reused_replica_id_loses_a_committed_entry() {
+    assert!(members::ask_an_emptied_voter(with(Planted::ReplicaIdReused)).violation.is_some());
+}
+
+#[test]
+fn a_lease_that_outlives_a_change_is_noticed() {
+    assert!(members::lease_outlives_change(with(Planted::LeaseOutlivesChange)));
+}
+
+#[test]
+fn a_snapshot_without_its_receiver_is_never_installed() {
+    assert!(!members::learner_gets_snapshot(with(Planted::SnapshotLacksReceiver)));
 }

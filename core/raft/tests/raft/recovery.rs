@@ -1,13 +1,15 @@
 //! Contradictions in a recovered log: each is an error that names the place.
 
 use raft_group::{GroupConfig, GroupOutput, RaftGroup, RecoverError, RecoveredLog};
-use types::{Entry, GroupId, HardState, LogPosition, NodeId, Role};
+use types::{Entry, GroupId, HardState, LogPosition, Members, NodeId, Replica, ReplicaId, Role};
+use wire::message::{RaftKind, RaftMessage};
 
 fn config() -> GroupConfig {
     GroupConfig {
         group: GroupId(7),
         node: NodeId(0),
-        voters: vec![NodeId(2), NodeId(0), NodeId(1)],
+        replica: ReplicaId(1),
+        members: Members::of_founders(&[NodeId(2), NodeId(0), NodeId(1)]),
         election_ticks: 10,
         heartbeat_ticks: 3,
         unapplied_bytes_max: 1 << 20,
@@ -69,6 +71,48 @@ fn a_checkpoint_beyond_the_log_replaces_it() {
     }
 }
 
+/// The replica may have voted for a candidate that it does not know yet, or that was removed since.
+#[test]
+fn a_vote_for_no_member_stays_valid() {
+    let mut group = recover(log((0, 0), &[1], (2, 9, 0), (0, 0))).unwrap();
+    let kind = RaftKind::RequestVote as i32;
+    let request = RaftMessage { kind, term: 2, index: 1, log_term: 1, ..RaftMessage::default() };
+    let mut out = GroupOutput::default();
+    for candidate in [1, 8] {
+        group.step(1_000, NodeId(candidate), request.clone()).unwrap();
+        group.poll(&mut out);
+    }
+    let responses: Vec<_> = out.messages.iter().map(|(to, message)| (to.0, message.reject)).collect();
+    assert_eq!(responses, [(1, true), (8, false)]);
+}
+
+/// The checkpoint has a sole voter, the log has two later changes, and the stored commit index covers neither.
+#[test]
+fn a_restart_does_not_campaign_by_members_that_are_two_changes_old() {
+    let alone = Members::of_founders(&[NodeId(0)]);
+    let three = config().members;
+    let joint = Members { outgoing: alone.voters.clone(), ..three.clone() };
+    let mut recovered = log((0, 0), &[1, 1, 1], (1, 1, 1), (1, 1));
+    recovered.entries[1].data = joint.to_entry().into();
+    recovered.entries[2].data = Members { index: 2, ..three }.to_entry().into();
+    let mut group = RaftGroup::new(0, GroupConfig { members: alone, ..config() }, recovered).unwrap();
+    (1..100).for_each(|tick| group.tick(10 * tick));
+    assert_eq!((group.role(), group.commit_index()), (Role::Follower, 2));
+    group.poll(&mut GroupOutput::default());
+    group.apply_members(&Members { index: 2, ..joint });
+    group.applied(2);
+    group.tick(1_000);
+    assert_eq!(group.role(), Role::Candidate);
+}
+
+#[test]
+fn a_replica_without_members_waits() {
+    let config = GroupConfig { replica: ReplicaId::UNADMITTED, members: Members::default(), ..config() };
+    let mut group = RaftGroup::new(0, config, RecoveredLog::default()).unwrap();
+    (1..100).for_each(|tick| group.tick(10 * tick));
+    assert!(group.role() == Role::Follower && !group.has_output());
+}
+
 #[test]
 fn contradictions_are_refused() {
     let connected = || log((0, 0), &[1, 1], (1, 0, 0), (0, 0));
@@ -82,7 +126,6 @@ fn contradictions_are_refused() {
         (log((0, 0), &[2, 1], (2, 0, 0), (0, 0)), "an entry's term is below its predecessor's", 2),
         (log((0, 0), &[0], (1, 0, 0), (0, 0)), "an entry's term is below its predecessor's", 1),
         (log((0, 0), &[1, 3], (2, 0, 0), (0, 0)), "an entry's term is above the hard state's", 2),
-        (log((0, 0), &[1], (1, 9, 0), (0, 0)), "the recorded vote is for no member", 1),
         (log((5, 1), &[1], (1, 0, 0), (3, 1)), "the log begins after the checkpoint", 5),
         (log((5, 1), &[2], (2, 0, 0), (5, 2)), "the log begins at another term than the checkpoint's", 5),
         (log((0, 0), &[1, 1], (1, 0, 3), (0, 0)), "committed entries are missing from the log", 3),
@@ -97,10 +140,14 @@ fn contradictions_are_refused() {
 #[test]
 fn contradictory_configurations_are_refused() {
     type ConfigEdit = fn(&mut GroupConfig);
-    let cases: [(ConfigEdit, &str); 6] = [
-        (|c| c.voters.push(NodeId(1)), "a voter is listed twice"),
-        (|c| c.node = NodeId(9), "this node is not among the voters"),
-        (|c| c.voters.push(NodeId(u64::MAX)), "the highest node number is reserved"),
+    let cases: [(ConfigEdit, &str); 7] = [
+        (
+            |c| c.members.voters.push(Replica::founder(NodeId(1))),
+            "a list of members is not sorted, or has a node twice",
+        ),
+        (|c| c.node = NodeId(9), "another node has this replica ID"),
+        (|c| c.replica = ReplicaId(0), "the replica ID is 0"),
+        (|c| c.members.voters.push(Replica::founder(NodeId(u64::MAX))), "a member has a reserved replica ID"),
         (|c| c.heartbeat_ticks = 0, "heartbeat_ticks is 0"),
         (|c| c.heartbeat_ticks = 10, "election_ticks must exceed heartbeat_ticks"),
         (|c| c.election_ticks = 1 << 30, "election_ticks exceeds 1000000"),

@@ -8,7 +8,7 @@ use proptest::strategy::ValueTree;
 use types::{NodeId, Role};
 
 #[derive(Clone, Debug)]
-enum Step {
+pub enum Step {
     Tick(u64),
     Deliver(usize),
     Lose(usize),
@@ -25,7 +25,7 @@ enum Step {
     Settle,
 }
 
-fn step(nodes: u64) -> impl Strategy<Value = Step> {
+pub fn step(nodes: u64) -> impl Strategy<Value = Step> {
     let node = 0..nodes;
     prop_oneof![
         20 => node.clone().prop_map(Step::Tick),
@@ -45,9 +45,10 @@ fn step(nodes: u64) -> impl Strategy<Value = Step> {
     ]
 }
 
-fn setup(nodes: u64, seed: u64) -> Setup {
+pub fn setup(nodes: u64, seed: u64) -> Setup {
     Setup {
         nodes,
+        founders: None,
         election_ticks: 4,
         heartbeat_ticks: 1,
         log_cache_bytes_max: 60,
@@ -62,19 +63,16 @@ fn setup(nodes: u64, seed: u64) -> Setup {
 
 /// Checks that reads include everything that was committed when they were requested.
 #[derive(Default)]
-struct Reads {
+pub struct Reads {
     asked: Vec<(u64, u64, u64)>,
 }
 
-fn run(setup: Setup, steps: &[Step]) -> Cluster {
-    let mut cluster = Cluster::new(setup);
-    let mut reads = Reads::default();
-    for step in steps {
-        apply(&mut cluster, &mut reads, step);
+impl Reads {
+    pub fn check(&self, cluster: &mut Cluster) {
         for node in 0..cluster.setup.nodes {
             for (id, index) in std::mem::take(&mut cluster.members[node as usize].reads) {
                 let boot = cluster.members[node as usize].boots;
-                let asked = reads.asked.iter().find(|(n, b, _)| *n == node && *b == boot * 1_000_000 + id);
+                let asked = self.asked.iter().find(|(n, b, _)| *n == node && *b == boot * 1_000_000 + id);
                 let (_, _, committed) = asked.expect("an answer to a read that was asked");
                 assert!(
                     index >= *committed,
@@ -82,12 +80,21 @@ fn run(setup: Setup, steps: &[Step]) -> Cluster {
                 );
             }
         }
+    }
+}
+
+fn run(setup: Setup, steps: &[Step]) -> Cluster {
+    let mut cluster = Cluster::new(setup);
+    let mut reads = Reads::default();
+    for step in steps {
+        apply(&mut cluster, &mut reads, step);
+        reads.check(&mut cluster);
         cluster.assert_safe();
     }
     cluster
 }
 
-fn apply(cluster: &mut Cluster, reads: &mut Reads, step: &Step) {
+pub fn apply(cluster: &mut Cluster, reads: &mut Reads, step: &Step) {
     let pick =
         |cluster: &Cluster, at: usize| (!cluster.network.is_empty()).then(|| at % cluster.network.len());
     match *step {

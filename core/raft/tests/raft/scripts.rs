@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use crate::cluster::{Cluster, Envelope, Setup, show};
 use raft_group::LeasedRead;
-use types::NodeId;
+use types::{NodeId, Replica};
 use wire::message::{RaftKind, RaftMessage, WireEntry};
 
 #[test]
@@ -81,6 +81,7 @@ fn execute(cluster: &mut Cluster, command: &str) -> String {
             let default = Setup { planted: cluster.setup.planted, ..default };
             *cluster = Cluster::new(Setup {
                 nodes: number(&words, "nodes").unwrap_or(default.nodes),
+                founders: number(&words, "founders"),
                 log_cache_bytes_max: number(&words, "cache").unwrap_or(default.log_cache_bytes_max),
                 lagging_bytes_max: number(&words, "lagging").unwrap_or(default.lagging_bytes_max),
                 unapplied_bytes_max: number(&words, "unapplied").unwrap_or(default.unapplied_bytes_max),
@@ -142,6 +143,35 @@ fn execute(cluster: &mut Cluster, command: &str) -> String {
             Ok(proposed) => writeln!(out, "index={} term={}", proposed.first_index, proposed.term).unwrap(),
             Err(error) => writeln!(out, "{error:?}").unwrap(),
         },
+        "change" => {
+            let list = |name| -> Vec<u64> {
+                let nodes = option(&words, name).into_iter().flat_map(|nodes| nodes.split(','));
+                nodes.map(|node| node.parse().unwrap()).collect()
+            };
+            match cluster.propose_members(node(), [&list("voters"), &list("outgoing"), &list("learners")]) {
+                Ok(proposed) => {
+                    writeln!(out, "index={} term={}", proposed.first_index, proposed.term).unwrap()
+                }
+                Err(error) => writeln!(out, "{error:?}").unwrap(),
+            }
+        }
+        "members" => {
+            let list = |replicas: &Vec<Replica>| {
+                let names = replicas.iter().map(|replica| format!("{}/{}", replica.node, replica.id));
+                names.collect::<Vec<_>>().join(",")
+            };
+            for node in 0..cluster.setup.nodes {
+                let members = cluster.group(node).members();
+                let [voters, outgoing, learners] =
+                    [&members.voters, &members.outgoing, &members.learners].map(list);
+                let index = members.index;
+                writeln!(
+                    out,
+                    "{node}: index={index} voters={voters} outgoing={outgoing} learners={learners}"
+                )
+                .unwrap();
+            }
+        }
         "read" => match cluster.read_index(node()).unwrap() {
             Ok(id) => writeln!(out, "read={id}").unwrap(),
             Err(error) => writeln!(out, "{error:?}").unwrap(),
@@ -245,6 +275,8 @@ fn forged(words: &[&str]) -> RaftMessage {
         context: if words.contains(&"transfer") { b"CampaignTransfer".to_vec() } else { Vec::new() },
         reject: words.contains(&"reject"),
         reject_hint: value("hint"),
+        from_replica: value("from_replica"),
+        to_replica: value("to_replica"),
         ..RaftMessage::default()
     }
 }

@@ -1,9 +1,12 @@
 //! The members of one Raft group, and the quorums among them.
 
+mod entry;
+
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::entry::{ENTRY_KIND, is_members_entry};
 use crate::NodeId;
 
 /// Identifier of a node's replicas on one disk. A node number can be used again, but a replica ID never is. A node on

@@ -1,0 +1,104 @@
+//! The members of a Raft group in its replicated state, so that checkpoints, hashes and snapshots cover them.
+//!
+//! A group without these rows has its first members. After the reserved prefix:
+//!
+//! - `g`: the index of the last change, and its revision of the topology (8 bytes each, little-endian);
+//! - `g` and a node (8 bytes, big-endian): the replica ID (8 bytes, little-endian), and a byte with one bit for each
+//!   list that has the replica.
+
+use storage::{GroupState, ReadRows, StoreError, WriteRows};
+use types::{GroupId, Members, NodeId, Replica, ReplicaId};
+
+use crate::records::{self, record_key};
+
+const MEMBERS: u8 = b'g';
+const VOTER: u8 = 1;
+const OUTGOING: u8 = 2;
+const LEARNER: u8 = 4;
+
+/// The members that a group has applied; `None` while it has its first members.
+///
+/// # Errors
+/// If the store cannot be read, or a record is invalid.
+pub fn read(rows: &dyn ReadRows, group: GroupId) -> Result<Option<Members>, StoreError> {
+    let start = record_key(MEMBERS, &[]);
+    let mut found = Vec::new();
+    rows.scan(group, &start, Some(&record_key(MEMBERS + 1, &[])), &mut |key, row| {
+        found.push((key[start.len()..].to_vec(), row.value));
+        true
+    })?;
+    if found.is_empty() {
+        return Ok(None);
+    }
+    decode(&found).map(Some).ok_or_else(|| StoreError::Corrupt {
+        file: format!("the state of group {group}"),
+        reason: "a record of the members is not as this version writes it".to_owned(),
+    })
+}
+
+/// Replaces a group's members without a log entry, for the recovery from a lost majority.
+///
+/// # Errors
+/// If the store cannot be read.
+pub fn write(rows: &mut dyn WriteRows, group: GroupId, members: &Members) -> Result<(), StoreError> {
+    let mut state = rows.state(group);
+    replace(rows, group, &mut state, members)?;
+    rows.set_state(group, state);
+    Ok(())
+}
+
+/// Applies the members entry at `index`. It has no effect unless it replaces the current members.
+pub(crate) fn apply(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    state: &mut GroupState,
+    index: u64,
+    next: Members,
+) -> Result<(), StoreError> {
+    if next.index != read(rows, group)?.map_or(0, |current| current.index) {
+        return Ok(());
+    }
+    replace(rows, group, state, &Members { index, ..next })
+}
+
+fn replace(
+    rows: &mut dyn WriteRows,
+    group: GroupId,
+    state: &mut GroupState,
+    members: &Members,
+) -> Result<(), StoreError> {
+    let key_of = |replica: Replica| record_key(MEMBERS, &[&replica.node.0.to_be_bytes()]);
+    let previous = read(rows, group)?.unwrap_or_default();
+    for replica in previous.all().filter(|replica| members.replica_of(replica.node).is_none()) {
+        records::delete(rows, group, state, &key_of(replica))?;
+    }
+    let lists = [(VOTER, &members.voters), (OUTGOING, &members.outgoing), (LEARNER, &members.learners)];
+    for replica in members.all() {
+        let mut value = replica.id.0.to_le_bytes().to_vec();
+        value.push(lists.iter().filter(|(_, list)| list.contains(&replica)).map(|(bit, _)| *bit).sum());
+        records::put(rows, group, state, &key_of(replica), value)?;
+    }
+    let change = [members.index, members.topology_revision].map(u64::to_le_bytes).concat();
+    records::put(rows, group, state, &record_key(MEMBERS, &[]), change)
+}
+
+/// Decodes the rows, given as their keys after the letter and their values, in the order of the keys.
+fn decode(rows: &[(Vec<u8>, Vec<u8>)]) -> Option<Members> {
+    let ((key, change), replicas) = rows.split_first()?;
+    let (&[index, revision], []) = change.as_chunks::<8>() else { return None };
+    let (index, topology_revision) = (u64::from_le_bytes(index), u64::from_le_bytes(revision));
+    let mut members = Members { index, topology_revision, ..Members::default() };
+    for (node, value) in replicas {
+        let (id, &[bits @ 1..=LEARNER]) = value.split_first_chunk::<8>()? else { return None };
+        let node = NodeId(u64::from_be_bytes(node.as_slice().try_into().ok()?));
+        let lists = [
+            (VOTER, &mut members.voters),
+            (OUTGOING, &mut members.outgoing),
+            (LEARNER, &mut members.learners),
+        ];
+        for (_, list) in lists.into_iter().filter(|(bit, _)| bits & *bit != 0) {
+            list.push(Replica { node, id: ReplicaId(u64::from_le_bytes(*id)) });
+        }
+    }
+    (key.is_empty() && members.check().is_ok()).then_some(members)
+}
