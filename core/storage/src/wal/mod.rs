@@ -25,7 +25,7 @@ pub use layout::{FORMAT_VERSION, FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
 pub use log::{SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, Wal, WalOptions, WalStats};
 #[cfg(feature = "planted")]
 pub use planted::DamageBehaviour;
-pub use recovery::{RecoveredGroup, RecoveredWal, TornTail};
+pub use recovery::{RecoveredGroup, RecoveredWal, TornTail, read};
 pub use spares::SPARES_MAX;
 
 /// Whether a file of this name is a segment of the log.

@@ -67,6 +67,14 @@ pub(super) struct ActiveSegment {
     pub last_frame: Vec<u8>,
 }
 
+/// Reads the log of a stopped node, and changes no file.
+///
+/// # Errors
+/// See [`OpenError`].
+pub fn read(files: &dyn Files, identity: &Identity) -> Result<RecoveredWal, OpenError> {
+    Ok(read_log(files, &files.list()?, identity)?.recovered)
+}
+
 /// Reads and checks all segments among `names`, which is sorted.
 pub(super) fn read_log(
     files: &dyn Files,

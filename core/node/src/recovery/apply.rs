@@ -1,0 +1,177 @@
+//! The third step: the change of one survivor's disk.
+//!
+//! One checkpoint changes all Raft groups together with the topology, so a crash leaves the disk with the whole plan or
+//! with none of it. The write-ahead log is not written: a starting node drops a log that ends before its checkpoint,
+//! and snapshots replace the logs of the other survivors. Groups without a log follow the topology once the nodes run.
+
+use std::collections::BTreeMap;
+
+use keyspace::{Command, recovery::Jump};
+use storage::{ReadRows, RecoveredWal, Store, StoreError};
+use types::{GroupId, LogPosition, Members, Replica, contract::Replication, versions};
+
+use super::{
+    FORMAT, GroupPlan, Inspection, KeyspaceSummary, Plan, Progress, RecoveryError, StoppedNode, inspect,
+    replay::{self, LogTail},
+};
+use crate::{
+    api::{Fatal, lost_writes::RecoveryRisks},
+    catalog::{records, topology},
+};
+
+/// The result of [`apply`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ApplyOutcome {
+    /// The disk has the plan now.
+    Applied,
+    /// The disk had the plan before, and was not changed.
+    AppliedBefore,
+}
+
+/// Applies a plan to a survivor. All survivors must have the plan before any of them starts.
+///
+/// # Errors
+/// If the plan is not for this disk as it is now, or if the disk fails. The call can be repeated after any error.
+pub fn apply(
+    node: StoppedNode,
+    plan: &Plan,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<ApplyOutcome, RecoveryError> {
+    let inspection = own_inspection(&node, plan)?;
+    if topology::read(&node.store, &node.founders)?.stages.starts_with(&plan.topology.stages) {
+        return Ok(ApplyOutcome::AppliedBefore);
+    }
+    check_unchanged(&node, inspection)?;
+    let own = node.own();
+    let StoppedNode { mut store, log, .. } = node;
+    let survivor = Survivor { own, plan, log: &log };
+    survivor.recover_group(&mut store, GroupId::META, None)?;
+    // Until its snapshot arrives, a survivor also runs keyspaces that the meta group's source has deleted.
+    let listed = inspect::keyspaces(&store, &plan.topology)?;
+    let mut shards: BTreeMap<GroupId, &KeyspaceSummary> = BTreeMap::new();
+    for keyspace in listed.iter().chain(plan.summaries()) {
+        if keyspace.contract.replication == Replication::Raft {
+            shards.extend(keyspace.groups().map(|group| (group, keyspace)));
+        }
+    }
+    for (done, (&group, &keyspace)) in (0..).zip(&shards) {
+        progress(Progress { done, groups: shards.len() as u64 });
+        survivor.recover_group(&mut store, group, Some(keyspace))?;
+    }
+    survivor.record(&mut store)?;
+    // A source defines its group's state. The marks go first, because a repeated call ends early after the checkpoint.
+    for (group, _) in plan.raft_groups.iter().filter(|(_, planned)| planned.source == own) {
+        storage::differing::clear(&*store.files(), *group).map_err(StoreError::from)?;
+    }
+    let job = store.begin_checkpoint().expect("the meta group has changed");
+    store.finish_checkpoint(job.run()?);
+    Ok(ApplyOutcome::Applied)
+}
+
+/// Checks the plan, and finds this node's inspection in it.
+fn own_inspection<'a>(node: &StoppedNode, plan: &'a Plan) -> Result<&'a Inspection, RecoveryError> {
+    if plan.format != FORMAT {
+        return Err(RecoveryError::Format(plan.format));
+    }
+    if super::plan(&plan.inspections, &plan.request)? != *plan {
+        return Err(RecoveryError::Edited("the plan does not follow from its inspections"));
+    }
+    let (planned, cluster) = (&plan.inspections[0].cluster, node.identity.cluster.to_string());
+    if *planned != cluster {
+        return Err(RecoveryError::OtherCluster(planned.clone(), cluster));
+    }
+    let own = plan.inspections.iter().find(|found| found.replica == node.own());
+    own.ok_or(RecoveryError::NotPlanned(node.identity.node))
+}
+
+fn check_unchanged(node: &StoppedNode, inspection: &Inspection) -> Result<(), RecoveryError> {
+    let mut is_unchanged = node.start == inspection.start;
+    for (group, inspected) in &inspection.raft_groups {
+        let last = LogTail::of(&node.store, &node.log, *group)?.last;
+        is_unchanged &= last == LogPosition { index: inspected.last_index, term: inspected.last_term };
+    }
+    if is_unchanged { Ok(()) } else { Err(RecoveryError::Outdated(node.identity.node)) }
+}
+
+/// One survivor's part in the recovery of the Raft groups.
+struct Survivor<'a> {
+    own: Replica,
+    plan: &'a Plan,
+    log: &'a RecoveredWal,
+}
+
+impl Survivor<'_> {
+    /// Makes the group's source its only voter. `keyspace` is `None` for the meta group.
+    fn recover_group(
+        &self,
+        store: &mut Store,
+        group: GroupId,
+        keyspace: Option<&KeyspaceSummary>,
+    ) -> Result<(), RecoveryError> {
+        let planned = self.plan.raft_groups.get(&group);
+        let source = planned.unwrap_or(&self.plan.raft_groups[&GroupId::META]).source;
+        let ids_from = keyspace.map_or(0, |keyspace| keyspace.revisions_from);
+        let tail = LogTail::of(store, self.log, group)?;
+        replay::begin(store, group, ids_from)?;
+        for entry in tail.committed {
+            replay::apply_entry(store, group, entry)?;
+        }
+        let mut learners = Vec::new();
+        if let Some(&GroupPlan { index, term, revision, .. }) = planned.filter(|_| source == self.own) {
+            for entry in tail.unconfirmed {
+                replay::apply_entry(store, group, entry)?;
+            }
+            if index <= tail.last.index || term <= tail.term || revision <= store.state(group).revision {
+                return Err(RecoveryError::Edited("the plan is not ahead of this node's data"));
+            }
+            let jump = Jump {
+                position: LogPosition { index, term },
+                revision,
+                has_streams: keyspace.is_some_and(|keyspace| keyspace.contract.shards == 1),
+                by: self.plan.jump,
+                ids_from,
+                wall_ms: self.plan.request.wall_ms,
+            };
+            keyspace::recovery::jump(store, group, &jump)?;
+            learners = self.plan.topology.goal_voters();
+            learners.retain(|replica| *replica != source);
+        }
+        // Every other survivor is no member in its own state, so it neither campaigns nor serves that state.
+        let members = Members {
+            index: store.state(group).applied_index,
+            topology_revision: self.plan.revision(),
+            voters: vec![source],
+            outgoing: Vec::new(),
+            learners,
+        };
+        Ok(keyspace::members::write(store, group, &members)?)
+    }
+
+    /// Writes the recovery's rows of the meta group. Each survivor gets the topology and the cluster version, so that
+    /// it refuses the lost nodes from its start on. Only the meta group's source has reached their revision.
+    fn record(&self, store: &mut Store) -> Result<(), Fatal> {
+        let (plan, revision) = (self.plan, self.plan.revision());
+        let mut rows = vec![(topology::KEY.to_vec(), topology::encode(&plan.topology))];
+        if inspect::cluster_version(store)? < versions::SEVENTH
+            && let Command::Put { key, value, .. } = records::raise_version(versions::SEVENTH, 0)
+        {
+            rows.push((key, value));
+        }
+        let is_source = plan.raft_groups[&GroupId::META].source == self.own;
+        for keyspace in plan.keyspaces.iter().filter(|keyspace| is_source && !keyspace.risks.is_empty()) {
+            let item = RecoveryRisks {
+                group: keyspace.group,
+                keyspace: keyspace.name.clone(),
+                revision,
+                nodes: plan.lost.clone(),
+                wall_ms: plan.request.wall_ms,
+                risks: keyspace.risks.clone(),
+            };
+            rows.push((item.row_key(), item.row_value()));
+        }
+        for (key, value) in rows {
+            keyspace::recovery::put(store, GroupId::META, &key, value, revision)?;
+        }
+        Ok(())
+    }
+}

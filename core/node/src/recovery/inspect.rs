@@ -1,0 +1,190 @@
+//! The first step: a description of one survivor's disk. Logs are applied only in memory.
+
+use std::collections::BTreeMap;
+
+use keyspace::{Effect, Outcome};
+use serde::{Deserialize, Serialize};
+use storage::{ReadRows, RecoveredWal, Store};
+use types::{Contract, GroupId, KnownStart, Replica, Topology, contract::Replication, versions};
+
+use super::{
+    FORMAT, Progress, RecoveryError, StoppedNode,
+    replay::{self, LogTail},
+};
+use crate::{
+    api::Fatal,
+    catalog::{self, first_revisions, records, topology},
+};
+
+/// The content of a survivor's disk. It has no keys, values or credentials.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Inspection {
+    /// Version of this layout.
+    pub format: u32,
+    /// The cluster's ID.
+    pub cluster: String,
+    /// The survivor.
+    pub replica: Replica,
+    /// Its last start.
+    pub start: KnownStart,
+    /// The cluster's nodes at the end of the survivor's log, without their revision.
+    pub topology: Topology,
+    /// The keyspaces at the end of that log.
+    pub keyspaces: Vec<KeyspaceSummary>,
+    /// The meta group, and each Raft group of which the survivor has an entry.
+    pub raft_groups: BTreeMap<GroupId, GroupInspection>,
+}
+
+/// A keyspace's record in the meta group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct KeyspaceSummary {
+    /// The name.
+    pub name: String,
+    /// Group of the first shard.
+    pub group: GroupId,
+    /// The contract.
+    pub contract: Contract,
+    /// The number of replicas, if it is fixed.
+    pub fixed_replicas: Option<u32>,
+    /// The keyspace's revisions and IDs are above this number.
+    pub revisions_from: u64,
+}
+
+impl KeyspaceSummary {
+    /// The groups of its shards, in order.
+    pub fn groups(&self) -> impl Iterator<Item = GroupId> + use<> {
+        let first = self.group;
+        (0..self.contract.shards).map(move |shard| first.shard(shard))
+    }
+}
+
+/// A survivor's replica of one Raft group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct GroupInspection {
+    /// Index of the last entry.
+    pub last_index: u64,
+    /// Term of the last entry.
+    pub last_term: u64,
+    /// Highest term that the replica has seen.
+    pub term: u64,
+    /// Highest index that the replica knows to be committed.
+    pub commit_index: u64,
+    /// The revision after the last entry.
+    pub revision: u64,
+    /// Each set of voters that is in force from the commit index to the last entry.
+    pub voter_sets: Vec<Vec<Replica>>,
+    /// Whether the replica's state was found to differ from the other replicas.
+    pub differs: bool,
+}
+
+/// Describes a survivor. No data is changed.
+///
+/// # Errors
+/// [`RecoveryError::Disk`].
+pub fn inspect(node: StoppedNode, progress: &mut dyn FnMut(Progress)) -> Result<Inspection, RecoveryError> {
+    let replica = node.own();
+    let StoppedNode { identity, founders, start, log, mut store, .. } = node;
+    let founding = Topology::founding(&founders);
+    // The source's log may lack a deletion that this log has, so each keyspace that was ever listed is inspected.
+    let mut seen: BTreeMap<GroupId, KeyspaceSummary> = BTreeMap::new();
+    let mut note_keyspaces = |store: &Store| -> Result<(), Fatal> {
+        cluster_version(store)?;
+        seen.extend(keyspaces(store, &founding)?.into_iter().map(|keyspace| (keyspace.group, keyspace)));
+        Ok(())
+    };
+    note_keyspaces(&store)?;
+    let mut meta = inspect_group(&mut store, &log, GroupId::META, &founding, &mut note_keyspaces)?;
+    let mut topology = topology::read(&store, &founders)?;
+    // After an earlier recovery, the row is ahead of a replica that still waits for its snapshot.
+    meta.revision = meta.revision.max(std::mem::take(&mut topology.revision));
+    let keyspaces = keyspaces(&store, &topology)?;
+
+    let mut raft_groups = BTreeMap::from([(GroupId::META, meta)]);
+    let with_log = seen.values().filter(|keyspace| keyspace.contract.replication == Replication::Raft);
+    let shards: Vec<(GroupId, u64)> = with_log
+        .flat_map(|keyspace| keyspace.groups().map(move |group| (group, keyspace.revisions_from)))
+        .collect();
+    for (done, &(group, revisions_from)) in (0..).zip(&shards) {
+        progress(Progress { done, groups: shards.len() as u64 });
+        replay::begin(&mut store, group, revisions_from)?;
+        let found = inspect_group(&mut store, &log, group, &topology, &mut |_| Ok(()))?;
+        store.forget(group);
+        if found.last_index > 0 {
+            raft_groups.insert(group, found);
+        }
+    }
+    for group in storage::differing::list(&*store.files()).map_err(storage::StoreError::from)?.keys() {
+        raft_groups.entry(*group).and_modify(|found| found.differs = true);
+    }
+    let cluster = identity.cluster.to_string();
+    Ok(Inspection { format: FORMAT, cluster, replica, start, topology, keyspaces, raft_groups })
+}
+
+/// Applies a group's whole log in memory. `created` is called after each entry that puts a new key.
+fn inspect_group(
+    store: &mut Store,
+    log: &RecoveredWal,
+    group: GroupId,
+    topology: &Topology,
+    created: &mut dyn FnMut(&Store) -> Result<(), Fatal>,
+) -> Result<GroupInspection, Fatal> {
+    let tail = LogTail::of(store, log, group)?;
+    let commit_index = tail.last.index - tail.unconfirmed.len() as u64;
+    let mut voter_sets: Vec<Vec<Replica>> = Vec::new();
+    let mut note_voters = |store: &Store| -> Result<(), Fatal> {
+        let members = keyspace::members::read(store, group)?.unwrap_or_else(|| topology.first_members(group));
+        for set in [members.voters, members.outgoing] {
+            if !set.is_empty() && !voter_sets.contains(&set) {
+                voter_sets.push(set);
+            }
+        }
+        Ok(())
+    };
+    for entry in tail.committed.iter().chain(tail.unconfirmed) {
+        if entry.index > commit_index {
+            note_voters(store)?;
+        }
+        let effect = replay::apply_entry(store, group, entry)?;
+        if matches!(effect, Some(Effect::Done { outcome: Outcome::Put { version: 1, .. }, .. })) {
+            created(store)?;
+        }
+    }
+    note_voters(store)?;
+    Ok(GroupInspection {
+        last_index: tail.last.index,
+        last_term: tail.last.term,
+        term: tail.term,
+        commit_index,
+        revision: store.state(group).revision,
+        voter_sets,
+        differs: false,
+    })
+}
+
+/// The keyspaces in the meta group's state.
+pub(super) fn keyspaces(store: &Store, topology: &Topology) -> Result<Vec<KeyspaceSummary>, Fatal> {
+    let mut found = Vec::new();
+    for info in catalog::keyspaces(topology, store)? {
+        found.push(KeyspaceSummary {
+            revisions_from: first_revisions::revisions_from(store, &info.name)?,
+            name: info.name,
+            group: info.group,
+            contract: info.contract,
+            fixed_replicas: info.fixed_replicas,
+        });
+    }
+    Ok(found)
+}
+
+/// The cluster's version in the meta group's state. A version that this release does not know is an error.
+pub(super) fn cluster_version(store: &Store) -> Result<u32, Fatal> {
+    let row = store.get(GroupId::META, &records::version_key())?;
+    let recorded = row.map_or(Ok(versions::FIRST), |row| records::decode_version(&row.value));
+    match recorded.map_err(|reason| Fatal::Recover { group: GroupId::META, reason })? {
+        found if found > versions::NEWEST => Err(Fatal::ClusterVersion { found, newest: versions::NEWEST }),
+        found => Ok(found),
+    }
+}

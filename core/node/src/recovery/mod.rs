@@ -1,0 +1,76 @@
+//! The recovery from a lost majority: three steps on stopped nodes, without any message between them.
+//!
+//! 1. [`inspect()`] describes the disk of each survivor.
+//! 2. [`plan()`] selects a source for each Raft group, and states the risks.
+//! 3. [`apply()`] changes the disk of each survivor.
+//!
+//! The source of a Raft group is the survivor with the highest last term and index. It applies its whole log, becomes
+//! the only voter, and continues far ahead in term, index and revision. Every other survivor applies only the entries
+//! that it knows to be committed, and is no member until it has the source's snapshot. Groups without a log begin a
+//! [stage](types::topology::Stage) in which the data of all survivors is merged.
+//!
+//! Guarantee G-RECOVERY: a write is kept if any survivor knows that it was committed, and a group whose survivors are a
+//! quorum loses no committed write. Each revision, offset, ID and fencing token that is assigned after the recovery is
+//! above those from before, unless the source was behind by [`Plan::jump`] or more.
+//!
+//! Not promised: the source's last entries may be those of a deposed leader. They then take effect with numbers that
+//! the lost nodes gave to other writes. [`GroupPlan::unconfirmed_entries`] counts the entries for which this is
+//! possible.
+
+mod apply;
+mod error;
+mod inspect;
+mod plan;
+mod replay;
+mod risks;
+
+use storage::{Identity, RecoveredWal, Store};
+use types::{KnownStart, NodeId, Replica, ReplicaId};
+
+pub use self::{
+    apply::{ApplyOutcome, apply},
+    error::RecoveryError,
+    inspect::{GroupInspection, Inspection, KeyspaceSummary, inspect},
+    plan::{GroupPlan, KeyspacePlan, Plan, PlanRequest, plan},
+};
+
+/// Version of the layout of inspections and plans.
+const FORMAT: u32 = 1;
+
+/// The opened disk of a node that does not run. No step writes to the write-ahead log.
+#[derive(Debug)]
+pub struct StoppedNode {
+    /// The cluster and the node.
+    pub identity: Identity,
+    /// The ID of the node's replicas.
+    pub replica: ReplicaId,
+    /// The nodes that founded the cluster.
+    pub founders: Vec<NodeId>,
+    /// The node's last start on this disk.
+    pub start: KnownStart,
+    /// The content of the write-ahead log.
+    pub log: RecoveredWal,
+    /// The state store, as of its last checkpoint.
+    pub store: Store,
+}
+
+impl StoppedNode {
+    fn own(&self) -> Replica {
+        Replica { node: self.identity.node, id: self.replica }
+    }
+}
+
+/// Progress of a step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Progress {
+    /// Number of groups that are done.
+    pub done: u64,
+    /// Number of all groups.
+    pub groups: u64,
+}
+
+/// Node numbers for a message, such as "node 1" or "nodes 1, 2".
+pub fn name_nodes(nodes: &[NodeId]) -> String {
+    let numbers: Vec<String> = nodes.iter().map(ToString::to_string).collect();
+    format!("{} {}", if nodes.len() == 1 { "node" } else { "nodes" }, numbers.join(", "))
+}

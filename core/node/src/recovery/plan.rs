@@ -1,0 +1,362 @@
+//! The second step: the choices of a recovery, as a function of the survivors' inspections.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use types::{
+    GroupId, NodeId, Replica, Topology,
+    contract::Replication,
+    limits::{SHARDS_MAX, VOTERS_MAX},
+    topology::{NodeState, Promotion, Stage},
+};
+
+use super::{FORMAT, GroupInspection, Inspection, KeyspaceSummary, RecoveryError, risks};
+use crate::directory::META_NAME;
+
+/// Distance by which indexes, revisions, offsets and IDs jump in a cluster's first recovery.
+const JUMP: u64 = 1_000_000_000;
+/// Ratio of that distance to the distance by which terms and replica IDs jump.
+const JUMP_PER_TERM: u64 = 1_000_000;
+/// Most times that the distance is doubled, so that terms still fit Kafka's leader epochs.
+const DOUBLINGS_MAX: usize = 10;
+/// Highest number in an inspection, so that no jump overflows.
+const NUMBER_MAX: u64 = u64::MAX / 4 * 3;
+
+/// The operator's part of a plan.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PlanRequest {
+    /// The nodes whose disks are lost.
+    pub lost: Vec<NodeId>,
+    /// The time, in milliseconds since the Unix epoch.
+    pub wall_ms: u64,
+    /// The planted bug.
+    #[cfg(feature = "planted")]
+    #[serde(skip)]
+    pub planted: Option<raft_group::Planted>,
+}
+
+impl PlanRequest {
+    /// A request without a planted bug.
+    pub fn new(lost: Vec<NodeId>, wall_ms: u64) -> PlanRequest {
+        PlanRequest {
+            lost,
+            wall_ms,
+            #[cfg(feature = "planted")]
+            planted: None,
+        }
+    }
+}
+
+/// All choices of a recovery, with the inputs from which they follow.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Plan {
+    /// Version of this layout.
+    pub format: u32,
+    /// The members that the recovery removes, sorted.
+    pub lost: Vec<NodeId>,
+    /// Distance by which the indexes, revisions, offsets and IDs of Raft groups jump.
+    pub jump: u64,
+    /// The meta group, and then each keyspace that exists after the recovery.
+    pub keyspaces: Vec<KeyspacePlan>,
+    /// Keyspaces that a survivor lists, and that the meta group's source has deleted or never created.
+    pub dropped_keyspaces: Vec<String>,
+    /// The Raft groups, including the meta group.
+    pub raft_groups: BTreeMap<GroupId, GroupPlan>,
+    /// The cluster's nodes after the recovery.
+    pub topology: Topology,
+    /// The operator's input.
+    pub request: PlanRequest,
+    /// The survivors, sorted.
+    pub inspections: Vec<Inspection>,
+}
+
+/// The effect of a recovery on one keyspace, or on the meta group.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct KeyspacePlan {
+    /// The name.
+    pub name: String,
+    /// Group of the first shard.
+    pub group: GroupId,
+    /// Whether the survivors are a quorum of each shard.
+    pub has_quorum: bool,
+    /// Whether a shard may have had data, of which no survivor has any.
+    pub is_empty: bool,
+    /// Sentences for the operator.
+    pub risks: Vec<String>,
+}
+
+/// The recovery of one Raft group.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct GroupPlan {
+    /// The survivor whose log is applied, and that becomes the only voter.
+    pub source: Replica,
+    /// Index of the source's last entry.
+    pub last_index: u64,
+    /// Term of that entry.
+    pub last_term: u64,
+    /// The revision after that entry.
+    pub last_revision: u64,
+    /// Number of the source's entries that no survivor knows to be committed.
+    pub unconfirmed_entries: u64,
+    /// Whether the source's log has every committed entry, because the survivors are a quorum.
+    pub has_quorum: bool,
+    /// Whether the source's state was found to differ, as was that of every other survivor with data.
+    pub differs: bool,
+    /// Index at which the group continues.
+    pub index: u64,
+    /// Term in which the group continues.
+    pub term: u64,
+    /// Revision at which the group continues.
+    pub revision: u64,
+}
+
+impl Plan {
+    /// Revision of the meta group at which the recovery takes effect.
+    pub(super) fn revision(&self) -> u64 {
+        self.raft_groups[&GroupId::META].revision
+    }
+
+    /// The records of the keyspaces that exist after the recovery.
+    pub(super) fn summaries(&self) -> &[KeyspaceSummary] {
+        &inspection_of(&self.inspections, self.raft_groups[&GroupId::META].source).keyspaces
+    }
+}
+
+fn inspection_of(inspections: &[Inspection], survivor: Replica) -> &Inspection {
+    inspections.iter().find(|found| found.replica == survivor).expect("a source is among the survivors")
+}
+
+/// Plans a recovery. The same inputs give the same plan.
+///
+/// # Errors
+/// If the inputs contradict each other, or if the survivors need no recovery.
+pub fn plan(inspections: &[Inspection], request: &PlanRequest) -> Result<Plan, RecoveryError> {
+    let mut inspections = inspections.to_vec();
+    inspections.sort_by_key(|inspection| inspection.replica);
+    check_inputs(&inspections, request)?;
+    let planner = Planner {
+        inspections: &inspections,
+        jump: jump(&inspections, request),
+        #[cfg(feature = "planted")]
+        planted: request.planted,
+    };
+    let known = planner.source(GroupId::META).ok_or(RecoveryError::Edited("it lacks the meta group"))?;
+    let lost = lost_members(&known.topology, &inspections, request)?;
+
+    let meta = planner.raft_group(GroupId::META, 0, known);
+    let mut raft_groups = BTreeMap::from([(GroupId::META, meta)]);
+    let mut keyspaces = vec![KeyspacePlan {
+        name: META_NAME.to_owned(),
+        group: GroupId::META,
+        has_quorum: meta.has_quorum,
+        is_empty: !meta.has_quorum && meta.last_index == 0,
+        risks: risks::of_meta(&meta),
+    }];
+    let mut is_needed = !meta.has_quorum;
+    for keyspace in &known.keyspaces {
+        let (has_quorum, is_empty, risks) = if keyspace.contract.replication == Replication::Raft {
+            let shards: Vec<GroupPlan> = keyspace
+                .groups()
+                .map(|group| planner.raft_group(group, keyspace.revisions_from, known))
+                .collect();
+            raft_groups.extend(keyspace.groups().zip(shards.iter().copied()));
+            let is_empty = shards.iter().any(|shard| !shard.has_quorum && shard.last_index == 0);
+            (
+                shards.iter().all(|shard| shard.has_quorum),
+                is_empty,
+                risks::of_raft(&keyspace.contract, &shards),
+            )
+        } else {
+            let (has_quorum, is_empty) = planner.holders(keyspace, &known.topology);
+            // Without its quorum, the meta group may not know the last holders.
+            let has_quorum = has_quorum && meta.has_quorum;
+            (has_quorum, is_empty, risks::of_holders(&keyspace.contract, has_quorum, is_empty))
+        };
+        is_needed |= !has_quorum && keyspace.contract.replication != Replication::Leaderless;
+        let (name, group) = (keyspace.name.clone(), keyspace.group);
+        keyspaces.push(KeyspacePlan { name, group, has_quorum, is_empty, risks });
+    }
+    if !is_needed {
+        return Err(RecoveryError::HasQuorum);
+    }
+    let listed = inspections.iter().flat_map(|inspection| &inspection.keyspaces);
+    let dropped = listed.filter(|listed| known.keyspaces.iter().all(|kept| kept.name != listed.name));
+    let dropped_keyspaces =
+        BTreeSet::from_iter(dropped.map(|listed| listed.name.clone())).into_iter().collect();
+    let (jump, topology) = (planner.jump, planner.topology(&known.topology, meta.revision));
+    let request = request.clone();
+    Ok(Plan {
+        format: FORMAT,
+        lost,
+        jump,
+        keyspaces,
+        dropped_keyspaces,
+        raft_groups,
+        topology,
+        request,
+        inspections,
+    })
+}
+
+fn check_inputs(inspections: &[Inspection], request: &PlanRequest) -> Result<(), RecoveryError> {
+    let first = inspections.first().ok_or(RecoveryError::NoSurvivor)?;
+    let mut given: BTreeSet<NodeId> = request.lost.iter().copied().collect();
+    for inspection in inspections {
+        if inspection.format != FORMAT {
+            return Err(RecoveryError::Format(inspection.format));
+        }
+        if inspection.cluster != first.cluster {
+            return Err(RecoveryError::OtherCluster(first.cluster.clone(), inspection.cluster.clone()));
+        }
+        if !given.insert(inspection.replica.node) {
+            return Err(RecoveryError::GivenTwice(inspection.replica.node));
+        }
+        inspection.topology.clone().at_revision(0).map_err(RecoveryError::Edited)?;
+        let is_keyspace = |keyspace: &KeyspaceSummary| {
+            (1..=SHARDS_MAX).contains(&keyspace.contract.shards) && keyspace.group > GroupId::META
+        };
+        if !inspection.keyspaces.iter().all(is_keyspace) {
+            return Err(RecoveryError::Edited("a keyspace has impossible shards"));
+        }
+        let groups = inspection.raft_groups.values();
+        let mut numbers = groups
+            .flat_map(|found| [found.last_index, found.term, found.revision])
+            .chain(inspection.keyspaces.iter().map(|keyspace| keyspace.revisions_from))
+            .chain([inspection.topology.next_replica.0]);
+        if numbers.any(|number| number > NUMBER_MAX) {
+            return Err(RecoveryError::Edited("a number is impossibly high"));
+        }
+    }
+    match inspections.len() {
+        count if count > VOTERS_MAX => Err(RecoveryError::TooManySurvivors(count)),
+        _ => Ok(()),
+    }
+}
+
+/// The members that have no inspection. The operator may name further nodes, which joined after the survivors' last
+/// entry.
+fn lost_members(
+    topology: &Topology,
+    inspections: &[Inspection],
+    request: &PlanRequest,
+) -> Result<Vec<NodeId>, RecoveryError> {
+    for Inspection { replica, start, .. } in inspections {
+        let record = topology.nodes.get(&replica.node).filter(|record| record.replica == replica.id);
+        if !record.is_some_and(|record| record.disk.is_none_or(|disk| disk == start.disk)) {
+            return Err(RecoveryError::NotMember(replica.node));
+        }
+    }
+    let absent =
+        topology.node_ids().filter(|node| inspections.iter().all(|found| found.replica.node != *node));
+    let (lost, unaccounted): (Vec<NodeId>, Vec<NodeId>) =
+        absent.partition(|node| request.lost.contains(node));
+    if unaccounted.is_empty() { Ok(lost) } else { Err(RecoveryError::Unaccounted(unaccounted)) }
+}
+
+/// Each recovery jumps twice as far as the last one, because a survivor may have missed the snapshots with the earlier
+/// jumps.
+fn jump(inspections: &[Inspection], _request: &PlanRequest) -> u64 {
+    types::planted!(if _request.planted == Some(raft_group::Planted::RecoveryReusesNumbers) {
+        return 1;
+    });
+    let recoveries =
+        |found: &Inspection| found.topology.stages.iter().filter(|stage| stage.is_recovery).count();
+    JUMP << inspections.iter().map(recoveries).max().unwrap_or(0).min(DOUBLINGS_MAX)
+}
+
+struct Planner<'a> {
+    inspections: &'a [Inspection],
+    jump: u64,
+    #[cfg(feature = "planted")]
+    planted: Option<raft_group::Planted>,
+}
+
+impl<'a> Planner<'a> {
+    fn replicas(
+        &self,
+        group: GroupId,
+    ) -> impl Iterator<Item = (&'a Inspection, &'a GroupInspection)> + use<'a> {
+        self.inspections.iter().filter_map(move |found| Some((found, found.raft_groups.get(&group)?)))
+    }
+
+    fn survives(&self, replica: Replica) -> bool {
+        self.inspections.iter().any(|found| found.replica == replica)
+    }
+
+    /// The survivor with the highest last term and index. Its log has all entries that any survivor has applied (thesis
+    /// 3.6). A replica whose state differs is the last choice.
+    fn source(&self, group: GroupId) -> Option<&'a Inspection> {
+        let rank = |own: &GroupInspection| (own.last_index > 0, !own.differs, own.last_term, own.last_index);
+        types::planted!(if self.planted == Some(raft_group::Planted::RecoveryPicksShorterLog) {
+            return self.replicas(group).min_by_key(|(_, own)| rank(own)).map(|(found, _)| found);
+        });
+        self.replicas(group).min_by_key(|(_, own)| std::cmp::Reverse(rank(own))).map(|(found, _)| found)
+    }
+
+    /// Plans a Raft group. `known` is the meta group's source, which also begins a group that no survivor has.
+    fn raft_group(&self, group: GroupId, revisions_from: u64, known: &'a Inspection) -> GroupPlan {
+        let source = self.source(group).unwrap_or(known);
+        let own = source.raft_groups.get(&group).cloned().unwrap_or_else(|| GroupInspection {
+            voter_sets: vec![known.topology.first_members(group).voters],
+            ..GroupInspection::default()
+        });
+        let highest = |number: fn(&GroupInspection) -> u64| {
+            self.replicas(group).map(|(_, other)| number(other)).max().unwrap_or(0)
+        };
+        let has_majority =
+            |set: &Vec<Replica>| set.iter().filter(|voter| self.survives(**voter)).count() > set.len() / 2;
+        let is_newest = self
+            .replicas(group)
+            .all(|(_, other)| (other.last_term, other.last_index) <= (own.last_term, own.last_index));
+        GroupPlan {
+            source: source.replica,
+            last_index: own.last_index,
+            last_term: own.last_term,
+            last_revision: own.revision,
+            unconfirmed_entries: own.last_index.saturating_sub(highest(|other| other.commit_index)),
+            has_quorum: is_newest && own.voter_sets.iter().all(has_majority),
+            differs: own.differs,
+            index: highest(|other| other.last_index) + self.jump,
+            term: highest(|other| other.term) + self.jump.div_ceil(JUMP_PER_TERM),
+            revision: highest(|other| other.revision).max(revisions_from) + self.jump,
+        }
+    }
+
+    /// For a keyspace without a log: whether the survivors are a quorum of each shard, and whether a shard has no
+    /// survivor.
+    fn holders(&self, keyspace: &KeyspaceSummary, topology: &Topology) -> (bool, bool) {
+        let (mut has_quorum, mut is_empty) = (true, false);
+        for group in keyspace.groups() {
+            let has_data = |node: NodeId| {
+                let mut survivors = self.inspections.iter().map(|found| found.replica);
+                survivors
+                    .any(|own| own.node == node && topology.has_held(group, keyspace.fixed_replicas, own))
+            };
+            has_quorum &= topology.holders(group, keyspace.fixed_replicas).is_quorum(has_data);
+            is_empty |= !topology.node_ids().any(has_data);
+        }
+        (has_quorum, is_empty)
+    }
+
+    /// The topology in which all survivors are active, whatever change was under way. The lost nodes may have bound
+    /// further disks, so the next replica ID jumps.
+    fn topology(&self, before: &Topology, revision: u64) -> Topology {
+        let mut after = before.clone();
+        let bound = before.nodes.iter().map(|(node, record)| Replica { node: *node, id: record.replica });
+        after.lost.extend(bound.filter(|replica| !self.survives(*replica)));
+        after.nodes.retain(|node, record| self.survives(Replica { node: *node, id: record.replica }));
+        for record in after.nodes.values_mut() {
+            (record.state, record.promotion) = (NodeState::Active, Promotion::default());
+        }
+        after.invitations.clear();
+        after.next_replica.0 += self.jump.div_ceil(JUMP_PER_TERM);
+        let replicas = after.goal_voters();
+        after.stages.push(Stage { from_revision: Some(revision), replicas, is_recovery: true });
+        after.is_moving = true;
+        after
+    }
+}

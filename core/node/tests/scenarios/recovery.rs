@@ -1,0 +1,369 @@
+//! The recovery from a lost majority: what is kept, which numbers jump, and which plans are refused.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use keyspace::{Command, Keys, LeaseCommand, LeaseOutcome, Outcome, QueryAnswer};
+use node::{
+    CatalogOp, Input, Op, ReplyBody, WatchEvent, WatchRequest,
+    lost_writes::LostItem,
+    recovery::{self, ApplyOutcome, Inspection, Plan, PlanRequest, RecoveryError, StoppedNode},
+};
+use proptest::prelude::*;
+use serde_json::Value;
+use storage::{Identity, MemFiles, Store, StoreOptions, wal};
+use stream::{
+    Change, ChangeResult, Fetch, FetchPart, NewRecord, Partition, Refusal, Transactional, batch::Header,
+};
+use types::{
+    Contract, DiskId, ErrorCode, GroupId, KnownStart, Limits, NodeId, ReplicaId, Role, contract::Replication,
+    limits::WATCH_BUFFER_BYTES_MAX, versions,
+};
+
+use super::keyspaces::{call, created};
+use crate::cluster::{Answer, CLUSTER, Cluster, get, put};
+
+/// The disks of a stopped cluster.
+struct Disks(BTreeMap<NodeId, MemFiles>);
+
+impl Disks {
+    fn stop(cluster: &mut Cluster) -> Disks {
+        let nodes: Vec<NodeId> = cluster.machines.keys().copied().collect();
+        Disks(nodes.into_iter().map(|node| (node, cluster.kill(node))).collect())
+    }
+
+    fn open(&self, node: NodeId) -> StoppedNode {
+        let (files, identity) = (&self.0[&node], Identity { cluster: CLUSTER, node });
+        StoppedNode {
+            identity,
+            replica: ReplicaId::of_founder(node),
+            founders: self.0.keys().copied().collect(),
+            start: KnownStart { disk: DiskId([node.0 as u8; 16]), count: 1, boot: 1 },
+            log: wal::read(files, &identity).expect("the log is read"),
+            store: Store::open(Arc::new(files.clone()), StoreOptions { cache_bytes: 1 << 20 })
+                .expect("the store opens"),
+        }
+    }
+
+    fn inspect(&self, survivors: &[NodeId]) -> Vec<Inspection> {
+        survivors
+            .iter()
+            .map(|node| recovery::inspect(self.open(*node), &mut |_| {}).expect("it is read"))
+            .collect()
+    }
+
+    /// The plan in which all other nodes are lost, as it is read from its file.
+    fn plan(&self, survivors: &[NodeId]) -> Result<Plan, RecoveryError> {
+        let lost = self.0.keys().copied().filter(|node| !survivors.contains(node)).collect();
+        let plan = recovery::plan(&self.inspect(survivors), &PlanRequest::new(lost, 1_700_000_100_000))?;
+        Ok(serde_json::from_str(&serde_json::to_string(&plan).expect("it is plain data"))
+            .expect("it is a plan"))
+    }
+
+    fn apply(&self, node: NodeId, plan: &Plan) -> Result<ApplyOutcome, RecoveryError> {
+        recovery::apply(self.open(node), plan, &mut |_| {})
+    }
+
+    fn start(&self, cluster: &mut Cluster, nodes: &[NodeId]) {
+        cluster.cut.clear();
+        nodes.iter().for_each(|node| cluster.boot(*node, self.0[node].clone()));
+        cluster.run_ms(10_000);
+    }
+}
+
+fn recover(cluster: &mut Cluster, survivors: &[NodeId]) -> Plan {
+    let disks = Disks::stop(cluster);
+    let plan = disks.plan(survivors).expect("a majority is lost");
+    survivors.iter().for_each(|node| assert_eq!(disks.apply(*node, &plan), Ok(ApplyOutcome::Applied)));
+    disks.start(cluster, survivors);
+    plan
+}
+
+/// A cluster with the key `kept`, its leader, and the followers.
+fn with_key(mut cluster: Cluster) -> (Cluster, NodeId, Vec<NodeId>) {
+    let leader = cluster.elect();
+    cluster.call(leader, put("kept", "1")).expect("it is written");
+    cluster.run_ms(100);
+    let followers = cluster.machines.keys().copied().filter(|node| *node != leader).collect();
+    (cluster, leader, followers)
+}
+
+/// Cuts a follower off, and waits until the other nodes have a leader for each group.
+fn leave_behind(cluster: &mut Cluster, node: NodeId) {
+    cluster.isolate(node);
+    cluster.run_ms(4_000);
+}
+
+fn outcome(answer: Answer) -> Outcome {
+    match answer.expect("it is answered").body {
+        ReplyBody::Outcome(outcome) => outcome,
+        other => panic!("not the answer to a write: {other:?}"),
+    }
+}
+
+fn has_key(cluster: &mut Cluster, at: NodeId, keyspace: &str, key: &str) -> bool {
+    match call(cluster, at, keyspace, get(key)).expect("it is read").body {
+        ReplyBody::Answer(QueryAnswer::Get { row, .. }) => row.is_some(),
+        other => panic!("not the answer to a get: {other:?}"),
+    }
+}
+
+fn change(cluster: &mut Cluster, at: NodeId, change: Change) -> Result<ChangeResult, Refusal> {
+    match outcome(cluster.call(at, Op::Command(Command::Stream(change.into())))) {
+        Outcome::Stream { result, .. } => result,
+        other => panic!("not the outcome of a stream: {other:?}"),
+    }
+}
+
+#[test]
+fn one_survivor_continues_above_the_lost_numbers() {
+    let (mut cluster, leader, followers) = with_key(Cluster::new(3, Limits::default()));
+    let (survivor, group) = (followers[0], cluster.group());
+    let grant =
+        || Op::Command(Command::Lease(LeaseCommand::Grant { id: None, ttl_ms: 60_000, beside: Vec::new() }));
+    let lease = |answer| match outcome(answer) {
+        Outcome::Lease(LeaseOutcome::Granted { id, .. }) => id,
+        other => panic!("{other:?}"),
+    };
+    leave_behind(&mut cluster, survivor);
+    let lost_revision = outcome(cluster.call(leader, put("lost", "2"))).revision();
+    let lost_lease = lease(cluster.call(leader, grant()));
+    let contract = Op::Catalog(CatalogOp::Create(Contract::default()));
+    let lost_group = created(call(&mut cluster, leader, "later", contract.clone())).0.group;
+
+    let plan = recover(&mut cluster, &[survivor]);
+    assert_eq!(plan.raft_groups[&group].last_revision, lost_revision - 1);
+    assert!(
+        has_key(&mut cluster, survivor, "default", "kept")
+            && !has_key(&mut cluster, survivor, "default", "lost")
+    );
+    assert!(outcome(cluster.call(survivor, put("new", "3"))).revision() > lost_revision + plan.jump / 2);
+    assert!(lease(cluster.call(survivor, grant())).0 > lost_lease.0 + plan.jump / 2);
+    assert!(created(call(&mut cluster, survivor, "later", contract)).0.group > lost_group);
+    call(&mut cluster, survivor, "later", put("k", "v")).expect("a new keyspace begins on the survivor");
+
+    let request = WatchRequest {
+        keyspace: "default".into(),
+        keys: Keys::One("kept".into()),
+        shard: None,
+        from: Some(lost_revision + 1),
+        prev: false,
+        session: Default::default(),
+        buffer_bytes: WATCH_BUFFER_BYTES_MAX,
+    };
+    let machine = cluster.machines.get_mut(&survivor).expect("it runs");
+    machine.node.handle(cluster.now, Input::Watch { token: 1, request }).expect("no node fails");
+    cluster.run_ms(100);
+    let machine = &cluster.machines[&survivor];
+    let last = machine.watched[&1].last();
+    assert!(
+        matches!(last, Some(WatchEvent::Ended(problem)) if problem.code == ErrorCode::Compacted),
+        "{last:?}"
+    );
+
+    let listed = machine.node.known_lost().expect("the list can be read");
+    let risks = listed.iter().find_map(|item| match item {
+        LostItem::Recovery(item) if item.group == group => Some((&item.nodes, &item.risks)),
+        _ => None,
+    });
+    assert_eq!(risks, Some((&plan.lost, &plan.keyspaces[1].risks)));
+}
+
+#[test]
+fn the_longest_log_is_kept_and_the_other_survivor_follows() {
+    let (mut cluster, leader, followers) = with_key(Cluster::new(5, Limits::default()));
+    let (behind, ahead, group) = (followers[0], followers[1], cluster.group());
+    leave_behind(&mut cluster, behind);
+    cluster.call(leader, put("late", "2")).expect("it is written");
+    created(call(&mut cluster, leader, "later", Op::Catalog(CatalogOp::Create(Contract::default()))));
+    call(&mut cluster, leader, "later", put("k", "v")).expect("it is written");
+
+    let plan = recover(&mut cluster, &[behind, ahead]);
+    assert_eq!(plan.raft_groups[&group].source.node, ahead);
+    assert!(has_key(&mut cluster, behind, "default", "late") && has_key(&mut cluster, behind, "later", "k"));
+    for group in plan.raft_groups.keys() {
+        let [first, second] = [behind, ahead].map(|node| &cluster.machines[&node].node);
+        assert_eq!(first.group_state(*group), second.group_state(*group));
+        assert_eq!(first.raft(*group).expect("it runs").members().voter_count(), 2);
+    }
+}
+
+#[test]
+fn a_survivor_without_its_source_is_no_member_and_knows_the_lost_nodes() {
+    let (mut cluster, leader, followers) = with_key(Cluster::new(5, Limits::default()));
+    let (behind, ahead, group) = (followers[0], followers[1], cluster.group());
+    leave_behind(&mut cluster, behind);
+    cluster.call(leader, put("late", "2")).expect("it is written");
+    let disks = Disks::stop(&mut cluster);
+    let plan = disks.plan(&[behind, ahead]).expect("a majority is lost");
+    disks.apply(behind, &plan).expect("it is applied");
+    disks.start(&mut cluster, &[behind]);
+    let node = &cluster.machines[&behind].node;
+    assert!(plan.lost.iter().all(|lost| node.topology().is_removed(types::Replica::founder(*lost))));
+    let raft = node.raft(group).expect("it runs");
+    assert_eq!((raft.role(), raft.members().replica_of(behind)), (Role::Follower, None));
+    assert_eq!(raft.members().voters, [types::Replica::founder(ahead)]);
+}
+
+#[test]
+fn offsets_jump_and_producers_are_forgotten() {
+    let (mut cluster, leader, followers) = with_key(Cluster::new(3, Limits::default()));
+    let survivor = followers[0];
+    let append = |cluster: &mut Cluster, at| {
+        let records = vec![NewRecord { value: Some("v".into()), ..NewRecord::default() }];
+        match change(cluster, at, Change::Append { stream: "s".into(), records }) {
+            Ok(ChangeResult::Appended(positions)) => positions[0].offset.expect("it is not delayed"),
+            other => panic!("{other:?}"),
+        }
+    };
+    let init = |cluster: &mut Cluster, at| match change(
+        cluster,
+        at,
+        Change::InitTransactions { id: "t".into(), timeout_ms: 60_000, current: None },
+    ) {
+        Ok(ChangeResult::Producer(producer)) => producer,
+        other => panic!("{other:?}"),
+    };
+    change(&mut cluster, leader, Change::Create { stream: "s".into(), contract: Box::default() })
+        .expect("it is new");
+    assert_eq!(append(&mut cluster, leader), 0);
+    let by = Transactional { id: "t".into(), producer: init(&mut cluster, leader), connection: 1 };
+    let join = Change::Join { by: by.clone(), partitions: vec![Partition::new("s", 0)] };
+    change(&mut cluster, leader, join).expect("it opens the transaction");
+    leave_behind(&mut cluster, survivor);
+    assert_eq!(append(&mut cluster, leader), 1);
+
+    let plan = recover(&mut cluster, &[survivor]);
+    assert_eq!(append(&mut cluster, survivor), 1 + plan.jump);
+    let commit = Change::End { by: by.clone(), commit: true, bumps: false };
+    assert_eq!(change(&mut cluster, survivor, commit), Err(Refusal::UnknownProducer));
+    assert!(init(&mut cluster, survivor).id > by.producer.id);
+    // A consumer that has read the lost record continues after the gap.
+    let parts = vec![FetchPart { at: Partition::new("s", 0), offset: 2, max_bytes: u64::MAX }];
+    let fetch = Fetch { parts, min_bytes: 1, wait_ms: 0, max_bytes: u64::MAX, committed: true };
+    let ReplyBody::Records(located) = cluster.call(survivor, Op::Fetch(fetch)).expect("it is read").body
+    else {
+        panic!("not the answer to a fetch")
+    };
+    let batches = located.load().remove(0).expect("the offset is in range").batches;
+    let headers = batches.iter().map(|batch| Header::parse(batch).expect("it is a batch"));
+    let found: Vec<(u64, bool)> = headers.map(|header| (header.base_offset, header.is_control())).collect();
+    assert_eq!(found, [(plan.jump, true), (plan.jump + 1, false)]);
+}
+
+#[test]
+fn keyspaces_without_a_log_continue() {
+    for replication in [Replication::Paxos, Replication::Leaderless] {
+        let (mut cluster, leader, followers) = with_key(Cluster::new(3, Limits::default()));
+        let contract = Contract { replication, ..Contract::default() };
+        created(call(&mut cluster, leader, "k", Op::Catalog(CatalogOp::Create(contract))));
+        cluster.run_ms(400);
+        call(&mut cluster, followers[0], "k", put("kept", "1")).expect("it is written");
+        cluster.run_ms(400);
+        recover(&mut cluster, &followers[..1]);
+        assert!(has_key(&mut cluster, followers[0], "k", "kept"), "{replication}");
+        call(&mut cluster, followers[0], "k", put("new", "2")).expect("one node is a quorum");
+        assert!(!cluster.machines[&followers[0]].node.topology().is_moving, "{replication}");
+    }
+}
+
+#[test]
+fn a_recovery_raises_the_cluster_version() {
+    let (mut cluster, leader, _) = with_key(Cluster::knowing(versions::SIXTH, 3, Limits::default()));
+    let disks = Disks::stop(&mut cluster);
+    disks.apply(leader, &disks.plan(&[leader]).expect("a majority is lost")).expect("it is applied");
+    let refused = cluster.recover(leader, &disks.0[&leader]).map(drop);
+    assert_eq!(
+        refused,
+        Err(node::Fatal::ClusterVersion { found: versions::SEVENTH, newest: versions::SIXTH })
+    );
+    cluster.knows.clear();
+    disks.start(&mut cluster, &[leader]);
+    assert!(has_key(&mut cluster, leader, "default", "kept"));
+}
+
+#[test]
+fn a_crash_at_any_point_is_repaired_by_applying_again() {
+    let (mut cluster, leader, _) = with_key(Cluster::new(3, Limits::default()));
+    change(&mut cluster, leader, Change::Create { stream: "s".into(), contract: Box::default() })
+        .expect("it is new");
+    let mut disks = Disks::stop(&mut cluster);
+    let (plan, before) = (disks.plan(&[leader]).expect("a majority is lost"), disks.0[&leader].copy());
+    let states = |disks: &Disks| {
+        let store = disks.open(leader).store;
+        plan.raft_groups.keys().map(|group| store.checkpointed(*group)).collect::<Vec<_>>()
+    };
+    disks.apply(leader, &plan).expect("it is applied");
+    assert_eq!(disks.apply(leader, &plan), Ok(ApplyOutcome::AppliedBefore));
+    let expected = states(&disks);
+    for operations in 0.. {
+        disks.0.insert(leader, before.copy());
+        let node = disks.open(leader);
+        disks.0[&leader].halt_after(operations);
+        let is_complete = recovery::apply(node, &plan, &mut |_| {}).is_ok();
+        disks.0[&leader].crash(&mut || operations);
+        disks.apply(leader, &plan).expect("it is applied now, or was before");
+        assert_eq!(states(&disks), expected, "after {operations} operations");
+        if is_complete {
+            assert!(operations > 0, "no crash was tried");
+            break;
+        }
+    }
+}
+
+#[test]
+fn plans_that_do_not_fit_are_refused() {
+    let (mut cluster, _, _) = with_key(Cluster::new(3, Limits::default()));
+    let disks = Disks::stop(&mut cluster);
+    let [first, second, third] = [0, 1, 2].map(NodeId);
+    assert_eq!(disks.plan(&[first, second]), Err(RecoveryError::HasQuorum));
+    let with_lost =
+        |lost: &[NodeId]| recovery::plan(&disks.inspect(&[first]), &PlanRequest::new(lost.to_vec(), 0));
+    assert_eq!(with_lost(&[second]), Err(RecoveryError::Unaccounted(vec![third])));
+    assert_eq!(with_lost(&[first, second, third]), Err(RecoveryError::GivenTwice(first)));
+    let newcomer = StoppedNode { replica: ReplicaId(9), ..disks.open(first) };
+    let newcomer = recovery::inspect(newcomer, &mut |_| {}).expect("it is read");
+    let request = PlanRequest::new(vec![second, third], 0);
+    assert_eq!(recovery::plan(&[newcomer], &request), Err(RecoveryError::NotMember(first)));
+
+    let plan = disks.plan(&[first]).expect("a majority is lost");
+    assert_eq!(disks.apply(second, &plan), Err(RecoveryError::NotPlanned(second)));
+    let mut restarted = disks.open(first);
+    restarted.start.count += 1;
+    assert_eq!(recovery::apply(restarted, &plan, &mut |_| {}), Err(RecoveryError::Outdated(first)));
+    let mut edited = plan.clone();
+    edited.raft_groups.remove(&GroupId::META);
+    assert!(matches!(disks.apply(first, &edited), Err(RecoveryError::Edited(_))));
+    assert_eq!(disks.apply(first, &plan), Ok(ApplyOutcome::Applied), "no refusal has changed the disk");
+}
+
+/// All numbers in a document.
+fn numbers(value: &mut Value) -> Vec<&mut Value> {
+    match value {
+        Value::Array(items) => items.iter_mut().flat_map(numbers).collect(),
+        Value::Object(fields) => fields.values_mut().flat_map(numbers).collect(),
+        Value::Number(_) => vec![value],
+        _ => Vec::new(),
+    }
+}
+
+#[test]
+fn an_edited_inspection_is_refused_or_gives_a_plan_that_is_ahead_of_it() {
+    let (mut cluster, leader, followers) = with_key(Cluster::new(3, Limits::default()));
+    let document =
+        serde_json::to_value(Disks::stop(&mut cluster).inspect(&[leader])).expect("it is plain data");
+    let request = PlanRequest::new(followers, 0);
+    let number = prop_oneof![0..70_u64, Just(u64::MAX), any::<u64>()];
+    proptest!(|(edits in prop::collection::vec((any::<prop::sample::Index>(), number), 1..4))| {
+        let mut edited = document.clone();
+        for (place, number) in edits {
+            **place.get_mut(&mut numbers(&mut edited)) = number.into();
+        }
+        if let Ok(inspections) = serde_json::from_value::<Vec<Inspection>>(edited)
+            && let Ok(plan) = recovery::plan(&inspections, &request)
+        {
+            for group in plan.raft_groups.values() {
+                prop_assert!(group.index > group.last_index && group.revision > group.last_revision);
+            }
+        }
+    });
+}

@@ -1,0 +1,186 @@
+//! `quorate recover`: the way back from a lost majority, on the data directories of stopped nodes.
+
+use std::{
+    fs::{self, File},
+    io::Read,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    sync::atomic::Ordering,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::json;
+use server::offline::{self, ApplyOutcome, Inspection, OfflineError, Plan, PlanRequest, name_nodes};
+use types::NodeId;
+
+use crate::{
+    args::RecoverCommand,
+    failure::Failure,
+    output::{say, tell},
+    tree::progress::Progress,
+};
+
+/// Largest inspection or plan, in bytes.
+const FILE_BYTES_MAX: u64 = 64 * 1024 * 1024;
+
+/// Runs a step of `quorate recover`.
+///
+/// # Errors
+/// If the step is refused, or a file cannot be used.
+pub fn run(command: RecoverCommand, json: bool) -> Result<(), Failure> {
+    match command {
+        RecoverCommand::Inspect { data_dir } => inspect(&data_dir, json),
+        RecoverCommand::Plan { inspections, lost } => plan(&inspections, lost, json),
+        RecoverCommand::Apply { plan, data_dir, accept_data_loss, accept_empty } => {
+            let plan: Plan = read(&plan, "plan")?;
+            check_consent(&plan, accept_data_loss, accept_empty, json)?;
+            apply(&plan, &data_dir, json)
+        }
+    }
+}
+
+fn inspect(data_dir: &Path, json: bool) -> Result<(), Failure> {
+    let inspection =
+        on_directory(data_dir, "inspecting", json, |progress| offline::inspect(data_dir, progress))?;
+    print_document(&inspection, json);
+    if !json {
+        let members: Vec<NodeId> = inspection.topology.node_ids().collect();
+        tell!("inspected node {}; it knows the members as {}", inspection.replica.node, name_nodes(&members));
+    }
+    Ok(())
+}
+
+fn plan(files: &[PathBuf], lost: Vec<u64>, json: bool) -> Result<(), Failure> {
+    let inspections: Vec<Inspection> =
+        files.iter().map(|file| read(file, "inspect")).collect::<Result<_, _>>()?;
+    let wall_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
+    let request = PlanRequest::new(lost.into_iter().map(NodeId).collect(), wall_ms);
+    let plan = offline::plan(&inspections, &request)
+        .map_err(|error| Failure::error(format!("{error}; no plan was made")).next(error.next_step()))?;
+    print_document(&plan, json);
+    if !json {
+        print_risks(&plan);
+    }
+    Ok(())
+}
+
+fn check_consent(
+    plan: &Plan,
+    accepts_data_loss: bool,
+    accepts_empty: bool,
+    json: bool,
+) -> Result<(), Failure> {
+    if !accepts_data_loss {
+        if !json {
+            print_risks(plan);
+        }
+        return Err(Failure::usage("the plan may lose acknowledged writes; nothing was changed")
+            .next("read the plan's risks, and repeat this command with --accept-data-loss"));
+    }
+    let empty: Vec<&str> = plan
+        .keyspaces
+        .iter()
+        .filter(|keyspace| keyspace.is_empty)
+        .map(|keyspace| keyspace.name.as_str())
+        .collect();
+    if !accepts_empty && !empty.is_empty() {
+        let message = format!("no survivor has data of a shard of {}; nothing was changed", empty.join(", "));
+        return Err(
+            Failure::usage(message).next("inspect further disks, or repeat this command with --accept-empty")
+        );
+    }
+    Ok(())
+}
+
+fn apply(plan: &Plan, data_dir: &Path, json: bool) -> Result<(), Failure> {
+    let outcome =
+        on_directory(data_dir, "recovering", json, |progress| offline::apply(data_dir, plan, progress))?;
+    let (is_changed, survivors) = (outcome == ApplyOutcome::Applied, survivors(plan));
+    if json {
+        say!("{}", json!({"changed": is_changed, "survivors": survivors, "lost": plan.lost}));
+        return Ok(());
+    }
+    say!(
+        "{} {}",
+        if is_changed { "applied the plan to" } else { "the plan was already applied to" },
+        data_dir.display()
+    );
+    match survivors.len() {
+        1 => tell!("  next: start the node, and add nodes with `quorate node add`"),
+        _ => tell!("  next: start the survivors once all of them have the plan: {}", name_nodes(&survivors)),
+    }
+    Ok(())
+}
+
+/// Runs a step on a data directory, and shows its progress.
+fn on_directory<T>(
+    data_dir: &Path,
+    doing: &'static str,
+    json: bool,
+    step: impl FnOnce(&mut dyn FnMut(offline::Progress)) -> Result<T, OfflineError>,
+) -> Result<T, Failure> {
+    // The node could not read files that another user, such as root, creates in its directory.
+    if let Ok(found) = fs::metadata(data_dir.join("IDENTITY"))
+        && found.uid() != rustix::process::geteuid().as_raw()
+    {
+        let message = format!("{} belongs to another user; nothing was changed", data_dir.display());
+        return Err(Failure::error(message)
+            .next(format!("run this command as that user: sudo -u '#{}'", found.uid())));
+    }
+    let mut bar: Option<Progress> = None;
+    let result = step(&mut |offline::Progress { done, groups }| {
+        let bar = bar.get_or_insert_with(|| Progress::counting(doing, "shards", Some(groups), json));
+        bar.add_paths(done - bar.paths.load(Ordering::Relaxed));
+    });
+    if let Some(bar) = bar {
+        bar.finish();
+    }
+    result.map_err(|error| {
+        let message = format!("{}: {error}", data_dir.display());
+        Failure { next_step: error.next_step().map(str::to_owned), ..Failure::error(message) }
+    })
+}
+
+/// Reads the result of an earlier step.
+fn read<T: DeserializeOwned>(path: &Path, step: &str) -> Result<T, Failure> {
+    let failed = |reason: String| {
+        Failure::error(format!("{} cannot be used: {reason}; nothing was changed", path.display()))
+            .next(format!("give the standard output of `quorate recover {step}` of this release"))
+    };
+    let mut bytes = Vec::new();
+    let result = File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+    if result.map_err(|error| failed(error.to_string()))? as u64 > FILE_BYTES_MAX {
+        return Err(failed(format!("it has more than {FILE_BYTES_MAX} bytes")));
+    }
+    let text = spelling::decode(&bytes).map_err(|error| failed(error.to_string()))?;
+    serde_json::from_str(&text).map_err(|error| failed(error.to_string()))
+}
+
+fn print_document(document: &impl Serialize, json: bool) {
+    let text = if json { serde_json::to_string(document) } else { serde_json::to_string_pretty(document) };
+    say!("{}", text.expect("inspections and plans are plain data"));
+}
+
+fn survivors(plan: &Plan) -> Vec<NodeId> {
+    plan.inspections.iter().map(|inspection| inspection.replica.node).collect()
+}
+
+fn print_risks(plan: &Plan) {
+    tell!("the cluster continues with {}", name_nodes(&survivors(plan)));
+    if !plan.lost.is_empty() {
+        tell!("removed for good: {}", name_nodes(&plan.lost));
+    }
+    for keyspace in &plan.keyspaces {
+        tell!("{}:", keyspace.name);
+        keyspace.risks.iter().for_each(|risk| tell!("  {risk}"));
+        if keyspace.risks.is_empty() {
+            tell!("  no acknowledged write is lost");
+        }
+    }
+    for name in &plan.dropped_keyspaces {
+        tell!("{name}:\n  the keyspace is dropped, because the newest list of keyspaces lacks it");
+    }
+    tell!("revisions, offsets and IDs jump ahead, watches end, and open Kafka transactions are aborted");
+    tell!("never start the lost nodes again: together they could still serve their old clients");
+}

@@ -1,0 +1,140 @@
+//! The data directory of a stopped node, for the recovery from a lost majority. The directory is locked while a step
+//! runs, so no server can start on it.
+
+use std::{path::Path, sync::Arc};
+
+use host::disk::{DataDir, DataDirError};
+use node::recovery::{self, StoppedNode};
+use storage::{
+    Files, Identity, IdentityError, OwnDisk, OwnDiskError, PeerRecords, RecordError, Store, StoreOptions,
+    identity::IDENTITY_FILE, wal,
+};
+use types::Limits;
+
+pub use node::recovery::{
+    ApplyOutcome, Inspection, Plan, PlanRequest, Progress, RecoveryError, name_nodes, plan,
+};
+
+/// Reasons why a step on a data directory did not complete.
+#[derive(Debug, thiserror::Error)]
+pub enum OfflineError {
+    /// The path is not a node's data directory.
+    #[error("it is not the data directory of a node, because it has no file {IDENTITY_FILE}")]
+    NotDataDir,
+    /// The directory was last used by release 0.1.0, which records neither the members nor its starts.
+    #[error("the directory does not record the cluster's members")]
+    NoMembers,
+    /// The directory is in use, or cannot be opened.
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    /// The directory's identity is damaged.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// The record of the disk is damaged.
+    #[error(transparent)]
+    Disk(#[from] OwnDiskError),
+    /// The records of the peers cannot be read or written.
+    #[error(transparent)]
+    Peers(#[from] RecordError),
+    /// The write-ahead log is damaged.
+    #[error(transparent)]
+    Log(#[from] wal::OpenError),
+    /// The step itself was refused, or failed.
+    #[error(transparent)]
+    Recovery(#[from] RecoveryError),
+}
+
+impl OfflineError {
+    /// The operator's next step, unless the message has one.
+    pub fn next_step(&self) -> Option<&'static str> {
+        match self {
+            OfflineError::NotDataDir => Some("give the `data_dir` of the node's configuration"),
+            OfflineError::NoMembers => {
+                Some("start the node once with this release, stop it, and inspect it again")
+            }
+            OfflineError::DataDir(_) => None,
+            OfflineError::Identity(_)
+            | OfflineError::Disk(_)
+            | OfflineError::Peers(_)
+            | OfflineError::Log(_) => Some("if this disk cannot be repaired, name its node with --lost"),
+            OfflineError::Recovery(error) => Some(error.next_step()),
+        }
+    }
+}
+
+/// Describes a stopped node. No data is changed.
+///
+/// # Errors
+/// See [`OfflineError`].
+pub fn inspect(path: &Path, progress: &mut dyn FnMut(Progress)) -> Result<Inspection, OfflineError> {
+    let (_lock, node) = open(path)?;
+    Ok(recovery::inspect(node, progress)?)
+}
+
+/// Applies a plan to a stopped node. The call can be repeated after any error.
+///
+/// # Errors
+/// See [`OfflineError`].
+pub fn apply(
+    path: &Path,
+    plan: &Plan,
+    progress: &mut dyn FnMut(Progress),
+) -> Result<ApplyOutcome, OfflineError> {
+    let (data_dir, node) = open(path)?;
+    let outcome = recovery::apply(node, plan, progress)?;
+    // The node's configuration need not list the founders any more.
+    let files = data_dir.files();
+    if let Some(records) = PeerRecords::load(&*files)?.filter(|records| !records.has_changed) {
+        PeerRecords { has_changed: true, ..records }.save(&*files).map_err(RecordError::from)?;
+    }
+    Ok(outcome)
+}
+
+fn open(path: &Path) -> Result<(DataDir, StoppedNode), OfflineError> {
+    // Locking would create a directory that does not exist.
+    if path.join(IDENTITY_FILE).try_exists().is_ok_and(|exists| !exists) {
+        return Err(OfflineError::NotDataDir);
+    }
+    let data_dir = DataDir::open(path)?;
+    let files: Arc<dyn Files> = data_dir.files();
+    let identity = Identity::load(&*files)?.ok_or(OfflineError::NotDataDir)?;
+    let own = OwnDisk::load(&*files)?.ok_or(OfflineError::NoMembers)?;
+    let records = PeerRecords::load(&*files)?.unwrap_or_default();
+    let options = StoreOptions { cache_bytes: Limits::default().store_cache_bytes };
+    let node = StoppedNode {
+        identity,
+        replica: own.replica(identity.node, &records),
+        founders: own.founders(&records).to_vec(),
+        start: own.starts.last(),
+        log: wal::read(&*files, &identity)?,
+        store: Store::open(files, options).map_err(RecoveryError::from)?,
+    };
+    Ok((data_dir, node))
+}
+
+#[cfg(test)]
+mod tests {
+    use types::{ClusterId, NodeId};
+
+    use super::*;
+
+    #[test]
+    fn a_wrong_path_is_refused_and_not_created() {
+        let parent = tempfile::tempdir().expect("a temporary directory");
+        let path = parent.path().join("misspelled");
+        assert!(matches!(inspect(&path, &mut |_| {}), Err(OfflineError::NotDataDir)));
+        assert!(!path.exists());
+    }
+
+    #[test]
+    fn the_directory_of_a_running_node_is_refused() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let running = DataDir::open(directory.path()).expect("it is free");
+        let identity = Identity { cluster: ClusterId([1; 16]), node: NodeId(0) };
+        Identity::load_or_create(&*running.files(), &identity).expect("it is written");
+        let refused = inspect(directory.path(), &mut |_| {});
+        assert!(matches!(refused, Err(OfflineError::DataDir(DataDirError::InUse { .. }))), "{refused:?}");
+        drop(running);
+        assert!(matches!(inspect(directory.path(), &mut |_| {}), Err(OfflineError::NoMembers)));
+    }
+}
